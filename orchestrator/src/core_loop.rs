@@ -29,6 +29,7 @@ use tokio::{
     sync::{mpsc, oneshot, watch},
     time::timeout,
 };
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
     acme::Orders,
@@ -167,6 +168,8 @@ pub struct CoreLoop {
     key_file: Arc<KeyFile>,
     issuer_keys: issuers::Keys,
     execs: Execs,
+    /// Work on volumes whose client this manager is, by volume.
+    attended: HashMap<String, AbortOnDropHandle<()>>,
     orders: Orders,
     origin: std::time::Instant,
     stopping: Option<std::time::Instant>,
@@ -243,6 +246,7 @@ impl CoreLoop {
             key_file: parts.key_file,
             issuer_keys: issuers::Keys::default(),
             execs: parts.execs,
+            attended: HashMap::new(),
             orders: Orders::default(),
             origin: parts.origin,
             stopping: None,
@@ -582,10 +586,13 @@ impl CoreLoop {
                 Action::AskLogin { job, question } => self.ask_login(job, *question),
                 Action::Connect { address } => self.connect(address),
                 Action::Backup(backup) => self.back_up(*backup),
-                Action::AttendData { node, stream, volume, who, verb, declared } => {
-                    let attended = Attended { who, verb: verb.to_owned(), volume, declared };
-                    self.sockets.spawn(attend(self.execs.clone(), (node, stream), attended));
+                Action::AttendData { streams, volume, who, verb, declared } => {
+                    let attended = Attended { who, verb: verb.to_owned(), volume: volume.clone(), declared };
+                    let task = self.sockets.spawn(attend(self.execs.clone(), streams, attended));
+                    self.attended.retain(|_, task| !task.is_finished());
+                    self.attended.insert(volume, AbortOnDropHandle::new(task));
                 }
+                Action::EndData { volume } => drop(self.attended.remove(&volume)),
                 Action::OrderCertificate { job, order } => {
                     self.orders.begin(&self.sockets, job, *order, self.own.clone());
                 }
@@ -601,6 +608,10 @@ impl CoreLoop {
                 }
                 Action::Leader { is_leader, term, leader } => {
                     tracing::info!(is_leader, term, leader = ?leader, "leadership");
+                    if !is_leader {
+                        // The next leader begins it anew.
+                        self.attended.clear();
+                    }
                     self.standing.send_modify(|s| {
                         (s.is_leader, s.term, s.leader) = (is_leader, term, leader);
                     });

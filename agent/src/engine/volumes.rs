@@ -209,6 +209,6 @@ fn directory(volume: Volume) -> Result<PathBuf, String> {
 ///
 /// # Errors
 /// They are on different file systems, or on one that cannot do it.
-pub fn exchange(one: &std::path::Path, other: &std::path::Path) -> io::Result<()> {
+pub fn exchange(one: &Path, other: &Path) -> io::Result<()> {
     Ok(renameat_with(CWD, one, CWD, other, RenameFlags::EXCHANGE)?)
 }

@@ -22,7 +22,11 @@ use tokio::{
     time::{Instant, interval_at, timeout},
 };
 
-use super::{Cut, ToClient, restic::Restic, volume::set_aside};
+use super::{
+    Cut, ToClient,
+    restic::Restic,
+    volume::{aside, is_free, sync},
+};
 use crate::engine::{Attached, Engine, Output, VerifierId, exchange};
 
 /// Signs of life while restic says nothing, so that nobody takes it for forgotten.
@@ -53,10 +57,6 @@ struct Verifier {
 
 enum Step {
     List(Vec<Snapshot>),
-    /// Beside the volume, for a later restore.
-    Prepare {
-        snapshot: String,
-    },
     /// Of the directory; `None`: of what the hook writes.
     Backup(Option<PathBuf>),
     /// Into this new volume, which takes the place of the old one.
@@ -110,33 +110,22 @@ pub async fn prepare(engine: &Engine, work: &DataWork, container: Option<&str>) 
     let verifier =
         |(command, like): (String, &str)| Verifier { id: VerifierId::new(), command, like: like.to_owned() };
     let verifier = verify.zip(container).map(verifier);
-    let restic = Restic::of(work.order.as_ref().unwrap_or(&DataOrder::default())).map_err(Cut::Over)?;
-    if matches!(work.task, DataTask::List | DataTask::Restore { .. }) {
+    let restic = Restic::of(work.order.as_ref().unwrap_or(&DataOrder::default()))?;
+    if work.task == DataTask::List {
         // A node that lost its power in the middle of a backup has left its lock. Who may only read
         // leaves it there.
         let _ = restic.unlock().await;
     }
     let step = match &work.task {
-        DataTask::Inspect | DataTask::Create(_) | DataTask::Remove { .. } | DataTask::SetAside => {
-            return Err(Cut::Over("a volume has no snapshots of its own".into()));
-        }
-        DataTask::List => Step::List(restic.snapshots().await.map_err(Cut::Over)?),
+        DataTask::List => Step::List(restic.snapshots().await?),
         DataTask::Backup if work.hook.is_some() => Step::Backup(None),
         DataTask::Backup => {
-            let directory = engine.volume_directory(&volume).await.map_err(Cut::Over)?;
+            let directory = engine.volume_directory(&volume).await?;
             let missing = || Cut::Over(format!("this node has no volume {volume}"));
             Step::Backup(Some(directory.ok_or_else(missing)?))
         }
-        DataTask::Prepare { replace } => {
-            if !replace {
-                is_free(engine, &volume).await?;
-            }
-            Step::Prepare {
-                snapshot: choose(restic.snapshots().await.map_err(Cut::Over)?, LATEST, &volume)?.id,
-            }
-        }
         DataTask::Restore { snapshot, replace } => {
-            let found = choose(restic.snapshots().await.map_err(Cut::Over)?, snapshot, &volume)?;
+            let found = choose(restic.snapshots().await?, snapshot, &volume)?;
             let (id, snapshot) = (short(&found.id), found.id.clone());
             match (found.dump, work.hook.is_some()) {
                 (true, false) => {
@@ -156,10 +145,11 @@ pub async fn prepare(engine: &Engine, work: &DataWork, container: Option<&str>) 
                     if !replace {
                         is_free(engine, &volume).await?;
                     }
-                    Step::Files { snapshot, beside: set_aside(&volume), in_place: false.into() }
+                    Step::Files { snapshot, beside: aside(&volume), in_place: false.into() }
                 }
             }
         }
+        _ => return Err(Cut::Over("this is not done with snapshots".into())),
     };
     Ok(Ready { restic, volume, keep, step, verifier })
 }
@@ -175,26 +165,6 @@ fn choose(all: Vec<Snapshot>, wanted: &str, volume: &str) -> Result<Snapshot, Cu
     all.into_iter().rfind(fits).ok_or_else(missing)
 }
 
-/// The volume with what was prepared for another one.
-fn prepared(volume: &str) -> String {
-    format!("{volume}.moving")
-}
-
-/// Nothing is lost when something else takes a volume's place.
-async fn is_free(engine: &Engine, volume: &str) -> Result<(), Cut> {
-    let users = engine.users_of_volume(volume).await.map_err(Cut::Over)?.len();
-    let directory = engine.volume_directory(volume).await.map_err(Cut::Over)?;
-    let has_files = directory.is_some_and(|it| it.read_dir().is_ok_and(|mut files| files.next().is_some()));
-    let why = match (has_files, users) {
-        (false, 0) => return Ok(()),
-        (_, 0) => "has data".to_owned(),
-        (_, users) => format!("is in use by {users} running"),
-    };
-    Err(Cut::Over(format!(
-        "volume {volume} {why} on this node, and nothing was changed; --confirm {volume} replaces it"
-    )))
-}
-
 /// Does it. `hook`: what runs in the container for it.
 pub async fn work(
     engine: &Engine,
@@ -206,7 +176,7 @@ pub async fn work(
     match (step, hook) {
         (Step::List(snapshots), _) => answer(&to, snapshots).await,
         (Step::Backup(directory), hook) => {
-            restic.unlock().await.map_err(Cut::Over)?;
+            restic.unlock().await?;
             let to_verify = verifier.is_some();
             let mut made = match (directory, hook) {
                 (Some(directory), _) => {
@@ -229,22 +199,13 @@ pub async fn work(
             }
             answer(&to, &made).await
         }
-        (Step::Prepare { snapshot }, _) => {
-            let place = engine.make_volume(&prepared(volume)).await.map_err(Cut::Over)?;
-            patiently(&to, restic.update(snapshot, &place)).await?.map_err(Cut::Over)?;
-            answer(&to, &Restored { snapshot: snapshot.clone(), former: None, restarted: 0 }).await
-        }
         (Step::Files { snapshot, beside, in_place }, _) => {
-            let place = engine.make_volume(beside).await.map_err(Cut::Over)?;
-            let prepared = prepared(volume);
-            if let Some(copy) = engine.volume_directory(&prepared).await.map_err(Cut::Over)? {
-                let failed = |error| Cut::Over(format!("volume {prepared} cannot be used: {error}"));
-                exchange(&copy, &place).map_err(failed)?;
-                engine.remove_volume(&prepared).await.map_err(Cut::Over)?;
-            }
-            patiently(&to, restic.update(snapshot, &place)).await?.map_err(Cut::Over)?;
-            let old = engine.make_volume(volume).await.map_err(Cut::Over)?;
-            let users = engine.users_of_volume(volume).await.map_err(Cut::Over)?;
+            let place = engine.make_volume(beside).await?;
+            patiently(&to, restic.restore(snapshot, place.parent().unwrap_or(&place))).await??;
+            // Restic syncs nothing.
+            patiently(&to, sync(&place)).await??;
+            let old = engine.make_volume(volume).await?;
+            let users = engine.users_of_volume(volume).await?;
             let failed =
                 |error| Cut::Over(format!("the restored files could not take the volume's place: {error}"));
             exchange(&place, &old).map_err(failed)?;
@@ -254,6 +215,7 @@ pub async fn work(
             let own = engine.clone();
             let restarting = tokio::spawn(async move { own.restart(users).await });
             patiently(&to, restarting).await?.map_err(|error| Cut::Over(error.to_string()))?;
+            sync(&old).await?;
             let had_files = place.read_dir().is_ok_and(|mut files| files.next().is_some());
             let former = had_files.then(|| beside.clone());
             if !had_files {
@@ -262,7 +224,7 @@ pub async fn work(
             answer(&to, &Restored { snapshot: snapshot.clone(), former, restarted }).await
         }
         (Step::Dump { snapshot }, Some(hook)) => {
-            let process = restic.dump(snapshot, volume).map_err(Cut::Over)?;
+            let process = restic.dump(snapshot, volume)?;
             patiently(&to, feed(engine, restic, process, hook)).await?.map_err(|why| of_hook(&why))?;
             answer(&to, &Restored { snapshot: snapshot.clone(), former: None, restarted: 0 }).await
         }
@@ -315,7 +277,7 @@ async fn verify(
     engine.end_verifier(&verifier.id).await;
     match verified {
         Ok(said) => {
-            let snapshot = patiently(to, restic.verified(snapshot)).await?.map_err(Cut::Over)?;
+            let snapshot = patiently(to, restic.verified(snapshot)).await??;
             Ok(BackedUp { snapshot, verified: Some(said), ..made })
         }
         Err(why) => {
@@ -339,7 +301,7 @@ async fn back_up(
     process: Result<Child, String>,
     to: &ToClient<'_>,
 ) -> Result<BackedUp, Cut> {
-    let mut process = process.map_err(Cut::Over)?;
+    let mut process = process?;
     let heard = follow(process.stdout.take(), process.stderr.take(), to).await?;
     end(restic, process, heard).await
 }
@@ -351,7 +313,7 @@ async fn back_up_output(
     hook: &mut Attached,
     to: &ToClient<'_>,
 ) -> Result<BackedUp, Cut> {
-    let mut process = process.map_err(Cut::Over)?;
+    let mut process = process?;
     let (stdout, stderr) = (process.stdout.take(), process.stderr.take());
     let input = process.stdin.take().ok_or_else(|| Cut::Over("restic reads nothing".into()))?;
     let mut fed = Fed { process, input };
@@ -369,7 +331,7 @@ async fn back_up_output(
                 return Ok(fed.process);
             }
         }
-        let code = engine.exit_code(id).await.map_err(Cut::Over)?;
+        let code = engine.exit_code(id).await?;
         if code != 0 || !some {
             let how =
                 if code == 0 { "wrote nothing".to_owned() } else { format!("ended with exit code {code}") };
@@ -407,7 +369,7 @@ async fn follow(
                 _ => {}
             }
         }
-        Ok(made)
+        Ok::<_, Cut>(made)
     };
     let mut complaint = Vec::new();
     let (made, _) = tokio::join!(reading, stderr.read_to_end(&mut complaint));

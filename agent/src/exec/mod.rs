@@ -6,12 +6,12 @@
 //! that it has. What it left in its session is ended with it.
 
 mod data;
-mod difference;
 mod files;
 mod images;
 mod ports;
 mod program;
 mod restic;
+mod transfer;
 mod volume;
 
 use std::{
@@ -74,6 +74,12 @@ enum Cut {
     /// Nobody is there who could hear why.
     Gone,
     Over(String),
+}
+
+impl From<String> for Cut {
+    fn from(why: String) -> Self {
+        Self::Over(why)
+    }
 }
 
 impl Execs {
@@ -149,7 +155,7 @@ impl Execs {
         match &exec.work {
             Work::Run(program) => {
                 // Not given up half-way: what runs has to be known to be ended.
-                let attached = engine.attach(&container, program).await.map_err(Cut::Over)?;
+                let attached = engine.attach(&container, program).await?;
                 let id = attached.id.clone();
                 let code = self.within(bounds, program::talk(engine, program, attached, from, to)).await;
                 engine.end(&container, &id).await;
@@ -177,7 +183,7 @@ impl Execs {
     ) -> Result<i64, Cut> {
         let engine = &self.engine;
         if !work.task.needs_repository() {
-            return self.within(bounds, self.manage(work, to)).await;
+            return self.within(bounds, self.manage(work, from, to)).await;
         }
         let is_verified = work.order.as_ref().is_some_and(|order| order.verify.is_some());
         let container = if is_verified || work.hook.is_some() { Some(container?) } else { None };
@@ -186,7 +192,7 @@ impl Execs {
             Some((hook, container)) => {
                 // Not given up half-way, as any other command.
                 let program = data::program(hook, &work.task);
-                let attached = engine.attach(&container, &program).await.map_err(Cut::Over)?;
+                let attached = engine.attach(&container, &program).await?;
                 Some((container, attached))
             }
             None => None,
@@ -208,16 +214,26 @@ impl Execs {
         done
     }
 
-    /// Makes, shows or removes a volume; the managers hear which ones there are.
-    async fn manage(&self, work: &DataWork, to: ToClient<'_>) -> Result<i64, Cut> {
-        let name = work.order.as_ref().map_or("", |order| &order.volume);
-        let facts = volume::manage(&self.engine, self.ours, name, &work.task).await.map_err(Cut::Over)?;
+    /// Makes, shows, copies or removes a volume; the managers hear which ones there are.
+    async fn manage(&self, work: &DataWork, from: FromClient<'_>, to: ToClient<'_>) -> Result<i64, Cut> {
+        let (engine, name) = (&self.engine, work.order.as_ref().map_or("", |order| &order.volume));
+        let mut facts = None;
+        match work.task {
+            DataTask::Send { last } => transfer::send(engine, name, last, (from, to)).await?,
+            DataTask::Receive { replace, last } => {
+                transfer::receive(engine, name, (replace, last), (from, to)).await?;
+            }
+            _ => facts = Some(volume::manage(engine, self.ours, name, &work.task).await?),
+        }
         if !work.task.is_read()
-            && let Ok(names) = self.engine.volume_names().await
+            && let Ok(names) = engine.volume_names().await
         {
             let _ = self.events.send(Event::EngineVolumes(names)).await;
         }
-        data::answer(&to, &facts).await
+        match facts {
+            Some(facts) => data::answer(&to, &facts).await,
+            None => Ok(0),
+        }
     }
 
     /// Does something until it is done or cut.
@@ -270,6 +286,7 @@ impl FromClient<'_> {
 }
 
 /// The way to the client.
+#[derive(Clone, Copy)]
 struct ToClient<'a> {
     frames: &'a mpsc::Sender<Frame>,
     quiet: &'a Quiet,

@@ -6,8 +6,6 @@ use model::volume::{DataOrder, Snapshot};
 use serde::Deserialize;
 use tokio::process::{Child, Command};
 
-use super::difference;
-
 /// What a repository's secret may set, whole or as a beginning. Others could have restic run programs, as root.
 const VARIABLES: [&str; 10] = [
     "RESTIC_REPOSITORY",
@@ -31,8 +29,6 @@ const VERIFIED: &str = "verified";
 const MAX_SAID: usize = 1_000;
 /// How often it says how far it is, in times a second.
 const PROGRESS: &str = "0.1";
-/// Files that one restic is asked for by name; a path has 4 KiB at most, and arguments 2 MiB.
-const MAX_INCLUDED: usize = 400;
 
 /// A repository that can be asked.
 pub struct Restic {
@@ -142,31 +138,6 @@ impl Restic {
         self.ask(&["restore", snapshot, "--target", below]).await.map(drop)
     }
 
-    /// Brings a directory to what it is in a snapshot. Only files that differ in size, time, owner
-    /// or rights are read from the repository. Newer versions of restic do that themselves; Debian
-    /// 12 has 0.14.
-    ///
-    /// # Errors
-    /// Not all of it came; in words.
-    pub async fn update(&self, snapshot: &str, directory: &Path) -> Result<(), String> {
-        let parent = directory.parent().unwrap_or(directory);
-        if directory.read_dir().is_ok_and(|mut files| files.next().is_none()) {
-            return self.restore(snapshot, parent).await;
-        }
-        let listed = self.ask(&["ls", "--json", snapshot]).await?;
-        let below = parent.to_owned();
-        let apart = tokio::task::spawn_blocking(move || difference::remove(&listed, &below)).await;
-        let apart = apart.map_err(|error| error.to_string())??;
-        let target = parent.to_str().ok_or("the volume's directory is no text")?;
-        for paths in apart.files.chunks(MAX_INCLUDED) {
-            let mut args = vec!["restore", snapshot, "--target", target];
-            args.extend(paths.iter().flat_map(|path| ["--include", path]));
-            self.ask(&args).await?;
-        }
-        let settled = tokio::task::spawn_blocking(move || apart.settle()).await;
-        settled.map_err(|error| error.to_string())?
-    }
-
     /// Begins to write what a hook once wrote.
     ///
     /// # Errors
@@ -205,7 +176,7 @@ impl Restic {
     }
 
     /// Forgets all but the newest snapshots of each kind, and what only the others needed: copies
-    /// of files, as of a move, take no dump's place.
+    /// of files take no dump's place.
     ///
     /// # Errors
     /// Why they are still there.

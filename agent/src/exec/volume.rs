@@ -1,13 +1,19 @@
 //! Volumes as such: what the engine knows of them, their beginning and their end.
 
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::{
+    fs::File,
+    io,
+    path::{Path, PathBuf},
+    time::{SystemTime, UNIX_EPOCH},
+};
 
 use model::volume::{DataTask, VolumeFacts};
+use rustix::fs::syncfs;
 
 use crate::engine::{Engine, Ours, exchange, is_mounted};
 
 /// The volume that gets what has been in another one until now.
-pub fn set_aside(volume: &str) -> String {
+pub fn aside(volume: &str) -> String {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
     format!("{volume}.before-{now}")
 }
@@ -44,20 +50,55 @@ pub async fn manage(engine: &Engine, ours: Ours, name: &str, task: &DataTask) ->
             engine.remove_volume(name).await?;
             Ok(known)
         }
-        DataTask::SetAside => {
-            let Some(known) = known else { return Ok(VolumeFacts::default()) };
-            let users = engine.users_of_volume(name).await?;
-            if !users.is_empty() {
-                return Err(format!("volume {name} is in use on this node by {} running", users.len()));
-            }
-            let old = engine.volume_directory(name).await?.ok_or_else(missing)?;
-            if known.has_files != Some(false) {
-                let new = engine.make_volume(&set_aside(name)).await?;
-                exchange(&new, &old)
-                    .map_err(|error| format!("volume {name} cannot be set aside: {error}"))?;
-            }
-            Ok(known)
-        }
+        DataTask::SetAside => set_aside(engine, name).await.map(|()| known.unwrap_or_default()),
         _ => known.ok_or_else(missing),
     }
+}
+
+/// Keeps a volume's data under another name, if it has any.
+pub async fn set_aside(engine: &Engine, name: &str) -> Result<(), String> {
+    is_unused(engine, name).await?;
+    match with_files(engine, name).await? {
+        Some(files) => put_in_place(engine, &files, &aside(name)).await,
+        None => Ok(()),
+    }
+}
+
+/// Makes a directory the contents of a volume, and what the volume had the directory's.
+pub async fn put_in_place(engine: &Engine, files: &Path, name: &str) -> Result<(), String> {
+    let place = engine.make_volume(name).await?;
+    exchange(files, &place).map_err(|error| format!("volume {name} does not take the files: {error}"))?;
+    sync(&place).await
+}
+
+/// Returns when all that was done on a directory's file system survives a power cut.
+pub async fn sync(directory: &Path) -> Result<(), String> {
+    let path = directory.to_owned();
+    let synced = tokio::task::spawn_blocking(move || io::Result::Ok(syncfs(File::open(path)?)?)).await;
+    synced.map_err(io::Error::from).flatten().map_err(|error| format!("{}: {error}", directory.display()))
+}
+
+/// Fails while containers run with a volume.
+pub async fn is_unused(engine: &Engine, name: &str) -> Result<(), String> {
+    match engine.users_of_volume(name).await?.len() {
+        0 => Ok(()),
+        users => Err(format!("volume {name} is in use on this node by {users} running")),
+    }
+}
+
+/// Fails unless nothing is lost when something else takes a volume's place.
+pub async fn is_free(engine: &Engine, name: &str) -> Result<(), String> {
+    let why = match (with_files(engine, name).await?, engine.users_of_volume(name).await?.len()) {
+        (None, 0) => return Ok(()),
+        (_, 0) => "has data".to_owned(),
+        (_, users) => format!("is in use by {users} running"),
+    };
+    Err(format!("volume {name} {why} on this node, and nothing was changed; --confirm {name} replaces it"))
+}
+
+/// The directory of a volume that is there and not empty.
+async fn with_files(engine: &Engine, name: &str) -> Result<Option<PathBuf>, String> {
+    let Some(directory) = engine.volume_directory(name).await? else { return Ok(None) };
+    let mut files = directory.read_dir().map_err(|error| format!("volume {name}: {error}"))?;
+    Ok(files.next().map(|_| directory))
 }

@@ -146,13 +146,12 @@ pub enum Action {
         /// `host:port`.
         address: String,
     },
-    /// Be the client of work on a volume's data that nobody waits for: take the stream that the
-    /// node opens, and say with a [`NoteExec`](model::request::Request::NoteExec) how it ended.
+    /// Be the client of work on a volume's data that nobody waits for: take the streams that nodes
+    /// open, and say with a [`NoteExec`](model::request::Request::NoteExec) how it ended. Work on
+    /// the same volume that was attended until now ends, as by [`EndData`](Self::EndData).
     AttendData {
-        /// Who opens the stream.
-        node: NodeId,
-        /// Its number.
-        stream: u64,
+        /// Who opens a stream, and its number. Of two, each gets the data that the other sends.
+        streams: Vec<(NodeId, u64)>,
         /// The volume's name.
         volume: String,
         /// Who asked for it: this member.
@@ -161,6 +160,11 @@ pub enum Action {
         verb: &'static str,
         /// See [`ExecEnd::declared`](model::request::ExecEnd::declared).
         declared: bool,
+    },
+    /// Close the streams of attended work, and say nothing of its end.
+    EndData {
+        /// The volume's name.
+        volume: String,
     },
     /// Order a certificate by ACME, with a limit on time, and report [`Event::CertificateOrdered`](crate::Event::CertificateOrdered);
     /// before that [`Event::Challenged`](crate::Event::Challenged) if the authority wants to see who has the hosts.

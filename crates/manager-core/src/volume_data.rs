@@ -18,6 +18,8 @@ use crate::{Manager, admit::not_found, exec::Opening};
 
 /// Since which version of the conversation agents back up volumes.
 const SINCE: u32 = 11;
+/// The same for the steps of a move.
+const MOVES_SINCE: u32 = 13;
 
 fn conflict(message: String) -> ApiError {
     ApiError::new(ErrorCode::Conflict, message)
@@ -52,8 +54,9 @@ impl Manager {
             None => self.node_with(volume, work)?,
         };
         let node = self.node_name(on);
+        let since = if work.task.is_for_managers() { MOVES_SINCE } else { SINCE };
         match self.agent_of(Some(on)) {
-            Some((_, open)) if open.protocol >= SINCE => {}
+            Some((_, open)) if open.protocol >= since => {}
             Some(_) => {
                 return Err(conflict(format!(
                     "the agent of node \"{node}\" is too old for this: upgrade it"
@@ -184,7 +187,7 @@ impl Manager {
         let secret = self.store.item(ItemKind::Secret, name).ok_or_else(|| not_found("secret", name))?;
         let repository = self.unseal(secret, secret.newest().number);
         let repository = repository.map_err(|error| conflict(format!("secret {name}: {error}")))?;
-        // Copies that somebody asked for, or that a move makes, remove no others.
+        // Copies that somebody asked for remove no others.
         let DataOrder { keep, verify, .. } = work.order.take().unwrap_or_default();
         work.order = Some(DataOrder { volume: volume.to_owned(), repository, keep, verify });
         Ok(exec)

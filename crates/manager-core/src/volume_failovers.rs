@@ -9,14 +9,12 @@ use std::{collections::BTreeMap, time::Duration};
 
 use control::failover::{self, Lost};
 use model::{
-    command::Command,
     id::NodeId,
-    node::NodeState,
     time::Instant,
-    volume::{MoveStep, Snapshot, VolumeFailover, VolumeMove},
+    volume::{MoveStep, Snapshot, Volume, VolumeFailover, VolumeMove},
 };
 
-use crate::{Manager, proposal::Purpose};
+use crate::Manager;
 
 /// A node that could not take a volume over is asked again after so long.
 const AGAIN: Duration = Duration::from_secs(600);
@@ -40,7 +38,8 @@ impl Manager {
         failovers.any = !lost.is_empty();
         failovers.failed.retain(|_, until| *until > now);
         let failed: Vec<(String, NodeId)> = failovers.failed.keys().cloned().collect();
-        let is_due = |lost: &Lost| lost.due <= time && self.volume(&lost.volume).is_some();
+        let rests = |volume: &Volume| !volume.spec.moving.as_deref().is_some_and(VolumeMove::is_under_way);
+        let is_due = |lost: &Lost| lost.due <= time && self.volume(&lost.volume).is_some_and(rests);
         let successor = |lost: Lost| {
             let tried = failed.iter().filter(|(volume, _)| *volume == lost.volume);
             let tried: Vec<NodeId> = tried.map(|(_, node)| *node).collect();
@@ -50,9 +49,6 @@ impl Manager {
         let next = lost.into_iter().filter(is_due).find_map(successor);
         let Some((to, lost)) = next.filter(|_| self.other_version().is_none()) else { return };
         let Lost { service, volume, node: from, since, .. } = lost;
-        if let Some(lead) = &mut self.lead {
-            lead.volume_plans.lost(&volume);
-        }
         let moving = VolumeMove {
             from,
             to,
@@ -65,18 +61,7 @@ impl Manager {
         };
         let names = [from, to].map(|node| self.node_name(node));
         self.warn(format!("node {} takes volume {volume} over from node {}", names[1], names[0]));
-        self.propose_own(Command::MoveVolume { volume, moving: Box::new(moving) }, Purpose::VolumeMove);
-    }
-
-    /// Why a failover ends before its time: the lost node is back and has all of the data, or the
-    /// other one is lost too.
-    pub(crate) fn ends_failover(&self, moving: &VolumeMove) -> Option<String> {
-        moving.failover.as_ref()?;
-        let is = |id: NodeId, state| self.store.node(id).is_some_and(|node| node.state == state);
-        if is(moving.from, NodeState::Ready) {
-            return Some(format!("node {} is back", self.node_name(moving.from)));
-        }
-        (!is(moving.to, NodeState::Ready)).then(|| format!("node {} was lost too", self.node_name(moving.to)))
+        self.note_move(volume, moving);
     }
 
     /// Chooses among the backups that the other node sees.

@@ -2,47 +2,55 @@
 //! each is in the log before the next one begins: whoever leads next goes on there, and no service
 //! stays stopped because somebody's `orchctl` has gone.
 //!
-//! The data goes through the repository. A first copy is made and unpacked while the services run,
-//! so that they are away only while what has changed since is copied. The node that has the data
-//! keeps it: whatever fails, they start there again.
+//! The data goes from node to node through the leader. It is copied twice while the services run,
+//! so that they are away only while the last changes are copied. The node that has the data keeps
+//! it: whatever fails, they start there again. Moves of different volumes go on side by side.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use model::{
     command::Command,
-    exec::MAX_LIFE,
     id::{NodeId, ServiceId},
-    identity::Identity,
+    node::NodeState,
     request::{ApiError, ErrorCode, ExecEnd},
     service::{Mode, Service},
     time::Instant,
-    volume::{DataTask, DataWork, LATEST, MoveStep, UsedBackup, VolumeMove},
+    volume::{DataTask, DataWork, MoveStep, UsedBackup, VolumeMove, copy_of},
 };
 
-use crate::{Manager, admit::not_found, proposal::Purpose, volume_failovers::Failovers};
+use crate::{
+    Action, Manager, admit::not_found, exec::Opening, proposal::Purpose, volume_failovers::Failovers,
+};
 
 const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// The same while services are stopped for a move.
+const LOOK_OFTEN: Duration = Duration::from_millis(25);
 /// How long a node may not be ready for a step: agents come back after a change of leaders.
 const PATIENCE: Duration = Duration::from_secs(120);
 /// How long services may take to stop; longer than any grace that makes sense.
 const STOPS_WITHIN: Duration = Duration::from_secs(1_800);
 
-/// What a leader knows of the move that is under way.
+/// What a leader knows of the moves that are under way.
 #[derive(Default)]
 pub(crate) struct VolumeMoves {
     look_at: Instant,
-    any: bool,
+    /// By the names of their volumes.
+    steps: BTreeMap<String, Step>,
     /// What became of failovers, and of services that wait for one.
     pub(crate) failovers: Failovers,
-    /// The step that a node works on.
-    begun: Option<MoveStep>,
-    /// Since when the present step cannot begin, or not end.
-    waits_since: Option<Instant>,
+}
+
+/// The present step of a move.
+struct Step {
+    which: MoveStep,
+    since: Instant,
+    /// What nodes are doing for it, as the audit calls it.
+    begun: Option<&'static str>,
 }
 
 impl VolumeMoves {
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
-        (self.any || self.failovers.any).then_some(self.look_at)
+        (!self.steps.is_empty() || self.failovers.any).then_some(self.look_at)
     }
 }
 
@@ -50,26 +58,15 @@ fn used(moving: &VolumeMove) -> Option<&UsedBackup> {
     moving.failover.as_ref()?.backup.as_ref()
 }
 
-/// Which node does what in the present step; `None`: the services stop.
-fn work_of(moving: &VolumeMove) -> Option<(NodeId, DataTask)> {
+/// The step after the present one.
+fn next(moving: &VolumeMove) -> MoveStep {
     match moving.step {
-        MoveStep::Copy | MoveStep::CopyRest => Some((moving.from, DataTask::Backup)),
-        MoveStep::Prepare => Some((moving.to, DataTask::Prepare { replace: moving.replace })),
-        MoveStep::Choose => Some((moving.to, DataTask::List)),
-        MoveStep::Restore | MoveStep::Fill => Some((moving.to, restoring(moving))),
-        MoveStep::Stop | MoveStep::Done => None,
-    }
-}
-
-/// What the other node does to get the data.
-fn restoring(moving: &VolumeMove) -> DataTask {
-    match used(moving) {
-        None => DataTask::Restore { snapshot: LATEST.into(), replace: moving.replace },
-        // A database that reads a dump begins empty, whatever was there.
-        Some(UsedBackup { dump: true, .. }) if moving.step == MoveStep::Restore => DataTask::SetAside,
-        Some(UsedBackup { snapshot, .. }) => {
-            DataTask::Restore { snapshot: snapshot.clone(), replace: moving.replace }
-        }
+        MoveStep::Copy => MoveStep::CatchUp,
+        MoveStep::CatchUp => MoveStep::Stop,
+        MoveStep::Stop => MoveStep::CopyRest,
+        MoveStep::Choose => MoveStep::Restore,
+        MoveStep::Restore if used(moving).is_some_and(|backup| backup.dump) => MoveStep::Fill,
+        MoveStep::CopyRest | MoveStep::Restore | MoveStep::Fill | MoveStep::Done => MoveStep::Done,
     }
 }
 
@@ -110,6 +107,12 @@ impl Manager {
                         self.node_name(to)
                     )));
                 }
+                if let Some(taken) = self.volume(&copy_of(&volume)).map(|taken| &taken.spec) {
+                    let (name, service) = (&taken.name, &taken.service);
+                    return Err(conflict(format!(
+                        "its copy would be in volume {name}, which is {service}'s"
+                    )));
+                }
                 self.not_frozen([from, to].into_iter(), "Move it afterwards")?;
                 self.users_of_move(&volume).map_err(conflict)?;
                 let (step, services, problem) = (MoveStep::Copy, Vec::new(), String::new());
@@ -135,82 +138,124 @@ impl Manager {
         Ok(all?.into_iter().filter(|(_, count)| *count > 0).collect())
     }
 
-    fn under_way(&self) -> Option<(String, VolumeMove)> {
-        let mut volumes = self.store.cluster()?.volumes.iter();
-        volumes.find_map(|volume| {
-            let moving = volume.spec.moving.as_deref().filter(|moving| moving.is_under_way())?;
-            Some((volume.spec.name.clone(), moving.clone()))
-        })
+    fn under_way(&self) -> BTreeMap<String, VolumeMove> {
+        let volumes = self.store.cluster().into_iter().flat_map(|cluster| cluster.volumes.iter());
+        let moves = volumes.filter_map(|volume| Some((&volume.spec.name, volume.spec.moving.as_deref()?)));
+        let moves = moves.filter(|(_, moving)| moving.is_under_way());
+        moves.map(|(volume, moving)| (volume.clone(), moving.clone())).collect()
     }
 
-    /// Whether a volume is on its way: no other backup begins then, so that its services wait for
-    /// none.
+    /// Whether a volume is on its way: no backup begins then, so that its services wait for none.
     pub(crate) fn moves_volume(&self) -> bool {
-        self.lead.as_ref().is_some_and(|lead| lead.volume_moves.any)
+        self.lead.as_ref().is_some_and(|lead| !lead.volume_moves.steps.is_empty())
     }
 
-    /// Takes the next step of a move, if it is time for it.
+    /// Takes the next step of each move, if it is time for it.
     pub(crate) fn move_volumes(&mut self) {
         let now = self.now.mono;
         if self.lead.as_ref().is_none_or(|lead| lead.volume_moves.look_at > now) {
             return;
         }
         let under_way = self.under_way();
-        let Some(lead) = &mut self.lead else { return };
-        (lead.volume_moves.look_at, lead.volume_moves.any) = (now + LOOK_EVERY, under_way.is_some());
-        if under_way.is_none() {
-            (lead.volume_moves.begun, lead.volume_moves.waits_since) = (None, None);
-        }
         // Before what was noted last is applied, a step would be taken twice.
-        if self.proposals.any(|purpose| matches!(purpose, Purpose::VolumeMove)) {
+        let is_noting = self.proposals.any(|purpose| matches!(purpose, Purpose::VolumeMove));
+        let Some(moves) = self.lead.as_mut().map(|lead| &mut lead.volume_moves) else { return };
+        let is_urgent = is_noting || under_way.values().any(|moving| moving.step == MoveStep::Stop);
+        moves.look_at = now + if is_urgent { LOOK_OFTEN } else { LOOK_EVERY };
+        if is_noting {
             return;
         }
-        let Some((volume, moving)) = under_way else { return self.begin_failover() };
-        if let Some(why) = self.ends_failover(&moving) {
-            return self.step_is_over(&volume, moving, Some(why));
+        let is_over = |volume: &String, step: &mut Step| {
+            under_way.get(volume).is_none_or(|moving| moving.step != step.which)
+        };
+        let over: Vec<_> = moves.steps.extract_if(.., is_over).collect();
+        for (volume, _) in over.into_iter().filter(|(_, step)| step.begun.is_some()) {
+            self.act(Action::EndData { volume });
         }
-        match work_of(&moving) {
-            Some((node, task)) => self.work_for_move(&volume, moving, node, task),
-            None => match (self.started(&volume), self.stops(&moving)) {
-                (None, Some(why)) => self.wait_for_move(&volume, moving, STOPS_WITHIN, why),
-                (problem, _) => self.step_is_over(&volume, moving, problem),
-            },
-        }
+        self.begin_failover();
+        under_way.into_iter().for_each(|(volume, moving)| self.take_step(&volume, moving));
     }
 
-    fn work_for_move(&mut self, volume: &str, moving: VolumeMove, node: NodeId, task: DataTask) {
-        // One at a time has the repository.
-        let Some(lead) = self.lead.as_ref().filter(|lead| !lead.volume_plans.is_busy()) else { return };
-        if lead.volume_moves.begun == Some(moving.step) {
-            return;
-        }
-        // Its files, whatever its declaration says; a dump is read as it was when it was verified.
-        let reads = self.plan(volume).filter(|_| moving.step == MoveStep::Fill);
-        let hook = Some(reads.and_then(|plan| plan.verify.clone()).unwrap_or_default());
-        let work = DataWork { task, node: Some(node.to_string()), hook, order: None };
-        let (now, step) = (self.now.mono, moving.step);
-        match self.begin_data(volume, work) {
-            Err(error) => {
-                // Its service has to start first, when the lease of the lost node has ended.
-                let patience = if step == MoveStep::Fill { STOPS_WITHIN } else { PATIENCE };
-                self.wait_for_move(volume, moving, patience, error.message);
-            }
-            Ok(()) => {
-                let Some(lead) = &mut self.lead else { return };
-                lead.volume_plans.begun(volume, now + MAX_LIFE);
-                lead.volume_moves.begun = Some(step);
-            }
-        }
-    }
-
-    /// Gives a move up when it has waited too long.
-    fn wait_for_move(&mut self, volume: &str, moving: VolumeMove, patience: Duration, why: String) {
-        let now = self.now.mono;
+    fn take_step(&mut self, volume: &str, moving: VolumeMove) {
         let Some(lead) = &mut self.lead else { return };
-        let since = *lead.volume_moves.waits_since.get_or_insert(now);
-        if since + patience <= now {
-            self.step_is_over(volume, moving, Some(why));
+        let new = Step { which: moving.step, since: self.now.mono, begun: None };
+        let step = lead.volume_moves.steps.entry(volume.to_owned()).or_insert(new);
+        let (since, is_begun) = (step.since, step.begun.is_some());
+        if lead.volume_plans.ended(volume) {
+            self.act(Action::EndData { volume: volume.to_owned() });
         }
+        if let Some(why) = self.ends_early(&moving) {
+            return self.step_is_over(volume, moving, Some(why));
+        }
+        let waits = match moving.step {
+            _ if is_begun => None,
+            MoveStep::Stop => match (self.started(volume), self.stops(&moving)) {
+                (None, Some(why)) => Some(why),
+                (problem, _) => return self.step_is_over(volume, moving, problem),
+            },
+            _ => self.begin_step(volume, &moving).err().map(|error| error.message),
+        };
+        // Before a dump is read its service has to start, when the lease of the lost node has ended.
+        let is_slow = matches!(moving.step, MoveStep::Stop | MoveStep::Fill);
+        if waits.is_some() && since + if is_slow { STOPS_WITHIN } else { PATIENCE } <= self.now.mono {
+            self.step_is_over(volume, moving, waits);
+        }
+    }
+
+    /// Why a move ends before its time: one of its nodes is lost, or the lost node of a failover is
+    /// back with all of the data.
+    fn ends_early(&self, moving: &VolumeMove) -> Option<String> {
+        let is_ready = |id: NodeId| self.store.node(id).is_some_and(|node| node.state == NodeState::Ready);
+        let (node, what) = match (is_ready(moving.from), &moving.failover) {
+            (true, Some(_)) => (moving.from, "is back"),
+            (false, None) => (moving.from, "was lost"),
+            _ if !is_ready(moving.to) => (moving.to, "was lost"),
+            _ => return None,
+        };
+        Some(format!("node {} {what}", self.node_name(node)))
+    }
+
+    fn begin_step(&mut self, volume: &str, moving: &VolumeMove) -> Result<(), ApiError> {
+        // A backup that forgets old snapshots has the repository to itself.
+        let reads_backups = moving.step == MoveStep::Choose || used(moving).is_some();
+        if reads_backups && self.lead.as_ref().is_some_and(|lead| lead.volume_plans.is_busy()) {
+            return Ok(());
+        }
+        let work = self.work_of(volume, moving)?;
+        let verb = work.last().map(|opening| opening.exec.work.verb());
+        self.attend(volume, work, false)?;
+        if let Some(step) = self.lead.as_mut().and_then(|lead| lead.volume_moves.steps.get_mut(volume)) {
+            step.begun = verb;
+        }
+        Ok(())
+    }
+
+    /// Which node does what in the present step.
+    fn work_of(&self, volume: &str, moving: &VolumeMove) -> Result<Vec<Opening>, ApiError> {
+        let &VolumeMove { from, to, replace, step, .. } = moving;
+        // A dump is read as it was when it was verified.
+        let hook = self.plan(volume).filter(|_| step == MoveStep::Fill).and_then(|plan| plan.verify.clone());
+        let on = |node: NodeId, task| {
+            let (node, hook) = (Some(node.to_string()), hook.clone());
+            self.open_data(volume, DataWork { task, node, hook, order: None })
+        };
+        let task = match (step, used(moving)) {
+            (MoveStep::Copy | MoveStep::CatchUp | MoveStep::CopyRest, _) => {
+                let last = step == MoveStep::CopyRest;
+                return Ok(vec![
+                    on(from, DataTask::Send { last })?,
+                    on(to, DataTask::Receive { replace, last })?,
+                ]);
+            }
+            (MoveStep::Choose, _) => DataTask::List,
+            // A database that reads a dump begins empty, whatever was there.
+            (MoveStep::Restore, Some(UsedBackup { dump: true, .. })) => DataTask::SetAside,
+            (MoveStep::Restore | MoveStep::Fill, Some(UsedBackup { snapshot, .. })) => {
+                DataTask::Restore { snapshot: snapshot.clone(), replace }
+            }
+            _ => return Err(conflict("it was begun by another version".into())),
+        };
+        Ok(vec![on(to, task)?])
     }
 
     /// That somebody has started a service which uses a volume.
@@ -229,58 +274,39 @@ impl Manager {
         Some(format!("service {} does not stop", service.spec.name))
     }
 
-    /// A node has ended what it did with a volume's data. Returns whether that was for a move.
-    pub(crate) fn move_went_on(&mut self, end: &ExecEnd) -> bool {
-        let Some((volume, mut moving)) = self.under_way().filter(|(volume, _)| *volume == end.task) else {
-            return false;
-        };
-        let Some(lead) = self.lead.as_mut().filter(|_| matches!(end.who, Identity::Manager(_))) else {
-            return false;
-        };
-        // A lost node's last backup may end long after it.
-        let is_it = work_of(&moving).is_some_and(|(_, task)| task.verb() == end.verb);
-        if lead.volume_moves.begun != Some(moving.step) || !is_it {
-            return false;
+    /// Work on a volume that this manager asked for has ended.
+    pub(crate) fn move_went_on(&mut self, end: &ExecEnd) {
+        let volume = &end.task;
+        let Some(mut moving) = self.under_way().remove(volume) else { return };
+        let step = self.lead.as_mut().and_then(|lead| lead.volume_moves.steps.get_mut(volume));
+        let step = step.filter(|step| step.which == moving.step);
+        if step.and_then(|step| step.begun.take_if(|verb| *verb == end.verb)).is_none() {
+            return;
         }
-        let needs_rest =
-            moving.failover.is_none() && matches!(moving.step, MoveStep::CopyRest | MoveStep::Restore);
-        let problem = match end.done {
-            true if needs_rest => self.started(&volume),
-            true if moving.step == MoveStep::Choose => {
-                self.choose_backup(&volume, &mut moving, &end.snapshots).err()
-            }
-            true => None,
-            false => Some(end.outcome.clone()),
+        let problem = match moving.step {
+            _ if !end.done => Some(end.outcome.clone()),
+            MoveStep::CopyRest => self.started(volume),
+            MoveStep::Choose => self.choose_backup(volume, &mut moving, &end.snapshots).err(),
+            MoveStep::CatchUp => self.users_of_move(volume).map(|users| moving.services = users).err(),
+            _ => None,
         };
-        self.step_is_over(&volume, moving, problem);
-        true
+        self.step_is_over(volume, moving, problem);
     }
 
     fn step_is_over(&mut self, volume: &str, mut moving: VolumeMove, problem: Option<String>) {
-        let stopping =
-            if moving.step == MoveStep::Prepare { self.users_of_move(volume) } else { Ok(Vec::new()) };
-        let (services, problem) = match (stopping, problem) {
-            (_, Some(problem)) | (Err(problem), None) => (Vec::new(), problem),
-            (Ok(services), None) => (services, String::new()),
-        };
-        moving.services.extend(services);
-        moving.step = match moving.step {
-            _ if !problem.is_empty() => MoveStep::Done,
-            MoveStep::Copy => MoveStep::Prepare,
-            MoveStep::Prepare => MoveStep::Stop,
-            MoveStep::Stop => MoveStep::CopyRest,
-            MoveStep::CopyRest | MoveStep::Choose => MoveStep::Restore,
-            MoveStep::Restore if used(&moving).is_some_and(|backup| backup.dump) => MoveStep::Fill,
-            MoveStep::Restore | MoveStep::Fill | MoveStep::Done => MoveStep::Done,
-        };
-        if moving.failover.is_some() && !problem.is_empty() {
+        moving.step = if problem.is_some() { MoveStep::Done } else { next(&moving) };
+        if moving.failover.is_some() && problem.is_some() {
             self.failover_failed(volume, moving.to);
         }
-        moving.problem = problem;
-        let (volume, moving) = (volume.to_owned(), Box::new(moving));
-        self.propose_own(Command::MoveVolume { volume, moving }, Purpose::VolumeMove);
+        moving.problem = problem.unwrap_or_default();
+        self.note_move(volume.to_owned(), moving);
+    }
+
+    /// Proposes the next step of a move, and takes it soon.
+    pub(crate) fn note_move(&mut self, volume: String, moving: VolumeMove) {
+        self.propose_own(Command::MoveVolume { volume, moving: Box::new(moving) }, Purpose::VolumeMove);
         if let Some(lead) = &mut self.lead {
-            (lead.volume_moves.begun, lead.volume_moves.waits_since) = (None, None);
+            lead.volume_moves.look_at = self.now.mono + LOOK_OFTEN;
         }
     }
 }

@@ -12,7 +12,9 @@ use model::{
     cluster::Object,
     command::Command,
     exec::{Exec, MAX_LIFE, Work},
+    id::NodeId,
     identity::Identity,
+    node::NodeState,
     request::{ApiError, ErrorCode, ExecEnd, Request},
     session::ManagerMessage,
     time::Instant,
@@ -20,7 +22,7 @@ use model::{
     volume::{BackupPlan, DataTask, DataWork, Volume},
 };
 
-use crate::{Action, Manager, proposal::Purpose};
+use crate::{Action, Manager, exec::Opening, proposal::Purpose};
 
 /// Schedules have minutes.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
@@ -33,24 +35,21 @@ pub(crate) struct VolumePlans {
     look_at: Instant,
     /// Some volume has a plan: without one nobody is woken.
     any: bool,
-    running: Option<(String, Instant)>,
+    /// The volume that is being backed up, by which node, and until when at most.
+    running: Option<(String, NodeId, Instant)>,
     /// Those that failed, and until when they are left alone.
     failed: BTreeMap<String, Instant>,
 }
 
 impl VolumePlans {
-    /// Whether something is done with a volume's data, on behalf of the managers.
+    /// Whether a backup is being made.
     pub(crate) fn is_busy(&self) -> bool {
         self.running.is_some()
     }
 
-    pub(crate) fn begun(&mut self, volume: &str, until: Instant) {
-        self.running = Some((volume.to_owned(), until));
-    }
-
-    /// What was done with a volume ended with its node, which cannot say so.
-    pub(crate) fn lost(&mut self, volume: &str) {
-        self.running.take_if(|(name, _)| name == volume);
+    /// Forgets the backup of a volume; whether one was being made.
+    pub(crate) fn ended(&mut self, volume: &str) -> bool {
+        self.running.take_if(|(name, ..)| name == volume).is_some()
     }
 
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
@@ -86,7 +85,13 @@ impl Manager {
         let plans = &mut lead.volume_plans;
         plans.look_at = now + LOOK_EVERY;
         plans.failed.retain(|_, until| *until > now);
-        plans.running = plans.running.take().filter(|(_, until)| *until > now);
+        // A node that has lost its power never says that its backup has ended.
+        let is_ready = |node| self.store.node(node).is_some_and(|node| node.state == NodeState::Ready);
+        if let Some((volume, ..)) =
+            plans.running.take_if(|(_, node, until)| *until <= now || !is_ready(*node))
+        {
+            return self.act(Action::EndData { volume });
+        }
         let Some(cluster) = self.store.cluster() else { return };
         let mut planned = cluster.volumes.iter().filter(|volume| volume.spec.backup.is_some()).peekable();
         plans.any = planned.peek().is_some();
@@ -96,10 +101,14 @@ impl Manager {
         let due = planned
             .find(|volume| !plans.failed.contains_key(&volume.spec.name) && backup_is_due(volume, time));
         let Some(name) = due.map(|volume| volume.spec.name.clone()) else { return };
-        let begun = self.begin_data(&name, DataWork { task: DataTask::Backup, ..DataWork::default() });
+        let work = DataWork { task: DataTask::Backup, ..DataWork::default() };
+        let begun = self.open_data(&name, work).and_then(|opening| {
+            let node = opening.place.on;
+            self.attend(&name, vec![opening], true).map(|()| node)
+        });
         let Some(lead) = &mut self.lead else { return };
         match begun {
-            Ok(()) => lead.volume_plans.begun(&name, now + MAX_LIFE),
+            Ok(node) => lead.volume_plans.running = Some((name, node, now + MAX_LIFE)),
             Err(error) => {
                 lead.volume_plans.failed.insert(name.clone(), now + AGAIN);
                 self.warn(format!("volume {name} cannot be backed up now: {}", error.message));
@@ -108,26 +117,41 @@ impl Manager {
         }
     }
 
-    /// Has a node work on a volume's data, with this manager as the client.
+    /// Work on a volume's data that this manager asks for, with all that its agent needs.
     ///
     /// # Errors
     /// It cannot begin now.
-    pub(crate) fn begin_data(&mut self, volume: &str, work: DataWork) -> Result<(), ApiError> {
-        let (verb, declared) = (work.task.verb(), work.hook.is_none());
+    pub(crate) fn open_data(&self, volume: &str, work: DataWork) -> Result<Opening, ApiError> {
         let exec = Exec { work: Work::Data(Box::new(work)), ..Exec::default() };
         let opening = self.place_data(&Identity::Manager(self.config.member), volume, Box::new(exec))?;
-        let (place, exec) = (opening.place, self.with_order(volume, opening.exec)?);
-        let agent = self.agent_of(Some(place.on)).map(|(connection, _)| connection);
-        let connection = agent.ok_or_else(|| {
-            ApiError::new(ErrorCode::Conflict, format!("node \"{}\" is not connected", place.node))
-        })?;
-        let stream = self.next_id();
-        let (node, volume, who) = (place.on, volume.to_owned(), opening.identity);
-        self.act(Action::AttendData { node, stream, volume, who, verb, declared });
-        self.act(Action::SendAgent {
-            connection,
-            message: ManagerMessage::OpenExec { stream, task: place.task, exec },
-        });
+        Ok(Opening { exec: self.with_order(volume, opening.exec)?, ..opening })
+    }
+
+    /// Has nodes begin their work for a volume, with this manager as the client. `declared`: see
+    /// [`ExecEnd::declared`].
+    ///
+    /// # Errors
+    /// One of them is not connected; none has begun then.
+    pub(crate) fn attend(
+        &mut self,
+        volume: &str,
+        work: Vec<Opening>,
+        declared: bool,
+    ) -> Result<(), ApiError> {
+        let (mut streams, mut messages, mut verb) = (Vec::new(), Vec::new(), "");
+        for Opening { place, exec, .. } in work {
+            let (connection, _) = self.agent_of(Some(place.on)).ok_or_else(|| {
+                ApiError::new(ErrorCode::Conflict, format!("node \"{}\" is not connected", place.node))
+            })?;
+            let stream = self.next_id();
+            verb = exec.work.verb();
+            streams.push((place.on, stream));
+            let message = ManagerMessage::OpenExec { stream, task: place.task, exec };
+            messages.push(Action::SendAgent { connection, message });
+        }
+        let (volume, who) = (volume.to_owned(), Identity::Manager(self.config.member));
+        self.act(Action::AttendData { streams, volume, who, verb, declared });
+        messages.into_iter().for_each(|message| self.act(message));
         Ok(())
     }
 
@@ -137,18 +161,19 @@ impl Manager {
             return;
         }
         let now = self.now.mono;
-        if let Some(lead) = &mut self.lead
-            && lead.volume_plans.running.as_ref().is_some_and(|(name, _)| *name == end.task)
-        {
-            lead.volume_plans.running = None;
-        }
-        if self.move_went_on(end) || end.verb != DataTask::Backup.verb() {
+        let is_own = end.who == Identity::Manager(self.config.member);
+        if end.verb != DataTask::Backup.verb() {
+            if is_own {
+                self.move_went_on(end);
+            }
             return;
         }
         if let Some(lead) = &mut self.lead {
-            let plans = &mut lead.volume_plans;
+            if is_own {
+                lead.volume_plans.ended(&end.task);
+            }
             if !end.done {
-                plans.failed.insert(end.task.clone(), now + AGAIN);
+                lead.volume_plans.failed.insert(end.task.clone(), now + AGAIN);
             }
         }
         let is_verified = self.plan(&end.task).is_some_and(|plan| plan.verify.is_some());

@@ -97,17 +97,18 @@ pub struct UsedBackup {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum MoveStep {
-    /// The files are copied into the repository, while the services run.
+    /// The files are copied to the other node, while the services run.
     Copy,
-    /// The other node unpacks that copy, while the services run.
-    Prepare,
+    /// So is what they have written meanwhile.
+    #[serde(alias = "prepare")]
+    CatchUp,
     /// The services stop.
     Stop,
-    /// What has changed since is copied.
+    /// What has changed since is copied, and the copy becomes the volume.
     CopyRest,
     /// The first step of a failover: the other node says which backups it sees.
     Choose,
-    /// The other node unpacks the rest, or the backup.
+    /// The other node unpacks the backup.
     Restore,
     /// The service runs on the other node without requests, and reads what a hook wrote.
     Fill,
@@ -133,6 +134,11 @@ impl VolumeFailover {
             span(self.lost.since(*taken))
         ))
     }
+}
+
+/// The name of the volume in which a node collects another one that is on its way there.
+pub fn copy_of(volume: &str) -> String {
+    format!("{volume}.moving")
 }
 
 /// Letters of a snapshot's id that people read.
@@ -245,11 +251,18 @@ pub enum DataTask {
     SetAside,
     /// Make a snapshot. Answered by a [`BackedUp`] as JSON.
     Backup,
-    /// Unpack the newest snapshot of the files beside the volume, so that less is left to do for a [`Restore`](Self::Restore). Answered as
-    /// that.
-    Prepare {
-        /// Although the volume has data here, or is in use.
+    /// Send what another node lacks of the files. Managers join this stream with that of the other
+    /// node's [`Receive`](Self::Receive).
+    Send {
+        /// Nobody uses the volume any more.
+        last: bool,
+    },
+    /// Bring the [copy](copy_of) of another node's volume up to date.
+    Receive {
+        /// Although the volume has data here.
         replace: bool,
+        /// Then the copy becomes the volume.
+        last: bool,
     },
     /// Bring a snapshot back. Answered by a [`Restored`] as JSON.
     Restore {
@@ -362,7 +375,12 @@ impl VolumeOptions {
 impl DataTask {
     /// Whether it takes the repository of snapshots.
     pub fn needs_repository(&self) -> bool {
-        !matches!(self, Self::Inspect | Self::Create(_) | Self::Remove { .. } | Self::SetAside)
+        matches!(self, Self::List | Self::Backup | Self::Restore { .. })
+    }
+
+    /// Whether it is a step of a move, which no client asks for.
+    pub fn is_for_managers(&self) -> bool {
+        matches!(self, Self::Send { .. } | Self::Receive { .. })
     }
 
     /// Whether nothing is changed by it.
@@ -379,7 +397,7 @@ impl DataTask {
             Self::Remove { .. } => "remove",
             Self::SetAside => "set aside",
             Self::Backup => "back up",
-            Self::Prepare { .. } => "prepare",
+            Self::Send { .. } | Self::Receive { .. } => "copy",
             Self::Restore { .. } => "restore",
         }
     }
@@ -396,7 +414,7 @@ impl fmt::Display for DataWork {
                 write!(f, "the volume with options {}", options.join(" "))?;
             }
             DataTask::Backup => f.write_str("a snapshot")?,
-            DataTask::Prepare { .. } => f.write_str("the newest snapshot")?,
+            DataTask::Send { .. } | DataTask::Receive { .. } => f.write_str("the files")?,
             DataTask::Restore { snapshot, .. } => write!(f, "snapshot {snapshot}")?,
         }
         self.hook.as_ref().map_or(Ok(()), |hook| write!(f, " through {hook}"))

@@ -184,7 +184,7 @@ impl World {
                 self.later_manager(manager, after, input);
             }
             // No volume of these worlds has a schedule.
-            Action::AttendData { .. } => {}
+            Action::AttendData { .. } | Action::EndData { .. } => {}
             // No authority is declared in this world.
             Action::OrderCertificate { .. } | Action::ChallengesServed { .. } => {}
             Action::AskLogin { job, question } => {
@@ -531,7 +531,7 @@ fn kind(action: &Action) -> u64 {
         Action::Connect { .. } => 18,
         Action::TryDisk => 19,
         Action::Backup(_) => 20,
-        Action::AttendData { .. } => 21,
+        Action::AttendData { .. } | Action::EndData { .. } => 21,
         Action::OrderCertificate { .. } => 22,
         Action::ChallengesServed { .. } => 23,
     }

@@ -66,12 +66,12 @@ async fn follow(client: &Client, name: &str, host: &str) -> Result<VolumeMove, F
         if told != Some(moving.step) {
             told = Some(moving.step);
             let line = match moving.step {
-                MoveStep::Copy => "a first copy, while its services run".to_owned(),
-                MoveStep::Prepare => format!("{host} unpacks it, while its services run"),
+                MoveStep::Copy => format!("is copied to {host}, while its services run"),
+                MoveStep::CatchUp => "what they have written meanwhile is copied".to_owned(),
                 MoveStep::Stop => "its services stop".to_owned(),
                 MoveStep::CopyRest => "what has changed since is copied".to_owned(),
                 MoveStep::Choose => format!("{host} looks for a backup"),
-                MoveStep::Restore => format!("{host} unpacks the rest"),
+                MoveStep::Restore => format!("{host} unpacks a backup"),
                 MoveStep::Fill => "its service reads a backup".to_owned(),
                 MoveStep::Done => return Ok(*moving),
             };

@@ -60,14 +60,13 @@ fn services_stop_for_the_rest_of_the_data_and_start_where_it_is() {
     world.admin(ask(Some(other)));
     let refused = world.insist(admin(), ask(Some(other))).expect_err("one at a time");
     assert_eq!(refused.code, ErrorCode::Conflict);
-    for verb in ["back up", "prepare"] {
+    for verb in ["copy", "copy"] {
         assert_eq!(replicas(&world), Mode::Replicated(1), "{verb}");
         work(&mut world, verb, true);
     }
     world.until("they stop", |world| moving(world).step >= MoveStep::Stop);
     assert_eq!(replicas(&world), Mode::Replicated(0));
-    work(&mut world, "back up", true);
-    work(&mut world, "restore", true);
+    work(&mut world, "copy", true);
     world.until("it is done", |world| !moving(world).is_under_way());
     assert_eq!((moving(&world).problem, replicas(&world)), (String::new(), Mode::Replicated(1)));
     let homes = &world.store(ONE).cluster().expect("founded").settings.volume_homes;
@@ -80,17 +79,17 @@ fn services_stop_for_the_rest_of_the_data_and_start_where_it_is() {
 fn next_leader_goes_on_and_services_start_again_when_something_fails() {
     let (mut world, other) = world(312);
     world.admin(ask(Some(other)));
-    work(&mut world, "back up", true);
-    work(&mut world, "prepare", true);
+    work(&mut world, "copy", true);
+    work(&mut world, "copy", true);
     world.until("a node copies the rest", |world| !world.volume_work.is_empty());
     world.crash(ONE);
     world.volume_work.clear();
     world.restart(ONE);
-    work(&mut world, "back up", true);
-    work(&mut world, "restore", false);
+    work(&mut world, "copy", false);
     world.until("it is over", |world| !moving(world).is_under_way());
     assert_eq!((&*moving(&world).problem, replicas(&world)), ("as it may be", Mode::Replicated(1)));
-    assert!(world.store(ONE).cluster().expect("founded").settings.volume_homes.is_empty());
+    let homes = &world.store(ONE).cluster().expect("founded").settings.volume_homes;
+    assert_eq!(homes.get("data"), Some(&moving(&world).from));
 }
 
 #[test]
@@ -98,8 +97,8 @@ fn move_that_is_given_up_starts_the_services_where_they_were() {
     let (mut world, other) = world(313);
     world.insist(admin(), ask(None)).expect_err("there is none");
     world.admin(ask(Some(other)));
-    work(&mut world, "back up", true);
-    work(&mut world, "prepare", true);
+    work(&mut world, "copy", true);
+    work(&mut world, "copy", true);
     world.until("they stop", |world| moving(world).step >= MoveStep::Stop);
     world.admin(ask(None));
     assert_eq!((moving(&world).step, replicas(&world)), (MoveStep::Done, Mode::Replicated(1)));
@@ -107,4 +106,18 @@ fn move_that_is_given_up_starts_the_services_where_they_were() {
         |task: &Task| task.observed.state == TaskState::Running && task.desired == DesiredState::Running;
     world.until("it runs again", |world| world.store(ONE).tasks().any(runs));
     world.admin(ask(Some(other)));
+}
+
+#[test]
+fn services_start_again_when_the_other_node_falls_silent_during_the_last_copy() {
+    let (mut world, other) = world(314);
+    world.admin(ask(Some(other)));
+    work(&mut world, "copy", true);
+    work(&mut world, "copy", true);
+    world.until("the rest is copied", |world| !world.volume_work.is_empty());
+    world.away.insert(other);
+    world.hang_up(other);
+    world.until("the copy is ended", |world| world.volume_work.is_empty());
+    assert!(moving(&world).problem.ends_with("was lost"));
+    assert_eq!(replicas(&world), Mode::Replicated(1));
 }

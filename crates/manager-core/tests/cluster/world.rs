@@ -385,6 +385,7 @@ impl World {
                 self.volume_backups.push(volume);
                 self.volume_work.push(verb);
             }
+            Action::EndData { .. } => self.volume_work.clear(),
             Action::OrderCertificate { job, order } => {
                 self.orders.push((*order).clone());
                 self.ordering.insert(job, *order);

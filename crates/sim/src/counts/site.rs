@@ -192,6 +192,7 @@ impl Site {
             | Action::AskRegistry { .. }
             | Action::Connect { .. }
             | Action::AttendData { .. }
+            | Action::EndData { .. }
             | Action::OrderCertificate { .. }
             | Action::ChallengesServed { .. }
             | Action::AskLogin { .. }

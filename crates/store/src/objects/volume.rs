@@ -94,8 +94,10 @@ impl Writer<'_> {
             let message = format!("a service with volume {volume} was started meanwhile");
             return Err(Rejection::Conflict(message));
         }
-        if has_arrived {
-            cluster.settings.volume_homes.insert(volume.to_owned(), moving.to);
+        // From the last copy on both nodes may have the volume, and no task tells which is meant.
+        if has_arrived || moving.step == MoveStep::CopyRest {
+            let home = if has_arrived { moving.to } else { moving.from };
+            cluster.settings.volume_homes.insert(volume.to_owned(), home);
         }
         self.put_cluster(cluster);
         for (service, replicas) in &moving.services {

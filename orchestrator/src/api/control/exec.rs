@@ -7,6 +7,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::try_join_all;
 use model::{
     audit::{MAX_TEXT, cut},
     exec::{Frame, MAX_FRAME, Work},
@@ -192,19 +193,45 @@ pub struct Attended {
 }
 
 /// Is the client of work that nobody waits for, until it ends. Ends it by being dropped.
-pub async fn attend(execs: Execs, (on, stream): (NodeId, u64), attended: Attended) {
-    let (to_client, from_agent) = mpsc::channel(EXEC_FRAMES);
-    let (to_agent, from_client) = mpsc::channel(EXEC_FRAMES);
-    let _expected = execs.streams.wait_for((on, stream), ExecSide { to_client, from_client });
-    let _ = to_agent.send(Frame::Ready.to_bytes()).await;
+pub async fn attend(execs: Execs, streams: Vec<(NodeId, u64)>, attended: Attended) {
+    let (began, mut expected) = (Instant::now(), Vec::new());
+    let open = |stream| {
+        let (to_client, from_agent) = mpsc::channel(EXEC_FRAMES);
+        let (to_agent, from_client) = mpsc::channel(EXEC_FRAMES);
+        expected.push(execs.streams.wait_for(stream, ExecSide { to_client, from_client }));
+        // The queue is new.
+        let _ = to_agent.try_send(Frame::Ready.to_bytes());
+        (from_agent, to_agent)
+    };
+    let (outputs, inputs): (Vec<_>, Vec<_>) = streams.into_iter().map(open).unzip();
+    let listening = outputs.into_iter().enumerate().map(|(own, output)| listen(output, inputs.get(own ^ 1)));
+    let snapshots = try_join_all(listening).await.and_then(|said| match &said[..] {
+        [list] if attended.verb == DataTask::List.verb() => newest(list),
+        _ => Ok(Vec::new()),
+    });
+    let (done, outcome) = (snapshots.is_ok(), noted(snapshots.as_ref().err().map_or(DONE, |why| why), began));
+    let (Attended { who, verb, volume: task, declared }, snapshots) =
+        (attended, snapshots.unwrap_or_default());
+    let end = ExecEnd { who, verb, request: None, task, volume: true, done, declared, outcome, snapshots };
+    let _ = execs.ended.send(ApiRequest::NoteExec(Box::new(end))).await;
+}
+
+/// Hands an agent's output on to its `peer`, or returns it without one.
+///
+/// # Errors
+/// Its work did not end with exit code 0; in words.
+async fn listen(
+    frames: mpsc::Receiver<Bytes>,
+    peer: Option<&mpsc::Sender<Bytes>>,
+) -> Result<Vec<u8>, String> {
     let (client, mut unread) = mpsc::channel(EXEC_FRAMES);
-    let lists = attended.verb == DataTask::List.verb();
     let reading = async {
         let mut said = Vec::new();
-        while let Some(reply) = unread.recv().await {
-            if let Ok(ExecReply { item: Some(Answer::Frame(frame)) }) = reply
-                && lists
-                && let Ok(Frame::Data { stderr: false, bytes }) = Frame::from_bytes(&frame)
+        while let Some(Ok(ExecReply { item: Some(Answer::Frame(frame)) })) = unread.recv().await {
+            if let Some(peer) = peer {
+                // A peer that takes no more says why itself.
+                let _ = peer.send(frame).await;
+            } else if let Ok(Frame::Data { stderr: false, bytes }) = Frame::from_bytes(&frame)
                 && said.len() + bytes.len() <= MAX_LIST
             {
                 said.extend_from_slice(&bytes);
@@ -212,22 +239,14 @@ pub async fn attend(execs: Execs, (on, stream): (NodeId, u64), attended: Attende
         }
         said
     };
-    let began = Instant::now();
-    let writing = async move { output(from_agent, &client).await.0 };
-    let (mut outcome, said) = tokio::join!(writing, reading);
-    let mut snapshots: Vec<Snapshot> = Vec::new();
-    if lists && outcome == DONE {
-        match serde_json::from_slice(&said) {
-            Ok(all) => snapshots = all,
-            Err(error) => outcome = format!("its list of snapshots is not understood: {error}"),
-        }
-        snapshots.drain(..snapshots.len().saturating_sub(MAX_SNAPSHOTS));
-    }
-    let done = outcome == DONE;
-    let outcome = noted(&outcome, began);
-    let Attended { who, verb, volume: task, declared } = attended;
-    let end = ExecEnd { who, verb, request: None, task, volume: true, done, declared, outcome, snapshots };
-    let _ = execs.ended.send(ApiRequest::NoteExec(Box::new(end))).await;
+    let (outcome, said) = tokio::join!(async move { output(frames, &client).await.0 }, reading);
+    if outcome == DONE { Ok(said) } else { Err(outcome) }
+}
+
+fn newest(list: &[u8]) -> Result<Vec<Snapshot>, String> {
+    let all = serde_json::from_slice::<Vec<Snapshot>>(list);
+    let mut all = all.map_err(|error| format!("its list of snapshots is not understood: {error}"))?;
+    Ok(all.split_off(all.len().saturating_sub(MAX_SNAPSHOTS)))
 }
 
 /// How something ended as managers note it, whatever a node says: one line of a bounded length.

@@ -1,0 +1,106 @@
+//! The files of a volume on their way to another node, in several passes: the first copies
+//! everything while services write, the last only the blocks that have changed since.
+//!
+//! The sender notes a hash of each block that it sends in an index. The receiver keeps that index
+//! beside its copy and returns it when the next pass begins. So the receiver never reads its copy,
+//! and the sender reads only files whose inode has changed. rsync and restic read or rewrite a
+//! changed file as a whole on both nodes, and a database has most of its data in such a file.
+//!
+//! Read in this order: this file (volumes and streams), [`wire`], [`send`], [`receive`].
+
+mod receive;
+mod send;
+#[cfg(test)]
+mod tests;
+mod wire;
+
+use std::{io, os::unix::net::UnixStream};
+
+use bytes::BytesMut;
+use model::{
+    exec::{Frame, MAX_DATA},
+    volume::copy_of,
+};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+
+use super::{Cut, FromClient, ToClient, volume};
+use crate::engine::Engine;
+
+/// One pass on the node that has the volume. In the `last` one nobody may use it.
+pub async fn send(
+    engine: &Engine,
+    name: &str,
+    last: bool,
+    peer: (FromClient<'_>, ToClient<'_>),
+) -> Result<(), Cut> {
+    let directory = engine.volume_directory(name).await?;
+    let directory = directory.ok_or_else(|| format!("this node has no volume {name}"))?;
+    if last {
+        volume::is_unused(engine, name).await?;
+    }
+    carry(peer, move |socket| send::pass(&directory, last, socket)).await
+}
+
+/// One pass on the other node. After the `last` one the copy becomes the volume, and data that was
+/// there under its name, which takes `replace`, is set aside.
+pub async fn receive(
+    engine: &Engine,
+    name: &str,
+    (replace, last): (bool, bool),
+    peer: (FromClient<'_>, ToClient<'_>),
+) -> Result<(), Cut> {
+    if !replace {
+        volume::is_free(engine, name).await?;
+    }
+    let copy = copy_of(name);
+    volume::is_unused(engine, &copy).await?;
+    let directory = engine.make_volume(&copy).await?;
+    let files = directory.join(receive::FILES);
+    carry(peer, move |socket| receive::pass(&directory, last, socket)).await?;
+    if last {
+        volume::set_aside(engine, name).await?;
+        volume::put_in_place(engine, &files, name).await?;
+        engine.remove_volume(&copy).await?;
+    }
+    Ok(())
+}
+
+/// Runs `work` on a thread of its own, with a socket that leads to the other node. When this
+/// future is dropped the socket closes, which ends the work.
+async fn carry(
+    (mut from, to): (FromClient<'_>, ToClient<'_>),
+    work: impl FnOnce(&UnixStream) -> anyhow::Result<()> + Send + 'static,
+) -> Result<(), Cut> {
+    let (mut own, theirs) = sockets().map_err(|error| format!("no socket: {error}"))?;
+    let working = tokio::task::spawn_blocking(move || work(&theirs));
+    let (mut reader, mut writer) = own.split();
+    let inbound = async {
+        while let Some(frame) = from.next().await {
+            if let Frame::Data { bytes, .. } = frame {
+                // Work that reads no more has ended, and says why.
+                let _ = writer.write_all(&bytes).await;
+            }
+        }
+    };
+    let outbound = async {
+        loop {
+            let mut bytes = BytesMut::with_capacity(MAX_DATA);
+            match reader.read_buf(&mut bytes).await {
+                Ok(1..) => to.send(Frame::Data { stderr: false, bytes: bytes.freeze() }).await?,
+                _ => return Ok::<_, Cut>(()),
+            }
+        }
+    };
+    tokio::select! {
+        sent = outbound => sent?,
+        () = inbound => return Err(Cut::Gone),
+    }
+    let done = working.await.map_err(|error| error.to_string())?;
+    Ok(done.map_err(|error| format!("{error:#}"))?)
+}
+
+fn sockets() -> io::Result<(tokio::net::UnixStream, UnixStream)> {
+    let (own, theirs) = UnixStream::pair()?;
+    own.set_nonblocking(true)?;
+    Ok((tokio::net::UnixStream::from_std(own)?, theirs))
+}

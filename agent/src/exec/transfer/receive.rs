@@ -1,0 +1,158 @@
+//! A pass on the node that gets the volume.
+//!
+//! The other node is not trusted with this one's files: a name is one part of a path and comes once
+//! in its directory, and nothing is written through a symbolic link.
+
+use std::{
+    collections::HashSet,
+    ffi::OsStr,
+    fs::{self, File, Metadata, Permissions},
+    io::{self, BufReader, Read},
+    os::unix::{
+        ffi::OsStrExt as _,
+        fs::{FileExt as _, PermissionsExt as _, lchown, symlink},
+        net::UnixStream,
+    },
+    path::{Path, PathBuf},
+};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use rustix::fs::{AtFlags, CWD, Mode, mkfifoat, syncfs, utimensat};
+
+use super::wire::{self, Attributes, Contents, Item, Kind, MAX_DEPTH, MAX_INDEX};
+
+/// The directory with the copy.
+pub const FILES: &str = "files";
+/// Beside it, and only while it is true of the copy.
+const INDEX: &str = "index";
+/// Blocks that are written between two syncs, 32 MiB: gigabytes at once would keep the syncs of
+/// databases and managers on the same disk waiting.
+const SYNC_EVERY: usize = 128;
+
+struct Receiver<'a> {
+    from: &'a mut dyn Read,
+    /// Files with several names, by their numbers.
+    linked: Vec<PathBuf>,
+}
+
+/// Brings the copy in a directory up to date, durably. `last`: no pass follows.
+///
+/// # Errors
+/// Something cannot be written, with its name; the sender breaks the rules; the socket has closed;
+/// or it is the last pass, for which services wait, and everything would have to be copied.
+pub fn pass(directory: &Path, last: bool, mut socket: &UnixStream) -> Result<()> {
+    let (own, index, files) = (File::open(directory)?, directory.join(INDEX), directory.join(FILES));
+    // A pass that was given up may still be writing.
+    own.lock()?;
+    let before = fs::read(&index).unwrap_or_default();
+    ensure!(!last || !before.is_empty(), "the copy was interrupted");
+    remove(&index)?;
+    own.sync_all()?;
+    wire::write_message(&mut socket, &before)?;
+    let mut from = BufReader::new(socket);
+    make_directory(&files)?;
+    Receiver { from: &mut from, linked: Vec::new() }.directory(&files, 0)?;
+    let new = index.with_extension("new");
+    remove(&new)?;
+    fs::write(&new, wire::read_message(&mut from, MAX_INDEX)?)?;
+    syncfs(&own)?;
+    Ok(fs::rename(new, index)?)
+}
+
+impl Receiver<'_> {
+    fn directory(&mut self, path: &Path, depth: usize) -> Result<()> {
+        ensure!(depth < MAX_DEPTH, "more than {MAX_DEPTH} directories deep");
+        let mut names = HashSet::new();
+        let attributes = loop {
+            let (name, kind) = match Item::read(self.from)? {
+                Item::Entry(name, kind) => (OsStr::from_bytes(&name).to_owned(), kind),
+                Item::End(attributes) => break attributes,
+                Item::Block(..) => bail!("the other node sends a block outside of a file"),
+            };
+            let is_name = Path::new(&name).file_name() == Some(&name);
+            ensure!(is_name && names.insert(name.clone()), "the other node sends a wrong name: {name:?}");
+            let inner = path.join(&name);
+            self.entry(&inner, &kind).with_context(|| name.display().to_string())?;
+            if matches!(kind, Kind::Directory) {
+                self.directory(&inner, depth + 1)?;
+            }
+        };
+        for entry in fs::read_dir(path)? {
+            let entry = entry?;
+            if !names.contains(&entry.file_name()) {
+                remove(&entry.path())?;
+            }
+        }
+        Ok(attributes.set_on(&File::open(path)?)?)
+    }
+
+    fn entry(&mut self, path: &Path, kind: &Kind) -> Result<()> {
+        match kind {
+            Kind::Directory => make_directory(path)?,
+            Kind::File { contents, linked } => {
+                self.file(path, *contents)?;
+                self.linked.extend(linked.then(|| path.to_owned()));
+            }
+            Kind::Link(number) => {
+                remove(path)?;
+                fs::hard_link(self.linked.get(*number).context("a link to no file")?, path)?;
+            }
+            Kind::Symlink(target, attributes) => {
+                remove(path)?;
+                symlink(OsStr::from_bytes(target), path)?;
+                set_owner_and_time(path, attributes)?;
+            }
+            Kind::Fifo(attributes) => {
+                remove(path)?;
+                mkfifoat(CWD, path, Mode::empty())?;
+                set_owner_and_time(path, attributes)?;
+                fs::set_permissions(path, Permissions::from_mode(attributes.mode))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn file(&mut self, path: &Path, contents: Contents) -> Result<()> {
+        ensure!(contents == Contents::New || is(path, Metadata::is_file), "the copy has no such file");
+        let file = match contents {
+            Contents::Same => return Ok(()),
+            Contents::Changed => File::options().write(true).open(path)?,
+            Contents::New => remove(path).and_then(|()| File::create_new(path))?,
+        };
+        let mut written = 0;
+        let attributes = loop {
+            match Item::read(self.from)? {
+                Item::Block(offset, bytes) => file.write_all_at(&bytes, offset)?,
+                Item::End(attributes) => break attributes,
+                Item::Entry(..) => bail!("the other node sends a name inside of a file"),
+            }
+            written += 1;
+            if written % SYNC_EVERY == 0 {
+                file.sync_data()?;
+            }
+        };
+        file.set_len(attributes.size)?;
+        Ok(attributes.set_on(&file)?)
+    }
+}
+
+fn is(path: &Path, kind: fn(&Metadata) -> bool) -> bool {
+    fs::symlink_metadata(path).is_ok_and(|found| kind(&found))
+}
+
+fn make_directory(path: &Path) -> io::Result<()> {
+    if is(path, Metadata::is_dir) { Ok(()) } else { remove(path).and_then(|()| fs::create_dir(path)) }
+}
+
+/// Removes whatever is there.
+fn remove(path: &Path) -> io::Result<()> {
+    match if is(path, Metadata::is_dir) { fs::remove_dir_all(path) } else { fs::remove_file(path) } {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        removed => removed,
+    }
+}
+
+fn set_owner_and_time(path: &Path, attributes: &Attributes) -> io::Result<()> {
+    lchown(path, Some(attributes.uid), Some(attributes.gid))?;
+    Ok(utimensat(CWD, path, &attributes.times(), AtFlags::SYMLINK_NOFOLLOW)?)
+}

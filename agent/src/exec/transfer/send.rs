@@ -1,0 +1,175 @@
+//! A pass on the node that has the volume.
+//!
+//! Containers change the tree meanwhile, and the agent is root. So each name is opened once, within
+//! its open directory and without following a link: nothing outside the volume is ever read.
+
+use std::{
+    collections::HashMap,
+    ffi::OsStr,
+    fs::{File, Metadata},
+    hash::{BuildHasher as _, RandomState},
+    io::{BufWriter, Read as _, Write},
+    os::{
+        fd::AsRawFd as _,
+        unix::{ffi::OsStrExt as _, fs::MetadataExt as _, net::UnixStream},
+    },
+    path::Path,
+};
+
+use anyhow::{Context as _, Result, bail, ensure};
+use bytes::Bytes;
+use rustix::{
+    fs::{Dir, FileType, Mode, OFlags, openat, readlinkat, syncfs},
+    io::Errno,
+    time::{ClockId, clock_gettime},
+};
+use serde::{Deserialize, Serialize};
+use twox_hash::XxHash3_128;
+
+use super::wire::{self, Attributes, BLOCK, Contents, Item, Kind, MAX_DEPTH, MAX_INDEX};
+
+static ZEROS: [u8; BLOCK] = [0; BLOCK];
+
+/// What the receiver has.
+#[derive(Default, Serialize, Deserialize)]
+struct Index {
+    /// Of the hashes; unknown to whoever writes the files.
+    seed: u64,
+    /// By their paths in the volume. A file with several names is here under the first.
+    files: HashMap<Bytes, Sent>,
+}
+
+#[derive(Default, Serialize, Deserialize)]
+struct Sent {
+    /// Its inode and when that changed; `None`: so recently that another change need not show.
+    stamp: Option<(u64, i64, i64)>,
+    blocks: Vec<u128>,
+}
+
+struct Sender<'a> {
+    to: &'a mut dyn Write,
+    before: Index,
+    index: Index,
+    /// Whatever is written from now on gives its file a time of change in this second or later.
+    began: i64,
+    /// The numbers of files with several names, by device and inode.
+    linked: HashMap<(u64, u64), usize>,
+}
+
+/// Sends what the receiver lacks of a directory. `last`: no pass follows.
+///
+/// # Errors
+/// Something cannot be read or is a device, with its path; or the socket has closed.
+pub fn pass(directory: &Path, last: bool, mut socket: &UnixStream) -> Result<()> {
+    let before = match &wire::read_message(&mut socket, MAX_INDEX)?[..] {
+        [] => Index { seed: RandomState::new().hash_one(()), ..Index::default() },
+        index => rmp_serde::from_slice(index).context("the index of the other node's copy")?,
+    };
+    let (root, began) = (File::open(directory)?, clock_gettime(ClockId::RealtimeCoarse).tv_sec);
+    if !last {
+        // A write to a mapped page changes the file's time only if that page was clean.
+        syncfs(&root)?;
+    }
+    let mut to = BufWriter::new(socket);
+    let index = Index { seed: before.seed, ..Index::default() };
+    let mut sender = Sender { to: &mut to, before, index, began, linked: HashMap::new() };
+    sender.directory(&root, Path::new(""))?;
+    let index = if last { Vec::new() } else { rmp_serde::to_vec(&sender.index)? };
+    wire::write_message(&mut to, &index)?;
+    Ok(to.flush()?)
+}
+
+impl Sender<'_> {
+    fn directory(&mut self, directory: &File, path: &Path) -> Result<()> {
+        ensure!(path.components().count() < MAX_DEPTH, "more than {MAX_DEPTH} directories deep");
+        let mut names = Vec::new();
+        for entry in Dir::read_from(directory)? {
+            names.push(Bytes::copy_from_slice(entry?.file_name().to_bytes()));
+        }
+        // A name that was made anew meanwhile may be listed twice.
+        names.sort_unstable();
+        names.dedup();
+        for name in names.into_iter().filter(|name| name != "." && name != "..") {
+            let path = path.join(OsStr::from_bytes(&name));
+            let inner = self.entry(directory, name, &path).with_context(|| path.display().to_string())?;
+            inner.map_or(Ok(()), |inner| self.directory(&inner, &path))?;
+        }
+        Item::End(Attributes::of(directory)?).write(self.to)
+    }
+
+    /// Sends one name; returns it opened if it is a directory, whose entries have to follow.
+    fn entry(&mut self, directory: &File, name: Bytes, path: &Path) -> Result<Option<File>> {
+        let flags = OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let inode = match openat(directory, &*name, flags, Mode::empty()) {
+            Err(Errno::NOENT) => return Ok(None),
+            opened => File::from(opened?),
+        };
+        let found = inode.metadata()?;
+        let open = || File::open(format!("/proc/self/fd/{}", inode.as_raw_fd()));
+        let (kind, inner) = match FileType::from_raw_mode(found.mode()) {
+            FileType::RegularFile => return self.file(&open()?, &found, name, path).map(|()| None),
+            FileType::Directory => (Kind::Directory, Some(open()?)),
+            FileType::Symlink => {
+                let target = readlinkat(&inode, "", Vec::new())?.into_bytes();
+                (Kind::Symlink(target.into(), Attributes::basic(&found)), None)
+            }
+            FileType::Fifo => (Kind::Fifo(Attributes::basic(&found)), None),
+            // Whoever listens there makes it anew.
+            FileType::Socket => return Ok(None),
+            _ => bail!("devices are not copied"),
+        };
+        Item::Entry(name, kind).write(self.to)?;
+        Ok(inner)
+    }
+
+    fn file(&mut self, file: &File, found: &Metadata, name: Bytes, path: &Path) -> Result<()> {
+        let (linked, next) = (found.nlink() > 1, self.linked.len());
+        if linked {
+            let number = *self.linked.entry((found.dev(), found.ino())).or_insert(next);
+            if number != next {
+                return Item::Entry(name, Kind::Link(number)).write(self.to);
+            }
+        }
+        let path = Bytes::copy_from_slice(path.as_os_str().as_bytes());
+        let stamp = Some((found.ino(), found.ctime(), found.ctime_nsec()));
+        let (contents, mut sent) = match self.before.files.remove(&path) {
+            None => (Contents::New, Sent::default()),
+            Some(sent) if sent.stamp == stamp => (Contents::Same, sent),
+            Some(sent) => (Contents::Changed, sent),
+        };
+        Item::Entry(name, Kind::File { contents, linked }).write(self.to)?;
+        if contents != Contents::Same {
+            sent.blocks = self.blocks(file, found.size(), &sent.blocks)?;
+            sent.stamp = stamp.filter(|_| found.ctime() < self.began);
+        }
+        self.index.files.insert(path, sent);
+        Ok(())
+    }
+
+    /// Sends the blocks whose hashes are not the `known` ones, and the end; returns all hashes.
+    fn blocks(&mut self, file: &File, size: u64, known: &[u128]) -> Result<Vec<u128>> {
+        let (mut hashes, mut offset, mut block) = (Vec::new(), 0, Vec::with_capacity(BLOCK));
+        while offset < size {
+            block.clear();
+            file.take((size - offset).min(BLOCK as u64)).read_to_end(&mut block)?;
+            let hash = XxHash3_128::oneshot_with_seed(self.index.seed, &block);
+            let is_there = match known.get(hashes.len()) {
+                Some(known) => *known == hash,
+                // Beyond the end of the copy, what is left out becomes a hole.
+                None => block == ZEROS[..block.len()],
+            };
+            if !is_there {
+                Item::Block(offset, Bytes::copy_from_slice(&block)).write(self.to)?;
+            }
+            hashes.push(hash);
+            offset += block.len() as u64;
+            if block.len() < BLOCK {
+                break;
+            }
+        }
+        let mut attributes = Attributes::of(file)?;
+        attributes.size = offset;
+        Item::End(attributes).write(self.to)?;
+        Ok(hashes)
+    }
+}
