@@ -51,6 +51,17 @@ pub async fn manage(engine: &Engine, ours: Ours, name: &str, task: &DataTask) ->
             Ok(known)
         }
         DataTask::SetAside => set_aside(engine, name).await.map(|()| known.unwrap_or_default()),
+        DataTask::Adopt { from } => {
+            is_unused(engine, from).await?;
+            match (with_files(engine, from).await?, with_files(engine, name).await?) {
+                (Some(files), None) => put_in_place(engine, &files, name).await?,
+                // Done for an earlier leader, which has not heard of it.
+                (None, Some(_)) => {}
+                (None, None) => return Err(format!("volume {from} is empty")),
+                (Some(_), Some(_)) => return Err(format!("volumes {from} and {name} both have data")),
+            }
+            Ok(known.unwrap_or_default())
+        }
         _ => known.ok_or_else(missing),
     }
 }

@@ -321,6 +321,12 @@ pub struct SpecFlags {
     /// How long the node has to be away for that (default: 10m)
     #[arg(long, value_name = "DURATION")]
     pub failover_after: Option<String>,
+    /// The other service of a primary and its secondary; each names the other
+    #[arg(long, value_name = "SERVICE")]
+    pub failover_peer: Option<String>,
+    /// Runs with sh in a secondary before its data becomes the primary's, and prevents that by failing
+    #[arg(long, value_name = "COMMAND")]
+    pub failover_hook: Option<String>,
     /// Size of one log file on the node
     #[arg(long, value_name = "SIZE")]
     pub log_max_size: Option<String>,
@@ -477,6 +483,10 @@ pub enum FailoverArg {
     Backup,
     /// The same; without a verified backup with the newest one
     AnyBackup,
+    /// It is a primary, and goes on with the data of its secondary (--failover-peer)
+    Secondary,
+    /// It is a secondary, and another node copies its primary anew (--failover-peer)
+    Primary,
 }
 
 /// `--mode`

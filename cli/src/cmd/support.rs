@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// Fields whose texts are hidden wherever they stand, with all below them. Names of variables and labels stay.
-const HIDES: [&str; 12] = [
+const HIDES: [&str; 14] = [
     "env",
     "args",
     "command",
@@ -35,6 +35,8 @@ const HIDES: [&str; 12] = [
     "on_standby",
     "on_resume",
     "remedy",
+    "hook",
+    "verify",
 ];
 /// Services whose releases are told, and pages of each list.
 const MOST_SERVICES: usize = 200;

@@ -105,20 +105,30 @@ fn failover(flags: &SpecFlags, declared: &mut Option<Failover>, problems: &mut P
         Some(FailoverArg::Wait) => return *declared = None,
         Some(FailoverArg::Backup) => Some(FailoverTo::Backup),
         Some(FailoverArg::AnyBackup) => Some(FailoverTo::AnyBackup),
+        Some(FailoverArg::Secondary) => Some(FailoverTo::Secondary),
+        Some(FailoverArg::Primary) => Some(FailoverTo::Primary),
         None => None,
     };
-    if to.is_some() {
-        set(&mut declared.get_or_insert_default().to, to);
-    }
-    match declared {
-        Some(policy) => {
-            Reader(problems).duration("--failover-after", flags.failover_after.as_deref(), &mut policy.after);
+    if let Some(to) = to {
+        let policy = declared.get_or_insert_default();
+        if policy.to != to {
+            *policy = Failover { to, after: policy.after, ..Failover::default() };
         }
-        None if flags.failover_after.is_some() => {
-            problems.add("--failover-after", "say with --failover backup what happens then");
-        }
-        None => {}
     }
+    let Some(policy) = declared else {
+        let details = [
+            ("--failover-after", &flags.failover_after),
+            ("--failover-peer", &flags.failover_peer),
+            ("--failover-hook", &flags.failover_hook),
+        ];
+        for (flag, _) in details.into_iter().filter(|(_, value)| value.is_some()) {
+            problems.add(flag, "say with --failover what happens when its node is lost");
+        }
+        return;
+    };
+    Reader(problems).duration("--failover-after", flags.failover_after.as_deref(), &mut policy.after);
+    set(&mut policy.peer, flags.failover_peer.clone());
+    set(&mut policy.hook, flags.failover_hook.clone());
 }
 
 fn restart(flags: &SpecFlags, policy: &mut RestartPolicy, problems: &mut Problems) {

@@ -15,7 +15,7 @@ use model::{
 use store::{Change, Store};
 
 use crate::{
-    cron, home,
+    cron, home, lease,
     pass::{Key, Pass, Soft},
     plan::{IdSource, Plan},
     reap, reconcile,
@@ -78,6 +78,14 @@ impl Control {
     /// ended by that.
     pub fn began(self, began: ClusterTime) -> Self {
         Self { began, ..self }
+    }
+
+    /// Whether a container of a service with a lease may still run.
+    pub fn may_hold_lease(&self, store: &Store, service: &Service, now: ClusterTime) -> bool {
+        let held = |task: &Task| {
+            lease::held(store, service, &service.spec.template, (task.slot, None), (self.began, now))
+        };
+        store.tasks_of_service(service.id).find_map(held).is_some()
     }
 
     /// Images that rollouts wait for. What becomes of one is noted here, with [`mark`](Self::mark) for its service.

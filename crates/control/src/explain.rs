@@ -121,6 +121,7 @@ fn waiting_service(store: &Store, service: &Service) -> Vec<Waiting> {
     list.extend(stuck);
     list.extend(global_without_nodes(store, service));
     list.extend(certificates::waiting(store, service));
+    list.extend(failover::unprotected(store, service));
     list
 }
 

@@ -1,11 +1,14 @@
 //! Services whose data lies on a lost node and that declare a [failover](model::service::Failover):
-//! which node takes over, when, and with which backup. The managers carry it out step by step, as the move of a volume.
+//! which node takes over, when, and with which data. The managers carry it out step by step, as
+//! the move of a volume.
 
 use model::{
     id::{NodeId, ServiceId},
     node::NodeState,
+    placement::Constraint,
     request::Waiting,
-    service::{FailoverTo, Mode, Service, Slot},
+    service::{Failover, FailoverTo, Mode, Service, Slot},
+    task::Task,
     time::ClusterTime,
     volume::{MoveStep, Snapshot, UsedBackup, Volume, VolumeMove},
 };
@@ -15,6 +18,7 @@ use crate::{
     control::built,
     explain::node_name,
     home::{self, Home},
+    routes::out_of_rotation,
     scheduler::{Batch, Want},
 };
 
@@ -31,6 +35,8 @@ pub struct Lost {
     pub since: ClusterTime,
     /// When another one takes over.
     pub due: ClusterTime,
+    /// With what.
+    pub to: FailoverTo,
 }
 
 /// All of them. Linear in the tasks that wait, and in those on nodes that are down.
@@ -55,10 +61,11 @@ fn of(store: &Store, service: &Service) -> Option<Lost> {
         // It was removed, and its task was lost with that.
         None => store.tasks_of_slot(service.id, slot).map(|task| task.since).max()?,
     };
-    Some(Lost { service: service.id, volume, node, since, due: since + failover.after })
+    Some(Lost { service: service.id, volume, node, since, due: since + failover.after, to: failover.to })
 }
 
-/// The node that takes over: one that has room for the service, and is none of `tried`.
+/// The node that takes over: that of its secondary, or one that has room for the service; none of
+/// `tried`.
 ///
 /// # Errors
 /// There is none; in words.
@@ -67,11 +74,19 @@ pub fn successor(store: &Store, lost: &Lost, tried: &[NodeId]) -> Result<NodeId,
     if let Some(why) = obstacle(store, service, &lost.volume) {
         return Err(why);
     }
+    let mut tried = tried.to_vec();
+    if lost.to.of_peer().is_some() {
+        let node = healthy_peer(store, service)?.node;
+        if lost.to == FailoverTo::Secondary {
+            return if tried.contains(&node) { Err("its secondary was tried".into()) } else { Ok(node) };
+        }
+        tried.push(node);
+    }
     let mut nodes = built(store);
     // What it had on the lost node is not in its way.
     let own: Vec<_> = store.tasks_of_service(service.id).map(|task| task.id).collect();
     own.iter().for_each(|task| nodes.release(*task));
-    let want = Want { service, version: service.template, only: None, avoid: tried, hook: false };
+    let want = Want { service, version: service.template, only: None, avoid: &tried, hook: false };
     let task = own.last().copied().unwrap_or_default();
     let (_, node) = Batch::default().place(&mut nodes, want, || task).map_err(|reason| reason.message)?;
     if tried.contains(&node) {
@@ -80,10 +95,76 @@ pub fn successor(store: &Store, lost: &Lost, tried: &[NodeId]) -> Result<NodeId,
     Ok(node)
 }
 
-/// What a backup cannot make up for.
+/// The other service of a primary and its secondary, as it runs.
+#[derive(Debug)]
+pub struct Peer<'s> {
+    /// Which.
+    pub service: &'s Service,
+    /// Its replica.
+    pub task: &'s Task,
+    /// Where that runs.
+    pub node: NodeId,
+    /// The volume with its data.
+    pub volume: &'s str,
+}
+
+/// The peer of a service. The two have to name each other: nobody gets another's data by naming it.
+///
+/// # Errors
+/// It has none that runs; in words.
+pub fn peer<'s>(store: &'s Store, of: &Service) -> Result<Peer<'s>, String> {
+    let declared = of.spec.failover.as_ref().ok_or("it declares no failover")?;
+    let (own, name) = (&of.spec.name, &declared.peer);
+    let service = store.service_by_name(name).ok_or_else(|| format!("there is no service {name}"))?;
+    let answers = |other: &Failover| other.peer == *own && Some(other.to) == declared.to.of_peer();
+    if !service.spec.failover.as_ref().is_some_and(answers) {
+        let to = if declared.to == FailoverTo::Secondary { "primary" } else { "secondary" };
+        return Err(format!("service {name} does not declare --failover {to} --failover-peer {own}"));
+    }
+    let volume = service.spec.template.container.volumes().next().unwrap_or_default();
+    // Its files are taken away, which reading them gives no right to.
+    if self::volume(store, volume).is_none_or(|volume| volume.spec.service != *name) {
+        return Err(format!("volume {volume} does not belong to service {name}"));
+    }
+    obstacle(store, service, volume).map_or(Ok(()), |why| Err(format!("service {name}: {why}")))?;
+    let mut active = store.replicas_of_service(service.id).filter(|task| task.is_active());
+    let found = active.find_map(|task| Some(Peer { service, task, node: task.node?, volume }));
+    found.ok_or_else(|| format!("service {name} does not run"))
+}
+
+fn healthy_peer<'s>(store: &'s Store, of: &Service) -> Result<Peer<'s>, String> {
+    let peer = peer(store, of)?;
+    let moves = moving(store, peer.volume).is_some_and(VolumeMove::is_under_way);
+    let why = out_of_rotation(store, peer.task).or_else(|| moves.then(|| "its volume is being moved".into()));
+    let excludes =
+        |constraint: &&Constraint| store.node(peer.node).is_some_and(|node| !constraint.admits(node));
+    let is_primary = of.spec.failover.as_ref().is_some_and(|failover| failover.to == FailoverTo::Secondary);
+    let excluded = of.spec.template.placement.constraints.iter().find(excludes).filter(|_| is_primary);
+    match why.or_else(|| excluded.map(|constraint| format!("{constraint} excludes its node"))) {
+        Some(why) => Err(format!("service {}: {why}", peer.service.spec.name)),
+        None => Ok(peer),
+    }
+}
+
+/// That a primary runs without a secondary that could take over.
+pub(crate) fn unprotected(store: &Store, service: &Service) -> Option<Waiting> {
+    service.spec.failover.as_ref().filter(|failover| failover.to == FailoverTo::Secondary)?;
+    let own = store.replicas_of_service(service.id).find(|task| out_of_rotation(store, task).is_none())?;
+    let why = match healthy_peer(store, service) {
+        Ok(Peer { node, volume, .. }) if own.node == Some(node) => {
+            format!("it is on the same node: orchctl volume move {volume} --to NODE")
+        }
+        found => found.err()?,
+    };
+    let since = peer(store, service).map_or(service.updated, |peer| peer.task.since);
+    let why = format!("its secondary could not take over now: {why}");
+    Some(Waiting { what: format!("service {}", service.spec.name), why, since })
+}
+
+/// What other data cannot make up for.
 fn obstacle(store: &Store, service: &Service, volume: &str) -> Option<String> {
     if service.spec.mode != Mode::Replicated(1) {
-        return Some("only a service with one replica can go on with a backup".into());
+        return Some("only a service with one replica can fail over".into());
     }
     let writes = |other: &&Service| {
         let mounts = &other.spec.template.container;
@@ -110,10 +191,7 @@ pub fn backup(volume: &Volume, to: FailoverTo, all: &[Snapshot]) -> Result<UsedB
         let mut same = all.iter().rev().filter(|snapshot| snapshot.dump == dump);
         same.find(|snapshot| snapshot.verified == verified)
     };
-    let found = match to {
-        FailoverTo::Backup => good(Some(true)),
-        FailoverTo::AnyBackup => good(Some(true)).or_else(|| good(None)),
-    };
+    let found = good(Some(true)).or_else(|| good(None).filter(|_| to == FailoverTo::AnyBackup));
     let Some(Snapshot { id, time, verified, .. }) = found else {
         let kind = if to == FailoverTo::Backup { "verified backup" } else { "good backup" };
         return Err(format!("it sees no {kind} of volume {name}"));
@@ -128,11 +206,16 @@ pub(crate) fn waits(store: &Store, service: &Service) -> Option<String> {
     let lost = of(store, service)?;
     let moving = moving(store, &lost.volume).filter(|moving| moving.from == lost.node);
     if let Some(moving) = moving.filter(|moving| moving.is_under_way()) {
-        return Some(format!("node {} is being given a backup of it", node_name(store, moving.to)));
+        return Some(format!("node {} is taking over", node_name(store, moving.to)));
     }
     let left = lost.due.since(store.time());
     if !left.is_zero() {
-        return Some(format!("in {} s another node takes over with a backup", left.as_secs()));
+        let with = match lost.to {
+            FailoverTo::Backup | FailoverTo::AnyBackup => "a backup",
+            FailoverTo::Secondary => "the data of its secondary",
+            FailoverTo::Primary => "a new copy of its primary",
+        };
+        return Some(format!("in {} s another node takes over with {with}", left.as_secs()));
     }
     let failed = moving.filter(|moving| moving.failover.is_some() && !moving.problem.is_empty());
     if let Some(VolumeMove { to, problem, .. }) = failed {
@@ -148,21 +231,30 @@ pub(crate) fn is_filling(store: &Store, service: &Service) -> bool {
 }
 
 fn moving<'s>(store: &'s Store, name: &str) -> Option<&'s VolumeMove> {
-    let mut volumes = store.cluster()?.volumes.iter();
-    volumes.find(|volume| volume.spec.name == name)?.spec.moving.as_deref()
+    volume(store, name)?.spec.moving.as_deref()
 }
 
-/// That a service went on with a backup, for as long as the lost node may have what was written
-/// later.
+fn volume<'s>(store: &'s Store, name: &str) -> Option<&'s Volume> {
+    store.cluster()?.volumes.iter().find(|volume| volume.spec.name == name)
+}
+
+/// That a secondary is taking over; or that a service went on with other data, for as long as the
+/// lost node has its own.
 pub(crate) fn happened(store: &Store, volume: &Volume) -> Option<Waiting> {
-    let moved = volume.spec.moving.as_deref();
-    let moved = moved.filter(|moved| !moved.is_under_way() && moved.problem.is_empty())?;
+    let moved = volume.spec.moving.as_deref().filter(|moved| moved.problem.is_empty())?;
     let (failover, name) = (moved.failover.as_ref()?, &volume.spec.name);
     let node = store.node(moved.from).filter(|node| node.facts.volumes.contains(name))?;
-    let (lost, to, age) = (&node.facts.hostname, node_name(store, moved.to), failover.age()?);
-    let why = format!(
-        "node {to} took over from node {lost}: {age}. What was written later is on node {lost} only; when nobody needs it: \
-         orchctl volume rm {name} --node {lost} --confirm {name}"
-    );
+    let (lost, to, data) = (&node.facts.hostname, node_name(store, moved.to), failover.data());
+    let left = if failover.backup.is_some() { "What was written later" } else { "The former data" };
+    let why = match moved.is_under_way() {
+        // Its service is scaled to 0 meanwhile, so that no replica tells of it.
+        true => moved
+            .secondary()
+            .map(|_| format!("its secondary on node {to} is taking over from node {lost}"))?,
+        false => format!(
+            "node {to} took over from node {lost}: {data}. {left} is on node {lost} only; when nobody needs it: \
+             orchctl volume rm {name} --node {lost} --confirm {name}"
+        ),
+    };
     Some(Waiting { what: format!("volume {name}"), why, since: failover.lost })
 }

@@ -52,7 +52,15 @@ pub(crate) fn of(store: &Store, service: &Service, template: &TaskTemplate, slot
     match nodes[..] {
         [] => {
             let workstations = store.nodes().filter(|node| node.spec.class == NodeClass::Workstation);
-            Home::Open { avoid: beside.into_iter().chain(workstations.map(|node| node.id)).collect() }
+            let peer =
+                service.spec.failover.as_ref().and_then(|failover| store.service_by_name(&failover.peer));
+            let of_peer = peer
+                .into_iter()
+                .flat_map(|peer| store.tasks_of_service(peer.id))
+                .filter_map(|task| task.node);
+            Home::Open {
+                avoid: beside.into_iter().chain(of_peer).chain(workstations.map(|node| node.id)).collect(),
+            }
         }
         [node] => Home::At { node, volume: named(volume) },
         _ => Home::Unclear { nodes, volume: named(volume) },

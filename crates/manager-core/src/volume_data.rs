@@ -64,7 +64,11 @@ impl Manager {
             }
             None => return Err(conflict(format!("node \"{node}\" is not connected"))),
         }
-        if exec.despite_freeze.is_none() && !work.task.is_read() {
+        // What a lost node took with it is healed in beam time too.
+        let moving = self.volume(volume).and_then(|volume| volume.spec.moving.as_deref());
+        let heals = matches!(identity, Identity::Manager(_))
+            && moving.is_some_and(|moving| moving.is_under_way() && moving.failover.is_some());
+        if exec.despite_freeze.is_none() && !work.task.is_read() && !heals {
             let hint = "Whoever operates the cluster may say --despite-freeze REASON";
             self.not_frozen(std::iter::once(on), hint)?;
         }

@@ -4,20 +4,32 @@
 //!
 //! A dump is read by the service itself: it runs on the other node by then, and gets no requests
 //! until all of the dump is there.
+//!
+//! A primary goes on with the volume of its secondary, on that one's node. So the two services keep
+//! their roles, names, ports and backups. The secondary then begins elsewhere with an empty volume,
+//! as it does when its own node is lost.
 
 use std::{collections::BTreeMap, time::Duration};
 
 use control::failover::{self, Lost};
 use model::{
+    exec::{Exec, Program, Work},
     id::NodeId,
+    identity::Identity,
+    request::ExecPlace,
+    service::FailoverTo,
     time::Instant,
     volume::{MoveStep, Snapshot, Volume, VolumeFailover, VolumeMove},
 };
 
-use crate::Manager;
+use crate::{Manager, exec::Opening};
 
 /// A node that could not take a volume over is asked again after so long.
 const AGAIN: Duration = Duration::from_secs(600);
+/// The same for that of a secondary: there is no other one, and its hook costs little.
+const SECONDARY_AGAIN: Duration = Duration::from_secs(60);
+/// A hook that has not ended by then has failed.
+const HOOK_WITHIN: Duration = Duration::from_secs(600);
 
 /// What a leader knows of failovers.
 #[derive(Default)]
@@ -44,24 +56,66 @@ impl Manager {
             let tried = failed.iter().filter(|(volume, _)| *volume == lost.volume);
             let tried: Vec<NodeId> = tried.map(|(_, node)| *node).collect();
             // Where no node fits, `orchctl why` says so.
-            Some((failover::successor(&self.store, &lost, &tried).ok()?, lost))
+            let to = failover::successor(&self.store, &lost, &tried).ok()?;
+            Some((self.first_step(&lost, to)?, lost.volume))
         };
         let next = lost.into_iter().filter(is_due).find_map(successor);
-        let Some((to, lost)) = next.filter(|_| self.other_version().is_none()) else { return };
-        let Lost { service, volume, node: from, since, .. } = lost;
-        let moving = VolumeMove {
-            from,
-            to,
-            // What was there is kept beside it.
-            replace: true,
-            step: MoveStep::Choose,
-            services: Vec::new(),
-            problem: String::new(),
-            failover: Some(VolumeFailover { service, lost: since, backup: None }),
-        };
-        let names = [from, to].map(|node| self.node_name(node));
+        let Some((moving, volume)) = next.filter(|_| self.other_version().is_none()) else { return };
+        let names = [moving.from, moving.to].map(|node| self.node_name(node));
         self.warn(format!("node {} takes volume {volume} over from node {}", names[1], names[0]));
         self.note_move(volume, moving);
+    }
+
+    /// How a failover begins; `None`: not yet.
+    fn first_step(&self, lost: &Lost, to: NodeId) -> Option<VolumeMove> {
+        let (step, services, secondary) = match lost.to {
+            FailoverTo::Backup | FailoverTo::AnyBackup => (MoveStep::Choose, Vec::new(), None),
+            FailoverTo::Primary => (MoveStep::Clear, Vec::new(), None),
+            FailoverTo::Secondary => {
+                let service = self.store.service(lost.service)?;
+                // A primary that is only cut off from the managers still writes, and its secondary
+                // has to get that.
+                if self.lead.as_ref()?.control.may_hold_lease(&self.store, service, self.cluster_time()) {
+                    return None;
+                }
+                let volume = failover::peer(&self.store, service).ok()?.volume;
+                (MoveStep::Promote, vec![(service.id, 1)], Some(volume.to_owned()))
+            }
+        };
+        let failover =
+            Some(VolumeFailover { service: lost.service, lost: lost.since, backup: None, secondary });
+        // What was there is kept beside it.
+        Some(VolumeMove {
+            from: lost.node,
+            to,
+            replace: true,
+            step,
+            services,
+            problem: String::new(),
+            failover,
+        })
+    }
+
+    /// The hook of the secondary that takes over.
+    ///
+    /// # Errors
+    /// It does not run there any more; in words.
+    pub(crate) fn promotion(&self, moving: &VolumeMove) -> Result<Opening, String> {
+        let primary = moving.failover.as_ref().and_then(|failover| self.store.service(failover.service));
+        let peer = failover::peer(&self.store, primary.ok_or("its service is gone")?)?;
+        let is_it = peer.node == moving.to && moving.secondary() == Some(peer.volume);
+        let declared = peer.service.spec.failover.as_ref().filter(|_| is_it);
+        let hook = &declared.ok_or("its secondary was changed meanwhile")?.hook;
+        let work = Work::Run(Program {
+            command: ["sh", "-c", hook].map(str::to_owned).into(),
+            ..Program::default()
+        });
+        let (label, node) = (peer.volume.to_owned(), self.node_name(peer.node));
+        Ok(Opening {
+            identity: Identity::Manager(self.config.member),
+            exec: Box::new(Exec { work, limit: Some(HOOK_WITHIN), despite_freeze: None }),
+            place: ExecPlace { stream: 0, task: peer.task.id, label, on: peer.node, node, chosen: false },
+        })
     }
 
     /// Chooses among the backups that the other node sees.
@@ -83,10 +137,10 @@ impl Manager {
     }
 
     /// Another node is tried before this one is again.
-    pub(crate) fn failover_failed(&mut self, volume: &str, node: NodeId) {
-        let until = self.now.mono + AGAIN;
+    pub(crate) fn failover_failed(&mut self, volume: &str, moving: &VolumeMove) {
+        let until = self.now.mono + if moving.secondary().is_some() { SECONDARY_AGAIN } else { AGAIN };
         if let Some(lead) = &mut self.lead {
-            lead.volume_moves.failovers.failed.insert((volume.to_owned(), node), until);
+            lead.volume_moves.failovers.failed.insert((volume.to_owned(), moving.to), until);
         }
     }
 }

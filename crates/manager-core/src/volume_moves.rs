@@ -14,6 +14,7 @@ use model::{
     node::NodeState,
     request::{ApiError, ErrorCode, ExecEnd},
     service::{Mode, Service},
+    task::Task,
     time::Instant,
     volume::{DataTask, DataWork, MoveStep, UsedBackup, VolumeMove, copy_of},
 };
@@ -60,13 +61,19 @@ fn used(moving: &VolumeMove) -> Option<&UsedBackup> {
 
 /// The step after the present one.
 fn next(moving: &VolumeMove) -> MoveStep {
+    let (promotes, reads_dump) =
+        (moving.secondary().is_some(), used(moving).is_some_and(|backup| backup.dump));
     match moving.step {
         MoveStep::Copy => MoveStep::CatchUp,
-        MoveStep::CatchUp => MoveStep::Stop,
+        MoveStep::CatchUp | MoveStep::Promote => MoveStep::Stop,
+        MoveStep::Stop if promotes => MoveStep::Clear,
         MoveStep::Stop => MoveStep::CopyRest,
+        // A database that reads a dump begins empty, whatever was there.
+        MoveStep::Choose if reads_dump => MoveStep::Clear,
         MoveStep::Choose => MoveStep::Restore,
-        MoveStep::Restore if used(moving).is_some_and(|backup| backup.dump) => MoveStep::Fill,
-        MoveStep::CopyRest | MoveStep::Restore | MoveStep::Fill | MoveStep::Done => MoveStep::Done,
+        MoveStep::Clear if reads_dump => MoveStep::Fill,
+        MoveStep::Clear if promotes => MoveStep::Adopt,
+        _ => MoveStep::Done,
     }
 }
 
@@ -114,7 +121,7 @@ impl Manager {
                     )));
                 }
                 self.not_frozen([from, to].into_iter(), "Move it afterwards")?;
-                self.users_of_move(&volume).map_err(conflict)?;
+                self.users_of_move(&volume, None).map_err(conflict)?;
                 let (step, services, problem) = (MoveStep::Copy, Vec::new(), String::new());
                 VolumeMove { from, to, replace, step, services, problem, failover: None }
             }
@@ -122,10 +129,11 @@ impl Manager {
         Ok(Command::MoveVolume { volume, moving: Box::new(moving) })
     }
 
-    /// The services that mount a volume and have replicas.
-    fn users_of_move(&self, volume: &str) -> Result<Vec<(ServiceId, u32)>, String> {
+    /// The services that mount a volume, or that of its secondary, and have replicas.
+    fn users_of_move(&self, volume: &str, secondary: Option<&str>) -> Result<Vec<(ServiceId, u32)>, String> {
         let mounts = |service: &&Service| {
-            service.job.is_none() && service.spec.template.container.volumes().any(|name| name == volume)
+            let mut volumes = service.spec.template.container.volumes();
+            service.job.is_none() && volumes.any(|name| name == volume || Some(name) == secondary)
         };
         let replicas = |service: &Service| match service.spec.mode {
             Mode::Replicated(count) => Ok((service.id, count)),
@@ -189,7 +197,7 @@ impl Manager {
         }
         let waits = match moving.step {
             _ if is_begun => None,
-            MoveStep::Stop => match (self.started(volume), self.stops(&moving)) {
+            MoveStep::Stop => match (self.started(volume, &moving), self.stops(&moving)) {
                 (None, Some(why)) => Some(why),
                 (problem, _) => return self.step_is_over(volume, moving, problem),
             },
@@ -205,14 +213,18 @@ impl Manager {
     /// Why a move ends before its time: one of its nodes is lost, or the lost node of a failover is
     /// back with all of the data.
     fn ends_early(&self, moving: &VolumeMove) -> Option<String> {
-        let is_ready = |id: NodeId| self.store.node(id).is_some_and(|node| node.state == NodeState::Ready);
-        let (node, what) = match (is_ready(moving.from), &moving.failover) {
-            (true, Some(_)) => (moving.from, "is back"),
+        let (node, what) = match (self.is_ready(moving.from), &moving.failover) {
+            // What a secondary's hook has done may be for good.
+            (true, Some(_)) if moving.secondary().is_none() => (moving.from, "is back"),
             (false, None) => (moving.from, "was lost"),
-            _ if !is_ready(moving.to) => (moving.to, "was lost"),
+            _ if !self.is_ready(moving.to) => (moving.to, "was lost"),
             _ => return None,
         };
         Some(format!("node {} {what}", self.node_name(node)))
+    }
+
+    fn is_ready(&self, node: NodeId) -> bool {
+        self.store.node(node).is_some_and(|node| node.state == NodeState::Ready)
     }
 
     fn begin_step(&mut self, volume: &str, moving: &VolumeMove) -> Result<(), ApiError> {
@@ -248,8 +260,11 @@ impl Manager {
                 ]);
             }
             (MoveStep::Choose, _) => DataTask::List,
-            // A database that reads a dump begins empty, whatever was there.
-            (MoveStep::Restore, Some(UsedBackup { dump: true, .. })) => DataTask::SetAside,
+            (MoveStep::Promote, _) => return Ok(vec![self.promotion(moving).map_err(conflict)?]),
+            (MoveStep::Clear, _) => DataTask::SetAside,
+            (MoveStep::Adopt, _) => {
+                DataTask::Adopt { from: moving.secondary().unwrap_or_default().to_owned() }
+            }
             (MoveStep::Restore | MoveStep::Fill, Some(UsedBackup { snapshot, .. })) => {
                 DataTask::Restore { snapshot: snapshot.clone(), replace }
             }
@@ -259,8 +274,8 @@ impl Manager {
     }
 
     /// That somebody has started a service which uses a volume.
-    fn started(&self, volume: &str) -> Option<String> {
-        let service = match self.users_of_move(volume) {
+    fn started(&self, volume: &str, moving: &VolumeMove) -> Option<String> {
+        let service = match self.users_of_move(volume, moving.secondary()) {
             Ok(users) => self.store.service(users.first()?.0)?,
             Err(why) => return Some(why),
         };
@@ -270,7 +285,10 @@ impl Manager {
     /// That a service still has containers.
     fn stops(&self, moving: &VolumeMove) -> Option<String> {
         let mut tasks = moving.services.iter().flat_map(|(id, _)| self.store.tasks_of_service(*id));
-        let service = self.store.service(tasks.find(|task| task.may_have_container())?.service)?;
+        // A lost node never says so; its lease had ended before a failover began.
+        let is_lost = |task: &Task| moving.failover.is_some() && task.node == Some(moving.from);
+        let service =
+            self.store.service(tasks.find(|task| task.may_have_container() && !is_lost(task))?.service)?;
         Some(format!("service {} does not stop", service.spec.name))
     }
 
@@ -284,19 +302,30 @@ impl Manager {
             return;
         }
         let problem = match moving.step {
+            MoveStep::Promote if !end.done => Some(format!("the secondary's hook failed: {}", end.outcome)),
             _ if !end.done => Some(end.outcome.clone()),
-            MoveStep::CopyRest => self.started(volume),
+            MoveStep::CopyRest | MoveStep::Adopt => self.started(volume, &moving),
             MoveStep::Choose => self.choose_backup(volume, &mut moving, &end.snapshots).err(),
-            MoveStep::CatchUp => self.users_of_move(volume).map(|users| moving.services = users).err(),
+            MoveStep::CatchUp | MoveStep::Promote => self.add_users(volume, &mut moving).err(),
             _ => None,
         };
         self.step_is_over(volume, moving, problem);
     }
 
+    /// Notes the services that the next step stops.
+    fn add_users(&self, volume: &str, moving: &mut VolumeMove) -> Result<(), String> {
+        let users = self.users_of_move(volume, moving.secondary())?;
+        if users.iter().any(|(user, _)| moving.services.iter().any(|(stopped, _)| stopped == user)) {
+            return Err("the primary was started meanwhile".into());
+        }
+        moving.services.extend(users);
+        Ok(())
+    }
+
     fn step_is_over(&mut self, volume: &str, mut moving: VolumeMove, problem: Option<String>) {
         moving.step = if problem.is_some() { MoveStep::Done } else { next(&moving) };
-        if moving.failover.is_some() && problem.is_some() {
-            self.failover_failed(volume, moving.to);
+        if moving.failover.is_some() && problem.is_some() && !self.is_ready(moving.from) {
+            self.failover_failed(volume, &moving);
         }
         moving.problem = problem.unwrap_or_default();
         self.note_move(volume.to_owned(), moving);

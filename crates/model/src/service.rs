@@ -144,11 +144,23 @@ pub struct Failover {
     pub to: FailoverTo,
     /// How long the node has to be away.
     pub after: Duration,
+    /// The other service of a primary and its secondary, which has to name this one in turn.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub peer: String,
+    /// Of a secondary: a command for `sh` in its container, before its data becomes the primary's.
+    /// Any exit code but 0 prevents that. It may be run more than once.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub hook: String,
 }
 
 impl Default for Failover {
     fn default() -> Self {
-        Self { to: FailoverTo::Backup, after: Duration::from_secs(600) }
+        Self {
+            to: FailoverTo::Backup,
+            after: Duration::from_secs(600),
+            peer: String::new(),
+            hook: String::new(),
+        }
     }
 }
 
@@ -162,6 +174,21 @@ pub enum FailoverTo {
     Backup,
     /// The newest verified backup; without one the newest backup whose verification did not fail.
     AnyBackup,
+    /// For a primary: the volume of its peer, which the database itself keeps up to date.
+    Secondary,
+    /// For a secondary: an empty volume, which it fills from its peer.
+    Primary,
+}
+
+impl FailoverTo {
+    /// What the peer declares; `None`: there is no peer.
+    pub fn of_peer(self) -> Option<Self> {
+        match self {
+            Self::Backup | Self::AnyBackup => None,
+            Self::Secondary => Some(Self::Primary),
+            Self::Primary => Some(Self::Secondary),
+        }
+    }
 }
 
 #[expect(clippy::trivially_copy_pass_by_ref, reason = "serde asks so")]

@@ -61,7 +61,7 @@ pub struct VolumeMove {
     pub services: Vec<(ServiceId, u32)>,
     /// Why it came to nothing, once it is done; empty: it did not.
     pub problem: String,
-    /// Set when `from` is lost, and a backup takes the place of its data.
+    /// Set when `from` is lost, and something else takes the place of its data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failover: Option<VolumeFailover>,
 }
@@ -74,8 +74,11 @@ pub struct VolumeFailover {
     pub service: ServiceId,
     /// When the node was lost.
     pub lost: ClusterTime,
-    /// What the other node gets; `None`: that is not chosen yet.
+    /// The backup that the other node gets; `None`: none, or it is not chosen yet.
     pub backup: Option<UsedBackup>,
+    /// The volume of its secondary, whose data it gets.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub secondary: Option<String>,
 }
 
 /// The backup that a service goes on with.
@@ -102,21 +105,32 @@ pub enum MoveStep {
     /// So is what they have written meanwhile.
     #[serde(alias = "prepare")]
     CatchUp,
+    /// The first step of a failover to a secondary: its hook runs, and the primary is kept stopped.
+    Promote,
     /// The services stop.
     Stop,
     /// What has changed since is copied, and the copy becomes the volume.
     CopyRest,
-    /// The first step of a failover: the other node says which backups it sees.
+    /// The first step of a failover to a backup: the other node says which backups it sees.
     Choose,
+    /// The other node sets aside what it has under the volume's name. All that a secondary needs.
+    Clear,
     /// The other node unpacks the backup.
     Restore,
     /// The service runs on the other node without requests, and reads what a hook wrote.
     Fill,
+    /// The files of the secondary's volume become those of the primary's.
+    Adopt,
     /// The services run again: there, or where they were.
     Done,
 }
 
 impl VolumeMove {
+    /// The volume of the secondary that takes over.
+    pub fn secondary(&self) -> Option<&str> {
+        self.failover.as_ref()?.secondary.as_deref()
+    }
+
     /// Whether it is not done.
     pub fn is_under_way(&self) -> bool {
         self.step != MoveStep::Done
@@ -124,15 +138,19 @@ impl VolumeMove {
 }
 
 impl VolumeFailover {
-    /// How old the data is that the service goes on with, in words.
-    pub fn age(&self) -> Option<String> {
-        let UsedBackup { snapshot, taken, verified, .. } = self.backup.as_ref()?;
+    /// Which data the service has gone on with and how old that is, in words.
+    pub fn data(&self) -> String {
+        let UsedBackup { snapshot, taken, verified, .. } = match (&self.backup, &self.secondary) {
+            (Some(backup), _) => backup,
+            (None, Some(volume)) => return format!("the data is that of its secondary, volume {volume}"),
+            (None, None) => return "the data is copied anew from its primary".into(),
+        };
         let id = snapshot.get(..SHORT_SNAPSHOT).unwrap_or(snapshot);
         let unverified = if *verified { "" } else { ", which was never verified" };
-        Some(format!(
+        format!(
             "the data is that of backup {id}{unverified}, made {} before the node was lost",
             span(self.lost.since(*taken))
-        ))
+        )
     }
 }
 
@@ -249,6 +267,11 @@ pub enum DataTask {
     /// Keep the volume's data under another name, so that the next container begins with an empty one. Answered by a [`VolumeFacts`] as
     /// JSON: what it was.
     SetAside,
+    /// Give the volume, which is empty, the files of another one on its node. Idempotent.
+    Adopt {
+        /// The one that is left empty.
+        from: String,
+    },
     /// Make a snapshot. Answered by a [`BackedUp`] as JSON.
     Backup,
     /// Send what another node lacks of the files. Managers join this stream with that of the other
@@ -380,7 +403,7 @@ impl DataTask {
 
     /// Whether it is a step of a move, which no client asks for.
     pub fn is_for_managers(&self) -> bool {
-        matches!(self, Self::Send { .. } | Self::Receive { .. })
+        matches!(self, Self::Adopt { .. } | Self::Send { .. } | Self::Receive { .. })
     }
 
     /// Whether nothing is changed by it.
@@ -396,6 +419,7 @@ impl DataTask {
             Self::Create(_) => "create",
             Self::Remove { .. } => "remove",
             Self::SetAside => "set aside",
+            Self::Adopt { .. } => "fail over",
             Self::Backup => "back up",
             Self::Send { .. } | Self::Receive { .. } => "copy",
             Self::Restore { .. } => "restore",
@@ -413,6 +437,7 @@ impl fmt::Display for DataWork {
                     made.options.iter().map(|(name, value)| format!("{name}={value}")).collect();
                 write!(f, "the volume with options {}", options.join(" "))?;
             }
+            DataTask::Adopt { from } => write!(f, "the files of volume {from}")?,
             DataTask::Backup => f.write_str("a snapshot")?,
             DataTask::Send { .. } | DataTask::Receive { .. } => f.write_str("the files")?,
             DataTask::Restore { snapshot, .. } => write!(f, "snapshot {snapshot}")?,

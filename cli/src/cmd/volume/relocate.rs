@@ -70,10 +70,8 @@ async fn follow(client: &Client, name: &str, host: &str) -> Result<VolumeMove, F
                 MoveStep::CatchUp => "what they have written meanwhile is copied".to_owned(),
                 MoveStep::Stop => "its services stop".to_owned(),
                 MoveStep::CopyRest => "what has changed since is copied".to_owned(),
-                MoveStep::Choose => format!("{host} looks for a backup"),
-                MoveStep::Restore => format!("{host} unpacks a backup"),
-                MoveStep::Fill => "its service reads a backup".to_owned(),
                 MoveStep::Done => return Ok(*moving),
+                _ => "its node was lost, and it fails over".to_owned(),
             };
             output::note(format!("{name}: {line}"));
         }

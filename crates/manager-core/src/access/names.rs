@@ -47,7 +47,7 @@ fn names(spec: &ServiceSpec) -> Vec<Name<'_>> {
         connections: _,
         // Whether another service is well is no secret, and nothing else is asked of it.
         needs: _,
-        // Its volume's backup goes nowhere but into that volume.
+        // Its volume's backup goes nowhere but into that volume, and a peer has to name it in turn.
         failover: _,
         // The hook runs in such a container too.
         update: _,

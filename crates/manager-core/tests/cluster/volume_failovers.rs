@@ -5,9 +5,10 @@ use std::{sync::Arc, time::Duration};
 
 use model::{
     cluster::Object,
+    container::MountSource,
     id::NodeId,
     request::{Request, Response},
-    service::{Failover, ServiceSpec},
+    service::{Failover, FailoverTo, ServiceSpec},
     task::{Task, TaskState},
     volume::{BackupPlan, MoveStep, Snapshot, VolumeSpec},
 };
@@ -90,7 +91,7 @@ fn service_goes_on_with_the_newest_verified_backup_and_says_how_old_it_is() {
     world.until("it runs there", |world| world.store(ONE).tasks().any(|task| runs(task, other)));
     let failover = moving(&world).failover.expect("it was one");
     assert_eq!(failover.backup.as_ref().map(|backup| &*backup.snapshot), Some("good"));
-    assert!(failover.age().expect("it is known").contains("backup good, made"));
+    assert!(failover.data().contains("backup good, made"));
 }
 
 #[test]
@@ -139,4 +140,98 @@ fn service_waits_for_its_node_when_no_backup_will_do_and_says_so() {
     assert_eq!(world.volume_work, Vec::<&str>::new());
     let refused = world.insist(admin(), failover(&world, None)).expect_err("two could write");
     assert!(told(&refused).contains("--lease 30s"), "{}", told(&refused));
+}
+
+/// `db` with a secondary `copy` that names `primary`; their nodes, and a third one.
+fn pair(seed: u64, primary: &str) -> (World, [NodeId; 3]) {
+    let (mut world, own, other) = world(seed, None);
+    let service = world.store(ONE).services().next().expect("a service").clone();
+    let declared = |to, peer: &str, hook: &str| {
+        let failover = Some(Failover { to, after: Duration::ZERO, peer: peer.into(), hook: hook.into() });
+        ServiceSpec { failover, ..(*service.spec).clone() }
+    };
+    let spec = declared(FailoverTo::Secondary, "copy", "").into();
+    world.admin(Request::UpdateService { service: "db".into(), expected: service.generation, spec });
+    assert!(why(&mut world).contains("could not take over now: there is no service copy"));
+    let mut copy = ServiceSpec { name: "copy".into(), ..declared(FailoverTo::Primary, primary, "check") };
+    copy.template.container.mounts[0].source = MountSource::Volume("data2".into());
+    world.admin(Request::CreateService(copy.into()));
+    runs_on(&mut world, "copy", other);
+    let third = world.join_node();
+    (world, [own, other, third])
+}
+
+fn runs_on(world: &mut World, service: &str, node: NodeId) {
+    let id = world.store(ONE).service_by_name(service).expect("a service").id;
+    world.until(service, |world| world.store(ONE).tasks_of_service(id).any(|task| runs(task, node)));
+}
+
+#[test]
+fn primary_gets_the_volume_of_its_secondary_when_its_lease_has_ended() {
+    let (mut world, [own, other, third]) = pair(325, "db");
+    assert!(!why(&mut world).contains("could not take over"));
+    lose(&mut world, own);
+    world.run_for(Duration::from_secs(35));
+    assert_eq!(world.volume_work, Vec::<&str>::new(), "it may still write");
+    for verb in ["exec", "set aside", "fail over"] {
+        // Whoever leads next goes on there.
+        world.until(verb, |world| !world.volume_work.is_empty());
+        world.crash(ONE);
+        world.volume_work.clear();
+        world.restart(ONE);
+        work(&mut world, verb, true);
+    }
+    world.run_for(Duration::from_secs(30));
+    runs_on(&mut world, "db", other);
+    work(&mut world, "set aside", true);
+    runs_on(&mut world, "copy", third);
+}
+
+#[test]
+fn primary_stays_stopped_when_its_node_is_back_during_the_hook() {
+    let (mut world, [own, other, _]) = pair(326, "db");
+    lose(&mut world, own);
+    world.run_for(Duration::from_secs(45));
+    world.away.remove(&own);
+    world.run_for(Duration::from_secs(20));
+    assert!(!world.store(ONE).tasks().any(|task| runs(task, own)));
+    for verb in ["exec", "set aside", "fail over"] {
+        work(&mut world, verb, true);
+    }
+    runs_on(&mut world, "db", other);
+    runs_on(&mut world, "copy", own);
+}
+
+#[test]
+fn primary_waits_for_its_node_when_the_hook_fails() {
+    let (mut world, [own, other, _]) = pair(327, "db");
+    lose(&mut world, own);
+    world.run_for(Duration::from_secs(45));
+    work(&mut world, "exec", false);
+    world.run_for(Duration::from_secs(10));
+    assert!(why(&mut world).contains("the secondary's hook failed"), "{}", why(&mut world));
+    world.away.remove(&own);
+    runs_on(&mut world, "db", own);
+    runs_on(&mut world, "copy", other);
+}
+
+#[test]
+fn nobody_gets_the_volume_of_a_service_that_names_another_one() {
+    let (mut world, [own, ..]) = pair(328, "another");
+    lose(&mut world, own);
+    world.run_for(Duration::from_secs(90));
+    assert_eq!(world.volume_work, Vec::<&str>::new());
+    assert!(why(&mut world).contains("service copy does not declare --failover primary --failover-peer db"));
+}
+
+#[test]
+fn secondary_keeps_its_data_while_its_primary_is_lost_too() {
+    let (mut world, [own, other, _]) = pair(329, "db");
+    lose(&mut world, own);
+    world.run_for(Duration::from_secs(5));
+    lose(&mut world, other);
+    world.run_for(Duration::from_secs(90));
+    assert_eq!(world.volume_work, Vec::<&str>::new());
+    world.away.remove(&other);
+    work(&mut world, "exec", true);
 }

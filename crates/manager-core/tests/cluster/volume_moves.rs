@@ -47,7 +47,7 @@ pub fn work_of(world: &mut World, verb: &str, done: bool, snapshots: Vec<Snapsho
     world.until(verb, |world| !world.volume_work.is_empty());
     assert_eq!(world.volume_work.split_off(0), [verb]);
     let who = Identity::Manager(ONE);
-    let (task, outcome) = ("data".into(), "as it may be".into());
+    let (task, outcome) = (world.volume_backups.last().expect("a volume").clone(), "as it may be".into());
     let (verb, volume, declared) = (verb.into(), true, false);
     let end =
         ExecEnd { who: who.clone(), verb, request: None, task, volume, done, declared, outcome, snapshots };

@@ -18,7 +18,11 @@ use crate::{
     external::address_of,
     hook::Hook,
     request::Reference,
-    service::{CanaryPolicy, Failover, MAX_HISTORY, Mode, RestartPolicy, ServiceSpec, Share, UpdatePolicy},
+    service::{
+        CanaryPolicy, Failover, FailoverTo, MAX_HISTORY, Mode, RestartPolicy, ServiceSpec, Share,
+        UpdatePolicy,
+    },
+    volume::MAX_HOOK,
 };
 
 /// Replicas of one service: what one plan of the managers places in one go.
@@ -94,11 +98,29 @@ fn failover(problems: &mut Problems, spec: &ServiceSpec, policy: &Failover) {
     let volumes = container.volumes().collect::<BTreeSet<_>>().len();
     problems.ensure(volumes == 1, "failover", || {
         format!(
-            "a backup has the data of one volume, and this service mounts {volumes} named volumes with data"
+            "it replaces the data of one volume, and this service mounts {volumes} named volumes with data"
         )
     });
     let is_one = matches!(spec.mode, Mode::Replicated(0 | 1)) && spec.job.is_none();
-    problems.ensure(is_one, "failover", || "only a service with one replica can go on with a backup".into());
+    problems.ensure(is_one, "failover", || "only a service with one replica can fail over".into());
+    let peer = match (policy.to.of_peer(), &*policy.peer) {
+        (None, "") => Ok(()),
+        (None, _) => Err("a failover to a backup has no peer".into()),
+        (Some(_), peer) if peer.is_empty() || peer == spec.name => {
+            Err("name the other service of the pair: --failover-peer SERVICE".into())
+        }
+        (Some(_), peer) => object_name(peer),
+    };
+    problems.judge("failover.peer", peer);
+    if policy.to != FailoverTo::Primary {
+        problems
+            .ensure(policy.hook.is_empty(), "failover.hook", || "it is the secondary that has a hook".into());
+    } else if policy.hook.is_empty() {
+        problems
+            .judge("failover.hook", Err("say what finds its data complete: --failover-hook COMMAND".into()));
+    } else {
+        problems.line("failover.hook", &policy.hook, MAX_HOOK);
+    }
 }
 
 /// Bytes of text in a declaration.

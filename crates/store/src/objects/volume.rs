@@ -75,12 +75,18 @@ impl Writer<'_> {
         let known = Arc::make_mut(&mut cluster.volumes).iter_mut().find(|known| known.spec.name == volume);
         let spec = &mut known.ok_or_else(|| missing(&ObjectKind::Volume.to_string(), volume))?.spec;
         let before = spec.moving.as_deref().filter(|before| before.is_under_way());
-        let begins = matches!(moving.step, MoveStep::Copy | MoveStep::Choose);
+        let begins = match moving.secondary() {
+            Some(_) => moving.step == MoveStep::Promote,
+            None => matches!(moving.step, MoveStep::Copy | MoveStep::Choose | MoveStep::Clear),
+        };
         if before.map_or(!begins, |before| before.step >= moving.step) {
             let message = format!("the move of volume {volume} has come further meanwhile");
             return Err(Rejection::Conflict(message));
         }
-        if let Some(failover) = &moving.failover {
+        if moving.step == MoveStep::Promote {
+            self.is_still_lost(volume, moving)?;
+        }
+        if let Some(failover) = moving.failover.as_ref().filter(|failover| failover.secondary.is_none()) {
             let before = before.map(|before| before.step);
             spec.moving = Some(Box::new(moving.clone()));
             return self.fail_over(cluster, volume, (before, moving), failover);
@@ -94,16 +100,19 @@ impl Writer<'_> {
             let message = format!("a service with volume {volume} was started meanwhile");
             return Err(Rejection::Conflict(message));
         }
-        // From the last copy on both nodes may have the volume, and no task tells which is meant.
-        if has_arrived || moving.step == MoveStep::CopyRest {
-            let home = if has_arrived { moving.to } else { moving.from };
-            cluster.settings.volume_homes.insert(volume.to_owned(), home);
+        // From these steps on both nodes may have the volume, and no task tells which is meant.
+        if has_arrived || matches!(moving.step, MoveStep::CopyRest | MoveStep::Promote) {
+            let (home, other) = if has_arrived { (moving.to, moving.from) } else { (moving.from, moving.to) };
+            let homes = &mut cluster.settings.volume_homes;
+            homes.insert(volume.to_owned(), home);
+            // The two change places. From the lost node the secondary fails over in turn.
+            homes.extend(moving.secondary().map(|secondary| (secondary.to_owned(), other)));
         }
         self.put_cluster(cluster);
         for (service, replicas) in &moving.services {
             let mode = self.store.services.get(service).map(|service| service.spec.mode);
             match (moving.step, mode) {
-                (MoveStep::Stop, _) => self.scale(*service, 0),
+                (MoveStep::Promote | MoveStep::Stop, _) => self.scale(*service, 0),
                 // Somebody may have said meanwhile how many there are to be.
                 (MoveStep::Done, Some(STOPPED)) => self.scale(*service, *replicas),
                 _ => {}
@@ -114,6 +123,13 @@ impl Writer<'_> {
 }
 
 impl Writer<'_> {
+    fn is_still_lost(&self, volume: &str, moving: &VolumeMove) -> Result<(), Rejection> {
+        if self.store.nodes.get(&moving.from).is_some_and(|node| node.state == NodeState::Ready) {
+            return Err(Rejection::Conflict(format!("the node that has volume {volume} is back")));
+        }
+        Ok(())
+    }
+
     /// A step of the way from a lost node. With its last one, or before the service reads a dump,
     /// the other node becomes the volume's home; whatever fails then makes it the lost one's again.
     fn fail_over(
@@ -123,10 +139,9 @@ impl Writer<'_> {
         (before, moving): (Option<MoveStep>, &VolumeMove),
         failover: &VolumeFailover,
     ) -> Outcome {
-        let is_back = self.store.nodes.get(&moving.from).is_some_and(|node| node.state == NodeState::Ready);
         let takes_over = moving.problem.is_empty() && matches!(moving.step, MoveStep::Fill | MoveStep::Done);
-        if takes_over && is_back {
-            return Err(Rejection::Conflict(format!("the node that has volume {volume} is back")));
+        if takes_over {
+            self.is_still_lost(volume, moving)?;
         }
         let home = match (takes_over, before) {
             (true, _) => Some(moving.to),
@@ -141,9 +156,10 @@ impl Writer<'_> {
             return Ok(Answer::Done);
         };
         let name = self.store.nodes.get(&home).map(|node| node.facts.hostname.clone()).unwrap_or_default();
-        let data = match failover.age().filter(|_| takes_over) {
-            Some(age) => age,
-            None => format!("the failover came to nothing: {}", moving.problem),
+        let data = if takes_over {
+            failover.data()
+        } else {
+            format!("the failover came to nothing: {}", moving.problem)
         };
         let message = format!("the home of volume {volume} is node {name}; {data}");
         // A node that comes back a moment later must not go on with what is no longer the volume's.

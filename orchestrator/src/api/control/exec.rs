@@ -226,21 +226,27 @@ async fn listen(
 ) -> Result<Vec<u8>, String> {
     let (client, mut unread) = mpsc::channel(EXEC_FRAMES);
     let reading = async {
-        let mut said = Vec::new();
+        let (mut said, mut complaint) = (Vec::new(), Bytes::new());
         while let Some(Ok(ExecReply { item: Some(Answer::Frame(frame)) })) = unread.recv().await {
             if let Some(peer) = peer {
                 // A peer that takes no more says why itself.
                 let _ = peer.send(frame).await;
-            } else if let Ok(Frame::Data { stderr: false, bytes }) = Frame::from_bytes(&frame)
-                && said.len() + bytes.len() <= MAX_LIST
-            {
-                said.extend_from_slice(&bytes);
+                continue;
+            }
+            match Frame::from_bytes(&frame) {
+                Ok(Frame::Data { stderr: true, bytes }) => complaint = bytes,
+                Ok(Frame::Data { bytes, .. }) if said.len() + bytes.len() <= MAX_LIST => said.extend(bytes),
+                _ => {}
             }
         }
-        said
+        (said, complaint)
     };
-    let (outcome, said) = tokio::join!(async move { output(frames, &client).await.0 }, reading);
-    if outcome == DONE { Ok(said) } else { Err(outcome) }
+    let (outcome, (said, complaint)) = tokio::join!(async move { output(frames, &client).await.0 }, reading);
+    match String::from_utf8_lossy(&complaint).trim() {
+        _ if outcome == DONE => Ok(said),
+        why if !why.is_empty() && outcome.starts_with("exit code") => Err(format!("{outcome}: {why}")),
+        _ => Err(outcome),
+    }
 }
 
 fn newest(list: &[u8]) -> Result<Vec<Snapshot>, String> {
