@@ -83,7 +83,11 @@ pub(super) fn convert(name: &str, mut section: Section<'_>, known: &Known, said:
     section.finish();
     let Some(flags) = own else { return spec };
     if flags.get(SCHEDULE).is_none() {
-        return notes.check(&path, own_flags(flags, &spec)).unwrap_or(spec);
+        let mut spec = notes.check(&path, own_flags(flags, &spec)).unwrap_or(spec);
+        if let Some(failover) = spec.failover.as_mut().filter(|it| known.services.contains(&it.peer)) {
+            failover.peer = known.scoped(&failover.peer);
+        }
+        return spec;
     }
     match notes.check(&path, scheduled(flags, &spec)) {
         None => spec,

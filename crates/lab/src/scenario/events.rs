@@ -1,6 +1,6 @@
 //! Events that a cluster lives through one after the other, with a printed line each: what it cost, and whether that was too much.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
@@ -48,8 +48,20 @@ impl Figure {
 
     /// Something that may not happen at all.
     pub fn wrong(what: String) -> Figure {
-        Figure { told: what, took: Duration::ZERO, missed: true }
+        Figure::judged(what, false)
     }
+
+    /// Something else than a time, and whether it is as it should be.
+    pub fn judged(what: String, is_right: bool) -> Figure {
+        Figure { told: what, took: Duration::ZERO, missed: !is_right }
+    }
+}
+
+/// How long some work takes.
+pub fn timed<T>(work: impl FnOnce() -> Result<T>) -> Result<Duration> {
+    let began = Instant::now();
+    work()?;
+    Ok(began.elapsed())
 }
 
 /// What an event cost.

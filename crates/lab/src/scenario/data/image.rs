@@ -4,11 +4,11 @@
 use std::fs::{self, Permissions};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::os::unix::fs::PermissionsExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 use serde_json::{Value, json};
-use tests::{binaries, debian, image};
+use tests::{command::cached, debian, image};
 
 const SUITE: &str = "bookworm";
 const PACKAGES: [&str; 10] = [
@@ -36,22 +36,21 @@ fn images() -> [Value; 2] {
     })
 }
 
-/// The archive, for `docker load`. The first call takes a minute; it is kept in cargo's target
-/// directory.
+/// The images in the [`directory`], for `docker load`.
+pub const ARCHIVE: &str = "databases.tar";
+
+/// A directory with the [`ARCHIVE`], and its files in `root`. The first call takes a minute.
 ///
 /// # Errors
 /// A package cannot be had, or there is no disk.
-pub fn archive() -> Result<PathBuf> {
-    let place = binaries::target_directory()?.join("scenario-data");
+pub fn directory() -> Result<PathBuf> {
     let mut hasher = DefaultHasher::new();
     (PACKAGES, UNREAD, FILES, images().map(|image| image.to_string())).hash(&mut hasher);
-    let archive = place.join(format!("{:016x}.tar", hasher.finish()));
-    if archive.is_file() {
-        return Ok(archive);
-    }
+    cached("databases", &format!("{:016x}", hasher.finish()), make)
+}
+
+fn make(work: &Path) -> Result<()> {
     println!("makes the images of MariaDB and PostgreSQL, once");
-    drop(fs::remove_dir_all(&place));
-    let work = place.join("work");
     let root = work.join("root");
     fs::create_dir_all(&root)?;
     debian::unpack(SUITE, &PACKAGES, &root)?;
@@ -62,14 +61,13 @@ pub fn archive() -> Result<PathBuf> {
         fs::write(root.join(name), text)?;
         fs::set_permissions(root.join(name), Permissions::from_mode(0o755))?;
     }
-    let users = "root:x:0:0:root:/root:/bin/sh\npostgres:x:999:999::/var/lib/postgresql:/bin/sh\n";
+    let users = "root:x:0:0:root:/root:/bin/sh\npostgres:x:999:999::/var/lib/postgresql:/bin/sh\nmysql:x:998:998::/:/bin/sh\n";
     fs::write(root.join("etc/passwd"), users)?;
-    fs::write(root.join("etc/group"), "root:x:0:\npostgres:x:999:\n")?;
+    fs::write(root.join("etc/group"), "root:x:0:\npostgres:x:999:\nmysql:x:998:\n")?;
     for directory in ["tmp", "run", "var/lib/mysql", "var/lib/postgresql/data"] {
         fs::create_dir_all(root.join(directory))?;
     }
     fs::set_permissions(root.join("tmp"), Permissions::from_mode(0o1777))?;
-    image::archive_of(&work, &images(), &archive)?;
-    fs::remove_dir_all(&work)?;
-    Ok(archive)
+    image::archive_of(work, &images(), &work.join(ARCHIVE))?;
+    Ok(fs::remove_dir_all(work.join("archive"))?)
 }

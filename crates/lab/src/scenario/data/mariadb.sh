@@ -10,7 +10,7 @@ fi
 cat >/tmp/init.sql <<SQL
 alter user root@localhost identified by '$(cat /run/secrets/db-password)';
 create database if not exists app;
-create table if not exists app.stored (number bigint primary key);
+create table if not exists app.stored (number bigint primary key, bytes blob);
 create table if not exists app.other as select 1 as number;
 SQL
 exec mariadbd --no-defaults --user=root --datadir=$data --socket=/run/mysqld/mysqld.sock \

@@ -1,42 +1,44 @@
-//! `scenario data`: real databases lose a table and get it back from a verified backup, move to
-//! another node while somebody writes numbered rows, and lose their node. What counts is rows that
-//! were acknowledged and are not there, beyond those that a failover announces, and how long nobody
-//! could write.
+//! `scenario data`: real databases are backed up, moved and hurt while somebody writes numbered rows.
+//! What counts is rows that were acknowledged and are not there, beyond those that a failover
+//! announces; the time with two primaries; and how long nobody could write.
 
 mod image;
+mod pair;
+mod single;
 
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
-use std::fs;
+use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
-use std::sync::{
-    Arc, Mutex, PoisonError,
-    atomic::{AtomicBool, Ordering},
-};
-use std::thread::{self, JoinHandle};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;
-use serde_json::Value;
-use tests::cluster::{Cluster, Plan, ctl::Ctl};
-use tests::{command::run as call, packages};
+use tests::cluster::{Cluster, Node, Plan};
+use tests::hosts::{Host, switch::Direction};
+use tests::{command, packages};
 
 use super::events::{Choice, Cost, Event, Figure, play};
+use super::writer::Writer;
+use pair::Fault;
 
-/// The page that an administrator follows.
-const PAGE: &str = include_str!("../../../../../docs/volumes.md");
 /// For whatever has to come back by itself.
-const RECOVERY: Duration = Duration::from_secs(180);
-/// Between two rows.
-const PAUSE: Duration = Duration::from_millis(200);
-/// Rows that there should be before something happens to them.
-const SOME: usize = 10;
+const RECOVERY: Duration = Duration::from_secs(240);
+const PASSWORD: &str = "a secret of the site";
+/// Numbers that one writer may use.
+const NUMBERS: usize = 100_000;
 
 /// Options of `scenario data`.
 #[derive(Args, Debug, Clone)]
 pub struct Options {
     #[command(flatten)]
     choice: Choice,
+    /// Only this database; the short form has MariaDB
+    #[arg(long, value_parser = ["mariadb", "postgres"])]
+    database: Option<String>,
+    /// How often each database lives through the events
+    #[arg(long, default_value_t = 1)]
+    repeat: usize,
 }
 
 /// How one talks to a database; a service and its volume have its name.
@@ -45,6 +47,11 @@ struct Database {
     directory: &'static str,
     /// Runs a statement in the container.
     ask: &'static str,
+    port: &'static str,
+    /// Runs a statement at that port of an address.
+    ask_remote: &'static str,
+    /// Adds 5 GB of random bytes to the table.
+    fill: &'static str,
     /// As the page has them.
     hook: &'static str,
     read: &'static str,
@@ -55,6 +62,10 @@ const MARIADB: Database = Database {
     name: "mariadb",
     directory: "/var/lib/mysql",
     ask: r#"exec mariadb -p"$(cat /run/secrets/db-password)" --skip-column-names app --execute "$0""#,
+    port: "3306",
+    ask_remote: r#"exec mariadb --no-defaults -u root -h "$1" --skip-column-names app --execute "$0""#,
+    fill: "insert into stored select cast(seq as signed) - 2000000, \
+        concat(random_bytes(1000), random_bytes(1000), random_bytes(1000)) from seq_1_to_1600000",
     hook: r#"exec mariadb-dump --single-transaction --all-databases -p"$(cat /run/secrets/db-password)""#,
     read: r#"exec mariadb -p"$(cat /run/secrets/db-password)""#,
     verify: r#"export MYSQL_PWD="$(cat /run/secrets/db-password)"
@@ -65,6 +76,10 @@ const POSTGRES: Database = Database {
     name: "postgres",
     directory: "/var/lib/postgresql/data",
     ask: r#"exec psql --quiet -U postgres --no-align --tuples-only app --command "$0""#,
+    port: "5432",
+    ask_remote: r#"exec /usr/lib/postgresql/15/bin/psql -q -U postgres -h "$1" -At app --command "$0""#,
+    fill: "insert into stored select n, pg_read_binary_file('/dev/urandom', 0, 1950) \
+        from generate_series(-2500000, -1) n; commit; checkpoint",
     hook: "exec pg_dump --clean --if-exists -U postgres app",
     read: "exec psql -q -1 -v ON_ERROR_STOP=1 -U postgres app",
     verify: r#"until pg_isready -h 127.0.0.1; do sleep 1; done >&2
@@ -72,34 +87,37 @@ const POSTGRES: Database = Database {
   psql -U postgres -At -c "SELECT count(*) FROM stored" app"#,
 };
 
-const EVENTS: [Event<Stage>; 6] = [
-    Event {
-        name: "mariadb: table dropped",
-        short: true,
-        lost: Some(0),
-        act: |stage| stage.drop_table(&MARIADB),
-    },
-    Event { name: "mariadb: moved", short: true, lost: Some(0), act: |stage| stage.relocate(&MARIADB) },
-    Event { name: "mariadb: node lost", short: true, lost: Some(0), act: |stage| stage.lose_node(&MARIADB) },
-    Event {
-        name: "postgres: table dropped",
-        short: false,
-        lost: Some(0),
-        act: |stage| stage.drop_table(&POSTGRES),
-    },
-    Event { name: "postgres: moved", short: false, lost: Some(0), act: |stage| stage.relocate(&POSTGRES) },
-    Event {
-        name: "postgres: node lost",
-        short: false,
-        lost: Some(0),
-        act: |stage| stage.lose_node(&POSTGRES),
-    },
+const fn event(name: &'static str, short: bool, act: fn(&Stage) -> Result<Vec<Figure>>) -> Event<Stage> {
+    Event { name, short, lost: Some(0), act }
+}
+
+const DEAF: Fault = Fault::Cut(Some(Direction::ToHost));
+const MUTE: Fault = Fault::Cut(Some(Direction::FromHost));
+
+const EVENTS: [Event<Stage>; 11] = [
+    event("table dropped", true, Stage::drop_table),
+    event("moved", true, Stage::relocate),
+    event("full disks", false, Stage::fill_disks),
+    event("node lost, with a backup", false, Stage::lose_node),
+    event("5 GB", false, Stage::large),
+    event("pair: primary's agent paused", true, |stage| stage.fail_over("primary", Fault::AgentPaused)),
+    event("pair: primary's power cut", false, |stage| stage.fail_over("primary", Fault::PowerCut)),
+    event("pair: primary cut off", false, |stage| stage.fail_over("primary", Fault::Cut(None))),
+    event("pair: primary hears nothing", false, |stage| stage.fail_over("primary", DEAF)),
+    event("pair: primary is not heard", false, |stage| stage.fail_over("primary", MUTE)),
+    event("pair: secondary's power cut", false, |stage| stage.fail_over("secondary", Fault::PowerCut)),
 ];
 
 struct Stage {
     cluster: Cluster,
-    /// Rows of the present event that were acknowledged, and those that are not there.
-    rows: Mutex<(usize, usize)>,
+    database: &'static Database,
+    /// See [`image::directory`].
+    images: PathBuf,
+    writers: Cell<usize>,
+    /// All rows that the pair has acknowledged.
+    written: RefCell<Vec<usize>>,
+    /// Acknowledged rows that the present event has looked for, and those that are not there.
+    rows: Cell<(usize, usize)>,
 }
 
 /// Runs every event and prints what it cost.
@@ -108,213 +126,89 @@ struct Stage {
 /// It cannot be set up, or something does not come back.
 pub fn run(options: &Options) -> Result<ExitCode> {
     packages::ensure(&packages::BACKUPS)?;
-    let archive = image::archive()?;
-    let cluster = Cluster::start(Plan { release: !options.choice.debug, ..Plan::lab(1, 2) })?;
-    cluster.load(&archive)?;
-    let ctl = cluster.ctl();
-    let place = |name: &str| cluster.dir().join(name).to_string_lossy().into_owned();
-    let (password, repository, secret) = (place("password"), place("repository"), place("secret"));
-    fs::write(&password, "a secret of the site")?;
-    ctl.ok(&["secret", "create", "db-password", &password])?;
-    let variables = [("RESTIC_REPOSITORY", &*repository), ("RESTIC_PASSWORD", "another one")];
-    call(Command::new("restic").arg("init").envs(variables))?;
-    fs::write(&secret, variables.map(|(name, value)| format!("{name}={value}\n")).concat())?;
-    ctl.ok(&["secret", "create", "volume-snapshots", &secret])?;
-    ctl.ok(&["volume", "repository", "volume-snapshots"])?;
-    let stage = Stage { cluster, rows: Mutex::default() };
-    let missed = play(&EVENTS, &options.choice, |event| {
-        let figures = (event.act)(&stage)?;
-        let (stored, gone) = *stage.rows.lock().unwrap_or_else(PoisonError::into_inner);
-        let sent = format!("{stored:>5} rows acknowledged {gone:>4} lost");
-        Ok(Cost { sent, lost: Vec::new(), count: gone, figures })
-    })?;
+    let (images, mut missed) = (image::directory()?, 0);
+    let only = options.database.as_deref().or(options.choice.short.then_some(MARIADB.name));
+    for database in [&MARIADB, &POSTGRES].into_iter().filter(|it| only.is_none_or(|only| only == it.name)) {
+        println!("{}", database.name);
+        let stage = Stage::new(database, &images, !options.choice.debug)?;
+        for _ in 0..options.repeat {
+            missed += play(&EVENTS, &options.choice, |event| {
+                let figures = (event.act)(&stage).with_context(|| stage.state())?;
+                let (stored, gone) = stage.rows.take();
+                let sent = format!("{stored:>5} rows acknowledged {gone:>4} lost");
+                Ok(Cost { sent, lost: Vec::new(), count: gone, figures })
+            })?;
+        }
+    }
     Ok(if missed == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
 impl Stage {
-    /// Has a service with a database that answers.
-    fn with(&self, database: &Database) -> Result<()> {
-        let ctl = self.cluster.ctl();
-        let Database { name, directory, hook, read, verify, .. } = database;
-        for command in [hook, read, verify] {
-            ensure!(PAGE.contains(command), "the page has no {command}");
+    fn new(database: &'static Database, images: &Path, release: bool) -> Result<Stage> {
+        let cluster = Cluster::start(Plan { release, ..Plan::lab(1, 3) })?;
+        cluster.load(&images.join(image::ARCHIVE))?;
+        command::run(Command::new("restic").arg("init").envs(repository(&cluster)))?;
+        let variables = repository(&cluster).map(|(name, value)| format!("{name}={value}\n")).concat();
+        for (name, value) in [("db-password", PASSWORD), ("volume-snapshots", &variables)] {
+            let said = cluster.ctl().say_to(&["secret", "create", name, "-"], value);
+            ensure!(said.code == 0, "{}", said.all());
         }
-        if ctl.say(&["service", "inspect", name]).code != 0 {
-            let (mount, image) =
-                (format!("type=volume,src={name},dst={directory}"), format!("orch/{name}:1"));
-            let create = ["service", "create", "--name", name, "--mount", &mount, "--secret", "db-password"];
-            ctl.ok(&[&create[..], &["--stop-grace-period", "30s", &image]].concat())?;
+        cluster.ctl().ok(&["volume", "repository", "volume-snapshots"])?;
+        let (writers, written, rows) = Default::default();
+        Ok(Stage { cluster, database, images: images.to_owned(), writers, written, rows })
+    }
+
+    /// For the next writer. A row that was refused may be there: no number is used again.
+    fn first_number(&self) -> usize {
+        self.writers.replace(self.writers.get() + 1) * NUMBERS + 1
+    }
+
+    /// Notes how many acknowledged rows are among the numbers that a database has printed.
+    fn note(&self, acknowledged: &[usize], found: &str) {
+        self.rows.set((acknowledged.len(), missing(acknowledged, found)));
+    }
+
+    /// Removes the volumes with this in their names that no container has.
+    fn remove_volumes(&self, part: &str) -> Result<()> {
+        for engine in self.cluster.nodes().iter().map(Node::engine) {
+            let unused = engine.lines(&["volume", "ls", "--quiet", "--filter", "dangling=true"])?;
+            for name in unused.iter().filter(|name| name.contains(part)) {
+                engine.docker(&["volume", "rm", name])?;
+            }
         }
-        let answers = || ask(ctl, database, "select count(*) from stored").is_ok().then_some(());
-        self.cluster.ask(&format!("{name} answers"), RECOVERY, answers)
-    }
-
-    /// A verified backup, a mistake, and the way back.
-    fn drop_table(&self, database: &Database) -> Result<Vec<Figure>> {
-        self.with(database)?;
-        let (ctl, name) = (self.cluster.ctl(), database.name);
-        let writer = Writer::start(ctl.clone(), database, self.next(database)?);
-        writer.wait(SOME)?;
-        let writes = writer.end();
-        let began = Instant::now();
-        let made = self.back_up(database)?;
-        let verified = Figure::new("backed up and verified in", began.elapsed());
-        let counted = made["verified"].as_str().and_then(|said| said.parse::<usize>().ok());
-        let stored = self.count(database)?;
-        ensure!(counted == Some(stored), "{stored} rows, but the verification says {made}");
-        ask(ctl, database, "drop table stored")?;
-        let began = Instant::now();
-        ctl.ok(&["volume", "restore", name, "--hook", database.read, "--confirm", name])?;
-        let restored = Figure::new("restored in", began.elapsed());
-        let other = ask(ctl, database, "select count(*) from other")?;
-        ensure!(other.trim() == "1", "a table that was there had 1 row and has {other}");
-        self.note(database, &writes)?;
-        Ok(vec![verified, restored])
-    }
-
-    /// To the other node, while somebody writes.
-    fn relocate(&self, database: &Database) -> Result<Vec<Figure>> {
-        self.with(database)?;
-        let (ctl, name) = (self.cluster.ctl(), database.name);
-        let writer = Writer::start(ctl.clone(), database, self.next(database)?);
-        writer.wait(SOME)?;
-        let tasks = self.cluster.tasks(name)?;
-        let here = tasks.iter().find(|task| task.is_active()).context("it runs nowhere")?.node.clone();
-        let there = self.cluster.nodes().iter().find(|node| node.name() != here).context("another node")?;
-        let began = Instant::now();
-        ctl.ok(&["volume", "move", name, "--to", there.name()])?;
-        let took = Figure::new("moved in", began.elapsed());
-        writer.wait(writer.count() + SOME)?;
-        let away = Figure::new("nobody could write for", writer.longest_pause());
-        self.note(database, &writer.end())?;
-        Ok(vec![took, away])
-    }
-
-    fn back_up(&self, database: &Database) -> Result<Value> {
-        let (ctl, name) = (self.cluster.ctl(), database.name);
-        let set = ["volume", "set", name, "--backup", "0 2 * * *", "--keep", "2"];
-        ctl.ok(&[&set[..], &["--hook", database.hook, "--verify", database.verify]].concat())?;
-        ctl.json(&["volume", "backup", name])
-    }
-
-    /// Its node loses its power, and the other one goes on with the last verified backup: exactly
-    /// what was written since is lost.
-    fn lose_node(&self, database: &Database) -> Result<Vec<Figure>> {
-        self.with(database)?;
-        let (ctl, name) = (self.cluster.ctl(), database.name);
-        let declare = ["service", "update", name, "--failover", "backup", "--failover-after", "5s"];
-        ctl.ok(&[&declare[..], &["--lease", "15s", "--stop-grace-period", "10s"]].concat())?;
-        self.with(database)?;
-        let writer = Writer::start(ctl.clone(), database, self.next(database)?);
-        writer.wait(SOME)?;
-        let kept = writer.end();
-        let made = self.back_up(database)?;
-        let id = made["snapshot"].as_str().and_then(|id| id.get(..8)).context("a backup")?;
-
-        let writer = Writer::start(ctl.clone(), database, self.next(database)?);
-        writer.wait(SOME)?;
-        let tasks = self.cluster.tasks(name)?;
-        let here = tasks.iter().find(|task| task.is_active()).context("it runs nowhere")?.node.clone();
-        let node = self.cluster.node(self.cluster.index_of(&here)?);
-        let began = Instant::now();
-        node.power_off()?;
-        let announced = writer.end();
-        // It answers before it has read all of its backup, but gets no requests until then.
-        let why = || ctl.ok(&["why", name]).ok().filter(|why| why.contains("took over from node"));
-        let why = self.cluster.ask("another node with the data", RECOVERY, why)?;
-        let took = Figure::new("went on after", began.elapsed());
-        ensure!(why.contains(&format!("backup {id}, made")), "nobody says how old the data is: {why}");
-        self.note(database, &kept)?;
-        let gone = self.missing(database, &announced)?;
-        let told = format!("{} rows since the backup, of which {gone} are gone", announced.len());
-        node.power_on()?;
-        node.agent().start()?;
-        self.cluster.wait_node(&here, "ready", RECOVERY)?;
-        Ok(if gone == announced.len() { vec![took] } else { vec![took, Figure::wrong(told)] })
-    }
-
-    fn count(&self, database: &Database) -> Result<usize> {
-        Ok(ask(self.cluster.ctl(), database, "select count(*) from stored")?.trim().parse()?)
-    }
-
-    /// The number of the next row.
-    fn next(&self, database: &Database) -> Result<usize> {
-        let last = ask(self.cluster.ctl(), database, "select coalesce(max(number), 0) from stored")?;
-        Ok(last.trim().parse::<usize>()? + 1)
-    }
-
-    /// Looks which of the acknowledged rows are there.
-    fn note(&self, database: &Database, acknowledged: &[usize]) -> Result<()> {
-        let gone = self.missing(database, acknowledged)?;
-        *self.rows.lock().unwrap_or_else(PoisonError::into_inner) = (acknowledged.len(), gone);
         Ok(())
     }
 
-    fn missing(&self, database: &Database, rows: &[usize]) -> Result<usize> {
-        let found = ask(self.cluster.ctl(), database, "select number from stored")?;
-        let found: BTreeSet<usize> =
-            found.split_whitespace().filter_map(|number| number.parse().ok()).collect();
-        Ok(rows.iter().filter(|number| !found.contains(number)).count())
+    /// What the cluster and the databases say, for whoever reads of a failure.
+    fn state(&self) -> String {
+        let say = |words: &[&str]| self.cluster.ctl().say(words).all();
+        let services =
+            ["", "-pair_primary", "-pair_secondary"].map(|end| format!("{}{end}", self.database.name));
+        let logs = services.map(|service| say(&["logs", &service, "--tail", "15"]));
+        [say(&["status"]), say(&["volume", "ls"]), logs.join("\n")].join("\n")
     }
 }
 
-/// Runs a statement; what it prints.
-fn ask(ctl: &Ctl, database: &Database, statement: &str) -> Result<String> {
-    ctl.ok(&["exec", database.name, "--", "sh", "-c", database.ask, statement])
+/// What restic is told.
+fn repository(cluster: &Cluster) -> [(&'static str, String); 2] {
+    let place = cluster.dir().join("repository").display().to_string();
+    [("RESTIC_REPOSITORY", place), ("RESTIC_PASSWORD", "another one".into())]
 }
 
-/// Writes one row after the other, and remembers which were acknowledged, and when.
-struct Writer {
-    rows: Arc<Mutex<Vec<(usize, Instant)>>>,
-    over: Arc<AtomicBool>,
-    thread: JoinHandle<()>,
+/// Ends a writer whose numbers began at `first`.
+fn acknowledged(writer: Writer, first: usize) -> Vec<usize> {
+    (first..)
+        .zip(writer.writes())
+        .filter(|(_, write)| write.answer.is_ok())
+        .map(|(number, _)| number)
+        .collect()
 }
 
-impl Writer {
-    fn start(ctl: Ctl, database: &Database, first: usize) -> Writer {
-        let (rows, over) = (Arc::new(Mutex::new(Vec::new())), Arc::new(AtomicBool::new(false)));
-        let (own, end, name, line) = (rows.clone(), over.clone(), database.name, database.ask);
-        let thread = thread::spawn(move || {
-            // One that was refused may be there all the same: its number is not used again.
-            for number in first.. {
-                if end.load(Ordering::Relaxed) {
-                    return;
-                }
-                let insert = format!("insert into stored values ({number})");
-                if ctl.say(&["exec", name, "--", "sh", "-c", line, &insert]).code == 0 {
-                    let mut rows: std::sync::MutexGuard<'_, Vec<_>> =
-                        own.lock().unwrap_or_else(PoisonError::into_inner);
-                    rows.push((number, Instant::now()));
-                }
-                thread::sleep(PAUSE);
-            }
-        });
-        Writer { rows, over, thread }
-    }
+fn missing(rows: &[usize], found: &str) -> usize {
+    let found: BTreeSet<usize> = found.split_whitespace().filter_map(|number| number.parse().ok()).collect();
+    rows.iter().filter(|number| !found.contains(number)).count()
+}
 
-    fn acknowledged(&self) -> Vec<(usize, Instant)> {
-        self.rows.lock().unwrap_or_else(PoisonError::into_inner).clone()
-    }
-
-    fn count(&self) -> usize {
-        self.acknowledged().len()
-    }
-
-    fn wait(&self, count: usize) -> Result<()> {
-        tests::wait::until_true("acknowledged rows", RECOVERY, || self.count() >= count)
-    }
-
-    fn longest_pause(&self) -> Duration {
-        let rows = self.acknowledged();
-        let pauses = rows.windows(2).map(|pair| pair[1].1 - pair[0].1);
-        pauses.max().unwrap_or_default()
-    }
-
-    fn end(self) -> Vec<usize> {
-        self.over.store(true, Ordering::Relaxed);
-        let rows = self.rows.clone();
-        drop(self.thread.join());
-        let rows = rows.lock().unwrap_or_else(PoisonError::into_inner);
-        rows.iter().map(|(number, _)| *number).collect()
-    }
+fn host(node: &Node) -> &Host {
+    node.agent().seat().host().expect("a laboratory")
 }

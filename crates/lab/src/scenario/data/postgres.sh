@@ -11,7 +11,7 @@ if [ ! -s $data/PG_VERSION ]; then
     $as "$bin/initdb" --pgdata=$data --username=postgres --auth=trust --encoding=UTF8 --locale=C >/dev/null
     echo "create database app" | $as "$bin/postgres" --single -D $data postgres >/dev/null
     $as "$bin/postgres" --single -D $data app >/dev/null <<SQL
-create table stored (number bigint primary key)
+create table stored (number bigint primary key, bytes bytea)
 create table other as select 1 as number
 SQL
 fi

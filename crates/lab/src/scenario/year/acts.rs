@@ -1,12 +1,12 @@
 //! What the administrator does, one command each.
 
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Context, Result, ensure};
 use tests::hosts::Host;
 use tests::site::version;
 
-use super::super::events::Figure;
+use super::super::events::{Figure, timed};
 use super::{MANAGERS, Stage};
 
 pub type Act = fn(&Stage) -> Result<Vec<Figure>>;
@@ -72,10 +72,4 @@ fn follower(stage: &Stage) -> Result<&Host> {
     };
     let managers = &stage.site.lab().hosts()[..MANAGERS];
     managers.iter().rev().find(|host| !leads(host)).context("a manager that does not lead")
-}
-
-fn timed<T>(work: impl FnOnce() -> Result<T>) -> Result<Duration> {
-    let began = Instant::now();
-    work()?;
-    Ok(began.elapsed())
 }

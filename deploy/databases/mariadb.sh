@@ -1,0 +1,75 @@
+#!/bin/sh
+# MariaDB as a primary or its secondary; see compose.yaml.
+#
+# A commit is acknowledged when the secondary has received it, however long that takes. With a short
+# --rpl-semi-sync-master-timeout the primary goes on without one, and a failover can lose commits.
+set -eu
+data=/data/mariadb
+MYSQL_PWD=$(cat /run/secrets/db-password)
+export MYSQL_PWD
+password=$(printf %s "$MYSQL_PWD" | sed "s/['\\\\]/&&/g")
+
+own() { mariadb --no-defaults --user=root --socket=/tmp/mariadb.sock --skip-column-names "$@"; }
+primary() { mariadb --no-defaults --user=root --host=primary --skip-column-names "$@"; }
+has_applied() { [ "$(own -e "SELECT MASTER_GTID_WAIT('$1', 300)")" = 0 ]; }
+
+# Runs the server, which begins with the statements of the standard input.
+serve() {
+    if [ ! -d $data ]; then
+        rm -rf $data.new
+        mariadb-install-db --no-defaults --user=mysql --datadir=$data.new --skip-test-db \
+            --skip-name-resolve --auth-root-authentication-method=normal </dev/null >/dev/null
+        mv $data.new $data
+    fi
+    cat >/tmp/init.sql <<SQL
+SET sql_log_bin = 0;
+DROP USER IF EXISTS root@'127.0.0.1', root@'::1';
+GRANT ALL ON *.* TO root@localhost IDENTIFIED BY '$password' WITH GRANT OPTION;
+GRANT ALL ON *.* TO root@'%' IDENTIFIED BY '$password' WITH GRANT OPTION;
+$(cat)
+SQL
+    exec mariadbd --no-defaults --user=mysql --datadir=$data --socket=/tmp/mariadb.sock \
+        --init-file=/tmp/init.sql --skip-name-resolve --skip-slave-start --log-basename=db "$@"
+}
+
+# Copies the primary unless that is done, follows it, and says when it has caught up.
+follow() {
+    until own -e 'DO 1' 2>/dev/null; do sleep 0.2; done
+    own -e "CHANGE MASTER TO master_host = 'primary', master_user = 'root',
+        master_password = '$password', master_use_gtid = slave_pos, master_connect_retry = 1"
+    if [ ! -e /data/copied ]; then
+        mariadb-dump --no-defaults --user=root --host=primary --all-databases --routines --events \
+            --single-transaction --master-data --gtid --flush-privileges >/data/dump.sql
+        own </data/dump.sql
+        rm /data/dump.sql
+        touch /data/copied
+    fi
+    own -e 'START SLAVE'
+    until written=$(primary -e 'SELECT @@gtid_binlog_pos') && has_applied "$written"; do sleep 1; done
+    touch /tmp/caught-up
+}
+
+case $1 in
+primary)
+    touch /tmp/caught-up
+    serve --server-id=1 --log-bin --binlog-format=row --sync-binlog=1 --expire-logs-days=3 \
+        --rpl-semi-sync-master-enabled --rpl-semi-sync-master-timeout=4000000000 <<SQL
+CREATE DATABASE IF NOT EXISTS app;
+SQL
+    ;;
+secondary)
+    rm -f /tmp/caught-up
+    # A copy that fails ends the container, and the next one tries again.
+    (sh "$0" follow || kill $$) &
+    serve --server-id=2 --read-only --rpl-semi-sync-slave-enabled --slave-net-timeout=5 \
+        --rpl-semi-sync-slave-kill-conn-timeout=1 </dev/null
+    ;;
+follow) follow ;;
+ready) [ -e /tmp/caught-up ] && own -e 'DO 1' ;;
+complete)
+    [ -e /tmp/caught-up ] || { echo "it has not caught up with its primary" >&2; exit 1; }
+    status=$(own --column-names -e 'SHOW SLAVE STATUS\G')
+    received=$(echo "$status" | sed -n 's/^ *Gtid_IO_Pos: //p')
+    has_applied "$received" || { echo "it does not apply what it has received" >&2; exit 1; }
+    ;;
+esac

@@ -1,0 +1,59 @@
+#!/bin/sh
+# PostgreSQL as a primary or its secondary; see compose.yaml.
+#
+# A commit is acknowledged when it is on the secondary's disk, however long that takes. Without
+# synchronous_standby_names the primary goes on alone, and a failover can lose commits.
+set -eu
+if [ "$(id -u)" = 0 ]; then
+    chown postgres: /data
+    exec setpriv --reuid=postgres --regid=postgres --clear-groups sh "$0" "$@"
+fi
+PGPASSWORD=$(cat /run/secrets/db-password)
+export PGPASSWORD PGDATA=/data/postgres PGHOST=/tmp PGUSER=postgres PGCONNECT_TIMEOUT=5
+
+ask() { psql --no-psqlrc --no-align --tuples-only "$@"; }
+
+has_caught_up() {
+    written=$(ask --host=primary -c 'SELECT pg_current_wal_flush_lsn()') &&
+        until [ "$(ask -c "SELECT pg_last_wal_replay_lsn() >= '$written'")" = t ]; do sleep 0.2; done
+}
+
+# Runs the server. For SIGTERM it would wait until all clients have left; for SIGINT it does not.
+serve() {
+    postgres -k /tmp -h '*' -c wal_keep_size=1GB -c wal_sender_timeout=5s \
+        -c wal_receiver_timeout=5s -c wal_retrieve_retry_interval=1s "$@" &
+    server=$!
+    trap 'kill -INT $server; wait $server; exit' TERM INT
+    wait $server
+}
+
+case $1 in
+primary)
+    if [ ! -d $PGDATA ]; then
+        rm -rf $PGDATA.new
+        initdb --pgdata=$PGDATA.new --encoding=UTF8 --auth=scram-sha-256 \
+            --pwfile=/run/secrets/db-password >/dev/null
+        echo 'CREATE DATABASE app' | postgres --single -D $PGDATA.new postgres >/dev/null
+        printf 'host %s all all scram-sha-256\n' all replication >>$PGDATA.new/pg_hba.conf
+        mv $PGDATA.new $PGDATA
+    fi
+    # Files that were the secondary's: it replays what they have, and begins a new timeline.
+    [ ! -e $PGDATA/standby.signal ] || mv $PGDATA/standby.signal $PGDATA/recovery.signal
+    rm -f $PGDATA/postmaster.pid
+    touch /tmp/caught-up
+    serve -c synchronous_standby_names=secondary -c restore_command=false -c hot_standby=off
+    ;;
+secondary)
+    if [ ! -d $PGDATA ]; then
+        rm -rf $PGDATA.new
+        pg_basebackup --host=primary --pgdata=$PGDATA.new --checkpoint=fast
+        touch $PGDATA.new/standby.signal
+        mv $PGDATA.new $PGDATA
+    fi
+    rm -f /tmp/caught-up $PGDATA/postmaster.pid
+    (until has_caught_up 2>/dev/null; do sleep 1; done; touch /tmp/caught-up) &
+    serve -c primary_conninfo='host=primary application_name=secondary'
+    ;;
+ready) [ -e /tmp/caught-up ] && pg_isready --quiet ;;
+complete) [ -e /tmp/caught-up ] || { echo "it has not caught up with its primary" >&2; exit 1; } ;;
+esac
