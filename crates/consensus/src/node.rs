@@ -41,6 +41,8 @@ const CALM_ELECTIONS: u32 = 2;
 const MAX_DOUBLINGS: u32 = 3;
 /// Shortest election timeouts after which one election less counts, if nobody was silent for long.
 const ELECTION_FORGOTTEN: u32 = 20;
+/// Ticks between the campaigns of two followers that have lost the connection to their leader.
+const TURN: u32 = 2;
 /// No index comes near; keeps sums from overflowing.
 const MAX_INDEX: u64 = 1 << 62;
 
@@ -367,8 +369,25 @@ impl Node {
     }
 
     /// A peer could not be reached.
+    ///
+    /// A leader whose connection has closed has most likely ended, so its followers campaign after
+    /// one missed heartbeat, in the order of their ids. It stays if a heartbeat comes after all, or
+    /// if a majority still hears it: those give no pre-vote.
     pub fn unreachable(&mut self, member: MemberId) {
         self.raw.report_unreachable(member.0);
+        let RaftSettings { election_ticks, heartbeat_ticks, .. } = self.settings;
+        let raft = &mut self.raw.raft;
+        let silence = u32::try_from(raft.election_elapsed).unwrap_or(u32::MAX);
+        if raft.state != raft::StateRole::Follower || raft.leader_id != member.0 || silence >= election_ticks
+        {
+            return;
+        }
+        let before = self.membership.voters.iter().filter(|voter| **voter != member && **voter < self.id);
+        let wait = before.fold(heartbeat_ticks + TURN, |wait, _| wait + TURN);
+        self.timeout = election_ticks + wait.saturating_sub(silence);
+        // From here on the library votes for others.
+        raft.election_elapsed = election_ticks as usize;
+        self.elapsed_before = raft.election_elapsed;
     }
 
     /// A snapshot of the state at `applied` is encoded: it is to be written.

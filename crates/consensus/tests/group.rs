@@ -172,6 +172,26 @@ fn members_that_hear_each_other_late_keep_a_leader_all_the_same() {
 }
 
 #[test]
+fn closed_connections_cost_a_leader_its_term_after_one_missed_heartbeat_only() {
+    let mut group = Group::of(&[A, B, C]);
+    group.tick_until(|group| group.leader().is_some());
+    let (leader, term) = (group.leader().expect("a leader"), group.nodes[&A].term());
+    let run = |group: &mut Group, ticks| {
+        for _ in 0..ticks {
+            group.nodes.values_mut().for_each(|node| node.unreachable(leader));
+            group.nodes.values_mut().for_each(Node::tick);
+            group.settle();
+        }
+    };
+    run(&mut group, 100);
+    assert_eq!((group.leader(), group.nodes[&A].term()), (Some(leader), term));
+    group.nodes.remove(&leader);
+    run(&mut group, 5);
+    let next = group.leader().expect("no election timeout is waited for");
+    assert_eq!(group.nodes[&next].term(), term + 1);
+}
+
+#[test]
 fn a_vote_is_not_sent_before_it_is_durable() {
     let mut node = Node::new(A, settings(1), founded(&[A, B, C])).expect("starts");
     let ask = RaftMessage {

@@ -23,7 +23,13 @@ pub fn measure(table: &mut Table, rounds: usize) -> Result<()> {
     let cluster = local(3, 0)?;
     let floor = "election 150-300 ms after the last heartbeat".to_owned();
     let killed = times(&cluster, rounds, Fault::Kill)?;
-    table.row("leader killed -> write accepted", killed.said(), floor.clone(), "-".into(), "p50 <= 300 ms");
+    table.row(
+        "leader killed -> write accepted",
+        killed.said(),
+        "election 60 ms after the last heartbeat".into(),
+        "-".into(),
+        "p50 <= 100 ms",
+    );
     let frozen = times(&cluster, rounds, Fault::Freeze)?;
     table.row("leader frozen -> write accepted", frozen.said(), floor, "-".into(), "-");
     Ok(())
