@@ -58,7 +58,7 @@ pub fn measure(table: &mut Table) -> Result<()> {
     );
     let what = "from the start of an orchctl that changes something to the dashboard's screen";
     table.row(what, short(median(late)), "-".into(), "-".into(), "< 300 ms");
-    Ok(())
+    super::readers::measure(table, &cluster)
 }
 
 /// Declares services once the browser looks; when each was asked for.

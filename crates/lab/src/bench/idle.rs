@@ -17,7 +17,7 @@ const SPAN: Duration = Duration::from_secs(10);
 /// A daemon is gone.
 pub fn measure(table: &mut Table, cluster: &Cluster) -> Result<()> {
     let daemons =
-        [("manager", cluster.manager(0), "<= 30 MB"), ("agent", cluster.node(0).agent(), "<= 20 MB")];
+        [("manager", cluster.manager(0), "<= 12 MB"), ("agent", cluster.node(0).agent(), "<= 10 MB")];
     let before: Vec<f64> = daemons.iter().map(|(_, daemon, _)| usage::cpu(daemon)).collect::<Result<_>>()?;
     std::thread::sleep(SPAN);
     for ((name, daemon, mark), before) in daemons.into_iter().zip(before) {

@@ -6,7 +6,7 @@
 //!
 //! Read in this order: this file, [`table`] (the rows), [`machine`] (whether it is fit), then one file a
 //! subject: [`commits`] (with [`etcd`]), [`containers`], [`releases`], [`nodes`], [`leader`], [`idle`], [`logs`], [`dashboard`],
-//! [`traffic`], [`kernels`].
+//! [`readers`], [`traffic`], [`kernels`].
 
 mod commits;
 mod containers;
@@ -18,6 +18,7 @@ mod leader;
 mod logs;
 mod machine;
 mod nodes;
+mod readers;
 mod releases;
 mod table;
 mod traffic;
@@ -58,7 +59,7 @@ enum Subject {
     Idle,
     /// Searches over three days of logs, against zstd and grep
     Logs,
-    /// The first page in Chromium with 1,000 tasks
+    /// The first page in Chromium with 1,000 tasks, and what many readers cost
     Dashboard,
     /// Requests, connections and bulk through the mesh, against HAProxy and nginx; needs root
     Traffic,
