@@ -29,16 +29,20 @@ impl Binaries {
     /// They do not build.
     pub fn get() -> Result<Binaries> {
         static BUILT: OnceLock<Result<Binaries, String>> = OnceLock::new();
-        built(&BUILT, &[])
+        // All of the workspace, for the features that the tests' own build has: nothing is built twice.
+        built(&BUILT, &["--workspace", "--bins"])
     }
 
-    /// The same with optimisation, for programs whose speed is shown or measured.
+    /// The same with optimisation, for programs whose speed is shown or measured; without `lab`.
     ///
     /// # Errors
     /// They do not build.
     pub fn release() -> Result<Binaries> {
         static BUILT: OnceLock<Result<Binaries, String>> = OnceLock::new();
-        built(&BUILT, &["--release"])
+        built(
+            &BUILT,
+            &["--release", "--package=orchestrator", "--package=agent", "--package=cli", "--package=mimic"],
+        )
     }
 
     /// The same programs where any user finds them: copies in `directory`, if theirs is closed to others.
@@ -63,7 +67,7 @@ impl Binaries {
             agent: copy(&self.agent)?,
             ctl: copy(&self.ctl)?,
             mimic: copy(&self.mimic)?,
-            lab: copy(&self.lab)?,
+            lab: if self.lab.exists() { copy(&self.lab)? } else { self.lab.clone() },
         })
     }
 }
@@ -74,30 +78,16 @@ fn built(once: &OnceLock<Result<Binaries, String>>, options: &[&str]) -> Result<
 }
 
 fn find(options: &[&str]) -> Result<Binaries> {
-    if let Some(directory) = std::env::var_os(DIRECTORY) {
-        let directory = Path::new(&directory);
-        return Ok(Binaries {
-            manager: directory.join("orch-manager"),
-            agent: directory.join("orch-agent"),
-            ctl: directory.join("orchctl"),
-            mimic: directory.join("mimic"),
-            lab: directory.join("lab"),
-        });
-    }
-    // All of the workspace, for the features that the tests' own build has: nothing is built twice.
-    let mut args = vec!["--workspace", "--bins"];
-    args.extend(options);
-    let built = build(&args, None)?;
-    let named = |name: &str| {
-        let found = built.iter().find(|path| path.file_name().is_some_and(|file| file == name));
-        found.cloned().with_context(|| format!("the workspace has no program {name}"))
+    let directory = match std::env::var_os(DIRECTORY) {
+        Some(directory) => PathBuf::from(directory),
+        None => build(options, None)?.first().and_then(|built| built.parent()).context("no program")?.into(),
     };
     Ok(Binaries {
-        manager: named("orch-manager")?,
-        agent: named("orch-agent")?,
-        ctl: named("orchctl")?,
-        mimic: named("mimic")?,
-        lab: named("lab")?,
+        manager: directory.join("orch-manager"),
+        agent: directory.join("orch-agent"),
+        ctl: directory.join("orchctl"),
+        mimic: directory.join("mimic"),
+        lab: directory.join("lab"),
     })
 }
 

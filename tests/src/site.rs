@@ -13,7 +13,7 @@ use serde_json::Value;
 use crate::binaries::{Binaries, workspace};
 use crate::cluster::boot::set_managers;
 use crate::cluster::ctl::Said;
-use crate::command::{finish, finish_with, run};
+use crate::command::{cached, cargo, finish, finish_with, run};
 use crate::hosts::{Host, Lab, Plan, system};
 use crate::process::Process;
 use crate::wait;
@@ -26,9 +26,33 @@ const MANAGER: &str = r#"
 set -eu
 install "$1/orch-manager" "$1/orchctl" /usr/bin/
 install -m 644 "$1/orch-manager.service" /etc/systemd/system/
-install -D -m 644 "$1/orch-manager.sysusers" /usr/lib/sysusers.d/orch-manager.conf
-systemd-sysusers
+# 0.2 ran as root.
+if [ -e "$1/orch-manager.sysusers" ]; then
+  install -D -m 644 "$1/orch-manager.sysusers" /usr/lib/sysusers.d/orch-manager.conf
+  systemd-sysusers
+fi
 systemctl daemon-reload
+"#;
+
+/// Arguments: the same, and the managers. As with 0.2, which had no `node install`.
+const AGENT: &str = r#"
+set -eu
+install "$1/orch-agent" /usr/bin/
+install -m 644 "$1/orch-agent.service" /etc/systemd/system/
+systemctl daemon-reload
+orch-agent join --manager "$2" --token "$(cat)"
+systemctl enable --now orch-agent
+"#;
+
+/// The release before this one, and its commit.
+pub const PREVIOUS: (&str, &str) = ("0.2.0", "d3023335050c8727e541bbf124c3d43cf4a46127");
+
+/// Arguments: the repository, and a commit. Leaves its sources in `sources`.
+const CHECK_OUT: &str = r#"
+set -eu
+git -C "$1" cat-file -e "$2" || git -C "$1" fetch origin "$2"
+git -C "$1" archive --prefix=sources/ "$2" | tar -x
+sed -i '/^opt-level/d; s/^debug = .*/debug = false/' sources/Cargo.toml
 "#;
 
 /// Its kernel is the machine's and goes on: what a reboot changes for others is another boot id, and daemons that start anew.
@@ -160,14 +184,14 @@ impl Site {
         self.wait_voters(programs, managers)
     }
 
-    /// Makes nodes of hosts with engines.
+    /// Makes a node of a host with an engine, by hand.
     ///
     /// # Errors
-    /// One is not ready in time.
-    pub fn join_nodes(&self, programs: &Path, hosts: &[Host]) -> Result<()> {
-        let names = hosts.iter().map(Host::name);
-        let install: Vec<&str> = ["node", "install"].into_iter().chain(names).collect();
-        self.ok(programs, &install).map(drop)
+    /// It is refused.
+    pub fn join_node(&self, programs: &Path, host: &Host) -> Result<()> {
+        let token = self.ok(programs, &["token", "create", "--role", "agent", "--quiet"])?;
+        let manager = format!("{}:7420", self.lab.host(0).address());
+        self.sh(host, AGENT, &[programs.to_str().context("UTF-8")?, &manager], &token).map(drop)
     }
 
     /// Makes a host with the programs one more manager.
@@ -176,7 +200,8 @@ impl Site {
     /// It is refused.
     pub fn join_manager(&self, programs: &Path, first: &str, host: &Host) -> Result<()> {
         let token = self.ok(programs, &["token", "create", "--role", "manager", "--quiet"])?;
-        let join = "orch-manager join --manager $1 --address $2 --token-file - && systemctl enable --now orch-manager";
+        // 0.2 takes no token from a file.
+        let join = "orch-manager join --manager $1 --address $2 --token $(cat) && systemctl enable --now orch-manager";
         self.sh(host, join, &[first, &host.address().to_string()], &token).map(drop)
     }
 
@@ -303,10 +328,42 @@ pub fn release(built: &Binaries, dir: &Path, later: u8) -> Result<PathBuf> {
         let to = release.join(program.file_name().context("a name")?);
         run(Command::new("strip").arg("-o").arg(&to).arg(program))?;
         let change = format!("s/{}/{}/g", version(0).replace('.', r"\."), version(later));
-        run(Command::new("sed").env("LC_ALL", "C").args(["-i", &change]).arg(&to))?;
+        if later > 0 {
+            run(Command::new("sed").env("LC_ALL", "C").args(["-i", &change]).arg(&to))?;
+        }
     }
     for unit in UNITS {
         std::fs::copy(workspace().join("deploy/systemd").join(unit), release.join(unit))?;
     }
+    Ok(release)
+}
+
+/// Puts the real programs and units of the [`PREVIOUS`] release into a directory. They are compiled
+/// from the repository's history, without optimisation, once on a machine.
+///
+/// # Errors
+/// The sources are no clone, or do not compile.
+pub fn previous_release(dir: &Path) -> Result<PathBuf> {
+    let (version, commit) = PREVIOUS;
+    let built = cached("releases", commit, |place| {
+        println!("compiles Orch {version}, once: three minutes on two cores");
+        let sh = |script: &str| {
+            run(Command::new("sh")
+                .args(["-ec", script, "sh"])
+                .arg(workspace())
+                .arg(commit)
+                .current_dir(place))
+        };
+        sh(CHECK_OUT)
+            .with_context(|| format!("the sources of {version} come from the history of a clone"))?;
+        let build = "build --locked --target-dir target -p orchestrator -p agent -p cli";
+        run(cargo().args(build.split(' ')).env("CARGO_INCREMENTAL", "0").current_dir(place.join("sources")))?;
+        sh(
+            "for program in orch-manager orch-agent orchctl; do strip -o $program sources/target/debug/$program; done",
+        )?;
+        sh("cp sources/deploy/systemd/*.service .; rm -r sources").map(drop)
+    })?;
+    let release = dir.join(version);
+    run(Command::new("cp").arg("--recursive").arg(built).arg(&release))?;
     Ok(release)
 }

@@ -12,7 +12,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
-use ::tests::binaries::{self, Binaries, workspace};
+use ::tests::binaries::{Binaries, workspace};
 use ::tests::command::{call, run as finish};
 use ::tests::packages;
 use anyhow::{Context, Result, bail};
@@ -28,13 +28,13 @@ const DATE: &str = "SOURCE_DATE_EPOCH";
 pub struct Options {
     /// Where the packages go
     #[arg(long, value_name = "DIR", default_value = "target/package")]
-    out: PathBuf,
+    pub out: PathBuf,
     /// The packages' version, such as 0.2.0+site1 for one with changes of your own [default: that of the sources]
     #[arg(long)]
-    version: Option<String>,
+    pub version: Option<String>,
     /// Package the programs as tests use them: nothing is optimised, and little compressed
     #[arg(long)]
-    debug: bool,
+    pub debug: bool,
 }
 
 /// What all packages of one run have in common.
@@ -78,15 +78,11 @@ pub fn run(options: &Options) -> Result<ExitCode> {
 
 /// The three programs, by their packages' names.
 fn programs(is_debug: bool) -> Result<Vec<(&'static str, PathBuf)>> {
-    let built = if is_debug {
-        let programs = Binaries::get()?;
-        vec![programs.manager, programs.agent, programs.ctl]
-    } else {
+    if !is_debug {
         println!("Compiling the programs with optimisation: about ten minutes on two cores.");
-        let mut arguments = vec!["--release".to_owned()];
-        arguments.extend(sbom::PROGRAMS.map(|(_, package)| format!("--package={package}")));
-        binaries::build(&arguments.iter().map(String::as_str).collect::<Vec<_>>(), None)?
-    };
+    }
+    let programs = if is_debug { Binaries::get()? } else { Binaries::release()? };
+    let built = [programs.manager, programs.agent, programs.ctl];
     let find = |name: &'static str| {
         let found = built.iter().find(|path| path.file_name().is_some_and(|file| file == name));
         Ok((name, found.cloned().with_context(|| format!("there is no program {name}"))?))

@@ -29,6 +29,10 @@ const HALF_DEAD: [&str; 4] = ["scenario", "half-dead", "--debug", "--short"];
 const FAULTS: [&str; 4] = ["scenario", "faults", "--debug", "--short"];
 /// Twelve services from one Compose file.
 const STACKS: [&str; 4] = ["scenario", "stacks", "--debug", "--short"];
+/// A MariaDB is restored, moved, and fails over to its secondary.
+const DATA: [&str; 4] = ["scenario", "data", "--debug", "--short"];
+/// From the real programs of the previous release to these.
+const YEAR: [&str; 4] = ["scenario", "year", "--debug", "--short"];
 /// Worlds at full speed: those that once found something, and fixed ones.
 const WORLDS: [&str; 5] = ["sim", "--kept", "--all", "--seeds", "1000"];
 /// Some of them, with one that is lived through twice.
@@ -222,6 +226,16 @@ pub fn all(quick: bool) -> Vec<Lane> {
             Step::Lab(&STACKS),
         ),
         lab("java", "a WildFly comes back by itself, also when its database was killed", Step::Lab(&JAVA)),
+        lab(
+            "data",
+            "a MariaDB is restored, moves and fails over: no row lost, never two primaries",
+            Step::Lab(&DATA),
+        ),
+        lab(
+            "year",
+            "a cluster of the previous release is upgraded while clients ask and write",
+            Step::Lab(&YEAR),
+        ),
     ];
     // The other lanes have that one.
     lanes.extend(versions::ALL.into_iter().filter(|version| !version.is_machines_own()).map(engine));

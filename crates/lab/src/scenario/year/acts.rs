@@ -1,26 +1,93 @@
 //! What the administrator does, one command each.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, Result, ensure};
+use model::request::Request;
+use model::service::{Mode, ServiceSpec};
+use tests::client::{Client, block_on};
 use tests::hosts::Host;
-use tests::site::version;
+use tests::image::MIMIC_1;
+use tests::site::{PATIENCE, PREVIOUS, version};
+use tests::small_disk::SmallDisk;
 
 use super::super::events::{Figure, timed};
-use super::{MANAGERS, Stage};
+use super::{MANAGERS, SERVICE, Stage, images, start_engine};
 
 pub type Act = fn(&Stage) -> Result<Vec<Figure>>;
 
-/// To the new version everywhere; no container is started anew.
+/// Argument: a version. A manager of any other one starts, works for a second, and fails.
+const FAILS: &str = r#"
+mkdir -p /run/systemd/system/orch-manager.service.d
+cat > /run/systemd/system/orch-manager.service.d/fails.conf <<END
+[Service]
+ExecStartPost=sh -c 'orch-manager --version | grep -q $1 || { sleep 1; exit 1; }'
+END
+"#;
+/// Prints the agent's resident kB, and the milliseconds of processor time that it takes in 20 s.
+const USAGE: &str = r#"
+cd /proc/$(systemctl show --property MainPID --value orch-agent)
+used() { awk '{ print ($14 + $15) * 10 }' stat; }
+before=$(used); sleep 20
+echo $(awk '/^VmRSS/ { print $2 }' status) $(($(used) - before))
+"#;
+/// Services in the backup, and the mark for their restore.
+const SERVICES: usize = 1_000;
+const RESTORED_WITHIN: Duration = Duration::from_secs(60);
+
+/// The first manager does not stay up with the new version, and the previous one goes on with
+/// what that has written.
+pub fn failed_upgrade(stage: &Stage) -> Result<Vec<Figure>> {
+    let Stage { site, old, new, .. } = stage;
+    let on_managers = |script| {
+        let managers = &site.lab().hosts()[..MANAGERS];
+        managers.iter().try_for_each(|host| site.sh(host, script, &[PREVIOUS.0], "").map(drop))
+    };
+    on_managers(FAILS)?;
+    untouched(stage, "back after", || {
+        let said = site.say(new, &["upgrade"])?;
+        ensure!(said.code == 1 && said.out.contains("the program of before runs again"), "{}", said.all());
+        on_managers("rm -r /run/systemd/system/orch-manager.service.d")?;
+        site.wait_voters(old, MANAGERS)
+    })
+}
+
+/// A node with beam time keeps the previous version, and starts and stops what the new one says.
+pub fn mixed_versions(stage: &Stage) -> Result<Vec<Figure>> {
+    let Stage { site, old, new, .. } = stage;
+    let node = stage.nodes()[0].name();
+    site.ok(old, &["node", "update", "--label-add", "beamline=id30", node])?;
+    site.ok(old, &["freeze", "set", "id30", "--nodes", "beamline=id30", "--for", "1h", "--reason", "MX-1"])?;
+    untouched(stage, "upgraded in", || {
+        stage.install("upgrade")?;
+        let (members, nodes) = site.versions(new)?;
+        let previous = |versions: &[String]| versions.iter().filter(|has| *has == PREVIOUS.0).count();
+        ensure!((previous(&members), previous(&nodes)) == (0, 1), "{members:?} {nodes:?}");
+        stage.ok(&format!(
+            "service create --name late --constraint node.hostname=={node} --pull never {MIMIC_1}"
+        ))?;
+        stage.ok("service rm late")?;
+        stage.ok("freeze rm id30").map(drop)
+    })
+}
+
+/// To the new version everywhere.
 pub fn upgrade(stage: &Stage) -> Result<Vec<Figure>> {
-    let Stage { site, new, .. } = stage;
-    let before = site.containers(stage.nodes())?;
-    let took = timed(|| site.ok(new, &["upgrade"]))?;
-    let (members, nodes) = site.versions(new)?;
-    ensure!(members.iter().chain(&nodes).all(|has| *has == version(1)), "{members:?} {nodes:?}");
-    let touched = site.containers(stage.nodes())? != before;
-    let touched = touched.then(|| Figure::wrong("containers were touched".to_owned()));
-    Ok([Figure::new("upgraded in", took)].into_iter().chain(touched).collect())
+    untouched(stage, "upgraded in", || {
+        stage.install("upgrade")?;
+        let (members, nodes) = stage.site.versions(&stage.new)?;
+        ensure!(members.iter().chain(&nodes).all(|has| *has == version(0)), "{members:?} {nodes:?}");
+        Ok(())
+    })
+}
+
+/// How long some work takes, in which no container may end or be started anew.
+fn untouched(stage: &Stage, what: &str, work: impl FnOnce() -> Result<()>) -> Result<Vec<Figure>> {
+    let before = stage.site.containers(stage.nodes())?;
+    let took = Figure::new(what, timed(work)?);
+    let after = stage.site.containers(stage.nodes())?;
+    let touched = before.iter().filter(|container| !after.contains(container)).count();
+    Ok(vec![took, Figure::judged(format!("{touched} containers touched"), touched == 0)])
 }
 
 /// Every machine is emptied, patched and rebooted in turn.
@@ -33,7 +100,14 @@ pub fn patch_day(stage: &Stage) -> Result<Vec<Figure>> {
 
 /// Refused before anything is written.
 pub fn downgrade(stage: &Stage) -> Result<Vec<Figure>> {
-    let said = stage.site.say(&stage.old, &["upgrade"])?;
+    // The previous release has no such command: this one's is put beside its daemons.
+    let mixed = stage.site.lab().dir().join("downgrade");
+    std::fs::create_dir(&mixed)?;
+    for (from, program) in [(&stage.old, "orch-manager"), (&stage.old, "orch-agent"), (&stage.new, "orchctl")]
+    {
+        std::fs::hard_link(from.join(program), mixed.join(program))?;
+    }
+    let said = stage.site.say(&mixed, &["upgrade"])?;
     ensure!(said.code == 2 && said.err.contains("Nothing was changed"), "{}", said.all());
     Ok(Vec::new())
 }
@@ -61,6 +135,70 @@ pub fn all_off(stage: &Stage) -> Result<Vec<Figure>> {
     site.wait_voters(new, MANAGERS)?;
     stage.wait_healthy()?;
     Ok(vec![Figure::new("normal after", began.elapsed())])
+}
+
+/// Hosts with nothing but an engine become nodes; what an agent with a replica takes of one.
+pub fn workstations(stage: &Stage) -> Result<Vec<Figure>> {
+    let hosts = stage.workstations();
+    let small = hosts[0].disk().join("docker");
+    std::fs::create_dir_all(&small)?;
+    SmallDisk::under(&hosts[0], &small, images::SMALL_DISK)?;
+    hosts.iter().try_for_each(start_engine)?;
+    let names: Vec<&str> = hosts.iter().map(Host::name).collect();
+    let took = timed(|| stage.install(&format!("node install --class workstation {}", names.join(" "))))?;
+    stage.ok(&format!(
+        "service create --name viewer --constraint node.hostname=={} --pull never {MIMIC_1}",
+        names[1]
+    ))?;
+    let said = stage.site.sh(&hosts[1], USAGE, &[], "")?;
+    let (memory, time) = said.trim().split_once(' ').context("two numbers")?;
+    let (memory, share) = (memory.parse::<f64>()? * 1_024.0 / 1e6, time.parse::<f64>()? / 200.0);
+    let told = format!("an agent takes {memory:.1} MB (at most 30) and {share:.2} % of a core (at most 1)");
+    let is_right = !stage.is_optimised || memory < 30.0 && share < 1.0;
+    Ok(vec![Figure::new("installed in", took), Figure::judged(told, is_right)])
+}
+
+/// All managers are gone. A spare machine gets the package, the address of one of them and a backup.
+pub fn restore(stage: &Stage) -> Result<Vec<Figure>> {
+    let (site, hosts) = (&stage.site, stage.site.lab().hosts());
+    let (spare, address) = (hosts.last().context("a host")?, hosts[1].address().to_string());
+    site.lab().uplink()?;
+    block_on(declare(stage, &address))?;
+    let (file, phrase) = (site.lab().dir().join("orch.age").display().to_string(), "known to the admins\n");
+    let [programs, config] = [&stage.new, site.config()].map(|path| path.display().to_string());
+    let backup = r#"ORCH_CONFIG=$2 "$1/orchctl" backup --password-stdin "$3""#;
+    site.sh(&hosts[0], backup, &[&programs, &config, &file], phrase)?;
+    let services = stage.ok("service ls --quiet")?;
+    // The administrator sits at the first one.
+    site.sh(&hosts[0], "systemctl stop orch-manager", &[], "")?;
+    hosts[1..MANAGERS].iter().try_for_each(Host::power_off)?;
+    let takes_over = "echo 1 > /proc/sys/net/ipv4/conf/eth0/arp_notify; ip address add $1/24 dev eth0; \
+        ip link set eth0 down; ip link set eth0 up";
+    site.sh(spare, takes_over, &[&address], "")?;
+    let packages = stage.packages.as_deref().context("packages")?;
+    let mut figures = untouched(stage, &format!("{SERVICES} services are back after"), || {
+        let restore = r#"dpkg --install "$1"/orch-manager_*.deb </dev/null &&
+            orch-manager restore "$2" --address $3 && systemctl enable --now orch-manager"#;
+        site.sh(spare, restore, &[packages, &file, &address], phrase)?;
+        site.wait_voters(&stage.new, 1)?;
+        ensure!(stage.ok("service ls --quiet")? == services, "it has other services than before");
+        // Nodes have found it when they do what it says.
+        stage.ok(&format!("scale {SERVICE}={}", 2 * stage.nodes().len())).map(drop)
+    })?;
+    let took = figures.remove(0).within(RESTORED_WITHIN);
+    Ok([took].into_iter().chain(figures).collect())
+}
+
+/// Many services without replicas.
+async fn declare(stage: &Stage, manager: &str) -> Result<()> {
+    let client = Client::of(stage.site.config(), &format!("{manager}:7420"))?;
+    for number in 0..SERVICES {
+        let mut spec =
+            ServiceSpec { name: format!("s{number}"), mode: Mode::Replicated(0), ..ServiceSpec::default() };
+        spec.template.container.image = MIMIC_1.into();
+        client.call(&Request::CreateService(spec.into()), PATIENCE).await?;
+    }
+    Ok(())
 }
 
 /// A manager that does not lead.

@@ -2,6 +2,7 @@
 //! the time; whatever is planned may cost none of their requests and no acknowledged write, and takes one command.
 
 mod acts;
+mod images;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -18,10 +19,13 @@ use tests::wait;
 use tests::workload::{Totals, Workload};
 
 use super::events::{Choice, Cost, Event, play};
+use crate::package;
 
 const MANAGERS: usize = 3;
 const NODES: usize = 5;
-/// Of the short form.
+/// They join later in the year.
+const WORKSTATIONS: usize = 5;
+/// Of the short form, which has no workstations.
 const FEW_NODES: usize = 2;
 /// What clients ask, on every node.
 const SERVICE: &str = "web";
@@ -38,8 +42,8 @@ pub struct Options {
     choice: Choice,
 }
 
-const fn planned(name: &'static str, act: acts::Act) -> Event<Stage> {
-    Event { name, short: true, lost: Some(0), act }
+const fn planned(name: &'static str, short: bool, act: acts::Act) -> Event<Stage> {
+    Event { name, short, lost: Some(0), act }
 }
 
 /// Everything is away for a while, so that only what comes back is judged.
@@ -47,20 +51,31 @@ const fn outage(name: &'static str, act: acts::Act) -> Event<Stage> {
     Event { name, short: false, lost: None, act }
 }
 
-const EVENTS: [Event<Stage>; 5] = [
-    planned("upgrade", acts::upgrade),
-    planned("patch day", acts::patch_day),
-    planned("way back to the former version", acts::downgrade),
-    planned("manager's disk replaced", acts::disk_replaced),
+/// In this order: each begins where the one before has ended.
+const EVENTS: [Event<Stage>; 11] = [
+    planned("upgrade that fails and goes back", true, acts::failed_upgrade),
+    planned("upgrade of all but beam time", true, acts::mixed_versions),
+    planned("upgrade of the rest", true, acts::upgrade),
+    planned("downgrade refused", true, acts::downgrade),
+    planned("patch day", false, acts::patch_day),
+    planned("manager's disk replaced", false, acts::disk_replaced),
     outage("all machines off", acts::all_off),
+    planned("workstations installed", false, acts::workstations),
+    planned("image over a 10 Mbit/s line", false, images::thin_line),
+    planned("images fill a disk", false, images::full_disk),
+    outage("restored on another machine", acts::restore),
 ];
 
-/// Everything that an event needs.
+/// Everything that an event needs. The hosts are managers, nodes, workstations and a spare one.
 struct Stage {
     site: Site,
-    /// Directories with programs.
+    nodes: usize,
+    /// Directories with programs: of the previous release, and of these sources.
     old: PathBuf,
     new: PathBuf,
+    /// A directory with packages of the latter; the short form installs plain programs.
+    packages: Option<String>,
+    is_optimised: bool,
 }
 
 /// Founds the cluster with the former programs, then runs every event and prints what it cost.
@@ -69,12 +84,17 @@ struct Stage {
 /// It cannot be set up, or something does not come back.
 pub fn run(options: &Options) -> Result<ExitCode> {
     let built = if options.choice.debug { Binaries::get()? } else { Binaries::release()? };
-    let nodes = if options.choice.short { FEW_NODES } else { NODES };
+    let Choice { short, debug, .. } = options.choice;
+    let (nodes, more) = if short { (FEW_NODES, 0) } else { (NODES, WORKSTATIONS + 1) };
+    let site = Site::boot(MANAGERS + nodes + more, !short)?;
+    let dir = site.lab().dir();
+    let (old, new) = (site::previous_release(dir)?, site::release(&built, dir, 0)?);
+    let packages = (!short).then(|| dir.join("packages").display().to_string());
+    if let Some(out) = &packages {
+        package::run(&package::Options { out: out.into(), version: None, debug })?;
+    }
     let began = Instant::now();
-    let site = Site::boot(MANAGERS + nodes, true)?;
-    let new = site::release(&built, site.lab().dir(), 1)?;
-    let old = site::release(&built, site.lab().dir(), 0)?;
-    let stage = Stage { site, old, new };
+    let stage = Stage { site, nodes, old, new, packages, is_optimised: !debug };
     stage.found()?;
     println!("{MANAGERS} managers and {nodes} nodes after {:.1} s", began.elapsed().as_secs_f64());
     let missed = play(&EVENTS, &options.choice, |event| live_through(&stage, event))?;
@@ -119,24 +139,38 @@ fn while_written<T>(stage: &Stage, act: impl FnOnce() -> Result<T>) -> Result<(T
 }
 
 impl Stage {
-    /// The hosts with engines.
+    /// The servers with engines.
     fn nodes(&self) -> &[Host] {
-        &self.site.lab().hosts()[MANAGERS..]
+        &self.site.lab().hosts()[MANAGERS..][..self.nodes]
+    }
+
+    fn workstations(&self) -> &[Host] {
+        &self.site.lab().hosts()[MANAGERS + self.nodes..][..WORKSTATIONS]
+    }
+
+    /// Runs the new `orchctl` with these words, which has to succeed; what it printed.
+    fn ok(&self, line: &str) -> Result<String> {
+        self.site.ok(&self.new, &line.split_whitespace().collect::<Vec<_>>())
+    }
+
+    /// The same for a command that brings the new version to hosts.
+    fn install(&self, line: &str) -> Result<String> {
+        let packages = self.packages.iter().flat_map(|directory| ["--packages", directory]);
+        self.site.ok(&self.new, &line.split_whitespace().chain(packages).collect::<Vec<_>>())
     }
 
     fn found(&self) -> Result<()> {
         self.site.found(&self.old, MANAGERS)?;
-        let archive = image::mimic_archive()?;
         for host in self.nodes() {
-            host.start_engine_as_usual()?;
-            host.engine().load(&archive)?;
+            start_engine(host)?;
+            self.site.join_node(&self.old, host)?;
         }
-        self.site.join_nodes(&self.old, self.nodes())?;
         let replicas = self.nodes().len().to_string();
         let publish = format!("published={PORT},target=8080,http");
         let create = ["service", "create", "--name", SERVICE, "--replicas", &replicas, "--publish", &publish];
         self.site.ok(&self.old, &[&create[..], &["--pull", "never", MIMIC_1]].concat()).map(drop)
     }
+
     /// Waits until every replica is healthy.
     fn wait_healthy(&self) -> Result<()> {
         let all = self.nodes().len() as u64;
@@ -147,4 +181,9 @@ impl Stage {
         })
         .with_context(|| self.site.last_words())
     }
+}
+
+fn start_engine(host: &Host) -> Result<()> {
+    host.start_engine_as_usual()?;
+    host.engine().load(&image::mimic_archive()?)
 }
