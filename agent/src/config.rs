@@ -49,7 +49,7 @@ pub struct Config {
     /// Where those lines are sent, too [default: nowhere].
     pub logs_to: Option<Collector>,
     /// Where secrets and configs of containers are kept, on a tmpfs [default: /run/orch-agent, $XDG_RUNTIME_DIR/orch-agent or
-    /// /dev/shm/orch-agent, the first that is on one].
+    /// /dev/shm/orch-agent (with -UID for others than root), the first that is on one].
     pub memory_dir: Option<PathBuf>,
     /// How full the engine's disk may be, in percent, before images are removed that this node fetched and no service needs
     /// [default: 85]. 100: never.

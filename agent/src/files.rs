@@ -48,13 +48,18 @@ pub struct Files {
     node: NodeId,
 }
 
+/// Every user may write there, and a directory of one is of no use to the agents of others.
+fn in_shared_memory(user: u32) -> PathBuf {
+    Path::new("/dev/shm").join(if user == 0 { NAME.to_owned() } else { format!("{NAME}-{user}") })
+}
+
 impl Files {
     /// In this directory; `None`: in the first usual one that is on a tmpfs.
     pub fn new(configured: Option<&Path>, node: NodeId) -> Self {
         let usual = || {
             let own = std::env::var_os("XDG_RUNTIME_DIR").map(PathBuf::from);
-            let places = [Some(PathBuf::from("/run")), own, Some(PathBuf::from("/dev/shm"))];
-            places.into_iter().flatten().map(|place| place.join(NAME)).collect()
+            let places = [Some(PathBuf::from("/run")), own].into_iter().flatten();
+            places.map(|place| place.join(NAME)).chain([in_shared_memory(geteuid().as_raw())]).collect()
         };
         Self { places: configured.map_or_else(usual, |place| vec![place.to_owned()]), node }
     }
@@ -282,6 +287,14 @@ mod tests {
 
     fn mode(path: &Path) -> u32 {
         fs::metadata(path).unwrap().permissions().mode() & 0o7777
+    }
+
+    #[test]
+    fn another_user_leaves_roots_place_in_shared_memory_free() {
+        assert_eq!(
+            [0, 1000].map(in_shared_memory),
+            ["/dev/shm/orch-agent", "/dev/shm/orch-agent-1000"].map(PathBuf::from)
+        );
     }
 
     #[test]
