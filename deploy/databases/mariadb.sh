@@ -65,7 +65,12 @@ secondary)
         --rpl-semi-sync-slave-kill-conn-timeout=1 </dev/null
     ;;
 follow) follow ;;
-ready) [ -e /tmp/caught-up ] && own -e 'DO 1' ;;
+ready)
+    [ -e /tmp/caught-up ] && id=$(own -e 'SELECT @@server_id') || exit 1
+    # A secondary follows its primary, unless that is gone.
+    [ "$id" = 1 ] || own -e "SHOW STATUS LIKE 'Slave_running'" | grep -q ON ||
+        ! primary --connect-timeout=2 -e 'DO 1'
+    ;;
 complete)
     [ -e /tmp/caught-up ] || { echo "it has not caught up with its primary" >&2; exit 1; }
     status=$(own --column-names -e 'SHOW SLAVE STATUS\G')

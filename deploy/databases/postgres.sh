@@ -54,6 +54,11 @@ secondary)
     (until has_caught_up 2>/dev/null; do sleep 1; done; touch /tmp/caught-up) &
     serve -c primary_conninfo='host=primary application_name=secondary'
     ;;
-ready) [ -e /tmp/caught-up ] && pg_isready --quiet ;;
+ready)
+    [ -e /tmp/caught-up ] && pg_isready --quiet || exit 1
+    # A secondary follows its primary, unless that is gone.
+    [ ! -e $PGDATA/standby.signal ] || ! pg_isready --quiet --timeout=2 --host=primary ||
+        [ "$(ask -c 'SELECT status FROM pg_stat_wal_receiver')" = streaming ]
+    ;;
 complete) [ -e /tmp/caught-up ] || { echo "it has not caught up with its primary" >&2; exit 1; } ;;
 esac

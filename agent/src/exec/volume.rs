@@ -7,7 +7,7 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use model::volume::{DataTask, VolumeFacts};
+use model::volume::{DataTask, VolumeFacts, former_of};
 use rustix::fs::syncfs;
 
 use crate::engine::{Engine, Ours, exchange, is_mounted};
@@ -15,7 +15,7 @@ use crate::engine::{Engine, Ours, exchange, is_mounted};
 /// The volume that gets what has been in another one until now.
 pub fn aside(volume: &str) -> String {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-    format!("{volume}.before-{now}")
+    former_of(volume, now)
 }
 
 /// Does what needs no repository. Returns what the volume is, or was.
@@ -75,8 +75,9 @@ pub async fn set_aside(engine: &Engine, name: &str) -> Result<(), String> {
     }
 }
 
-/// Makes a directory the contents of a volume, and what the volume had the directory's.
+/// Makes a directory the contents of a volume that has none; the directory is left empty.
 pub async fn put_in_place(engine: &Engine, files: &Path, name: &str) -> Result<(), String> {
+    is_free(engine, name).await?;
     let place = engine.make_volume(name).await?;
     exchange(files, &place).map_err(|error| format!("volume {name} does not take the files: {error}"))?;
     sync(&place).await

@@ -11,6 +11,7 @@ use model::{
     node::{Node, NodeClass, NodeState},
     service::{Service, ServiceSpec, Slot, TaskTemplate},
     task::Task,
+    volume::MoveStep,
 };
 use store::Store;
 
@@ -65,6 +66,20 @@ pub(crate) fn of(store: &Store, service: &Service, template: &TaskTemplate, slot
         [node] => Home::At { node, volume: named(volume) },
         _ => Home::Unclear { nodes, volume: named(volume) },
     }
+}
+
+/// A volume of the template whose home is about to change: what a new container wrote would be lost.
+pub(crate) fn changing<'t>(store: &Store, template: &'t TaskTemplate) -> Option<&'t str> {
+    volumes(template).find(|name| {
+        let mut all = store.cluster().into_iter().flat_map(|cluster| cluster.volumes.iter());
+        all.any(|volume| match volume.spec.moving.as_deref().filter(|moving| moving.is_under_way()) {
+            Some(moving) if volume.spec.name == *name => {
+                moving.step == MoveStep::CopyRest || moving.secondary().is_some()
+            }
+            Some(moving) => moving.is_committed() && moving.secondary() == Some(name),
+            None => false,
+        })
+    })
 }
 
 /// What an administrator said of one of the template's volumes.

@@ -261,6 +261,10 @@ impl Pass<'_> {
             let message = format!("waits for {needed}");
             return Err(PendingReason { message, ..PendingReason::default() });
         }
+        if let Some(volume) = home::changing(self.store, template) {
+            let message = format!("waits for volume {volume}, which is on its way to another node");
+            return Err(PendingReason { message, ..PendingReason::default() });
+        }
         let times = (self.began, self.now);
         if let Some(held) = lease::held(self.store, fill.service, template, (fill.slot, known), times) {
             if let Some(until) = held.until {

@@ -26,6 +26,8 @@ use crate::{
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// The same while services are stopped for a move.
 const LOOK_OFTEN: Duration = Duration::from_millis(25);
+/// A step that has no way back is tried again after so long.
+const AGAIN: Duration = Duration::from_secs(5);
 /// How long a node may not be ready for a step: agents come back after a change of leaders.
 const PATIENCE: Duration = Duration::from_secs(120);
 /// How long services may take to stop; longer than any grace that makes sense.
@@ -44,6 +46,7 @@ pub(crate) struct VolumeMoves {
 /// The present step of a move.
 struct Step {
     which: MoveStep,
+    /// When it began, or may begin again.
     since: Instant,
     /// What nodes are doing for it, as the audit calls it.
     begun: Option<&'static str>,
@@ -136,6 +139,15 @@ impl Manager {
             service.job.is_none() && volumes.any(|name| name == volume || Some(name) == secondary)
         };
         let replicas = |service: &Service| match service.spec.mode {
+            Mode::Replicated(1..)
+                if secondary.is_none()
+                    && service.spec.template.container.volumes().any(|name| name != volume) =>
+            {
+                Err(format!(
+                    "service {} would start without its other volumes: scale it to 0, and move each of them",
+                    service.spec.name
+                ))
+            }
             Mode::Replicated(count) => Ok((service.id, count)),
             Mode::Global => Err(format!(
                 "service {} runs on every node, with a volume {volume} on each",
@@ -189,6 +201,9 @@ impl Manager {
         let new = Step { which: moving.step, since: self.now.mono, begun: None };
         let step = lead.volume_moves.steps.entry(volume.to_owned()).or_insert(new);
         let (since, is_begun) = (step.since, step.begun.is_some());
+        if since > self.now.mono {
+            return;
+        }
         if lead.volume_plans.ended(volume) {
             self.act(Action::EndData { volume: volume.to_owned() });
         }
@@ -197,10 +212,12 @@ impl Manager {
         }
         let waits = match moving.step {
             _ if is_begun => None,
-            MoveStep::Stop => match (self.started(volume, &moving), self.stops(&moving)) {
-                (None, Some(why)) => Some(why),
-                (problem, _) => return self.step_is_over(volume, moving, problem),
-            },
+            MoveStep::Stop => {
+                match (self.started(volume).filter(|_| !moving.is_committed()), self.stops(&moving)) {
+                    (None, Some(why)) => Some(why),
+                    (problem, _) => return self.step_is_over(volume, moving, problem),
+                }
+            }
             _ => self.begin_step(volume, &moving).err().map(|error| error.message),
         };
         // Before a dump is read its service has to start, when the lease of the lost node has ended.
@@ -274,8 +291,8 @@ impl Manager {
     }
 
     /// That somebody has started a service which uses a volume.
-    fn started(&self, volume: &str, moving: &VolumeMove) -> Option<String> {
-        let service = match self.users_of_move(volume, moving.secondary()) {
+    fn started(&self, volume: &str) -> Option<String> {
+        let service = match self.users_of_move(volume, None) {
             Ok(users) => self.store.service(users.first()?.0)?,
             Err(why) => return Some(why),
         };
@@ -304,7 +321,7 @@ impl Manager {
         let problem = match moving.step {
             MoveStep::Promote if !end.done => Some(format!("the secondary's hook failed: {}", end.outcome)),
             _ if !end.done => Some(end.outcome.clone()),
-            MoveStep::CopyRest | MoveStep::Adopt => self.started(volume, &moving),
+            MoveStep::CopyRest => self.started(volume),
             MoveStep::Choose => self.choose_backup(volume, &mut moving, &end.snapshots).err(),
             MoveStep::CatchUp | MoveStep::Promote => self.add_users(volume, &mut moving).err(),
             _ => None,
@@ -315,14 +332,20 @@ impl Manager {
     /// Notes the services that the next step stops.
     fn add_users(&self, volume: &str, moving: &mut VolumeMove) -> Result<(), String> {
         let users = self.users_of_move(volume, moving.secondary())?;
-        if users.iter().any(|(user, _)| moving.services.iter().any(|(stopped, _)| stopped == user)) {
-            return Err("the primary was started meanwhile".into());
-        }
+        moving.services.retain(|(stopped, _)| users.iter().all(|(user, _)| user != stopped));
         moving.services.extend(users);
         Ok(())
     }
 
     fn step_is_over(&mut self, volume: &str, mut moving: VolumeMove, problem: Option<String>) {
+        if let Some(why) = problem.as_ref().filter(|_| moving.is_committed() && !self.is_ready(moving.from)) {
+            self.warn(format!("the failover of volume {volume} is tried again: {why}"));
+            let again = Step { which: moving.step, since: self.now.mono + AGAIN, begun: None };
+            if let Some(lead) = &mut self.lead {
+                lead.volume_moves.steps.insert(volume.to_owned(), again);
+            }
+            return self.act(Action::EndData { volume: volume.to_owned() });
+        }
         moving.step = if problem.is_some() { MoveStep::Done } else { next(&moving) };
         if moving.failover.is_some() && problem.is_some() && !self.is_ready(moving.from) {
             self.failover_failed(volume, &moving);

@@ -126,6 +126,12 @@ pub enum MoveStep {
 }
 
 impl VolumeMove {
+    /// Whether a secondary is being stopped for it, or is: without its primary it would not become
+    /// healthy again, so there is no way back while that is lost.
+    pub fn is_committed(&self) -> bool {
+        self.secondary().is_some() && self.is_under_way() && self.step >= MoveStep::Stop
+    }
+
     /// The volume of the secondary that takes over.
     pub fn secondary(&self) -> Option<&str> {
         self.failover.as_ref()?.secondary.as_deref()
@@ -157,6 +163,16 @@ impl VolumeFailover {
 /// The name of the volume in which a node collects another one that is on its way there.
 pub fn copy_of(volume: &str) -> String {
     format!("{volume}.moving")
+}
+
+/// The name under which a volume's data is set aside, at so many seconds since 1970.
+pub fn former_of(volume: &str, at: u64) -> String {
+    format!("{volume}.before-{at}")
+}
+
+/// The volume that [`copy_of`] or [`former_of`] would make this name of.
+pub fn origin_of(name: &str) -> Option<&str> {
+    name.strip_suffix(".moving").or_else(|| Some(name.rsplit_once(".before-")?.0))
 }
 
 /// Letters of a snapshot's id that people read.

@@ -81,6 +81,12 @@ impl Store {
         let services = self.services().filter(mounts).map(|service| Owner::of(&service.spec));
         let crons = self.crons().filter(|cron| cron.spec.job.template.container.has_volume(name));
         let owners: Vec<Owner<'_>> = services.chain(crons.map(|cron| Owner::of_cron(&cron.spec))).collect();
+        // Nodes make these of it, and nobody else may have their names beforehand.
+        let origin =
+            model::volume::origin_of(name).filter(|origin| VolumeSpec::named(origin, self).is_some());
+        if let Some(origin) = origin.filter(|_| owners.is_empty()) {
+            return self.owners_of_volume(origin);
+        }
         if owners.is_empty() && self.nodes().any(|node| node.facts.volumes.contains(name)) {
             return vec![Owner { name: "", labels: &NO_LABELS }];
         }

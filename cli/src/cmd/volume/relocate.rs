@@ -1,6 +1,6 @@
 //! `volume move`: the managers see to it; here is told how far they are.
 //!
-//! The node that has the data keeps it. So whatever fails, everything goes back to where it was.
+//! The node that has the data keeps it. So when the copy fails, everything goes back to where it was.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use model::{
     volume::{MoveStep, Volume, VolumeMove},
 };
 
-use super::{super::node, Session, network};
+use super::{super::node, Session};
 use crate::{
     client::Client,
     exit::{Code, Failure},
@@ -79,7 +79,7 @@ async fn follow(client: &Client, name: &str, host: &str) -> Result<VolumeMove, F
     }
 }
 
-/// Waits until the services run with the volume at its new place. Where they do not, they go back.
+/// Waits until the services run with the volume at its new place.
 async fn starts(client: &Client, name: &str, moved: &VolumeMove) -> Result<(), Failure> {
     let (rows, index) = client.ask_at::<Vec<ServiceRow>>(Request::ListServices).await?;
     let is_user = |row: &&ServiceRow| moved.services.iter().any(|(id, _)| *id == row.service.id);
@@ -92,12 +92,12 @@ async fn starts(client: &Client, name: &str, moved: &VolumeMove) -> Result<(), F
     let mut progress = Progress::new(true);
     let waiting = wait::services(client, &mut targets, index, &mut progress);
     let started = wait::bounded(client, "the start of its services", waiting).await;
-    if let Err(failure) = started {
-        output::note(format!("{name}: its services do not start there, and go back"));
-        let mut settings = network::settings(client).await?;
-        settings.volume_homes.insert(name.to_owned(), moved.from);
-        client.change(Request::SetSettings(settings)).await?;
-        return Err(failure);
+    if started.is_err() {
+        // Some of them may have written there already: only a person can give that up.
+        let from = moved.from;
+        output::note(format!(
+            "{name} has moved; back to its data of before: orchctl volume set-home {name} {from}"
+        ));
     }
-    Ok(())
+    started.map(drop)
 }

@@ -24,6 +24,8 @@ enum Name<'a> {
     Certificate(&'a str),
     Volume(&'a str),
     Network(&'a str),
+    /// The service whose data it gets in a failover, or gives its own to.
+    Peer(&'a str),
     /// What others in a network find it by.
     Host {
         network: &'a str,
@@ -47,8 +49,7 @@ fn names(spec: &ServiceSpec) -> Vec<Name<'_>> {
         connections: _,
         // Whether another service is well is no secret, and nothing else is asked of it.
         needs: _,
-        // Its volume's backup goes nowhere but into that volume, and a peer has to name it in turn.
-        failover: _,
+        failover,
         // The hook runs in such a container too.
         update: _,
     } = spec;
@@ -61,6 +62,7 @@ fn names(spec: &ServiceSpec) -> Vec<Name<'_>> {
     let certificates = ports.iter().filter_map(IngressPort::certificate).map(Name::Certificate);
     let mut all = in_container(container);
     all.extend(own.chain(others).chain(certificates).chain(ports.iter().map(Name::Port)));
+    all.extend(failover.iter().filter(|it| !it.peer.is_empty()).map(|it| Name::Peer(&it.peer)));
     all
 }
 
@@ -165,6 +167,7 @@ impl Person<'_> {
             // Judged by who may change them.
             Name::File(..) | Name::Certificate(_) => None,
             Name::Volume(name) => self.of_others("mount", Resource::new(ResourceKind::Volume, name)),
+            Name::Peer(name) => self.of_others("fail over with", Resource::new(ResourceKind::Service, name)),
             Name::Network(name) => self.of_others("join", Resource::new(ResourceKind::Network, name)),
             Name::Host { network, name } => {
                 let doing = format!("be called \"{name}\" in network \"{network}\" as is");

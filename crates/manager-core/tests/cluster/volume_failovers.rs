@@ -235,3 +235,18 @@ fn secondary_keeps_its_data_while_its_primary_is_lost_too() {
     world.away.remove(&other);
     work(&mut world, "exec", true);
 }
+
+#[test]
+fn failover_goes_on_once_the_secondary_is_stopped_whatever_fails_or_is_declared() {
+    let (mut world, [own, other, _]) = pair(330, "db");
+    lose(&mut world, own);
+    world.run_for(Duration::from_secs(45));
+    work(&mut world, "exec", true);
+    work(&mut world, "set aside", true);
+    world.admin(Request::ScaleServices(vec![("db".into(), 1), ("copy".into(), 1)]));
+    work(&mut world, "fail over", false);
+    world.run_for(Duration::from_secs(10));
+    assert!(!world.store(ONE).tasks().any(|task| runs(task, other)), "its files are being taken");
+    work(&mut world, "fail over", true);
+    runs_on(&mut world, "db", other);
+}

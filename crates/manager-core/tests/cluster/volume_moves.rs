@@ -3,6 +3,7 @@
 
 use model::{
     cluster::Object,
+    container::{Mount, MountSource},
     id::NodeId,
     identity::Identity,
     request::{ErrorCode, ExecEnd, Request},
@@ -120,4 +121,25 @@ fn services_start_again_when_the_other_node_falls_silent_during_the_last_copy() 
     world.until("the copy is ended", |world| world.volume_work.is_empty());
     assert!(moving(&world).problem.ends_with("was lost"));
     assert_eq!(replicas(&world), Mode::Replicated(1));
+}
+
+#[test]
+fn service_is_not_moved_away_from_its_other_volume() {
+    let (mut world, other) = world(315);
+    let service = world.store(ONE).services().next().expect("a service").clone();
+    let mut spec = (*service.spec).clone();
+    let mounts = &mut spec.template.container.mounts;
+    mounts.push(Mount {
+        source: MountSource::Volume("logs".into()),
+        target: "/logs".into(),
+        ..mounts[0].clone()
+    });
+    world.admin(Request::UpdateService {
+        service: "db".into(),
+        expected: service.generation,
+        spec: spec.into(),
+    });
+    world.run_for(std::time::Duration::from_secs(30));
+    let refused = world.insist(admin(), ask(Some(other))).expect_err("one would be empty");
+    assert!(refused.message.contains("without its other volumes"), "{refused:?}");
 }

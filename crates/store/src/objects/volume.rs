@@ -40,6 +40,15 @@ impl Rules for VolumeSpec {
         Access::Owner(name.map(|name| Resource::new(ResourceKind::Volume, name)))
     }
 
+    /// Only its move knows how many replicas the services had that were stopped for it.
+    fn settle(old: Option<&Volume>, new: Option<&Self>, _: &mut Cluster) -> Result<(), Rejection> {
+        let moving = old.and_then(|old| old.spec.moving.as_deref());
+        if new.is_none() && moving.is_some_and(VolumeMove::is_under_way) {
+            return Err(Rejection::Conflict("the volume is on its way to another node".into()));
+        }
+        Ok(())
+    }
+
     /// A backup may have ended since the declaration was written.
     fn with_known(&self, old: Option<&Volume>) -> Cow<'_, Self> {
         let known = old.map(|old| old.spec.clone()).unwrap_or_default();
@@ -95,7 +104,7 @@ impl Writer<'_> {
         let has_arrived = moving.step == MoveStep::Done && moving.problem.is_empty();
         let mode = |service: &ServiceId| self.store.services.get(service).map(|service| service.spec.mode);
         let is_started = |(service, _): &(ServiceId, u32)| mode(service).is_some_and(|mode| mode != STOPPED);
-        if has_arrived && moving.services.iter().any(is_started) {
+        if has_arrived && moving.failover.is_none() && moving.services.iter().any(is_started) {
             // It writes to the data where it was.
             let message = format!("a service with volume {volume} was started meanwhile");
             return Err(Rejection::Conflict(message));
@@ -183,6 +192,15 @@ mod tests {
 
     use super::*;
     use crate::testing::World;
+
+    #[test]
+    fn what_nodes_make_of_a_volume_has_its_owner() {
+        let mut world = World::new();
+        let spec = VolumeSpec { name: "db".into(), service: "ispyb".into(), ..VolumeSpec::default() };
+        world.done(Command::put(Object::Volume(spec)));
+        let owner = |name| Some(world.store.owners(&Resource::new(ResourceKind::Volume, name)).first()?.name);
+        assert_eq!(["db.moving", "db.before-1", "db.other"].map(owner), [Some("ispyb"), Some("ispyb"), None]);
+    }
 
     #[test]
     fn backup_that_ends_and_a_declaration_written_before_keep_what_the_other_says() {
