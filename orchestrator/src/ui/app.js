@@ -38,7 +38,9 @@ function place() {
   return { name: mayLook ? known : "login", of: rest.join("/") };
 }
 
-/// The first look's answer, asked for before it is known who looks.
+const load = ({ name, of }) => Promise.all([ask("GET", "/v1/overview"), PAGES[name].load?.(of)]);
+
+/// The first page's data, asked for before it is known who looks.
 let early = null;
 let isLooking = false;
 let again = false;
@@ -55,7 +57,7 @@ async function look() {
   early = null;
   try {
     if (name !== "login") {
-      const [seen, page] = await Promise.all([first ?? ask("GET", "/v1/overview"), PAGES[name].load?.(of)]);
+      const [seen, page] = await ((name === "" && first) || load({ name, of }));
       if (place().name === name && place().of === of) state.page = page ?? {};
       else again = true;
       state.overview = seen;
@@ -189,9 +191,9 @@ document.addEventListener("visibilitychange", () => document.hidden || look());
 async function begin() {
   try {
     await takeOver();
-    early = ask("GET", "/v1/overview");
-    // Nobody may be logged in.
-    early.catch(() => null);
+    if (key.get() && !location.hash.replace(/^#\/?/, "")) early = load({ name: "", of: "" });
+    // The login may have ended.
+    early?.catch(() => null);
     await arrive();
   } catch {
     state.lost ??= now();
