@@ -105,11 +105,12 @@ fn least(service: &Service, replicas: u32) -> usize {
     }
 }
 
-/// The managers know it as well: what they began before is over.
+/// The managers know it as well: what they began before is over, and no successor waits for a node.
 fn is_known_fit(store: &Store, service: &Service) -> bool {
     service.slots().all(|slot| {
-        let mut active =
-            store.tasks_of_slot(service.id, Slot::Replica(slot)).filter(|task| task.may_have_container());
+        let mut active = store
+            .tasks_of_slot(service.id, Slot::Replica(slot))
+            .filter(|task| task.is_active() || task.may_have_container());
         active.next().is_some_and(|task| task.is_active() && task.observed.is_healthy())
             && active.next().is_none()
     })
