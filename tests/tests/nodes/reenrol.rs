@@ -63,6 +63,10 @@ fn node_that_was_off_for_longer_than_its_certificate_lives_re_enrols_unless_it_w
     run(host.command("sh").args(["-c", change, "sh", &address])).expect("another address");
     host.engine().start().expect("the engine starts with what the old one left");
     agent.start().expect("started");
+    // Until it is back, its tasks are as it last reported them.
+    let behind = || say(&["status"]).out.contains("s behind that of manager").then_some(());
+    let named = site.cluster.ask("its clock to be named", PATIENCE, behind);
+    named.unwrap_or_else(|error| panic!("{error:#}\n{}", agent.log_text()));
     let returned = |said: &Said| {
         let tasks: Vec<Value> = serde_json::from_str(&said.out).unwrap_or_default();
         tasks.iter().filter(|task| task["task"]["observed"]["state"] == "running").count() == 2
@@ -70,8 +74,6 @@ fn node_that_was_off_for_longer_than_its_certificate_lives_re_enrols_unless_it_w
     let tasks = ["ps", "--service", "web", "--json"];
     let back = site.cluster.ask("its replicas", PATIENCE, || Some(say(&tasks)).filter(returned));
     back.unwrap_or_else(|error| panic!("{error:#}\n{}", agent.log_text()));
-    let status = say(&["status"]);
-    assert!(status.out.contains("s behind that of manager"), "{}", status.all());
 
     // Off again, and given up meanwhile.
     agent.stop().expect("it ends");

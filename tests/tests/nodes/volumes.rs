@@ -263,6 +263,8 @@ fn damaged_volume_comes_back_from_its_snapshot_with_every_row() {
     let names =
         nodes.as_array().expect("a list").iter().filter_map(|row| row["node"]["facts"]["hostname"].as_str());
     let other = names.into_iter().find(|name| *name != first).expect("another node");
+    // The killed agent's restic may have left a lock, which only its own node knows to be stale.
+    site.ok(&["volume", "snapshots", "rows"]);
     site.ok(&["volume", "move", "rows", "--to", other]);
     assert!(site.wait_rows(least) >= least && home(&site) == other);
     assert!(site.ok(&["volume", "ls"]).contains("declared its home"));
