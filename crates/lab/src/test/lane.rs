@@ -252,9 +252,10 @@ impl Lane {
         self.steps.iter().any(|step| matches!(step, Step::Tests(_) | Step::Engine(_)))
     }
 
-    /// Whether it fails no sooner on a busy machine: tests wait for events, while scenarios measure how long something took.
+    /// Whether it fails no sooner on a busy machine: tests of engines wait for events, while
+    /// scenarios and clients under load give up after seconds.
     pub fn is_patient(&self) -> bool {
-        self.steps.iter().all(|step| matches!(step, Step::Tests(_) | Step::Engine(_)))
+        self.steps.iter().all(|step| matches!(step, Step::Engine(_)))
     }
 
     /// Runs the steps until one fails; what they print goes into `log`, or to this process's own output without one.

@@ -183,6 +183,9 @@ mod tests {
         let patient: Vec<&str> = std::iter::from_fn(|| queue.last_patient()).map(|lane| lane.name).collect();
         let others: Vec<&str> = std::iter::from_fn(|| queue.first()).map(|lane| lane.name).collect();
         assert_eq!(patient.len() + others.len(), count);
-        assert!(patient.contains(&"nodes") && others.contains(&"half-dead"), "{patient:?} {others:?}");
+        assert!(
+            patient.contains(&"docker-28.5-containerd") && others.contains(&"traffic"),
+            "{patient:?} {others:?}"
+        );
     }
 }
