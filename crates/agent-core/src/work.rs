@@ -164,7 +164,8 @@ impl Agent {
         let has_one = |(other, task): (&TaskId, &Task)| {
             *other != id
                 && task.containers.values().any(|container| container.phase == Phase::Running)
-                && devices(task).iter().any(|device| own.contains(device))
+                // Nobody knows which ones a container has whose assignment was lost with the ledger.
+ && (task.assignment.is_none() || devices(task).iter().any(|device| own.contains(device)))
         };
         if own.is_empty() || !self.tasks.iter().any(has_one) {
             return Ok(());
