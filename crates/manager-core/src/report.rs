@@ -114,8 +114,11 @@ impl Manager {
             }
         }
         let known = self.store.node(node).map(|node| &node.facts);
+        // A registration on its way brings older facts than those that the state has now.
+        let registers =
+            || self.proposals.any(|of| matches!(of, Purpose::Register { node: own } if *own == node));
         if !session.recording
-            && let Some(facts) = session.facts.take().filter(|facts| known != Some(facts))
+            && let Some(facts) = session.facts.take().filter(|facts| known != Some(facts) || registers())
         {
             session.recording = true;
             session.set_facts(facts.clone());
