@@ -1,5 +1,5 @@
-//! What those who only look cost a manager, and somebody who writes. All of them are simulated:
-//! each has a connection of its own, and asks what a browser or the `docker` command asks.
+//! What open dashboards cost a manager. They are simulated: each has a connection of its own, and
+//! asks what a browser asks.
 
 use std::time::{Duration, Instant};
 
@@ -9,45 +9,34 @@ use model::request::Request;
 use tests::cluster::{Cluster, PATIENCE};
 use tokio::{
     task::JoinSet,
-    time::{interval, sleep, timeout},
+    time::{sleep, timeout},
 };
 use tonic::{body::Body, codegen::http};
 
-use super::table::{Goal, Table};
+use super::table::Table;
 use crate::{
     client::{Client, block_on},
-    times::{Times, ratio},
     usage,
 };
 
 const CLIENTS: u32 = 100;
 /// A dashboard asks after each event, and after so long without one.
 const REFRESH: Duration = Duration::from_secs(15);
-/// Of each client that lists.
-const WATCHES: usize = 10;
-const LISTS_EVERY: Duration = Duration::from_millis(200);
 
-/// Adds the rows. The cluster has a service `service-0`.
+/// Adds the row. The cluster has a service `service-0`.
 ///
 /// # Errors
 /// Something is not answered.
 pub fn measure(table: &mut Table, cluster: &Cluster) -> Result<()> {
     let connect = || Client::of(cluster.ctl().config(), &cluster.address(0));
     let (writer, clients) = (connect()?, (0..CLIENTS).map(|_| connect()).collect::<Result<Vec<_>>>()?);
-    let share = block_on(beside(clients.iter().cloned().map(dashboard).collect::<Vec<_>>(), async {
+    let share = block_on(beside(clients.into_iter().map(dashboard).collect::<Vec<_>>(), async {
         let (began, before) = (Instant::now(), usage::cpu(cluster.manager(0))?);
         write(&writer, 6, Duration::from_secs(5)).await?;
         Ok(100.0 * (usage::cpu(cluster.manager(0))? - before) / began.elapsed().as_secs_f64())
     }))?;
     let what = "manager with 100 simulated dashboards, 1,000 tasks and a change every 5 s";
     table.row(what, format!("{share:.1} % of a core"), "-".into(), "-".into(), "< 5 %");
-
-    let writes = || write(&writer, 100, Duration::from_millis(103));
-    let alone = block_on(writes())?;
-    let ours = block_on(beside((0..).zip(clients).map(reader).collect(), writes()))?;
-    let against = (ratio(&ours, &alone), ours.p50().as_secs_f64() / alone.p50().as_secs_f64());
-    let what = "scale beside 1,000 watches and 500 lists of 100 services a second";
-    table.judged(what, ours.said(), format!("alone {}", alone.said()), against, Goal::AtMost(1.1));
     Ok(())
 }
 
@@ -64,16 +53,13 @@ async fn beside<T>(
     done
 }
 
-/// Scales a service up and down; how long each change took.
-async fn write(client: &Client, count: u32, pause: Duration) -> Result<Times> {
-    let mut times = Vec::new();
+/// Scales a service up and down.
+async fn write(client: &Client, count: u32, pause: Duration) -> Result<()> {
     for number in 0..count {
-        let began = Instant::now();
         client.call(&Request::ScaleServices(vec![("service-0".into(), 11 - number % 2)]), PATIENCE).await?;
-        times.push(began.elapsed());
         sleep(pause).await;
     }
-    Ok(Times::new(times))
+    Ok(())
 }
 
 async fn dashboard(client: Client) -> Result<()> {
@@ -88,20 +74,6 @@ async fn dashboard(client: Client) -> Result<()> {
             ensure!(event.is_some(), "the events have ended");
             patience = Duration::ZERO;
         }
-    }
-}
-
-async fn reader((number, client): (u32, Client)) -> Result<()> {
-    let mut watches = JoinSet::new();
-    for _ in 0..WATCHES {
-        watches.spawn(get(&client, "/v1/events").await?.collect());
-    }
-    sleep(LISTS_EVERY * number / CLIENTS).await;
-    let mut times = interval(LISTS_EVERY);
-    loop {
-        times.tick().await;
-        get(&client, "/v1.41/services").await?.collect().await?;
-        ensure!(watches.try_join_next().is_none(), "a watch has ended");
     }
 }
 
