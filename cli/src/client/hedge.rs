@@ -125,7 +125,8 @@ impl<'a> Call<'a> {
             Attempt::Refused(error) => return Err(error.into()),
             Attempt::Busy(error) => self.attempts.busy(error),
             Attempt::Failed(status) => {
-                self.attempts.failed(self.client.managers[manager].address.clone(), &status)?;
+                let manager = &self.client.managers[manager];
+                self.attempts.failed(manager.address.clone(), &manager.explain(status))?;
             }
         }
         self.tried.push_back(manager);

@@ -87,6 +87,21 @@ pub struct Client {
 struct Manager {
     address: String,
     channel: Channel,
+    /// `None`: the local socket.
+    tls: Option<ClientTls>,
+}
+
+impl Manager {
+    fn new(address: &str, tls: &ClientTls) -> Self {
+        let channel = rpc::tls::channel(address, tls.clone());
+        Self { address: address.to_owned(), channel, tls: Some(tls.clone()) }
+    }
+
+    /// Why a call failed: for a refused certificate, if the connection was.
+    fn explain(&self, status: tonic::Status) -> tonic::Status {
+        let refusal = self.tls.as_ref().and_then(|tls| tls.refusal_by(&self.address));
+        refusal.map_or(status, |refusal| tonic::Status::from_error(Box::new(refusal)))
+    }
 }
 
 /// How one attempt ended.
@@ -127,12 +142,8 @@ impl Client {
                 (tls, None)
             }
         };
-        let manager = |address: &String| Manager {
-            address: address.clone(),
-            channel: rpc::tls::channel(address, tls.clone()),
-        };
         Ok(Self {
-            managers: context.managers.iter().map(manager).collect(),
+            managers: context.managers.iter().map(|address| Manager::new(address, &tls)).collect(),
             preferred: Cell::new(0),
             context: context.name.clone(),
             token,
@@ -160,12 +171,8 @@ impl Client {
 
     /// A client that has nothing to show of itself; `context` is what messages call it.
     pub fn nobody(context: &str, managers: &[String], tls: &ClientTls, timeout: Option<Duration>) -> Self {
-        let manager = |address: &String| Manager {
-            address: address.clone(),
-            channel: rpc::tls::channel(address, tls.clone()),
-        };
         Self {
-            managers: managers.iter().map(manager).collect(),
+            managers: managers.iter().map(|address| Manager::new(address, tls)).collect(),
             preferred: Cell::new(0),
             context: context.to_owned(),
             token: None,
@@ -181,7 +188,11 @@ impl Client {
     pub fn local(socket: &Path, stale: bool, timeout: Option<Duration>) -> Self {
         let address = socket.display().to_string();
         Self {
-            managers: vec![Manager { address: address.clone(), channel: rpc::local::channel(socket) }],
+            managers: vec![Manager {
+                address: address.clone(),
+                channel: rpc::local::channel(socket),
+                tls: None,
+            }],
             preferred: Cell::new(0),
             context: address,
             token: None,
@@ -338,7 +349,7 @@ impl Client {
                     Ok(Ok(stream)) => return Ok(stream),
                     Ok(Err(Attempt::Busy(error))) => attempts.busy(error),
                     Ok(Err(Attempt::Failed(status))) => {
-                        attempts.failed(self.current().address.clone(), &status)?
+                        attempts.failed(self.current().address.clone(), &self.current().explain(status))?
                     }
                     Ok(Err(Attempt::Refused(error))) => return Err(error.into()),
                     Ok(Err(Attempt::Answered(_))) => return Err(unexpected()),

@@ -1,9 +1,10 @@
 //! The dialling side: settings, one connection, and a gRPC channel that dials again by itself.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
-use std::pin::{Pin, pin};
-use std::sync::Arc;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -15,6 +16,7 @@ use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, ConfigBuilder, WantsVerifier};
 use rustls_pki_types::{CertificateDer, ServerName};
+use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
@@ -56,7 +58,12 @@ pub struct ClientTls {
     credentials: CertReloader,
     accepts_early: bool,
     names: Names,
+    /// Of the newest connection to each address.
+    refusals: Arc<Mutex<BTreeMap<String, Verdict>>>,
 }
+
+/// Why a server refused a connection, once that is known.
+type Verdict = Arc<OnceLock<TlsError>>;
 
 impl ClientTls {
     /// Presents the reloader's certificate and accepts the managers of the authority's cluster.
@@ -123,7 +130,21 @@ impl ClientTls {
         self.names.learn(address);
     }
 
+    /// Why the server at `address` refused the newest connection, if it did.
+    ///
+    /// A refusal that ends a connection before a call is on it does not reach that call: HTTP/2
+    /// only says that the connection is closed.
+    pub fn refusal_by(&self, address: &str) -> Option<TlsError> {
+        self.refusals().get(address)?.get().cloned()
+    }
+
+    fn refusals(&self) -> MutexGuard<'_, BTreeMap<String, Verdict>> {
+        self.refusals.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     async fn dial(&self, address: &str) -> Result<ClientStream, TlsError> {
+        let refusal = Verdict::default();
+        self.refusals().insert(address.to_owned(), refusal.clone());
         let unreachable =
             |error| TlsError::Unreachable { address: address.to_owned(), source: Arc::new(error) };
         let addresses = self.names.find(address).await.map_err(unreachable)?;
@@ -133,7 +154,7 @@ impl ClientTls {
         let presented = self.credentials.current();
         let stream = TlsConnector::from(self.config.load_full()).connect(name, socket).await;
         let stream = stream.map_err(|error| TlsError::of_io(&error))?;
-        Ok(ClientStream { stream, presented })
+        Ok(ClientStream { stream, presented, refusal })
     }
 
     fn of_bundle(ca_pem: &str, credentials: CertReloader, accepts_early: bool) -> Result<Self, TlsError> {
@@ -143,7 +164,7 @@ impl ClientTls {
 
     fn new(config: ClientConfig, credentials: CertReloader) -> Self {
         let config = Arc::new(ArcSwap::from_pointee(config));
-        Self { config, credentials, accepts_early: false, names: Names::default() }
+        Self { config, credentials, accepts_early: false, names: Names::default(), refusals: Arc::default() }
     }
 }
 
@@ -199,6 +220,7 @@ pub fn channel(address: &str, tls: ClientTls) -> Channel {
 pub struct ClientStream {
     stream: TlsStream<TcpStream>,
     presented: Option<Arc<CertifiedKey>>,
+    refusal: Verdict,
 }
 
 impl ClientStream {
@@ -206,34 +228,47 @@ impl ClientStream {
     pub fn server_certificates(&self) -> &[CertificateDer<'static>] {
         self.stream.get_ref().1.peer_certificates().unwrap_or_default()
     }
+
+    /// Puts a server's late refusal into our words, because HTTP/2 keeps nothing else of it.
+    ///
+    /// The server hangs up after its alert. If we have written meanwhile, the next write fails
+    /// before the alert is read; it still lies in the socket.
+    fn explain(&mut self, error: io::Error) -> io::Error {
+        let (socket, tls) = self.stream.get_mut();
+        // Not through the runtime, which may not know yet that there is something to read.
+        let _ = tls.read_tls(&mut &*SockRef::from(&*socket));
+        let alert = tls.process_new_packets().err();
+        let why = alert.as_ref().map_or_else(|| TlsError::of_io(&error), TlsError::from);
+        match why.with_clock_of(self.presented.as_deref()) {
+            refused @ TlsError::Refused(_) => {
+                io::Error::new(error.kind(), self.refusal.get_or_init(|| refused).clone())
+            }
+            _ => error,
+        }
+    }
 }
 
 impl AsyncRead for ClientStream {
-    /// Puts a server's late refusal into our words, because HTTP/2 keeps nothing else of it.
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let read = pin!(&mut self.stream).poll_read(cx, buf);
-        read.map_err(|error| match TlsError::of_io(&error).with_clock_of(self.presented.as_deref()) {
-            refused @ TlsError::Refused(_) => io::Error::new(error.kind(), refused),
-            _ => error,
-        })
+        Pin::new(&mut self.stream).poll_read(cx, buf).map_err(|error| self.explain(error))
     }
 }
 
 impl AsyncWrite for ClientStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
-        pin!(&mut self.stream).poll_write(cx, buf)
+        Pin::new(&mut self.stream).poll_write(cx, buf).map_err(|error| self.explain(error))
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        pin!(&mut self.stream).poll_flush(cx)
+        Pin::new(&mut self.stream).poll_flush(cx).map_err(|error| self.explain(error))
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        pin!(&mut self.stream).poll_shutdown(cx)
+        Pin::new(&mut self.stream).poll_shutdown(cx)
     }
 }
 

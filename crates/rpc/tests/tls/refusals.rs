@@ -45,6 +45,29 @@ async fn a_client_of_another_cluster_is_told_so() {
     assert!(matches!(error, TlsError::Refused(Refusal::UnknownCa)), "{error:?}");
 }
 
+/// As on a busy machine, where the server has hung up before the client is at its first call.
+#[tokio::test]
+async fn a_client_that_writes_before_it_reads_its_refusal_learns_it_all_the_same() {
+    let (ours, theirs) = (Cluster::new(1), Cluster::new(2));
+    let server = ours.serve().await;
+    let (address, tls) = (server.address.to_string(), ours.client_with(CertReloader::new(theirs.node(2))));
+    let mut stream = tls.connect(&address).await.expect("the client's part of the handshake");
+    assert!(tls.refusal_by(&address).is_none());
+    let failed = within(async {
+        loop {
+            match stream.write_all(b"PRI").await {
+                Ok(()) => tokio::task::yield_now().await,
+                Err(error) => break error,
+            }
+        }
+    });
+    for why in [TlsError::in_chain(&failed.await), tls.refusal_by(&address)] {
+        assert!(matches!(why, Some(TlsError::Refused(Refusal::UnknownCa))), "{why:?}");
+    }
+    let _next = tls.connect(&address).await.expect("the client's part of the handshake");
+    assert!(tls.refusal_by(&address).is_none(), "each connection is judged anew");
+}
+
 #[tokio::test]
 async fn an_expired_client_is_told_so() {
     let cluster = Cluster::new(1);
