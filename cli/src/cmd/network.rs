@@ -1,5 +1,7 @@
 //! `network …`
 
+use std::collections::BTreeMap;
+
 use model::{
     cluster::ClusterSettings,
     network::NetworkSpec,
@@ -55,12 +57,14 @@ pub async fn run(session: &Session, command: NetworkCommand) -> Result<Code, Fai
     Ok(Code::DONE)
 }
 
-/// The cluster's settings.
+/// The cluster's settings, to be changed and sent back: without the homes of volumes, which a
+/// failover may change meanwhile.
 ///
 /// # Errors
 /// They cannot be read.
 pub async fn settings(client: &Client) -> Result<ClusterSettings, Failure> {
-    Ok(client.ask::<ClusterStatus>(Request::GetStatus).await?.settings)
+    let settings = client.ask::<ClusterStatus>(Request::GetStatus).await?.settings;
+    Ok(ClusterSettings { volume_homes: BTreeMap::new(), ..settings })
 }
 
 async fn views(client: &Client, request: Request) -> Result<Vec<NetworkView>, Failure> {

@@ -9,7 +9,7 @@ use model::{
     cluster::ObjectKind,
     container::MountSource,
     node::NodeState,
-    request::{NodeView, Request, ServiceRow},
+    request::{ClusterStatus, NodeView, Request, ServiceRow},
     time::ClusterTime,
     volume::{Volume, VolumeMove},
 };
@@ -104,7 +104,7 @@ pub async fn run(session: &Session, command: VolumeCommand) -> Result<Code, Fail
 async fn rows(client: &Client) -> Result<Vec<Row>, Failure> {
     let nodes: Vec<NodeView> = client.ask(Request::ListNodes).await?;
     let services: Vec<ServiceRow> = client.ask(Request::ListServices).await?;
-    let homes = network::settings(client).await?.volume_homes;
+    let homes = client.ask::<ClusterStatus>(Request::GetStatus).await?.settings.volume_homes;
     let users = users(&services);
     let owners: Vec<Volume> = client.ask(Request::List(ObjectKind::Volume)).await?;
     let owner = |name: &str| owners.iter().find(|volume| volume.spec.name == name);

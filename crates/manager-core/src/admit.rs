@@ -422,10 +422,7 @@ impl Manager {
     /// Networks keep their addresses, so a pool has to hold those that there are. A network that is made at the same moment keeps its own
     /// all the same: the pool says only where the next ones come from.
     fn settings(&self, mut settings: ClusterSettings) -> Result<Command, ApiError> {
-        let homes = self.store.cluster().map(|cluster| &cluster.settings.volume_homes);
-        if settings.volume_homes.is_empty() {
-            settings.volume_homes = homes.cloned().unwrap_or_default();
-        } else if Some(&settings.volume_homes) != homes {
+        if !settings.volume_homes.is_empty() {
             self.same_versions("the home of a volume")?;
         }
         let repository = self.store.cluster().map(|cluster| &cluster.settings.volume_repository);

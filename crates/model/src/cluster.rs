@@ -44,7 +44,8 @@ pub struct ClusterSettings {
     /// Where images are from whose names tell no registry.
     #[serde(skip_serializing_if = "is_default")]
     pub default_registry: DefaultRegistry,
-    /// Where volumes are, as an administrator said: [`ClusterSettings`] of clients that know nothing of it leave it as it is.
+    /// Where volumes are, as an administrator said or a move left them. A change of the settings
+    /// names only those that get another home.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub volume_homes: BTreeMap<String, NodeId>,
     /// The secret that says where snapshots of volumes are kept; empty: nobody has said, and clients that know nothing of it leave it

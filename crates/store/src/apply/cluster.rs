@@ -60,8 +60,12 @@ impl Writer<'_> {
 
     pub(super) fn set_settings(&mut self, settings: &ClusterSettings) -> Outcome {
         let cluster = self.next_cluster()?;
-        if cluster.settings != *settings {
-            self.put_cluster(Cluster { settings: settings.clone(), ..cluster });
+        // A move or a failover may have given a volume another home since the settings were read.
+        let mut volume_homes = cluster.settings.volume_homes.clone();
+        volume_homes.extend(settings.volume_homes.clone());
+        let settings = ClusterSettings { volume_homes, ..settings.clone() };
+        if cluster.settings != settings {
+            self.put_cluster(Cluster { settings, ..cluster });
         }
         Ok(Answer::Done)
     }

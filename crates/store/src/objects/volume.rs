@@ -188,7 +188,12 @@ impl Writer<'_> {
 
 #[cfg(test)]
 mod tests {
-    use model::{cluster::Object, command::Command, volume::BackupPlan};
+    use model::{
+        cluster::{ClusterSettings, Object},
+        command::Command,
+        id::NodeId,
+        volume::BackupPlan,
+    };
 
     use super::*;
     use crate::testing::World;
@@ -200,6 +205,19 @@ mod tests {
         world.done(Command::put(Object::Volume(spec)));
         let owner = |name| Some(world.store.owners(&Resource::new(ResourceKind::Volume, name)).first()?.name);
         assert_eq!(["db.moving", "db.before-1", "db.other"].map(owner), [Some("ispyb"), Some("ispyb"), None]);
+    }
+
+    #[test]
+    fn settings_that_name_no_home_of_a_volume_leave_the_one_that_it_got_meanwhile() {
+        let mut world = World::new();
+        let homes = |homes: &[(&str, u64)]| ClusterSettings {
+            volume_homes: homes.iter().map(|(volume, node)| ((*volume).into(), NodeId(*node))).collect(),
+            ..ClusterSettings::default()
+        };
+        for named in [&[("db", 1), ("wiki", 1)][..], &[("db", 2)], &[]] {
+            world.done(Command::SetSettings(homes(named)));
+        }
+        assert_eq!(world.store.cluster().expect("founded").settings, homes(&[("db", 2), ("wiki", 1)]));
     }
 
     #[test]
