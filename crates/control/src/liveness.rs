@@ -3,6 +3,11 @@
 //! Leader-local on purpose: heartbeats never enter the log. A new leader knows nothing of what its predecessor heard, so it
 //! grants every node a fresh lease, with time to find the new leader, before it judges anybody. A closed connection alone
 //! condemns nobody: an agent that restarts, or moves to another manager, comes back within its patience.
+//!
+//! When most servers fall silent at once, the fault is more likely the leader's: its machine is
+//! starved, or its network is. Taking them for down one after the other would move all replicas
+//! to the few that are heard at the moment, and stop those that serve. So for a while every node
+//! is waited for longer, as Kubernetes slows its evictions when most nodes of a zone are not ready.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -11,7 +16,7 @@ use std::{
 
 use model::{
     id::NodeId,
-    node::{NodeState, Patience},
+    node::{NodeClass, NodeState, Patience},
     time::Instant,
 };
 use planted::Bug;
@@ -24,12 +29,26 @@ const NEW_LEADER_GRACE: Duration = Duration::from_secs(3);
 const MAX_HOLD: Duration = Duration::from_secs(60);
 /// When a node that was reported as expired is reported again, should the state not say so by then.
 const REPEAT: Duration = Duration::from_secs(1);
+/// The least patience after most servers were silent at once: what Docker Swarm has at all times.
+const LONG_PATIENCE: Duration = Duration::from_secs(15);
+/// For how long that holds. Nodes reach a starved leader now and then, and lose it again.
+const LONG_PATIENCE_LASTS: Duration = Duration::from_secs(30);
 
 #[derive(Debug, Clone, Copy)]
 struct Lease {
     heard: Instant,
     ends: Instant,
     closed: bool,
+    /// It is a server that has announced no restart and was not reported as expired.
+    is_expected: bool,
+}
+
+impl Lease {
+    fn new(store: &Store, node: NodeId, now: Instant) -> Self {
+        let class = store.node(node).map(|node| node.spec.class).unwrap_or_default();
+        let ends = now + patience(store, class);
+        Self { heard: now, ends, closed: false, is_expected: class == NodeClass::Server }
+    }
 }
 
 /// The leases of one leadership.
@@ -37,6 +56,7 @@ struct Lease {
 pub struct Liveness {
     leases: BTreeMap<NodeId, Lease>,
     by_end: BTreeSet<(Instant, NodeId)>,
+    long_patience_until: Instant,
 }
 
 impl Liveness {
@@ -44,19 +64,19 @@ impl Liveness {
     pub fn new_leader(store: &Store, now: Instant) -> Self {
         let mut liveness = Self::default();
         for node in store.nodes().filter(|node| node.state == NodeState::Ready) {
+            let lease = Lease::new(store, node.id, now);
             let ends = match planted::is(Bug::DownAtOnce) {
                 true => now,
-                false => now + patience(store, node.id) + NEW_LEADER_GRACE,
+                false => lease.ends + NEW_LEADER_GRACE,
             };
-            liveness.set(node.id, Lease { heard: now, ends, closed: false });
+            liveness.set(node.id, Lease { ends, ..lease });
         }
         liveness
     }
 
     /// The node was heard: any message counts. Also opens the lease of a node that registers.
     pub fn beat(&mut self, store: &Store, node: NodeId, now: Instant) {
-        let ends = now + patience(store, node);
-        self.set(node, Lease { heard: now, ends, closed: false });
+        self.set(node, Lease::new(store, node, now));
     }
 
     /// The node's connection was closed: remembered for the message, no shorter lease.
@@ -68,15 +88,18 @@ impl Liveness {
 
     /// The agent announced a restart: its tasks are held for so long, at most a minute.
     pub fn goodbye(&mut self, store: &Store, node: NodeId, hold: Duration, now: Instant) {
-        let ends = now + hold.min(MAX_HOLD).max(patience(store, node));
-        self.set(node, Lease { heard: now, ends, closed: true });
+        let ends = Lease::new(store, node, now).ends.max(now + hold.min(MAX_HOLD));
+        self.set(node, Lease { heard: now, ends, closed: true, is_expected: false });
     }
 
     /// The leader itself stood still for so long: what the nodes said meanwhile may lie unread, so nobody is judged for it.
     pub fn forgive(&mut self, stall: Duration) {
         self.by_end.clear();
+        if self.long_patience_until > Instant::default() {
+            self.long_patience_until = self.long_patience_until + stall;
+        }
         for (id, lease) in &mut self.leases {
-            lease.ends = lease.ends + stall;
+            (lease.heard, lease.ends) = (lease.heard + stall, lease.ends + stall);
             self.by_end.insert((lease.ends, *id));
         }
     }
@@ -84,6 +107,9 @@ impl Liveness {
     /// The nodes whose lease has ended although the store has them as ready, and why, in words. Each is returned again
     /// after a second if the store still says ready by then.
     pub fn expired(&mut self, store: &Store, now: Instant) -> Vec<(NodeId, String)> {
+        if self.next_deadline().is_some_and(|at| at <= now) && self.most_servers_are_silent(store, now) {
+            self.long_patience_until = now + LONG_PATIENCE_LASTS;
+        }
         let mut expired = Vec::new();
         while let Some((ends, id)) = self.by_end.first().copied().filter(|(ends, _)| *ends <= now) {
             self.by_end.remove(&(ends, id));
@@ -91,7 +117,12 @@ impl Liveness {
             if store.node(id).is_none_or(|node| node.state != NodeState::Ready) {
                 continue;
             }
-            self.set(id, Lease { ends: now + REPEAT, ..lease });
+            let later = self.long_patience_until.min(lease.heard + LONG_PATIENCE);
+            if later > now {
+                self.set(id, Lease { ends: later, ..lease });
+                continue;
+            }
+            self.set(id, Lease { ends: now + REPEAT, is_expected: false, ..lease });
             let silent = now.since(lease.heard).as_millis();
             let how = if lease.closed { "its connection closed and it has not come back" } else { "silent" };
             expired.push((id, format!("{how} for {silent} ms")));
@@ -104,6 +135,19 @@ impl Liveness {
         self.by_end.first().map(|(ends, _)| *ends)
     }
 
+    /// How long each node is waited for at least, if most servers were silent lately.
+    pub fn long_patience(&self, now: Instant) -> Option<Duration> {
+        (now < self.long_patience_until).then_some(LONG_PATIENCE)
+    }
+
+    /// Linear in the nodes. Half of the patience counts: their last heartbeats came one by one.
+    fn most_servers_are_silent(&self, store: &Store, now: Instant) -> bool {
+        let servers = || self.leases.values().filter(|lease| lease.is_expected);
+        let long = patience(store, NodeClass::Server) / 2;
+        let silent = servers().filter(|lease| now.since(lease.heard) >= long).count();
+        silent > 1 && 2 * silent > servers().count()
+    }
+
     fn set(&mut self, node: NodeId, lease: Lease) {
         if let Some(old) = self.leases.insert(node, lease) {
             self.by_end.remove(&(old.ends, node));
@@ -112,8 +156,7 @@ impl Liveness {
     }
 }
 
-fn patience(store: &Store, id: NodeId) -> Duration {
-    let class = store.node(id).map(|node| node.spec.class).unwrap_or_default();
+fn patience(store: &Store, class: NodeClass) -> Duration {
     let default = Patience::default();
     store.cluster().map_or(&default, |cluster| &cluster.settings.patience).of(class)
 }

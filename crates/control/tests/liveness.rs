@@ -87,3 +87,52 @@ fn an_expired_node_is_named_again_until_the_state_says_down() {
     assert!(liveness.expired(&world.store, at(9_000)).is_empty());
     assert_eq!(liveness.next_deadline(), None);
 }
+
+/// Five servers that were all heard at the beginning.
+fn five_servers() -> (World, Vec<NodeId>, Liveness) {
+    let mut world = World::new();
+    let names = ["a", "b", "c", "d", "e"];
+    let servers = names.map(|name| world.join(facts(name, 1, 1), NodeSpec::default())).to_vec();
+    let mut liveness = Liveness::default();
+    servers.iter().for_each(|server| liveness.beat(&world.store, *server, at(0)));
+    (world, servers, liveness)
+}
+
+#[test]
+fn a_leader_that_hears_its_servers_only_now_and_then_takes_none_of_them_for_down() {
+    let (world, servers, mut liveness) = five_servers();
+    for second in 1..120 {
+        liveness.beat(&world.store, servers[second % 5], at(1_000 * second as u64));
+        assert_eq!(liveness.expired(&world.store, at(1_000 * second as u64 + 600)), [], "after {second} s");
+    }
+}
+
+#[test]
+fn most_servers_that_stay_silent_are_down_after_15_s_and_later_ones_as_soon_as_ever() {
+    let (mut world, servers, mut liveness) = five_servers();
+    let mut down = Vec::new();
+    for millis in (500..60_000).step_by(500) {
+        let heard = if millis <= 50_000 { &servers[3..] } else { &servers[4..] };
+        heard.iter().for_each(|server| liveness.beat(&world.store, *server, at(millis)));
+        for node in names(liveness.expired(&world.store, at(millis))) {
+            world.down(node);
+            down.push(millis);
+        }
+    }
+    assert_eq!(down, [15_000, 15_000, 15_000, 51_500]);
+}
+
+#[test]
+fn a_minority_of_silent_servers_is_not_waited_for_longer() {
+    let (world, servers, mut liveness) = five_servers();
+    servers[2..].iter().for_each(|server| liveness.beat(&world.store, *server, at(1_250)));
+    assert_eq!(liveness.expired(&world.store, at(1_500)).len(), 2);
+}
+
+#[test]
+fn the_time_in_which_the_leader_stood_still_is_no_part_of_the_15_s() {
+    let (world, _, mut liveness) = five_servers();
+    liveness.forgive(Duration::from_secs(20));
+    assert_eq!(liveness.expired(&world.store, at(34_999)), []);
+    assert_eq!(liveness.expired(&world.store, at(35_000)).len(), 5);
+}

@@ -121,6 +121,10 @@ pub(crate) const MEMBERSHIP_EVERY: Duration = Duration::from_millis(100);
 /// The pause after a batch that was rejected as a whole.
 const AFTER_REJECTION: Duration = Duration::from_millis(100);
 
+/// What nodes get besides to find a manager that starts alone, as after a restore: they go on
+/// dialling those that are gone, and wait 2 s for each of up to four.
+const ONLY_MANAGER_GRACE: Duration = Duration::from_secs(8);
+
 /// Ids of new tasks come from the member's seeded generator.
 struct Ids<'a>(&'a mut ChaCha8Rng);
 
@@ -133,11 +137,15 @@ impl IdSource for Ids<'_> {
 impl Manager {
     pub(crate) fn begin_lead(&mut self) {
         self.stamps = self.stamps.begin(self.store.time(), self.now);
+        let mut liveness = Liveness::new_leader(&self.store, self.now.mono);
+        if self.heard.is_empty() {
+            liveness.forgive(ONLY_MANAGER_GRACE);
+        }
         self.lead = Some(Lead {
             term: self.node.term(),
             began: self.now.mono,
             control: Control::with_fetches().began(self.stamps.peek(self.now)),
-            liveness: Liveness::new_leader(&self.store, self.now.mono),
+            liveness,
             dirty: BTreeSet::new(),
             pins: Pins::default(),
             registries: Registries::default(),
@@ -228,7 +236,14 @@ impl Manager {
         if lead.liveness.next_deadline().is_none_or(|at| at > self.now.mono) {
             return;
         }
-        for (id, message) in lead.liveness.expired(&self.store, self.now.mono) {
+        let before = lead.liveness.long_patience(self.now.mono);
+        let expired = lead.liveness.expired(&self.store, self.now.mono);
+        if let (None, Some(patience)) = (before, lead.liveness.long_patience(self.now.mono)) {
+            self.warn(format!(
+                "most servers are silent at once: no node is taken for down before {patience:?} of silence. Is this machine overloaded, or cut off?"
+            ));
+        }
+        for (id, message) in expired {
             let Some(expected) = self.store.node(id).map(|node| node.generation) else { continue };
             let Some(lead) = &mut self.lead else { return };
             if lead.downing.insert(id) {

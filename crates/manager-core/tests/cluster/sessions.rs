@@ -112,6 +112,23 @@ fn a_node_that_stays_away_is_down_and_its_tasks_run_elsewhere() {
 }
 
 #[test]
+fn a_manager_that_starts_alone_waits_for_a_node_that_still_dials_others() {
+    let mut world = World::new(5);
+    let late = world.join_node();
+    world.join_node();
+    world.create("web", 4);
+    world.until("it runs", |world| settled(world, 4));
+    world.away.insert(late);
+    world.crash(ONE);
+    world.restart(ONE);
+    world.run_for(Duration::from_secs(10));
+    assert!(world.leader().is_some() && world.agents[&late].session.is_none());
+    world.away.clear();
+    world.until("all are back", |world| world.agents.values().all(|agent| agent.session.is_some()));
+    assert_eq!(starts(&world), 4, "no task was replaced");
+}
+
+#[test]
 fn an_agent_that_lost_its_memory_registers_anew() {
     let mut world = World::new(6);
     let node = world.join_node();

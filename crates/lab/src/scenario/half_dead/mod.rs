@@ -61,12 +61,13 @@ const fn event(name: &'static str, act: fn(&Stage) -> Result<Vec<Figure>>) -> Ev
 
 const EVENTS: [Event<Stage>; 11] = [
     Event { short: true, ..event("leader's disk hangs", acts::disk_hangs) },
+    // Before the leader is cut off: after that, nodes are waited for longer for half a minute.
+    Event { short: true, ..event("node silent, its logs are read", acts::silent) },
     event("leader's disk full", acts::disk_full),
     event("leader hears nobody", |stage| acts::cut(stage, Direction::ToHost)),
     event("nobody hears the leader", |stage| acts::cut(stage, Direction::FromHost)),
     event("leader 300 ms away", acts::far_away),
     event("leader's clock 90 s ahead", acts::clock),
-    Event { short: true, ..event("node silent, its logs are read", acts::silent) },
     event("node cloned", acts::cloned),
     event("engine hangs", acts::engine_hangs),
     event("name server away, leader ends", acts::no_names),
