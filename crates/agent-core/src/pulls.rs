@@ -155,8 +155,9 @@ impl Agent {
     }
 
     pub(crate) fn pull_granted(&mut self, pull: TaskId, mut given: Given) {
-        // Other nodes will want the image from here.
-        self.traffic.gives_images |= given.from.is_some();
+        if given.from.is_some() {
+            self.traffic.give_images();
+        }
         given.from = given.from.filter(|source| source.node != self.node);
         match self.pull_permits.0.get_mut(&pull) {
             Some(permit) => {

@@ -76,7 +76,7 @@ pub(crate) struct Traffic {
     in_session: bool,
     given: Option<MeshConfig>,
     /// Other nodes get images from this one, which the mesh process hands on.
-    pub(crate) gives_images: bool,
+    gives_images: bool,
     /// The mesh process listens to us.
     up: bool,
     changed: bool,
@@ -122,6 +122,11 @@ impl Traffic {
     /// Whether the managers have said in this session what is served.
     pub(crate) fn is_told(&self) -> bool {
         self.in_session
+    }
+
+    /// Other nodes will want an image from here.
+    pub(crate) fn give_images(&mut self) {
+        self.changed |= !std::mem::replace(&mut self.gives_images, true);
     }
 
     /// What the mesh reads from files has changed.
@@ -307,7 +312,8 @@ impl Agent {
         let config = MeshConfig {
             table: traffic.table(),
             locals,
-            listen: traffic.listen.clone().filter(|_| !traffic.outbound),
+            // A workstation opens its port only as one of a site, whose other nodes get images there.
+            listen: traffic.listen.clone().filter(|_| !traffic.outbound || traffic.gives_images),
             members,
             resolvers,
         };

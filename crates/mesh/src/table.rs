@@ -43,6 +43,8 @@ pub struct Table {
     pub removed: BTreeSet<NodeId>,
     /// Where this node's mesh is dialled, `address:port`.
     pub listen: Option<String>,
+    /// No node dials this one for traffic, so it dials those that may have some for it.
+    pub outbound: bool,
     /// Every task that takes new connections and requests.
     pub endpoints: BTreeSet<TaskId>,
     /// How long a replica's share of requests grows once it takes them, of services with an HTTP port.
@@ -171,6 +173,7 @@ impl Table {
             peers: config.table.peers.iter().map(|peer| (peer.node, peer.clone())).collect(),
             removed: config.table.removed.iter().copied().collect(),
             listen: config.listen.clone(),
+            outbound: config.table.outbound || config.listen.is_none(),
             locals: config.locals.iter().map(|local| (local.task, local.address)).collect(),
             networks: config.table.networks.iter().map(Network::new).collect(),
             members: config

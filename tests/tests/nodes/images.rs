@@ -131,13 +131,22 @@ fn moved_tag_splits_no_service_and_a_registry_that_is_down_stops_nobody() {
 }
 
 #[test]
-fn nodes_of_a_site_download_an_image_once() {
+fn servers_of_a_site_download_an_image_once() {
+    site_downloads_once("server");
+}
+
+#[test]
+fn workstations_of_a_site_download_an_image_once() {
+    site_downloads_once("workstation");
+}
+
+fn site_downloads_once(class: &str) {
     let Some(place) = Place::start("one download for a site", &registry::Plan::default()) else { return };
     place.declare_plain();
     // The node that pushed the image downloads it as any other.
     place.cluster.node(0).engine().docker(&["image", "prune", "--all", "--force"]).expect("pruned");
     for node in ["h1", "h2"] {
-        place.ok(&["node", "update", "--label-add", "image-site=mx", node]);
+        place.ok(&["node", "update", "--label-add", "image-site=mx", "--class", class, node]);
     }
     place.create(2, &[]);
 

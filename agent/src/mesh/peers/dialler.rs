@@ -63,7 +63,7 @@ pub async fn keep_links(proxy: &Arc<ProxyState>) {
 pub fn expected(proxy: &ProxyState) -> BTreeSet<NodeId> {
     let table = proxy.table.load();
     let mut nodes = table.destinations();
-    if table.listen.is_none() {
+    if table.outbound {
         nodes.extend(wanted(&table, proxy.node).into_keys());
     }
     nodes.remove(&proxy.node);

@@ -68,6 +68,10 @@ async fn accept(proxy: Arc<ProxyState>, listener: TcpListener) {
                         Ok((stream, _)) if images::is_wanted(&stream) => {
                             images::hand_on(stream, &proxy.agent_images).await;
                         }
+                        // It listens for images alone.
+                        Ok((_, node)) if proxy.table.load().outbound => {
+                            tracing::info!(%node, "refused: this node takes no connections for traffic");
+                        }
                         Ok((stream, node)) => PeerConn::run(proxy, stream, node, false).await,
                         Err(error) => tracing::info!(peer = %address, %error, "refused"),
                     }
