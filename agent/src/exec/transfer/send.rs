@@ -8,12 +8,18 @@ use std::{
     ffi::OsStr,
     fs::{File, Metadata},
     hash::{BuildHasher as _, RandomState},
-    io::{BufWriter, Read as _, Write},
+    io::{self, BufWriter, Write},
+    ops::Range,
     os::{
         fd::AsRawFd as _,
-        unix::{ffi::OsStrExt as _, fs::MetadataExt as _, net::UnixStream},
+        unix::{
+            ffi::OsStrExt as _,
+            fs::{FileExt as _, MetadataExt as _},
+            net::UnixStream,
+        },
     },
     path::Path,
+    thread,
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
@@ -29,6 +35,10 @@ use twox_hash::XxHash3_128;
 use super::wire::{self, Attributes, BLOCK, Contents, Item, Kind, MAX_DEPTH, MAX_INDEX};
 
 static ZEROS: [u8; BLOCK] = [0; BLOCK];
+/// Blocks that are worth a thread: 4 MiB take a millisecond.
+const THREAD_BLOCKS: usize = 16;
+/// Threads that read one file; more would only wait for the memory or the disk.
+const MAX_THREADS: usize = 8;
 
 /// What the receiver has.
 #[derive(Default, Serialize, Deserialize)]
@@ -148,20 +158,21 @@ impl Sender<'_> {
 
     /// Sends the blocks whose hashes are not the `known` ones, and the end; returns all hashes.
     fn blocks(&mut self, file: &File, size: u64, known: &[u128]) -> Result<Vec<u128>> {
-        let (mut hashes, mut offset, mut block) = (Vec::new(), 0, Vec::with_capacity(BLOCK));
+        let (seed, mut hashes, mut offset) = (self.index.seed, Vec::new(), 0);
+        let (same, mut room) = (unchanged(file, size, known, seed), vec![0; BLOCK]);
         while offset < size {
-            block.clear();
-            file.take((size - offset).min(BLOCK as u64)).read_to_end(&mut block)?;
-            let hash = XxHash3_128::oneshot_with_seed(self.index.seed, &block);
-            let is_there = match known.get(hashes.len()) {
-                Some(known) => *known == hash,
-                // Beyond the end of the copy, what is left out becomes a hole.
-                None => block == ZEROS[..block.len()],
-            };
-            if !is_there {
-                Item::Block(offset, Bytes::copy_from_slice(&block)).write(self.to)?;
+            let number = hashes.len();
+            if same.get(number) == Some(&true) {
+                hashes.push(known[number]);
+                offset = size.min(offset + BLOCK as u64);
+                continue;
             }
-            hashes.push(hash);
+            let block = read_block(file, offset..size, &mut room)?;
+            // Beyond the end of the copy, what is left out becomes a hole.
+            if number < known.len() || block != &ZEROS[..block.len()] {
+                Item::Block(offset, Bytes::copy_from_slice(block)).write(self.to)?;
+            }
+            hashes.push(XxHash3_128::oneshot_with_seed(seed, block));
             offset += block.len() as u64;
             if block.len() < BLOCK {
                 break;
@@ -172,4 +183,43 @@ impl Sender<'_> {
         Item::End(attributes).write(self.to)?;
         Ok(hashes)
     }
+}
+
+/// For each of the `known` hashes, whether that block of the file still has it. Services wait for
+/// this in the last pass, so each core reads a part of the file.
+fn unchanged(file: &File, size: u64, known: &[u128], seed: u64) -> Vec<bool> {
+    let compare = |first: usize, same: &mut [bool]| {
+        let mut room = vec![0; BLOCK];
+        for (number, same) in (first..).zip(same) {
+            // A block that cannot be read is read again to be sent, which tells the error.
+            let block = read_block(file, (number * BLOCK) as u64..size, &mut room);
+            *same = block.is_ok_and(|block| XxHash3_128::oneshot_with_seed(seed, block) == known[number]);
+        }
+    };
+    let mut same = vec![false; known.len()];
+    if known.len() <= THREAD_BLOCKS {
+        compare(0, &mut same);
+        return same;
+    }
+    let threads = thread::available_parallelism().map_or(1, usize::from).min(MAX_THREADS);
+    let share = known.len().div_ceil(threads).max(THREAD_BLOCKS);
+    thread::scope(|scope| {
+        for (first, part) in (0..).step_by(share).zip(same.chunks_mut(share)) {
+            scope.spawn(move || compare(first, part));
+        }
+    });
+    same
+}
+
+/// The first block of a part of a file; shorter where the part or the file ends.
+fn read_block<'a>(file: &File, part: Range<u64>, room: &'a mut [u8]) -> io::Result<&'a [u8]> {
+    let (wanted, mut read) = (part.end.saturating_sub(part.start).min(BLOCK as u64) as usize, 0);
+    while read < wanted {
+        match file.read_at(&mut room[read..wanted], part.start + read as u64) {
+            Ok(0) => break,
+            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            count => read += count?,
+        }
+    }
+    Ok(&room[..read])
 }

@@ -95,6 +95,10 @@ fn only_changed_blocks_are_sent_and_holes_stay_holes() {
     assert_eq!(fs::metadata(nodes.copy().join("sparse")).unwrap().blocks(), 0);
     let sent = nodes.check("echo row | dd of=table bs=1M seek=3 conv=notrunc status=none");
     assert_eq!(sent / BLOCK as u64, 1);
+    // Each of them is compared by another thread, where there are two.
+    let sent = nodes
+        .check("for at in 0 19; do echo row | dd of=sparse bs=1M seek=$at conv=notrunc status=none; done");
+    assert_eq!(sent / BLOCK as u64, 2);
 }
 
 #[test]
