@@ -14,6 +14,9 @@ use crate::{
 /// A try that hangs at a dying manager ends after so long; the next manager is asked.
 const TRY: Duration = Duration::from_millis(2_000);
 const LIMIT: Duration = Duration::from_secs(30);
+/// Before each fault. Managers take elections in shorter succession for those of a machine that is
+/// starved of processor time, and lengthen their timeouts.
+const CALM: Duration = Duration::from_secs(7);
 
 /// Adds the rows.
 ///
@@ -49,6 +52,7 @@ fn times(cluster: &Cluster, rounds: usize, fault: Fault) -> Result<Times> {
             let all = cluster.ctl().json(&["manager", "ls"]).ok()?;
             all.as_array()?.iter().all(|m| m["reachable"] == true).then_some(())
         })?;
+        std::thread::sleep(CALM);
         let leader = cluster.leader()?;
         let others: Vec<Client> = (0..3)
             .filter(|index| *index != leader)

@@ -49,7 +49,7 @@ pub fn measure(table: &mut Table, rounds: usize) -> Result<()> {
     for (what, fault) in [("node killed", Fault::Power), ("link cut", Fault::Cable)] {
         let times = times(&cluster, &client, rounds, fault)?;
         let what = format!("{what} -> its replica runs elsewhere");
-        table.row(&what, times.said(), floor.clone(), "-".into(), "<= 3 s + start");
+        table.row(&what, times.said(), floor.clone(), "-".into(), "p50 <= 1.0 s + start");
     }
     Ok(())
 }
