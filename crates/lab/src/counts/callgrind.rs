@@ -9,6 +9,10 @@ use serde::{Deserialize, Serialize};
 /// What the standard library's allocator calls.
 const ALLOCATES: [&str; 4] = ["malloc", "calloc", "realloc", "posix_memalign"];
 const SYNCS: [&str; 2] = ["fdatasync", "fsync"];
+/// The allocator takes its memory from the kernel once, before the piece. Otherwise it depends on
+/// all that was allocated before, the path of the program included, whether it does so inside.
+const ONE_HEAP: &str =
+    "glibc.malloc.top_pad=268435456:glibc.malloc.trim_threshold=1073741824:glibc.malloc.mmap_max=0";
 
 /// What a piece of work costs.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -36,6 +40,7 @@ impl Profile {
     pub fn command(&self, program: &Path) -> Command {
         let mut command = Command::new("valgrind");
         command
+            .env("GLIBC_TUNABLES", ONE_HEAP)
             .args(["--quiet", "--vgdb=no", "--tool=callgrind", "--collect-systime=yes"])
             // The reader below needs whole names, and costs by instruction.
             .args(["--compress-strings=no", "--dump-instr=yes"])

@@ -27,6 +27,8 @@ use record::Record;
 const OF_A_MANAGER: [&str; 5] = ["commit", "batch", "placement", "report", "snapshot"];
 /// The function of that program which is looked at.
 const COUNTED: &str = "sim::counts::counted";
+/// How often the requests are counted at most.
+const TRIES: usize = 5;
 
 /// Options of `counts`.
 #[derive(Args, Debug)]
@@ -42,10 +44,10 @@ pub struct Options {
 /// Something cannot be built or run. A piece that costs more is no error but a failing exit code.
 pub fn run(options: &Options) -> Result<ExitCode> {
     packages::ensure(&packages::COUNTERS)?;
-    let counted = count()?;
     // Whoever writes the file anew needs no old one.
     let record =
         Record::read().or_else(|error| if options.update { Ok(Record::default()) } else { Err(error) })?;
+    let counted = count(&record)?;
     print!("{}", record::table(&record, &counted));
     if options.update {
         counted.write()?;
@@ -61,11 +63,11 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     Ok(if failed { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
-/// All pieces at once: how busy the machine is changes nothing.
-fn count() -> Result<Record> {
+/// All pieces at once.
+fn count(record: &Record) -> Result<Record> {
     let (simulator, agent) = (simulator()?, Binaries::get()?.agent);
     let costs = thread::scope(|scope| {
-        let request = scope.spawn(|| proxy::count(&agent, &empty("request")?));
+        let request = scope.spawn(|| count_request(&agent, record));
         let pieces = OF_A_MANAGER.map(|piece| scope.spawn(|| count_piece(&simulator, piece)));
         let names = OF_A_MANAGER.into_iter().chain(["request"]);
         let counted = names.zip(pieces.into_iter().chain([request]));
@@ -76,6 +78,20 @@ fn count() -> Result<Record> {
         joined.collect::<Result<_>>()
     })?;
     Ok(Record(costs))
+}
+
+/// The proxy has real timers. On a busy machine they fire, which only ever adds work or ends a
+/// request; what the code has made dearer is so in every try.
+fn count_request(agent: &Path, record: &Record) -> Result<Cost> {
+    let count = || proxy::count(agent, &empty("request")?);
+    for _ in 1..TRIES {
+        match count() {
+            Ok(cost) if !record.is_exceeded("request", &cost) => return Ok(cost),
+            Ok(cost) => println!("request: counted again after {cost:?}"),
+            Err(error) => println!("request: counted again after: {error:#}"),
+        }
+    }
+    count()
 }
 
 fn count_piece(simulator: &Path, piece: &str) -> Result<Cost> {

@@ -58,6 +58,13 @@ impl Record {
         Ok(Self(toml::from_str(&text).with_context(|| path.display().to_string())?))
     }
 
+    /// Whether a piece that is on record costs more than it may.
+    pub fn is_exceeded(&self, piece: &str, now: &Cost) -> bool {
+        let exceeds =
+            |before| MEASURES.iter().any(|Measure { of, slack, .. }| change(of(before), of(now)) > *slack);
+        self.0.get(piece).is_some_and(exceeds)
+    }
+
     /// Puts it into the sources.
     ///
     /// # Errors
