@@ -18,8 +18,11 @@ mod server;
 mod signals;
 mod site;
 
+use std::fs::File;
+use std::io::Write as _;
 use std::process::ExitCode;
 use std::sync::Arc;
+use std::time::Instant;
 
 use app::App;
 use config::Config;
@@ -29,6 +32,7 @@ const USAGE: &str = "usage: mimic [serve]
        mimic get HOST:PORT PATH  print the answer's body, exit 0 when it is 200
        mimic resolve NAME      print the name's addresses, one a line
        mimic work MS CODE [WORD…]  print the words, work for so long, complain if the code is not 0, end with it
+       mimic alone FILE        serve with a lock on the file, and add a line to it: for how many ms another one had the lock
        mimic images            print the images that there are of it, with what they set, as JSON
        mimic engine --socket PATH --dir DIR [--name NAME]
                                a preview of a container engine: speaks Docker's API there and runs these images only
@@ -58,6 +62,13 @@ fn run(words: &[&str]) -> ExitCode {
         ["get", address, path] => check::print(address, path),
         ["resolve", name] => check::resolve(name),
         ["work", time, code, said @ ..] => work(time, code, said),
+        ["alone", file] => match lock(file) {
+            Ok(_held) => serve(),
+            Err(error) => {
+                eprintln!("mimic: {file}: {error}");
+                ExitCode::FAILURE
+            }
+        },
         ["images"] => {
             println!("{}", engine::images());
             ExitCode::SUCCESS
@@ -97,6 +108,17 @@ fn work(time: &str, code: &str, said: &[&str]) -> ExitCode {
         eprintln!("mimic: the work failed with {code}");
     }
     ExitCode::from(code)
+}
+
+/// Waits until nobody else has the file, and notes in it for how many milliseconds; 0: not at all.
+fn lock(path: &str) -> std::io::Result<File> {
+    let (mut file, began) = (File::options().append(true).open(path)?, Instant::now());
+    let waited = match file.try_lock() {
+        Ok(()) => 0,
+        Err(_) => file.lock().map(|()| began.elapsed().as_millis() + 1)?,
+    };
+    file.write_all(format!("{waited}\n").as_bytes())?;
+    Ok(file)
 }
 
 fn serve() -> ExitCode {

@@ -178,6 +178,8 @@ pub struct Manner {
     pub short: bool,
     /// Of these kinds only, one after the other and each healed at once: many in little time.
     pub only: Option<Vec<Kind>>,
+    /// One fault of a node, which ends about when a replacement with a lease starts, or later.
+    pub lease: bool,
 }
 
 /// The kinds whose names have this in them, such as `kill`.
@@ -194,6 +196,7 @@ impl Round {
         let mut rng = ChaCha8Rng::seed_from_u64(seed);
         match &manner.only {
             Some(kinds) => Self::draw_of(kinds, manner.short, &mut rng),
+            None if manner.lease => Self::draw_long(seed, &mut rng),
             None => Self::draw_any(manner.short, &mut rng),
         }
     }
@@ -211,6 +214,15 @@ impl Round {
             at_ms += rng.random_range(GAP_MS);
         }
         let hurt = Duration::from_millis(hurt_ms);
+        Round { faults, hurt, replicas: rng.random_range(2..=5), seed: rng.random() }
+    }
+
+    /// Seeds that follow each other go through all faults of nodes.
+    fn draw_long(seed: u64, rng: &mut ChaCha8Rng) -> Round {
+        let kinds: Vec<Kind> =
+            kinds_like("").into_iter().filter(|kind| kind.target() == Target::Node).collect();
+        let faults = vec![draw_fault(kinds[seed as usize % kinds.len()], 0, rng)];
+        let hurt = Duration::from_millis(rng.random_range(13_000..=22_000));
         Round { faults, hurt, replicas: rng.random_range(2..=5), seed: rng.random() }
     }
 
@@ -281,7 +293,7 @@ mod tests {
     fn rounds_of_chosen_kinds_have_many_of_them_and_no_other() {
         let kills = kinds_like("kill");
         assert_eq!(kills.len(), 5, "manager, managers, agent, dockerd, containerd");
-        let round = Round::draw(3, &Manner { short: false, only: Some(kills.clone()) });
+        let round = Round::draw(3, &Manner { only: Some(kills.clone()), ..Manner::default() });
         assert!(round.faults.len() > 8 && round.faults.iter().all(|fault| kills.contains(&fault.kind)));
         assert!(round.faults.iter().all(|fault| fault.lasts.is_some() && fault.at < round.hurt));
     }

@@ -64,6 +64,9 @@ pub struct Options {
     /// Only faults with this in their names, such as kill, many in a round and each healed at once
     #[arg(long)]
     only: Option<String>,
+    /// Hurt the node of a service with a lease, for longer than that, and measure the time with two of its containers
+    #[arg(long, conflicts_with_all = ["short", "only"])]
+    lease: bool,
 }
 
 impl Options {
@@ -75,14 +78,15 @@ impl Options {
             "no such fault; there are\n  {}",
             names()
         );
-        Ok(Manner { short: self.short, only: kinds })
+        Ok(Manner { short: self.short, only: kinds, lease: self.lease })
     }
 
     /// What a person types for one round again.
     fn again(&self, seed: u64) -> String {
         let short = if self.short { " --short" } else { "" };
         let only = self.only.as_ref().map(|only| format!(" --only {only}")).unwrap_or_default();
-        format!("cargo xtask chaos --seed {seed} --rounds 1{short}{only}")
+        let lease = if self.lease { " --lease" } else { "" };
+        format!("cargo xtask chaos --seed {seed} --rounds 1{short}{only}{lease}")
     }
 }
 
@@ -107,7 +111,7 @@ pub fn run(options: &Options) -> Result<ExitCode> {
         enough || stop.load(Ordering::Relaxed) || (options.exit_on_failure && tally.violations() > 0)
     };
     while !over(&tally) {
-        let site = Site::start()?;
+        let site = Site::start(options.lease)?;
         println!("cluster up after {:.1} s", begun.elapsed().as_secs_f64());
         let before = tally.violations();
         // What a violation leaves is no ground for further rounds.
@@ -128,7 +132,10 @@ pub fn run(options: &Options) -> Result<ExitCode> {
 }
 
 fn play(site: &Site, tally: &mut Tally, seed: u64, manner: &Manner) -> Result<()> {
-    let round = Round::draw(seed, manner);
+    let mut round = Round::draw(seed, manner);
+    if manner.lease {
+        round.faults[0].victim = site.node_of_writer()?;
+    }
     let begun = Instant::now();
     let names: Vec<String> = round.faults.iter().map(ToString::to_string).collect();
     println!("round {seed}: {}", names.join(" + "));
@@ -174,6 +181,9 @@ impl Site {
         outcome.violations.extend(wrong);
         outcome.looks = looks;
         hurt?;
+        outcome.overlaps = self.take_overlaps()?;
+        let doubled = outcome.overlaps.iter().filter(|ms| **ms > 0);
+        outcome.violations.extend(doubled.map(|ms| format!("two containers with one lease for {ms} ms")));
         let totals = workload.verdict()?;
         outcome.operations = totals.operations;
         outcome.acknowledged = totals.acknowledged;

@@ -16,6 +16,8 @@ pub struct Outcome {
     pub unknown: usize,
     pub changes: usize,
     pub looks: usize,
+    /// For each start of the service with a lease, the milliseconds beside another one of its containers.
+    pub overlaps: Vec<u64>,
     /// From the last heal to everything as declared.
     pub recovery: Duration,
     pub violations: Vec<String>,
@@ -44,6 +46,7 @@ impl Tally {
         self.sum.unknown += outcome.unknown;
         self.sum.changes += outcome.changes;
         self.sum.looks += outcome.looks;
+        self.sum.overlaps.extend(outcome.overlaps);
         self.slowest = self.slowest.max(outcome.recovery);
         self.sum.violations.extend(outcome.violations);
     }
@@ -65,6 +68,10 @@ impl Tally {
             if let Some((count, violations)) = self.faults.get(&kind) {
                 writeln!(text, "{name:<34}{count:>7}{violations:>12}").expect("a string takes every write");
             }
+        }
+        if !self.sum.overlaps.is_empty() {
+            let (ms, starts) = (self.sum.overlaps.iter().sum::<u64>(), self.sum.overlaps.len());
+            text += &format!("{ms} ms with two writers in {starts} starts\n");
         }
         text
     }
