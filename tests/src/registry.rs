@@ -191,6 +191,14 @@ impl Registry {
         log.lines().filter(|line| !line.starts_with("time=") && line.contains(text)).count()
     }
 
+    /// The bytes that it has sent in answers to those requests.
+    pub fn sent(&self, text: &str) -> u64 {
+        let log = self.held().as_ref().map(Process::log_text).unwrap_or_default();
+        let lines = log.lines().filter(|line| !line.starts_with("time=") && line.contains(text));
+        // The common log format: the status and the bytes follow the quoted request.
+        lines.filter_map(|line| line.split('"').nth(2)?.split_whitespace().nth(1)?.parse::<u64>().ok()).sum()
+    }
+
     /// Ends it: connections are refused.
     ///
     /// # Errors

@@ -163,7 +163,7 @@ pub fn restore(stage: &Stage) -> Result<Vec<Figure>> {
     let (site, hosts) = (&stage.site, stage.site.lab().hosts());
     let (spare, address) = (hosts.last().context("a host")?, hosts[1].address().to_string());
     site.lab().uplink()?;
-    block_on(declare(stage, &address))?;
+    block_on(declare(&Client::of(site.config(), &format!("{address}:7420"))?))?;
     let (file, phrase) = (site.lab().dir().join("orch.age").display().to_string(), "known to the admins\n");
     let [programs, config] = [&stage.new, site.config()].map(|path| path.display().to_string());
     let backup = r#"ORCH_CONFIG=$2 "$1/orchctl" backup --password-stdin "$3""#;
@@ -172,9 +172,11 @@ pub fn restore(stage: &Stage) -> Result<Vec<Figure>> {
     // The administrator sits at the first one.
     site.sh(&hosts[0], "systemctl stop orch-manager", &[], "")?;
     hosts[1..MANAGERS].iter().try_for_each(Host::power_off)?;
-    let takes_over = "echo 1 > /proc/sys/net/ipv4/conf/eth0/arp_notify; ip address add $1/24 dev eth0; \
-        ip link set eth0 down; ip link set eth0 up";
-    site.sh(spare, takes_over, &[&address], "")?;
+    site.sh(spare, "ip address add $1/24 dev eth0", &[&address], "")?;
+    // They would send to the former machine's network card for up to a minute.
+    for host in stage.nodes().iter().chain([&hosts[0]]) {
+        site.sh(host, "ip neighbour flush to $1", &[&address], "")?;
+    }
     let packages = stage.packages.as_deref().context("packages")?;
     let mut figures = untouched(stage, &format!("{SERVICES} services are back after"), || {
         let restore = r#"dpkg --install "$1"/orch-manager_*.deb </dev/null &&
@@ -190,8 +192,7 @@ pub fn restore(stage: &Stage) -> Result<Vec<Figure>> {
 }
 
 /// Many services without replicas.
-async fn declare(stage: &Stage, manager: &str) -> Result<()> {
-    let client = Client::of(stage.site.config(), &format!("{manager}:7420"))?;
+async fn declare(client: &Client) -> Result<()> {
     for number in 0..SERVICES {
         let mut spec =
             ServiceSpec { name: format!("s{number}"), mode: Mode::Replicated(0), ..ServiceSpec::default() };

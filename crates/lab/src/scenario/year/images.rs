@@ -18,8 +18,6 @@ pub const SMALL_DISK: u64 = 1_400_000_000;
 const RELEASES: u64 = 20;
 const RELEASE: u64 = 75_000_000;
 const LARGE: u64 = 500_000_000;
-/// Downloads of each image: its layer and its configuration.
-const BLOBS: f64 = 2.0;
 
 /// All ten nodes are one site, and the registry is outside.
 pub fn thin_line(stage: &Stage) -> Result<Vec<Figure>> {
@@ -36,10 +34,10 @@ pub fn thin_line(stage: &Stage) -> Result<Vec<Figure>> {
         timed(|| stage.ok(&format!("service create --name large --mode global --timeout 30m {image}")))?;
     tc("qdisc del dev br0 root")?;
     stage.ok("service rm large")?;
-    let downloads = registry.asked("/blobs/") as f64 / BLOBS;
+    let downloads = registry.sent("/blobs/") as f64 / LARGE as f64;
     Ok(vec![
         Figure::new(&format!("500 MB run on {} nodes after", nodes.len()), took),
-        Figure::judged(format!("{downloads:.1} downloads (at most 1.1)"), downloads <= 1.1),
+        Figure::judged(format!("{downloads:.2} downloads (at most 1.1)"), downloads <= 1.1),
     ])
 }
 
