@@ -1,5 +1,8 @@
 //! The gate of planted bugs: each wrong variant of our code must break an invariant within a bounded number of seeds. A
 //! check that no bug can break is no check.
+//!
+//! The search takes minutes, so the seed that caught a bug last time is tried first. After a change
+//! of the simulator that may be another world; then the bug is searched for as if it were new.
 
 use std::{
     fmt,
@@ -21,6 +24,8 @@ const MUCH: u32 = 20;
 pub struct Gate {
     /// The bugs.
     pub bugs: Vec<Bug>,
+    /// What [`Table::record`] wrote after an earlier run; may be empty.
+    pub record: String,
     /// The first seed of each.
     pub from: u64,
     /// Seeds until a bug counts as missed.
@@ -70,12 +75,15 @@ impl Gate {
     }
 
     fn look_for(&self, bug: Bug) -> Option<Caught> {
-        (self.from..self.from + self.bound).find_map(|seed| {
+        let (all, name) = (self.from..self.from + self.bound, format!("{bug} "));
+        let known = self.record.lines().find_map(|line| line.strip_prefix(&name)?.parse().ok());
+        let first = known.filter(|seed| all.contains(seed));
+        (1..).zip(first.into_iter().chain(all)).find_map(|(seeds, seed)| {
             let report = Case { bug: Some(bug), ..Case::of_seed(seed) }.live();
             let violation = report.violation()?;
             let (invariant, what) = (violation.invariant, violation.what.clone());
             let (events, drawn) = (report.events, report.drawn);
-            Some(Caught { seeds: seed - self.from + 1, seed, invariant, what, events, drawn })
+            Some(Caught { seeds, seed, invariant, what, events, drawn })
         })
     }
 }
@@ -91,6 +99,14 @@ impl Table {
             .filter(|(_, caught)| caught.drawn.faults + caught.drawn.steps >= MUCH);
         let (bug, smallest) = caught.min_by_key(|(_, caught)| caught.events)?;
         Some(Case { bug: Some(bug), ..Case::of_seed(smallest.seed) })
+    }
+
+    /// A line for each bug that was caught, with its seed.
+    pub fn record(&self) -> String {
+        let line =
+            |(_, bug, caught): &(_, Bug, Option<Caught>)| Some(format!("{bug} {}\n", caught.as_ref()?.seed));
+        let head = "# The seed that catches each planted bug; `cargo xtask planted-bugs --bound 1000 --update` writes it.\n";
+        self.0.iter().filter_map(line).fold(head.to_owned(), |all, line| all + &line)
     }
 
     /// Bugs that no check saw.

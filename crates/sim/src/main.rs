@@ -90,6 +90,9 @@ struct Planted {
     /// Look for a smaller world that breaks alike
     #[arg(long, requires = "seed")]
     shrink: bool,
+    /// Put the seeds that caught them on record: the next run tries those first
+    #[arg(long, conflicts_with = "bug")]
+    update: bool,
     /// Bugs at a time; as many as there are cores unless said otherwise
     #[arg(long)]
     jobs: Option<usize>,
@@ -198,8 +201,16 @@ fn planted(options: &Planted) -> bool {
         return report.violation().is_none();
     }
     let jobs = options.jobs.unwrap_or_else(cores);
-    let table = sim::Gate { bugs, from: options.from, bound: options.bound, jobs }.run();
+    let file = concat!(env!("CARGO_MANIFEST_DIR"), "/planted-seeds.txt");
+    let record = std::fs::read_to_string(file).unwrap_or_default();
+    let table =
+        sim::Gate { bugs, record: record.clone(), from: options.from, bound: options.bound, jobs }.run();
     println!("{table}");
+    if options.update {
+        std::fs::write(file, table.record()).expect("the sources can be written");
+    } else if options.bug.is_none() && record != table.record() {
+        println!("Other seeds than those on record caught them: with --update the next run is faster.");
+    }
     let small = table.smallest_caught().is_none_or(|case| shrinks(&case));
     table.missed() == 0 && small
 }
