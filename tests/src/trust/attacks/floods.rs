@@ -112,8 +112,12 @@ fn strangers(site: &Site<'_>) -> Result<Vec<ClientStream>> {
         let mut dials = JoinSet::new();
         for _ in 0..STRANGERS {
             let (tls, address) = (tls.clone(), address.clone());
-            dials.spawn(async move {
-                let mut stream = tls.connect(&address).await.ok()?;
+            dials.spawn(async move { tls.connect(&address).await.ok() });
+        }
+        // Only when all are dialled: on a slow machine the first ones lose their places seconds later.
+        let mut reads = JoinSet::new();
+        for mut stream in dials.join_all().await.into_iter().flatten() {
+            reads.spawn(async move {
                 // One too many is hung up on at once, the others wait to be asked.
                 let mut said = Vec::new();
                 let waits = timeout(Duration::from_secs(3), stream.read_to_end(&mut said)).await.is_err();
@@ -121,7 +125,7 @@ fn strangers(site: &Site<'_>) -> Result<Vec<ClientStream>> {
             });
         }
         let mut open = Vec::new();
-        while let Some(dialled) = dials.join_next().await {
+        while let Some(dialled) = reads.join_next().await {
             open.extend(dialled?);
         }
         Ok(open)
