@@ -11,7 +11,6 @@ use model::{
     probe::Diagnosis,
     service::RestartCondition,
     session::Assignment,
-    signature,
     task::{Attempt, DesiredState, Exit, Health, MAX_ATTEMPTS_KEPT, Observed, TaskState},
     time::Instant,
 };
@@ -480,7 +479,10 @@ impl Task {
         if !waits || self.leaving || self.observed.state.is_terminal() {
             return;
         }
-        let flaw = self.spec().and_then(|spec| Some((spec.image.clone(), signature::check(spec).err()?)));
+        let flaw = self.spec().and_then(|spec| {
+            let flaw = spec.signatures.iter().find_map(|signature| signature.verify(&spec.image).err())?;
+            Some((spec.image.clone(), flaw))
+        });
         if let Some((image, flaw)) = flaw {
             self.reject(format!("a signature of image {image} does not hold on this node: {flaw}"));
         }

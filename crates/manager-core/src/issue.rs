@@ -6,12 +6,11 @@
 use std::collections::VecDeque;
 
 use model::{
-    access::User,
+    access::{User, UserOrigin},
     audit::{self, Origin},
     command::{Answer, Command},
     id::{MemberId, NodeId, RequestId, TokenId, UserId},
     identity::{Identity, JoinRole},
-    login::UserOrigin,
     node::Facts,
     request::{ApiError, ErrorCode, JoinRequest, ReenrolRequest, Reply, Response},
 };

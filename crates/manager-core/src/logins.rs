@@ -13,13 +13,11 @@ use std::{
 };
 
 use model::{
-    access::UserRole,
+    access::{UserOrigin, UserRole},
     audit::About,
     command::Command,
     id::UserId,
-    login::{
-        LogIn, LogInRequest, LoginMethod, LoginMethodSpec, LoginOffer, Password, Proof, UserOrigin, user_name,
-    },
+    login::{LogIn, LogInRequest, LoginMethod, LoginMethodSpec, LoginOffer, Password, Proof, user_name},
     request::{ApiError, ErrorCode, LoginMethodView, RegistrySaid, Request},
     time::{ClusterTime, Instant},
 };

@@ -7,17 +7,13 @@ use std::{collections::BTreeMap, fmt, str::FromStr, time::Duration};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-use crate::{
-    deployer::DeployTokenSpec, id::UserId, identity::Identity, login::UserOrigin, node::Node,
-    time::ClusterTime,
-};
+pub use crate::text::MAX_USER_NAME;
+use crate::{deployer::DeployTokenSpec, id::UserId, identity::Identity, node::Node, time::ClusterTime};
 
 /// Users of a cluster at most: they travel with the cluster's record.
 pub const MAX_USERS: usize = 1_000;
 /// Roles of one user at most.
 pub const MAX_ROLES: usize = 32;
-/// Letters of a user's name at most.
-pub const MAX_USER_NAME: usize = 64;
 /// A working day: a certificate that is lost is worth little the next morning.
 pub const DEFAULT_LIFE: Duration = Duration::from_secs(12 * 3600);
 /// The longest life of a user's certificate.
@@ -348,6 +344,18 @@ pub struct Whoami {
     /// By which login it is there, for a user whom no admin made.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub origin: Option<UserOrigin>,
+}
+
+/// Where a user comes from whom no admin made.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct UserOrigin {
+    /// By which login method.
+    pub method: String,
+    /// Who it is there: a directory's entry, an issuer's subject. It tells two people of one name apart.
+    pub subject: String,
+    /// Refused from then on, unless another login comes before.
+    pub expires: ClusterTime,
 }
 
 #[cfg(test)]

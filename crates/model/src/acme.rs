@@ -9,11 +9,12 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     alert::is_https,
-    cluster::{Declaration, Declared},
+    declared::{Declaration, Declared},
+    problems::{MAX_AUTHORITY, Problems},
     route::IngressPort,
     sealed::Clear,
+    text,
     time::ClusterTime,
-    validate::{MAX_AUTHORITY, Problems, text},
 };
 
 /// What a port says in place of a secret's name to have its certificate ordered.

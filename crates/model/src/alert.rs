@@ -8,9 +8,10 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    cluster::{Declaration, Declared},
+    declared::{Declaration, Declared},
+    problems::{MAX_AUTHORITY, Problems},
+    text,
     time::ClusterTime,
-    validate::{MAX_AUTHORITY, Problems, text},
 };
 
 /// Alerts of a cluster at most.

@@ -8,13 +8,14 @@ use std::{collections::BTreeSet, time::Duration};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    cluster::Declaration,
-    deployer::{DeployToken, DeployTokenSpec, DeployVerb, TokenDigest},
+    declared::Declaration,
+    deployer::{DeployToken, DeployTokenSpec, DeployVerb, TokenDigest, granted},
     id::{DeployTokenId, Generation},
     identity::Identity,
+    problems::Problems,
     registry::Secret,
+    text,
     time::ClusterTime,
-    validate::{Problems, granted, text},
 };
 
 /// Bindings of a cluster at most: a few for each service of a large one.

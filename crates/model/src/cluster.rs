@@ -10,6 +10,7 @@ use crate::{
     acme::{Acme, AcmeSpec, Certificate},
     alert::{Alert, AlertSpec, Delivery},
     binding::{Binding, BindingSpec, Session},
+    declared::{Declaration, is_default},
     deployer::DeployToken,
     external::External,
     freeze::{Freeze, FreezeSpec},
@@ -20,11 +21,11 @@ use crate::{
     network::AddressPool,
     node::Patience,
     policy::{Policy, PolicySpec},
+    problems::Problems,
     registry::{DefaultRegistry, Registry, RegistrySpec},
     sealed::{DataKeys, KeyId, Sealed},
     share::{Share, ShareSpec},
     time::ClusterTime,
-    validate::Problems,
     volume::{Volume, VolumeSpec},
 };
 
@@ -86,10 +87,6 @@ impl Default for PullBound {
     fn default() -> Self {
         Self(16)
     }
-}
-
-fn is_default<T: Default + PartialEq>(value: &T) -> bool {
-    *value == T::default()
 }
 
 /// Replaced authorities that the cluster remembers. Whoever knows only an older one has to join anew.
@@ -271,37 +268,6 @@ impl Object {
     pub(crate) fn check(&self, problems: &mut Problems) {
         self.declaration().1.check(problems);
     }
-}
-
-/// A declaration as the cluster keeps it.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Declared{S}"))]
-pub struct Declared<S> {
-    /// What was declared.
-    pub spec: S,
-    /// Index of the last change; 0 of kinds that keep none.
-    #[serde(default, skip_serializing_if = "is_default")]
-    pub generation: Generation,
-    /// Who declared it.
-    pub by: Identity,
-    /// When.
-    pub set: ClusterTime,
-}
-
-/// What each kind says of its declarations, in its own file.
-pub trait Declaration {
-    /// Unique among its kind.
-    fn name(&self) -> &str;
-    /// What the audit calls declaring one.
-    fn verb(&self) -> &'static str {
-        "set"
-    }
-    /// Whether its changes are counted, so that somebody may ask for one on what was seen.
-    fn has_generation(&self) -> bool {
-        false
-    }
-    /// Adds everything that is wrong with it.
-    fn check(&self, problems: &mut Problems);
 }
 
 /// The cluster as it is kept.

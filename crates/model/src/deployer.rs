@@ -9,7 +9,8 @@ use std::{collections::BTreeSet, fmt, str::FromStr, time::Duration};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    id::DeployTokenId, identity::Identity, registry::ImageName, service::ServiceSpec, time::ClusterTime,
+    id::DeployTokenId, identity::Identity, problems::Problems, registry::ImageName, service::ServiceSpec,
+    text, time::ClusterTime,
 };
 
 /// Deploy tokens of a cluster at most: a few for each service of a large one.
@@ -212,6 +213,18 @@ pub fn beyond_image_on_return(old: &ServiceSpec, to: &ServiceSpec) -> Vec<&'stat
     let mut to = ServiceSpec { mode: old.mode, ports: old.ports.clone(), ..to.clone() };
     to.template.force = old.template.force;
     beyond_image(old, &to)
+}
+
+/// What a deploy token or binding allows.
+pub(crate) fn granted(problems: &mut Problems, spec: &DeployTokenSpec) {
+    problems.judge("name", text::dns_label(&spec.name));
+    problems.judge("service", text::object_name(&spec.service));
+    problems.judge("image", text::image(&spec.image));
+    let whole = spec.image.contains('@') || spec.image.starts_with("sha256:");
+    problems.ensure(!whole && text::split_tag(&spec.image).1.is_none(), "image", || {
+        "write a repository, without tag and digest, such as registry.example/ispyb".into()
+    });
+    problems.ensure(!spec.allow.is_empty(), "allow", || "it would let nobody do anything".into());
 }
 
 #[cfg(test)]

@@ -11,11 +11,12 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    cluster::{Declaration, Declared},
+    declared::{Declaration, Declared},
     id::NodeId,
     node::Node,
+    problems::{Problems, labels, sentence},
+    text,
     time::ClusterTime,
-    validate::{Problems, labels, sentence, text},
 };
 
 /// Freezes of a cluster at most.

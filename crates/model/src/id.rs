@@ -176,6 +176,9 @@ impl fmt::Display for Generation {
     }
 }
 
+/// An object as people name it: its name, its id, or an unambiguous beginning of its id (4 letters at least).
+pub type Reference = String;
+
 #[cfg(test)]
 mod tests {
     use super::*;

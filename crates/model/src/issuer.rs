@@ -3,10 +3,11 @@
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    cluster::{Declaration, Declared},
+    declared::{Declaration, Declared},
     identity::Identity,
+    problems::{MAX_AUTHORITY, Problems},
+    text,
     time::ClusterTime,
-    validate::{MAX_AUTHORITY, Problems, text},
 };
 
 /// Issuers of a cluster at most.

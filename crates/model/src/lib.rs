@@ -7,7 +7,7 @@
 //! Every type is encoded with its field names, so that an older program skips fields that it does not know and a newer
 //! one fills what is missing with the default; a change of meaning needs a new field or a new format version.
 //!
-//! Read in this order: [`id`], [`time`], [`service`], [`rollout`], [`release`], [`hook`], [`job`], [`cron`], [`container`], [`counted`], [`security`], [`probe`], [`network`], [`placement`], [`node`], [`task`], [`cluster`], [`sealed`], [`item`], [`template`], [`volume`], [`share`], [`registry`], [`signature`], [`policy`], [`access`], [`deployer`],
+//! Read in this order: [`id`], [`time`], [`service`], [`rollout`], [`release`], [`hook`], [`job`], [`cron`], [`container`], [`counted`], [`security`], [`probe`], [`network`], [`placement`], [`node`], [`task`], [`declared`], [`cluster`], [`sealed`], [`item`], [`template`], [`volume`], [`share`], [`registry`], [`signature`], [`policy`], [`access`], [`deployer`],
 //! [`route`], [`acme`], [`command`], [`session`], [`request`], [`event`], [`identity`], [`audit`], [`validate`], [`printable`].
 
 /// Text for people is what is stored: serde writes a variant's name into a formatter.
@@ -32,6 +32,7 @@ pub mod command;
 pub mod container;
 pub mod counted;
 pub mod cron;
+pub mod declared;
 pub mod deployer;
 pub mod event;
 pub mod exec;
@@ -52,6 +53,7 @@ pub mod placement;
 pub mod policy;
 pub mod printable;
 pub mod probe;
+mod problems;
 pub mod registry;
 pub mod release;
 pub mod request;
@@ -67,6 +69,7 @@ pub mod signature;
 pub mod stack;
 pub mod task;
 pub mod template;
+mod text;
 pub mod time;
 pub mod traffic;
 pub mod validate;

@@ -14,16 +14,16 @@ use std::{borrow::Cow, fmt};
 
 use serde::{Deserialize, Serialize};
 
+pub use crate::text::{HUB, canonical_host};
 use crate::{
-    cluster::{Declaration, Declared},
+    declared::{Declaration, Declared},
+    problems::{MAX_AUTHORITY, MAX_FACT, Problems},
     sealed::{Clear, KeyId, Sealed},
-    validate::{MAX_AUTHORITY, MAX_FACT, Problems, text},
+    text,
 };
 
 /// Registries of a cluster at most.
 pub const MAX_REGISTRIES: usize = 64;
-/// Docker's own registry, as images name it.
-pub const HUB: &str = "docker.io";
 
 /// A password or token. It has no words for people.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -311,11 +311,6 @@ impl<'a> ImageName<'a> {
 /// Whether a declared image is what somebody names: letter by letter, or without the digest that it was found to have.
 pub fn is_named(image: &str, name: &str) -> bool {
     image.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with("@sha256:"))
-}
-
-/// Docker's own registry has several names.
-pub fn canonical_host(host: &str) -> &str {
-    if ["docker.io", "index.docker.io", "registry-1.docker.io"].contains(&host) { HUB } else { host }
 }
 
 #[cfg(test)]

@@ -6,9 +6,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     access::{Scope, UserRole},
-    cluster::{Declaration, Declared},
+    declared::{Declaration, Declared},
     item::ItemKind,
-    validate::{Problems, text},
+    problems::Problems,
+    text,
 };
 
 /// Shares of a cluster at most.

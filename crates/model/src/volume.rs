@@ -10,11 +10,12 @@ use std::{collections::BTreeMap, fmt, time::Duration};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    cluster::{Declaration, Declared},
+    declared::{Declaration, Declared},
     id::{NodeId, ServiceId},
+    problems::{Problems, labels},
     sealed::Clear,
+    text,
     time::ClusterTime,
-    validate::{Problems, labels, text},
 };
 
 /// Owners of volumes that are kept at most.

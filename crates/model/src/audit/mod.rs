@@ -21,7 +21,7 @@ pub use chain::{Broken, Digest, Link};
 use crate::{
     id::RequestId,
     identity::Identity,
-    request::{ApiError, ErrorCode},
+    request::error::{ApiError, ErrorCode},
     time::ClusterTime,
 };
 

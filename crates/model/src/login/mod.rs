@@ -14,10 +14,11 @@ use serde::{Deserialize, Serialize};
 use zeroize::Zeroize as _;
 
 use crate::{
-    access::{MAX_ROLES, MAX_USER_NAME, UserRole},
+    access::{MAX_ROLES, UserRole},
     id::UserId,
     identity::Identity,
     sealed::{KeyId, Sealed},
+    text::MAX_USER_NAME,
     time::ClusterTime,
 };
 
@@ -194,18 +195,6 @@ impl LoginMethod {
     pub fn key(&self) -> Option<KeyId> {
         self.password.as_ref().map(|password| password.key)
     }
-}
-
-/// Where a user comes from whom no admin made.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct UserOrigin {
-    /// By which login method.
-    pub method: String,
-    /// Who it is there: a directory's entry, an issuer's subject. It tells two people of one name apart.
-    pub subject: String,
-    /// Refused from then on, unless another login comes before.
-    pub expires: ClusterTime,
 }
 
 /// Somebody who proved oneself, as the leader decided on it.

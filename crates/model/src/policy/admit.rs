@@ -21,10 +21,10 @@ use crate::{
     counted::{GPU, is_device, is_one_of},
     identity::Identity,
     placement::Attribute,
+    problems::Problem,
     registry::ImageName,
     security::Security,
     service::{Mode, ServiceSpec},
-    validate::Problem,
 };
 
 /// Breaches that are told at once; nobody reads more, and each is kept with the request that it refused.

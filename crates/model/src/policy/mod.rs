@@ -12,14 +12,15 @@ use std::{collections::BTreeMap, fmt, str::FromStr};
 
 use serde::{Deserialize, Serialize};
 
+pub use crate::text::MAX_ITEM;
 use crate::{
     access::UserRole,
-    cluster::Declared,
+    declared::Declared,
     placement::Constraint,
     registry::ImageName,
-    registry::canonical_host,
     service::ServiceSpec,
     signature::{PublicKey, SignerIdentity},
+    text::canonical_host,
 };
 
 pub mod admit;
@@ -36,8 +37,6 @@ pub use quota::Quota;
 pub const MAX_POLICIES: usize = 64;
 /// Items of one list of a policy at most, and bytes of one.
 pub const MAX_ITEMS: usize = 128;
-/// Bytes of one item at most.
-pub const MAX_ITEM: usize = 512;
 /// Keys of one policy at most: those of a team, and the next ones while they change.
 pub const MAX_KEYS: usize = 16;
 /// Identities of one policy; each comes with its authority.

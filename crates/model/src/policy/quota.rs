@@ -7,7 +7,7 @@ use super::{
     Policy,
     admit::{Breach, Judge, at_most},
 };
-use crate::{counted::is_device, service::ServiceSpec, validate::spec_bytes};
+use crate::{counted::is_device, service::ServiceSpec, validate::service::spec_bytes};
 
 /// Of all services that a policy is about, with its crons; 0 = no quota.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,7 +5,7 @@ use std::net::Ipv4Addr;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::{ApiError, ErrorCode};
+use super::error::{ApiError, ErrorCode};
 use crate::{
     access::{User, Verdict, Whoami},
     acme::AcmeView,

@@ -22,7 +22,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD};
 use ring::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
 use serde::{Deserialize, Serialize};
 
-use crate::{audit::Digest, container::ContainerSpec};
+use crate::audit::Digest;
 
 pub(crate) use identity::Signer;
 pub use identity::{Authority, Certified, MAX_CERTIFICATE, SignerIdentity, certificate_pem};
@@ -232,14 +232,6 @@ pub enum Flaw {
 pub fn verify(key: &PublicKey, payload: &str, signature: &str, image: &str) -> Result<(), Flaw> {
     names(payload, image)?;
     if key.has_signed(&payload::signed(payload), signature) { Ok(()) } else { Err(Flaw::OtherKey) }
-}
-
-/// Whether everything that goes with a container as a signature is one of its image.
-///
-/// # Errors
-/// The first that is none.
-pub fn check(container: &ContainerSpec) -> Result<(), Flaw> {
-    container.signatures.iter().try_for_each(|signature| signature.verify(&container.image))
 }
 
 #[cfg(test)]

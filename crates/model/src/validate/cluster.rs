@@ -3,15 +3,13 @@
 use std::time::Duration;
 
 use super::{
-    Problem, Problems,
     container::exec_work,
     item::{validate_item, validate_value},
     job::validate_cron,
     login,
     policy::validate_policy,
     resources::{counted_name, node_resources},
-    service::{at_most, canary, labels, validate_scale, validate_service},
-    text,
+    service::{at_most, canary, validate_scale, validate_service},
     traffic::validate_network,
 };
 use crate::{
@@ -21,14 +19,17 @@ use crate::{
     binding::ExchangeRequest,
     cluster::{ClusterSettings, ObjectKind},
     counted::MAX_DEVICES,
-    deployer::{DeployTokenSpec, MAX_DEPLOY_TOKEN_TTL},
+    deployer::{DeployTokenSpec, MAX_DEPLOY_TOKEN_TTL, granted},
+    id::Reference,
     identity::JoinRole,
     network::AddressPool,
     node::{Facts, NodeSpec},
+    problems::{MAX_FACT, MAX_JOB, Problem, Problems, labels, sentence},
     registry::DefaultRegistry,
-    request::{JoinRequest, NodeChange, Reference, Request},
+    request::{JoinRequest, NodeChange, Request},
     service::ReleaseNote,
     share::Resource,
+    text,
 };
 
 /// How long a join token may live.
@@ -37,10 +38,6 @@ pub const MAX_TOKEN_TTL: Duration = Duration::from_secs(30 * 24 * 3600);
 pub const MAX_TOKEN_USES: u32 = 1_000;
 /// A name, an id or the beginning of one; `SERVICE.SLOT` with a host's name is the longest.
 const MAX_REFERENCE: usize = 320;
-/// A version or a kernel's release.
-pub(crate) const MAX_FACT: usize = 256;
-/// What brought a release: a URL, or a few words.
-const MAX_JOB: usize = 512;
 /// A certificate request of a 4096-bit key has about 2 KiB.
 const MAX_CSR: usize = 16 << 10;
 /// Below this a busy machine's pauses look like its end.
@@ -54,8 +51,6 @@ const PRIVATE: [(u8, u8, u8); 4] = [(10, 0, 255), (172, 16, 31), (192, 168, 168)
 const MAX_PROBLEMS: usize = 16;
 /// Pulls at once: more than the nodes of any cluster.
 const MAX_PULLS: u32 = 10_000;
-/// Certificates of a registry's or issuer's authorities: a chain or two.
-pub(crate) const MAX_AUTHORITY: usize = 32 << 10;
 /// Bytes of an ID token; managers read no more.
 const MAX_ID_TOKEN: usize = 16 << 10;
 /// The secret of a token.
@@ -307,30 +302,11 @@ fn deploy_token(problems: &mut Problems, spec: &DeployTokenSpec, ttl: Duration) 
     });
 }
 
-/// What a deploy token or binding allows.
-pub(crate) fn granted(problems: &mut Problems, spec: &DeployTokenSpec) {
-    problems.judge("name", text::dns_label(&spec.name));
-    problems.judge("service", text::object_name(&spec.service));
-    problems.judge("image", text::image(&spec.image));
-    let whole = spec.image.contains('@') || spec.image.starts_with("sha256:");
-    problems.ensure(!whole && text::split_tag(&spec.image).1.is_none(), "image", || {
-        "write a repository, without tag and digest, such as registry.example/ispyb".into()
-    });
-    problems.ensure(!spec.allow.is_empty(), "allow", || "it would let nobody do anything".into());
-}
-
 fn despite(problems: &mut Problems, reason: Option<&str>) {
     if let Some(reason) = reason {
         problems.ensure(!reason.trim().is_empty(), "despite_freeze", || "write why".into());
         sentence(problems, "despite_freeze", reason);
     }
-}
-
-/// One line of bounded length.
-pub(crate) fn sentence(problems: &mut Problems, path: &str, text: &str) {
-    problems.ensure(text.len() <= MAX_JOB && !text.contains(char::is_control), path, || {
-        format!("{} bytes; at most {MAX_JOB} in one line are kept", text.len())
-    });
 }
 
 /// All that is wrong with what an admin decides about a node.

@@ -6,25 +6,25 @@ use std::{
 };
 
 use super::{
-    Problems,
     item::{files, files_bytes},
-    policy::identity,
     probe::{diagnosis, probes, probes_bytes},
     resources::{counted, log, log_files, resources, ulimits},
     runtime::{remote_volume, runtime},
     security::{security, security_bytes},
-    service::{at_most, labels, labels_bytes},
-    text,
+    service::{at_most, labels_bytes},
+    signer::identity,
 };
 use crate::{
     audit::MAX_TEXT,
     container::{ContainerSpec, HIDDEN, Healthcheck, Mount, MountSource, PortSpec, PullPolicy, Tmpfs},
     exec::{Exec, MAX_UPLOAD, Program, Upload, Work},
     policy::places::clean,
+    problems::{Problems, labels},
     signature::{
         ImageSignature, MAX_CERTIFICATE, MAX_ENCODED, MAX_ENTRY, MAX_PAYLOAD, MAX_SIGNATURES,
         MAX_SIGNED_BYTES,
     },
+    text,
     volume::{DataTask, LATEST, MAX_HOOK},
 };
 

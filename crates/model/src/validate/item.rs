@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use super::{Problem, Problems, service::labels, text};
 use crate::{
     container::ContainerSpec,
     item::{FileMount, ItemKind, ItemSpec, MAX_VALUE},
+    problems::{Problem, Problems, labels},
     sealed::Clear,
-    template,
+    template, text,
 };
 
 /// Secrets and configs of one container, each kind.

@@ -2,15 +2,13 @@
 
 use std::time::Duration;
 
-use super::{
-    Problem, Problems,
-    service::{at_most, labels, validate_service},
-    text::dns_label,
-};
+use super::service::{at_most, validate_service};
 use crate::{
     cron::{CronSpec, MAX_CRON_NAME, MAX_KEPT, MAX_LATE, Missed},
     job::JobPolicy,
+    problems::{Problem, Problems, labels},
     service::{Mode, RestartCondition, RestartPolicy, ServiceSpec},
+    text::dns_label,
     time::ClusterTime,
 };
 

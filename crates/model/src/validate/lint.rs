@@ -1,12 +1,10 @@
 //! What is allowed and will hurt one night. A warning names the night.
 
-use super::{
-    Problem, Problems,
-    text::{quote, split_tag},
-};
 use crate::{
     container::ContainerSpec,
+    problems::{Problem, Problems},
     service::{ServiceSpec, UpdateOrder},
+    text::{quote, split_tag},
 };
 
 /// Warnings about a valid declaration.

@@ -2,10 +2,14 @@
 
 use std::time::Duration;
 
-use super::{Problems, cluster::user, text};
-use crate::login::{
-    Directory, Dn, EVERYBODY, LogInRequest, LoginMethodSpec, MAX_LIFE, MAX_RULES, Oidc, Password, People,
-    Proof, Provider, Search, user_name,
+use super::cluster::user;
+use crate::{
+    login::{
+        Directory, Dn, EVERYBODY, LogInRequest, LoginMethodSpec, MAX_LIFE, MAX_RULES, Oidc, Password, People,
+        Proof, Provider, Search, user_name,
+    },
+    problems::Problems,
+    text,
 };
 
 /// Names of entries, filters, URLs and claims.

@@ -1,12 +1,10 @@
 //! Constraints and preferences.
 
-use super::{
-    Problems,
-    text::{label_key, quote},
-};
 use crate::{
     id::NodeId,
     placement::{Attribute, Constraint, Placement},
+    problems::Problems,
+    text::{label_key, quote},
 };
 
 /// Each constraint is looked at for each kind of node; people write a handful.

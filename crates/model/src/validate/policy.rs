@@ -1,17 +1,18 @@
 //! A policy's declaration.
 
 use super::{
-    Problem, Problems,
     resources::counted_name,
     security::capability,
-    service::{labels, labels_bytes},
-    text,
+    service::labels_bytes,
+    signer::{identity, line},
 };
 use crate::{
     access::{MAX_ROLES, UserRole},
-    cluster::Declaration,
-    policy::{BindGrant, Grants, MAX_IDENTITIES, MAX_ITEM, MAX_ITEMS, MAX_KEYS, PolicySpec, Selector},
+    declared::Declaration,
+    policy::{BindGrant, Grants, MAX_IDENTITIES, MAX_ITEMS, MAX_KEYS, PolicySpec, Selector},
+    problems::{Problem, Problems, labels},
     signature::SignerIdentity,
+    text::{self, MAX_ITEM},
 };
 
 /// All texts of one policy together: it lies in the cluster's own object, which every manager hashes when it changes.
@@ -88,19 +89,6 @@ fn identities(problems: &mut Problems, identities: &[SignerIdentity]) {
     }
 }
 
-pub(super) fn identity(problems: &mut Problems, path: &str, of: &SignerIdentity) {
-    let SignerIdentity { issuer, subject, .. } = of;
-    let is_url = issuer.starts_with("https://") || issuer.starts_with("http://");
-    problems.ensure(is_url && line(issuer), format!("{path}.issuer"), || {
-        format!("{} is no URL, such as https://gitlab.example.org, of whoever vouches", text::quote(issuer))
-    });
-    let name = subject.strip_suffix('*').unwrap_or(subject);
-    let is_one = !name.is_empty() && !name.contains('*') && line(subject);
-    problems.ensure(is_one, format!("{path}.subject"), || {
-        format!("write whom it vouches for, at most {MAX_ITEM} bytes; a * stands for anything at the end, and not alone")
-    });
-}
-
 /// A grant names its services: labels are in the hands of whoever may change a service, and a grant to all is none. Only ranges of ports may
 /// be for all: they say what a cluster publishes.
 fn grants(problems: &mut Problems, spec: &PolicySpec) {
@@ -134,10 +122,6 @@ fn items(problems: &mut Problems, path: &str, items: &[String], check: impl Fn(&
         problems.ensure(line(item), &path, || format!("write 1 to {MAX_ITEM} bytes on one line"));
         problems.judge(&path, check(item));
     }
-}
-
-fn line(text: &str) -> bool {
-    text.len() <= MAX_ITEM && !text.contains(char::is_control)
 }
 
 fn image_pattern(pattern: &str) -> Result<(), String> {

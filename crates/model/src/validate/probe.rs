@@ -2,16 +2,13 @@
 
 use std::time::Duration;
 
-use super::{
-    Problems,
-    container::words,
-    service::at_most,
-    text::{self, quote},
-};
+use super::{container::words, service::at_most};
 use crate::{
     container::ContainerSpec,
     probe::{Check, Diagnosis, DiagnosisBy, HttpCheck, Probe, Probes, pattern, ranges},
+    problems::Problems,
     service::{RestartCondition, RestartPolicy},
+    text::{self, quote},
 };
 
 /// Probes are cheap, not free: nobody needs an answer ten times a second.

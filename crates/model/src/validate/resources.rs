@@ -2,13 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use super::{
-    Problems,
-    text::{self, object_name, quote},
-};
 use crate::{
     container::{LogPolicy, Resources, Ulimit, log_name},
     counted::{Counts, GPU, is_device},
+    problems::Problems,
+    text::{self, object_name, quote},
 };
 
 /// The engine's own least memory limit.

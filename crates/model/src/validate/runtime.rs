@@ -2,13 +2,11 @@
 
 use std::net::IpAddr;
 
-use super::{
-    Problems,
-    text::{self, quote},
-};
 use crate::{
     container::MountSource,
+    problems::Problems,
     runtime::{HOST_GATEWAY, LogDriver, Runtime},
+    text::{self, quote},
 };
 
 /// The C library asks no more.

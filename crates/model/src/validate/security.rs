@@ -1,11 +1,12 @@
 //! Power over a node: whether it means anything. Whether it may be had is for a policy to say.
 
-use super::{Problems, text};
 use crate::{
     container::ContainerSpec,
     policy::places::{clean, is_under},
     probe::Check,
+    problems::Problems,
     security::{CAPABILITIES, Device, Security, capability_name},
+    text,
 };
 
 const MAX_DEVICES: usize = 64;

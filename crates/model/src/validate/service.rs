@@ -6,22 +6,22 @@ use std::{
 };
 
 use super::{
-    Problem, Problems,
     container::{container, container_bytes, words},
     job::job,
     placement::placement,
     probe::restarted,
-    text::{address, label_key, object_name, quote},
     traffic::{ports, ports_bytes},
 };
 use crate::{
     external::address_of,
     hook::Hook,
-    request::Reference,
+    id::Reference,
+    problems::{Problem, Problems, labels},
     service::{
         CanaryPolicy, Failover, FailoverTo, MAX_HISTORY, Mode, RestartPolicy, ServiceSpec, Share,
         UpdatePolicy,
     },
+    text::{address, object_name, quote},
     volume::MAX_HOOK,
 };
 
@@ -37,9 +37,6 @@ const MAX_ALIASES: usize = 32;
 const MAX_SCALES: usize = 1_000;
 /// A hook that fails more often than this does not succeed by itself.
 const MAX_HOOK_RETRIES: u32 = 10;
-/// Labels of one object, and bytes of one label's value.
-const MAX_LABELS: usize = 256;
-const MAX_LABEL_VALUE: usize = 4096;
 /// A pause or a window longer than this is a slip of the pen: nobody watches a rollout for days.
 const DAY: Duration = Duration::from_secs(24 * 3600);
 /// A crash loop that pauses longer than this looks like a service that is off.
@@ -239,19 +236,6 @@ pub(super) fn at_most(problems: &mut Problems, path: &str, spans: &[(&str, Durat
         problems.ensure(span <= bound, format!("{path}.{name}"), || {
             format!("{span:?} is longer than the {bound:?} that are allowed")
         });
-    }
-}
-
-/// Labels of any object.
-pub(crate) fn labels(problems: &mut Problems, path: &str, labels: &BTreeMap<String, String>) {
-    problems.at_most(labels.len(), MAX_LABELS, path, "labels");
-    for (key, value) in labels {
-        problems.judge(path, label_key(key));
-        problems.ensure(
-            value.len() <= MAX_LABEL_VALUE && !value.contains('\0'),
-            format!("{path}.{key}"),
-            || format!("a label's value has at most {MAX_LABEL_VALUE} bytes and no zero byte"),
-        );
     }
 }
 

@@ -2,16 +2,14 @@
 
 use std::time::Duration;
 
-use super::{
-    Problem, Problems,
-    service::{at_most, labels},
-    text,
-};
+use super::service::at_most;
 use crate::{
     acme::{AUTO, MAX_HOST},
     container::{PortSpec, Protocol},
     network::NetworkSpec,
+    problems::{Problem, Problems, labels},
     route::{HttpPort, IngressPort, MAX_ANSWER, PortTls, VIRTUAL_PORT},
+    text,
 };
 
 /// Published ports of one service, counting each host and path.

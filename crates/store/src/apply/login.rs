@@ -7,10 +7,11 @@
 use std::sync::Arc;
 
 use model::{
+    access::UserOrigin,
     access::{MAX_USERS, User, UserSpec},
     cluster::Cluster,
     command::{Answer, Rejection},
-    login::{LogIn, LoginMethod, LoginMethodSpec, MAX_METHODS, UserOrigin},
+    login::{LogIn, LoginMethod, LoginMethodSpec, MAX_METHODS},
     sealed::{KeyId, LoginAt, Sealed},
     time::ClusterTime,
 };

@@ -1,7 +1,5 @@
 //! The forms of names, paths and references. Each check says what would be right.
 
-use crate::access::MAX_USER_NAME;
-
 /// A path of the host or of a container: the kernel's own bound.
 const MAX_PATH: usize = 4096;
 /// A DNS label.
@@ -12,6 +10,12 @@ const MAX_NAME: usize = 253;
 const MAX_IMAGE: usize = 255;
 /// A label's key.
 const MAX_KEY: usize = 128;
+/// Bytes of one item of a policy's lists at most.
+pub const MAX_ITEM: usize = 512;
+/// Letters of a user's name at most.
+pub const MAX_USER_NAME: usize = 64;
+/// Docker's own registry, as images name it.
+pub const HUB: &str = "docker.io";
 
 /// A text in a message: quoted, cut, on one line.
 pub(crate) fn quote(text: &str) -> String {
@@ -91,7 +95,7 @@ pub(crate) fn absolute_path(text: &str) -> Result<(), String> {
 }
 
 /// A path without what does not change its meaning: double slashes, `.`, a slash at the end.
-pub(super) fn normal_path(text: &str) -> String {
+pub(crate) fn normal_path(text: &str) -> String {
     let parts = text.split('/').filter(|part| !part.is_empty() && *part != ".");
     let path: String = parts.flat_map(|part| ["/", part]).collect();
     if path.is_empty() { "/".into() } else { path }
@@ -125,7 +129,7 @@ pub(crate) fn item_name(text: &str) -> Result<(), String> {
 }
 
 /// The name of an environment variable.
-pub(super) fn env_name(text: &str) -> Result<(), String> {
+pub(crate) fn env_name(text: &str) -> Result<(), String> {
     let fits = |byte: u8| byte.is_ascii_graphic() && byte != b'=';
     let good = (1..=256).contains(&text.len()) && text.bytes().all(fits);
     good.then_some(())
@@ -133,7 +137,7 @@ pub(super) fn env_name(text: &str) -> Result<(), String> {
 }
 
 /// The key of a label.
-pub(super) fn label_key(text: &str) -> Result<(), String> {
+pub(crate) fn label_key(text: &str) -> Result<(), String> {
     // Proxies are configured by labels such as `traefik.http.routers.web.tls.domains[0].main`.
     let fits = |byte: u8| byte.is_ascii_graphic() && !matches!(byte, b'=' | b'!' | b'"' | b'\'' | b'\\');
     let good = (1..=MAX_KEY).contains(&text.len()) && text.bytes().all(fits);
@@ -146,7 +150,7 @@ pub(super) fn label_key(text: &str) -> Result<(), String> {
 }
 
 /// The name of a user of the cluster: it stands in a certificate's URI.
-pub(super) fn user_name(text: &str) -> Result<(), String> {
+pub(crate) fn user_name(text: &str) -> Result<(), String> {
     let fits = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-' | b'@');
     let good = (1..=MAX_USER_NAME).contains(&text.len())
         && text.bytes().all(fits)
@@ -160,7 +164,7 @@ pub(super) fn user_name(text: &str) -> Result<(), String> {
 }
 
 /// `user`, `uid`, `user:group` or `uid:gid`.
-pub(super) fn user(text: &str) -> Result<(), String> {
+pub(crate) fn user(text: &str) -> Result<(), String> {
     let fits = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'-' | b'$' | b'@');
     let part = |text: &str| {
         let number = text.bytes().all(|byte| byte.is_ascii_digit());
@@ -173,7 +177,7 @@ pub(super) fn user(text: &str) -> Result<(), String> {
 }
 
 /// An image: `[HOST[:PORT]/]NAME[:TAG][@sha256:HEX]`, or `sha256:HEX` for an image id.
-pub(super) fn image(text: &str) -> Result<(), String> {
+pub(crate) fn image(text: &str) -> Result<(), String> {
     let wrong = |why: String| Err(format!("{} is no image: {why}", quote(text)));
     if text.is_empty() {
         return Err("an image is needed, such as registry.example.org/team/app:1.2".into());
@@ -205,7 +209,7 @@ pub(super) fn image(text: &str) -> Result<(), String> {
 }
 
 /// The name and the tag: a colon after the last slash.
-pub(super) fn split_tag(text: &str) -> (&str, Option<&str>) {
+pub(crate) fn split_tag(text: &str) -> (&str, Option<&str>) {
     match text.rsplit_once(':') {
         Some((name, tag)) if !tag.contains('/') => (name, Some(tag)),
         _ => (text, None),
@@ -239,7 +243,7 @@ fn is_image_part(part: &str) -> bool {
 /// A registry as images name it, in its one spelling.
 pub(crate) fn registry_host(host: &str) -> Result<(), String> {
     let wrong = |why: &str| Err(format!("{} is no registry: {why}", quote(host)));
-    if crate::registry::canonical_host(host) != host {
+    if canonical_host(host) != host {
         return wrong("images of it are docker.io's; write docker.io");
     }
     let named = host.contains(['.', ':']) || host == "localhost";
@@ -272,7 +276,7 @@ fn digest(text: &str) -> Result<(), String> {
 }
 
 /// A signal: `SIGTERM`, `TERM`, `SIGRTMIN+3` or a number.
-pub(super) fn signal(text: &str) -> Result<(), String> {
+pub(crate) fn signal(text: &str) -> Result<(), String> {
     const NAMES: [&str; 31] = [
         "HUP", "INT", "QUIT", "ILL", "TRAP", "ABRT", "BUS", "FPE", "KILL", "USR1", "SEGV", "USR2", "PIPE",
         "ALRM", "TERM", "STKFLT", "CHLD", "CONT", "STOP", "TSTP", "TTIN", "TTOU", "URG", "XCPU", "XFSZ",
@@ -302,11 +306,11 @@ pub(super) fn signal(text: &str) -> Result<(), String> {
 }
 
 /// The templates that an agent fills in.
-pub(super) const TEMPLATES: [&str; 5] =
+pub(crate) const TEMPLATES: [&str; 5] =
     ["{{.Service.Name}}", "{{.Task.Slot}}", "{{.Task.ID}}", "{{.Node.Hostname}}", "{{.Node.ID}}"];
 
 /// The first thing in braces that no agent fills in.
-pub(super) fn unknown_template(text: &str) -> Option<&str> {
+pub(crate) fn unknown_template(text: &str) -> Option<&str> {
     let mut rest = text;
     while let Some(start) = rest.find("{{") {
         rest = &rest[start..];
@@ -316,6 +320,11 @@ pub(super) fn unknown_template(text: &str) -> Option<&str> {
         }
     }
     None
+}
+
+/// Docker's own registry has several names.
+pub fn canonical_host(host: &str) -> &str {
+    if ["docker.io", "index.docker.io", "registry-1.docker.io"].contains(&host) { HUB } else { host }
 }
 
 #[cfg(test)]

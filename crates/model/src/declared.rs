@@ -1,0 +1,40 @@
+//! What all objects have in common that are declared as a whole.
+
+use serde::{Deserialize, Serialize};
+
+use crate::{id::Generation, identity::Identity, problems::Problems, time::ClusterTime};
+
+/// A declaration as the cluster keeps it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "Declared{S}"))]
+pub struct Declared<S> {
+    /// What was declared.
+    pub spec: S,
+    /// Index of the last change; 0 of kinds that keep none.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub generation: Generation,
+    /// Who declared it.
+    pub by: Identity,
+    /// When.
+    pub set: ClusterTime,
+}
+
+/// What each kind says of its declarations, in its own file.
+pub trait Declaration {
+    /// Unique among its kind.
+    fn name(&self) -> &str;
+    /// What the audit calls declaring one.
+    fn verb(&self) -> &'static str {
+        "set"
+    }
+    /// Whether its changes are counted, so that somebody may ask for one on what was seen.
+    fn has_generation(&self) -> bool {
+        false
+    }
+    /// Adds everything that is wrong with it.
+    fn check(&self, problems: &mut Problems);
+}
+
+pub(crate) fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}

@@ -1,0 +1,90 @@
+//! What is wrong with a declaration, and the rules that many kinds of them share.
+
+use std::{collections::BTreeMap, fmt};
+
+use serde::{Deserialize, Serialize};
+
+use crate::text::label_key;
+
+/// One thing that is wrong.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Problem {
+    /// Where in the spec, such as `template.container.ports[0].target`.
+    pub path: String,
+    /// What, and what would be right.
+    pub message: String,
+}
+
+impl fmt::Display for Problem {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.path, self.message)
+    }
+}
+
+/// Problems as they are found.
+#[derive(Default)]
+pub struct Problems(pub(crate) Vec<Problem>);
+
+impl Problems {
+    pub(crate) fn add(&mut self, path: impl fmt::Display, message: impl Into<String>) {
+        self.0.push(Problem { path: path.to_string(), message: message.into() });
+    }
+
+    /// Adds the message when what must hold does not.
+    pub(crate) fn ensure(&mut self, holds: bool, path: impl fmt::Display, message: impl FnOnce() -> String) {
+        if !holds {
+            self.add(path, message());
+        }
+    }
+
+    /// Adds what a check of a text says against it.
+    pub(crate) fn judge(&mut self, path: impl fmt::Display, verdict: Result<(), String>) {
+        if let Err(message) = verdict {
+            self.add(path, message);
+        }
+    }
+
+    /// A text that has to be there.
+    pub(crate) fn line(&mut self, path: &str, text: &str, most: usize) {
+        let right = (1..=most).contains(&text.len()) && !text.contains(char::is_control);
+        self.ensure(right, path, || format!("it has 1 to {most} bytes on one line"));
+    }
+
+    pub(crate) fn at_most(&mut self, count: usize, bound: usize, path: impl fmt::Display, what: &str) {
+        self.ensure(count <= bound, path, || format!("{count} {what}; at most {bound} are allowed"));
+    }
+}
+
+/// Labels of one object, and bytes of one label's value.
+const MAX_LABELS: usize = 256;
+const MAX_LABEL_VALUE: usize = 4096;
+
+/// Labels of any object.
+pub(crate) fn labels(problems: &mut Problems, path: &str, labels: &BTreeMap<String, String>) {
+    problems.at_most(labels.len(), MAX_LABELS, path, "labels");
+    for (key, value) in labels {
+        problems.judge(path, label_key(key));
+        problems.ensure(
+            value.len() <= MAX_LABEL_VALUE && !value.contains('\0'),
+            format!("{path}.{key}"),
+            || format!("a label's value has at most {MAX_LABEL_VALUE} bytes and no zero byte"),
+        );
+    }
+}
+
+/// A version or a kernel's release.
+pub(crate) const MAX_FACT: usize = 256;
+
+/// Certificates of a registry's or issuer's authorities: a chain or two.
+pub(crate) const MAX_AUTHORITY: usize = 32 << 10;
+
+/// What brought a release: a URL, or a few words.
+pub(crate) const MAX_JOB: usize = 512;
+
+/// One line of bounded length.
+pub(crate) fn sentence(problems: &mut Problems, path: &str, text: &str) {
+    problems.ensure(text.len() <= MAX_JOB && !text.contains(char::is_control), path, || {
+        format!("{} bytes; at most {MAX_JOB} in one line are kept", text.len())
+    });
+}
