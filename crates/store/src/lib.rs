@@ -30,14 +30,15 @@ mod store;
 mod welcome;
 mod write;
 
-pub use apply::{Applied, Change};
-pub use audit::MAX_AUDIT_BYTES;
+pub use apply::Applied;
+pub use audit::chain::MAX_AUDIT_BYTES;
 pub use check::Inconsistency;
 pub use events::{MAX_EVENTS, Resync};
 pub use objects::Access;
 pub use owners::Owner;
 pub use requests::MAX_REQUESTS;
 pub use store::Store;
+pub use write::Change;
 
 // The tests of each kind of object lie in its file, and have their world from those of the whole.
 #[cfg(test)]

@@ -17,7 +17,7 @@ use model::{
 };
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser::SerializeStruct};
 
-use crate::{Store, audit::Audit, events::EventRing, intern::Texts, requests::RequestRing};
+use crate::{Store, audit::chain::Audit, events::EventRing, intern::Texts, requests::RequestRing};
 
 /// The stored form, as it is read; [`Store::serialize`] writes the same fields.
 #[derive(Default, Deserialize)]

@@ -15,7 +15,7 @@ use model::{
     time::ClusterTime,
 };
 
-use crate::{audit::Audit, events::EventRing, index::Index, intern::Texts, requests::RequestRing};
+use crate::{audit::chain::Audit, events::EventRing, index::Index, intern::Texts, requests::RequestRing};
 
 /// Removed node ids that are remembered, so that a defect which chooses one again is refused. The managers choose ids
 /// at random out of 2^64, and a removed node is refused because it is not in the table: this is the second line.

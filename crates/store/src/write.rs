@@ -11,13 +11,12 @@ use model::{
     item::{Item, ItemKind},
     network::Network,
     node::Node,
-    service::Service,
+    service::{Service, Slot},
     task::Task,
     time::ClusterTime,
 };
 
 use crate::{
-    apply::Change,
     hash::{Table, object_hash},
     store::{MAX_REMOVED_NODES, Store},
 };
@@ -262,4 +261,38 @@ impl<'a> Writer<'a> {
             self.changes.push(change);
         }
     }
+}
+
+/// One object that changed: look it up; one that is not found is gone.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Change {
+    /// The settings or the authority's serial number.
+    Cluster,
+    /// A service.
+    Service(ServiceId),
+    /// A task that is new or changed.
+    Task(TaskId),
+    /// A task that was forgotten, with what its readers can no longer look up.
+    TaskGone {
+        /// Which.
+        id: TaskId,
+        /// Whose it was.
+        service: ServiceId,
+        /// Which place it filled.
+        slot: Slot,
+        /// Where it was.
+        node: Option<NodeId>,
+    },
+    /// A node.
+    Node(NodeId),
+    /// A member.
+    Member(MemberId),
+    /// A token.
+    Token(TokenId),
+    /// A network.
+    Network(NetworkId),
+    /// A cron.
+    Cron(CronId),
+    /// A secret or config: which is not said.
+    Items,
 }

@@ -26,9 +26,8 @@ mod user;
 
 use model::{
     command::{Answer, Command, Entry, Rejection},
-    id::{CronId, Generation, MemberId, NetworkId, NodeId, ServiceId, TaskId, TokenId},
+    id::Generation,
     sealed::LoginAt,
-    service::Slot,
 };
 
 use planted::Bug;
@@ -36,7 +35,11 @@ use planted::Bug;
 pub(crate) use cluster::sealed_now;
 pub(crate) use pipeline::ended;
 
-use crate::{Store, requests::Outcome, write::Writer};
+use crate::{
+    Store,
+    requests::Outcome,
+    write::{Change, Writer},
+};
 
 /// What an entry did.
 #[derive(Debug, Clone, PartialEq)]
@@ -49,40 +52,6 @@ pub struct Applied {
     pub changes: Vec<Change>,
     /// The request was applied before; `outcome` is what it was answered then.
     pub replay: bool,
-}
-
-/// One object that changed: look it up; one that is not found is gone.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Change {
-    /// The settings or the authority's serial number.
-    Cluster,
-    /// A service.
-    Service(ServiceId),
-    /// A task that is new or changed.
-    Task(TaskId),
-    /// A task that was forgotten, with what its readers can no longer look up.
-    TaskGone {
-        /// Which.
-        id: TaskId,
-        /// Whose it was.
-        service: ServiceId,
-        /// Which place it filled.
-        slot: Slot,
-        /// Where it was.
-        node: Option<NodeId>,
-    },
-    /// A node.
-    Node(NodeId),
-    /// A member.
-    Member(MemberId),
-    /// A token.
-    Token(TokenId),
-    /// A network.
-    Network(NetworkId),
-    /// A cron.
-    Cron(CronId),
-    /// A secret or config: which is not said.
-    Items,
 }
 
 impl Applied {
