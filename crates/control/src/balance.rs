@@ -14,11 +14,10 @@ use model::{
 use store::Store;
 
 use crate::{
-    control::built,
     home,
     reconcile::slot::is_healthy,
-    scheduler::{Batch, Want, nodes::Nodes},
-    update,
+    scheduler::{Batch, Want, nodes::Nodes, view::built},
+    slots,
 };
 
 /// So many are moved at once; the next call finds the others.
@@ -79,7 +78,7 @@ fn may_move(service: &Service) -> bool {
         && service.job.is_none()
         && service.spec.order().start_first
         && service.spec.template.placement.spread.is_empty()
-        && !update::is_under_way(service)
+        && !slots::is_under_way(service)
 }
 
 /// Replicas of the service on a task's node, then all tasks there.

@@ -15,12 +15,18 @@ use model::{
 use store::{Change, Store};
 
 use crate::{
-    cron, home, lease,
+    cron,
+    fetches::Fetches,
+    home, lease,
     pass::{Key, Pass, Soft},
     plan::{IdSource, Plan},
     reap, reconcile,
-    scheduler::{Batch, Want, bits::Bits, hook_template, nodes::Nodes, of_hook},
-    update::Fetches,
+    scheduler::{
+        Batch, Want,
+        bits::Bits,
+        nodes::Nodes,
+        view::{built, follow},
+    },
 };
 
 /// The control loop of a leader.
@@ -389,44 +395,6 @@ impl Room {
         let want = Want { service, version: service.template, only, avoid: &[], hook };
         pass.batch.concerns(pass.nodes, want, &self.freed)
     }
-}
-
-/// Brings what a task holds in line with the store; returns the node where that made room.
-fn follow(nodes: &mut Nodes, store: &Store, id: TaskId, task: Option<&Task>) -> Option<u32> {
-    let wanted = task.filter(|task| task.may_have_container()).and_then(|task| nodes.number(task.node?));
-    let held = nodes.holder(id);
-    if held == wanted {
-        return None;
-    }
-    nodes.release(id);
-    if let (Some(number), Some(task)) = (wanted, task)
-        && let Some(service) = store.service(task.service)
-        && let Some(template) = service.template_of(task.template)
-    {
-        let shape = match task.slot {
-            Slot::HOOK => {
-                let template = hook_template(service, task.template, template);
-                nodes.shape_for(task.service, of_hook(task.template), &template)
-            }
-            _ => nodes.shape_for(task.service, task.template, template),
-        };
-        nodes.hold(id, number, shape, Some(&task.devices));
-    }
-    held
-}
-
-/// The view of the nodes as the store gives it.
-pub(crate) fn built(store: &Store) -> Nodes {
-    let mut nodes = Nodes::default();
-    let mut order: Vec<_> = store.nodes().collect();
-    order.sort_by_key(|node| (node.joined, node.id));
-    order.into_iter().for_each(|node| {
-        nodes.upsert(node);
-    });
-    for task in store.tasks() {
-        follow(&mut nodes, store, task.id, Some(task));
-    }
-    nodes
 }
 
 /// A manager runs on a thread of its own, and takes this along.

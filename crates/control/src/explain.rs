@@ -27,6 +27,7 @@ use crate::{
     routes,
     update::fetches,
     volume_backup,
+    words::{node_name, slot_name, times, with_cause},
 };
 
 /// Waiting things listed at most; more are counted in one line.
@@ -496,39 +497,4 @@ fn explain_node(store: &Store, node: &Node) -> Vec<String> {
         node.facts.cpu_millis, node.facts.memory
     ));
     lines
-}
-
-/// A node's name, or its id when it is gone.
-pub(crate) fn node_name(store: &Store, id: NodeId) -> String {
-    store.node(id).map_or_else(|| id.to_string(), |node| node.facts.hostname.clone())
-}
-
-/// A slot as people know it: its number, or its node's name.
-pub(crate) fn slot_name(store: &Store, slot: Slot) -> String {
-    match slot {
-        Slot::Replica(_) => slot.to_string(),
-        Slot::Node(id) => node_name(store, id),
-    }
-}
-
-/// `: why` where the task says why, or where it has no node.
-/// Why a task is in its state, to be put after the state; empty when nobody knows.
-pub fn with_cause(task: &Task) -> String {
-    let exit = task.observed.exit.as_ref();
-    let cause = match (&task.pending, task.observed.message.as_str(), exit) {
-        (Some(pending), "", _) => pending.message.clone(),
-        (None, "", Some(exit)) if task.observed.state != TaskState::Running => {
-            format!("exit code {}{}", exit.code, if exit.oom { ", out of memory" } else { "" })
-        }
-        (_, message, _) => message.to_owned(),
-    };
-    if cause.is_empty() { cause } else { format!(": {cause}") }
-}
-
-pub(crate) fn times(count: u32) -> String {
-    match count {
-        1 => "once".into(),
-        2 => "twice".into(),
-        more => format!("{more} times"),
-    }
 }

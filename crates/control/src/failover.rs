@@ -15,11 +15,10 @@ use model::{
 use store::Store;
 
 use crate::{
-    control::built,
-    explain::node_name,
     home::{self, Home},
     routes::out_of_rotation,
-    scheduler::{Batch, Want},
+    scheduler::{Batch, Want, view::built},
+    words::node_name,
 };
 
 /// A service that declares a failover, while the node with its data is away.

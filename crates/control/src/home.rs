@@ -15,7 +15,7 @@ use model::{
 };
 use store::Store;
 
-use crate::explain::node_name;
+use crate::words::node_name;
 
 /// Where a slot may have its next container.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -17,7 +17,7 @@ use model::{
 use planted::Bug;
 use store::Store;
 
-use crate::explain::node_name;
+use crate::words::node_name;
 
 /// What the node's watchdog may be late.
 const MARGIN: Duration = Duration::from_secs(1);

@@ -8,8 +8,10 @@
 //! notes one by one reach; a converged cluster gives empty plans; every refusal to act says why ([`explain()`], [`waiting`]).
 //! Nothing is moved for balance unless somebody asks for that ([`moves`]).
 //!
-//! Read in this order: [`plan`], `control`, `pass`, `reconcile/`, `update/`, `scheduler/`, `standby`, `cron` with [`schedule`], then the small ones: `restart`,
-//! `enforce`, `balance`, `reap`, `stack`, [`certificates`], [`failover`], `explain`, `counted`, [`liveness`].
+//! Read in this order: [`plan`], `control`, `pass`, `slots`, `reconcile/`, `update/` with `fetches`,
+//! `scheduler/`, `standby`, `cron` with [`schedule`], then the small ones: `restart`, `enforce`,
+//! `balance`, `reap`, `stack`, [`certificates`], [`failover`], `explain` with `words`, `counted`,
+//! [`liveness`].
 
 mod balance;
 pub mod certificates;
@@ -20,6 +22,7 @@ mod enforce;
 mod explain;
 mod explain_jobs;
 pub mod failover;
+mod fetches;
 mod home;
 mod host_ports;
 mod lease;
@@ -34,22 +37,25 @@ mod room;
 pub mod routes;
 pub mod schedule;
 mod scheduler;
+mod slots;
 mod stack;
 mod standby;
 mod unready;
 mod update;
 mod volume_backup;
+mod words;
 mod writers;
 
 pub use balance::{Move, moves};
 pub use control::Control;
-pub use explain::{explain, frozen_sentence, waiting, with_cause};
+pub use explain::{explain, frozen_sentence, waiting};
+pub use fetches::{Fetch, Fetches};
 pub use home::excluded as excludes_home;
 pub use host_ports::host_port_clashes;
 pub use liveness::Liveness;
 pub use needs::circle as needs_in_a_circle;
 pub use plan::{IdSource, MAX_DECISIONS, Plan};
 pub use room::{Stuck, stuck};
-pub use update::{Fetch, Fetches};
 pub use volume_backup::backup_is_due;
+pub use words::with_cause;
 pub use writers::two_writers;

@@ -13,14 +13,14 @@ use model::{
 use store::Store;
 
 use crate::{
-    enforce, explain,
+    enforce,
+    fetches::Fetches,
     home::{self, Home},
     lease, needs,
     plan::{IdSource, MAX_DECISIONS},
     restart,
     scheduler::{Batch, Want, nodes::Nodes},
-    standby,
-    update::Fetches,
+    standby, words,
 };
 
 /// Decisions that one slot may need at once; a pass stops before its plan could overflow.
@@ -243,11 +243,11 @@ impl Pass<'_> {
     }
 
     fn backoff_reason(&self, inherited: &Inheritance, previous: Option<&Task>) -> PendingReason {
-        let node = restart::last_rejected_by(inherited).map(|id| explain::node_name(self.store, id));
+        let node = restart::last_rejected_by(inherited).map(|id| words::node_name(self.store, id));
         let cause = previous.map(|task| task.observed.message.as_str()).unwrap_or_default();
         let message = format!(
             "rejected {} in a row, last by {}{}{cause}; waits before the next try",
-            explain::times(inherited.failures),
+            words::times(inherited.failures),
             node.unwrap_or_default(),
             if cause.is_empty() { "" } else { ": " },
         );

@@ -8,10 +8,9 @@ use model::{
 use store::Store;
 
 use crate::{
-    control::built,
-    explain::node_name,
     home::{self, Home},
-    scheduler::{Batch, Want, lack, nodes::Nodes},
+    scheduler::{Batch, Want, lack, nodes::Nodes, view::built},
+    words::node_name,
 };
 
 /// Of so many other nodes each is named with what it lacks; of more they are counted.

@@ -17,11 +17,9 @@ use model::{
 use crate::{
     enforce,
     pass::{Key, Pass},
-    reconcile::{
-        fill::keeps_its_own,
-        slot::{SlotTasks, is_healthy, node_of},
-    },
+    reconcile::slot::{SlotTasks, is_healthy, node_of},
     scheduler::filter::{SHORT, candidates},
+    slots::keeps_its_own,
 };
 
 /// Keeps a task that its successor has replaced, if a way back may need it and it costs nobody anything. Otherwise it is to be stopped.

@@ -18,13 +18,10 @@ use model::{
 };
 
 use crate::{
-    explain, needs,
+    needs,
     pass::{Key, Pass},
-    reconcile::{
-        self,
-        slot::{is_healthy, is_on_lost_node},
-    },
-    update,
+    reconcile::slot::{is_healthy, is_on_lost_node},
+    slots, words,
 };
 
 /// A pool that looks after its connections is well again this soon after its database.
@@ -57,14 +54,14 @@ pub(crate) fn restart(pass: &mut Pass<'_>, service: &Service) -> bool {
         pass.store.replicas_of_service(service.id).filter(|task| task.is_active()).collect();
     let unready: Vec<&Task> = tasks.iter().copied().filter(|task| is_unready(pass, task)).collect();
     let healthy: Vec<&Task> = tasks.iter().copied().filter(|task| is_healthy(pass.store, task)).collect();
-    if unready.is_empty() || update::is_under_way(service) {
+    if unready.is_empty() || slots::is_under_way(service) {
         return !unready.is_empty();
     }
     if needs::missing(pass.store, service).is_some() {
         return true;
     }
     // One that is on its way up may be the one that does better.
-    if unready.len() + healthy.len() < reconcile::wanted(pass, service, 0).len() {
+    if unready.len() + healthy.len() < slots::wanted(pass, service, 0).len() {
         return true;
     }
     let chosen = match healthy.len() {
@@ -80,7 +77,7 @@ pub(crate) fn restart(pass: &mut Pass<'_>, service: &Service) -> bool {
     if due > pass.now {
         pass.wake(due, Key::Service(service.id));
     } else {
-        let cause = explain::with_cause(chosen);
+        let cause = words::with_cause(chosen);
         pass.stop(chosen, format!("not ready for {} s{cause}", pass.now.since(since(chosen)).as_secs()));
     }
     true

@@ -16,14 +16,15 @@ use model::{
 use planted::Bug;
 
 use super::{
-    fill, read,
+    fill,
     slot::{SlotTasks, is_on_lost_node},
-    wanted, wants,
 };
 use crate::{
-    enforce, explain,
+    enforce,
     pass::{Fill, Key, Pass},
     reap, restart,
+    slots::{read, wanted, wants},
+    words,
 };
 
 /// Refusals of a slot in a row, by as many nodes as there are, that end a job: half a minute of tries, after which an image that does not
@@ -97,7 +98,7 @@ fn end(
     }
     for (slot, tasks) in slots {
         if let Some(why) = failed(pass, tasks, policy) {
-            return Some((JobState::Failed, format!("slot {} {why}", explain::slot_name(pass.store, *slot))));
+            return Some((JobState::Failed, format!("slot {} {why}", words::slot_name(pass.store, *slot))));
         }
     }
     if pass.now >= status.deadline && !planted::is(Bug::JobDeadlineIgnored) {
@@ -114,16 +115,16 @@ fn end(
 fn failed(pass: &Pass<'_>, tasks: &SlotTasks<'_>, policy: &JobPolicy) -> Option<String> {
     let newest = tasks.newest.filter(|_| !completed(tasks))?;
     if newest.desired == DesiredState::Running && newest.observed.state == TaskState::Failed {
-        return Some(format!("failed{}", explain::with_cause(newest)));
+        return Some(format!("failed{}", words::with_cause(newest)));
     }
     if newest.observed.state == TaskState::Rejected && restart::failures(newest) >= MAX_REJECTIONS {
-        let times = explain::times(restart::failures(newest));
-        return Some(format!("was refused {times} in a row{}", explain::with_cause(newest)));
+        let times = words::times(restart::failures(newest));
+        return Some(format!("was refused {times} in a row{}", words::with_cause(newest)));
     }
     let lost = newest.observed.state == TaskState::Lost || is_on_lost_node(pass.store, newest);
     let asked = newest.desired == DesiredState::Running || newest.observed.state == TaskState::Lost;
     if lost && asked && policy.on_lost == OnLost::Fail {
-        let node = newest.node.map(|node| explain::node_name(pass.store, node)).unwrap_or_default();
+        let node = newest.node.map(|node| words::node_name(pass.store, node)).unwrap_or_default();
         return Some(format!("was on node {node}, which is lost"));
     }
     None

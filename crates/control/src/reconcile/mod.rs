@@ -15,8 +15,12 @@ use model::{
     service::{Mode, Service, Slot},
 };
 
-use crate::{pass::Pass, reap, stack, unready, update};
-use slot::SlotTasks;
+use crate::{
+    pass::Pass,
+    reap,
+    slots::{self, wanted, wants},
+    stack, unready, update,
+};
 
 /// Looks at a whole service. `resume` is the replica to begin with; returns where to go on when the plan is full.
 pub(crate) fn service(pass: &mut Pass<'_>, id: ServiceId, resume: u32) -> Option<u32> {
@@ -54,7 +58,7 @@ pub(crate) fn service(pass: &mut Pass<'_>, id: ServiceId, resume: u32) -> Option
         moves |= fill::slot(pass, service, slot);
     }
     moves |= unready::restart(pass, service);
-    if !moves && !update::is_under_way(service) {
+    if !moves && !slots::is_under_way(service) {
         pass.soft.moving.remove(&id);
         return None;
     }
@@ -91,37 +95,4 @@ fn slots(pass: &Pass<'_>, service: &Service, resume: u32) -> Vec<Slot> {
     }
     slots.extend(wanted(pass, service, resume));
     slots
-}
-
-/// The wanted slots, in order.
-pub(crate) fn wanted(pass: &Pass<'_>, service: &Service, resume: u32) -> Vec<Slot> {
-    match service.spec.mode {
-        Mode::Replicated(_) => {
-            service.slots().filter(|number| *number >= resume).map(Slot::Replica).collect()
-        }
-        Mode::Global => {
-            let nodes = pass.store.nodes().map(|node| Slot::Node(node.id));
-            nodes.filter(|slot| wants(pass, service, *slot)).collect()
-        }
-    }
-}
-
-/// Whether the service should have this slot.
-pub(crate) fn wants(pass: &Pass<'_>, service: &Service, slot: Slot) -> bool {
-    if slot == Slot::HOOK {
-        return update::hook::is_wanted(service);
-    }
-    match (service.spec.mode, slot) {
-        (Mode::Replicated(_), Slot::Replica(number)) => service.rank(number).is_some(),
-        (Mode::Global, Slot::Node(id)) => pass.store.node(id).is_some_and(|node| {
-            let has_task = || pass.store.tasks_of_slot(service.id, slot).any(|task| task.is_active());
-            global::wants(&service.spec.template, node, has_task())
-        }),
-        (Mode::Replicated(_), Slot::Node(_)) | (Mode::Global, Slot::Replica(_)) => false,
-    }
-}
-
-/// Reads a slot of a service.
-pub(crate) fn read<'a>(pass: &Pass<'a>, service: &Service, slot: Slot) -> SlotTasks<'a> {
-    SlotTasks::read(pass.store, service.id, slot)
 }

@@ -15,6 +15,7 @@ pub(crate) mod counts;
 pub(crate) mod filter;
 pub(crate) mod load;
 pub(crate) mod nodes;
+pub(crate) mod view;
 
 use std::{borrow::Cow, collections::BTreeMap};
 

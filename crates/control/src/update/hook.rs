@@ -14,9 +14,9 @@ use planted::Bug;
 
 use super::cursor::{self, Next};
 use crate::{
-    explain::{node_name, with_cause},
     pass::{Fill, Key, Pass},
     reconcile::slot::is_on_lost_node,
+    words::{node_name, with_cause},
 };
 
 /// The next step of a rollout whose hook has not succeeded yet; `None` when there is no such hook.
@@ -104,12 +104,4 @@ fn state(pass: &Pass<'_>, task: Option<&Task>) -> String {
         Some(task) => format!(": it is {}{}", task.observed.state, with_cause(task)),
         None => String::new(),
     }
-}
-
-/// Clears the slot of a rollout that has no use for it any more; one that is paused lets it end.
-pub(crate) fn is_wanted(service: &Service) -> bool {
-    service.rollout.as_ref().is_some_and(|rollout| {
-        let held = rollout.state == RolloutState::Paused && rollout.hook.is_some();
-        rollout.awaited_hook().is_some() || held
-    })
 }

@@ -19,10 +19,10 @@
 //!
 //! `auto` promises what stop-first does, and keeps what start-first does wherever there is room.
 //!
-//! A rollout with canaries sees the first slots only ([`keeps_its_own`](reconcile::fill::keeps_its_own)): to the others it is
+//! A rollout with canaries sees the first slots only ([`keeps_its_own`](slots::keeps_its_own)): to the others it is
 //! as if it were paused, and its end is the beginning of the wait for its promotion.
 //!
-//! To a slot on a frozen node ([`frozen`](reconcile::fill::frozen)) a rollout is paused as well. It waits for the last one, and that time
+//! To a slot on a frozen node ([`frozen`](slots::frozen)) a rollout is paused as well. It waits for the last one, and that time
 //! does not count.
 //!
 //! While the pre-deploy hook has not succeeded, a rollout is paused to every slot.
@@ -47,23 +47,18 @@ use planted::Bug;
 use crate::{
     enforce,
     pass::{Fill, Key, Pass},
-    reconcile::{self, slot::is_on_lost_node},
+    reconcile::{global, slot::is_on_lost_node},
     scheduler::filter::candidates,
+    slots::{self, is_under_way},
     standby,
 };
 use cursor::Next;
 pub(crate) use fetch::waits_for as fetches;
-pub use fetch::{Fetch, Fetches};
 use standing::Standing;
-
-/// Whether the stored cursor stands in the middle of a rollout.
-pub(crate) fn is_under_way(service: &Service) -> bool {
-    service.is_rolling()
-}
 
 /// Takes the next step of a service: at most one change of the cursor, or as many replacements as the budget allows.
 pub(crate) fn advance(pass: &mut Pass<'_>, service: &Service) {
-    let slots = reconcile::wanted(pass, service, 0);
+    let slots = slots::wanted(pass, service, 0);
     let mut standings: Vec<Standing<'_>> =
         slots.into_iter().map(|slot| Standing::judge(pass, service, slot)).collect();
     fetch::judge(pass, service, &mut standings);
@@ -207,7 +202,7 @@ fn spend(pass: &mut Pass<'_>, service: &Service, standings: &[Standing<'_>], del
 
 fn replace(pass: &mut Pass<'_>, service: &Service, standing: &Standing<'_>, start_first: bool) {
     let slot = standing.slot;
-    let version = reconcile::fill::version_for(pass, service, slot, standing.newest);
+    let version = slots::version_for(pass, service, slot, standing.newest);
     let fill = |alongside| Fill { service, slot, version, previous: standing.newest, alongside };
     let Some(old) = standing.goes else {
         // The slot is kept by a task that ended for good: nothing to stop.
@@ -237,10 +232,9 @@ fn replaced_reason(service: &Service, old: &Task) -> String {
 /// Whether a global slot's node takes a new task: on a paused node the old one simply goes on.
 fn takes_new(pass: &Pass<'_>, service: &Service, slot: Slot) -> bool {
     match (service.spec.mode, slot) {
-        (Mode::Global, Slot::Node(id)) => pass
-            .store
-            .node(id)
-            .is_some_and(|node| reconcile::global::wants(&service.spec.template, node, false)),
+        (Mode::Global, Slot::Node(id)) => {
+            pass.store.node(id).is_some_and(|node| global::wants(&service.spec.template, node, false))
+        }
         _ => true,
     }
 }

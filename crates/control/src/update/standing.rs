@@ -8,16 +8,14 @@ use model::{
 
 use planted::Bug;
 
-use super::{is_same, is_under_way, takes_new};
+use super::{is_same, takes_new};
 use crate::{
-    enforce, explain,
+    enforce,
     pass::Pass,
-    reconcile::{
-        self,
-        fill::{frozen, is_outdated, keeps_its_own, wants_to_move},
-        slot::{SlotTasks, is_healthy, is_on_lost_node, node_of},
-    },
+    reconcile::slot::{SlotTasks, is_healthy, is_on_lost_node, node_of},
     restart,
+    slots::{self, frozen, is_outdated, is_under_way, keeps_its_own, wants_to_move},
+    words,
 };
 
 /// Restarts that are stumbles, each with a time of its own to become healthy; beyond it the time counts from the start,
@@ -75,7 +73,7 @@ pub(super) struct Standing<'a> {
 impl<'a> Standing<'a> {
     pub(super) fn judge(pass: &Pass<'a>, service: &Service, slot: Slot) -> Self {
         let acted = pass.has_acted(service.id, slot);
-        let tasks = reconcile::read(pass, service, slot);
+        let tasks = slots::read(pass, service, slot);
         let (goes, stays): (Vec<&Task>, Vec<&Task>) =
             tasks.active.iter().copied().partition(|task| wants_to_move(pass, service, task));
         let (stays, mut surplus) = best(pass, stays);
@@ -125,7 +123,7 @@ impl<'a> Standing<'a> {
             let stuck = tasks.stopping.filter(|task| task.observed.state == TaskState::Stopping);
             if let Some(task) = stuck.filter(|_| tasks.active.is_empty()) {
                 self.expect_by(pass, task.since + policy.progress_deadline);
-                let slot = explain::slot_name(pass.store, self.slot);
+                let slot = words::slot_name(pass.store, self.slot);
                 self.failure =
                     self.overdue.then(|| format!("the old container of slot {slot} does not stop"));
             }
@@ -186,7 +184,7 @@ impl<'a> Standing<'a> {
     }
 
     fn place(&self, pass: &Pass<'_>, task: &Task) -> String {
-        let slot = explain::slot_name(pass.store, self.slot);
+        let slot = words::slot_name(pass.store, self.slot);
         match node_of(pass.store, task) {
             Some(node) => format!("slot {slot} on {}", node.facts.hostname),
             None => format!("slot {slot}"),
@@ -215,10 +213,10 @@ impl<'a> Standing<'a> {
 
     fn failure_of(&self, pass: &Pass<'_>, service: &Service, task: &Task) -> Option<String> {
         let place = || self.place(pass, task);
-        let message = explain::with_cause(task);
+        let message = words::with_cause(task);
         let rejections = restart::failures(task);
         if rejections >= MAX_REJECTIONS {
-            return Some(format!("{} was rejected {}{message}", place(), explain::times(rejections)));
+            return Some(format!("{} was rejected {}{message}", place(), words::times(rejections)));
         }
         if let Some(early) = self.early_end(pass, service, task) {
             return Some(early);

@@ -1,0 +1,98 @@
+//! What the leader knows of the images that nodes fetch ahead of a rollout; see `update/fetch.rs`.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use model::{
+    id::{NodeId, ServiceId},
+    service::{Service, TemplateVersion},
+    time::ClusterTime,
+};
+use store::Store;
+
+use crate::slots::is_under_way;
+
+/// One image on one node, for one start of one rollout.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Fetch {
+    /// Whose image.
+    pub service: ServiceId,
+    /// Which.
+    pub template: TemplateVersion,
+    /// When the rollout began or was last resumed: what was refused before is tried again.
+    pub begun: ClusterTime,
+    /// Where.
+    pub node: NodeId,
+}
+
+/// What is wanted and what is known of it.
+#[derive(Debug, Default)]
+pub struct Fetches {
+    /// Somebody carries fetches out; otherwise nothing waits for them.
+    pub(crate) on: bool,
+    /// Each with when it was first wanted.
+    pub(crate) wanted: BTreeMap<Fetch, ClusterTime>,
+    /// Why the last try failed, of those that are tried again.
+    pub(crate) delayed: BTreeMap<Fetch, String>,
+    /// It is there, or why it never will be.
+    pub(crate) known: BTreeMap<Fetch, Result<(), String>>,
+}
+
+impl Fetches {
+    /// Fetches that are carried out.
+    pub fn carried_out() -> Self {
+        Self { on: true, ..Self::default() }
+    }
+
+    /// What is wanted and not settled, of rollouts that are under way.
+    pub fn open(&mut self, store: &Store) -> Vec<Fetch> {
+        self.wanted.retain(|fetch, _| {
+            let rollout = store.service(fetch.service).filter(|service| is_under_way(service));
+            let rollout = rollout.and_then(|service| service.rollout.as_ref());
+            rollout.is_some_and(|rollout| (rollout.target, rollout.begun()) == (fetch.template, fetch.begun))
+        });
+        self.known.retain(|fetch, _| self.wanted.contains_key(fetch));
+        self.delayed.retain(|fetch, _| self.wanted.contains_key(fetch));
+        self.wanted.keys().filter(|fetch| !self.known.contains_key(fetch)).copied().collect()
+    }
+
+    /// Notes what became of one; to be followed by a look at its service.
+    pub fn settled(&mut self, fetch: Fetch, outcome: Result<(), String>) {
+        if self.wanted.contains_key(&fetch) {
+            self.known.insert(fetch, outcome);
+        }
+    }
+
+    /// Notes why one takes longer; to be followed by a look at its service.
+    pub fn delayed(&mut self, fetch: Fetch, why: String) {
+        if self.wanted.contains_key(&fetch) {
+            self.delayed.insert(fetch, why);
+        }
+    }
+
+    /// Whether a node has fetched the image of a rollout's target.
+    pub(crate) fn has(&self, service: &Service, node: NodeId) -> bool {
+        let Some(rollout) = &service.rollout else { return false };
+        let fetch = Fetch { service: service.id, template: rollout.target, begun: rollout.begun(), node };
+        self.known.get(&fetch).is_some_and(Result::is_ok)
+    }
+
+    /// Why an image did not come to a node; `None`: it has, or may still.
+    pub(crate) fn refusal(&self, fetch: &Fetch, patience: Duration, now: ClusterTime) -> Option<String> {
+        if let Some(outcome) = self.known.get(fetch) {
+            return outcome.as_ref().err().cloned();
+        }
+        let since = self.wanted.get(fetch).filter(|since| **since + patience <= now);
+        let why = || self.delayed.get(fetch).map_or("it has not said why", |why| why);
+        since.map(|_| format!("not within {} s: {}", patience.as_secs(), why()))
+    }
+
+    pub(crate) fn want(&mut self, service: ServiceId, fetches: &BTreeSet<Fetch>, now: ClusterTime) {
+        self.wanted.retain(|fetch, _| fetch.service != service || fetches.contains(fetch));
+        for fetch in fetches {
+            self.wanted.entry(*fetch).or_insert(now);
+        }
+    }
+}

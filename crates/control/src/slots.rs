@@ -1,0 +1,140 @@
+//! What is asked of a slot by all who decide about it: whether the service wants it, which version
+//! is for it, and whether a rollout leaves it alone.
+
+use model::{
+    id::NodeId,
+    service::{Mode, Rollout, RolloutState, Service, Share, Slot, TemplateVersion},
+    task::Task,
+    time::ClusterTime,
+};
+use planted::Bug;
+
+use crate::{
+    enforce,
+    pass::Pass,
+    reconcile::{global, slot::SlotTasks},
+};
+
+/// The wanted slots, in order.
+pub(crate) fn wanted(pass: &Pass<'_>, service: &Service, resume: u32) -> Vec<Slot> {
+    match service.spec.mode {
+        Mode::Replicated(_) => {
+            service.slots().filter(|number| *number >= resume).map(Slot::Replica).collect()
+        }
+        Mode::Global => {
+            let nodes = pass.store.nodes().map(|node| Slot::Node(node.id));
+            nodes.filter(|slot| wants(pass, service, *slot)).collect()
+        }
+    }
+}
+
+/// Whether the service should have this slot.
+pub(crate) fn wants(pass: &Pass<'_>, service: &Service, slot: Slot) -> bool {
+    if slot == Slot::HOOK {
+        return wants_hook(service);
+    }
+    match (service.spec.mode, slot) {
+        (Mode::Replicated(_), Slot::Replica(number)) => service.rank(number).is_some(),
+        (Mode::Global, Slot::Node(id)) => pass.store.node(id).is_some_and(|node| {
+            let has_task = || pass.store.tasks_of_slot(service.id, slot).any(|task| task.is_active());
+            global::wants(&service.spec.template, node, has_task())
+        }),
+        (Mode::Replicated(_), Slot::Node(_)) | (Mode::Global, Slot::Replica(_)) => false,
+    }
+}
+
+/// Reads a slot of a service.
+pub(crate) fn read<'a>(pass: &Pass<'a>, service: &Service, slot: Slot) -> SlotTasks<'a> {
+    SlotTasks::read(pass.store, service.id, slot)
+}
+
+/// Whether a task should be replaced when the budget allows it.
+pub(crate) fn wants_to_move(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
+    task.moves || is_outdated(pass, service, task) || enforce::must_leave(pass.store, service, task).is_some()
+}
+
+/// Whether a task carries another template than its slot should. While a rollout is paused, or waits for its canaries, the
+/// slots that it does not touch keep their own.
+pub(crate) fn is_outdated(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
+    !pass.store.is_current(task) && !keeps_its_own(pass, service, task.slot)
+}
+
+/// Whether the newest template is none of this slot's business now.
+pub(crate) fn keeps_its_own(pass: &Pass<'_>, service: &Service, slot: Slot) -> bool {
+    let paused = service.rollout.as_ref().is_some_and(|rollout| rollout.state == RolloutState::Paused);
+    let awaits_hook = service.rollout.as_ref().is_some_and(|rollout| rollout.awaited_hook().is_some());
+    paused || awaits_hook || awaits_canaries(pass, service, slot) || frozen(pass, service, slot).is_some()
+}
+
+fn awaits_canaries(pass: &Pass<'_>, service: &Service, slot: Slot) -> bool {
+    let rollout = service.rollout.as_ref().filter(|rollout| rollout.state.is_under_way());
+    match rollout.and_then(Rollout::holding) {
+        Some(policy) if !planted::is(Bug::CanariesNotAwaited) => {
+            !is_canary(pass, service, policy.replicas, slot)
+        }
+        _ => false,
+    }
+}
+
+/// Until when a freeze holds a slot back: its task is on a node that is left alone, and the rollout is not one that goes on all the same.
+/// A slot without a task is nobody's beam time, one whose move has begun ends it, and one that waits for the canaries waits for them.
+pub(crate) fn frozen(pass: &Pass<'_>, service: &Service, slot: Slot) -> Option<ClusterTime> {
+    let rollout = service.rollout.as_ref().filter(|rollout| rollout.state.is_under_way())?;
+    if rollout.despite_freeze.is_some() || pass.store.freezes().is_empty() || planted::is(Bug::FreezeIgnored)
+    {
+        return None;
+    }
+    let tasks = || pass.store.tasks_of_slot(service.id, slot).filter(|task| task.is_active());
+    if tasks().any(|task| task.template == service.template) || awaits_canaries(pass, service, slot) {
+        return None;
+    }
+    let nodes = tasks().filter_map(|task| task.node);
+    nodes.filter_map(|node| pass.store.freeze_of(node, pass.now)).map(|(_, until)| until).max()
+}
+
+/// Whether a slot is among the first of its service: the lowest replicas, or the first nodes that take a task. A rule without
+/// memory, so that every leader means the same ones, and a lost canary comes back as one.
+fn is_canary(pass: &Pass<'_>, service: &Service, share: Share, slot: Slot) -> bool {
+    match (service.spec.mode, slot) {
+        (Mode::Replicated(replicas), Slot::Replica(number)) => {
+            service.rank(number).is_some_and(|rank| rank < share.some_of(replicas))
+        }
+        (Mode::Global, Slot::Node(_)) => {
+            let template = &service.spec.template;
+            let takes = pass.store.nodes().filter(|node| global::wants(template, node, false));
+            let nodes: Vec<NodeId> = takes.map(|node| node.id).collect();
+            let some = share.some_of(u32::try_from(nodes.len()).unwrap_or(u32::MAX));
+            nodes.into_iter().take(some as usize).any(|node| Slot::Node(node) == slot)
+        }
+        (Mode::Replicated(_) | Mode::Global, _) => false,
+    }
+}
+
+/// The template for a new task of the slot: the newest one, but nothing new is started where a rollout is held.
+pub(crate) fn version_for(
+    pass: &Pass<'_>,
+    service: &Service,
+    slot: Slot,
+    previous: Option<&Task>,
+) -> TemplateVersion {
+    let kept = |version: &TemplateVersion| service.templates.contains_key(version);
+    let own = previous.map(|task| task.template);
+    let from = service.rollout.as_ref().and_then(|rollout| rollout.from);
+    match keeps_its_own(pass, service, slot) {
+        true => own.or(from).filter(kept).unwrap_or(service.template),
+        false => service.template,
+    }
+}
+
+/// Whether the stored cursor stands in the middle of a rollout.
+pub(crate) fn is_under_way(service: &Service) -> bool {
+    service.is_rolling()
+}
+
+/// Whether the rollout has a use for its hook's slot; one that is paused lets the hook end.
+fn wants_hook(service: &Service) -> bool {
+    service.rollout.as_ref().is_some_and(|rollout| {
+        let held = rollout.state == RolloutState::Paused && rollout.hook.is_some();
+        rollout.awaited_hook().is_some() || held
+    })
+}
