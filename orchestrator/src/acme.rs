@@ -21,7 +21,7 @@ use tokio::{
     time::timeout,
 };
 
-use crate::core_loop::Input;
+use crate::inputs::Input;
 
 /// All of an order. Authorities look several times, some with long pauses.
 const LIMIT: Duration = Duration::from_secs(300);

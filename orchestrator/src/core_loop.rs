@@ -4,9 +4,9 @@
 //! nodes; it only knows where an action goes.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap},
+    collections::{BTreeSet, HashMap},
     sync::Arc,
-    time::{Duration, SystemTime, UNIX_EPOCH},
+    time::Duration,
 };
 
 use arc_swap::ArcSwap;
@@ -21,12 +21,11 @@ use model::{
     request::{ApiError, ErrorCode, ReenrolRequest, Reply, Request, Response, Successor},
     sealed::Clear,
     session::ManagerMessage,
-    time::{Instant, Now, WallTime},
 };
 use pki::{ClusterCa, DeployToken, Subject};
 use tokio::{
     net::TcpStream,
-    sync::{mpsc, oneshot, watch},
+    sync::{mpsc, watch},
     time::timeout,
 };
 use tokio_util::task::AbortOnDropHandle;
@@ -35,12 +34,13 @@ use crate::{
     acme::Orders,
     api::control::exec::{Attended, attend},
     backup, edge,
-    inputs::{Class, Inputs, Queues},
+    inputs::{Class, Input, Inputs, Queues, ReplySink},
     issuers,
     keyring::KeyFile,
     login,
     peers::Peers,
     reach, registry,
+    shared::{AuthorityNews, Shared, Standing, now},
     storage::{Storage, Written},
     streams::Execs,
 };
@@ -55,96 +55,6 @@ const CALL_LIFE: Duration = Duration::from_secs(600);
 /// Serial numbers of certificates that managers sign for themselves, drawn: far above those that the log counts, and above those of
 /// `init` and `recover`.
 const OWN_SERIALS: u64 = (1 << 62) + (1 << 61);
-
-/// Where a request's answers go.
-pub type ReplySink = mpsc::Sender<Result<Reply, ApiError>>;
-
-/// What reaches the loop.
-pub enum Input {
-    /// For the core as it is.
-    Core(Event),
-    /// A client's request: an [`Event::Request`], and where its answers go.
-    Request {
-        /// Always an [`Event::Request`].
-        event: Event,
-        /// For its answers.
-        sink: ReplySink,
-        /// What proves an [`Identity::Bearer`]; the core never sees it.
-        token: Option<Arc<DeployToken>>,
-        /// The manager that speaks for the caller and shows no certificate of the caller's.
-        unshown: Option<MemberId>,
-    },
-    /// An agent connected.
-    AgentOpened {
-        /// The connection.
-        connection: u64,
-        /// From its certificate.
-        identity: Identity,
-        /// Where its messages go.
-        sink: mpsc::Sender<ManagerMessage>,
-    },
-    /// A certificate that this manager signs by itself: for itself, because its own has run out and nobody lets it in to ask; or for root on
-    /// this machine, whom the leader would not know otherwise.
-    OwnCertificate {
-        /// Which manager this is.
-        member: MemberId,
-        /// For whom.
-        identity: Identity,
-        /// The certificate request, PEM.
-        csr: String,
-        /// Where the certificate, PEM, goes.
-        answer: oneshot::Sender<Result<String, ApiError>>,
-    },
-    /// Whether all managers are upgraded.
-    RunsOneVersion {
-        /// Where the answer goes.
-        answer: oneshot::Sender<bool>,
-    },
-    /// The newest value of a secret, for the receiver of an alert.
-    OpenSecret {
-        /// Which.
-        name: String,
-        /// Where the value goes, or why there is none.
-        answer: oneshot::Sender<Result<Clear, String>>,
-    },
-    /// From the log's thread.
-    Written(Written),
-    /// Hand over the lead if there is any, then end.
-    Stop,
-}
-
-/// What the rest of the daemon may know at any time.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Standing {
-    /// This manager leads.
-    pub is_leader: bool,
-    /// The term.
-    pub term: u64,
-    /// Who leads.
-    pub leader: Option<MemberId>,
-    /// Where the other managers are.
-    pub addresses: BTreeMap<MemberId, String>,
-}
-
-/// What the loop shares with the sockets.
-#[derive(Clone)]
-pub struct Shared {
-    /// The newest standing, and its changes.
-    pub standing: watch::Receiver<Standing>,
-    /// Identities that are refused.
-    pub revoked: Arc<ArcSwap<BTreeSet<Identity>>>,
-    /// What the authority is, and its changes; `None` before the state says it.
-    pub authority: watch::Receiver<Option<AuthorityNews>>,
-}
-
-/// What the state says of the authority.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct AuthorityNews {
-    /// Whom to trust, and what to present beside the own certificate, PEM.
-    pub bundle: String,
-    /// This manager's certificate is of an authority that is being replaced.
-    pub renew: bool,
-}
 
 /// Cuts the connections of these identities.
 pub type Cutter = Box<dyn Fn(&[Identity]) + Send>;
@@ -211,15 +121,6 @@ pub struct Parts {
     pub execs: Execs,
     /// The origin of the core's monotonic clock.
     pub origin: std::time::Instant,
-}
-
-/// Both clocks, read once.
-pub fn now(origin: std::time::Instant) -> Now {
-    let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Now {
-        mono: Instant(u64::try_from(origin.elapsed().as_nanos()).unwrap_or(u64::MAX)),
-        wall: WallTime(u64::try_from(wall.as_micros()).unwrap_or(u64::MAX)),
-    }
 }
 
 impl CoreLoop {

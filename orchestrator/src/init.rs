@@ -22,10 +22,11 @@ use seal::{DataKey, Keyring};
 use crate::{
     config::listen_for,
     context::AdminContext,
-    core_loop::{CERTIFICATE_LIFE, now},
+    core_loop::CERTIFICATE_LIFE,
     dir::{DataDir, Identity as MemberIdentity, Pems},
     entropy,
     keyring::{self, Found},
+    shared::now,
     storage::{self, WriteNow},
 };
 

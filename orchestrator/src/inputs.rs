@@ -1,10 +1,20 @@
 //! What waits for the core, in four classes with a queue and a share of each turn of their own: a flood of one class fills its own
 //! queue and makes its own senders wait, and neither a heartbeat nor another class waits behind it.
 
-use model::identity::Identity;
-use tokio::sync::mpsc;
+use std::sync::Arc;
 
-use crate::core_loop::Input;
+use manager_core::Event;
+use model::{
+    id::MemberId,
+    identity::Identity,
+    request::{ApiError, Reply},
+    sealed::Clear,
+    session::ManagerMessage,
+};
+use pki::DeployToken;
+use tokio::sync::{mpsc, oneshot};
+
+use crate::storage::Written;
 
 /// Inputs of one class that may wait; more make their senders wait.
 const QUEUE: usize = 4_096;
@@ -95,6 +105,63 @@ impl Queues {
         }
         inputs
     }
+}
+
+/// Where a request's answers go.
+pub type ReplySink = mpsc::Sender<Result<Reply, ApiError>>;
+
+/// What reaches the loop.
+pub enum Input {
+    /// For the core as it is.
+    Core(Event),
+    /// A client's request: an [`Event::Request`], and where its answers go.
+    Request {
+        /// Always an [`Event::Request`].
+        event: Event,
+        /// For its answers.
+        sink: ReplySink,
+        /// What proves an [`Identity::Bearer`]; the core never sees it.
+        token: Option<Arc<DeployToken>>,
+        /// The manager that speaks for the caller and shows no certificate of the caller's.
+        unshown: Option<MemberId>,
+    },
+    /// An agent connected.
+    AgentOpened {
+        /// The connection.
+        connection: u64,
+        /// From its certificate.
+        identity: Identity,
+        /// Where its messages go.
+        sink: mpsc::Sender<ManagerMessage>,
+    },
+    /// A certificate that this manager signs by itself: for itself, because its own has run out and nobody lets it in to ask; or for root on
+    /// this machine, whom the leader would not know otherwise.
+    OwnCertificate {
+        /// Which manager this is.
+        member: MemberId,
+        /// For whom.
+        identity: Identity,
+        /// The certificate request, PEM.
+        csr: String,
+        /// Where the certificate, PEM, goes.
+        answer: oneshot::Sender<Result<String, ApiError>>,
+    },
+    /// Whether all managers are upgraded.
+    RunsOneVersion {
+        /// Where the answer goes.
+        answer: oneshot::Sender<bool>,
+    },
+    /// The newest value of a secret, for the receiver of an alert.
+    OpenSecret {
+        /// Which.
+        name: String,
+        /// Where the value goes, or why there is none.
+        answer: oneshot::Sender<Result<Clear, String>>,
+    },
+    /// From the log's thread.
+    Written(Written),
+    /// Hand over the lead if there is any, then end.
+    Stop,
 }
 
 #[cfg(test)]

@@ -2,9 +2,10 @@
 //!
 //! The deciding is `manager-core`'s; this program waits, feeds it and carries out what it says.
 //! Reading order: [`args`], [`run`], [`renewal`], [`replace`], [`keyring`], [`unlock`],
-//! [`core_loop`], [`storage`], [`api`], [`peers`], [`streams`], [`registry`], [`mod@backup`]; then the one-time
-//! commands [`init`], [`join`], [`reach`], [`recover`],
-//! [`restore`], [`membership`].
+//! [`inputs`], [`shared`], [`core_loop`], [`storage`], [`api`], [`peers`], [`streams`], [`registry`],
+//! [`mod@backup`]; for what is no gRPC [`router`], [`mod@http`], [`rest`], [`docker`], [`overview`],
+//! [`metrics`]; then the one-time commands [`init`], [`join`], [`reach`], [`recover`], [`restore`],
+//! [`membership`].
 
 mod acme;
 mod alerts;
@@ -27,6 +28,8 @@ mod join;
 mod keyring;
 mod login;
 mod membership;
+mod metrics;
+mod overview;
 mod peers;
 mod reach;
 mod recover;
@@ -36,7 +39,9 @@ mod renewal;
 mod replace;
 mod rest;
 mod restore;
+mod router;
 mod run;
+mod shared;
 mod storage;
 mod streams;
 mod ui;

@@ -15,7 +15,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::{Code, Status};
 
-use crate::{api::MAX_MESSAGE, core_loop::Input};
+use crate::{inputs::Input, shared::MAX_MESSAGE};
 
 /// Frames that wait for a member: Raft repairs what is dropped beyond. With at most 256 KiB a frame it bounds the memory
 /// that a stuck member costs to 64 MiB.

@@ -17,9 +17,11 @@ use rpc::tls::with_port;
 use seal::Keyring;
 
 use crate::{
-    core_loop::{CERTIFICATE_LIFE, now},
+    core_loop::CERTIFICATE_LIFE,
     dir::{DataDir, Identity as MemberIdentity},
-    entropy, storage, unlock,
+    entropy,
+    shared::now,
+    storage, unlock,
 };
 
 /// Serial numbers of certificates made here: far above those that the log counts, apart from those of init.

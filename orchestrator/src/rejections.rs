@@ -26,7 +26,7 @@ use tokio::{
 };
 use tonic::Status;
 
-use crate::{client, core_loop::Shared};
+use crate::{client, shared::Shared};
 
 /// Between records of the same.
 const AGAIN: Duration = Duration::from_secs(3_600);

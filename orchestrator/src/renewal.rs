@@ -23,8 +23,9 @@ use tokio::sync::{mpsc, oneshot};
 
 use crate::{
     client,
-    core_loop::{AuthorityNews, Input, Shared, now},
     dir::{DataDir, Pems},
+    inputs::Input,
+    shared::{AuthorityNews, Shared, now},
 };
 
 /// How often the certificate's age is looked at: a suspended machine, or a clock that is set, is noticed after so long.

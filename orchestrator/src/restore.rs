@@ -18,11 +18,11 @@ use tokio::time::timeout;
 use zeroize::Zeroizing;
 
 use crate::{
-    core_loop::now,
     dir::{DataDir, Identity, Pems, write_durably},
     entropy,
     keyring::{self, Found},
     recover::certify,
+    shared::now,
     storage, unlock,
 };
 

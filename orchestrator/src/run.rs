@@ -31,19 +31,19 @@ use tonic::service::Routes;
 use crate::{
     alerts,
     api::{
-        Context, MAX_CALL, MAX_MESSAGE, agents::Agents, control::Control, forward::Forwarder,
-        peers::Peers as PeersApi,
+        Context, MAX_CALL, agents::Agents, control::Control, forward::Forwarder, peers::Peers as PeersApi,
     },
     backup::schedule::{self, Schedule},
     config::{FileConfig, listen_for},
-    core_loop::{CoreLoop, Cutter, Ended, Input, Parts, Shared, now},
+    core_loop::{CoreLoop, Cutter, Ended, Parts},
     dir::{DataDir, Identity, Seed},
-    docker, entropy, http,
-    inputs::{Class, Inputs},
+    docker, entropy,
+    inputs::{Class, Input, Inputs},
     peers::Peers,
     rejections::{self, Rejections},
     renewal::Renewal,
-    replace,
+    replace, router,
+    shared::{MAX_MESSAGE, Shared, now},
     storage::{self, Storage, Written},
     streams::{Execs, LogStreams, Streams},
     unlock,
@@ -252,7 +252,7 @@ async fn serve(
         };
     }
     if let Some(listener) = metrics {
-        let scraped = http::serve_metrics(listener, control.clone(), stop.clone());
+        let scraped = router::serve_metrics(listener, control.clone(), stop.clone());
         tokio::spawn(async move {
             if let Err(error) = scraped.await {
                 tracing::error!(%error, "metrics are not answered any more");
@@ -270,7 +270,7 @@ async fn serve(
         .accept_http1(true)
         .http2_keepalive_interval(Some(PING_INTERVAL))
         .http2_keepalive_timeout(Some(PING_TIMEOUT))
-        .add_routes(http::beside(grpc, control))
+        .add_routes(router::beside(grpc, control))
         .serve_with_incoming_shutdown(incoming, stop.cancelled_owned())
         .await;
     drop((telling, backing_up));
@@ -291,7 +291,7 @@ fn serve_local(
         let grpc = ControlServer::from_arc(control.clone())
             .max_decoding_message_size(MAX_MESSAGE)
             .max_encoding_message_size(MAX_MESSAGE);
-        let routes = http::beside(Routes::new(grpc), control);
+        let routes = router::beside(Routes::new(grpc), control);
         let server = tonic::transport::Server::builder().accept_http1(true).add_routes(routes);
         let served = match incoming {
             Ok(incoming) => {

@@ -25,7 +25,12 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use crate::{api::control::Control, core_loop::Input, http::Caller, inputs::Class, rest::overview};
+use crate::{
+    api::control::Control,
+    http::Caller,
+    inputs::{Class, Input},
+    overview,
+};
 use message::Message;
 use news::Well;
 

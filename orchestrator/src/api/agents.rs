@@ -28,7 +28,10 @@ use tokio_util::io::ReaderStream;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::Context;
-use crate::{core_loop::Input, inputs::Class, streams::ExecSide};
+use crate::{
+    inputs::{Class, Input},
+    streams::ExecSide,
+};
 
 /// Messages that wait for a slow agent; an agent behind by more is cut and comes back afresh. A set of the largest
 /// declarations, a thousand tasks of it, still fits.

@@ -41,8 +41,8 @@ use super::{
     forward::Forwarder,
 };
 use crate::{
-    core_loop::{Input, Standing, now},
-    inputs::Class,
+    inputs::{Class, Input},
+    shared::{Standing, now},
 };
 
 /// How long a caller waits who does not say.

@@ -10,7 +10,7 @@ use proto::v1::control_client::ControlClient;
 use rpc::tls::{ClientTls, channel};
 use tonic::transport::Channel;
 
-use super::MAX_MESSAGE;
+use crate::shared::MAX_MESSAGE;
 
 /// Channels to the other managers' control service, opened when first needed.
 #[derive(Clone)]

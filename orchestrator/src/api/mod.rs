@@ -8,7 +8,9 @@ pub mod bearer;
 pub mod bounds;
 pub mod control;
 pub mod forward;
+pub mod metrics;
 pub mod peers;
+pub mod rounds;
 pub mod weights;
 
 use std::{
@@ -30,18 +32,15 @@ use tonic::{Request, Status};
 
 use self::{bounds::Bounds, weights::Weights};
 use crate::{
-    backup::schedule::Newest,
-    core_loop::Shared,
-    http::metrics::Metrics,
+    api::{
+        metrics::{Metrics, Newest},
+        rounds::Rounds,
+    },
     inputs::Inputs,
     rejections::Refused,
-    rest::rounds::Rounds,
+    shared::Shared,
     streams::{Execs, LogStreams},
 };
-
-/// The largest message on any service. Lists and full assignment sets are the large ones; a bound against exhaustion,
-/// not a target.
-pub const MAX_MESSAGE: usize = 32 << 20;
 
 /// Calls that wait at a time because their addresses failed; each costs its message.
 const WAITING: usize = 64;

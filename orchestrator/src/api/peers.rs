@@ -6,7 +6,7 @@ use proto::v1::{PeerDone, PeerFrame, peers_server};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::Context;
-use crate::{core_loop::Input, inputs::Class};
+use crate::inputs::{Class, Input};
 
 /// The service.
 pub struct Peers {

@@ -13,7 +13,7 @@ use manager_core::Backup;
 use model::request::{ApiError, ErrorCode, Reply, Response};
 use tokio::{runtime::Handle, time::timeout};
 
-use crate::core_loop::ReplySink;
+use crate::inputs::ReplySink;
 
 /// One part of an answer.
 const PART: usize = 256 << 10;

@@ -7,10 +7,7 @@ use std::{
     fs,
     io::Write as _,
     path::{Path, PathBuf},
-    sync::{
-        Arc,
-        atomic::{AtomicU64, Ordering},
-    },
+    sync::{Arc, atomic::Ordering},
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
@@ -26,7 +23,11 @@ use serde::Deserialize;
 use tokio::{sync::mpsc, time::sleep};
 use tokio_stream::StreamExt as _;
 
-use crate::{api::control::Control, core_loop::Input, http::Caller, inputs::Class};
+use crate::{
+    api::control::Control,
+    http::Caller,
+    inputs::{Class, Input},
+};
 
 /// How often the directory is looked at, and a backup that failed is tried again.
 const LOOK: Duration = Duration::from_secs(60);
@@ -72,9 +73,6 @@ impl Schedule {
         SealTo::Recipients(self.recipients.clone())
     }
 }
-
-/// When the newest backup was made that this manager knows of, in seconds of Unix time; 0 = none.
-pub type Newest = Arc<AtomicU64>;
 
 /// Writes backups for as long as it is polled, whenever this manager leads.
 pub async fn run(control: Arc<Control>, cluster: ClusterId, schedule: Schedule) {

@@ -22,7 +22,7 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, sleep_until};
 
 use super::{
-    Refusal, items,
+    Refusal, item_id,
     query::{Filters, Params},
 };
 use crate::http::Caller;
@@ -134,7 +134,7 @@ impl Teller {
             }
             EventKind::Item { kind, name, change } => {
                 let word = if *kind == ItemKind::Secret { "secret" } else { "config" };
-                (word, action(*change), items::id(*kind, name, 1), name, None)
+                (word, action(*change), item_id(*kind, name, 1), name, None)
             }
             EventKind::Task { .. } | EventKind::Member { .. } | EventKind::Token { .. } => return None,
         };

@@ -13,8 +13,6 @@ use axum::{
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use model::{
-    hash::Fnv,
-    id::ServiceId,
     item::{ItemKind, ItemSpec},
     request::{ApiError, ErrorCode, ItemView, Request, Response},
     sealed::Clear,
@@ -25,6 +23,7 @@ use serde_json::{Value, json};
 use super::{
     Answered, Refusal, change, declaration,
     fields::{Fields, Notes},
+    item_id,
     query::Params,
     spec, time,
 };
@@ -52,13 +51,6 @@ pub fn routes(path: &str, kind: ItemKind) -> Router<Arc<Control>> {
                 update(caller, kind, id, body).await
             }),
         )
-}
-
-/// The id of one version, as ids of ours are written.
-pub fn id(kind: ItemKind, name: &str, version: u64) -> String {
-    let mut hash = Fnv::new();
-    hash.write(format!("{kind} {name} {version}").as_bytes());
-    ServiceId(hash.finish_mixed()).to_string()
 }
 
 async fn list(caller: Caller, kind: ItemKind, params: Params) -> Answered {
@@ -92,7 +84,7 @@ async fn create(caller: Caller, kind: ItemKind, body: Body) -> Result<(StatusCod
         }
         _ => error,
     })?;
-    Ok((StatusCode::CREATED, Json(json!({ "ID": id(kind, &name, 1) }))))
+    Ok((StatusCode::CREATED, Json(json!({ "ID": item_id(kind, &name, 1) }))))
 }
 
 async fn update(caller: Caller, kind: ItemKind, id: String, body: Body) -> Result<(), Refusal> {
@@ -163,7 +155,7 @@ async fn all(caller: &Caller, kind: ItemKind) -> Result<Vec<ItemView>, ApiError>
 async fn find(caller: &Caller, kind: ItemKind, reference: &str) -> Result<ItemView, Refusal> {
     let items = all(caller, kind).await?;
     let has_id = |item: &&ItemView| {
-        item.versions.iter().any(|version| id(kind, &item.spec.name, version.number) == reference)
+        item.versions.iter().any(|version| item_id(kind, &item.spec.name, version.number) == reference)
     };
     let exact = items.iter().find(has_id).or_else(|| items.iter().find(|item| item.spec.name == reference));
     if let Some(item) = exact {
@@ -177,7 +169,7 @@ async fn find(caller: &Caller, kind: ItemKind, reference: &str) -> Result<ItemVi
 }
 
 fn newest(item: &ItemView) -> String {
-    id(item.spec.kind, &item.spec.name, item.versions.last().map_or(1, |version| version.number))
+    item_id(item.spec.kind, &item.spec.name, item.versions.last().map_or(1, |version| version.number))
 }
 
 async fn shown(caller: &Caller, item: ItemView) -> Result<Value, ApiError> {

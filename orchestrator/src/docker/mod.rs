@@ -34,6 +34,7 @@ use axum::{
     routing::{any, get, post},
 };
 use model::{
+    hash::Fnv,
     id::ServiceId,
     item::ItemKind,
     request::{ApiError, ErrorCode, Request as Question, Response as Answer, ServiceRow, ServiceView},
@@ -48,7 +49,6 @@ use tower::ServiceExt as _;
 use crate::{
     api::control::Control,
     http::{Caller, unexpected},
-    rest,
 };
 
 /// The first and the last version that paths may name, 1.24 and 1.51. Clients send only what the last
@@ -174,8 +174,8 @@ impl From<ApiError> for Refusal {
     }
 }
 
-impl From<rest::Refusal> for Refusal {
-    fn from(refusal: rest::Refusal) -> Self {
+impl From<crate::http::Refusal> for Refusal {
+    fn from(refusal: crate::http::Refusal) -> Self {
         Self::new(refusal.status, refusal.error)
     }
 }
@@ -262,4 +262,11 @@ fn time(at: ClusterTime) -> String {
     let stamp = time::OffsetDateTime::from_unix_timestamp_nanos(i128::from(at.0) * 1_000);
     let text = stamp.ok().and_then(|stamp| stamp.format(&time::format_description::well_known::Rfc3339).ok());
     text.unwrap_or_else(|| "1970-01-01T00:00:00Z".into())
+}
+
+/// The id of one version, as ids of ours are written.
+fn item_id(kind: ItemKind, name: &str, version: u64) -> String {
+    let mut hash = Fnv::new();
+    hash.write(format!("{kind} {name} {version}").as_bytes());
+    ServiceId(hash.finish_mixed()).to_string()
 }

@@ -1,48 +1,41 @@
-//! What reaches the managers' port, or the local socket, and is no gRPC: requests of programs that speak HTTP/1.1 or HTTP/2.
+//! What all handlers of requests that are no gRPC have in common: who asks, and refusals.
 //!
 //! The connection says who asks. A handler takes a [`Caller`], whose questions go the way of every other request: one decision
 //! about access, one audit, and the leader answers what only it can.
 
-pub mod metrics;
 pub mod session;
 
 use std::{sync::Arc, time::Duration};
 
 use ::http::{
-    HeaderMap, Method, StatusCode,
-    header::{AUTHORIZATION, CONTENT_TYPE, HOST, IF_MATCH, ORIGIN},
+    HeaderMap, HeaderValue, StatusCode,
+    header::{self, AUTHORIZATION, IF_MATCH},
     request::Parts,
 };
 use axum::{
-    Router,
-    body::{Body, Bytes, HttpBody as _},
-    extract::{FromRequestParts, Request},
+    Json,
+    body::{Body, Bytes},
+    extract::FromRequestParts,
     response::{IntoResponse, Response},
-    routing::get,
 };
 use http_body_util::BodyExt as _;
 use model::{
     identity::Identity,
     request::{ApiError, Consistency, ErrorCode, LogSource, Reply, Request as Question, Response as Answer},
     session::{LogFrame, LogOptions},
+    validate::Problem,
 };
 use pki::{CaCertificate, Fingerprint};
 use rpc::identity::Peer;
+use serde_json::json;
 use tokio::time::timeout;
 use tokio_stream::Stream;
-use tokio_util::sync::CancellationToken;
-use tonic::{Status, service::Routes};
-use tower::ServiceExt as _;
 
-use crate::{
-    api::{
-        MAX_CALL,
-        bounds::SMALL_CALL,
-        control::{Asker, Control},
-    },
-    docker,
-    rest::{self, rounds::Rounds},
-    ui,
+use crate::api::{
+    MAX_CALL,
+    bounds::SMALL_CALL,
+    control::{Asker, Control},
+    rounds::Rounds,
 };
 
 /// The body of a request has to arrive within so long: whoever sends it drop by drop holds memory for no longer.
@@ -53,73 +46,6 @@ const BODY_PATIENCE: Duration = Duration::from_secs(30);
 const LEADER_PATIENCE: Duration = Duration::from_secs(1);
 /// So many times the bound are read of a body that is too large.
 const MAX_EXCESS: usize = 8;
-
-/// Serves everything else beside the gRPC services.
-pub fn beside(grpc: Routes, control: Arc<Control>) -> Routes {
-    let context = control.context.clone();
-    let own = Router::new().route("/metrics", get(metrics::scrape)).with_state(control.clone());
-    let others = own
-        .merge(ui::router())
-        .merge(rest::router(control.clone()))
-        .fallback_service(docker::router(control));
-    let fallback = move |request: Request| {
-        let (others, context): (Router, _) = (others.clone(), context.clone());
-        async move {
-            if is_grpc(&request) {
-                // A service of a later release: its clients understand this answer.
-                return Status::unimplemented("").into_http::<Body>();
-            }
-            if is_of_another_site(&request) {
-                let message = "a page of another site asks in your name";
-                return rest::Refusal::from(ApiError::new(ErrorCode::Denied, message)).into_response();
-            }
-            let peer = request.extensions().get::<Peer>().cloned();
-            let answer = others.oneshot(request).await.into_response();
-            // What has no size yet is a stream, which comes as things happen.
-            if let (Some(peer), Some(bytes)) = (peer, answer.body().size_hint().exact()) {
-                context.answered(peer.address().ip(), usize::try_from(bytes).unwrap_or(usize::MAX));
-            }
-            answer
-        }
-    };
-    grpc.into_axum_router().fallback(fallback).into()
-}
-
-fn is_grpc(request: &Request) -> bool {
-    let kind = request.headers().get(CONTENT_TYPE);
-    kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc"))
-}
-
-/// Browsers show a user's certificate to whichever page asks, and say which one that is. A login of
-/// a browser needs no such guard: it counts only with a header that pages of other sites cannot
-/// send, see [`session`].
-fn is_of_another_site(request: &Request) -> bool {
-    let changes = !matches!(*request.method(), Method::GET | Method::HEAD);
-    let from = request.headers().get("sec-fetch-site").map(|from| from.as_bytes());
-    if changes && from.is_some_and(|from| !matches!(from, b"same-origin" | b"none")) {
-        return true;
-    }
-    let Some(origin) = request.headers().get(ORIGIN) else { return false };
-    let named = request.uri().authority().map(ToString::to_string);
-    let host = named.or_else(|| Some(request.headers().get(HOST)?.to_str().ok()?.to_owned()));
-    let origin = origin.to_str().ok().and_then(|origin| origin.split_once("://"));
-    host.is_none() || host.as_deref() != origin.map(|(_, authority)| authority)
-}
-
-/// `/metrics` and nothing else, in clear and to whoever asks: for a Prometheus that reads this machine's address.
-///
-/// # Errors
-/// The listener broke.
-pub async fn serve_metrics(
-    listener: tokio::net::TcpListener,
-    control: Arc<Control>,
-    stop: CancellationToken,
-) -> std::io::Result<()> {
-    let caller = Caller::manager(control);
-    let scrape = move || metrics::scrape(caller.clone());
-    let router = Router::new().route("/metrics", get(scrape));
-    axum::serve(listener, router).with_graceful_shutdown(stop.cancelled_owned()).await
-}
 
 /// Who asks, and the way to an answer.
 #[derive(Clone)]
@@ -133,7 +59,7 @@ impl FromRequestParts<Arc<Control>> for Caller {
 
     async fn from_request_parts(parts: &mut Parts, control: &Arc<Control>) -> Result<Self, Response> {
         let mut peer = peer_of(parts).map_err(IntoResponse::into_response)?;
-        let refused = |error| rest::Refusal::from(error).into_response();
+        let refused = |error| Refusal::from(error).into_response();
         if let (Identity::Anonymous, Some((certificate, key))) =
             (peer.identity(), session::shown(&parts.headers))
         {
@@ -350,14 +276,14 @@ impl Caller {
     ///
     /// # Errors
     /// It is larger than any declaration, or does not arrive in time.
-    pub async fn read(&self, body: Body) -> Result<Bytes, rest::Refusal> {
+    pub async fn read(&self, body: Body) -> Result<Bytes, Refusal> {
         let limit = if self.who.peer.identity() == Identity::Anonymous { SMALL_CALL } else { MAX_CALL };
         let refused = |message| ApiError::new(ErrorCode::Invalid, message);
         let read = timeout(BODY_PATIENCE, read(body, limit)).await;
         let read =
             read.map_err(|_elapsed| refused("the body of the request did not arrive in time".into()))?;
         let read = read.map_err(|error| refused(format!("the body of the request: {error}")))?;
-        read.ok_or_else(|| rest::Refusal {
+        read.ok_or_else(|| Refusal {
             status: StatusCode::PAYLOAD_TOO_LARGE,
             error: refused(format!("the body of the request has more than {limit} bytes")),
         })
@@ -379,4 +305,59 @@ async fn read(mut body: Body, limit: usize) -> Result<Option<Bytes>, axum::Error
         }
     }
     Ok((length <= limit).then(|| kept.into()))
+}
+
+/// A refusal as problem details.
+#[derive(Debug)]
+pub struct Refusal {
+    pub status: StatusCode,
+    pub error: ApiError,
+}
+
+impl From<ApiError> for Refusal {
+    fn from(error: ApiError) -> Self {
+        let status = match error.code {
+            ErrorCode::Invalid => StatusCode::BAD_REQUEST,
+            ErrorCode::NotFound => StatusCode::NOT_FOUND,
+            ErrorCode::AlreadyExists | ErrorCode::Conflict => StatusCode::CONFLICT,
+            ErrorCode::Denied => StatusCode::FORBIDDEN,
+            ErrorCode::Unauthenticated => StatusCode::UNAUTHORIZED,
+            ErrorCode::Frozen => StatusCode::LOCKED,
+            ErrorCode::Deadline => StatusCode::GATEWAY_TIMEOUT,
+            ErrorCode::Unavailable | ErrorCode::NotLeader => StatusCode::SERVICE_UNAVAILABLE,
+            ErrorCode::Exhausted => StatusCode::TOO_MANY_REQUESTS,
+            ErrorCode::Internal => StatusCode::INTERNAL_SERVER_ERROR,
+        };
+        Self { status, error }
+    }
+}
+
+impl From<Vec<Problem>> for Refusal {
+    fn from(problems: Vec<Problem>) -> Self {
+        let message = match &problems[..] {
+            [only] => only.to_string(),
+            all => format!("{} problems", all.len()),
+        };
+        ApiError { problems, ..ApiError::new(ErrorCode::Invalid, message) }.into()
+    }
+}
+
+impl IntoResponse for Refusal {
+    fn into_response(self) -> Response {
+        let Self { status, error } = self;
+        let details = json!({
+            "title": status.canonical_reason(),
+            "status": status.as_u16(),
+            "detail": error.message,
+            "code": error.code,
+            "problems": error.problems,
+        });
+        let mut response = (status, Json(details)).into_response();
+        let headers = response.headers_mut();
+        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
+        if status == StatusCode::SERVICE_UNAVAILABLE {
+            headers.insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
+        }
+        response
+    }
 }

@@ -26,11 +26,10 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 
 use super::{
-    Refusal,
     kind::{Is, Kind},
     unexpected,
 };
-use crate::http::Caller;
+use crate::http::{Caller, Refusal};
 
 /// A secret or config with its value, which is text or, where it is none, base64.
 #[derive(Debug, Default, Serialize, Deserialize)]

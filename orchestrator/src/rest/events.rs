@@ -12,8 +12,8 @@ use model::{
 use serde::Deserialize;
 use serde_json::json;
 
-use super::{Params, Refusal, invalid};
-use crate::http::Caller;
+use super::{Params, invalid};
+use crate::http::{Caller, Refusal};
 
 /// Where to begin.
 #[derive(Debug, Default, Deserialize)]

@@ -9,8 +9,8 @@ use model::{
 };
 use serde_json::{Value, json};
 
-use super::{Expected, Refusal, check, expected, invalid, unexpected};
-use crate::http::Caller;
+use super::{Expected, check, expected, invalid, unexpected};
+use crate::http::{Caller, Refusal};
 
 /// What a kind is to the managers.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

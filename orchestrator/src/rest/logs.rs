@@ -15,8 +15,8 @@ use model::{
 use serde::Deserialize;
 use serde_json::json;
 
-use super::{Params, Path, Refusal, missing};
-use crate::http::Caller;
+use super::{Params, Path, missing};
+use crate::http::{Caller, Refusal};
 
 /// Which lines.
 #[derive(Debug, Default, Deserialize)]

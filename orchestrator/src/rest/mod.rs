@@ -5,7 +5,7 @@
 //!
 //! Read in this order: this file (paths, refusals, bodies), `kind` (the table of kinds), `objects`
 //! (what can be asked of each), `declare` (from a declaration to a change), `services` (what only
-//! services can), `overview` (all of it in short), `rounds` (its answers are shared), `traffic` (requests over time), `events` and `logs` (what goes on), `session`
+//! services can), `traffic` (requests over time), `events` and `logs` (what goes on), `session`
 //! (logins of browsers), `description` (what `proto/openapi.json` says of all that).
 
 mod alerts;
@@ -15,8 +15,6 @@ mod events;
 mod kind;
 mod logs;
 mod objects;
-pub mod overview;
-pub mod rounds;
 mod services;
 mod session;
 mod traffic;
@@ -36,14 +34,14 @@ use model::{
     audit::Page,
     id::Generation,
     request::{ApiError, ClusterStatus, ErrorCode, Request as Question},
-    validate::Problem,
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 
 use crate::{
     api::control::Control,
-    http::{Caller, unexpected},
+    http::{Caller, Refusal, Viewer, unexpected},
+    overview,
 };
 
 type Answered = Result<Response, Refusal>;
@@ -53,7 +51,7 @@ pub fn router(control: Arc<Control>) -> Router {
     let paths = Router::new()
         .route("/", get(objects::kinds))
         .route("/status", get(status))
-        .route("/overview", get(overview::read))
+        .route("/overview", get(overview))
         .route("/traffic", get(traffic::read))
         .route("/session", get(session::read).post(session::open).delete(session::close))
         .route("/audit", get(audit))
@@ -95,6 +93,16 @@ async fn status(caller: Caller, _: Params<Nothing>) -> Answered {
     json(status)
 }
 
+/// `GET /v1/overview`
+async fn overview(Viewer(caller): Viewer, _: Params<Nothing>) -> Answered {
+    let question = caller.with_rights(&format!("overview {}", overview::is_known(&caller))).await?;
+    let made = async {
+        let overview = overview::with_releases(&caller).await?;
+        serde_json::to_vec(&overview).map(Bytes::from).map_err(|_| Refusal::from(unexpected()))
+    };
+    Ok(written(caller.rounds().answer(question, made).await?))
+}
+
 /// Where to go on.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -106,61 +114,6 @@ struct After {
 async fn audit(caller: Caller, Params(After { after }): Params<After>) -> Answered {
     let page: Page = caller.ask(Question::GetAudit { after }).await?.try_into()?;
     Ok(Json(page).into_response())
-}
-
-/// A refusal as problem details.
-#[derive(Debug)]
-pub struct Refusal {
-    pub status: StatusCode,
-    pub error: ApiError,
-}
-
-impl From<ApiError> for Refusal {
-    fn from(error: ApiError) -> Self {
-        let status = match error.code {
-            ErrorCode::Invalid => StatusCode::BAD_REQUEST,
-            ErrorCode::NotFound => StatusCode::NOT_FOUND,
-            ErrorCode::AlreadyExists | ErrorCode::Conflict => StatusCode::CONFLICT,
-            ErrorCode::Denied => StatusCode::FORBIDDEN,
-            ErrorCode::Unauthenticated => StatusCode::UNAUTHORIZED,
-            ErrorCode::Frozen => StatusCode::LOCKED,
-            ErrorCode::Deadline => StatusCode::GATEWAY_TIMEOUT,
-            ErrorCode::Unavailable | ErrorCode::NotLeader => StatusCode::SERVICE_UNAVAILABLE,
-            ErrorCode::Exhausted => StatusCode::TOO_MANY_REQUESTS,
-            ErrorCode::Internal => StatusCode::INTERNAL_SERVER_ERROR,
-        };
-        Self { status, error }
-    }
-}
-
-impl From<Vec<Problem>> for Refusal {
-    fn from(problems: Vec<Problem>) -> Self {
-        let message = match &problems[..] {
-            [only] => only.to_string(),
-            all => format!("{} problems", all.len()),
-        };
-        ApiError { problems, ..ApiError::new(ErrorCode::Invalid, message) }.into()
-    }
-}
-
-impl IntoResponse for Refusal {
-    fn into_response(self) -> Response {
-        let Self { status, error } = self;
-        let details = json!({
-            "title": status.canonical_reason(),
-            "status": status.as_u16(),
-            "detail": error.message,
-            "code": error.code,
-            "problems": error.problems,
-        });
-        let mut response = (status, Json(details)).into_response();
-        let headers = response.headers_mut();
-        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/problem+json"));
-        if status == StatusCode::SERVICE_UNAVAILABLE {
-            headers.insert(header::RETRY_AFTER, HeaderValue::from_static("1"));
-        }
-        response
-    }
 }
 
 /// What can only be read there.

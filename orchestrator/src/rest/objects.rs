@@ -11,11 +11,11 @@ use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::{
-    Answered, Expected, Nothing, Params, Path, Refusal, body, expected, invalid, json as answer,
+    Answered, Expected, Nothing, Params, Path, body, expected, invalid, json as answer,
     kind::{Is, Kind},
     missing, only_read, services, tagged,
 };
-use crate::http::Caller;
+use crate::http::{Caller, Refusal};
 
 /// Items of a page if the caller does not say, and at most.
 const PAGE: usize = 500;

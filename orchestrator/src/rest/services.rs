@@ -12,11 +12,11 @@ use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 
 use super::{
-    Answered, Nothing, Params, Path, Refusal, body, check, invalid, json as answer, missing,
+    Answered, Nothing, Params, Path, body, check, invalid, json as answer, missing,
     objects::{Options, View, foretell},
     tagged, unexpected,
 };
-use crate::http::Caller;
+use crate::http::{Caller, Refusal};
 
 /// How often a declaration is compared with what is there while a release takes its steps.
 const ATTEMPTS: u8 = 5;

@@ -19,10 +19,10 @@ use pki::{DeploySecret, DeployToken, KeyAndCsr, LeafCertificate};
 use serde::Deserialize;
 use serde_json::json;
 
-use super::{Answered, Nothing, Params, Refusal, invalid, unexpected};
+use super::{Answered, Nothing, Params, invalid, unexpected};
 use crate::{
     entropy,
-    http::{Arrival, Caller, session},
+    http::{Arrival, Caller, Refusal, session},
 };
 
 /// `GET /v1/session`: whoever is nobody is told how to log in.

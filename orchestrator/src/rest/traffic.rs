@@ -7,8 +7,8 @@ use model::{
 };
 use serde::Deserialize;
 
-use super::{Answered, Params, Refusal, unexpected, written};
-use crate::http::Viewer;
+use super::{Answered, Params, unexpected, written};
+use crate::http::{Refusal, Viewer};
 
 /// Of what, and how far back.
 #[derive(Debug, Default, Deserialize)]

@@ -14,7 +14,7 @@ use model::{
 use serde_json::{Value, json};
 
 use super::{Known, labels};
-use crate::docker::items;
+use crate::docker::item_id;
 
 /// How many slots an update replaces at once where Docker says 0, which means all.
 pub const ALL_AT_ONCE: u32 = 1_000;
@@ -241,7 +241,7 @@ fn files(kind: ItemKind, mounts: &[FileMount]) -> Vec<Value> {
         let owner = |number: Option<u32>| number.unwrap_or_default().to_string();
         json!({
             "File": { "Name": target, "UID": owner(mount.uid), "GID": owner(mount.gid), "Mode": mount.mode().0 },
-            id: items::id(kind, &mount.name, mount.version.unwrap_or(1)),
+            id: item_id(kind, &mount.name, mount.version.unwrap_or(1)),
             name: mount.name,
         })
     };

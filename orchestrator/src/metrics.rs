@@ -1,9 +1,9 @@
 //! `/metrics`, in the format of Prometheus: what the cluster wants and has, release by release and node by node, and how this manager is.
 //!
-//! What comes from the state is written anew for each scrape; only what happens is counted meanwhile ([`Metrics`]). A value that is 0 is
+//! What comes from the state is written anew for each scrape; only what happens is counted meanwhile ([`crate::api::metrics`]). A value that is 0 is
 //! there, so that a rule can tell it from a cluster that does not answer.
 
-use std::{sync::atomic::Ordering, time::Duration};
+use std::sync::atomic::Ordering;
 
 use axum::response::{IntoResponse, Response};
 use http::header::CONTENT_TYPE;
@@ -21,28 +21,12 @@ use model::{
 use pki::CaCertificate;
 use prometheus_client::{
     encoding::EncodeLabelSet,
-    metrics::{counter::Counter, family::Family, histogram::Histogram},
+    metrics::{counter::Counter, family::Family},
     registry::{Registry, Unit},
 };
 use telemetry::metrics::{self, gauge, number, single};
 
-use super::Caller;
-use crate::docker::Refusal;
-
-const ACCEPTED: &str = "accepted";
-const REFUSED: &str = "refused";
-
-/// What happens between two scrapes.
-#[derive(Debug, Clone)]
-pub struct Metrics {
-    changes: Family<Outcome, Histogram, fn() -> Histogram>,
-    answers: Counter,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
-struct Outcome {
-    outcome: &'static str,
-}
+use crate::{docker::Refusal, http::Caller};
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct OfService {
@@ -82,31 +66,6 @@ struct Version {
     version: &'static str,
 }
 
-impl Default for Metrics {
-    fn default() -> Self {
-        // From a commit on a fast disk to what nobody waits for any more.
-        let seconds = || Histogram::new([0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0, 5.0, 30.0]);
-        let changes = Family::new_with_constructor(seconds as fn() -> Histogram);
-        for outcome in [ACCEPTED, REFUSED] {
-            drop(changes.get_or_create(&Outcome { outcome }));
-        }
-        Self { changes, answers: Counter::default() }
-    }
-}
-
-impl Metrics {
-    /// Somebody had a change answered.
-    pub fn changed(&self, accepted: bool, took: Duration) {
-        let outcome = if accepted { ACCEPTED } else { REFUSED };
-        self.changes.get_or_create(&Outcome { outcome }).observe(took.as_secs_f64());
-    }
-
-    /// Somebody had an answer of so many bytes.
-    pub fn answered(&self, bytes: usize) {
-        self.answers.inc_by(bytes as u64);
-    }
-}
-
 /// Answers a scrape.
 pub async fn scrape(caller: Caller) -> Response {
     match text(&caller).await {
@@ -132,19 +91,8 @@ async fn text(caller: &Caller) -> Result<String, ApiError> {
     if let Answer::Volumes(volumes) = caller.look(Question::List(ObjectKind::Volume)).await? {
         backups(&mut registry, &volumes);
     }
-    let context = &caller.control.context;
-    registry.register_with_unit(
-        "change_duration",
-        "From a change that is asked for to its answer, by this manager",
-        Unit::Seconds,
-        context.metrics.changes.clone(),
-    );
-    registry.register_with_unit(
-        "answers",
-        "What this manager answered, streams left out",
-        Unit::Bytes,
-        context.metrics.answers.clone(),
-    );
+    let context = &caller.control().context;
+    context.metrics.register(&mut registry);
     single(
         &mut registry,
         "backup_timestamp_seconds",

@@ -1,10 +1,9 @@
-//! `/v1/overview`: what is wrong, since when and why, what is being released, and what runs where;
+//! The overview: what is wrong, since when and why, what is being released, and what runs where;
 //! short enough to be asked for after each event. It holds no declarations, so that it can be shown
 //! to whoever passes by.
 
 use std::{cmp::Reverse, collections::BTreeMap, sync::Arc};
 
-use axum::body::Bytes;
 use futures_util::future::join_all;
 use model::{
     access::{Extent, Right, UserRole, Verb, Whoami},
@@ -24,8 +23,7 @@ use model::{
     time::ClusterTime,
 };
 
-use super::{Answered, Nothing, Params, Refusal, unexpected, written};
-use crate::http::{Caller, Viewer};
+use crate::http::Caller;
 
 /// Releases that ended longer ago are history.
 const RECENT: u64 = 24 * 3600 * 1_000_000;
@@ -49,34 +47,33 @@ struct Seen {
     rights: Vec<Right>,
 }
 
-/// `GET /v1/overview`
-pub(super) async fn read(Viewer(caller): Viewer, _: Params<Nothing>) -> Answered {
-    // The leader alone knows which managers and disks do not answer. Those who are not known do not
-    // trouble it.
-    let is_known = !matches!(caller.identity(), Identity::Manager(_));
-    let question = caller.with_rights(&format!("overview {is_known}")).await?;
-    let made = async {
-        let seen = Seen::ask(&caller, is_known).await?;
-        let releases = releases(&caller, &seen).await;
-        let overview = Overview { releases, ..seen.overview() };
-        serde_json::to_vec(&overview).map(Bytes::from).map_err(|_| Refusal::from(unexpected()))
-    };
-    Ok(written(caller.rounds().answer(question, made).await?))
-}
-
 /// All of it but the releases, as this manager knows it.
 ///
 /// # Errors
 /// The cluster's refusal.
 pub async fn see(caller: &Caller) -> Result<Overview, ApiError> {
-    let is_known = !matches!(caller.identity(), Identity::Manager(_));
-    Ok(Seen::ask(caller, is_known).await?.overview())
+    Ok(Seen::ask(caller).await?.overview())
+}
+
+/// All of it.
+///
+/// # Errors
+/// The cluster's refusal.
+pub async fn with_releases(caller: &Caller) -> Result<Overview, ApiError> {
+    let seen = Seen::ask(caller).await?;
+    Ok(Overview { releases: releases(caller, &seen).await, ..seen.overview() })
+}
+
+/// The leader alone knows which managers and disks do not answer. Those who are not known do not
+/// trouble it.
+pub fn is_known(caller: &Caller) -> bool {
+    !matches!(caller.identity(), Identity::Manager(_))
 }
 
 impl Seen {
-    async fn ask(caller: &Caller, is_known: bool) -> Result<Self, ApiError> {
+    async fn ask(caller: &Caller) -> Result<Self, ApiError> {
         let (status, rows, tasks, nodes, freezes, me) = tokio::try_join!(
-            caller.see(Question::GetStatus, is_known),
+            caller.see(Question::GetStatus, is_known(caller)),
             caller.see(Question::ListServices, false),
             caller.see(Question::ListTasks(TaskFilter::default()), false),
             caller.see(Question::ListNodes, false),

@@ -1,0 +1,61 @@
+//! What the core's loop lets the rest of the daemon know, and the clocks that both read.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::{SystemTime, UNIX_EPOCH},
+};
+
+use arc_swap::ArcSwap;
+use model::{
+    id::MemberId,
+    identity::Identity,
+    time::{Instant, Now, WallTime},
+};
+use tokio::sync::watch;
+
+/// What the rest of the daemon may know at any time.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Standing {
+    /// This manager leads.
+    pub is_leader: bool,
+    /// The term.
+    pub term: u64,
+    /// Who leads.
+    pub leader: Option<MemberId>,
+    /// Where the other managers are.
+    pub addresses: BTreeMap<MemberId, String>,
+}
+
+/// What the loop shares with the sockets.
+#[derive(Clone)]
+pub struct Shared {
+    /// The newest standing, and its changes.
+    pub standing: watch::Receiver<Standing>,
+    /// Identities that are refused.
+    pub revoked: Arc<ArcSwap<BTreeSet<Identity>>>,
+    /// What the authority is, and its changes; `None` before the state says it.
+    pub authority: watch::Receiver<Option<AuthorityNews>>,
+}
+
+/// What the state says of the authority.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct AuthorityNews {
+    /// Whom to trust, and what to present beside the own certificate, PEM.
+    pub bundle: String,
+    /// This manager's certificate is of an authority that is being replaced.
+    pub renew: bool,
+}
+
+/// Both clocks, read once.
+pub fn now(origin: std::time::Instant) -> Now {
+    let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    Now {
+        mono: Instant(u64::try_from(origin.elapsed().as_nanos()).unwrap_or(u64::MAX)),
+        wall: WallTime(u64::try_from(wall.as_micros()).unwrap_or(u64::MAX)),
+    }
+}
+
+/// The largest message on any service. Lists and full assignment sets are the large ones; a bound against exhaustion,
+/// not a target.
+pub const MAX_MESSAGE: usize = 32 << 20;
