@@ -21,7 +21,7 @@ use crate::{
     engine::Engine,
     exec::{self, Execs},
     files::Files,
-    kept::Keeper,
+    kept::keeper::Keeper,
     logs::{Logs, Wanted},
     memory::Memory,
     metrics::Probes,

@@ -31,11 +31,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::Streaming;
 
-use crate::{
-    engine::{Engine, Ours},
-    files::Files,
-    renew::Addresses,
-};
+use crate::{files::Files, renew::Addresses};
 
 /// The socket's name in its directory.
 pub const SOCKET: &str = "docker.sock";
@@ -48,7 +44,7 @@ const PIECE: usize = 16 << 10;
 /// Pieces that wait for the network.
 const PIECES: usize = 4;
 /// After something that may pass.
-const PAUSE: Duration = Duration::from_secs(1);
+pub const PAUSE: Duration = Duration::from_secs(1);
 
 /// The sockets of this node. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -108,19 +104,15 @@ impl DockerApi {
     }
 
     /// Listens again for the containers of the agent's last run, and forgets those that are gone.
-    pub async fn resume(self, engine: Engine, ours: Ours) {
+    /// `known`: all containers that carry our labels; awaited only if the last run had any.
+    pub async fn resume(self, known: impl Future<Output = BTreeMap<String, Asker>>) {
         let Ok(place) = self.0.files.docker() else { return };
         let kept = || fs::read_dir(&place).into_iter().flatten().flatten();
         let kept: Vec<String> = kept().filter_map(|entry| entry.file_name().into_string().ok()).collect();
         if kept.is_empty() {
             return;
         }
-        let known = loop {
-            match engine.askers(ours).await {
-                Ok(known) => break known,
-                Err(_) => tokio::time::sleep(PAUSE).await,
-            }
-        };
+        let known = known.await;
         for container in kept.into_iter().filter(|container| !self.open().contains_key(container)) {
             let Some(asker) = known.get(&container) else {
                 remove(&place.join(&container));

@@ -1,16 +1,27 @@
 //! Who this node is: cluster, node, key and certificate in one file, so that they always belong together.
 
-use std::{collections::BTreeMap, fmt, fs, io};
+use std::{
+    collections::BTreeMap,
+    fmt,
+    fs::{self, OpenOptions},
+    io,
+    io::Write as _,
+    os::unix::fs::fchown,
+    os::unix::fs::{MetadataExt as _, OpenOptionsExt as _},
+    path::Path,
+};
 
 use anyhow::{Context, Result, bail};
 use model::id::{ClusterId, NodeId};
 use rpc::tls::{CertReloader, ClientTls, Credentials};
 use serde::{Deserialize, Serialize};
 
-use crate::{directory::Directory, mesh};
+use crate::directory::Directory;
 
 /// Its name in the directory.
 pub const FILE: &str = "identity.json";
+/// The own directory of the process that carries traffic, inside the agent's; it has a copy.
+pub const TRAFFIC: &str = "traffic";
 const FORMAT: u32 = 1;
 
 /// A node's identity, as it is kept.
@@ -107,7 +118,7 @@ impl Identity {
     pub fn save(&self, directory: &Directory) -> Result<()> {
         let text = serde_json::to_vec_pretty(self).context("identity")?;
         directory.replace(FILE, &text).context("cannot write the identity")?;
-        mesh::share_identity(directory.path(), self).context("the identity for the traffic process")
+        share_identity(directory.path(), self).context("the identity for the traffic process")
     }
 
     /// Forgets it.
@@ -134,4 +145,31 @@ impl Identity {
         let reloader = CertReloader::new(self.credentials()?);
         Ok((ClientTls::of_node(&self.authority, reloader.clone())?, reloader))
     }
+}
+
+/// Reads an identity.
+///
+/// # Errors
+/// The node has not joined, or the file is damaged.
+pub fn load(path: &Path) -> Result<Identity> {
+    let text = fs::read(path).with_context(|| format!("identity {}", path.display()))?;
+    serde_json::from_slice(&text).with_context(|| format!("identity {}", path.display()))
+}
+
+/// Gives the process that carries traffic the node's identity, if it has a directory of its own: at
+/// its start, and when the agent has renewed its certificate.
+///
+/// # Errors
+/// The disk is full or fails.
+pub fn share_identity(agent: &Path, identity: &Identity) -> Result<()> {
+    let home = agent.join(TRAFFIC);
+    let Ok(owner) = fs::metadata(&home) else { return Ok(()) };
+    let mut identity = identity.clone();
+    identity.next_key = None;
+    // It is whole and that user's before it comes to where that user may have put a link in its place.
+    let fresh = agent.join("identity.traffic");
+    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&fresh)?;
+    file.write_all(&serde_json::to_vec(&identity)?)?;
+    fchown(&file, Some(owner.uid()), Some(owner.gid()))?;
+    Ok(fs::rename(&fresh, home.join(FILE))?)
 }

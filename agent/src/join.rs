@@ -87,7 +87,7 @@ pub async fn join(args: Join) -> Result<()> {
 
 /// Says what of the pool's addresses this machine reaches elsewhere: networks with those addresses could not be made here.
 async fn warn_of_overlaps(pool: &AddressPool, directory: &Path) {
-    let overlaps = network::overlaps(pool, &engine_of(directory)).await;
+    let overlaps = network::keep::overlaps(pool, &engine_of(directory)).await;
     if overlaps.is_empty() {
         return;
     }

@@ -3,10 +3,11 @@
 //!
 //! Where reading ends, it goes on from the last line that is kept: after a restart of the agent or the engine nothing is missing that
 //! the engine still has, and nothing is there twice. A container is removed only when its last lines are read, or after
-//! [`LAST_LINES`].
+//! a few seconds.
 
-mod file;
+pub mod file;
 mod files;
+pub mod keeper;
 pub mod ship;
 
 use std::{
@@ -23,9 +24,10 @@ use tokio::{
     time::sleep,
 };
 
-pub use file::Place;
-
-use crate::engine::{Engine, stamped};
+use crate::{
+    engine::{Engine, stamped},
+    kept::keeper::Wish,
+};
 
 /// The directory in the agent's own.
 pub const DIRECTORY: &str = "logs";
@@ -39,8 +41,6 @@ const GATHER: Duration = Duration::from_millis(200);
 const PIECES: usize = 256;
 /// Until a full disk is tried again.
 const RETRY: Duration = Duration::from_secs(10);
-/// For the last lines of a container that is to be removed.
-const LAST_LINES: Duration = Duration::from_secs(5);
 
 /// Where logs are kept in the agent's directory; `None`: an admin wants none.
 pub fn store(agent: &std::path::Path, mib: Option<u32>) -> Option<Store> {
@@ -48,46 +48,8 @@ pub fn store(agent: &std::path::Path, mib: Option<u32>) -> Option<Store> {
     (total > 0).then(|| Store::new(agent.join(DIRECTORY), Limits { total, free: FREE }))
 }
 
-enum Wish {
-    Follow(String),
-    Finish(String, oneshot::Sender<()>),
-}
-
-/// Says whose logs are to be kept. Cheap to clone.
-#[derive(Debug, Clone)]
-pub struct Keeper(mpsc::UnboundedSender<Wish>);
-
-impl std::fmt::Debug for Wish {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let (Self::Follow(container) | Self::Finish(container, _)) = self;
-        f.write_str(container)
-    }
-}
-
-impl Keeper {
-    /// A keeper, and its work, which is to be driven to the agent's end.
-    pub fn new(engine: Engine, store: Option<Store>) -> (Self, impl Future<Output = ()>) {
-        // Bounded by the containers that there are.
-        let (sender, wishes) = mpsc::unbounded_channel();
-        (Self(sender), keep(engine, store, wishes))
-    }
-
-    /// Keeps what a container has written and writes.
-    pub fn follow(&self, container: &str) {
-        drop(self.0.send(Wish::Follow(container.to_owned())));
-    }
-
-    /// Waits until all is kept that a stopped container has written.
-    pub async fn finish(&self, container: &str) {
-        let (done, finished) = oneshot::channel();
-        drop(self.0.send(Wish::Finish(container.to_owned(), done)));
-        if tokio::time::timeout(LAST_LINES, finished).await.is_err() {
-            tracing::warn!(container, "it is removed before all of its log was read");
-        }
-    }
-}
-
-async fn keep(engine: Engine, store: Option<Store>, mut wishes: mpsc::UnboundedReceiver<Wish>) {
+/// Does what a [`Keeper`](keeper::Keeper) is told; to be driven to the agent's end.
+pub async fn keep(engine: Engine, store: Option<Store>, mut wishes: mpsc::UnboundedReceiver<Wish>) {
     let mut work = JoinSet::new();
     // Those that are read, each with who waits for the end.
     let mut read: BTreeMap<String, Vec<oneshot::Sender<()>>> = BTreeMap::new();

@@ -14,12 +14,13 @@ use crate::{
     attempts,
     config::Config,
     directory::Directory,
-    engine::{Engine, Ours},
+    engine::Engine,
     exec,
     files::Files,
     identity::Identity,
     mesh,
     network::{Networks, resolver},
+    ours::Ours,
     traffic,
 };
 

@@ -28,7 +28,8 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use crate::{
     attempts::{Attempts, Kept, Line},
-    engine::{Engine, Ours, before_now, stamped},
+    engine::{Engine, before_now, stamped},
+    ours::Ours,
 };
 
 /// Followers at a time; each holds a connection to the engine and one to the manager.

@@ -32,6 +32,7 @@ mod mesh;
 mod metrics;
 mod network;
 mod notify;
+mod ours;
 mod probe;
 mod renew;
 mod run;

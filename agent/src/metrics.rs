@@ -33,8 +33,9 @@ use tokio::{
 
 use crate::{
     directory::Directory,
-    engine::{Engine, Ours, Used},
+    engine::{Engine, Used},
     identity::Identity,
+    ours::Ours,
     traffic::TrafficRequest,
 };
 

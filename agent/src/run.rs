@@ -30,18 +30,19 @@ use crate::{
     config::Config,
     directory::Directory,
     docker_api::DockerApi,
-    engine::{self, Engine, Images, Logins, Ours, Parts},
+    engine::{self, Engine, Images, Logins, Parts},
     entropy,
     exec::Execs,
     facts,
     files::Files,
     identity::Identity,
-    kept::{self, Keeper},
+    kept::{self, keeper::Keeper},
     logs::Logs,
     memory::{self, Memory},
     mesh,
     metrics::{self, Probes, Sources},
     network::Networks,
+    ours::Ours,
     renew::{self, News},
     sharing, traffic,
 };
@@ -171,7 +172,7 @@ impl Daemon {
             images: Some(Images::new(directory.path(), max_used)),
         };
         let engine = Engine::of_node(address, parts);
-        tokio::spawn(docker_api.resume(engine.clone(), ours));
+        tokio::spawn(docker_api.resume(engine.clone().askers(ours)));
         let (memory, disk_failed) = Memory::start(ledger, sender.clone())?;
         let mut keepers = JoinSet::new();
         let (requests, heard) = mpsc::unbounded_channel();
@@ -181,8 +182,8 @@ impl Daemon {
         let (wanted, wanted_networks) = watch::channel(Vec::new());
         keepers.spawn(networks.keep(engine.clone(), wanted_networks, sender.clone()));
         let store = kept::store(directory.path(), config.logs_mib);
-        let (kept, keeping) = Keeper::new(engine.clone(), store.clone());
-        keepers.spawn(keeping);
+        let (kept, wishes) = Keeper::new();
+        keepers.spawn(kept::keep(engine.clone(), store.clone(), wishes));
         if let Some(collector) = &config.logs_to {
             let store = store.clone().context("logs_to needs kept logs: logs_mib is 0")?;
             keepers.spawn(collector.shipper(store, directory.path(), &facts.hostname)?.run());

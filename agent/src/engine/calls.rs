@@ -31,6 +31,7 @@ use super::{
     credentials::{self, Login},
     error::{Doing, sorted},
     hold::Holds,
+    images::repository,
     places, view,
 };
 use crate::{docker_api::DockerApi, host_ports::are_free_for, sharing};
@@ -450,15 +451,6 @@ async fn within(limit: Duration, work: impl Future<Output = Outcome>) -> Outcome
             message: format!("the engine did not answer within {} s", limit.as_secs()),
         })
     })
-}
-
-/// `registry:5000/team/app:1` is `registry:5000/team/app`.
-pub fn repository(image: &str) -> &str {
-    let name_at = image.rfind('/').map_or(0, |slash| slash + 1);
-    match image[name_at..].find([':', '@']) {
-        Some(end) => &image[..name_at + end],
-        None => image,
-    }
 }
 
 /// Without a tag the engine would fetch every tag there is.

@@ -11,12 +11,15 @@ use bytes::Bytes;
 use model::container::{ContainerSpec, Mount, MountSource};
 
 use super::{
-    Engine, Ours,
+    Engine,
     calls::held_for,
     create,
     error::{Doing, sorted},
 };
-use crate::docker_api::{Asker, SOCKET};
+use crate::{
+    docker_api::{Asker, PAUSE, SOCKET},
+    ours::Ours,
+};
 
 /// Where containers have the directory that links lead to.
 const DIRECTORY: &str = "/run/orch-docker";
@@ -72,11 +75,18 @@ impl Engine {
         }
     }
 
-    /// All containers that carry our labels, as those who may ask the managers.
-    ///
-    /// # Errors
-    /// The engine is not reachable.
-    pub async fn askers(&self, ours: Ours) -> Result<BTreeMap<String, Asker>, EngineError> {
+    /// All containers that carry our labels, as those who may ask the managers, once the engine
+    /// answers.
+    pub async fn askers(self, ours: Ours) -> BTreeMap<String, Asker> {
+        loop {
+            match self.list_askers(ours).await {
+                Ok(known) => return known,
+                Err(_) => tokio::time::sleep(PAUSE).await,
+            }
+        }
+    }
+
+    async fn list_askers(&self, ours: Ours) -> Result<BTreeMap<String, Asker>, EngineError> {
         let using = |error| sorted(Doing::Use, &error);
         let client = self.client().await.map_err(using)?;
         let options = ListContainersOptionsBuilder::new().all(true).filters(&ours.filters()).build();

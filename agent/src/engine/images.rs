@@ -18,7 +18,7 @@ use bollard::{
     query_parameters::{ListContainersOptionsBuilder, RemoveImageOptions},
 };
 
-use super::{Engine, calls::repository};
+use super::Engine;
 
 /// How full the engine's disk may be, in percent, unless the admin says otherwise: kubelet's figure.
 pub const MAX_USED: u8 = 85;
@@ -188,6 +188,15 @@ fn is_above(directory: &str, percent: u8) -> bool {
 fn after_all(wanted: &BTreeMap<String, u64>) -> u64 {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
     wanted.values().max().map_or(now, |latest| now.max(latest.saturating_add(1)))
+}
+
+/// `registry:5000/team/app:1` is `registry:5000/team/app`.
+pub fn repository(image: &str) -> &str {
+    let name_at = image.rfind('/').map_or(0, |slash| slash + 1);
+    match image[name_at..].find([':', '@']) {
+        Some(end) => &image[..name_at + end],
+        None => image,
+    }
 }
 
 #[cfg(test)]

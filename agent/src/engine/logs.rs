@@ -22,7 +22,7 @@ use super::{
     layers::Layers,
     view,
 };
-use crate::kept::Place;
+use crate::kept::file::Place;
 
 /// Larger frames would delay others on the same connection.
 const MAX_FRAME: usize = 64 << 10;

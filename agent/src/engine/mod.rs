@@ -55,7 +55,7 @@ pub(crate) use logs::{before_now, stamped};
 pub use usage::Used;
 pub use verifier::VerifierId;
 pub use volumes::{exchange, is_mounted};
-pub use watch::{Ours, watch};
+pub use watch::watch;
 
 use model::policy::places::clean;
 

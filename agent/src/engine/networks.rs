@@ -14,8 +14,11 @@ use bollard::{
 };
 use model::route::NetworkRoute;
 
-use super::{Engine, Ours, error::chain};
-use crate::network::plan::{self, bridge_name, engine_name};
+use super::{Engine, error::chain};
+use crate::{
+    network::plan::{self, bridge_name, engine_name},
+    ours::Ours,
+};
 
 /// Where containers are that are in none of the cluster's networks: they reach the world, and not each other. On the engine's default
 /// bridge whoever runs beside them reaches all their ports.

@@ -18,9 +18,10 @@ use futures_util::{StreamExt, stream};
 use model::session::Usage;
 
 use super::{
-    Engine, Ours,
+    Engine,
     error::{Doing, sorted},
 };
+use crate::ours::Ours;
 
 /// Containers that are asked about together.
 const LOOKS: usize = 4;

@@ -21,9 +21,10 @@ use bollard::{
 };
 
 use super::{
-    Engine, Ours,
+    Engine,
     error::{Doing, sorted},
 };
+use crate::ours::Ours;
 
 /// The label of such a container, with its [`VerifierId`].
 const VERIFIER: &str = "orch.verifier";

@@ -20,10 +20,11 @@ use model::volume::{VolumeFacts, VolumeOptions};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use super::{
-    Engine, Ours,
+    Engine,
     error::{Doing, sorted},
     watch::named,
 };
+use crate::ours::Ours;
 
 /// The label of a volume with the directory that has to be mounted for it.
 const MOUNTED: &str = "orch.mounted";

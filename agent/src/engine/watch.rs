@@ -3,16 +3,11 @@
 //! The engine keeps only its last 256 events, so a listing, not a replay, is what makes up for a break. The
 //! subscription asks for events from just before the listing on; what both say twice does no harm.
 
-use std::{
-    collections::{BTreeSet, HashMap},
-    sync::atomic::Ordering,
-    time::Duration,
-};
+use std::{collections::BTreeSet, sync::atomic::Ordering, time::Duration};
 
 use agent_core::{
     engine::{Cause, Change, ContainerChange, ContainerView, EngineError, EngineErrorKind},
     event::{EngineFacts, Event},
-    labels,
 };
 use bollard::{
     Docker,
@@ -21,11 +16,7 @@ use bollard::{
     query_parameters::{EventsOptionsBuilder, ListContainersOptionsBuilder, ListVolumesOptions},
 };
 use futures_util::{StreamExt, TryStreamExt, stream};
-use model::{
-    id::{ClusterId, NodeId},
-    node::MAX_VOLUMES,
-    task::Health,
-};
+use model::{node::MAX_VOLUMES, task::Health};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 use tokio::{sync::mpsc, time::Instant};
 
@@ -34,7 +25,7 @@ use super::{
     error::{Doing, chain, sorted},
     product, view,
 };
-use crate::kept::Keeper;
+use crate::{kept::keeper::Keeper, ours::Ours};
 
 /// The pauses between two tries.
 const PAUSE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
@@ -48,23 +39,6 @@ const CLEARING: Duration = Duration::from_secs(1);
 const SETTLING: usize = 64;
 /// The only events asked for: health checks alone would otherwise send six for each check.
 const ACTIONS: [&str; 6] = ["create", "start", "die", "oom", "health_status", "destroy"];
-
-/// Whose containers are ours.
-#[derive(Debug, Clone, Copy)]
-pub struct Ours {
-    /// The cluster.
-    pub cluster: ClusterId,
-    /// The node.
-    pub node: NodeId,
-}
-
-impl Ours {
-    pub(super) fn filters(self) -> HashMap<String, Vec<String>> {
-        let labels =
-            vec![format!("{}={}", labels::CLUSTER, self.cluster), format!("{}={}", labels::NODE, self.node)];
-        HashMap::from([("label".to_owned(), labels)])
-    }
-}
 
 /// Keeps the agent informed until it goes away: `EngineUp`, `EngineListed`, changes, `EngineDown`, and all over again.
 pub async fn watch(engine: Engine, ours: Ours, kept: Keeper, events: mpsc::Sender<Event>) {

@@ -38,7 +38,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::Streaming;
 
-use crate::engine::{Engine, Ours};
+use crate::{engine::Engine, ours::Ours};
 
 /// Commands at a time on this node; each is a process or more in somebody's container.
 const MAX_COMMANDS: usize = 32;

@@ -10,7 +10,10 @@ use std::{
 use model::volume::{DataTask, VolumeFacts, former_of};
 use rustix::fs::syncfs;
 
-use crate::engine::{Engine, Ours, exchange, is_mounted};
+use crate::{
+    engine::{Engine, exchange, is_mounted},
+    ours::Ours,
+};
 
 /// The volume that gets what has been in another one until now.
 pub fn aside(volume: &str) -> String {

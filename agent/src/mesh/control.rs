@@ -18,13 +18,13 @@ use model::id::{ServiceId, TaskId};
 use rustix::fs::Mode;
 use tokio::{
     net::{UnixListener, UnixStream},
-    sync::{mpsc, watch},
+    sync::{mpsc, oneshot, watch},
 };
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    addresses::Redirected, cookies::Cookies, dns::Names, peers::Listener, ports::Ports, proxy::ProxyState,
-    storage::Storage,
+    addresses::Redirected, cookies::Cookies, dns::Names, http::HttpState, peers::Listener, ports::Ports,
+    proxy::ProxyState, storage::Storage,
 };
 use crate::frame;
 
@@ -36,6 +36,8 @@ const ANSWERS: usize = 256;
 pub struct ConfigApplier {
     /// What all connections share.
     pub proxy: Arc<ProxyState>,
+    /// What those that speak HTTP share.
+    pub http: Arc<HttpState>,
     /// The published ports.
     pub ports: Ports,
     /// Where other nodes dial this one.
@@ -73,7 +75,17 @@ impl ConfigApplier {
         let (table, contradictions) = Table::compile_after(config, &present, former);
         *self.contradictions.lock().unwrap_or_else(PoisonError::into_inner) = contradictions;
         let locals: BTreeSet<TaskId> = config.locals.iter().map(|local| local.task).collect();
+        let endpoints = table.endpoints.clone();
         self.proxy.exchange(table, &locals);
+        self.http.pools.retain(&endpoints);
+    }
+
+    /// Opens a local task for nobody any more; the receiver hears when nothing of its traffic is
+    /// under way.
+    pub fn drain(&self, task: TaskId) -> oneshot::Receiver<()> {
+        let over = self.proxy.gates.drain(task);
+        self.http.pools.forget(task);
+        over
     }
 
     /// Hears other nodes where the table says.
@@ -94,7 +106,7 @@ impl ConfigApplier {
     pub fn reconcile(&self) {
         let table = self.proxy.table.load();
         let mut problems = self.contradictions.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        problems.extend(self.proxy.certificates.reconcile(&table, &self.authority()));
+        problems.extend(self.http.certificates.reconcile(&table, &self.authority()));
         problems.extend(self.ports.reconcile(&table));
         problems.extend(self.hear_nodes().err());
         problems.extend(self.names.reconcile(&table));
@@ -234,7 +246,7 @@ async fn handle(
             MeshFrame::Applied { number, version: config.table.version, problems }
         }
         AgentFrame::Drain { task, cut_after } => {
-            let over = applier.proxy.drain(task);
+            let over = applier.drain(task);
             if let Some(after) = cut_after {
                 let gates = applier.proxy.gates.clone();
                 tokio::spawn(async move {

@@ -23,8 +23,7 @@ use tokio::{
 
 use super::{
     gate::ConnPermit,
-    http::http2::replica::Http2Exchange,
-    peers::{PeerConn, PeerStream},
+    peers::{conn::PeerConn, stream::PeerStream},
     proxy::ProxyState,
     socket,
 };
@@ -72,8 +71,6 @@ pub enum Transport {
     Socket(TcpStream),
     /// A stream to another node, which has the container.
     Peer(Box<PeerStream>),
-    /// One request over HTTP/2.
-    Http2(Box<Http2Exchange>),
 }
 
 /// Connects to a replica.
@@ -119,7 +116,6 @@ impl AsyncRead for Transport {
         match self.get_mut() {
             Self::Socket(socket) => Pin::new(socket).poll_read(cx, buf),
             Self::Peer(stream) => Pin::new(stream).poll_read(cx, buf),
-            Self::Http2(exchange) => Pin::new(exchange).poll_read(cx, buf),
         }
     }
 }
@@ -129,7 +125,6 @@ impl AsyncWrite for Transport {
         match self.get_mut() {
             Self::Socket(socket) => Pin::new(socket).poll_write(cx, buf),
             Self::Peer(stream) => Pin::new(stream).poll_write(cx, buf),
-            Self::Http2(exchange) => Pin::new(exchange).poll_write(cx, buf),
         }
     }
 
@@ -137,7 +132,6 @@ impl AsyncWrite for Transport {
         match self.get_mut() {
             Self::Socket(socket) => Pin::new(socket).poll_flush(cx),
             Self::Peer(stream) => Pin::new(stream).poll_flush(cx),
-            Self::Http2(exchange) => Pin::new(exchange).poll_flush(cx),
         }
     }
 
@@ -145,7 +139,6 @@ impl AsyncWrite for Transport {
         match self.get_mut() {
             Self::Socket(socket) => Pin::new(socket).poll_shutdown(cx),
             Self::Peer(stream) => Pin::new(stream).poll_shutdown(cx),
-            Self::Http2(exchange) => Pin::new(exchange).poll_shutdown(cx),
         }
     }
 }

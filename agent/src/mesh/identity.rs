@@ -6,11 +6,11 @@ use std::{
     time::SystemTime,
 };
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use model::id::{ClusterId, NodeId};
 use rpc::tls::{CertReloader, NodeTls};
 
-use crate::identity::{FILE, Identity};
+use crate::identity::{FILE, Identity, load};
 
 /// The node's identity, as it lies in the agent's directory. The agent replaces the file as a whole.
 #[derive(Debug)]
@@ -85,13 +85,4 @@ impl Paper {
 
 fn modified(path: &Path) -> Option<SystemTime> {
     fs::metadata(path).and_then(|about| about.modified()).ok()
-}
-
-/// Reads an identity.
-///
-/// # Errors
-/// The node has not joined, or the file is damaged.
-pub fn load(path: &Path) -> Result<Identity> {
-    let text = fs::read(path).with_context(|| format!("identity {}", path.display()))?;
-    serde_json::from_slice(&text).with_context(|| format!("identity {}", path.display()))
 }

@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     claims::Claims,
-    http::{self, Arrival, secure},
+    http::{self, Arrival, HttpState, secure},
     proxy::ProxyState,
     socket, tcp,
 };
@@ -39,6 +39,7 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub struct Ports {
     proxy: Arc<ProxyState>,
+    http: Arc<HttpState>,
     places: Admission,
     address: Option<IpAddr>,
     open: Mutex<Open>,
@@ -57,9 +58,14 @@ struct Listening(CancellationToken);
 
 impl Ports {
     /// None so far. They will be on this address, or on all. `directory`: where is kept whose ports others are.
-    pub fn new(proxy: Arc<ProxyState>, address: Option<IpAddr>, directory: &Path) -> Self {
+    pub fn new(
+        proxy: Arc<ProxyState>,
+        http: Arc<HttpState>,
+        address: Option<IpAddr>,
+        directory: &Path,
+    ) -> Self {
         let open = Mutex::new(Open { ports: BTreeMap::new(), claims: Claims::load(directory, address) });
-        Self { proxy, places: Admission::new(MAX_CONNECTIONS), address, open }
+        Self { proxy, http, places: Admission::new(MAX_CONNECTIONS), address, open }
     }
 
     /// Opens and closes listeners until they are those of the table; says which cannot be opened.
@@ -105,8 +111,9 @@ impl Ports {
         let listening = Listening(stop.clone());
         let shared = Shared {
             proxy: self.proxy.clone(),
+            http: self.http.clone(),
             places: self.places.clone(),
-            acceptor: secure::acceptor(&self.proxy, port)?,
+            acceptor: secure::acceptor(&self.proxy, self.http.certificates.clone(), port)?,
             port,
         };
         let held = Arc::new(held);
@@ -136,6 +143,7 @@ impl Drop for Listening {
 #[derive(Clone)]
 struct Shared {
     proxy: Arc<ProxyState>,
+    http: Arc<HttpState>,
     places: Admission,
     acceptor: TlsAcceptor,
     port: u16,
@@ -181,7 +189,7 @@ pub async fn place(places: &Admission, address: IpAddr, lost: &CancellationToken
 
 /// What only some connections need is boxed: each is as large as the largest of its ways.
 async fn serve(shared: Shared, client: TcpStream, address: SocketAddr, place: Place) {
-    let Shared { proxy, acceptor, port, .. } = shared;
+    let Shared { proxy, http, acceptor, port, .. } = shared;
     // A table is not held for as long as a connection lives.
     let understood = proxy.table.load().ports.get(&port).map(|port| match port {
         Port::Tcp(route) => Understood::AsBytes { proxy_protocol: route.proxy_protocol },
@@ -193,9 +201,9 @@ async fn serve(shared: Shared, client: TcpStream, address: SocketAddr, place: Pl
             tcp::serve(&proxy, port, client, address, proxy_protocol).await;
         }
         Some(Understood::AsHttp { secure }) => {
-            let arrival = Arrival { proxy, port, client: address, secure, place };
+            let arrival = Arrival { proxy, http, port, client: address, secure, place };
             if secure {
-                Box::pin(secure::serve(arrival, acceptor, client)).await;
+                Box::pin(http::serve_tls(arrival, acceptor, client)).await;
             } else {
                 Box::pin(http::serve(arrival, client)).await;
             }

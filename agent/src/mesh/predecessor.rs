@@ -20,8 +20,6 @@ use tokio::{
     sync::{mpsc, oneshot},
 };
 
-use super::proxy::ProxyState;
-
 /// Questions that wait to be written; there are as many as tasks that drain at a time.
 const QUEUE: usize = 64;
 
@@ -86,8 +84,9 @@ async fn hear(mut reader: OwnedReadHalf, waiting: &Waiting) {
     }
 }
 
-/// Answers the newcomer's questions, as the old process.
-pub async fn answer(proxy: Arc<ProxyState>, newcomer: UnixStream) {
+/// Answers the newcomer's questions, as the old process. What `drain` returns hears when nothing of
+/// a task's traffic is under way.
+pub async fn answer(newcomer: UnixStream, drain: impl Fn(TaskId) -> oneshot::Receiver<()> + Sync) {
     let (mut reader, mut writer) = newcomer.into_split();
     let (done, mut queue) = mpsc::channel::<TaskId>(QUEUE);
     let writing = async {
@@ -99,7 +98,7 @@ pub async fn answer(proxy: Arc<ProxyState>, newcomer: UnixStream) {
     };
     let reading = async {
         while let Ok(task) = reader.read_u64().await {
-            let (over, done) = (proxy.drain(TaskId(task)), done.clone());
+            let (over, done) = (drain(TaskId(task)), done.clone());
             tokio::spawn(async move {
                 if over.await.is_ok() {
                     // A newcomer that is gone has no use for it.

@@ -24,6 +24,7 @@ use super::{
     cookies::Cookies,
     dns::Names,
     handover::{self, Succession},
+    http::HttpState,
     identity::Paper,
     peers,
     ports::Ports,
@@ -51,11 +52,12 @@ pub async fn serve(home: Home, resolv_conf: &Path, access: AccessLog, address: O
     let mut paper = Paper::read(directory)?;
     let node = paper.node();
     let workers = Workers::start().context("threads")?;
-    let mut proxy = ProxyState::new(node, paper.tls(), entropy::number()?, workers, access);
+    let mut proxy = ProxyState::new(node, paper.tls(), entropy::number()?, workers);
     proxy.agent_images = directory.join(IMAGES_SOCKET);
     let proxy = Arc::new(proxy);
+    let http = Arc::new(HttpState::new(access));
     let applier = Arc::new(ConfigApplier {
-        ports: Ports::new(proxy.clone(), address, directory),
+        ports: Ports::new(proxy.clone(), http.clone(), address, directory),
         listener: Mutex::default(),
         names: Names::new(proxy.clone(), resolv_conf),
         redirected: Mutex::default(),
@@ -65,6 +67,7 @@ pub async fn serve(home: Home, resolv_conf: &Path, access: AccessLog, address: O
         contradictions: Mutex::default(),
         problems: watch::Sender::default(),
         proxy: proxy.clone(),
+        http,
     });
     let mut terminate = signal(SignalKind::terminate()).context("SIGTERM")?;
     let serving = async {
@@ -79,7 +82,8 @@ pub async fn serve(home: Home, resolv_conf: &Path, access: AccessLog, address: O
         tokio::select! {
             () = control::serve(applier.clone(), agents) => {}
             newcomer = hand_over(&applier, newcomers) => {
-                tokio::spawn(predecessor::answer(proxy.clone(), newcomer));
+                let applier = applier.clone();
+                tokio::spawn(predecessor::answer(newcomer, move |task| applier.drain(task)));
             }
             () = try_again(&applier, &mut paper) => {}
         }
@@ -182,7 +186,7 @@ async fn try_again(applier: &ConfigApplier, paper: &mut Paper) {
     loop {
         tick.tick().await;
         applier.reconcile();
-        applier.proxy.pools.sweep();
+        applier.http.pools.sweep();
         if paper.refresh() {
             let mut authority = applier.authority.lock().unwrap_or_else(PoisonError::into_inner);
             paper.authority().clone_into(&mut authority);
@@ -195,14 +199,14 @@ async fn drain(applier: &ConfigApplier) {
     applier.close();
     let proxy = &applier.proxy;
     proxy.retiring.cancel();
-    proxy.pools.clear();
+    applier.http.pools.clear();
     proxy.connections.close();
     proxy.peers.retire().await;
     tracing::info!(connections = proxy.connections.len(), "the mesh ends when they have");
     if timeout(DRAIN, proxy.connections.wait()).await.is_err() {
         tracing::warn!(connections = proxy.connections.len(), "connections are cut");
     }
-    proxy.access.close();
+    applier.http.access.close();
 }
 
 /// Thousands of connections need more descriptors than the usual 1,024.

@@ -16,17 +16,15 @@ use mesh::{
 use model::id::{NodeId, ServiceId, TaskId};
 use rpc::tls::NodeTls;
 use tokio::{
-    sync::{Notify, oneshot},
+    sync::Notify,
     time::{Instant, timeout_at},
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
-    access::AccessLog,
     dial::{self, Backend},
     gate::Gates,
-    http::{Pools, kept::Budget, secure::Certificates},
-    peers::Peers,
+    peers::set::Peers,
     predecessor::Predecessor,
     random::Random,
     sockets::Sockets,
@@ -47,14 +45,6 @@ pub struct ProxyState {
     pub predecessor: Predecessor,
     /// What is listened on.
     pub sockets: Sockets,
-    /// Idle connections to replicas.
-    pub pools: Pools,
-    /// For clients' bodies.
-    pub kept: Budget,
-    /// Certificates of published ports.
-    pub certificates: Certificates,
-    /// What requests are written to.
-    pub access: AccessLog,
     /// Connections with other nodes.
     pub peers: Peers,
     /// How they are made.
@@ -86,17 +76,13 @@ pub struct Ticket {
 
 impl ProxyState {
     /// An empty one.
-    pub fn new(node: NodeId, tls: NodeTls, seed: u64, workers: Workers, access: AccessLog) -> Self {
+    pub fn new(node: NodeId, tls: NodeTls, seed: u64, workers: Workers) -> Self {
         Self {
             node,
             table: ArcSwap::default(),
             gates: Gates::default(),
             predecessor: Predecessor::default(),
             sockets: Sockets::default(),
-            pools: Pools::default(),
-            kept: Budget::default(),
-            certificates: Certificates::default(),
-            access,
             peers: Peers::default(),
             tls,
             agent_images: PathBuf::new(),
@@ -122,10 +108,8 @@ impl ProxyState {
         self.balancer().welcome(&table, now);
         self.balancer().retain(&table.endpoints, &services);
         self.gates.retain(locals);
-        let endpoints = table.endpoints.clone();
         self.table.store(Arc::new(table));
         self.renewed.notify_waiters();
-        self.pools.retain(&endpoints);
         self.peers.cut(&self.table.load().removed);
         self.peers.look_again();
     }
@@ -141,13 +125,6 @@ impl ProxyState {
         }
         timeout_at(until, renewed).await.ok()?;
         Some(self.table.load_full())
-    }
-
-    /// Opens a local task for nobody any more; the receiver hears when nothing of its traffic is under way.
-    pub fn drain(&self, task: TaskId) -> oneshot::Receiver<()> {
-        let over = self.gates.drain(task);
-        self.pools.forget(task);
-        over
     }
 
     /// Whether connections to a task may be kept for the next request. Asked under the pool's lock: whoever closes the connections of

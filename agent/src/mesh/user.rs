@@ -5,10 +5,10 @@
 //! paths are relative to the directory that it is in.
 
 use std::{
-    fs::{self, DirBuilder, OpenOptions, Permissions},
-    io::{self, Write},
+    fs::{self, DirBuilder, Permissions},
+    io,
     os::unix::{
-        fs::{DirBuilderExt, MetadataExt, OpenOptionsExt, PermissionsExt, fchown, lchown, symlink},
+        fs::{DirBuilderExt, MetadataExt, PermissionsExt, lchown, symlink},
         net::UnixStream,
     },
     path::{Path, PathBuf},
@@ -24,13 +24,11 @@ use rustix::{
 };
 use tokio::net::UnixListener;
 
-use super::{handover, identity::load};
-use crate::identity::{FILE, Identity};
+use super::handover;
+use crate::identity::{FILE, TRAFFIC, load, share_identity};
 
 /// The user, unless the admin names another. A machine without it leaves the process to the agent's.
 const USER: &str = "orch-traffic";
-/// The process's own directory, inside the agent's.
-const DIRECTORY: &str = "traffic";
 /// What lay in the agent's directory itself while the process was root.
 const MOVED: [&str; 3] = ["mesh.table", "mesh.claims", "access"];
 /// What agents of versions without such a user look for there.
@@ -61,7 +59,7 @@ pub fn enter(agent: &Path, asked: Option<&str>) -> Result<Home> {
         bail!("traffic_user: this machine has no user {name}, or this agent is not root");
     }
     let owner = user.unwrap_or(ours);
-    let home = agent.join(DIRECTORY);
+    let home = agent.join(TRAFFIC);
     match DirBuilder::new().mode(0o700).create(&home) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
             return Err(error).context("its directory");
@@ -77,7 +75,7 @@ pub fn enter(agent: &Path, asked: Option<&str>) -> Result<Home> {
     }
     let former_owner = fs::symlink_metadata(&home)?.uid();
     give(&home, former_owner, owner).context("its directory")?;
-    symlink_anew(&Path::new(DIRECTORY).join("access"), &agent.join("access"))?;
+    symlink_anew(&Path::new(TRAFFIC).join("access"), &agent.join("access"))?;
     share_identity(agent, &load(&agent.join(FILE))?)?;
     if owner == ours {
         return Ok(Home { directory: home, former });
@@ -89,7 +87,7 @@ pub fn enter(agent: &Path, asked: Option<&str>) -> Result<Home> {
 
 /// Where the process that serves an agent's directory has its files.
 pub fn current(agent: &Path) -> PathBuf {
-    let home = agent.join(DIRECTORY);
+    let home = agent.join(TRAFFIC);
     if home.join(SOCKETS[0]).exists() { home } else { agent.to_owned() }
 }
 
@@ -101,7 +99,7 @@ pub fn leave_links(agent: &Path) -> io::Result<()> {
     if current(agent) == agent {
         return Ok(());
     }
-    SOCKETS.iter().try_for_each(|name| symlink_anew(&Path::new(DIRECTORY).join(name), &agent.join(name)))
+    SOCKETS.iter().try_for_each(|name| symlink_anew(&Path::new(TRAFFIC).join(name), &agent.join(name)))
 }
 
 /// Removes what a process that has ended left of the node: its routes and its identity.
@@ -110,7 +108,7 @@ pub fn leave_links(agent: &Path) -> io::Result<()> {
 /// The disk fails.
 pub fn forget(agent: &Path) -> io::Result<()> {
     for path in
-        [agent.join("mesh.table"), agent.join(DIRECTORY).join("mesh.table"), agent.join(DIRECTORY).join(FILE)]
+        [agent.join("mesh.table"), agent.join(TRAFFIC).join("mesh.table"), agent.join(TRAFFIC).join(FILE)]
     {
         match fs::remove_file(path) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -120,30 +118,12 @@ pub fn forget(agent: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Gives the process the node's identity, if it has a directory of its own: at its start, and when
-/// the agent has renewed its certificate.
-///
-/// # Errors
-/// The disk is full or fails.
-pub fn share_identity(agent: &Path, identity: &Identity) -> Result<()> {
-    let home = agent.join(DIRECTORY);
-    let Ok(owner) = fs::metadata(&home) else { return Ok(()) };
-    let mut identity = identity.clone();
-    identity.next_key = None;
-    // It is whole and that user's before it comes to where that user may have put a link in its place.
-    let fresh = agent.join("identity.traffic");
-    let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&fresh)?;
-    file.write_all(&serde_json::to_vec(&identity)?)?;
-    fchown(&file, Some(owner.uid()), Some(owner.gid()))?;
-    Ok(fs::rename(&fresh, home.join(FILE))?)
-}
-
 /// Hears the process when another node wants an image.
 ///
 /// # Errors
 /// The process has never run, or the disk fails.
 pub fn listen_for_images(agent: &Path) -> io::Result<UnixListener> {
-    let home = agent.join(DIRECTORY);
+    let home = agent.join(TRAFFIC);
     let owner = fs::metadata(&home)?;
     // Made where that user cannot put a link in its place.
     let fresh = agent.join("images.fresh");

@@ -10,7 +10,8 @@ use mesh::table::{HttpRoute, Service};
 use model::id::TaskId;
 use tokio::time::Instant;
 
-use crate::mesh::proxy::ProxyState;
+use super::AccessLog;
+use crate::mesh::random::Random;
 
 /// The longest host that is written: names are shorter.
 const MAX_HOST: usize = 255;
@@ -36,7 +37,7 @@ pub struct Note(Option<Box<Noted>>);
 
 #[derive(Debug)]
 struct Noted {
-    proxy: Arc<ProxyState>,
+    log: Arc<AccessLog>,
     /// When the last try began.
     tried: Instant,
     began: Instant,
@@ -69,9 +70,15 @@ pub struct Entry {
 
 impl Note {
     /// Begins to note, if the route wants this request written.
-    pub fn begin(proxy: &Arc<ProxyState>, route: &HttpRoute, began: Instant, asked: Asked<'_>) -> Self {
+    pub fn begin(
+        log: &Arc<AccessLog>,
+        random: &Random,
+        route: &HttpRoute,
+        began: Instant,
+        asked: Asked<'_>,
+    ) -> Self {
         let Some(rules) = &route.log else { return Self(None) };
-        if !rules.takes(proxy.random.next()) {
+        if !rules.takes(random.next()) {
             return Self(None);
         }
         let entry = Box::new(Entry {
@@ -90,7 +97,7 @@ impl Note {
             tries: 0,
             is_cut: true,
         });
-        Self(Some(Box::new(Noted { proxy: proxy.clone(), tried: began, began, entry: Some(entry) })))
+        Self(Some(Box::new(Noted { log: log.clone(), tried: began, began, entry: Some(entry) })))
     }
 
     /// A replica is asked.
@@ -136,7 +143,7 @@ impl Drop for Noted {
     fn drop(&mut self) {
         if let Some(mut entry) = self.entry.take() {
             entry.total = self.began.elapsed();
-            self.proxy.access.write(entry);
+            self.log.write(entry);
         }
     }
 }

@@ -28,13 +28,14 @@ use tokio::{
 };
 
 use super::{
+    MAX_HEAD,
     answer::Terms,
     date,
     engine::{BUFFER, SCRATCH},
     kept::{Kept, SMALL_BODY, body_time},
     patience::Patience,
     reply::{BODY_BROKEN, BODY_LATE, Reply, in_grpc, refuse},
-    serve::{Arrival, HEAD, MAX_HEAD},
+    state::{Arrival, HEAD},
     upload::{Turn, Upload},
 };
 
@@ -156,7 +157,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Client<'a, S> {
                             Understood::Refused(refusal) => return Poll::Ready(Next::Refused(refusal)),
                             Understood::Head => {}
                             Understood::Body { length, expects } => {
-                                self.kept = self.arrival.proxy.kept.take(length);
+                                self.kept = self.arrival.http.kept.take(length);
                                 if self.kept.is_none() {
                                     (keeps, is_new) = (false, true);
                                     continue;

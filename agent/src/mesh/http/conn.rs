@@ -13,6 +13,7 @@ use tokio::{
     io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf},
     time::Instant,
 };
+use tokio_util::either::Either;
 
 use super::{
     answer::{Begun, SWITCHING, Terms},
@@ -35,7 +36,8 @@ const NOT_HTTP2: &str = "the request has too many header fields, or too long a t
 /// A connection to a replica.
 #[derive(Debug)]
 pub struct ReplicaConn {
-    transport: Transport,
+    /// A connection of its own, or one request over HTTP/2.
+    transport: Either<Transport, Box<Http2Exchange>>,
     used: Instant,
     /// `None` for HTTP/2, whose connections are shared.
     guard: Option<ConnGuard>,
@@ -63,12 +65,12 @@ impl ReplicaConn {
     /// A new one.
     pub fn new(backend: Backend) -> Self {
         let Backend { transport, guard } = backend;
-        Self { transport, used: Instant::now(), guard: Some(guard) }
+        Self { transport: Either::Left(transport), used: Instant::now(), guard: Some(guard) }
     }
 
     /// For one request over HTTP/2.
     pub fn over_http2(exchange: Http2Exchange) -> Self {
-        Self { transport: Transport::Http2(Box::new(exchange)), used: Instant::now(), guard: None }
+        Self { transport: Either::Right(Box::new(exchange)), used: Instant::now(), guard: None }
     }
 
     /// Whether it takes another request. What a replica says unasked, its end above all, makes a
@@ -84,8 +86,8 @@ impl ReplicaConn {
     /// had ended.
     pub fn had_ended(&self) -> bool {
         match &self.transport {
-            Transport::Http2(exchange) => exchange.is_over(),
-            Transport::Socket(_) | Transport::Peer(_) => true,
+            Either::Right(exchange) => exchange.is_over(),
+            Either::Left(_) => true,
         }
     }
 

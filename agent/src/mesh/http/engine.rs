@@ -28,7 +28,7 @@ use super::{
     pool::since,
     pump,
     reply::{Reply, Unrouted, found, in_words},
-    serve::Arrival,
+    state::Arrival,
     tries::{Failed, Tries},
     upload::Upload,
     wait::Wait,
@@ -132,7 +132,7 @@ fn note(arrival: &Arrival, route: &HttpRoute, asked: &Asked) -> Note {
         host: request.host(),
         target: request.target(),
     };
-    Note::begin(&arrival.proxy, route, asked.began, asked_for)
+    Note::begin(&arrival.http.access, &arrival.proxy.random, route, asked.began, asked_for)
 }
 
 /// Answers a request to a service in our own words, which is counted and noted.
@@ -253,7 +253,7 @@ impl Exchange<'_> {
     }
 
     fn pooled(&self, ticket: &Ticket, repeatable: bool) -> Option<ReplicaConn> {
-        let (pools, port) = (&self.arrival.proxy.pools, self.route.target);
+        let (pools, port) = (&self.arrival.http.pools, self.route.target);
         match self.route.settings.backend {
             Backend::Http1 => pools.http1().take(ticket.task(), port, since(self.asked.began, repeatable)),
             Backend::H2c => pools.http2.take(ticket.task(), port).map(|conn| self.over_http2(conn)),
@@ -267,7 +267,7 @@ impl Exchange<'_> {
             Backend::Http1 => Ok(ReplicaConn::new(opened)),
             Backend::H2c => {
                 let conn = Http2Conn::new(proxy, opened).await?;
-                proxy.pools.http2.put(proxy, replica.task, port, &conn);
+                self.arrival.http.pools.http2.put(proxy, replica.task, port, &conn);
                 Ok(self.over_http2(conn))
             }
         }
@@ -339,7 +339,7 @@ impl Exchange<'_> {
         let Some(mut conn) = conn else { return };
         if conn.is_ready() {
             let proxy = &self.arrival.proxy;
-            proxy.pools.http1().put(proxy, ticket.task(), self.route.target, conn);
+            self.arrival.http.pools.http1().put(proxy, ticket.task(), self.route.target, conn);
         }
     }
 }

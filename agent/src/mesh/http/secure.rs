@@ -27,17 +27,13 @@ use rustls::{
 };
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
 use time::OffsetDateTime;
-use tokio::{net::TcpStream, time::timeout};
 use tokio_rustls::TlsAcceptor;
 
-use super::{engine, http2, serve::Arrival};
 use crate::{directory::is_of_identity, mesh::proxy::ProxyState};
 
-/// A handshake takes two round trips; whoever needs longer is broken or hostile.
-const HANDSHAKE: Duration = Duration::from_secs(10);
 /// So long before its end a certificate is told: longer than a weekend.
 const SOON: Duration = Duration::from_secs(7 * 24 * 3600);
-const HTTP2: &[u8] = b"h2";
+pub const HTTP2: &[u8] = b"h2";
 const HTTP1: &[u8] = b"http/1.1";
 
 /// All certificates that some port uses.
@@ -155,35 +151,25 @@ fn load(files: &PortTls, authority: &str) -> Result<CertifiedKey> {
 }
 
 /// Shakes hands on one port, by the table of the moment.
-pub fn acceptor(proxy: &Arc<ProxyState>, port: u16) -> Result<TlsAcceptor> {
+pub fn acceptor(proxy: &Arc<ProxyState>, certificates: Arc<Certificates>, port: u16) -> Result<TlsAcceptor> {
     let mut config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .with_no_client_auth()
-        .with_cert_resolver(Arc::new(OfPort { proxy: proxy.clone(), port }));
+        .with_cert_resolver(Arc::new(OfPort { proxy: proxy.clone(), certificates, port }));
     config.alpn_protocols = vec![HTTP2.to_vec(), HTTP1.to_vec()];
     Ok(TlsAcceptor::from(Arc::new(config)))
 }
 
-/// Serves a connection that begins with a handshake.
-pub async fn serve(arrival: Arrival, acceptor: TlsAcceptor, socket: TcpStream) {
-    let Ok(Ok(stream)) = timeout(HANDSHAKE, Box::pin(acceptor.accept(socket))).await else { return };
-    let is_http2 = stream.get_ref().1.alpn_protocol() == Some(HTTP2);
-    if is_http2 {
-        Box::pin(http2::client::serve(arrival, stream)).await;
-    } else {
-        drop(engine::serve(&arrival, stream).await);
-    }
-}
-
 struct OfPort {
     proxy: Arc<ProxyState>,
+    certificates: Arc<Certificates>,
     port: u16,
 }
 
 impl ResolvesServerCert for OfPort {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         match self.proxy.table.load().ports.get(&self.port)? {
-            Port::Http(routes) => self.proxy.certificates.find(routes, hello.server_name()),
+            Port::Http(routes) => self.certificates.find(routes, hello.server_name()),
             Port::Tcp(_) => None,
         }
     }

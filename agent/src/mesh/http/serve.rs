@@ -1,35 +1,15 @@
 //! A client's connection, as it comes in.
 
-use std::{io::Cursor, net::SocketAddr, sync::Arc, time::Duration};
+use std::{io::Cursor, time::Duration};
 
-use rpc::admission::Place;
 use tokio::{
     io::{AsyncReadExt, join},
     net::TcpStream,
+    time::timeout,
 };
+use tokio_rustls::TlsAcceptor;
 
-use super::{engine, http2};
-use crate::mesh::proxy::ProxyState;
-
-/// A request's head comes in this time, and the next one on the same connection too.
-pub const HEAD: Duration = Duration::from_secs(10);
-/// Of a request's head.
-pub const MAX_HEAD: usize = 64 * 1024;
-
-/// A client's connection as its requests see it.
-#[derive(Debug)]
-pub struct Arrival {
-    /// What all connections share.
-    pub proxy: Arc<ProxyState>,
-    /// The published port.
-    pub port: u16,
-    /// From where.
-    pub client: SocketAddr,
-    /// Over TLS.
-    pub secure: bool,
-    /// Among all connections.
-    pub place: Place,
-}
+use super::{engine, http2, secure::HTTP2, state::Arrival};
 
 /// Serves a plain connection: HTTP/1.1, or HTTP/2 when it begins so.
 pub async fn serve(arrival: Arrival, socket: TcpStream) {
@@ -38,3 +18,17 @@ pub async fn serve(arrival: Arrival, socket: TcpStream) {
     let whole = join(Cursor::new(read).chain(reader), writer);
     Box::pin(http2::client::serve(arrival, whole)).await;
 }
+
+/// Serves a connection that begins with a handshake.
+pub async fn serve_tls(arrival: Arrival, acceptor: TlsAcceptor, socket: TcpStream) {
+    let Ok(Ok(stream)) = timeout(HANDSHAKE, Box::pin(acceptor.accept(socket))).await else { return };
+    let is_http2 = stream.get_ref().1.alpn_protocol() == Some(HTTP2);
+    if is_http2 {
+        Box::pin(http2::client::serve(arrival, stream)).await;
+    } else {
+        drop(engine::serve(&arrival, stream).await);
+    }
+}
+
+/// A handshake takes two round trips; whoever needs longer is broken or hostile.
+const HANDSHAKE: Duration = Duration::from_secs(10);

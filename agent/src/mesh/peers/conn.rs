@@ -27,11 +27,8 @@ use tokio_util::{
 };
 use yamux::{Config, Connection, Mode, Stream};
 
-use super::{
-    inbound,
-    stream::{Counted, PeerStream},
-};
-use crate::mesh::{proxy::ProxyState, socket};
+use super::stream::{Counted, PeerStream};
+use crate::mesh::socket;
 
 /// Streams that we open on one connection; another replica is tried beyond. As many may come from the other end.
 const MAX_STREAMS: usize = 512;
@@ -63,30 +60,40 @@ pub struct PeerConn {
 }
 
 impl PeerConn {
-    /// Uses a connection after its handshake, until it ends.
-    pub async fn run(proxy: Arc<ProxyState>, stream: TlsStream<TcpStream>, node: NodeId, dialled: bool) {
+    /// A connection after its handshake, and what it is asked to open.
+    pub(super) fn new(node: NodeId, dialled: bool) -> (Arc<Self>, mpsc::Receiver<Order>) {
         let (orders, queue) = mpsc::channel(QUEUE);
-        let conn = Arc::new(Self {
-            node,
-            dialled,
-            orders,
-            streams: Arc::default(),
-            retired: AtomicBool::new(false),
-            cut: CancellationToken::new(),
-        });
-        proxy.peers.add(conn.clone());
-        // Whichever comes first, the connection or the news, the other one sees it.
-        if proxy.table.load().removed.contains(&node) {
-            conn.cut();
-        }
-        tracing::info!(%node, dialled, "connected");
+        let (streams, retired, cut) = Default::default();
+        (Arc::new(Self { node, dialled, orders, streams, retired, cut }), queue)
+    }
+
+    /// Moves the connection's bytes, opens what is asked for and hands `serve` what the other end
+    /// opens. Returns why it ended; nothing when it was cut.
+    pub(super) async fn drive(
+        &self,
+        stream: TlsStream<TcpStream>,
+        mut queue: mpsc::Receiver<Order>,
+        mut serve: impl FnMut(Stream),
+    ) -> Option<String> {
         let mut config = Config::default();
         config.set_max_num_streams(YAMUX_STREAMS).set_max_connection_receive_window(Some(RECEIVE_WINDOW));
-        let mode = if dialled { Mode::Client } else { Mode::Server };
-        let connection = Connection::new(stream.compat(), config, mode);
-        let ended = conn.cut.run_until_cancelled(drive(&proxy, &conn, connection, queue)).await;
-        proxy.peers.remove(&conn);
-        tracing::info!(%node, reason = ended.unwrap_or_default(), "disconnected");
+        let mode = if self.dialled { Mode::Client } else { Mode::Server };
+        let mut connection = Connection::new(stream.compat(), config, mode);
+        let mut order: Option<Order> = None;
+        let driven = std::future::poll_fn(|cx| {
+            if let Poll::Ready(reason) = poll_orders(cx, &mut connection, &mut queue, &mut order) {
+                return Poll::Ready(reason);
+            }
+            loop {
+                match connection.poll_next_inbound(cx) {
+                    Poll::Pending => return Poll::Pending,
+                    Poll::Ready(Some(Ok(stream))) => serve(stream),
+                    Poll::Ready(Some(Err(error))) => return Poll::Ready(error.to_string()),
+                    Poll::Ready(None) => return Poll::Ready("closed by the other node".to_owned()),
+                }
+            }
+        });
+        self.cut.run_until_cancelled(driven).await
     }
 
     /// Opens a stream and says what it is for.
@@ -142,32 +149,6 @@ pub fn tune(socket: &TcpStream) -> std::io::Result<()> {
     socket::tune(socket, socket::NODE)?;
     sockopt::set_tcp_keepidle(socket, KEEPALIVE)?;
     Ok(sockopt::set_tcp_keepintvl(socket, Duration::from_secs(1))?)
-}
-
-/// Moves the connection's bytes, opens what is asked for and serves what the other end opens; returns why it ended.
-async fn drive(
-    proxy: &Arc<ProxyState>,
-    conn: &Arc<PeerConn>,
-    mut connection: Connection<Socket>,
-    mut queue: mpsc::Receiver<Order>,
-) -> String {
-    let mut order: Option<Order> = None;
-    std::future::poll_fn(|cx| {
-        if let Poll::Ready(reason) = poll_orders(cx, &mut connection, &mut queue, &mut order) {
-            return Poll::Ready(reason);
-        }
-        loop {
-            match connection.poll_next_inbound(cx) {
-                Poll::Pending => return Poll::Pending,
-                Poll::Ready(Some(Ok(stream))) => {
-                    proxy.connections.spawn(inbound::serve(proxy.clone(), conn.clone(), stream));
-                }
-                Poll::Ready(Some(Err(error))) => return Poll::Ready(error.to_string()),
-                Poll::Ready(None) => return Poll::Ready("closed by the other node".to_owned()),
-            }
-        }
-    })
-    .await
 }
 
 fn poll_orders(

@@ -16,7 +16,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use super::{CONNS, conn, conn::PeerConn};
+use super::{CONNS, conn, inbound};
 use crate::mesh::proxy::ProxyState;
 
 /// For the address and TCP: a machine that is there answers within a few round trips.
@@ -101,7 +101,7 @@ async fn dial(proxy: Arc<ProxyState>, attempts: Arc<Attempts>, node: NodeId, add
     match dialled.await {
         Ok(stream) => {
             attempts.succeed(node);
-            PeerConn::run(proxy, stream, node, true).await;
+            inbound::run(proxy, stream, node, true).await;
         }
         Err(error) => {
             tracing::info!(%node, address, error = %format!("{error:#}"), "not connected");

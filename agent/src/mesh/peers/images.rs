@@ -15,7 +15,7 @@ use tokio::{
 use tokio_rustls::TlsStream;
 
 use super::{conn, dialler::CONNECT};
-use crate::{identity::FILE, mesh::identity::load};
+use crate::identity::{FILE, load};
 
 /// The name of the protocol in the TLS handshake.
 pub const ALPN: &[u8] = b"images/1";

@@ -1,4 +1,4 @@
-//! A stream that another node opened: to one of this node's own tasks, or refused at once.
+//! Streams that another node opens on a connection: each to one of this node's own tasks, or refused at once.
 
 use std::{sync::Arc, time::Duration};
 
@@ -6,11 +6,13 @@ use mesh::{
     balance::Failure,
     peer_stream::{Answer, HEADER, Header},
 };
-use model::id::TaskId;
+use model::id::{NodeId, TaskId};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpStream,
     time::timeout,
 };
+use tokio_rustls::TlsStream;
 use tokio_util::compat::{Compat, FuturesAsyncReadCompatExt};
 use yamux::Stream;
 
@@ -24,8 +26,23 @@ use crate::mesh::{
 /// A header is sent with the stream's opening; whoever takes longer is broken.
 const HEAD: Duration = Duration::from_secs(5);
 
+/// Uses a connection after its handshake, until it ends.
+pub async fn run(proxy: Arc<ProxyState>, stream: TlsStream<TcpStream>, node: NodeId, dialled: bool) {
+    let (conn, queue) = PeerConn::new(node, dialled);
+    proxy.peers.add(conn.clone());
+    // Whichever comes first, the connection or the news, the other one sees it.
+    if proxy.table.load().removed.contains(&node) {
+        conn.cut();
+    }
+    tracing::info!(%node, dialled, "connected");
+    let opened = |stream| drop(proxy.connections.spawn(serve(proxy.clone(), conn.clone(), stream)));
+    let ended = conn.drive(stream, queue, opened).await;
+    proxy.peers.remove(&conn);
+    tracing::info!(%node, reason = ended.unwrap_or_default(), "disconnected");
+}
+
 /// Serves a stream.
-pub async fn serve(proxy: Arc<ProxyState>, conn: Arc<PeerConn>, stream: Stream) {
+async fn serve(proxy: Arc<ProxyState>, conn: Arc<PeerConn>, stream: Stream) {
     let mut stream = stream.compat();
     let mut bytes = [0; HEADER];
     let Ok(Ok(_)) = timeout(HEAD, stream.read_exact(&mut bytes)).await else { return };

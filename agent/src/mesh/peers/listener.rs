@@ -10,7 +10,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{conn, conn::PeerConn, images};
+use super::{conn, images, inbound};
 use crate::mesh::proxy::ProxyState;
 
 /// After a power cut all nodes come back at once; the rest waits in the kernel's backlog.
@@ -72,7 +72,7 @@ async fn accept(proxy: Arc<ProxyState>, listener: TcpListener) {
                         Ok((_, node)) if proxy.table.load().outbound => {
                             tracing::info!(%node, "refused: this node takes no connections for traffic");
                         }
-                        Ok((stream, node)) => PeerConn::run(proxy, stream, node, false).await,
+                        Ok((stream, node)) => inbound::run(proxy, stream, node, false).await,
                         Err(error) => tracing::info!(peer = %address, %error, "refused"),
                     }
                 });

@@ -30,10 +30,7 @@ use mesh::http1::{
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::text::{self, Text};
-use crate::mesh::http::{
-    engine,
-    serve::{Arrival, MAX_HEAD},
-};
+use crate::mesh::http::{MAX_HEAD, engine, state::Arrival};
 
 /// Requests at a time on one connection.
 const MAX_STREAMS: u32 = 200;

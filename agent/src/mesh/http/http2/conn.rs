@@ -23,7 +23,7 @@ use model::id::TaskId;
 use super::replica::Upload;
 use crate::mesh::{
     dial::{Backend, ConnGuard},
-    http::serve::MAX_HEAD,
+    http::MAX_HEAD,
     proxy::ProxyState,
 };
 

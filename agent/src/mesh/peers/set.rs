@@ -1,0 +1,128 @@
+//! All connections with other nodes, by node.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    net::SocketAddr,
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use mesh::{balance::Failure, peer_stream::Header};
+use model::id::{NodeId, TaskId};
+use tokio::{sync::Notify, time::timeout};
+
+use super::{conn::PeerConn, stream::PeerStream};
+
+/// Until the task's node has answered: its own connect timeout and a way there and back.
+const OPEN: Duration = Duration::from_millis(700);
+
+/// A connection that is being made for a node that has just got a replica is waited for; one that is not there by then is being
+/// tried in vain, and another replica is faster.
+const CONNECT: Duration = Duration::from_millis(300);
+
+/// All connections with other nodes.
+#[derive(Debug, Default)]
+pub struct Peers {
+    conns: Mutex<BTreeMap<NodeId, Vec<Arc<PeerConn>>>>,
+    /// Links came or went, or other nodes are wanted.
+    pub(super) changed: Notify,
+    /// A connection came.
+    linked: Notify,
+}
+
+impl Peers {
+    /// Opens a stream to a task on its node.
+    ///
+    /// # Errors
+    /// Nothing was sent to the task.
+    pub async fn open(
+        &self,
+        node: NodeId,
+        task: TaskId,
+        port: u16,
+        client: SocketAddr,
+    ) -> Result<(PeerStream, Arc<PeerConn>), Failure> {
+        let conn = timeout(CONNECT, self.conn(node)).await.map_err(|_| Failure::Unreachable)?;
+        let opened = timeout(OPEN, conn.open(Header::Open { task, port, client })).await;
+        let stream = opened.unwrap_or(Err(Failure::Unreachable))?;
+        Ok((stream, conn))
+    }
+
+    /// A connection to a node: one that is there, or the next that comes.
+    async fn conn(&self, node: NodeId) -> Arc<PeerConn> {
+        self.once_linked(|| self.least_loaded(node)).await
+    }
+
+    /// What `look` finds, now or after the next connection came.
+    async fn once_linked<T>(&self, look: impl Fn() -> Option<T>) -> T {
+        loop {
+            let mut linked = std::pin::pin!(self.linked.notified());
+            linked.as_mut().enable();
+            match look() {
+                Some(found) => return found,
+                None => linked.await,
+            }
+        }
+    }
+
+    /// Something changed that connections follow from.
+    pub fn look_again(&self) {
+        self.changed.notify_one();
+    }
+
+    /// Ends the connections of these nodes, with all that is under way on them.
+    pub fn cut(&self, nodes: &BTreeSet<NodeId>) {
+        let conns = self.lock();
+        conns
+            .iter()
+            .filter(|(node, _)| nodes.contains(node))
+            .flat_map(|(_, conns)| conns)
+            .for_each(|conn| conn.cut());
+    }
+
+    /// Asks every other node to open its streams elsewhere from now on.
+    pub async fn retire(&self) {
+        let conns: Vec<Arc<PeerConn>> = self.lock().values().flatten().cloned().collect();
+        for conn in conns {
+            // One that does not hear of it notices when the connection ends.
+            drop(timeout(OPEN, conn.open(Header::Retire)).await);
+        }
+    }
+
+    /// Waits until a node is connected.
+    pub async fn met(&self, node: NodeId) {
+        self.once_linked(|| (self.count(node) > 0).then_some(())).await;
+    }
+
+    fn least_loaded(&self, node: NodeId) -> Option<Arc<PeerConn>> {
+        let conns = self.lock();
+        let usable = conns.get(&node)?.iter().filter(|conn| conn.takes_streams());
+        // One that retires serves until there is another.
+        usable.min_by_key(|conn| (conn.is_retired(), conn.streams())).cloned()
+    }
+
+    pub(super) fn count(&self, node: NodeId) -> usize {
+        self.lock().get(&node).map_or(0, |conns| conns.iter().filter(|conn| !conn.is_retired()).count())
+    }
+
+    pub(super) fn add(&self, conn: Arc<PeerConn>) {
+        self.lock().entry(conn.node).or_default().push(conn);
+        self.linked.notify_waiters();
+    }
+
+    pub(super) fn remove(&self, conn: &Arc<PeerConn>) {
+        let mut conns = self.lock();
+        if let Some(known) = conns.get_mut(&conn.node) {
+            known.retain(|other| !Arc::ptr_eq(other, conn));
+            if known.is_empty() {
+                conns.remove(&conn.node);
+            }
+        }
+        drop(conns);
+        self.look_again();
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Vec<Arc<PeerConn>>>> {
+        self.conns.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
