@@ -455,6 +455,12 @@ pub fn words(text: &str) -> Result<Vec<String>, Wrong> {
     if quote.is_some() { Err(format!("a quote is not closed in: {text}")) } else { Ok(words) }
 }
 
+/// Reads `NAME=N`; 0 is what takes it away.
+pub fn counted(text: &str) -> Result<(String, u32), String> {
+    let pair = text.rsplit_once('=').and_then(|(name, count)| Some((name.to_owned(), count.parse().ok()?)));
+    pair.ok_or_else(|| format!("\"{text}\": write NAME=N, such as detector-license=1 or nvidia.com/gpu=2"))
+}
+
 #[cfg(test)]
 mod tests {
     use std::time::Duration;

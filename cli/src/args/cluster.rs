@@ -138,7 +138,7 @@ pub struct NodeUpdate {
     #[arg(long, value_name = "KEY")]
     pub label_rm: Vec<String>,
     /// How many it has of something that services ask for by name, such as detector-license=2; =0 takes it away
-    #[arg(long, value_name = "NAME=N", value_parser = crate::spec::security::counted)]
+    #[arg(long, value_name = "NAME=N", value_parser = crate::value::counted)]
     pub resource: Vec<(String, u32)>,
     /// Why it is drained although it is frozen
     #[arg(long, value_name = "REASON")]

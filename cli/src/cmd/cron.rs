@@ -7,7 +7,7 @@ use model::{
     validate::{lint_service, validate_cron},
 };
 
-use super::{Session, job, remove};
+use super::{Session, job, made, remove};
 use crate::{
     args::{CronCommand, CronSet, Names},
     client::Client,
@@ -34,7 +34,7 @@ pub async fn run(session: &Session, command: CronCommand) -> Result<Code, Failur
         CronCommand::RunNow { name, wait } => {
             let client = session.client()?;
             let (answer, index) = client.change(Request::RunCron(name)).await?;
-            let id = job::made(&answer)?;
+            let id = made(&answer)?;
             let job = wait::view(&client, id.to_string()).await?.0.service.spec.name.clone();
             return job::begun(session, &client, (id, &job), index, &wait).await;
         }

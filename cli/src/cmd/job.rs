@@ -1,14 +1,13 @@
 //! `job …`
 
 use model::{
-    command::Answer,
     id::ServiceId,
     job::{JobState, JobStatus},
     request::{Request, ServiceView, TaskFilter},
     validate::lint_service,
 };
 
-use super::{Session, logs, ps, service};
+use super::{Session, logs, made, ps, service};
 use crate::{
     args::{JobCommand, JobCreate, WaitFlags},
     client::{Client, unexpected},
@@ -76,17 +75,6 @@ async fn create(session: &Session, create: &JobCreate) -> Result<Code, Failure> 
     let (answer, index) = client.change(Request::CreateService(spec.into())).await?;
     let id = made(&answer)?;
     begun(session, &client, (id, &name), index, &create.create.wait).await
-}
-
-/// The job that a change made.
-///
-/// # Errors
-/// It made none.
-pub fn made(answer: &Answer) -> Result<ServiceId, Failure> {
-    match answer {
-        Answer::Service { id, .. } => Ok(*id),
-        _ => Err(unexpected()),
-    }
 }
 
 /// Waits for the end of a job that was just made, unless that is not wanted.

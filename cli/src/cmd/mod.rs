@@ -52,11 +52,16 @@ mod whoami;
 
 use std::{path::PathBuf, time::Duration};
 
-use model::{cluster::ObjectKind, request::Request};
+use model::{
+    cluster::ObjectKind,
+    command::Answer,
+    id::ServiceId,
+    request::{NodeView, Request},
+};
 
 use crate::{
     args::{Cli, Command, Global, ListFlags},
-    client::{Client, bearer, id_token},
+    client::{Client, bearer, id_token, unexpected},
     context::{Context, Contexts, default_path},
     exit::{Code, Failure},
     output::{self, json, select::Rows, table::Table},
@@ -273,4 +278,19 @@ async fn carry_out(cli: Cli) -> Result<Code, Failure> {
         Command::Dev(command) => dev::run(&session, command).await,
         Command::Completions { .. } | Command::Man { .. } | Command::Version => Ok(Code::DONE),
     }
+}
+
+/// The service or job that a change made.
+///
+/// # Errors
+/// It made none.
+fn made(answer: &Answer) -> Result<ServiceId, Failure> {
+    match answer {
+        Answer::Service { id, .. } => Ok(*id),
+        _ => Err(unexpected()),
+    }
+}
+
+async fn get_node(client: &Client, node: String) -> Result<NodeView, Failure> {
+    client.ask(Request::GetNode(node)).await
 }

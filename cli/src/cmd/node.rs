@@ -6,7 +6,7 @@ use model::{
     request::{NodeChange, NodeView, Request, ServiceRow},
 };
 
-use super::{Session, hosts, inspect, volume};
+use super::{Session, get_node, hosts, inspect, volume};
 use crate::{
     args::{NodeCommand, NodeUpdate, WaitFlags},
     client::Client,
@@ -33,7 +33,7 @@ pub async fn run(session: &Session, command: NodeCommand) -> Result<Code, Failur
             Ok(Code::DONE)
         }
         NodeCommand::Inspect { node } => {
-            let view = get(&client, node).await?;
+            let view = get_node(&client, node).await?;
             let services = wait::service_names(&client).await?;
             session.print(&view, || inspect::node(&view, &services, age::now()));
             Ok(Code::DONE)
@@ -57,10 +57,6 @@ pub async fn run(session: &Session, command: NodeCommand) -> Result<Code, Failur
         NodeCommand::Uninstall(flags) => hosts::uninstall(session, &client, &flags).await,
         NodeCommand::Rm { nodes, force } => remove(session, &client, &nodes, force).await,
     }
-}
-
-pub(super) async fn get(client: &Client, node: String) -> Result<NodeView, Failure> {
-    client.ask(Request::GetNode(node)).await
 }
 
 fn availability(availability: Availability) -> NodeChange {
@@ -92,13 +88,13 @@ async fn change(
     change: NodeChange,
     flags: &WaitFlags,
 ) -> Result<Code, Failure> {
-    let id = get(client, node).await?.node.id;
+    let id = get_node(client, node).await?.node.id;
     let drains = change.availability == Some(Availability::Drain);
     let (_, index) = client.change(Request::UpdateNode { node: id.to_string(), change }).await?;
     if drains && !flags.detach {
         wait_until_empty(session, client, id, index, flags).await?;
     }
-    let view = get(client, id.to_string()).await?;
+    let view = get_node(client, id.to_string()).await?;
     if drains {
         tell_of_volumes(client, &view).await?;
     }

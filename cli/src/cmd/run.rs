@@ -11,7 +11,7 @@ use model::{
     task::{Task, TaskState},
 };
 
-use super::{Session, job, logs};
+use super::{Session, job, logs, made};
 use crate::{
     args::Run,
     client::{Client, random, unexpected},
@@ -33,7 +33,7 @@ pub async fn run(session: &Session, run: Run) -> Result<Code, Failure> {
     let spec = spec::job::run(&run, like.as_deref(), &tail())?;
     let name = spec.name.clone();
     let (answer, index) = client.change(Request::CreateService(spec.clone().into())).await?;
-    let id = job::made(&answer)?;
+    let id = made(&answer)?;
     if run.create.wait.detach {
         return job::begun(session, &client, (id, &name), index, &run.create.wait).await;
     }

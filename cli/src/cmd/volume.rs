@@ -15,7 +15,7 @@ use model::{
 };
 use serde::Serialize;
 
-use super::{Session, network, node};
+use super::{Session, get_node, network};
 use crate::{
     args::VolumeCommand,
     client::Client,
@@ -57,7 +57,7 @@ pub async fn run(session: &Session, command: VolumeCommand) -> Result<Code, Fail
             session.list(&flags, &rows, |row| row.name.clone(), || table(&rows))?;
         }
         VolumeCommand::SetHome { name, node, confirm } => {
-            let home = node::get(&client, node).await?.node;
+            let home = get_node(&client, node).await?.node;
             let host = &home.facts.hostname;
             output::note(format!(
                 "services with volume {name} will run on {host}, with what that node has of it: nothing is copied"

@@ -7,7 +7,10 @@ use model::{
     service::ServiceSpec,
 };
 
-use crate::args::{NamespaceArg, SecurityFlags};
+use crate::{
+    args::{NamespaceArg, SecurityFlags},
+    value::counted,
+};
 use declaration::Problems;
 
 /// The network of this name is the node's own, as Docker has it.
@@ -71,12 +74,6 @@ fn move_to(name: String, from: &mut Vec<String>, to: &mut Vec<String>) {
 /// Whether this names a kind of devices and no path.
 fn is_kind(text: &str) -> bool {
     !text.starts_with('/') && text.contains('/')
-}
-
-/// Reads `NAME=N`; 0 is what takes it away.
-pub fn counted(text: &str) -> Result<(String, u32), String> {
-    let pair = text.rsplit_once('=').and_then(|(name, count)| Some((name.to_owned(), count.parse().ok()?)));
-    pair.ok_or_else(|| format!("\"{text}\": write NAME=N, such as detector-license=1 or nvidia.com/gpu=2"))
 }
 
 /// Reads `/dev/x`, `/dev/x:/dev/y`, `/dev/x:r` or `/dev/x:/dev/y:rw`.

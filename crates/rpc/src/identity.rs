@@ -18,7 +18,7 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::extensions::GeneralName;
 use x509_parser::prelude::FromDer;
 
-use crate::tls::TlsError;
+use crate::tls::error::TlsError;
 
 const SCHEME: &str = "orch://";
 

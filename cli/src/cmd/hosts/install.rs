@@ -15,7 +15,7 @@ use super::{
 use crate::{
     args::{NodeInstall, RoleArg, TokenCreate},
     client::Client,
-    cmd::{manager, node, token},
+    cmd::{get_node, manager, token},
     exit::{Code, Failure},
     ssh::{Host, Input},
 };
@@ -72,7 +72,7 @@ async fn one(
     let facts = Facts::of(&host, Daemon::Agent).await?;
     if let Some(id) = &facts.node {
         let version = facts.version.as_deref().unwrap_or("unknown");
-        let node = node::get(client, id.clone()).await.map_err(|failure| match failure.api {
+        let node = get_node(client, id.clone()).await.map_err(|failure| match failure.api {
             Some(ErrorCode::NotFound) => Failure::error(format!(
                 "it is node {id} of another cluster, or was removed from this one; first: orchctl node uninstall {name}"
             )),
@@ -123,7 +123,7 @@ async fn start(client: &Client, board: &Board, host: &Host, name: &str) -> Resul
     let id = Facts::of(host, Daemon::Agent).await?.node;
     let id = id.ok_or_else(|| Failure::error("the agent has joined and kept no identity"))?;
     let ready = seen(async || {
-        let view = node::get(client, id.clone()).await?;
+        let view = get_node(client, id.clone()).await?;
         Ok((view.node.state == NodeState::Ready).then_some(view))
     });
     ready.await.ok_or_else(|| {

@@ -17,7 +17,7 @@ use super::{Board, Outcome, Report, Session, destination, frozen, may_restart, n
 use crate::{
     args::Maintain,
     client::Client,
-    cmd::{freeze, manager, node},
+    cmd::{freeze, get_node, manager},
     exit::{Code, Failure},
     output::progress::Progress,
     ssh::{Error, Host},
@@ -175,7 +175,7 @@ impl Maintenance<'_> {
     ) -> Result<bool, Failure> {
         if let Some(index) = drained {
             self.board.say(name, "waiting until it is empty");
-            let view = node::get(self.client, name.to_owned()).await?;
+            let view = get_node(self.client, name.to_owned()).await?;
             let mut silent = Progress::new(true);
             let emptied = wait::drained(self.client, view.node.id, index, &mut silent);
             wait::bounded_by(self.client, Some(self.flags.patience), "the drain", emptied).await?;

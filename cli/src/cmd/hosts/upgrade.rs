@@ -20,7 +20,7 @@ use super::{
 use crate::{
     args,
     client::Client,
-    cmd::{freeze, manager, node},
+    cmd::{freeze, get_node, manager},
     exit::{Code, Failure},
     ssh::{Error, Host},
 };
@@ -168,7 +168,7 @@ impl Upgrade<'_> {
                 return Err(Failure::error(format!("ssh's {} is not that node", host.destination())));
             }
             let back = async || {
-                let node = node::get(self.client, id.clone()).await?.node;
+                let node = get_node(self.client, id.clone()).await?.node;
                 Ok((node.state == NodeState::Ready && has(&node.facts.agent, to)).then_some(()))
             };
             self.step(name, &host, Daemon::Agent, &facts, back).await.map(Some)

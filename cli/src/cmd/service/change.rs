@@ -13,7 +13,7 @@ use super::Session;
 use crate::{
     args::{Create, KeepMigration, Update, WaitFlags},
     client::Client,
-    cmd::{job, scale},
+    cmd::{made, scale},
     exit::{Code, Failure},
     output::{self, json, progress::Progress},
     spec,
@@ -31,7 +31,7 @@ pub async fn create(session: &Session, create: &Create) -> Result<Code, Failure>
     let name = spec.name.clone();
     let client = session.client()?;
     let (answer, index) = client.change(Request::CreateService(spec.into())).await?;
-    let target = Target { id: job::made(&answer)?, name, expected: Expected::default() };
+    let target = Target { id: made(&answer)?, name, expected: Expected::default() };
     scale::finish(session, &client, vec![target], index, &create.wait).await
 }
 

@@ -21,7 +21,7 @@ use super::{
 use crate::{
     args::WaitFlags,
     client::Client,
-    cmd::{Session, job, scale},
+    cmd::{Session, made, scale},
     compose::Stack,
     exit::{Code, Failure},
     output::{self, progress::Progress},
@@ -149,7 +149,7 @@ async fn send(
         remove_services(client, &[known.id]).await?;
     }
     let (answer, index) = client.change(Request::CreateService(spec)).await?;
-    Ok((job::made(&answer)?, index))
+    Ok((made(&answer)?, index))
 }
 
 /// Undoes what a deployment did, as far as it can be undone; what cannot is said. Returns the services that

@@ -10,9 +10,10 @@ use model::{
     volume::{MoveStep, Volume, VolumeMove},
 };
 
-use super::{super::node, Session};
+use super::Session;
 use crate::{
     client::Client,
+    cmd::get_node,
     exit::{Code, Failure},
     output::{self, progress::Progress},
     wait::{self, Target, converge::Expected},
@@ -32,7 +33,7 @@ pub(super) async fn run(session: &Session, client: &Client, wanted: Move) -> Res
     if let Some(typed) = confirm.as_ref().filter(|typed| **typed != name) {
         return Err(Failure::invalid(format!("\"{typed}\" is not {name}: nothing was changed")));
     }
-    let target = node::get(client, to.clone()).await?.node;
+    let target = get_node(client, to.clone()).await?.node;
     let host = &target.facts.hostname;
     let request = |to| Request::MoveVolume { volume: name.clone(), to, replace: confirm.is_some() };
     client.change(request(Some(target.id.to_string()))).await?;
@@ -46,7 +47,7 @@ pub(super) async fn run(session: &Session, client: &Client, wanted: Move) -> Res
         }
     };
     if !moved.problem.is_empty() {
-        let from = node::get(client, moved.from.to_string()).await?.node.facts.hostname;
+        let from = get_node(client, moved.from.to_string()).await?.node.facts.hostname;
         let message = format!("{name} stays on {from}, and its services run there: {}", moved.problem);
         return Err(Failure::error(message));
     }

@@ -21,7 +21,7 @@ mod client;
 mod clocks;
 mod connections;
 mod credentials;
-mod error;
+pub(crate) mod error;
 mod incoming;
 mod late_clock;
 mod names;
