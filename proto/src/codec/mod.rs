@@ -6,7 +6,7 @@
 pub mod decode;
 mod old;
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use model::{
     command::Entry,
     exec::Frame,
@@ -38,11 +38,10 @@ pub enum CodecError {
 
 /// Encodes a value.
 pub fn encode<T: Serialize + ?Sized>(value: &T) -> Bytes {
-    let mut out = BytesMut::with_capacity(256);
-    out.put_u8(FORMAT);
-    let mut writer = out.writer();
-    rmp_serde::encode::write_named(&mut writer, value).expect("a model value always encodes into memory");
-    writer.into_inner().freeze()
+    let mut out = Vec::with_capacity(256);
+    out.push(FORMAT);
+    rmp_serde::encode::write_named(&mut out, value).expect("a model value always encodes into memory");
+    out.into()
 }
 
 /// Decodes a value.
@@ -110,7 +109,9 @@ impl Message for Entry {
 /// # Errors
 /// The value has no encoding, such as a map whose keys are maps; the model's have one.
 pub fn encode_bare<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, rmp_serde::encode::Error> {
-    rmp_serde::to_vec_named(value)
+    // Not `to_vec_named`: it has a writer of its own, for which each type would be compiled again.
+    let mut out = Vec::new();
+    rmp_serde::encode::write_named(&mut out, value).map(|()| out)
 }
 
 /// Reads what [`encode_bare`] wrote.
