@@ -32,6 +32,7 @@ pub mod command;
 pub mod debian;
 pub mod directory;
 pub mod engine;
+pub mod files;
 pub mod history;
 pub mod hosts;
 pub mod http;

@@ -1,6 +1,6 @@
 //! Values that must lie nowhere: random, planted where secrets come in, then looked for in everything that stays.
 
-use std::path::{Path, PathBuf};
+use std::path::Path;
 
 use anyhow::{Context, Result};
 use base64::{Engine as _, engine::general_purpose::STANDARD};
@@ -91,7 +91,7 @@ impl Canaries {
     /// # Errors
     /// One cannot be read.
     pub fn look_below(&self, search: &mut Search, dir: &Path, skip: &dyn Fn(&Path) -> bool) -> Result<()> {
-        for path in files_below(dir)? {
+        for path in crate::files::below(dir)? {
             if skip(&path) {
                 continue;
             }
@@ -116,20 +116,6 @@ impl Search {
     pub fn can_find(&self) -> bool {
         self.finds.iter().any(|find| find.what == CONTROL)
     }
-}
-
-/// Files below a directory; sockets and the like hold nothing.
-fn files_below(dir: &Path) -> Result<Vec<PathBuf>> {
-    let mut found = Vec::new();
-    for entry in std::fs::read_dir(dir).with_context(|| dir.display().to_string())?.flatten() {
-        let Ok(kind) = entry.file_type() else { continue };
-        if kind.is_dir() {
-            found.extend(files_below(&entry.path())?);
-        } else if kind.is_file() {
-            found.push(entry.path());
-        }
-    }
-    Ok(found)
 }
 
 /// The part of a text in base64 that a value gives it, whatever stands around it; `lead` says where in a group of three bytes it begins.

@@ -1,12 +1,12 @@
 //! Secrets and configs in real containers: what is in them, who may read it, where else it is, and when it goes.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use tests::cluster::Container;
 use tests::cluster::ctl::Said;
 use tests::command::finish;
 use tests::image::{MIMIC_1, MIMIC_CHECKED};
-use tests::wait;
+use tests::{files, wait};
 
 use super::{PATIENCE, Site};
 
@@ -41,14 +41,6 @@ impl Site {
     }
 }
 
-fn holds(path: &Path) -> bool {
-    if path.is_dir() {
-        return std::fs::read_dir(path).expect("a directory").flatten().any(|entry| holds(&entry.path()));
-    }
-    let contents = std::fs::read(path).unwrap_or_default();
-    contents.windows(CANARY.len()).any(|window| window == CANARY.as_bytes())
-}
-
 #[test]
 fn secret_is_in_the_container_as_declared_and_nowhere_else_and_goes_with_it() {
     let Some(site) = Site::start("a secret") else { return };
@@ -80,7 +72,7 @@ fn secret_is_in_the_container_as_declared_and_nowhere_else_and_goes_with_it() {
         assert!(!site.ok(words).contains(CANARY), "{words:?}");
     }
     for daemon in [site.cluster.manager(0), site.node().agent()] {
-        assert!(!holds(daemon.dir()), "in {}", daemon.dir().display());
+        assert!(files::holding(daemon.dir(), CANARY).is_empty(), "in {}", daemon.dir().display());
         assert!(!daemon.log_text().contains(CANARY), "in the log of {}", daemon.name());
     }
     assert!(!site.kept().is_empty(), "it is in memory");

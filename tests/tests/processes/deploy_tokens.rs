@@ -1,12 +1,12 @@
 //! Deploy tokens: one service's image may be changed with one, and nothing else, by whomever and however it is tried.
 
-use std::path::Path;
 use std::process::Stdio;
 
 use pki::{DeploySecret, DeployToken};
 use tests::cluster::ctl::Said;
 use tests::cluster::{Cluster, Plan};
 use tests::command::finish;
+use tests::files;
 use tests::trust::attacks::deploys::{BEYOND, Beyond};
 
 use super::PATIENCE;
@@ -221,18 +221,8 @@ fn tokens_outlive_leaders_and_their_secrets_lie_nowhere() {
     });
     asked.expect("it is in the state");
     let secret = token.split('-').nth(3).expect("a secret");
-    assert!(secret.len() == 64 && !found(door.cluster.dir(), secret), "the secret was written down");
-}
-
-/// Whether a text is in any file.
-fn found(dir: &Path, text: &str) -> bool {
-    let entries = std::fs::read_dir(dir).expect("a directory").flatten();
-    entries.into_iter().any(|entry| {
-        let path = entry.path();
-        if path.is_dir() {
-            return found(&path, text);
-        }
-        let bytes = std::fs::read(&path).unwrap_or_default();
-        bytes.windows(text.len()).any(|window| window == text.as_bytes())
-    })
+    assert!(
+        secret.len() == 64 && files::holding(door.cluster.dir(), secret).is_empty(),
+        "the secret was written down"
+    );
 }

@@ -7,6 +7,7 @@ use std::process::Child;
 use tests::cluster::ctl::{Ctl, Said};
 use tests::cluster::{Cluster, Plan};
 use tests::directory::{ACCOUNT, Directory};
+use tests::files;
 use tests::require::{Need, can_run};
 
 use super::PATIENCE;
@@ -165,22 +166,11 @@ fn whoever_is_not_let_in_learns_nothing_and_no_secret_is_written_down_anywhere()
     }
     let shown = site.cluster.ctl().ok(&["login-method", "inspect", "ldap", "--json"]).expect("shown");
     let log = site.cluster.manager(0).log_text();
-    let texts = [(audit, "the audit"), (shown, "inspect"), (log, "the log")];
-    let mut places: Vec<_> = texts.into_iter().map(|(text, place)| (text.into_bytes(), place)).collect();
-    for file in files_below(site.cluster.manager(0).dir()) {
-        places.push((std::fs::read(file).unwrap_or_default(), "the manager's directory"));
+    for (text, place) in [(audit, "the audit"), (shown, "inspect"), (log, "the log")] {
+        assert!(!text.contains(CANARY), "a password is in {place}");
     }
-    for (text, place) in places {
-        let holds = text.windows(CANARY.len()).any(|window| window == CANARY.as_bytes());
-        assert!(!holds, "a password is in {place}");
-    }
-}
-
-fn files_below(dir: &std::path::Path) -> Vec<PathBuf> {
-    let entries = std::fs::read_dir(dir).expect("a directory").flatten();
-    entries
-        .flat_map(|entry| if entry.path().is_dir() { files_below(&entry.path()) } else { vec![entry.path()] })
-        .collect()
+    let found = files::holding(site.cluster.manager(0).dir(), CANARY);
+    assert!(found.is_empty(), "a password is in {found:?}");
 }
 
 #[test]

@@ -1,13 +1,17 @@
 //! Secrets and configs as somebody types them, and what of them lies on the managers' disks.
 
-use std::path::Path;
+use std::path::PathBuf;
 use std::process::Command;
 
 use tests::cluster::ctl::Said;
 use tests::cluster::{Cluster, Plan};
+use tests::files::holding;
 use tests::{command, wait};
 
 use super::PATIENCE;
+
+/// No file.
+const NONE: [PathBuf; 0] = [];
 
 const CANARY: &str = "canary-d41d8cd98f00b204";
 
@@ -36,27 +40,6 @@ const METHOD: [&str; 12] = [
     "viewer@*",
 ];
 
-/// Every file below a directory that holds the canary.
-fn finds(dir: &Path) -> Vec<String> {
-    holds(dir, CANARY)
-}
-
-/// Every file below a directory that holds this text.
-fn holds(dir: &Path, text: &str) -> Vec<String> {
-    let mut found = Vec::new();
-    for entry in std::fs::read_dir(dir).expect("a directory").flatten() {
-        let path = entry.path();
-        if path.is_dir() {
-            found.extend(holds(&path, text));
-        } else if let Ok(contents) = std::fs::read(&path)
-            && contents.windows(text.len()).any(|window| window == text.as_bytes())
-        {
-            found.push(path.display().to_string());
-        }
-    }
-    found
-}
-
 fn newest(cluster: &Cluster, kind: &str, name: &str) -> u64 {
     let view = cluster.ctl().json(&[kind, "inspect", name]).expect("it is there");
     let versions = view["versions"].as_array().expect("versions");
@@ -83,7 +66,7 @@ fn secret_lies_in_clear_on_no_managers_disk_and_survives_their_restart() {
     cluster.wait_voters(3).expect("all of them");
     let again = secret(&cluster, &["update", "db", "-"], &format!("{CANARY}-2"));
     assert!(again.contains("db") && newest(&cluster, "secret", "db") == 2, "it opens still: {again}");
-    assert_eq!(finds(cluster.dir()), Vec::<String>::new());
+    assert_eq!(holding(cluster.dir(), CANARY), NONE);
     ctl.ok(&["secret", "rm", "db"]).expect("removed");
     assert_eq!(ctl.ok(&["secret", "ls", "--quiet"]).expect("a list"), "");
 }
@@ -113,10 +96,10 @@ fn logins_and_the_authoritys_key_lie_in_clear_on_no_managers_disk() {
     assert_eq!(ctl.say_to(&set, CANARY).code, 0, "the same again");
     assert_eq!(ctl.say_to(&METHOD, CANARY).code, 0, "the same again");
     ctl.ok(&["token", "create"]).expect("the authority's key opens: a token is made with it");
-    assert_eq!(finds(cluster.dir()), Vec::<String>::new());
+    assert_eq!(holding(cluster.dir(), CANARY), NONE);
     for manager in cluster.managers() {
-        let found = holds(manager.dir(), KEY);
-        let own = |file: &String| file.ends_with("/key.pem");
+        let found = holding(manager.dir(), KEY);
+        let own = |file: &PathBuf| file.ends_with("key.pem");
         assert!(found.len() == 1 && found.iter().all(own), "only its own key is there: {found:?}");
     }
 }
@@ -233,7 +216,7 @@ fn what_is_mounted_is_pinned_and_kept_and_what_is_wrong_is_refused() {
     assert!(ctl.ok(&["config", "inspect", "--value", "app.conf"]).expect("shown").contains("secret \"db\""));
     ctl.ok(&["service", "rm", "web"]).expect("removed");
     ctl.ok(&["secret", "rm", "db"]).expect("removed");
-    assert_eq!(finds(cluster.dir()), Vec::<String>::new());
+    assert_eq!(holding(cluster.dir(), CANARY), NONE);
 }
 
 #[test]
@@ -248,10 +231,10 @@ fn manager_that_is_locked_with_a_passphrase_waits_for_it_and_votes_again() {
         command.args(words).arg("--dir").arg(locked.dir());
         tests::command::finish_with(&mut command, typed).expect("it starts").into()
     };
-    assert_eq!(holds(locked.dir(), KEY).len(), 1, "its own key lies beside the key file");
+    assert_eq!(holding(locked.dir(), KEY).len(), 1, "its own key lies beside the key file");
     let said = type_it(&["lock", "--passphrase"], "correct horse battery\n");
     assert_eq!(said.code, 0, "{said:?}");
-    assert_eq!(holds(locked.dir(), KEY), Vec::<String>::new(), "whoever has the disk speaks as nobody");
+    assert_eq!(holding(locked.dir(), KEY), NONE, "whoever has the disk speaks as nobody");
     locked.start().expect("started");
     wait::until_true("it waits", PATIENCE, || locked.dir().join("unlock.sock").exists()).expect("locked");
     assert_eq!(type_it(&["unlock"], "a wrong passphrase\n").code, 1);
@@ -264,7 +247,7 @@ fn manager_that_is_locked_with_a_passphrase_waits_for_it_and_votes_again() {
     let said = type_it(&["unlock"], "correct horse battery\n");
     assert_eq!((said.code, said.out.as_str()), (0, "unlocked"), "{said:?}");
     wait::until_true("it is back", PATIENCE, || reachable(&cluster) == 3).expect("it takes part");
-    assert_eq!(holds(locked.dir(), KEY), Vec::<String>::new());
+    assert_eq!(holding(locked.dir(), KEY), NONE);
     let said = type_it(&["transfer"], "correct horse battery\n");
     assert_eq!(said.code, 0, "it proves who it is with its sealed key: {said:?}");
 }
