@@ -1,4 +1,4 @@
-//! Reads MessagePack with field names, as `rmp_serde::encode::write_named` writes it.
+//! Reads MessagePack with field names, as [`encode`](mod@super::encode) writes it.
 //!
 //! `rmp-serde`'s own reader looks at the bytes first and then calls whichever method of the visitor fits, so that each
 //! of the model's hundreds of types is compiled with the code for every kind of value: 40 % of all that the compiler
@@ -15,9 +15,21 @@ use serde::de::{
 /// Lists and maps inside each other; the model's own types stay below 20.
 const MAX_DEPTH: u16 = 128;
 
-/// Bytes that are not the expected value.
+/// Bytes that are not the expected value. Boxed, since every field of every type passes one on.
 #[derive(Debug, thiserror::Error)]
-pub enum Error {
+#[error(transparent)]
+pub struct Error(Box<Flaw>);
+
+impl From<Flaw> for Error {
+    #[cold]
+    #[inline(never)]
+    fn from(flaw: Flaw) -> Self {
+        Self(Box::new(flaw))
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+enum Flaw {
     /// The bytes end within a value.
     #[error("the message is cut off")]
     Cut,
@@ -49,7 +61,7 @@ pub enum Error {
 impl serde::de::Error for Error {
     #[cold]
     fn custom<T: Display>(message: T) -> Self {
-        Error::Type(message.to_string())
+        Flaw::Type(message.to_string()).into()
     }
 }
 
@@ -79,7 +91,7 @@ impl Head<'_> {
             Head::List(_) => "a list",
             Head::Map(_) => "a map",
         };
-        Error::Kind { wanted, found }
+        Flaw::Kind { wanted, found }.into()
     }
 }
 
@@ -96,7 +108,7 @@ impl<'de> Decoder<'de> {
     }
 
     fn take(&mut self, length: usize) -> Result<&'de [u8], Error> {
-        let (taken, rest) = self.input.split_at_checked(length).ok_or(Error::Cut)?;
+        let (taken, rest) = self.input.split_at_checked(length).ok_or(Flaw::Cut)?;
         self.input = rest;
         Ok(taken)
     }
@@ -107,7 +119,7 @@ impl<'de> Decoder<'de> {
     }
 
     fn length(&mut self, width: usize) -> Result<usize, Error> {
-        usize::try_from(self.number(width)?).map_err(|_| Error::Cut)
+        usize::try_from(self.number(width)?).map_err(|_| Flaw::Cut.into())
     }
 
     fn head(&mut self) -> Result<Head<'de>, Error> {
@@ -137,10 +149,11 @@ impl<'de> Decoder<'de> {
             0xdc | 0xdd => Head::List(self.length(2 << (first - 0xdc))?),
             0xde | 0xdf => Head::Map(self.length(2 << (first - 0xde))?),
             0xe0..=0xff => Head::Signed((first as i8).into()),
-            0xc1 | 0xc7..=0xc9 | 0xd4..=0xd8 => return Err(Error::Unknown(first)),
+            0xc1 | 0xc7..=0xc9 | 0xd4..=0xd8 => return Err(Flaw::Unknown(first).into()),
         })
     }
 
+    #[inline(never)]
     fn text(&mut self) -> Result<&'de str, Error> {
         match self.head()? {
             Head::Text(text) => utf8(text),
@@ -149,23 +162,24 @@ impl<'de> Decoder<'de> {
     }
 
     /// Passes over a value without recursion: a field that this program does not know may hold anything.
+    #[inline(never)]
     fn skip(&mut self) -> Result<(), Error> {
         let mut left = 1_usize;
         while left > 0 {
             left -= 1;
             let inside = match self.head()? {
                 Head::List(length) => length,
-                Head::Map(length) => length.checked_mul(2).ok_or(Error::Cut)?,
+                Head::Map(length) => length.checked_mul(2).ok_or(Flaw::Cut)?,
                 _ => 0,
             };
-            left = left.checked_add(inside).ok_or(Error::Cut)?;
+            left = left.checked_add(inside).ok_or(Flaw::Cut)?;
         }
         Ok(())
     }
 
     fn deeper(&mut self) -> Result<(), Error> {
         self.depth += 1;
-        if self.depth > MAX_DEPTH { Err(Error::Deep) } else { Ok(()) }
+        if self.depth > MAX_DEPTH { Err(Flaw::Deep.into()) } else { Ok(()) }
     }
 
     fn entries(&mut self, left: usize) -> Result<Entries<'_, 'de>, Error> {
@@ -174,6 +188,7 @@ impl<'de> Decoder<'de> {
     }
 
     // These two are apart from the methods that need them: those are compiled once for each type.
+    #[inline(never)]
     fn list(&mut self) -> Result<Entries<'_, 'de>, Error> {
         match self.head()? {
             Head::List(length) => self.entries(length),
@@ -181,6 +196,7 @@ impl<'de> Decoder<'de> {
         }
     }
 
+    #[inline(never)]
     fn map(&mut self) -> Result<Entries<'_, 'de>, Error> {
         match self.head()? {
             Head::Map(length) => self.entries(length),
@@ -190,12 +206,13 @@ impl<'de> Decoder<'de> {
 }
 
 fn utf8(text: &[u8]) -> Result<&str, Error> {
-    std::str::from_utf8(text).map_err(|_| Error::Text)
+    std::str::from_utf8(text).map_err(|_| Flaw::Text.into())
 }
 
 /// Methods that read one kind of value. Serde's own check of a number's range stays with the type.
 macro_rules! integers {
     ($($name:ident)*) => {$(
+        #[inline(never)]
         fn $name<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
             match self.head()? {
                 Head::Unsigned(number) => visitor.visit_u64(number),
@@ -208,12 +225,14 @@ macro_rules! integers {
 
 macro_rules! texts {
     ($($name:ident)*) => {$(
+        #[inline(never)]
         fn $name<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
             visitor.visit_borrowed_str(self.text()?)
         }
     )*};
 }
 
+// Not inlined: the reader of a type would be optimised again in every type that has a field of it.
 impl<'de> Deserializer<'de> for &mut Decoder<'de> {
     type Error = Error;
 
@@ -248,6 +267,7 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
         visitor.visit_unit()
     }
 
+    #[inline(never)]
     fn deserialize_bool<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         match self.head()? {
             Head::Bool(value) => visitor.visit_bool(value),
@@ -284,6 +304,7 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
         self.deserialize_bytes(visitor)
     }
 
+    #[inline(never)]
     fn deserialize_option<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         match self.input.split_first() {
             Some((0xc0, rest)) => {
@@ -318,6 +339,7 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
         visitor.visit_newtype_struct(self)
     }
 
+    #[inline(never)]
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         let mut entries = self.list()?;
         let value = visitor.visit_seq(&mut entries)?;
@@ -337,6 +359,7 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
         self.deserialize_seq(visitor)
     }
 
+    #[inline(never)]
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
         let mut entries = self.map()?;
         let value = visitor.visit_map(&mut entries)?;
@@ -352,6 +375,7 @@ impl<'de> Deserializer<'de> for &mut Decoder<'de> {
         self.deserialize_map(visitor)
     }
 
+    #[inline(never)]
     fn deserialize_enum<V: Visitor<'de>>(
         self,
         _: &'static str,
@@ -383,7 +407,7 @@ struct Entries<'a, 'de> {
 impl Entries<'_, '_> {
     fn end<T>(self, value: T) -> Result<T, Error> {
         self.decoder.depth -= 1;
-        if self.left == 0 { Ok(value) } else { Err(Error::Excess(self.left)) }
+        if self.left == 0 { Ok(value) } else { Err(Flaw::Excess(self.left).into()) }
     }
 
     /// False at the end.
@@ -494,12 +518,39 @@ mod tests {
 
     fn check<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: T) {
         let bytes = encode_bare(&value).expect("it has an encoding");
+        assert_eq!(bytes, rmp_serde::to_vec_named(&value).expect("the library writes it"));
         assert_eq!(rmp_serde::from_slice::<T>(&bytes).expect("the library reads it"), value);
         assert_eq!(decode_bare::<T>(&bytes).expect("we read it"), value);
     }
 
+    fn flaw<T: Debug>(read: Result<T, Error>) -> Flaw {
+        *read.expect_err("it is no such value").0
+    }
+
+    /// Written by an iterator that does not know how many it has.
+    #[derive(Debug, PartialEq, Serialize, Deserialize)]
+    struct Uncounted(
+        #[serde(serialize_with = "uncounted_list")] Vec<u16>,
+        #[serde(serialize_with = "uncounted_map")] BTreeMap<u16, Kind>,
+    );
+
+    fn uncounted_list<S: serde::Serializer>(list: &[u16], to: S) -> Result<S::Ok, S::Error> {
+        to.collect_seq(list.iter().filter(|_| true))
+    }
+
+    fn uncounted_map<S: serde::Serializer>(map: &BTreeMap<u16, Kind>, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_map(map.iter().filter(|_| true))
+    }
+
     #[test]
-    fn every_kind_of_value_reads_as_the_library_reads_it() {
+    fn lists_and_maps_of_unknown_length_get_their_heads_afterwards() {
+        for length in [0, 1, 15, 16, 300] {
+            check(Uncounted((0..length).collect(), (0..length).map(|key| (key, Kind::One(7))).collect()));
+        }
+    }
+
+    #[test]
+    fn every_kind_of_value_is_written_and_read_as_the_library_does_it() {
         check([0, 127, 128, 255, 256, 65_535, 65_536, u64::from(u32::MAX) + 1, u64::MAX]);
         check([0, -1, -32, -33, -128, -129, -32_769, i64::from(i32::MIN) - 1, i64::MIN]);
         check((1.5_f32, -2.25_f64, true, false, 'ä', ()));
@@ -519,11 +570,11 @@ mod tests {
         for length in 0..whole.len() {
             assert!(decode_bare::<Kind>(&whole[..length]).is_err(), "{length} bytes");
         }
-        assert!(matches!(decode_bare::<(u8, u8)>(&[0x93, 1, 2, 3]), Err(Error::Excess(1))));
-        assert!(matches!(decode_bare::<Vec<u8>>(&[0xdd, 0xff, 0xff, 0xff, 0xff]), Err(Error::Cut)));
+        assert!(matches!(flaw(decode_bare::<(u8, u8)>(&[0x93, 1, 2, 3])), Flaw::Excess(1)));
+        assert!(matches!(flaw(decode_bare::<Vec<u8>>(&[0xdd, 0xff, 0xff, 0xff, 0xff])), Flaw::Cut));
         #[derive(Debug, Deserialize)]
         struct Nest(#[expect(dead_code, reason = "only its depth matters")] Vec<Nest>);
-        assert!(matches!(decode_bare::<Nest>(&[0x91; 100_000]), Err(Error::Deep)));
-        assert!(matches!(decode_bare::<serde::de::IgnoredAny>(&[0x91; 100_000]), Err(Error::Cut)));
+        assert!(matches!(flaw(decode_bare::<Nest>(&[0x91; 100_000])), Flaw::Deep));
+        assert!(matches!(flaw(decode_bare::<serde::de::IgnoredAny>(&[0x91; 100_000])), Flaw::Cut));
     }
 }

@@ -4,6 +4,7 @@
 //! The version byte is raised only when a reader must not even try; a program refuses versions above its own.
 
 pub mod decode;
+pub mod encode;
 mod old;
 
 use bytes::Bytes;
@@ -40,8 +41,13 @@ pub enum CodecError {
 pub fn encode<T: Serialize + ?Sized>(value: &T) -> Bytes {
     let mut out = Vec::with_capacity(256);
     out.push(FORMAT);
-    rmp_serde::encode::write_named(&mut out, value).expect("a model value always encodes into memory");
-    out.into()
+    append(out, value).expect("a model value always encodes into memory").into()
+}
+
+fn append<T: Serialize + ?Sized>(to: Vec<u8>, value: &T) -> Result<Vec<u8>, encode::Error> {
+    let mut encoder = encode::Encoder(to.into());
+    value.serialize(&mut encoder)?;
+    Ok(encoder.0.into_vec())
 }
 
 /// Decodes a value.
@@ -107,11 +113,9 @@ impl Message for Entry {
 /// The encoding without its format's byte, for two ends of one version: a daemon and its own child, or its own file.
 ///
 /// # Errors
-/// The value has no encoding, such as a map whose keys are maps; the model's have one.
-pub fn encode_bare<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, rmp_serde::encode::Error> {
-    // Not `to_vec_named`: it has a writer of its own, for which each type would be compiled again.
-    let mut out = Vec::new();
-    rmp_serde::encode::write_named(&mut out, value).map(|()| out)
+/// The value has no encoding, such as a path that is not UTF-8; the model's have one.
+pub fn encode_bare<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, encode::Error> {
+    append(Vec::new(), value)
 }
 
 /// Reads what [`encode_bare`] wrote.
