@@ -470,7 +470,7 @@ impl CoreLoop {
                 Action::TryDisk => self.storage.try_disk(),
                 Action::Compact { index } => self.storage.compact(index),
                 Action::EncodeSnapshot { index, state, .. } => self.in_background(move || {
-                    Event::SnapshotEncoded { index, bytes: proto::codec::encode(&state) }
+                    Event::SnapshotEncoded { index, bytes: manager_core::encode_state(&state) }
                 }),
                 Action::SendPeer { to, bytes } => self.send_peer(to, bytes),
                 Action::Peers(peers) => self.set_peers(peers),

@@ -76,7 +76,7 @@ pub enum Action {
         /// The last record that may go.
         index: u64,
     },
-    /// Encode `state` with `proto::codec::encode` off this thread, then report
+    /// Encode `state` with [`encode_state`](crate::encode_state) off this thread, then report
     /// [`Event::SnapshotEncoded`](crate::Event::SnapshotEncoded). Not to be written yet: a `Persist` follows.
     EncodeSnapshot {
         /// The state's index.

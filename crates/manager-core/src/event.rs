@@ -63,7 +63,7 @@ pub enum Event {
     SnapshotEncoded {
         /// Its index.
         index: u64,
-        /// `proto::codec::encode(&state)`.
+        /// The state, by [`encode_state`](crate::encode_state).
         bytes: Bytes,
     },
     /// The disk's room changed.

@@ -88,7 +88,7 @@ pub use config::{Bootstrap, Config, Entropy, Knobs};
 pub use event::{Event, Recovered, SpaceState};
 pub use logins::{LoginAnswer, LoginQuestion, LoginRefusal, Proven};
 pub use manager::{Manager, ManagerStatus};
-pub use records::RecoverError;
+pub use records::{RecoverError, decode_state, encode_state};
 pub use recover::{Recovery, recover, restore};
 pub use registries::{RegistryAnswer, RegistryQuestion, RegistryRefusal, RegistryRequest, RegistryResponse};
 pub use sealing::authority_key;

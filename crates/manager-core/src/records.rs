@@ -49,11 +49,17 @@ fn read<T: serde::de::DeserializeOwned>(what: &str, bytes: &[u8]) -> Result<T, R
     decode(bytes).map_err(|source| RecoverError::Unreadable { what: what.to_owned(), source })
 }
 
-pub(crate) fn encode_state(store: &Store) -> Bytes {
+/// A state as snapshots and backups have it. Not generic, as [`decode_state`] is not: whoever called
+/// the codec itself would compile it for the whole model again.
+pub fn encode_state(store: &Store) -> Bytes {
     encode(store)
 }
 
-pub(crate) fn decode_state(bytes: &[u8]) -> Result<Store, CodecError> {
+/// Reads what [`encode_state`] wrote.
+///
+/// # Errors
+/// It is damaged, or of a newer version.
+pub fn decode_state(bytes: &[u8]) -> Result<Store, CodecError> {
     decode(bytes)
 }
 

@@ -135,7 +135,7 @@ impl World {
                 process.writer.compact(index);
             }
             Action::EncodeSnapshot { index, state, .. } => {
-                let bytes = proto::codec::encode(&state);
+                let bytes = manager_core::encode_state(&state);
                 let after = self.rng.millis(1, 80);
                 self.later_manager(
                     manager,

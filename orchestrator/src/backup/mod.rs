@@ -32,7 +32,7 @@ pub fn send(backup: Backup, sink: ReplySink, runtime: Handle) {
         return;
     }
     let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
-    let state = proto::codec::encode(&state);
+    let state = manager_core::encode_state(&state);
     let last = match ::backup::seal((&view, &keyring, &state), &to, &mut parts) {
         Ok(()) => Ok(Response::BackupEnd(Box::new(view))),
         Err(::backup::SealError::Io(error)) => Err(ApiError::new(ErrorCode::Internal, error.to_string())),

@@ -335,7 +335,7 @@ impl World {
             Action::TryDisk => self.return_from_disk(member, later(Event::DiskTried)),
             Action::Compact { index } => self.hosts.get_mut(&member).expect("a host").disk.compact(index),
             Action::EncodeSnapshot { index, state, .. } => {
-                let bytes = proto::codec::encode(&state);
+                let bytes = manager_core::encode_state(&state);
                 self.send(Duration::from_millis(5), later(Event::SnapshotEncoded { index, bytes }));
             }
             Action::SendPeer { to, bytes } => {

@@ -147,7 +147,7 @@ impl Site {
     /// The state in the newest snapshot.
     pub(super) fn read_snapshot(&self) -> Store {
         let snapshot = self.writer.read_snapshot().expect("the disk works").expect("there is one");
-        proto::codec::decode(&snapshot.bytes).expect("it was written by this program")
+        manager_core::decode_state(&snapshot.bytes).expect("it was written by this program")
     }
 
     fn drain(&mut self) {
@@ -176,7 +176,7 @@ impl Site {
                 Event::AgentMessage { connection, message: AgentMessage::Routed(change.version) }
             }
             Action::EncodeSnapshot { index, state, .. } => {
-                Event::SnapshotEncoded { index, bytes: proto::codec::encode(&state) }
+                Event::SnapshotEncoded { index, bytes: manager_core::encode_state(&state) }
             }
             Action::Sign { job, identity, .. } => {
                 Event::Signed { job, certificate: Ok(format!("certificate of {identity}")) }
