@@ -318,7 +318,7 @@ impl World {
 
     fn close_from_manager(&mut self, manager: usize, connection: u64) {
         let Some(open) = self.network.connections.get_mut(&connection) else { return };
-        debug_assert_eq!(open.manager, manager);
+        assert_eq!(open.manager, manager);
         open.manager_open = false;
         self.push_frame(connection, false, Frame::Closed);
     }
