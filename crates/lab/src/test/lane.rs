@@ -50,10 +50,20 @@ pub struct Lane {
     pub shows: &'static str,
     /// Part of `--quick`.
     pub quick: bool,
-    /// It mostly waits for engines, disks and deadlines; such lanes run beside those that compute.
-    pub waits: bool,
+    pub kind: Kind,
     needs: &'static [Need],
     steps: Vec<Step>,
+}
+
+/// What a lane does with its time, which decides beside what it runs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    /// It takes every core that it gets.
+    Computes,
+    /// It mostly waits, and has clients or scenarios that give up after seconds.
+    Timed,
+    /// It mostly waits, for events: a busy machine only makes it slower.
+    Patient,
 }
 
 /// How a lane stands to the one that runs beside it.
@@ -66,8 +76,10 @@ pub enum Track {
 }
 
 enum Step {
-    /// The test programs that fit.
-    Tests(fn(&TestProgram) -> bool),
+    /// The tests inside all sources, and the test files of all packages but the laboratory.
+    Units,
+    /// These test files of the laboratory.
+    Files(&'static [&'static str]),
     /// A node's tests on an engine of this version.
     Engine(Version),
     /// Cargo with these arguments.
@@ -112,28 +124,32 @@ pub struct Timing {
     pub took: Duration,
 }
 
-/// Every lane in the order in which they run: cheap and likely to fail first.
+/// Every lane. Those of one [`Kind`] run in this order: cheap and likely to fail first.
 pub fn all(quick: bool) -> Vec<Lane> {
-    let fast = |name, shows, steps| Lane { name, shows, quick: true, waits: false, needs: &[], steps };
+    let fast =
+        |name, shows, steps| Lane { name, shows, quick: true, kind: Kind::Computes, needs: &[], steps };
     let computes = |name, shows, step| Lane { quick: false, ..fast(name, shows, vec![step]) };
-    let waits = |name, shows, step| Lane { waits: true, ..computes(name, shows, step) };
-    let lab = |name, shows, step| Lane { needs: &LAB, ..waits(name, shows, step) };
+    let timed = |name, shows, step| Lane { kind: Kind::Timed, ..computes(name, shows, step) };
+    let lab = |name, shows, step| Lane { needs: &LAB, ..timed(name, shows, step) };
+    let patient = |name, shows, step| Lane { kind: Kind::Patient, ..lab(name, shows, step) };
     let sim = Step::Lab(if quick { &FEW_WORLDS } else { &WORLDS });
     let engine = |version: Version| {
-        lab(version.name, "images, declarations and failures on this Docker Engine", Step::Engine(version))
+        let shows = "images, declarations and failures on this Docker Engine";
+        patient(version.name, shows, Step::Engine(version))
     };
     let mut lanes = vec![
         fast("fmt", "the sources are formatted", vec![Step::Cargo("fmt --all --check")]),
         fast(
             "architecture",
             "no import that the picture does not show, no claim about security without a test",
-            vec![Step::Tests(|test| is_of_lab(test, &["architecture", "claims"]))],
+            vec![Step::Files(&["architecture", "circles", "claims"])],
         ),
         fast(
             "unit",
             "every package's own tests and scripts",
             vec![
-                Step::Tests(|test| test.unit || test.package != LABORATORY),
+                Step::Units,
+                Step::Files(&["gitlab"]),
                 Step::Cargo("test --workspace --doc --quiet"),
                 Step::Cargo("test --workspace --quiet --features declaration/schema --test openapi"),
             ],
@@ -150,59 +166,39 @@ pub fn all(quick: bool) -> Vec<Lane> {
             ..computes("counts", "no fixed piece of work costs more than on record", Step::Lab(&COUNTS))
         },
         computes("deny", "licences, sources and bans of the dependencies", Step::Deny),
-        waits(
+        timed(
             "processes",
             "three managers under kills, freezes, decay and bad input; earlier data",
-            Step::Tests(|test| is_of_lab(test, &["processes", "upgrade"])),
+            Step::Files(&["processes", "upgrade"]),
         ),
-        waits(
+        timed(
             "mesh",
             "the process that carries traffic: replicas that come, go, hang and break on loopback",
-            Step::Tests(|test| is_of_lab(test, &["mesh"])),
+            Step::Files(&["mesh"]),
         ),
-        waits(
-            "preview",
-            "the demo without Docker and without root",
-            Step::Tests(|test| is_of_lab(test, &["preview"])),
-        ),
-        waits(
+        timed("preview", "the demo without Docker and without root", Step::Files(&["preview"])),
+        timed(
             "dashboard",
             "a browser sees what is wrong, and presses every button",
-            Step::Tests(|test| is_of_lab(test, &["dashboard"])),
+            Step::Files(&["dashboard"]),
         ),
         Lane {
             needs: &[Need::Root, Need::Docker, Need::Network, Need::Packaging],
-            ..waits(
+            ..patient(
                 "packages",
                 "packages come, are upgraded and go on fresh systems of Debian, and leave nothing",
-                Step::Tests(|test| is_of_lab(test, &["packages"])),
+                Step::Files(&["packages"]),
             )
         },
-        lab("engine", "one host with a real Docker Engine", Step::Tests(|test| is_of_lab(test, &["engine"]))),
-        lab(
-            "nodes",
-            "a manager, an agent and an engine, each hurt in turn",
-            Step::Tests(|test| is_of_lab(test, &["nodes"])),
-        ),
-        lab(
-            "hosts",
-            "several hosts, cut links and dead hosts",
-            Step::Tests(|test| is_of_lab(test, &["hosts"])),
-        ),
-        lab(
-            "cluster",
-            "three managers and three nodes on hosts",
-            Step::Tests(|test| is_of_lab(test, &["cluster_hosts"])),
-        ),
-        lab(
-            "traffic",
-            "published ports, names and sessions on hosts, under load",
-            Step::Tests(|test| is_of_lab(test, &["traffic"])),
-        ),
-        lab(
+        patient("engine", "one host with a real Docker Engine", Step::Files(&["engine"])),
+        patient("nodes", "a manager, an agent and an engine, each hurt in turn", Step::Files(&["nodes"])),
+        patient("hosts", "several hosts, cut links and dead hosts", Step::Files(&["hosts"])),
+        lab("cluster", "three managers and three nodes on hosts", Step::Files(&["cluster_hosts"])),
+        lab("traffic", "published ports, names and sessions on hosts, under load", Step::Files(&["traffic"])),
+        patient(
             "docker-api",
             "docker and docker-py work with the managers as with a Swarm",
-            Step::Tests(|test| is_of_lab(test, &["docker_api"])),
+            Step::Files(&["docker_api"]),
         ),
         lab("chaos", "the same, hurt in some rounds of faults while clients write", Step::Lab(&CHAOS)),
         lab(
@@ -249,13 +245,7 @@ fn is_of_lab(test: &TestProgram, names: &[&str]) -> bool {
 impl Lane {
     /// Whether it runs programs that [`super::targets::build`] makes.
     pub fn has_tests(&self) -> bool {
-        self.steps.iter().any(|step| matches!(step, Step::Tests(_) | Step::Engine(_)))
-    }
-
-    /// Whether it fails no sooner on a busy machine: tests of engines wait for events, while
-    /// scenarios and clients under load give up after seconds.
-    pub fn is_patient(&self) -> bool {
-        self.steps.iter().all(|step| matches!(step, Step::Engine(_)))
+        self.steps.iter().any(|step| matches!(step, Step::Units | Step::Files(_) | Step::Engine(_)))
     }
 
     /// Runs the steps until one fails; what they print goes into `log`, or to this process's own output without one.
@@ -311,7 +301,8 @@ impl Step {
 
     fn commands(&self, ground: &Ground) -> Result<Vec<Command>> {
         Ok(match self {
-            Step::Tests(fits) => programs(ground, fits)?,
+            Step::Units => programs(ground, |test| test.unit || test.package != LABORATORY)?,
+            Step::Files(names) => programs(ground, |test| is_of_lab(test, names))?,
             Step::Engine(version) => {
                 let mut commands = programs(ground, |test| is_of_lab(test, &["nodes"]))?;
                 for command in &mut commands {
@@ -394,9 +385,22 @@ mod tests {
     }
 
     #[test]
+    fn every_test_file_of_the_laboratory_is_in_a_lane() {
+        let steps = all(false).into_iter().flat_map(|lane| lane.steps);
+        let files = |step| if let Step::Files(names) = step { names } else { &[] };
+        let named: Vec<&str> = steps.flat_map(files).copied().collect();
+        let directory = ::tests::binaries::workspace().join("tests/tests");
+        for path in std::fs::read_dir(directory).unwrap().map(|entry| entry.unwrap().path()) {
+            let is_program = path.extension().is_some_and(|end| end == "rs") || path.join("main.rs").exists();
+            let name = path.file_stem().unwrap().to_str().unwrap();
+            assert!(!is_program || named.contains(&name), "{} is run by no lane", path.display());
+        }
+    }
+
+    #[test]
     fn failing_step_fails_its_lane_and_names_the_command() {
         let steps = vec![Step::Cargo("no-such-subcommand")];
-        let lane = Lane { name: "broken", shows: "", quick: true, waits: true, needs: &[], steps };
+        let lane = Lane { name: "broken", shows: "", quick: true, kind: Kind::Timed, needs: &[], steps };
         let (Outcome::Failed(what), _) = lane.run(&ground(), Track::Prompt, None) else {
             panic!("it cannot pass")
         };
@@ -405,8 +409,8 @@ mod tests {
 
     #[test]
     fn lane_without_a_test_program_fails() {
-        let steps = vec![Step::Tests(|_| true)];
-        let lane = Lane { name: "empty", shows: "", quick: true, waits: false, needs: &[], steps };
+        let steps = vec![Step::Units];
+        let lane = Lane { name: "empty", shows: "", quick: true, kind: Kind::Computes, needs: &[], steps };
         assert!(matches!(lane.run(&ground(), Track::Prompt, None).0, Outcome::Failed(_)));
     }
 }

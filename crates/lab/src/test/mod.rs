@@ -1,9 +1,10 @@
 //! `test`: named lanes, what each took, and a summary that hides nothing.
 //!
-//! Everything is compiled first. Then the lanes that compute run one after the other, and beside them those that mostly
-//! wait for engines and deadlines; when the first are through, their track takes some of the others over. A lane that
-//! cannot run here is listed as NOT RUN with the reason; with `CI=true` that is a failure. Later lanes run after a failed
-//! one, so that one run shows everything.
+//! Everything is compiled first. Then two tracks run side by side: one has the lanes that compute,
+//! the other those that wait with deadlines, and whichever is through takes over the lanes that wait
+//! for events, so that both end together. A lane that cannot run here is listed as NOT RUN with the
+//! reason; with `CI=true` that is a failure. Later lanes run after a failed one, so that one run shows
+//! everything.
 
 mod lane;
 mod summary;
@@ -18,7 +19,7 @@ use std::time::Instant;
 use anyhow::{Context, Result, bail};
 use clap::Args;
 
-use lane::{Ground, Lane, Outcome, Track};
+use lane::{Ground, Kind, Lane, Outcome, Track};
 use summary::Ended;
 
 /// Lines of a failed lane's output that are shown again.
@@ -84,15 +85,13 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     let logs = ::tests::binaries::target_directory()?.join("lanes");
     std::fs::create_dir_all(&logs)?;
     let run = Run { ground, logs: (lanes.len() > 1).then_some(logs), begun };
-    let (waiting, computing): (Vec<Lane>, Vec<Lane>) = lanes.into_iter().partition(|lane| lane.waits);
-    let (waiting, computing) = (Queue::new(waiting), Queue::new(computing));
+    let queue = Queue(Mutex::new(lanes));
     // Taken before the other track looks: a lane that runs alone runs promptly.
-    let mut begins = waiting.first();
+    let mut begins = queue.next(Kind::Timed);
     let ended = std::thread::scope(|scope| {
-        let prompt = || begins.take().or_else(|| waiting.first());
+        let prompt = || begins.take().or_else(|| queue.next(Kind::Timed));
         let first = scope.spawn(|| run.one_by_one(Track::Prompt, prompt));
-        let behind = || computing.first().or_else(|| waiting.last_patient());
-        let mut ended = run.one_by_one(Track::Behind, behind)?;
+        let mut ended = run.one_by_one(Track::Behind, || queue.next(Kind::Computes))?;
         ended.extend(first.join().expect("a lane's failure is an outcome")?);
         anyhow::Ok(ended)
     })?;
@@ -109,22 +108,12 @@ pub fn run(options: &Options) -> Result<ExitCode> {
 struct Queue(Mutex<Vec<Lane>>);
 
 impl Queue {
-    fn new(lanes: Vec<Lane>) -> Queue {
-        Queue(Mutex::new(lanes))
-    }
-
-    fn first(&self) -> Option<Lane> {
-        self.take(|lanes| (!lanes.is_empty()).then_some(0))
-    }
-
-    /// From the end, where the other track comes last.
-    fn last_patient(&self) -> Option<Lane> {
-        self.take(|lanes| lanes.iter().rposition(Lane::is_patient))
-    }
-
-    fn take(&self, choose: impl Fn(&[Lane]) -> Option<usize>) -> Option<Lane> {
+    /// The first of a track's own kind, or else the first that either track may run.
+    fn next(&self, own: Kind) -> Option<Lane> {
         let mut lanes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        choose(&lanes).map(|place| lanes.remove(place))
+        let first = |kind| lanes.iter().position(|lane| lane.kind == kind);
+        let place = first(own).or_else(|| first(Kind::Patient))?;
+        Some(lanes.remove(place))
     }
 }
 
@@ -179,13 +168,11 @@ mod tests {
     #[test]
     fn both_tracks_together_run_every_lane_once() {
         let count = lane::all(false).len();
-        let queue = Queue::new(lane::all(false));
-        let patient: Vec<&str> = std::iter::from_fn(|| queue.last_patient()).map(|lane| lane.name).collect();
-        let others: Vec<&str> = std::iter::from_fn(|| queue.first()).map(|lane| lane.name).collect();
-        assert_eq!(patient.len() + others.len(), count);
-        assert!(
-            patient.contains(&"docker-28.5-containerd") && others.contains(&"traffic"),
-            "{patient:?} {others:?}"
-        );
+        let queue = Queue(Mutex::new(lane::all(false)));
+        let run = |own| std::iter::from_fn(|| queue.next(own)).map(|lane| lane.name).collect::<Vec<_>>();
+        let (behind, prompt) = (run(Kind::Computes), run(Kind::Timed));
+        assert_eq!(behind.len() + prompt.len(), count);
+        assert!(behind.starts_with(&["fmt"]) && behind.contains(&"nodes"), "{behind:?}");
+        assert!(prompt.contains(&"traffic"), "{prompt:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! The workspace's test programs, from cargo's own messages: a new test file joins its lane by existing.
+//! The workspace's test programs, from cargo's own messages.
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
@@ -64,7 +64,8 @@ fn package(id: &str) -> Option<String> {
     Some(name.to_owned())
 }
 
-/// The programs that the tests start: built by [`build`] or beside it, so that no test asks cargo for them again.
+/// Variables for the tests. They name the programs that tests start, built by [`build`] or beside it,
+/// so that no test asks cargo for them again.
 ///
 /// # Errors
 /// They do not compile.
@@ -75,6 +76,9 @@ pub fn settings() -> Result<Vec<(&'static str, OsString)>> {
     Ok(vec![
         (::tests::binaries::DIRECTORY, directory.as_os_str().to_owned()),
         (::tests::image::MIMIC, mimic.into_os_string()),
+        // Docker 20.10 starts itself anew for each container, and half of such a start is Go's
+        // collection of garbage.
+        ("GOGC", "400".into()),
     ])
 }
 
