@@ -47,7 +47,7 @@ impl Build {
     pub fn run(&self) -> Result<(), String> {
         let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
         let mut command = Command::new(cargo);
-        command.arg("build").args(self.arguments).current_dir(env!("CARGO_MANIFEST_DIR"));
+        command.arg("build").args(self.arguments).current_dir(env!("CARGO_MANIFEST_DIR")).envs(settings());
         // Build scripts watch what `cargo run` sets for this program, and would run again at every change.
         for (name, _) in std::env::vars_os() {
             if name
@@ -66,4 +66,10 @@ impl Build {
 pub fn directory() -> PathBuf {
     let own = std::env::current_exe().unwrap_or_default();
     own.parent().map(PathBuf::from).unwrap_or_default()
+}
+
+/// Variables for every call of cargo. A CI compiles once, and what the compiler would keep for a
+/// next time costs time to make.
+pub fn settings() -> Option<(&'static str, &'static str)> {
+    std::env::var("CI").is_ok_and(|value| value == "true").then_some(("CARGO_INCREMENTAL", "0"))
 }

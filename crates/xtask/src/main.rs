@@ -77,7 +77,7 @@ fn prepare(build: &Build, packages: &[Wanted]) -> Result<(), String> {
 fn hand_over(arguments: &[OsString]) -> std::io::Error {
     let programs = build::directory();
     let mut lab = Command::new(programs.join("lab"));
-    lab.args(arguments);
+    lab.args(arguments).envs(build::settings());
     if arguments.first().is_some_and(|command| command == "demo") {
         lab.env("ORCH_BIN_DIR", &programs);
     }
