@@ -44,7 +44,7 @@ const PIECE: usize = 16 << 10;
 /// Pieces that wait for the network.
 const PIECES: usize = 4;
 /// After something that may pass.
-pub const PAUSE: Duration = Duration::from_secs(1);
+const PAUSE: Duration = Duration::from_secs(1);
 
 /// The sockets of this node. Cheap to clone.
 #[derive(Debug, Clone)]

@@ -4,10 +4,8 @@ use std::{
     collections::BTreeMap,
     fmt,
     fs::{self, OpenOptions},
-    io,
-    io::Write as _,
-    os::unix::fs::fchown,
-    os::unix::fs::{MetadataExt as _, OpenOptionsExt as _},
+    io::{self, Write as _},
+    os::unix::fs::{MetadataExt as _, OpenOptionsExt as _, fchown},
     path::Path,
 };
 

@@ -15,6 +15,7 @@ pub struct Ours {
 }
 
 impl Ours {
+    /// What makes the engine list only those.
     pub fn filters(self) -> HashMap<String, Vec<String>> {
         let labels =
             vec![format!("{}={}", labels::CLUSTER, self.cluster), format!("{}={}", labels::NODE, self.node)];

@@ -64,7 +64,7 @@ fn is_grpc(request: &Request) -> bool {
 
 /// Browsers show a user's certificate to whichever page asks, and say which one that is. A login of
 /// a browser needs no such guard: it counts only with a header that pages of other sites cannot
-/// send, see [`session`].
+/// send, see [`session`](crate::http::session).
 fn is_of_another_site(request: &Request) -> bool {
     let changes = !matches!(*request.method(), Method::GET | Method::HEAD);
     let from = request.headers().get("sec-fetch-site").map(|from| from.as_bytes());

@@ -1,4 +1,5 @@
-//! What the core's loop lets the rest of the daemon know, and the clocks that both read.
+//! What the core's loop and the sockets have in common: what it lets them know, the clocks, and the
+//! bound of a message.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,6 +14,10 @@ use model::{
     time::{Instant, Now, WallTime},
 };
 use tokio::sync::watch;
+
+/// The largest message on any service. Lists and full assignment sets are the large ones; a bound against exhaustion,
+/// not a target.
+pub const MAX_MESSAGE: usize = 32 << 20;
 
 /// What the rest of the daemon may know at any time.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -55,7 +60,3 @@ pub fn now(origin: std::time::Instant) -> Now {
         wall: WallTime(u64::try_from(wall.as_micros()).unwrap_or(u64::MAX)),
     }
 }
-
-/// The largest message on any service. Lists and full assignment sets are the large ones; a bound against exhaustion,
-/// not a target.
-pub const MAX_MESSAGE: usize = 32 << 20;

@@ -22,12 +22,15 @@ fn modules(sources: &Path) -> BTreeMap<Module, PathBuf> {
         let names: Module = names.map(str::to_owned).collect();
         (!names.iter().any(|name| name == "tests" || name == "testing")).then_some((names, file))
     };
-    files::below(sources).expect("sources").into_iter().filter_map(module).collect()
+    let mut files = files::below(sources).expect("sources");
+    // Of a library with a program the library is the root.
+    files.sort_by_key(|file| file.ends_with("lib.rs"));
+    files.into_iter().filter_map(module).collect()
 }
 
 /// Every path in a text, with `a::{b, c}` as `a::b` and `a::c`.
 fn paths(text: &str) -> Vec<Module> {
-    let code = text.split("#[cfg(test)]\nmod ").next().unwrap_or_default();
+    let code = text.split("mod tests {").next().unwrap_or_default();
     let code: Vec<&str> = code.lines().filter_map(|line| line.split("//").next()).collect();
     let (code, mut found) = (code.join("\n").replace("::", "\0"), Vec::new());
     // What stands before each brace that is open.
@@ -50,8 +53,14 @@ fn paths(text: &str) -> Vec<Module> {
     found
 }
 
-/// The module that a path in `own` leads into, unless that is `own` or one around it.
-fn imported(own: &Module, path: &[String], all: &BTreeMap<Module, PathBuf>) -> Option<Module> {
+/// The module that a path in `own` leads into, unless that is `own` or one around it. `root`: the
+/// paths in the root's file, by which `crate::Name` is known to lie elsewhere.
+fn imported(
+    own: &Module,
+    path: &[String],
+    all: &BTreeMap<Module, PathBuf>,
+    root: &[Module],
+) -> Option<Module> {
     let mut module = own.clone();
     for name in path {
         match name.as_str() {
@@ -60,6 +69,11 @@ fn imported(own: &Module, path: &[String], all: &BTreeMap<Module, PathBuf>) -> O
             "self" => {}
             _ if all.contains_key(&[&module[..], std::slice::from_ref(name)].concat()) => {
                 module.push(name.clone());
+            }
+            _ if module.is_empty() && !own.is_empty() => {
+                let source = root.iter().find(|path| path.last() == Some(name))?;
+                module = imported(&module, source, all, root)?;
+                break;
             }
             _ => break,
         }
@@ -70,9 +84,10 @@ fn imported(own: &Module, path: &[String], all: &BTreeMap<Module, PathBuf>) -> O
 /// The files of each circle that lies in more than one folder.
 fn circles(sources: &Path) -> BTreeSet<Vec<PathBuf>> {
     let all = modules(sources);
+    let paths_in = |file: &PathBuf| paths(&std::fs::read_to_string(file).expect("a source"));
+    let root = all.get(&Module::new()).map(paths_in).unwrap_or_default();
     let imports_of = |(own, file): (&Module, &PathBuf)| {
-        let paths = paths(&std::fs::read_to_string(file).expect("a source"));
-        (own.clone(), paths.iter().filter_map(|path| imported(own, path, &all)).collect())
+        (own.clone(), paths_in(file).iter().filter_map(|path| imported(own, path, &all, &root)).collect())
     };
     let imports: BTreeMap<Module, BTreeSet<Module>> = all.iter().map(imports_of).collect();
     let reached_from = |from| {
@@ -112,6 +127,13 @@ fn a_circle_is_found_however_its_imports_are_written() {
     write("http/mod.rs", "mod caller;\npub use caller::Caller;");
     write("http/caller.rs", "use super::Refusal; // crate::store::Store");
     assert_eq!(circles(sources.path()).len(), 0);
-    write("http/caller.rs", "fn ask() { if true { super::super::store::read(); } }");
-    assert_eq!(circles(sources.path()).iter().map(Vec::len).collect::<Vec<_>>(), [3]);
+    write("lib.rs", "pub use store::Store;");
+    for import in [
+        "fn ask() { if true { super::super::store::read(); } }",
+        "#[cfg(test)]\nmod tests;\nuse crate::store;",
+        "use crate::Store;",
+    ] {
+        write("http/caller.rs", import);
+        assert_eq!(circles(sources.path()).iter().map(Vec::len).collect::<Vec<_>>(), [3], "{import}");
+    }
 }

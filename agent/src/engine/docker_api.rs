@@ -1,6 +1,6 @@
 //! A container's socket of the managers' Docker API: its directory as a mount, and a link to it where the service wants it.
 
-use std::{collections::BTreeMap, io, path::Path};
+use std::{collections::BTreeMap, io, path::Path, time::Duration};
 
 use agent_core::{
     engine::{ContainerRequest, EngineError, EngineErrorKind},
@@ -17,12 +17,14 @@ use super::{
     error::{Doing, sorted},
 };
 use crate::{
-    docker_api::{Asker, PAUSE, SOCKET},
+    docker_api::{Asker, SOCKET},
     ours::Ours,
 };
 
 /// Where containers have the directory that links lead to.
 const DIRECTORY: &str = "/run/orch-docker";
+/// After an engine did not answer.
+const ASK_AGAIN: Duration = Duration::from_secs(1);
 
 impl Engine {
     /// Opens the socket that a container is to have, and mounts its directory.
@@ -81,7 +83,7 @@ impl Engine {
         loop {
             match self.list_askers(ours).await {
                 Ok(known) => return known,
-                Err(_) => tokio::time::sleep(PAUSE).await,
+                Err(_) => tokio::time::sleep(ASK_AGAIN).await,
             }
         }
     }

@@ -7,6 +7,7 @@ use tokio::sync::{mpsc, oneshot};
 /// For the last lines of a container that is to be removed.
 const LAST_LINES: Duration = Duration::from_secs(5);
 
+/// What a [`Keeper`] is told, each of a container by its id.
 pub enum Wish {
     Follow(String),
     Finish(String, oneshot::Sender<()>),

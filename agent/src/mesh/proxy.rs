@@ -101,7 +101,8 @@ impl ProxyState {
         self.balancer.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Serves another table from now on.
+    /// Serves another table from now on. Whoever keeps connections to replicas closes those that are
+    /// not in it afterwards.
     pub fn exchange(&self, table: Table, locals: &BTreeSet<TaskId>) {
         let services = table.services();
         let now = self.clock.now();

@@ -28,7 +28,6 @@ pub(crate) fn times(count: u32) -> String {
     }
 }
 
-/// `: why` where the task says why, or where it has no node.
 /// Why a task is in its state, to be put after the state; empty when nobody knows.
 pub fn with_cause(task: &Task) -> String {
     let exit = task.observed.exit.as_ref();

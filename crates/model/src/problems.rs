@@ -6,6 +6,16 @@ use serde::{Deserialize, Serialize};
 
 use crate::text::label_key;
 
+/// Labels of one object, and bytes of one label's value.
+const MAX_LABELS: usize = 256;
+const MAX_LABEL_VALUE: usize = 4096;
+/// Bytes of a short text that is reported, such as a version or a kernel's release.
+pub(crate) const MAX_FACT: usize = 256;
+/// Bytes of the certificates of a registry's or issuer's authorities: a chain or two.
+pub(crate) const MAX_AUTHORITY: usize = 32 << 10;
+/// Bytes of a sentence, or of what brought a release: a URL, or a few words.
+pub(crate) const MAX_JOB: usize = 512;
+
 /// One thing that is wrong.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -56,10 +66,6 @@ impl Problems {
     }
 }
 
-/// Labels of one object, and bytes of one label's value.
-const MAX_LABELS: usize = 256;
-const MAX_LABEL_VALUE: usize = 4096;
-
 /// Labels of any object.
 pub(crate) fn labels(problems: &mut Problems, path: &str, labels: &BTreeMap<String, String>) {
     problems.at_most(labels.len(), MAX_LABELS, path, "labels");
@@ -72,15 +78,6 @@ pub(crate) fn labels(problems: &mut Problems, path: &str, labels: &BTreeMap<Stri
         );
     }
 }
-
-/// A version or a kernel's release.
-pub(crate) const MAX_FACT: usize = 256;
-
-/// Certificates of a registry's or issuer's authorities: a chain or two.
-pub(crate) const MAX_AUTHORITY: usize = 32 << 10;
-
-/// What brought a release: a URL, or a few words.
-pub(crate) const MAX_JOB: usize = 512;
 
 /// One line of bounded length.
 pub(crate) fn sentence(problems: &mut Problems, path: &str, text: &str) {

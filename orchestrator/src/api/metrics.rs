@@ -1,9 +1,6 @@
 //! What is counted as it happens, for the next scrape of `/metrics`.
 
-use std::{
-    sync::{Arc, atomic::AtomicU64},
-    time::Duration,
-};
+use std::time::Duration;
 
 use prometheus_client::{
     encoding::EncodeLabelSet,
@@ -66,6 +63,3 @@ impl Metrics {
         self.answers.inc_by(bytes as u64);
     }
 }
-
-/// When the newest backup was made that this manager knows of, in seconds of Unix time; 0 = none.
-pub type Newest = Arc<AtomicU64>;

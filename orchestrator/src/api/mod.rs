@@ -32,10 +32,7 @@ use tonic::{Request, Status};
 
 use self::{bounds::Bounds, weights::Weights};
 use crate::{
-    api::{
-        metrics::{Metrics, Newest},
-        rounds::Rounds,
-    },
+    api::{metrics::Metrics, rounds::Rounds},
     inputs::Inputs,
     rejections::Refused,
     shared::Shared,
@@ -75,8 +72,8 @@ pub struct Context {
     pub rounds: Rounds,
     /// Whoever reaches this manager may see the overview, without a login.
     pub open_overview: bool,
-    /// When the newest backup was made by itself.
-    pub newest_backup: Newest,
+    /// When the newest backup was made by itself, in seconds of Unix time; 0: never.
+    pub newest_backup: Arc<AtomicU64>,
     /// The log index of the newest change that this manager has acknowledged to anybody.
     pub acknowledged: Arc<AtomicU64>,
     numbers: Arc<AtomicU64>,
@@ -106,7 +103,7 @@ impl Context {
             metrics: Metrics::default(),
             rounds: Rounds::default(),
             open_overview: false,
-            newest_backup: Newest::default(),
+            newest_backup: Arc::default(),
             acknowledged: Arc::default(),
             numbers,
         }

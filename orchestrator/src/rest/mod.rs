@@ -3,7 +3,7 @@
 //! A kind of object is a path, such as `/v1/services`; what is listed, read, declared and deleted there goes the way of every other
 //! request, through [`Caller`]. Refusals are problem details (RFC 9457). The generation of an object is its `ETag`.
 //!
-//! Read in this order: this file (paths, refusals, bodies), `kind` (the table of kinds), `objects`
+//! Read in this order: this file (paths, parameters, bodies), `kind` (the table of kinds), `objects`
 //! (what can be asked of each), `declare` (from a declaration to a change), `services` (what only
 //! services can), `traffic` (requests over time), `events` and `logs` (what goes on), `session`
 //! (logins of browsers), `description` (what `proto/openapi.json` says of all that).

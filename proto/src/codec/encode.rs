@@ -1,4 +1,5 @@
 //! Writes MessagePack with field names, byte for byte as `rmp_serde::encode::write_named` does.
+//! Integers of 128 bits are refused, as the reader refuses them.
 //!
 //! That one is generic over its writer, and each write can fail: both are compiled into every field
 //! of the model's hundreds of types. Here a field is two calls of functions that are compiled once
@@ -28,7 +29,7 @@ impl serde::ser::Error for Error {
 }
 
 /// The bytes so far.
-pub struct Encoder(pub wire::ByteBuf);
+pub(super) struct Encoder(pub wire::ByteBuf);
 
 /// Messages and snapshots are bounded far below 4 GiB.
 fn length(length: usize) -> u32 {
@@ -226,7 +227,7 @@ fixed! {
 }
 
 /// A list or map that is being written.
-pub struct Entries<'a> {
+pub(super) struct Entries<'a> {
     encoder: &'a mut Encoder,
     count: usize,
     /// Of one that did not know its length: what writes its head, and where that belongs.

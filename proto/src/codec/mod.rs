@@ -64,7 +64,7 @@ pub fn decode<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, CodecError> {
 
 /// A type whose encoding is compiled here, once, and not again in every program that sends or reads it.
 pub trait Message: Sized {
-    /// As [`encode`].
+    /// As [`encode()`].
     fn to_bytes(&self) -> Bytes;
 
     /// As [`decode`].

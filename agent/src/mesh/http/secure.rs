@@ -33,7 +33,7 @@ use crate::{directory::is_of_identity, mesh::proxy::ProxyState};
 
 /// So long before its end a certificate is told: longer than a weekend.
 const SOON: Duration = Duration::from_secs(7 * 24 * 3600);
-pub const HTTP2: &[u8] = b"h2";
+pub(super) const HTTP2: &[u8] = b"h2";
 const HTTP1: &[u8] = b"http/1.1";
 
 /// All certificates that some port uses.

@@ -11,6 +11,9 @@ use tokio_rustls::TlsAcceptor;
 
 use super::{engine, http2, secure::HTTP2, state::Arrival};
 
+/// A handshake takes two round trips; whoever needs longer is broken or hostile.
+const HANDSHAKE: Duration = Duration::from_secs(10);
+
 /// Serves a plain connection: HTTP/1.1, or HTTP/2 when it begins so.
 pub async fn serve(arrival: Arrival, socket: TcpStream) {
     let Some((read, socket)) = engine::serve(&arrival, socket).await else { return };
@@ -29,6 +32,3 @@ pub async fn serve_tls(arrival: Arrival, acceptor: TlsAcceptor, socket: TcpStrea
         drop(engine::serve(&arrival, stream).await);
     }
 }
-
-/// A handshake takes two round trips; whoever needs longer is broken or hostile.
-const HANDSHAKE: Duration = Duration::from_secs(10);

@@ -3,7 +3,7 @@
 //!
 //! What is wanted follows from the rollout and the tasks, level by level: the image on every node
 //! whose running replica this rollout will stop. Who has it is the leader's own knowledge
-//! ([`Fetches`]): a new leader asks again, and the nodes answer at once. A refusal that will not
+//! (`fetches.rs`): a new leader asks again, and the nodes answer at once. A refusal that will not
 //! change fails the release at once, anything else when a replica's whole time is over: no replica
 //! is stopped for an image that may never come. The successor then starts on the node that fetched,
 //! if there is room.

@@ -7,8 +7,7 @@
 use std::sync::Arc;
 
 use model::{
-    access::UserOrigin,
-    access::{MAX_USERS, User, UserSpec},
+    access::{MAX_USERS, User, UserOrigin, UserSpec},
     cluster::Cluster,
     command::{Answer, Rejection},
     login::{LogIn, LoginMethod, LoginMethodSpec, MAX_METHODS},
