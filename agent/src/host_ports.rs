@@ -208,6 +208,9 @@ mod tests {
         let port = listener.local_addr().unwrap().port();
         assert!(matches!(holder(port, Protocol::Tcp), Some(Holder::Passing(_))), "it is this process");
         drop(listener);
-        assert_eq!(holder(port, Protocol::Tcp), None);
+        // A process that another test is starting has the socket too, until its `exec`.
+        let is_free = || holder(port, Protocol::Tcp).is_none();
+        ::tests::wait::until_true("the port to be free", std::time::Duration::from_secs(10), is_free)
+            .unwrap();
     }
 }
