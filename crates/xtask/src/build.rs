@@ -9,10 +9,11 @@ pub struct Build {
     arguments: &'static [&'static str],
     /// Seconds on one core, from nothing.
     seconds: u64,
+    release: bool,
 }
 
 /// The program with the commands.
-pub const LAB: Build = Build { arguments: &["--package=lab"], seconds: 250 };
+pub const LAB: Build = Build { arguments: &["--package=lab"], seconds: 250, release: false };
 /// That, the three programs that users run, and the server that the demo's service is.
 pub const DEMO: Build = Build {
     arguments: &[
@@ -23,14 +24,17 @@ pub const DEMO: Build = Build {
         "--package=mimic",
     ],
     seconds: 360,
+    release: false,
 };
+/// The same with optimisation: clients without it would be what the benchmarks measure.
+pub const BENCH: Build = Build { arguments: DEMO.arguments, seconds: 2_000, release: true };
 /// Every program, with the features that the tests' own build has: nothing is compiled twice.
-pub const PROGRAMS: Build = Build { arguments: &["--workspace", "--bins"], seconds: 400 };
+pub const PROGRAMS: Build = Build { arguments: &["--workspace", "--bins"], seconds: 400, release: false };
 
 impl Build {
     /// Says how long it will take here.
     pub fn announce(&self) {
-        if directory().join("lab").is_file() {
+        if self.directory().join("lab").is_file() {
             println!("Compiling what has changed.");
             return;
         }
@@ -48,6 +52,7 @@ impl Build {
         let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
         let mut command = Command::new(cargo);
         command.arg("build").args(self.arguments).current_dir(env!("CARGO_MANIFEST_DIR")).envs(settings());
+        command.args(self.release.then_some("--release"));
         // Build scripts watch what `cargo run` sets for this program, and would run again at every change.
         for (name, _) in std::env::vars_os() {
             if name
@@ -60,12 +65,13 @@ impl Build {
         let status = command.status().map_err(|error| format!("cargo: {error}"))?;
         if status.success() { Ok(()) } else { Err("it does not compile".to_owned()) }
     }
-}
 
-/// Where cargo puts the programs: beside this one.
-pub fn directory() -> PathBuf {
-    let own = std::env::current_exe().unwrap_or_default();
-    own.parent().map(PathBuf::from).unwrap_or_default()
+    /// Where cargo puts the programs: beside this one, or beside its directory.
+    pub fn directory(&self) -> PathBuf {
+        let own = std::env::current_exe().unwrap_or_default();
+        let beside = own.parent().map(PathBuf::from).unwrap_or_default();
+        if self.release { beside.with_file_name("release") } else { beside }
+    }
 }
 
 /// Variables for every call of cargo. A CI compiles once, and what the compiler would keep for a

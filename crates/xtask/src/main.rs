@@ -40,11 +40,12 @@ fn main() -> ExitCode {
             println!("The whole test suite; `cargo xtask test --list` shows its parts.");
             prepare(&build::PROGRAMS, &FOR_TESTS.concat())
         }
-        _ => build::LAB.run(),
+        Some("bench") if !asks_for_help => prepare(&build::BENCH, &[]),
+        _ => build::LAB.run().map(|()| &build::LAB),
     };
     let error = match result {
         // Takes this process's place, so that signals and the exit code are its own.
-        Ok(()) => hand_over(&arguments).to_string(),
+        Ok(built) => hand_over(built, &arguments).to_string(),
         Err(error) => error,
     };
     eprintln!("error: {error}");
@@ -52,7 +53,7 @@ fn main() -> ExitCode {
 }
 
 /// Compiles and installs side by side: one waits for the processor, the other for the network.
-fn prepare(build: &Build, packages: &[Wanted]) -> Result<(), String> {
+fn prepare<'a>(build: &'a Build, packages: &[Wanted]) -> Result<&'a Build, String> {
     build.announce();
     let installs =
         host_packages::is_root() && packages.iter().any(|item| !host_packages::present(item.program));
@@ -70,15 +71,15 @@ fn prepare(build: &Build, packages: &[Wanted]) -> Result<(), String> {
         if let Err(error) = installed {
             eprintln!("warning: {error}");
         }
-        Ok(())
+        Ok(build)
     })
 }
 
-fn hand_over(arguments: &[OsString]) -> std::io::Error {
-    let programs = build::directory();
+fn hand_over(built: &Build, arguments: &[OsString]) -> std::io::Error {
+    let programs = built.directory();
     let mut lab = Command::new(programs.join("lab"));
     lab.args(arguments).envs(build::settings());
-    if arguments.first().is_some_and(|command| command == "demo") {
+    if arguments.first().is_some_and(|command| command == "demo" || command == "bench") {
         lab.env("ORCH_BIN_DIR", &programs);
     }
     lab.exec()
