@@ -10,6 +10,7 @@ mod chaos;
 mod counts;
 mod demo;
 mod fuzz;
+mod hollow;
 mod package;
 mod planted;
 mod raw_engine;

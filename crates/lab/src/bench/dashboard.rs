@@ -73,7 +73,8 @@ fn change(cluster: &Cluster, ready: &std::path::Path) -> Result<Vec<f64>> {
     (0..CHANGES).map(one).collect()
 }
 
-fn create(cluster: &Cluster, name: &str, replicas: &str) -> Result<()> {
+/// Declares a service, and waits for nothing.
+pub fn create(cluster: &Cluster, name: &str, replicas: &str) -> Result<()> {
     let words = ["service", "create", "--name", name, "--replicas", replicas, "--detach", "--quiet", MIMIC_1];
     cluster.ctl().ok(&words).map(drop)
 }

@@ -6,12 +6,13 @@
 //!
 //! Read in this order: this file, [`table`] (the rows), [`machine`] (whether it is fit), then one file a
 //! subject: [`commits`] (with [`etcd`]), [`containers`], [`releases`], [`nodes`], [`leader`], [`idle`], [`logs`], [`dashboard`],
-//! [`readers`], [`traffic`], [`kernels`].
+//! [`readers`], [`fleet`], [`traffic`], [`kernels`].
 
 mod commits;
 mod containers;
 mod dashboard;
 mod etcd;
+mod fleet;
 mod idle;
 mod kernels;
 mod leader;
@@ -37,6 +38,9 @@ pub struct Options {
     /// Repetitions of what takes seconds (killed leaders, lost nodes)
     #[arg(long, default_value_t = 10)]
     rounds: usize,
+    /// Simulated agents of the subject `fleet`
+    #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u16).range(1..))]
+    agents: u16,
     /// Only these subjects
     #[arg(long, value_enum, value_delimiter = ',')]
     only: Vec<Subject>,
@@ -61,6 +65,10 @@ enum Subject {
     Logs,
     /// The first page in Chromium with 1,000 tasks, and what many readers cost
     Dashboard,
+    /// What watchers and lists cost a writer
+    Readers,
+    /// Placement through the whole system, with simulated agents
+    Fleet,
     /// Requests, connections and bulk through the mesh, against HAProxy and nginx; needs root
     Traffic,
     /// Placements, and the simulator
@@ -100,6 +108,12 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     }
     if wanted(Subject::Dashboard) {
         dashboard::measure(&mut table)?;
+    }
+    if wanted(Subject::Readers) {
+        readers::beside_a_writer(&mut table)?;
+    }
+    if wanted(Subject::Fleet) {
+        fleet::measure(&mut table, options.agents.into())?;
     }
     if wanted(Subject::Traffic) {
         traffic::measure(&mut table, options.rounds)?;

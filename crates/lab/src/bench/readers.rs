@@ -1,25 +1,36 @@
-//! What open dashboards cost a manager. They are simulated: each has a connection of its own, and
-//! asks what a browser asks.
+//! What readers cost: open dashboards a manager, watches and lists a writer. They are simulated:
+//! each has a connection of its own, and asks what a browser or the `docker` command asks.
 
 use std::time::{Duration, Instant};
 
 use anyhow::{Result, ensure};
+use futures_util::FutureExt as _;
 use http_body_util::BodyExt as _;
 use model::request::Request;
 use tests::cluster::{Cluster, PATIENCE};
 use tokio::{
     task::JoinSet,
-    time::{sleep, timeout},
+    time::{interval_at, sleep, timeout},
 };
 use tonic::{body::Body, codegen::http};
 
-use super::table::Table;
+use super::{
+    dashboard::create,
+    local,
+    table::{Goal, Table},
+};
 use crate::{
     client::{Client, block_on},
+    times::{Times, ratio},
     usage,
 };
 
 const CLIENTS: u32 = 100;
+/// Of each client that watches.
+const WATCHES: usize = 10;
+/// As the `docker` command asks while it shows a service's progress.
+const LIST_EVERY: Duration = Duration::from_millis(200);
+const SERVICES: usize = 20;
 /// A dashboard asks after each event, and after so long without one.
 const REFRESH: Duration = Duration::from_secs(15);
 
@@ -40,6 +51,49 @@ pub fn measure(table: &mut Table, cluster: &Cluster) -> Result<()> {
     Ok(())
 }
 
+/// Adds the row of a writer beside 1,000 watches and 100 clients that list all services.
+///
+/// # Errors
+/// Something is not answered.
+pub fn beside_a_writer(table: &mut Table) -> Result<()> {
+    let cluster = local(1, 0)?;
+    (0..SERVICES).try_for_each(|number| create(&cluster, &format!("service-{number}"), "10"))?;
+    // One person may have only so many calls open.
+    let viewer = cluster.dir().join("viewer.toml");
+    cluster.ctl().ok(&["user", "create", "ann", "--role", "viewer", "--out", &viewer.to_string_lossy()])?;
+    let connect = |context| Client::of(context, &cluster.address(0));
+    let writer = connect(cluster.ctl().config())?;
+    let mut readers = Vec::new();
+    for number in 0..CLIENTS {
+        let (lister, watcher) = (connect(cluster.ctl().config())?, connect(&viewer)?);
+        readers.push(list(lister, LIST_EVERY * number / CLIENTS).boxed());
+        readers.extend((0..WATCHES).map(|_| watch(watcher.clone()).boxed()));
+    }
+    let writes = || write(&writer, 50, Duration::from_millis(100));
+    let mut alone = block_on(writes())?;
+    let among = Times::new(block_on(beside(readers, writes()))?);
+    // Their ends are not measured.
+    std::thread::sleep(Duration::from_secs(1));
+    alone.extend(block_on(writes())?);
+    let alone = Times::new(alone);
+    let what = format!("a change beside 1,000 watches and 500 lists a second of {SERVICES} services");
+    let against = (ratio(&among, &alone), among.p50().as_secs_f64() / alone.p50().as_secs_f64());
+    table.judged(&what, among.said(), format!("alone {}", alone.said()), against, Goal::AtMost(1.1));
+    Ok(())
+}
+
+async fn list(client: Client, first: Duration) -> Result<()> {
+    let mut times = interval_at(tokio::time::Instant::now() + first, LIST_EVERY);
+    loop {
+        times.tick().await;
+        get(&client, "/services").await?.collect().await?;
+    }
+}
+
+async fn watch(client: Client) -> Result<()> {
+    client.watch().await?.until(|_| None).await
+}
+
 /// Does `work` while readers are at theirs, which never ends unless it fails.
 async fn beside<T>(
     readers: Vec<impl Future<Output = Result<()>> + Send + 'static>,
@@ -53,13 +107,16 @@ async fn beside<T>(
     done
 }
 
-/// Scales a service up and down.
-async fn write(client: &Client, count: u32, pause: Duration) -> Result<()> {
+/// Scales a service up and down; how long each answer took.
+async fn write(client: &Client, count: u32, pause: Duration) -> Result<Vec<Duration>> {
+    let mut times = Vec::new();
     for number in 0..count {
+        let begun = Instant::now();
         client.call(&Request::ScaleServices(vec![("service-0".into(), 11 - number % 2)]), PATIENCE).await?;
+        times.push(begun.elapsed());
         sleep(pause).await;
     }
-    Ok(())
+    Ok(times)
 }
 
 async fn dashboard(client: Client) -> Result<()> {

@@ -14,7 +14,7 @@ use tests::{
     wait,
 };
 
-use super::hollow;
+use crate::hollow;
 
 /// On every node; its initialisation fails after half a second, and its pauses grow to a few seconds only.
 pub const CRASHING: &str = "crashing";

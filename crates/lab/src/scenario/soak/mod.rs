@@ -2,9 +2,8 @@
 //! daemon grow, and does anybody else wait?
 //!
 //! Three managers, three nodes with engines on hosts of a laboratory, and simulated agents beside them. Read in this order: this file,
-//! [`load`] (what goes on), [`hollow`] (the simulated agents), [`sample`] (what daemons hold), [`neighbour`] (who must not wait).
+//! [`load`] (what goes on), [`hollow`](crate::hollow) (the simulated agents), [`sample`] (what daemons hold), [`neighbour`] (who must not wait).
 
-mod hollow;
 mod load;
 mod neighbour;
 mod sample;
@@ -21,11 +20,6 @@ use std::{
 
 use anyhow::{Result, ensure};
 use clap::Args;
-use model::{
-    identity::JoinRole,
-    node::{NodeClass, NodeSpec, NodeState},
-    request::{Request, Response},
-};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use tests::{
     cluster::{Cluster, PATIENCE, Plan},
@@ -33,8 +27,10 @@ use tests::{
 };
 use tokio::sync::watch;
 
-use crate::client::{Client, block_on};
-use hollow::{Fleet, Tally};
+use crate::{
+    client::Client,
+    hollow::{Fleet, Tally, missing},
+};
 use neighbour::Starts;
 use sample::Samples;
 
@@ -102,36 +98,16 @@ struct Outcome {
 impl Soak<'_> {
     fn live(&self) -> Result<Outcome> {
         let client = Client::of(self.cluster.ctl().config(), &self.cluster.address(0))?;
-        let tally = Arc::new(Tally::default());
-        let fleet = Fleet {
-            count: self.options.agents,
-            managers: (0..MANAGERS).map(|index| self.cluster.address(index)).collect(),
-            token: self.token(&client)?,
-            tally: tally.clone(),
-        };
+        let fleet = Fleet::new(self.cluster, &client, self.options.agents)?;
         let (end, ended) = watch::channel(false);
         std::thread::scope(|scope| {
             let agents = scope.spawn(|| fleet.live(ended));
-            let lived = self.with_agents(&client, &tally, &agents);
+            let lived = self.with_agents(&client, &fleet.tally, &agents);
             end.send_replace(true);
             let agents = joined(agents);
             let outcome = lived?;
             agents.map(|()| outcome)
         })
-    }
-
-    /// Workstations: their silence means something only after half a minute.
-    fn token(&self, client: &Client) -> Result<String> {
-        let request = Request::CreateToken {
-            role: JoinRole::Agent,
-            ttl: Duration::from_secs(3600),
-            uses: u32::try_from(self.options.agents.max(1))?,
-            node_spec: NodeSpec { class: NodeClass::Workstation, ..NodeSpec::default() },
-        };
-        match block_on(client.call(&request, PATIENCE))?.response {
-            Response::Token { text, .. } => Ok(text),
-            other => anyhow::bail!("no token: {other:?}"),
-        }
     }
 
     fn with_agents(
@@ -204,17 +180,6 @@ impl Soak<'_> {
 
 fn joined<T>(worker: ScopedJoinHandle<'_, T>) -> T {
     worker.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
-}
-
-/// Nodes that are not ready.
-fn missing(client: &Client) -> Result<Vec<String>> {
-    match block_on(client.call(&Request::ListNodes, PATIENCE))?.response {
-        Response::Nodes(views) => {
-            let nodes = views.into_iter().map(|view| view.node);
-            Ok(nodes.filter(|node| node.state != NodeState::Ready).map(|node| node.facts.hostname).collect())
-        }
-        other => anyhow::bail!("no nodes: {other:?}"),
-    }
 }
 
 impl Outcome {

@@ -1,8 +1,11 @@
 //! One simulated agent: the real core and the real session; engine and ledger are memory.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicU64, Ordering},
+use std::{
+    collections::BTreeSet,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering},
+    },
 };
 
 use agent_core::{
@@ -11,7 +14,7 @@ use agent_core::{
     event::{EngineFacts, Event},
     stored::Stored,
 };
-use model::time::Instant;
+use model::{id::TaskId, session::ManagerMessage, time::Instant};
 use rpc::tls::ClientTls;
 use tokio::{
     sync::{mpsc, watch},
@@ -33,6 +36,8 @@ pub struct Tally {
     pub crashes: AtomicU64,
     /// Connections that ended without the agent's doing.
     pub sessions_lost: AtomicU64,
+    /// Tasks that their agents have heard of.
+    pub assigned: AtomicU64,
 }
 
 /// An agent.
@@ -45,6 +50,8 @@ pub struct Agent {
     sender: mpsc::Sender<Event>,
     connection: Option<Connection>,
     work: JoinSet<()>,
+    /// Its tasks, each counted once.
+    tasks: BTreeSet<TaskId>,
     tally: Arc<Tally>,
 }
 
@@ -61,6 +68,7 @@ impl Agent {
             sender,
             connection: None,
             work: JoinSet::new(),
+            tasks: BTreeSet::new(),
             tally,
         }
     }
@@ -107,6 +115,13 @@ impl Agent {
             && self.connection.take_if(|open| open.number == connection).is_some()
         {
             self.tally.sessions_lost.fetch_add(1, Ordering::Relaxed);
+        }
+        if let Event::ManagerMessage { message, .. } = &event
+            && let ManagerMessage::Assign(set) = &**message
+        {
+            self.tasks.retain(|task| !set.remove.contains(task));
+            let new = set.upsert.iter().filter(|assignment| self.tasks.insert(assignment.task)).count();
+            self.tally.assigned.fetch_add(new as u64, Ordering::Relaxed);
         }
         self.core.handle_event(event, self.now());
         self.act();
