@@ -114,9 +114,9 @@ impl Manager {
         let store = self.store.clone();
         let mut set = BTreeMap::new();
         let mut complete = true;
-        let theirs = |task: &&Task| planted::is(Bug::NeighboursTasks) && task.node != Some(node);
-        let neighbours = store.tasks().filter(theirs).take(1);
-        for task in store.tasks_on_node(node).chain(neighbours) {
+        let theirs = || store.tasks().find(|task| task.node != Some(node));
+        let neighbour = planted::is(Bug::NeighboursTasks).then(theirs).flatten();
+        for task in store.tasks_on_node(node).chain(neighbour) {
             let Some((_, session)) = self.sessions.of_node(node) else { break };
             let known = session.known.contains(&task.id);
             let sent = matches!(&session.state, State::Open(open) if open.sent.contains_key(&task.id));
