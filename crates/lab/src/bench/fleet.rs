@@ -88,12 +88,15 @@ impl Site<'_> {
         let each = u32::try_from(tasks / services)?;
         let create = |number| self.create(&format!("many-{number}"), Mode::Replicated(each));
         let tasks = services * u64::from(each);
-        let took = self.timed(tasks, || (0..services).try_for_each(create))?;
+        let before = self.assigned();
+        // A leader that does not keep up is a missed mark, and the rows after this one are wanted.
+        let ours = match self.timed(tasks, || (0..services).try_for_each(create)) {
+            Ok(took) => short(took),
+            Err(error) => format!("only {} of them: {error:#}", self.assigned() - before),
+        };
         let what = format!("{tasks} tasks from their requests to {agents} simulated agents");
-        let rate = format!("{:.0} tasks/s", tasks as f64 / took.as_secs_f64());
-        table.row(&what, short(took), "-".into(), rate, "100,000 committed in 1 s");
-        let lost = self.fleet.tally.sessions_lost.load(Ordering::Relaxed);
-        ensure!(lost == 0, "{lost} sessions of agents were lost");
+        let lost = format!("{} sessions lost", self.fleet.tally.sessions_lost.load(Ordering::Relaxed));
+        table.row(&what, ours, "-".into(), lost, "100,000 committed in 1 s");
         Ok(())
     }
 
