@@ -26,7 +26,6 @@ const AFTER: &str = "MIMIC_START_MS";
 struct Container {
     name: String,
     labels: Labels,
-    image: String,
     /// Its exit code, and how long after its start.
     fails: Option<(i64, Duration)>,
     status: Status,
@@ -72,7 +71,7 @@ impl Engine {
             EngineCall::Diagnose { .. } => Ok(OpOutcome::Done),
             EngineCall::Inspect { container } => self.view(&container, now),
             // As an image that no registry knows and every node has.
-            EngineCall::ResolveImage { image, .. } => Ok(OpOutcome::Resolved(ImagePin::LocalId(image))),
+            EngineCall::ResolveImage { .. } => Ok(OpOutcome::Resolved(ImagePin::LocalId(image_id()))),
         }
     }
 
@@ -109,7 +108,6 @@ impl Engine {
         let container = Container {
             name: request.name.clone(),
             labels,
-            image: request.image.clone(),
             fails: number(FAIL).map(|code| (code.into(), after)),
             status: Status::Created,
         };
@@ -153,12 +151,17 @@ impl Engine {
             id: id.clone(),
             labels: container.labels,
             status,
-            image: container.image.clone(),
+            image: image_id(),
             ports: Vec::new(),
             addresses: Vec::new(),
             cause: None,
         }))
     }
+}
+
+/// Of every image. The leader takes nothing for an id that does not look like one.
+fn image_id() -> String {
+    format!("sha256:{}", "1".repeat(64))
 }
 
 fn missing(id: &str) -> EngineError {
