@@ -1,41 +1,69 @@
-//! Who is told what to run: for each node whose set may have changed, the difference to what was sent.
+//! Who is told what to run: for each task that may have changed, the difference to what its node
+//! was sent.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use model::{
     container::ContainerSpec,
     hook::Hook,
-    id::{NodeId, TaskId},
-    service::{ImagePin, Slot, TemplateVersion},
+    id::{NodeId, ServiceId, TaskId},
+    service::{ImagePin, Slot},
     session::{Assignment, AssignmentSet, LEASES_SINCE, ManagerMessage, set_hash},
-    task::{DesiredState, Task},
+    task::Task,
 };
 
 use planted::Bug;
+use store::Store;
 
 use crate::{Action, Manager, files, parts, pins::PinState, session::State, signatures};
 
 /// The version of the conversation in which agents give containers a socket of the managers' Docker API.
 const DOCKER_API: u32 = 10;
 
-/// All of an assignment that can change: a template's contents never do.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// What may have changed since nodes were told last.
+#[derive(Default)]
+pub(crate) struct Dirty {
+    /// Nodes of which any task may have changed.
+    nodes: BTreeSet<NodeId>,
+    tasks: BTreeMap<NodeId, BTreeSet<TaskId>>,
+}
+
+impl Dirty {
+    pub(crate) fn mark_node(&mut self, node: NodeId) {
+        self.nodes.insert(node);
+        self.tasks.entry(node).or_default();
+    }
+
+    pub(crate) fn mark_task(&mut self, task: TaskId, node: Option<NodeId>) {
+        if let Some(node) = node {
+            self.tasks.entry(node).or_default().insert(task);
+        }
+    }
+
+    pub(crate) fn mark_service(&mut self, service: ServiceId, store: &Store) {
+        store.tasks_of_service(service).for_each(|task| self.mark_task(task.id, task.node));
+    }
+}
+
+/// What one node was sent.
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Sent {
-    desired: DesiredState,
-    template: TemplateVersion,
-    pin: Option<ImagePin>,
+    /// The [`set_hash`] of each assignment alone. With the node's name it covers all that can change
+    /// of one: a template's contents never do.
+    hashes: BTreeMap<TaskId, u64>,
     node_name: String,
 }
 
-impl Sent {
-    fn of(assignment: &Assignment) -> Self {
-        Self {
-            desired: assignment.desired,
-            template: assignment.template,
-            pin: assignment.pin.clone(),
-            node_name: assignment.node_name.clone(),
-        }
-    }
+/// What a node is to be told of a task.
+enum Told {
+    Assignment(Box<Assignment>),
+    /// It is not, or no longer, in the node's set.
+    Nothing,
+    /// It will be when it is known what its image's tag means.
+    Later,
 }
 
 /// A template's container, shared by all assignments that carry it.
@@ -54,43 +82,65 @@ impl Shared {
 impl Manager {
     pub(crate) fn dispatch_dirty(&mut self) {
         let Some(lead) = &mut self.lead else { return };
-        for node in std::mem::take(&mut lead.dirty) {
-            self.dispatch(node);
+        let Dirty { nodes, tasks } = std::mem::take(&mut lead.dirty);
+        if tasks.is_empty() {
+            return;
+        }
+        // A clone costs next to nothing and can be read while `self` is changed.
+        let store = self.store.clone();
+        for (node, tasks) in tasks {
+            self.dispatch(&store, node, tasks, nodes.contains(&node));
         }
     }
 
-    fn dispatch(&mut self, node: NodeId) {
+    /// Tells a node what is new of these tasks, or of `all` that it has or is to have.
+    fn dispatch(&mut self, store: &Store, node: NodeId, mut tasks: BTreeSet<TaskId>, all: bool) {
         let Some((connection, session)) = self.sessions.of_node(node) else { return };
-        if !matches!(session.state, State::Open(_)) {
+        let State::Open(open) = &session.state else { return };
+        let whole = open.whole;
+        if all || whole {
+            tasks.extend(
+                store.tasks_on_node(node).map(|task| task.id).chain(open.sent.hashes.keys().copied()),
+            );
+        }
+        if planted::is(Bug::NeighboursTasks) {
+            tasks.extend(store.tasks().find(|task| task.node != Some(node)).map(|task| task.id));
+        }
+        let (mut upsert, mut remove, mut complete) = (Vec::new(), Vec::new(), true);
+        for id in tasks {
+            match store.task(id).map_or(Told::Nothing, |task| self.told_of(task, node)) {
+                Told::Assignment(assignment) => upsert.push(*assignment),
+                Told::Nothing => remove.push(id),
+                Told::Later => complete = false,
+            }
+        }
+        // What a whole set leaves out reads as not wanted: the agent would stop a container that it
+        // has forgotten, and that only waits for its image's meaning here.
+        if whole && !complete {
             return;
         }
-        let (set, complete) = self.assignments(node, connection);
         let Some((_, session)) = self.sessions.of_node(node) else { return };
         let State::Open(open) = &mut session.state else { return };
-        // What a whole set leaves out reads as not wanted: the agent would stop a container that it has forgotten, and that
-        // only waits for its image's meaning here.
-        if open.whole && !complete {
+        let Sent { hashes, node_name } = &mut open.sent;
+        let renamed = upsert.first().filter(|first| first.node_name != *node_name);
+        let is_renamed = renamed.map(|first| node_name.clone_from(&first.node_name)).is_some();
+        remove.retain(|id| hashes.remove(id).is_some() && !whole);
+        upsert.retain(|assignment| {
+            let hash = set_hash([assignment]);
+            hashes.insert(assignment.task, hash) != Some(hash) || whole || is_renamed
+        });
+        if !whole && upsert.is_empty() && remove.is_empty() {
             return;
         }
-        let hash = set_hash(set.values());
-        let now: BTreeMap<TaskId, Sent> =
-            set.iter().map(|(id, assignment)| (*id, Sent::of(assignment))).collect();
-        // Sequence 0 of a session is what the agent came with: if that is the whole set, the difference is empty.
-        let unchanged = open.whole && open.offered == Some(hash);
-        let (base, upsert, remove) = if unchanged {
-            (Some(open.fence.sequence), Vec::new(), Vec::new())
-        } else if open.whole {
-            (None, set.into_values().collect(), Vec::new())
-        } else {
-            let remove: Vec<TaskId> = open.sent.keys().filter(|id| !now.contains_key(id)).copied().collect();
-            let changed = set.into_iter().filter(|(id, _)| open.sent.get(id) != now.get(id));
-            let upsert: Vec<Assignment> = changed.map(|(_, assignment)| assignment).collect();
-            if upsert.is_empty() && remove.is_empty() {
-                return;
-            }
-            (Some(open.fence.sequence), upsert, remove)
-        };
-        (open.whole, open.offered, open.sent) = (false, None, now);
+        let hash = hashes.values().copied().fold(0, u64::wrapping_add);
+        // Sequence 0 of a session is what the agent came with: if that is the whole set, the
+        // difference is empty.
+        let has_it = whole && open.offered == Some(hash);
+        if has_it {
+            upsert.clear();
+        }
+        let base = (has_it || !whole).then_some(open.fence.sequence);
+        (open.whole, open.offered) = (false, None);
         open.fence.sequence += 1;
         let set = AssignmentSet { fence: open.fence, base, upsert, remove, hash, part: 0, more: false };
         self.send_set(connection, set);
@@ -107,43 +157,24 @@ impl Manager {
         }
     }
 
-    /// Everything that a node is to have. A task that ended stays only while the agent itself knows how: told to one that
-    /// does not, it would run again. Also whether it is everything: a task whose image's meaning was asked for waits.
-    fn assignments(&mut self, node: NodeId, connection: u64) -> (BTreeMap<TaskId, Assignment>, bool) {
-        // A clone costs nothing and can be read while `self` is changed.
-        let store = self.store.clone();
-        let mut set = BTreeMap::new();
-        let mut complete = true;
-        let theirs = || store.tasks().find(|task| task.node != Some(node));
-        let neighbour = planted::is(Bug::NeighboursTasks).then(theirs).flatten();
-        for task in store.tasks_on_node(node).chain(neighbour) {
-            let Some((_, session)) = self.sessions.of_node(node) else { break };
-            let known = session.known.contains(&task.id);
-            let sent = matches!(&session.state, State::Open(open) if open.sent.contains_key(&task.id));
-            let kept = !task.observed.state.is_terminal() || (known && task.desired.has_container());
-            if !kept {
-                continue;
-            }
-            let fresh = !known && !sent && task.desired.has_container();
-            // What it has, or is to stop, it is told by any manager: that starts nothing.
-            if fresh && self.is_beyond(task, node) {
-                continue;
-            }
-            let pin = match self.pin_for(task, connection, fresh) {
-                PinState::Known(pin) => pin,
-                PinState::Asked => {
-                    complete = false;
-                    continue;
-                }
-            };
-            if let Some(mut assignment) = self.assignment(task, node, pin) {
-                if fresh {
-                    assignment.ids = self.other_ids((task.service, task.template), node);
-                }
-                set.insert(task.id, assignment);
-            }
+    /// A task that ended stays only while the agent itself knows how: told to one that does not, it
+    /// would run again.
+    fn told_of(&mut self, task: &Task, node: NodeId) -> Told {
+        let Some((connection, session)) = self.sessions.of_node(node) else { return Told::Nothing };
+        let known = session.known.contains(&task.id);
+        let sent = matches!(&session.state, State::Open(open) if open.sent.hashes.contains_key(&task.id));
+        let kept = !task.observed.state.is_terminal() || (known && task.desired.has_container());
+        let fresh = !known && !sent && task.desired.has_container();
+        // What it has, or is to stop, it is told by any manager: that starts nothing.
+        if !kept || (fresh && self.is_beyond(task, node)) {
+            return Told::Nothing;
         }
-        (set, complete)
+        let PinState::Known(pin) = self.pin_for(task, connection, fresh) else { return Told::Later };
+        let Some(mut assignment) = self.assignment(task, node, pin) else { return Told::Nothing };
+        if fresh {
+            assignment.ids = self.other_ids((task.service, task.template), node);
+        }
+        Told::Assignment(Box::new(assignment))
     }
 
     /// Whether a task has secrets, configs, a word on its security, a signed image, a lease or a

@@ -20,10 +20,24 @@ use rand_chacha::{ChaCha8Rng, rand_core::Rng as _};
 use store::{Change, Store};
 
 use crate::{
-    Manager, SpaceState, certificates::Certificates, dispatch::Shared, externals::Externals, fetches,
-    hashes::Report, joiners::Joiners, leases::Leases, logins::Logins, pins::Pins, proposal::Purpose,
-    pulls::Pulls, registries::Registries, routes::Routes, seen::OutlierStats, traffic::Counters,
-    volume_moves::VolumeMoves, volume_plans::VolumePlans,
+    Manager, SpaceState,
+    certificates::Certificates,
+    dispatch::{Dirty, Shared},
+    externals::Externals,
+    fetches,
+    hashes::Report,
+    joiners::Joiners,
+    leases::Leases,
+    logins::Logins,
+    pins::Pins,
+    proposal::Purpose,
+    pulls::Pulls,
+    registries::Registries,
+    routes::Routes,
+    seen::OutlierStats,
+    traffic::Counters,
+    volume_moves::VolumeMoves,
+    volume_plans::VolumePlans,
 };
 
 /// A leader's own memory.
@@ -32,8 +46,7 @@ pub(crate) struct Lead {
     pub(crate) began: Instant,
     pub(crate) control: Control,
     pub(crate) liveness: Liveness,
-    /// Nodes whose set may have changed.
-    pub(crate) dirty: BTreeSet<NodeId>,
+    pub(crate) dirty: Dirty,
     pub(crate) pins: Pins,
     pub(crate) registries: Registries,
     pub(crate) logins: Logins,
@@ -74,15 +87,11 @@ impl Lead {
         self.stale = true;
         self.certificates.stale |= matches!(change, Change::Service(_) | Change::Cluster);
         match change {
-            Change::Task(id) => {
-                self.dirty.extend(store.task(*id).and_then(|task| task.node));
-            }
-            Change::TaskGone { node, .. } => self.dirty.extend(*node),
-            Change::Node(id) => {
-                self.dirty.insert(*id);
-            }
+            Change::Task(id) => self.dirty.mark_task(*id, store.task(*id).and_then(|task| task.node)),
+            Change::TaskGone { id, node, .. } => self.dirty.mark_task(*id, *node),
+            Change::Node(id) => self.dirty.mark_node(*id),
             Change::Service(id) => {
-                self.dirty.extend(store.tasks_of_service(*id).filter_map(|task| task.node));
+                self.dirty.mark_service(*id, store);
                 self.pins.forget_gone(*id, store);
                 let service = store.service(*id);
                 self.containers.retain(|(of, template), _| {
@@ -146,7 +155,7 @@ impl Manager {
             began: self.now.mono,
             control: Control::with_fetches().began(self.stamps.peek(self.now)),
             liveness,
-            dirty: BTreeSet::new(),
+            dirty: Dirty::default(),
             pins: Pins::default(),
             registries: Registries::default(),
             logins: Logins::default(),

@@ -10,6 +10,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    sync::Arc,
     time::Duration,
 };
 
@@ -51,7 +52,13 @@ enum Ask {
 #[derive(Default)]
 pub(crate) struct Pins {
     asked: BTreeMap<Key, Ask>,
+    /// Read once for all new tasks of one state, which is that of the log's index `seen_at`.
+    seen: BTreeMap<Key, Seen>,
+    seen_at: u64,
 }
+
+/// The ids of an image other than its pin, each with the nodes that have run it.
+type Seen = BTreeMap<Arc<str>, BTreeSet<NodeId>>;
 
 /// What an assignment can say of its image.
 pub(crate) enum PinState {
@@ -93,6 +100,22 @@ impl Ask {
             }
         }
     }
+}
+
+/// Linear in the service's tasks; empty for an image of a registry.
+fn ids_seen(store: &Store, (id, template): Key) -> Seen {
+    let mut seen = Seen::new();
+    let Some(service) = store.service(id) else { return seen };
+    let Some(ImagePin::LocalId(pin)) = service.pins.get(&template) else { return seen };
+    let returns_to = service.release(template).and_then(|release| release.returns_to);
+    let ran = |task: &&Task| task.template == template || Some(task.template) == returns_to;
+    for task in store.tasks_of_service(id).filter(ran) {
+        let image = &task.observed.image;
+        if **image != **pin && is_digest(image) {
+            seen.entry(image.clone()).or_default().extend(task.node);
+        }
+    }
+    seen
 }
 
 /// After so many failures in a row.
@@ -137,22 +160,16 @@ impl Manager {
     /// Under which ids nodes have run a template's image of no registry, those of this node first:
     /// engines with another image store than the one that was asked have another id for it. So a
     /// way back leads to the same image everywhere, whatever its tag means by now.
-    pub(crate) fn other_ids(&self, (id, template): Key, node: NodeId) -> Vec<String> {
-        let Some(service) = self.store.service(id) else { return Vec::new() };
-        let Some(ImagePin::LocalId(pin)) = service.pins.get(&template) else { return Vec::new() };
-        let returns_to = service.release(template).and_then(|release| release.returns_to);
-        let ran = |task: &&Task| task.template == template || Some(task.template) == returns_to;
-        let tasks = self.store.tasks_of_service(id).filter(ran);
-        let ids: BTreeSet<(bool, &str)> =
-            tasks.map(|task| (task.node != Some(node), &*task.observed.image)).collect();
-        let mut others: Vec<String> = Vec::new();
-        for (_, id) in ids {
-            if is_digest(id) && id != pin && others.iter().all(|known| known != id) {
-                others.push(id.to_owned());
-            }
+    pub(crate) fn other_ids(&mut self, key: Key, node: NodeId) -> Vec<String> {
+        let Some(Pins { seen, seen_at, .. }) = self.lead.as_mut().map(|lead| &mut lead.pins) else {
+            return Vec::new();
+        };
+        if std::mem::replace(seen_at, self.store.applied()) != *seen_at {
+            seen.clear();
         }
-        others.truncate(MAX_IDS);
-        others
+        let ids = seen.entry(key).or_insert_with(|| ids_seen(&self.store, key));
+        let of = |own: bool| ids.iter().filter(move |(_, nodes)| nodes.contains(&node) == own);
+        of(true).chain(of(false)).map(|(id, _)| id.to_string()).take(MAX_IDS).collect()
     }
 
     /// Has somebody asked what a tag means, unless that was said just now. Whether it was a node.
@@ -265,13 +282,7 @@ impl Manager {
                 services.insert(key.0);
             }
         }
-        services.into_iter().for_each(|service| self.mark_nodes_of(service));
-    }
-
-    fn mark_nodes_of(&mut self, service: ServiceId) {
-        if let Some(lead) = &mut self.lead {
-            lead.dirty.extend(self.store.tasks_of_service(service).filter_map(|task| task.node));
-        }
+        services.into_iter().for_each(|service| lead.dirty.mark_service(service, &self.store));
     }
 }
 

@@ -27,7 +27,7 @@ impl Manager {
             AgentMessage::Report(reports) => self.take_reports(connection, reports),
             AgentMessage::Facts(facts) => self.take_facts(connection, facts),
             AgentMessage::NeedFullSet => {
-                lead.dirty.insert(node);
+                lead.dirty.mark_node(node);
                 if let Some((_, session)) = self.sessions.of_node(node)
                     && let State::Open(open) = &mut session.state
                 {

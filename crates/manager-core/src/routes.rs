@@ -22,7 +22,7 @@ use store::{Change, Store};
 
 use crate::{
     Action, Manager, parts,
-    session::{Open, Session, State},
+    session::{Open, Session, Sessions, State},
 };
 
 /// The first version of the agents' conversation that knows routes.
@@ -92,7 +92,10 @@ impl Routes {
             Change::Task(id) => {
                 let Some(task) = store.task(*id) else { return };
                 self.dirty.insert(task.service);
-                self.nodes.extend(task.node);
+                let template = store.service(task.service).and_then(|of| of.template_of(task.template));
+                if template.is_none_or(|template| !template.container.networks.is_empty()) {
+                    self.nodes.extend(task.node);
+                }
             }
             Change::TaskGone { service, node, .. } => {
                 self.dirty.insert(*service);
@@ -133,10 +136,11 @@ impl Routes {
         self.nodes.insert(node);
     }
 
-    /// Derives anew what may have changed; which services and whether a node's address did.
+    /// Derives anew what may have changed; which services, and whether all have to hear of a node.
     fn refresh(&mut self, store: &Store) -> (BTreeSet<ServiceId>, bool) {
         let begins = !std::mem::replace(&mut self.begun, true);
-        if begins || self.nodes.iter().any(|id| store.node(*id).is_none()) {
+        let went = self.nodes.iter().any(|id| store.node(*id).is_none());
+        if begins || went {
             self.removed = store.removed_nodes().take(MAX_REMOVED).collect();
             self.removed.reverse();
         }
@@ -156,11 +160,12 @@ impl Routes {
                 None => self.services.remove(&id),
             };
         }
-        let mut moved = false;
+        let mut moved = went;
         for id in &self.nodes {
             let peer = routes::peer(store, *id);
             if self.meshes.get(id) != peer.as_ref() {
-                moved = true;
+                // Nodes are told of each other only for the sake of some route.
+                moved |= !self.services.is_empty();
                 match peer {
                     Some(peer) => self.meshes.insert(*id, peer),
                     None => self.meshes.remove(id),
@@ -174,13 +179,10 @@ impl Routes {
 impl Manager {
     /// Sends every node what is new for it.
     pub(crate) fn dispatch_routes(&mut self) {
-        if let Some(cookies) = self.secret_of_cookies()
-            && let Some(lead) = &mut self.lead
-        {
-            lead.routes.cookies = cookies;
-        }
+        let cookies = self.secret_of_cookies();
         let Some(lead) = &mut self.lead else { return };
         let routes = &mut lead.routes;
+        let is_baked = cookies.map(|cookies| routes.cookies = cookies).is_some();
         let (changed, moved) = routes.refresh(&self.store);
         let nodes = std::mem::take(&mut routes.nodes);
         if changed.is_empty() && nodes.is_empty() {
@@ -188,7 +190,15 @@ impl Manager {
         }
         let limit = self.config.knobs.assignment_part;
         let mut messages = Vec::new();
-        for (connection, session) in &mut self.sessions.by_connection {
+        let Sessions { by_connection, by_node, .. } = &mut self.sessions;
+        let is_for_all = !changed.is_empty() || moved || is_baked;
+        let mut connections: Vec<u64> = match is_for_all {
+            true => by_connection.keys().copied().collect(),
+            false => nodes.iter().filter_map(|node| by_node.get(node)).copied().collect(),
+        };
+        connections.sort_unstable();
+        for connection in &connections {
+            let Some(session) = by_connection.get_mut(connection) else { continue };
             let State::Open(open) = &mut session.state else { continue };
             let Some(node) = self.store.node(session.node).filter(|_| open.protocol >= SINCE) else {
                 continue;

@@ -28,7 +28,7 @@ use crate::{Action, Manager, dispatch::Sent, proposal::Purpose, routes};
 /// So far a clock may be off: the network and a busy machine take their time, and logs are compared by people.
 const CLOCK_OFF: Duration = Duration::from_secs(30);
 /// Agents connected to one leader: the size that it is measured for, twice over.
-const MAX_SESSIONS: usize = 10_000;
+const MAX_SESSIONS: usize = 20_000;
 /// An agent that says nothing for so long after it connected is cut off.
 const HELLO_WITHIN: Duration = Duration::from_secs(10);
 /// An agent that is there answers within this time. Less than agents wait for their welcome, and
@@ -63,7 +63,7 @@ pub(crate) struct Hello {
 #[derive(Debug, Clone)]
 pub(crate) struct Open {
     pub(crate) fence: Fence,
-    pub(crate) sent: BTreeMap<TaskId, Sent>,
+    pub(crate) sent: Sent,
     /// The hash that the agent offered: if it is that of the whole set, nothing needs to be sent.
     pub(crate) offered: Option<u64>,
     /// The next set is a whole one.
@@ -471,7 +471,7 @@ impl Manager {
         let node = session.node;
         lead.session += 1;
         lead.liveness.beat(&self.store, node, now);
-        lead.dirty.insert(node);
+        lead.dirty.mark_node(node);
         let fence = Fence {
             cluster: self.config.cluster,
             incarnation,
@@ -490,7 +490,7 @@ impl Manager {
         let protocol = hello.protocol.min(PROTOCOL);
         session.state = State::Open(Box::new(Open {
             fence,
-            sent: BTreeMap::new(),
+            sent: Sent::default(),
             offered: Some(hello.hash),
             whole: true,
             protocol,
