@@ -316,16 +316,26 @@ impl Node {
         self.step_raft(received.from, &received.message)
     }
 
-    /// Proposes an entry. Returns its index and term: it is committed if this index is committed with this term.
+    /// Proposes entries, all or none. Returns the index of the first and their term: each is committed
+    /// if its index is committed with this term.
     ///
     /// # Errors
     /// See [`ProposeError`].
-    pub fn propose(&mut self, data: Bytes) -> Result<(u64, u64), ProposeError> {
+    pub fn propose(&mut self, batch: Vec<Bytes>) -> Result<(u64, u64), ProposeError> {
         if self.role() != Role::Leader {
             return Err(ProposeError::NotLeader);
         }
-        self.raw.propose(Vec::new(), data.into()).map_err(|_| ProposeError::Busy)?;
-        Ok((self.raw.raft.raft_log.last_index(), self.term()))
+        let first = self.last_index() + 1;
+        if !batch.is_empty() {
+            // The library sends each proposal in a message of its own, whatever its number of entries.
+            let mut proposal = eraftpb::Message { from: self.id.0, ..Default::default() };
+            proposal.set_msg_type(eraftpb::MessageType::MsgPropose);
+            proposal.set_entries(
+                batch.into_iter().map(|data| eraftpb::Entry { data, ..Default::default() }).collect(),
+            );
+            self.raw.raft.step(proposal).map_err(|_| ProposeError::Busy)?;
+        }
+        Ok((first, self.term()))
     }
 
     /// Proposes a change of the membership; without changes it ends a joint one.

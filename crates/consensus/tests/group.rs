@@ -1,6 +1,6 @@
 //! Groups of members in memory: what they agree on, and what never leaves before it is durable.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use bytes::Bytes;
 use consensus::{
@@ -106,7 +106,7 @@ impl Group {
     }
 
     fn propose(&mut self, id: MemberId, text: &'static str) {
-        self.node(id).propose(Bytes::from_static(text.as_bytes())).expect("taken");
+        self.node(id).propose(vec![Bytes::from_static(text.as_bytes())]).expect("taken");
         self.settle();
     }
 
@@ -352,4 +352,20 @@ fn a_member_that_starts_again_applies_what_its_snapshot_does_not_contain() {
     group.node(A).campaign();
     group.settle();
     assert_eq!(group.texts(A), ["kept"]);
+}
+
+#[test]
+fn a_batch_reaches_each_follower_in_one_message() {
+    let mut group = Group::of(&[A, B, C]);
+    group.node(A).campaign();
+    group.settle();
+    let next = group.node(A).last_index() + 1;
+    let batch = ["one", "two", "three"].map(|text| Bytes::from_static(text.as_bytes()));
+    assert_eq!(group.node(A).propose(batch.into()).expect("taken").0, next);
+    let output = group.node(A).poll().expect("it writes and sends");
+    assert_eq!(output.messages.iter().map(|(to, _)| *to).collect::<BTreeSet<_>>(), [B, C].into());
+    assert_eq!(output.messages.len(), 2);
+    group.carry_out(A, output);
+    group.settle();
+    assert_eq!(group.texts(C), ["one", "two", "three"]);
 }

@@ -255,7 +255,7 @@ impl Manager {
     fn ask_whose_disk_works(&mut self) {
         let now = self.now.mono;
         if self.disks.asked.as_ref().is_none_or(|asked| now.since(asked.at) >= ASK_EVERY)
-            && let Ok((index, _)) = self.node.propose(bytes::Bytes::new())
+            && let Ok((index, _)) = self.node.propose(vec![bytes::Bytes::new()])
         {
             self.disks.asked = Some(Asked { index, at: now, answered: BTreeMap::new() });
         }

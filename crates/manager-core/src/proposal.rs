@@ -5,14 +5,14 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
-use consensus::ProposeError;
 use model::{
     audit::Origin,
     backup::SealTo,
     command::{Answer, Command, Entry, Rejection},
-    id::{MemberId, NodeId, RequestId, UserId},
+    id::{MemberId, NodeId, UserId},
     identity::Identity,
     request::{ApiError, ErrorCode, Reply, Response},
+    time::ClusterTime,
 };
 use proto::codec::Message as _;
 use store::Applied;
@@ -30,7 +30,8 @@ use crate::{
 const MAX_CLIENT_PROPOSALS: usize = 4_096;
 /// Bytes of one entry: a message with it still fits the transport, and no spec comes near.
 const MAX_ENTRY: usize = 1024 * 1024;
-/// Entries of one batch, so that a batch is a step and not a pause.
+/// Entries of one batch, so that a batch is a step and not a pause. It also ends when it has as many
+/// bytes as one entry may.
 const MAX_BATCH: usize = 1_024;
 
 /// Who waits for an entry.
@@ -96,11 +97,9 @@ impl Purpose {
 }
 
 struct Queued {
-    request: Option<RequestId>,
-    actor: Identity,
-    command: Command,
+    /// It gets its time when it is proposed.
+    entry: Entry,
     purpose: Purpose,
-    origin: Origin,
 }
 
 pub(crate) struct InFlight {
@@ -145,7 +144,8 @@ impl Manager {
     /// Queues a decision of the managers' own.
     pub(crate) fn propose_own(&mut self, command: Command, purpose: Purpose) {
         let actor = Identity::Manager(self.config.member);
-        self.enqueue(Queued { request: None, actor, command, purpose, origin: Origin::default() });
+        let (at, origin) = (ClusterTime::default(), Origin::default());
+        self.enqueue(Entry { at, request: None, actor, command, origin }, purpose);
     }
 
     /// Queues a client's change.
@@ -169,13 +169,13 @@ impl Manager {
             Command::Audit(_) => Identity::Manager(self.config.member),
             _ => identity.clone(),
         };
-        self.enqueue(Queued { request, actor, command, purpose, origin });
+        self.enqueue(Entry { at: ClusterTime::default(), request, actor, command, origin }, purpose);
         Ok(())
     }
 
-    fn enqueue(&mut self, queued: Queued) {
-        self.proposals.clients += usize::from(queued.purpose.is_client());
-        self.proposals.queue.push_back(queued);
+    fn enqueue(&mut self, entry: Entry, purpose: Purpose) {
+        self.proposals.clients += usize::from(purpose.is_client());
+        self.proposals.queue.push_back(Queued { entry, purpose });
     }
 
     /// Proposes what waits, unless a write of entries is under way. Says whether anything was proposed.
@@ -183,12 +183,12 @@ impl Manager {
         if !self.is_serving() || self.node.is_writing() {
             return false;
         }
-        let mut moved = false;
-        for _ in 0..MAX_BATCH {
-            let Some(queued) = self.proposals.queue.pop_front() else { break };
-            let at = self.stamps.take(self.now);
-            let Queued { request, actor, command, purpose, origin } = queued;
-            let entry = Entry { at, request, actor, command, origin };
+        let (mut batch, mut taken, mut size) = (Vec::new(), Vec::new(), 0);
+        while batch.len() < MAX_BATCH
+            && size < MAX_ENTRY
+            && let Some(Queued { mut entry, purpose }) = self.proposals.queue.pop_front()
+        {
+            entry.at = self.stamps.take(self.now);
             let bytes = entry.to_bytes();
             if bytes.len() > MAX_ENTRY && purpose.is_client() {
                 self.proposals.clients -= 1;
@@ -197,22 +197,23 @@ impl Manager {
                 self.answer_refused(purpose, ApiError::new(ErrorCode::Invalid, message));
                 continue;
             }
-            match self.node.propose(bytes) {
-                Ok((index, term)) => {
-                    self.proposals.flight.insert(index, InFlight { term, purpose });
-                    moved = true;
-                }
-                Err(ProposeError::Busy | ProposeError::ChangePending | ProposeError::NotLeader) => {
-                    // The lead is being handed over, or too many bytes are on their way: it goes out later, or is lost
-                    // with the lead.
-                    let Entry { request, actor, command, origin, .. } = entry;
-                    let again = Queued { request, actor, command, purpose, origin };
-                    self.proposals.queue.push_front(again);
-                    break;
-                }
-            }
+            size += bytes.len();
+            batch.push(bytes);
+            taken.push(Queued { entry, purpose });
         }
-        moved
+        if batch.is_empty() {
+            return false;
+        }
+        let Ok((first, term)) = self.node.propose(batch) else {
+            // The lead is being handed over, or too many bytes are on their way: they go out later,
+            // or are lost with the lead.
+            taken.into_iter().rev().for_each(|again| self.proposals.queue.push_front(again));
+            return false;
+        };
+        for (index, Queued { purpose, .. }) in (first..).zip(taken) {
+            self.proposals.flight.insert(index, InFlight { term, purpose });
+        }
+        true
     }
 
     /// Nothing that waits will be known to happen: this member does not lead any more.
