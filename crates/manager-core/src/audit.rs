@@ -203,7 +203,8 @@ impl Manager {
 
     /// Writes the refusals that wait, and sums that are due: one entry at a time, so that a flood makes larger ones.
     pub(crate) fn note_refusals(&mut self) {
-        if !self.may_write_notes() {
+        let is_idle = self.refusals.waiting.is_empty() && self.refusals.next_deadline().is_none();
+        if is_idle || !self.may_write_notes() {
             return;
         }
         let mut notes = self.refusals.take_sums(self.now.mono);

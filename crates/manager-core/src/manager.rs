@@ -88,6 +88,8 @@ pub struct Manager {
     pub(crate) keys: Keys,
     pub(crate) disks: Disks,
     halted: bool,
+    /// Inputs were taken since [`Manager::settle`] ran.
+    unsettled: bool,
     actions: VecDeque<Action>,
 }
 
@@ -176,6 +178,7 @@ impl Manager {
             keys: Keys::new(config.keyring.clone(), &config.entropy),
             disks: Disks::default(),
             halted: false,
+            unsettled: false,
             actions: VecDeque::new(),
             config,
         };
@@ -191,14 +194,25 @@ impl Manager {
         Ok(manager)
     }
 
-    /// Takes one input.
+    /// Takes one input. What follows from those of clients and agents is worked out when actions are
+    /// asked for, once for all that came meanwhile.
     pub fn handle_event(&mut self, event: Event, now: Now) {
+        // These commit no entry and elect nobody, so the next of them finds the state as it is.
+        let can_wait =
+            matches!(event, Event::Request { .. } | Event::Cancel { .. } | Event::AgentMessage { .. });
+        // The end of a session, for one, would take its last report with it.
+        if self.unsettled && !can_wait && !self.halted {
+            self.settle();
+        }
         if self.halted {
             return;
         }
         self.advance_to(now);
+        self.unsettled = can_wait;
         self.dispatch_event(event);
-        self.settle();
+        if !self.unsettled {
+            self.settle();
+        }
     }
 
     /// Does what is due. Harmless when nothing is.
@@ -212,6 +226,9 @@ impl Manager {
 
     /// The next thing to carry out, in order.
     pub fn poll_action(&mut self) -> Option<Action> {
+        if self.unsettled && self.actions.is_empty() && !self.halted {
+            self.settle();
+        }
         self.actions.pop_front()
     }
 
@@ -219,6 +236,9 @@ impl Manager {
     pub fn poll_timeout(&self) -> Option<Instant> {
         if self.halted {
             return None;
+        }
+        if self.unsettled {
+            return Some(self.now.mono);
         }
         let ticks = self.node.ticks_until_due().map(|ticks| self.ticker.at(ticks));
         let mine = [
@@ -326,6 +346,7 @@ impl Manager {
 
     /// Runs until nothing moves.
     fn settle(&mut self) {
+        self.unsettled = false;
         loop {
             let mut moved = false;
             self.tend_disk();

@@ -106,6 +106,8 @@ pub struct Knobs {
     pub jobs: bool,
     /// Users come, ask and are removed.
     pub guests: bool,
+    /// Managers take requests and agents' messages in turns of up to 2 ms, as busy ones do.
+    pub turns: bool,
     /// Policies come and go.
     pub policies: bool,
     /// There are secrets, services that mount them, and changes of the key that seals them.
@@ -185,6 +187,7 @@ impl Knobs {
             duplication: if rough { rng.range(0, 50) as u32 } else { 0 },
             engine_tenths: rng.range(3, 20),
             live_restore: rng.permille(500),
+            turns: SimRng::new(seed, "turn knobs").permille(200),
             late_events: SimRng::new(seed, "event knobs").permille(250),
             // Tokens and policies are about images of one repository.
             own_images: !tokens && !policies && SimRng::new(seed, "image knobs").permille(300),

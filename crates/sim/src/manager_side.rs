@@ -58,7 +58,11 @@ impl World {
         if let Input::Peer { bytes, .. } = &event {
             self.trace.mark(at, 3, bytes.len() as u64);
         }
+        let can_wait = matches!(event, Input::Request { .. } | Input::AgentMessage { .. });
         process.core.handle_event(event, now);
+        if can_wait && self.knobs.turns {
+            return self.later_manager(manager, 2 * MS, ManagerInput::Timer);
+        }
         self.drain_manager(manager);
     }
 

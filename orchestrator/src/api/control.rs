@@ -504,8 +504,11 @@ impl Control {
     /// The core's one answer.
     async fn here(&self, call: &Call) -> Result<Reply, ApiError> {
         let (mut answers, handle) = self.ask(call, 1).await?;
-        let _end = self.cancel_on_drop(call, handle);
-        answers.recv().await.unwrap_or_else(|| Err(ending()))
+        let mut end = self.cancel_on_drop(call, handle);
+        let answer = answers.recv().await;
+        // What is over needs no cancellation, which would wake the core once more for every call.
+        end.inputs = None;
+        answer.unwrap_or_else(|| Err(ending()))
     }
 
     /// Who else can answer, by the core's refusal.
@@ -542,7 +545,7 @@ impl Control {
     }
 
     fn cancel_on_drop(&self, call: &Call, handle: u64) -> CancelOnDrop {
-        CancelOnDrop { inputs: self.context.inputs.of(Class::of(&call.identity)).clone(), handle }
+        CancelOnDrop { inputs: Some(self.context.inputs.of(Class::of(&call.identity)).clone()), handle }
     }
 }
 
@@ -651,14 +654,16 @@ fn vouched(
 
 /// Tells the core that nobody waits any more.
 struct CancelOnDrop {
-    inputs: mpsc::Sender<Input>,
+    inputs: Option<mpsc::Sender<Input>>,
     handle: u64,
 }
 
 impl Drop for CancelOnDrop {
     fn drop(&mut self) {
         // A full queue only means that an answer will find nobody.
-        let _ = self.inputs.try_send(Input::Core(Event::Cancel { handle: self.handle }));
+        if let Some(inputs) = &self.inputs {
+            let _ = inputs.try_send(Input::Core(Event::Cancel { handle: self.handle }));
+        }
     }
 }
 

@@ -231,6 +231,28 @@ fn a_watch_with_an_end_tells_exactly_what_happened_up_to_it() {
 }
 
 #[test]
+fn requests_of_one_turn_go_into_one_write() {
+    let mut world = World::new(10);
+    world.run_for(Duration::from_secs(1));
+    let manager = world.hosts.get_mut(&ONE).and_then(|host| host.manager.as_mut()).expect("runs");
+    for handle in 1_000..1_003 {
+        let event = Event::Request {
+            handle,
+            identity: admin(),
+            request_id: None,
+            consistency: Consistency::Linearizable,
+            deadline: None,
+            request: Request::CreateService(spec(&format!("s{handle}"), 0).into()),
+            origin: Default::default(),
+        };
+        manager.handle_event(event, world.now);
+    }
+    assert_eq!(manager.poll_timeout(), Some(world.now.mono), "a shell that asks for no action is woken");
+    let Some(manager_core::Action::Persist(write)) = manager.poll_action() else { panic!("a write") };
+    assert_eq!(write.entries.len(), 3);
+}
+
+#[test]
 fn changes_are_refused_while_the_disk_is_nearly_full() {
     let mut world = World::new(9);
     let manager = world.hosts.get_mut(&ONE).and_then(|host| host.manager.as_mut()).expect("runs");

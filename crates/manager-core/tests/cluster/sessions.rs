@@ -7,8 +7,8 @@ use model::{
     identity::Identity,
     node::NodeState,
     request::{Request, Response},
-    session::{AgentMessage, ManagerMessage},
-    task::TaskState,
+    session::{AgentMessage, ManagerMessage, TaskReport},
+    task::{Observed, TaskState},
     time::WallTime,
 };
 
@@ -40,6 +40,24 @@ fn a_service_runs_on_the_nodes_that_joined() {
     world.until("it runs", |world| settled(world, 4));
     let images = world.agents.values().flat_map(|agent| agent.held.values()).map(|held| held.pin.clone());
     assert!(images.into_iter().all(|pin| pin.is_some()), "every node runs the same contents");
+}
+
+#[test]
+fn the_last_report_of_a_session_counts_although_it_ends_in_the_same_turn() {
+    let mut world = World::new(1);
+    let node = world.join_node();
+    world.create("web", 1);
+    world.until("it runs", |world| settled(world, 1));
+    let task = world.store(ONE).tasks().next().expect("a task").clone();
+    let observed = Observed { state: TaskState::Completed, ..task.observed };
+    let message = AgentMessage::Report(vec![TaskReport { task: task.id, observed }]);
+    let connection = world.line(node).connection;
+    let manager = world.hosts.get_mut(&ONE).and_then(|host| host.manager.as_mut()).expect("runs");
+    manager.handle_event(Event::AgentMessage { connection, message }, world.now);
+    world.away.insert(node);
+    world.hang_up(node);
+    world.run_for(Duration::from_millis(100));
+    assert_eq!(world.store(ONE).task(task.id).map(|task| task.observed.state), Some(TaskState::Completed));
 }
 
 #[test]

@@ -55,8 +55,8 @@ enum Parcel {
 }
 
 #[derive(Default)]
-struct Line {
-    connection: u64,
+pub struct Line {
+    pub connection: u64,
     member: Option<MemberId>,
 }
 
@@ -638,7 +638,7 @@ impl World {
 
     // Agents.
 
-    fn line(&mut self, node: NodeId) -> &mut Line {
+    pub fn line(&mut self, node: NodeId) -> &mut Line {
         self.lines.entry(node).or_default()
     }
 
