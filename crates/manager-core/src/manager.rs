@@ -247,6 +247,7 @@ impl Manager {
             self.keys_deadline(),
             self.queries.next_deadline(),
             self.held.next_deadline(),
+            self.watchers.due,
             self.sessions.next_deadline(),
             self.disks.next_deadline(),
         ];

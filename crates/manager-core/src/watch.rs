@@ -1,8 +1,11 @@
 //! Watches: an ordered stream without a gap, or the word that it starts anew.
 
+use std::time::Duration;
+
 use model::{
     event::{Event, EventKind, Revision},
     request::{ApiError, ErrorCode, Reply, Response},
+    time::Instant,
 };
 
 use crate::{Action, Manager, manager::ByHandle};
@@ -11,6 +14,11 @@ use crate::{Action, Manager, manager::ByHandle};
 const MAX_EVENTS: usize = 256;
 /// Watches at once on one manager; a dashboard needs one.
 const MAX_WATCHES: usize = 1_024;
+/// From so many watches on, news waits a moment for each of them: the client of a change has its
+/// answer before they are told, and what happens meanwhile goes with the same message.
+const MANY_WATCHES: u32 = 50;
+/// About what it takes to send a watch one message.
+const PAUSE_PER_WATCH: Duration = Duration::from_micros(20);
 
 struct Watch {
     after: Revision,
@@ -28,6 +36,8 @@ pub(crate) struct Watchers {
     fresh: bool,
     /// The lowest index at which a watch ends.
     ends: Option<u64>,
+    /// When they are told what they have not heard yet.
+    pub(crate) due: Option<Instant>,
 }
 
 impl Watchers {
@@ -62,9 +72,15 @@ impl Manager {
         let same = newest == self.watchers.served && !self.watchers.fresh;
         let ends = self.watchers.ends.is_some_and(|index| index <= self.node.applied());
         if self.watchers.open.is_empty() || (same && !ends) {
+            self.watchers.due = None;
             return;
         }
-        (self.watchers.served, self.watchers.fresh) = (newest, false);
+        let open = u32::try_from(self.watchers.open.len()).unwrap_or(u32::MAX);
+        let pause = if open < MANY_WATCHES { Duration::ZERO } else { PAUSE_PER_WATCH * open };
+        if *self.watchers.due.get_or_insert(self.now.mono + pause) > self.now.mono {
+            return;
+        }
+        (self.watchers.served, self.watchers.fresh, self.watchers.due) = (newest, false, None);
         let handles: Vec<u64> = self.watchers.open.keys().copied().collect();
         for handle in handles {
             self.serve_watch(handle);

@@ -231,6 +231,25 @@ fn a_watch_with_an_end_tells_exactly_what_happened_up_to_it() {
 }
 
 #[test]
+fn many_watches_hear_of_a_change_after_its_client_and_of_several_at_once() {
+    let mut world = World::new(8);
+    let watch = |_| world.ask(ONE, admin(), None, Request::Watch { after: None, until: None });
+    let watches: Vec<u64> = (0..1_000).map(watch).collect();
+    world.run_for(Duration::from_secs(1));
+    let before = world.store(ONE).revision();
+    let heard = world.replies[&watches[0]].len();
+    world.create("a", 0);
+    world.create("b", 0);
+    assert_eq!(world.replies[&watches[0]].len(), heard, "both clients were answered first");
+    world.run_for(Duration::from_millis(21));
+    let all: Vec<_> = world.store(ONE).events_after(Some(before)).expect("kept").cloned().collect();
+    for watch in watches {
+        let [Ok(reply)] = &world.replies[&watch][heard..] else { panic!("one message") };
+        assert_eq!(reply.response, Response::Events(all.clone()));
+    }
+}
+
+#[test]
 fn requests_of_one_turn_go_into_one_write() {
     let mut world = World::new(10);
     world.run_for(Duration::from_secs(1));
