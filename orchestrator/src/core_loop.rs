@@ -25,7 +25,7 @@ use model::{
 use pki::{ClusterCa, DeployToken, Subject};
 use tokio::{
     net::TcpStream,
-    sync::{mpsc, watch},
+    sync::{Mutex, mpsc, watch},
     time::timeout,
 };
 use tokio_util::task::AbortOnDropHandle;
@@ -81,6 +81,8 @@ pub struct CoreLoop {
     /// Work on volumes whose client this manager is, by volume.
     attended: HashMap<String, AbortOnDropHandle<()>>,
     orders: Orders,
+    /// Held while the answer to a [`Listing`](manager_core::Listing) is made.
+    listing: HashMap<Class, Arc<Mutex<()>>>,
     origin: std::time::Instant,
     stopping: Option<std::time::Instant>,
 }
@@ -149,6 +151,7 @@ impl CoreLoop {
             execs: parts.execs,
             attended: HashMap::new(),
             orders: Orders::default(),
+            listing: HashMap::new(),
             origin: parts.origin,
             stopping: None,
         };
@@ -487,6 +490,7 @@ impl CoreLoop {
                 Action::AskLogin { job, question } => self.ask_login(job, *question),
                 Action::Connect { address } => self.connect(address),
                 Action::Backup(backup) => self.back_up(*backup),
+                Action::List(listing) => self.list(listing),
                 Action::AttendData { streams, volume, who, verb, declared } => {
                     let attended = Attended { who, verb: verb.to_owned(), volume: volume.clone(), declared };
                     let task = self.sockets.spawn(attend(self.execs.clone(), streams, attended));
@@ -614,6 +618,21 @@ impl CoreLoop {
         self.sockets.spawn(async move {
             let answer = login::judge(question, keys).await;
             let _ = own.send(Input::Core(Event::LoginAnswered { job, answer })).await;
+        });
+    }
+
+    /// One at a time for each class of callers: a flood of one class makes only that class wait.
+    fn list(&mut self, listing: Box<manager_core::Listing>) {
+        let Some(sink) = self.replies.remove(&listing.handle) else { return };
+        let turn = self.listing.entry(Class::of(&listing.identity)).or_default().clone();
+        self.sockets.spawn(async move {
+            let Ok(_turn) = timeout(listing.patience, turn.lock()).await else {
+                let late = "too many large lists are asked for at once: ask for less, or less often";
+                return drop(sink.try_send(Err(ApiError::new(ErrorCode::Deadline, late))));
+            };
+            if !sink.is_closed() {
+                let _ = tokio::task::spawn_blocking(move || sink.try_send(listing.answer()).is_ok()).await;
+            }
         });
     }
 

@@ -21,7 +21,7 @@ const QUEUE: usize = 4_096;
 
 /// One class of inputs. What belongs together (a request and its cancellation, a session's opening, messages and end) is of one
 /// class, because only within a class the order is kept.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
 pub enum Class {
     /// Raft, and what the daemon itself has done: log written, certificate signed, registry asked.
     Raft,

@@ -13,7 +13,7 @@ use model::{
 use seal::Keyring;
 use store::Store;
 
-use crate::{backup::Backup, logins::LoginQuestion, registries::RegistryQuestion};
+use crate::{backup::Backup, listing::Listing, logins::LoginQuestion, registries::RegistryQuestion};
 
 /// One record of the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -197,6 +197,8 @@ pub enum Action {
     },
     /// Seal a backup and answer its client with it, in parts; the handle is free again.
     Backup(Box<Backup>),
+    /// Make an answer and give it to its client, on another thread; the handle is free again.
+    List(Box<Listing>),
     /// The authority's [`bundle`](model::cluster::Authority::bundle), at the start and whenever it changes: trust it and nobody else, and cut
     /// whoever presented a certificate of another one.
     Authority {

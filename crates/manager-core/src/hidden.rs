@@ -11,38 +11,36 @@ use model::{
     request::{Response, ServiceView},
     service::{Service, ServiceSpec, TaskTemplate},
 };
+use store::Store;
 
 use crate::{
-    Manager,
     access::{Person, roles},
     deployer::narrowed,
 };
 
-impl Manager {
-    /// An answer as an identity may read it. Whatever holds a declaration passes here.
-    pub(crate) fn shown_to(&self, identity: &Identity, response: Response) -> Response {
-        let roles = roles(&self.store, identity).unwrap_or_default();
-        let person = Person { store: &self.store, identity, roles: &roles };
-        match response {
-            Response::Service(view) if matches!(identity, Identity::Deployer { .. }) => {
-                Response::Service(Box::new(narrowed(*view)))
-            }
-            Response::Service(view) if !person.may_change(&view.service) => {
-                Response::Service(Box::new(ServiceView { service: without_values(view.service), ..*view }))
-            }
-            Response::Services(mut rows) => {
-                for row in rows.iter_mut().filter(|row| !person.may_change(&row.service)) {
-                    row.service = without_values(row.service.clone());
-                }
-                Response::Services(rows)
-            }
-            Response::Crons(mut crons) => {
-                let others = crons.iter_mut().filter(|cron| !person.may_change_cron(cron));
-                others.for_each(conceal_cron);
-                Response::Crons(crons)
-            }
-            response => response,
+/// An answer as an identity may read it. Whatever holds a declaration passes here.
+pub(crate) fn shown_to(store: &Store, identity: &Identity, response: Response) -> Response {
+    let roles = roles(store, identity).unwrap_or_default();
+    let person = Person { store, identity, roles: &roles };
+    match response {
+        Response::Service(view) if matches!(identity, Identity::Deployer { .. }) => {
+            Response::Service(Box::new(narrowed(*view)))
         }
+        Response::Service(view) if !person.may_change(&view.service) => {
+            Response::Service(Box::new(ServiceView { service: without_values(view.service), ..*view }))
+        }
+        Response::Services(mut rows) => {
+            for row in rows.iter_mut().filter(|row| !person.may_change(&row.service)) {
+                row.service = without_values(row.service.clone());
+            }
+            Response::Services(rows)
+        }
+        Response::Crons(mut crons) => {
+            let others = crons.iter_mut().filter(|cron| !person.may_change_cron(cron));
+            others.for_each(conceal_cron);
+            Response::Crons(crons)
+        }
+        response => response,
     }
 }
 

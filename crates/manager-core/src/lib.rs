@@ -12,7 +12,7 @@
 //! Read in this order: [`event`], [`action`], [`config`], `manager` (the loop), `lead` (what a
 //! leader does), then the way of a change (`access`, `registries`, `signatures`, `admit`,
 //! `release`, `users`, `logins`, `proposal`, `issue`), of an agent (`session`, `report`,
-//! `dispatch`, `routes`, `traffic`, `pins`, `files`), of a question (`query`, `deployer`, `views`, `hidden`,
+//! `dispatch`, `routes`, `traffic`, `pins`, `files`), of a question (`query`, `deployer`, `views`, `listing`, `hidden`,
 //! `items`, `watch`, `held`, `exec`, `audit`), of a member (`membership`, `disk`, `peer`, `hashes`,
 //! `snapshots`, `keys`, `tell`), `backup`, [`replace`] and [`mod@recover`].
 
@@ -44,6 +44,7 @@ mod joiners;
 mod keys;
 mod lead;
 mod leases;
+mod listing;
 mod log_search;
 pub mod logins;
 mod manager;
@@ -86,6 +87,7 @@ pub use action::{Action, LogRecord, Notice, Persist, SnapshotBlob};
 pub use backup::Backup;
 pub use config::{Bootstrap, Config, Entropy, Knobs};
 pub use event::{Event, Recovered, SpaceState};
+pub use listing::Listing;
 pub use logins::{LoginAnswer, LoginQuestion, LoginRefusal, Proven};
 pub use manager::{Manager, ManagerStatus};
 pub use records::{RecoverError, decode_state, encode_state};

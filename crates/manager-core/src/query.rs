@@ -19,7 +19,7 @@ use model::{
 
 use planted::Bug;
 
-use crate::{Action, Manager, audit::Asked, manager::ByHandle};
+use crate::{Action, Manager, audit::Asked, hidden::shown_to, manager::ByHandle};
 
 /// A client that names no deadline waits so long.
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -64,6 +64,10 @@ impl Queries {
 
     pub(crate) fn is_open(&self, handle: u64) -> bool {
         self.open.contains_key(&handle)
+    }
+
+    pub(crate) fn deadline(&self, handle: u64) -> Option<Instant> {
+        *self.open.get(&handle)?
     }
 
     /// The number of another round.
@@ -307,7 +311,10 @@ impl Manager {
                 self.reply_with(handle, result, stale);
             }
             request => {
-                let result = self.view(request).map(|response| self.shown_to(&identity, response));
+                if let Some(question) = self.question_of(request) {
+                    return self.answer_listing(handle, identity, question, stale);
+                }
+                let result = self.view(request).map(|response| shown_to(&self.store, &identity, response));
                 self.reply_with(handle, result, stale);
             }
         }

@@ -1,4 +1,5 @@
-//! Answers made from the state: lists, single objects, the status, explanations, where logs come from.
+//! Answers made from the state: lists, single objects, the status, where logs come from. Those that
+//! read many tasks are in `listing`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,14 +10,14 @@ use model::{
     command::Rejection,
     id::{MemberId, NodeId, ServiceId, TaskId},
     network::Network,
-    node::{Node, NodeState},
+    node::NodeState,
     request::{
         ApiError, ClusterStatus, EndpointRow, EndpointsView, ErrorCode, LogSource, MemberStatus, NetworkView,
-        NodeView, Request, Response, ServiceRow, ServiceView, TaskFilter, TaskNode, TaskRow, Waiting,
+        Request, Response, Waiting,
     },
-    service::{Mode, Service},
+    service::Service,
     session::{LogOptions, ManagerMessage},
-    task::{DesiredState, Task, TaskState},
+    task::Task,
 };
 
 use crate::{Action, Manager, exec, session::State};
@@ -28,13 +29,6 @@ impl Manager {
     /// The answer to a read, from the state as it is applied here.
     pub(crate) fn view(&self, request: &Request) -> Result<Response, ApiError> {
         Ok(match request {
-            Request::ListServices => {
-                Response::Services(self.store.services().map(|service| self.service_row(service)).collect())
-            }
-            Request::GetService(reference) => {
-                Response::Service(Box::new(self.service_view(self.store.resolve_service(reference)?)))
-            }
-            Request::ListTasks(filter) => Response::Tasks(self.task_rows(filter)?),
             Request::ListNetworks => {
                 Response::Networks(self.store.networks().map(|network| self.network_view(network)).collect())
             }
@@ -49,23 +43,11 @@ impl Manager {
             Request::GetEndpoints(reference) => {
                 Response::Endpoints(Box::new(self.endpoints(self.store.resolve_service(reference)?)))
             }
-            Request::ListNodes => {
-                Response::Nodes(self.store.nodes().map(|node| self.node_view(node)).collect())
-            }
-            Request::GetNode(reference) => {
-                Response::Node(Box::new(self.node_view(self.store.resolve_node(reference)?)))
-            }
             Request::ListMembers => Response::Members(self.member_rows()),
             Request::ListTokens => Response::Tokens(self.store.tokens().cloned().collect()),
             Request::ListDeployTokens => Response::DeployTokens(self.deploy_token_views()),
-            Request::GetStatus => Response::Status(Box::new(self.cluster_status()?)),
             Request::GetTraffic { of, span } => Response::Traffic(self.traffic(of.as_deref(), *span)?),
             Request::ListUsers => Response::Users(self.store.users().to_vec()),
-            Request::Explain(reference) => {
-                let late = self.late_answers(reference);
-                let now = self.store.seen_at(self.cluster_time());
-                Response::Explanation([control::explain(&now, reference), late].concat())
-            }
             Request::GetAudit { after } => self.audit_page(*after)?,
             Request::ListItems(kind) => self.item_views(*kind),
             Request::GetItem { kind, name } => self.item_with_value(*kind, name)?,
@@ -97,7 +79,7 @@ impl Manager {
     }
 
     /// Of a service: what its clients were not given because it took too long.
-    fn late_answers(&self, reference: &str) -> Vec<String> {
+    pub(crate) fn late_answers(&self, reference: &str) -> Vec<String> {
         let Ok(service) = self.store.resolve_service(reference) else { return Vec::new() };
         let late: u64 = self.store.replicas_of_service(service.id).map(|task| self.late(task.id)).sum();
         let sentence = format!(
@@ -136,86 +118,6 @@ impl Manager {
         }
     }
 
-    fn service_view(&self, service: &Service) -> ServiceView {
-        let tasks: Vec<Task> = self.store.tasks_of_service(service.id).cloned().collect();
-        let active = self.store.replicas_of_service(service.id).filter(|task| task.is_active()).count();
-        let nodes: BTreeSet<_> = tasks.iter().filter_map(|task| task.node).collect();
-        let now = self.store.time();
-        let nodes = nodes.into_iter().filter_map(|id| self.store.node(id)).map(|node| TaskNode {
-            id: node.id,
-            name: node.facts.hostname.clone(),
-            state: node.state,
-            frozen: self.store.freeze_of(node.id, now).is_some(),
-        });
-        ServiceView {
-            nodes: nodes.collect(),
-            wanted: Some(wanted(service, to_u32(active))),
-            service: service.clone(),
-            tasks,
-        }
-    }
-
-    fn service_row(&self, service: &Service) -> ServiceRow {
-        let tasks = || self.store.replicas_of_service(service.id);
-        let count = |matches: fn(&Task) -> bool| to_u32(tasks().filter(|task| matches(task)).count());
-        let active = count(|task| task.is_active());
-        ServiceRow {
-            // Of whole declarations the present one is enough in a list: with the earlier ones it would be several times as long.
-            service: Service {
-                releases: Vec::new(),
-                templates: BTreeMap::new(),
-                previous: None,
-                ..service.clone()
-            },
-            healthy: count(|task| task.observed.is_healthy()),
-            running: count(|task| task.observed.state == TaskState::Running),
-            wanted: wanted(service, active),
-            completed: count(|task| task.observed.state == TaskState::Completed),
-        }
-    }
-
-    fn task_rows(&self, filter: &TaskFilter) -> Result<Vec<TaskRow>, ApiError> {
-        let service =
-            filter.service.as_ref().map(|reference| self.store.resolve_service(reference)).transpose()?;
-        let node = filter.node.as_ref().map(|reference| self.store.resolve_node(reference)).transpose()?;
-        let (service, node) = (service.map(|service| service.id), node.map(|node| node.id));
-        let wanted = |task: &&Task| {
-            let of_job = || self.store.service(task.service).is_some_and(|service| service.job.is_some());
-            let ended =
-                task.observed.state.is_terminal() && (task.desired == DesiredState::Stopped || of_job());
-            (filter.all || !ended)
-                && service.is_none_or(|service| task.service == service)
-                && node.is_none_or(|node| task.node == Some(node))
-        };
-        let row = |task: &Task| self.task_row(task);
-        Ok(match (service, node) {
-            (Some(service), _) => self.store.tasks_of_service(service).filter(wanted).map(row).collect(),
-            (None, Some(node)) => self.store.tasks_on_node(node).filter(wanted).map(row).collect(),
-            (None, None) => self.store.tasks().filter(wanted).map(row).collect(),
-        })
-    }
-
-    fn task_row(&self, task: &Task) -> TaskRow {
-        let service = self.store.service(task.service);
-        let template = service.and_then(|service| service.template_of(task.template));
-        let node = task.node.and_then(|node| self.store.node(node));
-        TaskRow {
-            task: task.clone(),
-            service: service.map(|service| service.spec.name.clone()).unwrap_or_default(),
-            node: node.map(|node| node.facts.hostname.clone()).unwrap_or_default(),
-            node_down: node.is_some_and(|node| node.state == NodeState::Down),
-            image: template.map(|template| template.container.image.clone()).unwrap_or_default(),
-        }
-    }
-
-    fn node_view(&self, node: &Node) -> NodeView {
-        NodeView {
-            node: node.clone(),
-            tasks: self.store.tasks_on_node(node.id).cloned().collect(),
-            reserved: self.store.reserved_on(node.id),
-        }
-    }
-
     fn member_rows(&self) -> Vec<MemberStatus> {
         let matched = self.node.matched();
         let leader = self.node.leader();
@@ -243,7 +145,8 @@ impl Manager {
         }
     }
 
-    fn cluster_status(&self) -> Result<ClusterStatus, ApiError> {
+    /// Without what it takes all tasks to say: a [`Listing`](crate::Listing) adds that.
+    pub(crate) fn cluster_status(&self) -> Result<ClusterStatus, ApiError> {
         let Some(cluster) = self.store.cluster() else {
             return Err(ApiError::new(
                 ErrorCode::Unavailable,
@@ -252,10 +155,7 @@ impl Manager {
         };
         let nodes = self.store.nodes();
         let ready = nodes.filter(|node| node.state == NodeState::Ready).count();
-        let rows = self.store.services().map(|service| self.service_row(service));
-        let tasks_running = rows.fold((0, 0), |sum, row| (sum.0 + row.running, sum.1 + row.wanted));
-        let mut waiting = control::waiting(&self.store.seen_at(self.cluster_time()));
-        waiting.extend(self.managers_waiting());
+        let mut waiting = self.managers_waiting();
         waiting.extend(self.policy_waiting());
         Ok(ClusterStatus {
             cluster: cluster.id,
@@ -268,7 +168,7 @@ impl Manager {
             members: self.member_rows(),
             nodes_ready: (to_u32(ready), to_u32(self.store.node_count())),
             services: to_u32(self.store.service_count()),
-            tasks_running,
+            tasks_running: (0, 0),
             waiting,
         })
     }
@@ -401,15 +301,6 @@ impl Manager {
     }
 }
 
-fn wanted(service: &Service, active: u32) -> u32 {
-    match service.spec.mode {
-        _ if service.job.is_some() => active,
-        _ if service.removing => 0,
-        Mode::Replicated(count) => count,
-        Mode::Global => active,
-    }
-}
-
-fn to_u32(count: usize) -> u32 {
+pub(crate) fn to_u32(count: usize) -> u32 {
     u32::try_from(count).unwrap_or(u32::MAX)
 }

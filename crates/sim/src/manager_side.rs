@@ -154,6 +154,7 @@ impl World {
             Action::Peers(_) => {}
             Action::Authority { bundle, renew } => self.manager_follows(manager, &bundle, renew),
             Action::Reply { handle, result, more } => self.reply(manager, handle, result, more),
+            Action::List(listing) => self.reply(manager, listing.handle, listing.answer(), false),
             Action::SendAgent { connection, message } => self.send_to_agent(manager, connection, message),
             Action::CloseAgent { connection, reason } => {
                 self.trace.line(at, || format!("m{manager} closes connection {connection}: {reason}"));
@@ -519,7 +520,7 @@ fn kind(action: &Action) -> u64 {
         Action::EncodeSnapshot { .. } => 2,
         Action::SendPeer { .. } => 3,
         Action::Peers(_) => 4,
-        Action::Reply { .. } => 5,
+        Action::Reply { .. } | Action::List(_) => 5,
         Action::SendAgent { .. } => 6,
         Action::CloseAgent { .. } => 7,
         Action::Sign { .. } => 8,

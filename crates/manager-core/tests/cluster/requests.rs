@@ -250,6 +250,22 @@ fn many_watches_hear_of_a_change_after_its_client_and_of_several_at_once() {
 }
 
 #[test]
+fn what_reads_many_tasks_is_answered_outside_the_loop() {
+    let mut world = World::new(8);
+    world.create("few", 3);
+    world.admin(Request::ListServices);
+    assert_eq!(world.listed, 0);
+    world.create("many", 1_000);
+    world.until("its tasks are there", |world| world.store(ONE).task_count() == 1_003);
+    let Response::Status(status) = world.admin(Request::GetStatus) else { panic!("a status") };
+    assert_eq!(status.tasks_running, (0, 1_003));
+    assert!(status.waiting.iter().any(|waiting| waiting.what.contains("many")), "{:?}", status.waiting);
+    let missing = world.insist(admin(), Request::GetService("other".into())).expect_err("there is none");
+    assert_eq!(missing.code, ErrorCode::NotFound);
+    assert_eq!(world.listed, 2);
+}
+
+#[test]
 fn requests_of_one_turn_go_into_one_write() {
     let mut world = World::new(10);
     world.run_for(Duration::from_secs(1));

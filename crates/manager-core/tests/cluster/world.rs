@@ -111,6 +111,8 @@ pub struct World {
     pub notices: Vec<String>,
     /// What was to be sealed.
     pub backups: Vec<Backup>,
+    /// Answers that were left to the shell.
+    pub listed: usize,
 }
 
 /// The authority's key: in clear in the first entry, as versions before 0.2 wrote it.
@@ -164,6 +166,7 @@ impl World {
             strays: Vec::new(),
             notices: Vec::new(),
             backups: Vec::new(),
+            listed: 0,
         };
         let bootstrap = Bootstrap {
             authority: Authority {
@@ -425,6 +428,10 @@ impl World {
                 self.hosts.get_mut(&member).expect("a host").authority = Some((bundle, renew));
             }
             Action::Notice(notice) => self.notices.push(notice.text),
+            Action::List(listing) => {
+                self.listed += 1;
+                self.replies.entry(listing.handle).or_default().push(listing.answer());
+            }
             Action::Backup(backup) => self.backups.push(*backup),
             Action::Leader { .. } | Action::Peers(_) => {}
         }

@@ -183,8 +183,9 @@ impl Site {
             }
             Action::KeepKeys { sequence, .. } => Event::KeysKept { sequence },
             Action::TryDisk => Event::DiskTried,
-            // There are no other managers, registries and logins, and nobody asks for a backup.
+            // There are no other managers, registries and logins, and nobody asks for a backup or a list.
             Action::Backup(_)
+            | Action::List(_)
             | Action::SendAgent { .. }
             | Action::CloseAgent { .. }
             | Action::SendPeer { .. }

@@ -1,0 +1,223 @@
+//! Answers that read many tasks. They are made from a copy of the state, which costs nothing; in a
+//! large cluster on another thread, since no change and no heartbeat is to wait for a reader.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
+
+use model::{
+    identity::Identity,
+    node::{Node, NodeState},
+    request::{
+        ApiError, ClusterStatus, NodeView, Reference, Reply, Request, Response, ServiceRow, ServiceView,
+        TaskFilter, TaskNode, TaskRow,
+    },
+    service::{Mode, Service},
+    task::{DesiredState, Task, TaskState},
+    time::ClusterTime,
+};
+use store::Store;
+
+use crate::{Action, Manager, hidden::shown_to, views::to_u32};
+
+/// Reading fewer tasks takes less than a millisecond.
+const MANY_TASKS: usize = 1_000;
+
+/// An answer that is still to be made.
+#[derive(Debug, Clone)]
+pub struct Listing {
+    /// The request that it answers.
+    pub handle: u64,
+    /// Who asks.
+    pub identity: Identity,
+    /// For how much longer that one waits.
+    pub patience: Duration,
+    question: Question,
+    store: Store,
+    time: ClusterTime,
+    index: u64,
+    stale: bool,
+}
+
+/// What is asked, with what only the manager itself knows of the answer.
+#[derive(Debug, Clone)]
+pub(crate) enum Question {
+    Services,
+    Service(Reference),
+    Tasks(TaskFilter),
+    Nodes,
+    Node(Reference),
+    Status(Result<Box<ClusterStatus>, ApiError>),
+    Explain { reference: Reference, late: Vec<String> },
+}
+
+impl Manager {
+    /// `None`: this request is answered at once, by [`Manager::view`].
+    pub(crate) fn question_of(&self, request: &Request) -> Option<Question> {
+        Some(match request {
+            Request::ListServices => Question::Services,
+            Request::GetService(reference) => Question::Service(reference.clone()),
+            Request::ListTasks(filter) => Question::Tasks(filter.clone()),
+            Request::ListNodes => Question::Nodes,
+            Request::GetNode(reference) => Question::Node(reference.clone()),
+            Request::GetStatus => Question::Status(self.cluster_status().map(Box::new)),
+            Request::Explain(reference) => {
+                Question::Explain { reference: reference.clone(), late: self.late_answers(reference) }
+            }
+            _ => return None,
+        })
+    }
+
+    pub(crate) fn answer_listing(
+        &mut self,
+        handle: u64,
+        identity: Identity,
+        question: Question,
+        stale: bool,
+    ) {
+        let (store, time, index) = (self.store.clone(), self.cluster_time(), self.node.applied());
+        let patience = self.queries.deadline(handle).map_or(Duration::ZERO, |at| at.since(self.now.mono));
+        let listing = Listing { handle, identity, patience, question, store, time, index, stale };
+        if self.store.task_count() < MANY_TASKS {
+            self.reply(handle, listing.answer());
+        } else if self.queries.close(handle) {
+            self.act(Action::List(Box::new(listing)));
+        }
+    }
+}
+
+impl Listing {
+    /// The answer, as of when the listing was made. Linear in the tasks that it is about.
+    ///
+    /// # Errors
+    /// What it names is not there.
+    pub fn answer(&self) -> Result<Reply, ApiError> {
+        let store = &self.store;
+        let response = match &self.question {
+            Question::Services => Response::Services(self.service_rows().collect()),
+            Question::Service(reference) => {
+                Response::Service(Box::new(self.service_view(store.resolve_service(reference)?)))
+            }
+            Question::Tasks(filter) => Response::Tasks(self.task_rows(filter)?),
+            Question::Nodes => Response::Nodes(store.nodes().map(|node| self.node_view(node)).collect()),
+            Question::Node(reference) => {
+                Response::Node(Box::new(self.node_view(store.resolve_node(reference)?)))
+            }
+            Question::Status(status) => {
+                let mut status = status.clone()?;
+                let rows = self.service_rows();
+                status.tasks_running =
+                    rows.fold((0, 0), |sum, row| (sum.0 + row.running, sum.1 + row.wanted));
+                status.waiting.splice(..0, control::waiting(&store.seen_at(self.time)));
+                Response::Status(status)
+            }
+            Question::Explain { reference, late } => {
+                let sentences = control::explain(&store.seen_at(self.time), reference);
+                Response::Explanation([sentences, late.clone()].concat())
+            }
+        };
+        Ok(Reply {
+            response: shown_to(store, &self.identity, response),
+            index: self.index,
+            stale: self.stale,
+        })
+    }
+
+    fn service_rows(&self) -> impl Iterator<Item = ServiceRow> {
+        self.store.services().map(|service| self.service_row(service))
+    }
+
+    fn service_view(&self, service: &Service) -> ServiceView {
+        let tasks: Vec<Task> = self.store.tasks_of_service(service.id).cloned().collect();
+        let active = self.store.replicas_of_service(service.id).filter(|task| task.is_active()).count();
+        let nodes: BTreeSet<_> = tasks.iter().filter_map(|task| task.node).collect();
+        let now = self.store.time();
+        let nodes = nodes.into_iter().filter_map(|id| self.store.node(id)).map(|node| TaskNode {
+            id: node.id,
+            name: node.facts.hostname.clone(),
+            state: node.state,
+            frozen: self.store.freeze_of(node.id, now).is_some(),
+        });
+        ServiceView {
+            nodes: nodes.collect(),
+            wanted: Some(wanted(service, to_u32(active))),
+            service: service.clone(),
+            tasks,
+        }
+    }
+
+    fn service_row(&self, service: &Service) -> ServiceRow {
+        let [mut active, mut healthy, mut running, mut completed] = [0; 4];
+        for task in self.store.replicas_of_service(service.id) {
+            active += u32::from(task.is_active());
+            healthy += u32::from(task.observed.is_healthy());
+            running += u32::from(task.observed.state == TaskState::Running);
+            completed += u32::from(task.observed.state == TaskState::Completed);
+        }
+        ServiceRow {
+            // Of whole declarations the present one is enough in a list: with the earlier ones it would be several times as long.
+            service: Service {
+                releases: Vec::new(),
+                templates: BTreeMap::new(),
+                previous: None,
+                ..service.clone()
+            },
+            healthy,
+            running,
+            wanted: wanted(service, active),
+            completed,
+        }
+    }
+
+    fn task_rows(&self, filter: &TaskFilter) -> Result<Vec<TaskRow>, ApiError> {
+        let service =
+            filter.service.as_ref().map(|reference| self.store.resolve_service(reference)).transpose()?;
+        let node = filter.node.as_ref().map(|reference| self.store.resolve_node(reference)).transpose()?;
+        let (service, node) = (service.map(|service| service.id), node.map(|node| node.id));
+        let wanted = |task: &&Task| {
+            let of_job = || self.store.service(task.service).is_some_and(|service| service.job.is_some());
+            let ended =
+                task.observed.state.is_terminal() && (task.desired == DesiredState::Stopped || of_job());
+            (filter.all || !ended)
+                && service.is_none_or(|service| task.service == service)
+                && node.is_none_or(|node| task.node == Some(node))
+        };
+        let row = |task: &Task| self.task_row(task);
+        Ok(match (service, node) {
+            (Some(service), _) => self.store.tasks_of_service(service).filter(wanted).map(row).collect(),
+            (None, Some(node)) => self.store.tasks_on_node(node).filter(wanted).map(row).collect(),
+            (None, None) => self.store.tasks().filter(wanted).map(row).collect(),
+        })
+    }
+
+    fn task_row(&self, task: &Task) -> TaskRow {
+        let service = self.store.service(task.service);
+        let template = service.and_then(|service| service.template_of(task.template));
+        let node = task.node.and_then(|node| self.store.node(node));
+        TaskRow {
+            task: task.clone(),
+            service: service.map(|service| service.spec.name.clone()).unwrap_or_default(),
+            node: node.map(|node| node.facts.hostname.clone()).unwrap_or_default(),
+            node_down: node.is_some_and(|node| node.state == NodeState::Down),
+            image: template.map(|template| template.container.image.clone()).unwrap_or_default(),
+        }
+    }
+
+    fn node_view(&self, node: &Node) -> NodeView {
+        NodeView {
+            node: node.clone(),
+            tasks: self.store.tasks_on_node(node.id).cloned().collect(),
+            reserved: self.store.reserved_on(node.id),
+        }
+    }
+}
+
+fn wanted(service: &Service, active: u32) -> u32 {
+    match service.spec.mode {
+        _ if service.job.is_some() => active,
+        _ if service.removing => 0,
+        Mode::Replicated(count) => count,
+        Mode::Global => active,
+    }
+}
