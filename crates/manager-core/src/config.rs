@@ -65,7 +65,7 @@ pub struct Knobs {
     pub election_ticks: u32,
     /// The election timeout is drawn from `election_ticks .. election_ticks + election_spread`.
     pub election_spread: u32,
-    /// A snapshot is taken after so many entries.
+    /// A snapshot is taken after so many entries, of a large state when they have half its size.
     pub snapshot_entries: u64,
     /// Or after so many bytes of entries.
     pub snapshot_bytes: u64,

@@ -7,6 +7,8 @@ use model::request::{ApiError, ErrorCode, Request, Waiting};
 
 use crate::{Action, Manager, SpaceState, records};
 
+/// Bytes of a state that is written in a few milliseconds.
+const SMALL: u64 = 1 << 20;
 /// From here on the status says how large the state has become: a manager could not receive one of [`MAX_SNAPSHOT`].
 const LARGE: u64 = MAX_SNAPSHOT / 4;
 /// From here on nothing new is taken.
@@ -50,9 +52,11 @@ impl Manager {
     pub(crate) fn take_due_snapshot(&mut self) {
         self.snapshots.asked |= self.node.take_snapshot_wanted();
         let knobs = &self.config.knobs;
-        let due = self.snapshots.asked
-            || self.snapshots.entries >= knobs.snapshot_entries
-            || self.snapshots.bytes >= knobs.snapshot_bytes;
+        let Snapshots { entries, bytes, size, asked, .. } = self.snapshots;
+        // A large state is not written again for a log that is much smaller than itself.
+        let is_worth_it = 2 * bytes + SMALL >= size;
+        let due =
+            asked || (entries >= knobs.snapshot_entries && is_worth_it) || bytes >= knobs.snapshot_bytes;
         if !due || self.snapshots.encoding.is_some() {
             return;
         }
@@ -62,7 +66,6 @@ impl Manager {
             return;
         };
         let meta = SnapshotMeta { index, term, membership: self.node.membership().clone() };
-        let size = self.snapshots.size;
         self.snapshots = Snapshots { encoding: Some(meta), size, ..Snapshots::default() };
         self.act(Action::EncodeSnapshot { index, term, state: Box::new(self.store.clone()) });
     }

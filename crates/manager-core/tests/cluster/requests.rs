@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, net::Ipv4Addr, sync::Arc, time::Duration};
 
-use manager_core::{Event, SpaceState};
+use manager_core::{Event, Knobs, SpaceState};
 use model::{
     cluster::ClusterSettings,
     command::Answer,
@@ -285,6 +285,21 @@ fn requests_of_one_turn_go_into_one_write() {
     assert_eq!(manager.poll_timeout(), Some(world.now.mono), "a shell that asks for no action is woken");
     let Some(manager_core::Action::Persist(write)) = manager.poll_action() else { panic!("a write") };
     assert_eq!(write.entries.len(), 3);
+}
+
+#[test]
+fn a_large_state_is_not_written_again_for_a_few_small_changes() {
+    let mut world = World::with_knobs(10, Knobs { snapshot_entries: 5, ..Knobs::default() });
+    let snapshots = |world: &mut World, names: std::ops::Range<u32>| {
+        let before = world.snapshots;
+        names.for_each(|number| _ = world.create(&format!("s{number}"), 0));
+        world.run_for(Duration::from_secs(1));
+        world.snapshots - before
+    };
+    assert!(snapshots(&mut world, 0..20) >= 3);
+    world.create("large", 5_000);
+    snapshots(&mut world, 20..40);
+    assert_eq!(snapshots(&mut world, 40..60), 0);
 }
 
 #[test]

@@ -113,6 +113,8 @@ pub struct World {
     pub backups: Vec<Backup>,
     /// Answers that were left to the shell.
     pub listed: usize,
+    /// States that were to be encoded.
+    pub snapshots: usize,
 }
 
 /// The authority's key: in clear in the first entry, as versions before 0.2 wrote it.
@@ -167,6 +169,7 @@ impl World {
             notices: Vec::new(),
             backups: Vec::new(),
             listed: 0,
+            snapshots: 0,
         };
         let bootstrap = Bootstrap {
             authority: Authority {
@@ -338,6 +341,7 @@ impl World {
             Action::TryDisk => self.return_from_disk(member, later(Event::DiskTried)),
             Action::Compact { index } => self.hosts.get_mut(&member).expect("a host").disk.compact(index),
             Action::EncodeSnapshot { index, state, .. } => {
+                self.snapshots += 1;
                 let bytes = manager_core::encode_state(&state);
                 self.send(Duration::from_millis(5), later(Event::SnapshotEncoded { index, bytes }));
             }
