@@ -23,12 +23,19 @@ use model::{
     time::{Instant, WallTime},
 };
 
-use crate::{Action, Manager, dispatch::Sent, proposal::Purpose, routes};
+use crate::{Action, Manager, dispatch::Sent, proposal::Purpose, routes, views::to_u32};
 
 /// So far a clock may be off: the network and a busy machine take their time, and logs are compared by people.
 const CLOCK_OFF: Duration = Duration::from_secs(30);
 /// Agents connected to one leader: the size that it is measured for, twice over.
 const MAX_SESSIONS: usize = 20_000;
+/// From so many agents on, nodes with a long patience beat more rarely, as Nomad's do.
+const MANY_SESSIONS: u32 = 1_000;
+/// Then each of them adds so much to the time between two beats.
+const HEARTBEAT_PER_SESSION: Duration = Duration::from_millis(1);
+/// Such an agent still beats so often within its patience. It gives a silent leader up after four
+/// beats, and has to find the next one in the rest.
+const BEATS_WITHIN_PATIENCE: u32 = 10;
 /// An agent that says nothing for so long after it connected is cut off.
 const HELLO_WITHIN: Duration = Duration::from_secs(10);
 /// An agent that is there answers within this time. Less than agents wait for their welcome, and
@@ -71,6 +78,8 @@ pub(crate) struct Open {
     /// The version of the conversation that both speak.
     pub(crate) protocol: u32,
     pub(crate) routes: routes::Sent,
+    /// The time between two beats that it was asked for.
+    heartbeat: Duration,
 }
 
 pub(crate) enum State {
@@ -250,6 +259,14 @@ impl Manager {
             (State::Opening, _) => self.drop_session(connection, "an agent says hello first"),
             (_, AgentMessage::Hello { .. }) => self.drop_session(connection, "a second hello"),
             (State::Waiting(_) | State::Doubted(_) | State::Registering(..), _) => {}
+            // Not counted as heard, so that it is waited for with the patience that it had.
+            (State::Open(open), message)
+                if open.heartbeat > self.config.knobs.agent_heartbeat
+                    && !matches!(message, AgentMessage::Goodbye { .. } | AgentMessage::Pong)
+                    && open.heartbeat > self.longest_heartbeat(node) =>
+            {
+                self.drop_session(connection, "it has to beat more often from now on");
+            }
             (State::Open(_), message) => self.on_session_message(connection, node, message),
         }
     }
@@ -465,10 +482,12 @@ impl Manager {
     fn welcome(&mut self, connection: u64, hello: &Hello, incarnation: Incarnation) {
         let now = self.now.mono;
         let managers = self.managers();
-        let heartbeat = self.config.knobs.agent_heartbeat;
+        let Some(node) = self.sessions.by_connection.get(&connection).map(|session| session.node) else {
+            return;
+        };
+        let heartbeat = self.heartbeat(node);
         let Some(lead) = &mut self.lead else { return };
         let Some(session) = self.sessions.by_connection.get_mut(&connection) else { return };
-        let node = session.node;
         lead.session += 1;
         lead.liveness.beat(&self.store, node, now);
         lead.dirty.mark_node(node);
@@ -495,12 +514,33 @@ impl Manager {
             whole: true,
             protocol,
             routes: routes::Sent::default(),
+            heartbeat,
         }));
         lead.routes.greet(node);
         let message = ManagerMessage::Welcome { protocol, fence, heartbeat, managers };
         self.act(Action::SendAgent { connection, message });
         self.tell_agent_of_authority(connection);
         self.take_reports(connection, hello.reports.clone());
+    }
+
+    /// The time between two beats for a node that is welcomed now.
+    fn heartbeat(&self, node: NodeId) -> Duration {
+        let (usual, sessions) = (self.config.knobs.agent_heartbeat, to_u32(self.sessions.len()));
+        if sessions <= MANY_SESSIONS {
+            return usual;
+        }
+        usual.max(self.longest_heartbeat(node).min(HEARTBEAT_PER_SESSION * sessions))
+    }
+
+    /// Zero where a container has a lease: its node has to notice soon that a leader is silent.
+    fn longest_heartbeat(&self, id: NodeId) -> Duration {
+        let store = &self.store;
+        let mut templates = store
+            .tasks_on_node(id)
+            .filter_map(|task| store.service(task.service)?.template_of(task.template));
+        let node = store.node(id).filter(|_| templates.all(|template| template.container.lease.is_none()));
+        let patience = store.cluster().zip(node).map(|(of, node)| of.settings.patience.of(node.spec.class));
+        patience.unwrap_or_default() / BEATS_WITHIN_PATIENCE
     }
 
     /// Told to all when a manager came, went or moved.

@@ -5,8 +5,8 @@ use std::time::Duration;
 use manager_core::Event;
 use model::{
     identity::Identity,
-    node::NodeState,
-    request::{Request, Response},
+    node::{NodeClass, NodeState},
+    request::{NodeChange, Request, Response},
     session::{AgentMessage, ManagerMessage, TaskReport},
     task::{Observed, TaskState},
     time::WallTime,
@@ -366,4 +366,39 @@ fn a_node_whose_clock_is_wrong_is_named_until_it_is_right() {
         why.filter_map(|why| Some(why.strip_prefix("its clock is ")?[..13].to_owned())).collect::<String>()
     };
     assert_eq!([told(5), told(3_601), told(-90), told(0)], ["", "3601 s ahead ", "90 s behind t", ""]);
+}
+
+#[test]
+fn among_many_agents_a_workstation_beats_rarely_until_it_becomes_a_server() {
+    let mut world = World::new(22);
+    let node = world.join_node();
+    let become_one = |world: &mut World, class| {
+        let change = NodeChange { class: Some(class), ..NodeChange::default() };
+        world.admin(Request::UpdateNode { node: node.to_string(), change });
+    };
+    become_one(&mut world, NodeClass::Workstation);
+    world.run_for(Duration::from_secs(1));
+    world.away.insert(node);
+    world.hang_up(node);
+    for connection in 10_000..15_000 {
+        world.feed(ONE, Event::AgentOpened { connection, identity: Identity::Node(node) });
+    }
+    let greet = |world: &mut World, connection| {
+        world.feed(ONE, Event::AgentMessage { connection, message: world.agents[&node].hello() });
+        world.run_for(Duration::from_millis(100));
+        world.strays.iter().find_map(|(to, message)| match message {
+            ManagerMessage::Welcome { heartbeat, .. } if *to == connection => Some(*heartbeat),
+            _ => None,
+        })
+    };
+    assert_eq!(greet(&mut world, 10_000), Some(Duration::from_secs(3)));
+
+    become_one(&mut world, NodeClass::Server);
+    let sessions = world.manager(ONE).status().agents;
+    let message = AgentMessage::Heartbeat { number: 1, engine_age_ms: None, clock: None };
+    world.feed(ONE, Event::AgentMessage { connection: 10_000, message });
+    assert_eq!(world.manager(ONE).status().agents, sessions - 1, "it has to come anew");
+    world.run_for(Duration::from_secs(3));
+    assert_eq!(world.store(ONE).node(node).map(|node| node.state), Some(NodeState::Ready));
+    assert_eq!(greet(&mut world, 10_001), Some(Duration::from_millis(500)));
 }
