@@ -24,7 +24,7 @@ use callgrind::{Cost, Profile};
 use record::Record;
 
 /// What the simulator's program does under these names.
-const OF_A_MANAGER: [&str; 5] = ["commit", "batch", "placement", "report", "snapshot"];
+const OF_A_MANAGER: [&str; 6] = ["commit", "batch", "placement", "spread", "report", "snapshot"];
 /// The function of that program which is looked at.
 const COUNTED: &str = "sim::counts::counted";
 /// How often the requests are counted at most.

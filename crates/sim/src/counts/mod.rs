@@ -21,6 +21,8 @@ use site::{Site, running, spec};
 const BATCH: usize = 256;
 /// Replicas of the service that is placed: so many that they cost more than the two entries of the log.
 const PLACED: u32 = 100;
+/// Replicas of the large service: so many that work which grows with their square stands out.
+const SPREAD: u32 = 5_000;
 
 /// A piece of work.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
@@ -31,6 +33,8 @@ pub enum Piece {
     Batch,
     /// A new service of 100 replicas, until each is assigned to a node
     Placement,
+    /// A new service of 5,000 replicas, whose image only the nodes have, until each is said to run
+    Spread,
     /// An agent says that a container was restarted
     Report,
     /// The state is written as a snapshot, and read again
@@ -48,6 +52,11 @@ pub fn run(piece: Piece, directory: &Path) {
         Piece::Commit => vec![change(&mut site)],
         Piece::Batch => (0..BATCH).map(|_| change(&mut site)).collect(),
         Piece::Placement => vec![site.request(Request::CreateService(spec("placed", PLACED).into()))],
+        Piece::Spread => {
+            let mut spec = spec("spread", SPREAD);
+            spec.template.container.image = "spread:1".to_owned();
+            vec![site.request(Request::CreateService(spec.into()))]
+        }
         Piece::Report => vec![report(&site, restarted)],
         // A manager whose disk has little room takes a snapshot at once.
         Piece::Snapshot => vec![Event::Space(SpaceState::Low)],
@@ -56,6 +65,9 @@ pub fn run(piece: Piece, directory: &Path) {
     counted(&mut || {
         events.drain(..).for_each(|event| site.feed(event));
         site.settle();
+        if piece == Piece::Spread {
+            site.run_assigned();
+        }
         if piece == Piece::Snapshot {
             read = Some(site.read_snapshot());
         }
@@ -65,6 +77,9 @@ pub fn run(piece: Piece, directory: &Path) {
     match piece {
         Piece::Commit | Piece::Batch => {}
         Piece::Placement => assert_eq!(site.assigned(), PLACED as usize, "every replica is assigned"),
+        Piece::Spread => {
+            assert!(site.all_run() && store.task_count() > SPREAD as usize, "every replica runs")
+        }
         Piece::Report => assert_eq!(store.task(restarted).map(|task| task.observed.attempt), Some(2)),
         Piece::Snapshot => {
             assert_eq!(read.map(|state| state.objects_hash()), Some(store.objects_hash()), "the same state");

@@ -17,7 +17,7 @@ use model::{
     identity::{Identity, JoinRole},
     node::{Facts, NodeSpec},
     request::{Consistency, JoinRequest, Request, Response},
-    service::{Mode, ServiceSpec},
+    service::{ImagePin, Mode, ServiceSpec},
     session::{AgentMessage, AssignmentSet, ManagerMessage, PROTOCOL, TaskReport, set_hash},
     task::{Health, Observed, TaskState},
     time::{Instant, Now, WallTime},
@@ -175,6 +175,10 @@ impl Site {
             Action::SendAgent { connection, message: ManagerMessage::Routes(change) } if !change.more => {
                 Event::AgentMessage { connection, message: AgentMessage::Routed(change.version) }
             }
+            Action::SendAgent { connection, message: ManagerMessage::ResolveImage { image, .. } } => {
+                let outcome = Ok(ImagePin::LocalId(format!("sha256:{:064x}", 7)));
+                Event::AgentMessage { connection, message: AgentMessage::ImageResolved { image, outcome } }
+            }
             Action::EncodeSnapshot { index, state, .. } => {
                 Event::SnapshotEncoded { index, bytes: manager_core::encode_state(&state) }
             }
@@ -276,13 +280,16 @@ impl Site {
         }
         self.settle();
         self.run_assigned();
-        let tasks = self.manager.store().tasks();
-        let running = tasks.filter(|task| task.observed.state == TaskState::Running).count();
-        assert_eq!(running, (SERVICES * REPLICAS) as usize, "every replica runs");
+        let tasks = self.manager.store().task_count();
+        assert!(self.all_run() && tasks == (SERVICES * REPLICAS) as usize, "every replica runs");
+    }
+
+    pub(super) fn all_run(&self) -> bool {
+        self.manager.store().tasks().all(|task| task.observed.state == TaskState::Running)
     }
 
     /// The nodes run what they were told to.
-    fn run_assigned(&mut self) {
+    pub(super) fn run_assigned(&mut self) {
         let mut reports: BTreeMap<u64, Vec<TaskReport>> = BTreeMap::new();
         for (connection, set) in std::mem::take(&mut self.assigned) {
             let running = |task: TaskId| TaskReport { task, observed: running(task, 1) };
