@@ -70,7 +70,11 @@ impl Client {
 
     /// A client on a channel.
     pub fn on(channel: Channel) -> Self {
-        Self { control: ControlClient::new(channel.clone()), channel, token: None }
+        Self {
+            control: ControlClient::new(channel.clone()).max_decoding_message_size(usize::MAX),
+            channel,
+            token: None,
+        }
     }
 
     /// The same, which presents a deploy token.

@@ -1,7 +1,7 @@
 //! Placement through the whole system, and a change for every node, with simulated agents.
 //!
-//! The agents share this machine with the managers, and one thread with each other. What is timed
-//! ends when they have heard of their tasks, and meanwhile they start them and report it.
+//! The agents share this machine with the manager, and one thread with each other. While something
+//! is timed they start the tasks that they have heard of, and report it.
 
 use std::{
     sync::atomic::Ordering,
@@ -11,8 +11,9 @@ use std::{
 
 use anyhow::{Result, ensure};
 use model::{
-    request::Request,
+    request::{ApiError, ClusterStatus, NodeView, Request, Response, ServiceView},
     service::{Mode, ServiceSpec},
+    time::ClusterTime,
     validate::MAX_REPLICAS,
 };
 use tests::{cluster::Cluster, image::MIMIC_1, wait};
@@ -21,7 +22,7 @@ use tokio::sync::watch;
 use super::{local, table::Table};
 use crate::{
     client::{Client, block_on},
-    hollow::{Fleet, missing},
+    hollow::Fleet,
     times::{Times, short},
     usage,
 };
@@ -32,8 +33,8 @@ const TASKS_OF_A_NODE: u64 = 100;
 const MOST_TASKS: u64 = 100_000;
 /// Global services that are declared one after the other.
 const CHANGES: usize = 5;
-/// For the agents to start and report what the last one gave them.
-const CALM: Duration = Duration::from_secs(3);
+/// Between two questions to the manager while something is timed.
+const LOOK: Duration = Duration::from_millis(20);
 const PATIENCE: Duration = Duration::from_secs(180);
 
 /// Adds the rows.
@@ -64,11 +65,11 @@ struct Site<'a> {
 impl Site<'_> {
     /// Waits until every agent has a task, which also has the image looked up.
     fn ready(&self, have_ended: impl Fn() -> bool) -> Result<()> {
-        self.create("first", Mode::Global)?;
-        let is_over = || self.assigned() >= self.agents || have_ended();
-        wait::until_true("every agent to join", PATIENCE, is_over)?;
-        ensure!(!have_ended() && missing(self.client)?.is_empty(), "not all agents are there");
-        Ok(())
+        let are_ready = |status: ClusterStatus| u64::from(status.nodes_ready.0) == self.agents;
+        let is_over = || (have_ended() || self.ask(&Request::GetStatus).is_ok_and(are_ready)).then_some(());
+        wait::until_every(10 * LOOK, "every agent to join", PATIENCE, is_over)?;
+        ensure!(!have_ended(), "not all agents are there");
+        self.timed(self.agents, || self.create("first", Mode::Global)).map(drop)
     }
 
     fn measure(&self, table: &mut Table) -> Result<()> {
@@ -88,25 +89,58 @@ impl Site<'_> {
         let each = u32::try_from(tasks / services)?;
         let create = |number| self.create(&format!("many-{number}"), Mode::Replicated(each));
         let tasks = services * u64::from(each);
-        let before = self.assigned();
-        // A leader that does not keep up is a missed mark, and the rows after this one are wanted.
-        let ours = match self.timed(tasks, || (0..services).try_for_each(create)) {
-            Ok(took) => short(took),
-            Err(error) => format!("only {} of them: {error:#}", self.assigned() - before),
-        };
-        let what = format!("{tasks} tasks from their requests to {agents} simulated agents");
-        let lost = format!("{} sessions lost", self.fleet.tally.sessions_lost.load(Ordering::Relaxed));
-        table.row(&what, ours, "-".into(), lost, "100,000 committed in 1 s");
+        let mut committed = Duration::ZERO;
+        let mut seen = ClusterTime::default();
+        let arrived = self.timed(tasks, || {
+            let begun = Instant::now();
+            (0..services).try_for_each(create)?;
+            seen = self.until_filled(CHANGES as u64 + 1 + tasks / agents)?;
+            committed = begun.elapsed();
+            Ok(())
+        })?;
+        // That node need not be the last to get its share.
+        let newest = (0..services).map(|number| self.newest_task(&format!("many-{number}")));
+        committed += newest.collect::<Result<Vec<_>>>()?.into_iter().fold(seen, Ord::max).since(seen);
+        let lost = self.fleet.tally.sessions_lost.load(Ordering::Relaxed);
+        ensure!(lost == 0, "{lost} sessions were lost");
+        let what = format!("{tasks} tasks from their requests to their commit, on {agents} simulated agents");
+        let heard = format!("heard by all agents after {}", short(arrived));
+        table.row(&what, short(committed), "-".into(), heard, "100,000 in 1 s");
+        let memory = format!("{:.0} MB RSS", usage::memory(self.cluster.manager(0))? / 1e6);
+        table.row("the leader with all of them", memory, "-".into(), "-".into(), "< 800 MB");
         Ok(())
     }
 
-    /// From the beginning of `ask` until agents have heard of so many more tasks.
+    /// From the beginning of `ask` until agents have heard of so many more tasks. All earlier ones
+    /// run before it begins.
     fn timed(&self, tasks: u64, ask: impl FnOnce() -> Result<()>) -> Result<Duration> {
-        thread::sleep(CALM);
+        let runs = |status: ClusterStatus| status.tasks_running.0 == status.tasks_running.1;
+        let is_calm = || self.ask(&Request::GetStatus).is_ok_and(runs).then_some(());
+        wait::until_every(10 * LOOK, "all tasks to run", PATIENCE, is_calm)?;
         let (begun, wanted) = (Instant::now(), self.assigned() + tasks);
         ask()?;
         wait::until_true("the tasks to reach their agents", PATIENCE, || self.assigned() >= wanted)?;
         Ok(begun.elapsed())
+    }
+
+    /// Waits until the node that joined last has so many tasks; when the last of them was made.
+    fn until_filled(&self, tasks: u64) -> Result<ClusterTime> {
+        let question = Request::GetNode(format!("s{}", self.agents - 1));
+        wait::until_every(LOOK, "the tasks to be placed", PATIENCE, || {
+            let view: NodeView = self.ask(&question).ok()?;
+            view.tasks.iter().map(|task| task.created).max().filter(|_| view.tasks.len() as u64 >= tasks)
+        })
+    }
+
+    /// When the last task of a service was made.
+    fn newest_task(&self, service: &str) -> Result<ClusterTime> {
+        let view: ServiceView = self.ask(&Request::GetService(service.to_owned()))?;
+        ensure!(view.tasks.iter().all(|task| task.node.is_some()), "tasks of {service} have no node");
+        Ok(view.tasks.iter().map(|task| task.created).max().unwrap_or_default())
+    }
+
+    fn ask<T: TryFrom<Response, Error = ApiError>>(&self, request: &Request) -> Result<T> {
+        Ok(block_on(self.client.call(request, PATIENCE))?.response.try_into()?)
     }
 
     fn assigned(&self) -> u64 {
