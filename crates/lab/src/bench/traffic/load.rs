@@ -11,7 +11,7 @@ use anyhow::{Context, Result, bail, ensure};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tests::command::run;
 
-use super::stage::{Mesh, Stage, Way};
+use super::stage::{Mesh, PAGE, Stage, Way};
 
 /// Clients at a time.
 const CLIENTS: usize = 32;
@@ -20,16 +20,33 @@ const BULK: u64 = 1 << 30;
 const BUFFER: usize = 256 * 1024;
 const PATIENCE: Duration = Duration::from_secs(20);
 
+/// Of HTTP/2: requests at a time on one connection.
+const STREAMS: usize = 4;
+const UPLOAD_BYTES: usize = 16 << 10;
+
+/// What clients ask. Unless it says otherwise: for 200 bytes, over HTTP/1.1, on kept connections.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Load {
+    /// Just that.
+    Kept,
+    /// With a connection for each request.
+    Closed,
+    /// For 64 KiB.
+    Pages,
+    /// With a body of 16 KiB.
+    Uploads,
+    /// Over HTTP/2.
+    Http2,
+}
+
 /// One round of one contestant.
 #[derive(Debug, Clone)]
 pub struct Sample {
     requests: f64,
     seconds: f64,
     cpu: f64,
-    /// The median time of a request.
-    pub p50: Duration,
-    /// The 99th percentile.
-    pub p99: Duration,
+    /// The median time of a request and the 99th percentile; not of HTTP/2.
+    pub times: Option<[Duration; 2]>,
 }
 
 impl Sample {
@@ -48,19 +65,44 @@ impl Sample {
 ///
 /// # Errors
 /// An answer was wrong or missing.
-pub fn requests(stage: &Stage, mesh: &Mesh, way: Way, span: Duration, is_kept: bool) -> Result<Sample> {
+pub fn requests(stage: &Stage, mesh: &Mesh, way: Way, span: Duration, load: Load) -> Result<Sample> {
+    let path = if load == Load::Pages { PAGE } else { "/" };
+    let url = format!("{}://{}{path}", way.scheme(), stage.address(way));
     let before = stage.cpu(mesh, way)?;
+    let sample = if load == Load::Http2 { h2load(stage, &url, span) } else { wrk(stage, &url, span, load) };
+    let sample = sample.with_context(|| format!("{way:?}"))?;
+    Ok(Sample { cpu: stage.cpu(mesh, way)? - before, ..sample })
+}
+
+fn wrk(stage: &Stage, url: &str, span: Duration, load: Load) -> Result<Sample> {
     let mut wrk = stage.program(stage.clients(), "usr/bin/wrk")?;
     wrk.arg("-t1").arg(format!("-c{CLIENTS}")).arg(format!("-d{}s", span.as_secs())).arg("--latency");
-    if !is_kept {
+    if load == Load::Closed {
         wrk.args(["-H", "Connection: close"]);
     }
-    let said = run(wrk.arg(format!("http://{}/", stage.address(way))))?;
-    let cpu = stage.cpu(mesh, way)? - before;
-    ensure!(!said.contains("Non-2xx") && !said.contains("Socket errors"), "{way:?}:\n{said}");
-    let mut sample = read(&said).with_context(|| format!("{way:?}:\n{said}"))?;
-    sample.cpu = cpu;
-    Ok(sample)
+    if load == Load::Uploads {
+        let script = stage.clients().disk().join("upload.lua");
+        std::fs::write(&script, format!("wrk.method = 'POST'; wrk.body = string.rep('x', {UPLOAD_BYTES})"))?;
+        wrk.arg("-s").arg(script);
+    }
+    let said = run(wrk.arg(url))?;
+    ensure!(!said.contains("Non-2xx") && !said.contains("Socket errors"), "{said}");
+    read(&said).with_context(|| said.clone())
+}
+
+fn h2load(stage: &Stage, url: &str, span: Duration) -> Result<Sample> {
+    let mut h2load = stage.program(stage.clients(), "usr/bin/h2load")?;
+    h2load.arg(format!("-c{}", CLIENTS / STREAMS)).arg(format!("-m{STREAMS}"));
+    let said = run(h2load.arg(format!("-D{}", span.as_secs())).arg(url))?;
+    ensure!(said.contains("Application protocol: h2") && said.contains(" 0 failed, 0 errored"), "{said}");
+    let codes = said.lines().find_map(|line| line.strip_prefix("status codes: "));
+    let requests = codes.and_then(|codes| codes.split_once(" 2xx")?.0.parse().ok());
+    Ok(Sample {
+        requests: requests.with_context(|| said.clone())?,
+        seconds: span.as_secs_f64(),
+        cpu: 0.0,
+        times: None,
+    })
 }
 
 /// What wrk says.
@@ -73,7 +115,7 @@ fn read(said: &str) -> Option<Sample> {
     let mut words = total.split_whitespace();
     let requests = words.next()?.parse().ok()?;
     let seconds = time(words.nth(2)?.trim_end_matches(','))?.as_secs_f64();
-    Some(Sample { requests, seconds, cpu: 0.0, p50: after("50%")?, p99: after("99%")? })
+    Some(Sample { requests, seconds, cpu: 0.0, times: Some([after("50%")?, after("99%")?]) })
 }
 
 fn time(text: &str) -> Option<Duration> {

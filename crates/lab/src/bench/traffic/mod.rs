@@ -14,8 +14,8 @@ use std::time::Duration;
 use anyhow::Result;
 use tests::require;
 
-use super::table::{Table, median};
-use load::Sample;
+use super::table::{Goal, Table, median};
+use load::{Load, Sample};
 use stage::{Stage, Way};
 
 use crate::times::{Times, short};
@@ -42,33 +42,36 @@ pub fn measure(table: &mut Table, rounds: usize) -> Result<()> {
 /// Requests of layer 7 and connections of layer 4.
 fn requests(table: &mut Table, stage: &Stage, rounds: usize) -> Result<()> {
     let mesh = stage.mesh()?;
-    let layer7 = [Way::Direct, Way::MeshHttp, Way::HaproxyHttp, Way::Nginx];
-    let layer4 = [Way::Direct, Way::MeshTcp, Way::HaproxyTcp];
-    for (what, ways, is_kept, mark) in [
-        ("layer 7, kept connections", &layer7[..], true, ">= 1.0, >= 0.9"),
-        ("layer 7, a connection for each request", &layer7, false, ">= 1.0, >= 0.9"),
-        ("layer 4, a connection for each request", &layer4, false, ">= 0.95"),
-        ("layer 4, kept connections", &layer4, true, ">= 0.95"),
+    let layer7 = [Way::MeshHttp, Way::HaproxyHttp, Way::Nginx];
+    let secure = [Way::MeshTls, Way::HaproxyTls, Way::NginxTls];
+    let layer4 = [Way::MeshTcp, Way::HaproxyTcp];
+    for (what, ways, load, goal) in [
+        ("layer 7, kept connections", &layer7[..], Load::Kept, 1.5),
+        ("layer 7, a connection for each request", &layer7, Load::Closed, 1.0),
+        ("layer 7, answers of 64 KiB", &layer7, Load::Pages, 1.5),
+        ("layer 7, uploads of 16 KiB", &layer7, Load::Uploads, 1.5),
+        ("TLS 1.3, kept connections", &secure, Load::Kept, 1.5),
+        ("TLS 1.3, a connection for each request", &secure, Load::Closed, 1.0),
+        ("TLS 1.3, answers of 64 KiB", &secure, Load::Pages, 1.5),
+        ("TLS 1.3 and HTTP/2", &secure, Load::Http2, 1.5),
+        ("layer 4, a connection for each request", &layer4, Load::Closed, 0.95),
+        ("layer 4, kept connections", &layer4, Load::Kept, 0.95),
     ] {
         let mut samples: Vec<Vec<Sample>> = vec![Vec::new(); ways.len()];
         for _ in 0..rounds {
             for (way, samples) in ways.iter().zip(&mut samples) {
-                samples.push(load::requests(stage, &mesh, *way, ROUND, is_kept)?);
+                samples.push(load::requests(stage, &mesh, *way, ROUND, load)?);
             }
         }
-        let [direct, ours, peers @ ..] = &samples[..] else { unreachable!("two at least") };
-        let named: Vec<String> = ways[2..]
-            .iter()
-            .zip(peers)
-            .map(|(way, peer)| format!("{}: {}", stage.name_of(*way), told(peer)))
-            .collect();
-        let against: Vec<String> = ways[2..]
-            .iter()
-            .zip(peers)
-            .map(|(way, peer)| format!("{:.2} x {way}", against(ours, peer)))
-            .collect();
-        let floor = format!("{}; no proxy: {}", named.join("; "), told(direct));
-        table.row(what, told(ours), floor, format!("{} (requests per CPU second)", against.join(", ")), mark);
+        let (ours, peers) = samples.split_first().expect("ours comes first");
+        let peers = || ways[1..].iter().zip(peers);
+        let named: Vec<String> =
+            peers().map(|(way, peer)| format!("{}: {}", stage.name_of(*way), told(peer))).collect();
+        let ratios: Vec<String> =
+            peers().map(|(way, peer)| format!("{:.2} x {way}", against(ours, peer))).collect();
+        let least = peers().map(|(_, peer)| against(ours, peer)).fold(f64::INFINITY, f64::min);
+        let said = format!("{} (requests per CPU second)", ratios.join(", "));
+        table.judged(what, told(ours), named.join("; "), (said, least), Goal::AtLeast(goal));
     }
     Ok(())
 }
@@ -106,23 +109,24 @@ fn memory(table: &mut Table, stage: &Stage) -> Result<()> {
         said.push(format!("{what} {:.1} MB", mesh.memory()? / 1e6));
         drop(held);
     }
-    table.row("mesh process, resident, by connections", said.join(", "), "-".into(), "-".into(), "<= 20 MB");
+    table.row(
+        "mesh process, resident, by connections",
+        said.join(", "),
+        "-".into(),
+        "-".into(),
+        "idle <= 10 MB",
+    );
     Ok(())
 }
 
 /// `20123/s, 11.2 us CPU, p50 1.1 ms, p99 2.0 ms`: medians over the rounds.
 fn told(samples: &[Sample]) -> String {
     let of = |pick: &dyn Fn(&Sample) -> f64| median(samples.iter().map(pick).collect());
-    let cpu = of(&|sample| sample.cpu_each() * 1e6);
-    let cpu = if cpu > 0.0 { format!("{cpu:.1} us CPU, ") } else { String::new() };
-    let time =
-        |pick: &dyn Fn(&Sample) -> Duration| short(Times::new(samples.iter().map(pick).collect()).p50());
-    format!(
-        "{:.0}/s, {cpu}p50 {}, p99 {}",
-        of(&Sample::rate),
-        time(&|sample| sample.p50),
-        time(&|sample| sample.p99)
-    )
+    let said = format!("{:.0}/s, {:.1} us CPU", of(&Sample::rate), of(&|sample| sample.cpu_each() * 1e6));
+    let times: Option<Vec<[Duration; 2]>> = samples.iter().map(|sample| sample.times).collect();
+    let Some(times) = times else { return said };
+    let time = |which: usize| short(Times::new(times.iter().map(|times| times[which]).collect()).p50());
+    format!("{said}, p50 {}, p99 {}", time(0), time(1))
 }
 
 /// The median over the rounds of how many requests ours answers in the CPU time that a peer takes for one.

@@ -12,7 +12,7 @@ use anyhow::{Context, Result, ensure};
 use mesh::control::{LocalTask, MeshConfig};
 use model::{
     id::{NodeId, ServiceId, TaskId},
-    route::{Endpoint, HttpPort, IngressPort, RouteTable, ServiceRoute},
+    route::{Endpoint, HttpPort, IngressPort, PortTls, RouteTable, ServiceRoute},
 };
 use tests::{
     binaries::Binaries,
@@ -28,13 +28,16 @@ use crate::usage;
 
 /// The suite of Debian with HAProxy's long-term release and the newest nginx.
 const SUITE: &str = "forky";
-/// The peers, and a load for all of them.
-const PACKAGES: [&str; 3] = ["haproxy", "nginx", "wrk"];
+/// The peers, and loads for all of them.
+const PACKAGES: [&str; 4] = ["haproxy", "nginx", "wrk", "nghttp2-client"];
 const HAPROXY: &str = "usr/sbin/haproxy";
 const NGINX: &str = "usr/sbin/nginx";
 /// What each proxy listens on, and the replicas.
 const HTTP: u16 = 8_000;
 const BULK: u16 = 9_000;
+/// What the replicas answer with a page of [`PAGE_BYTES`], in place of 200 bytes.
+pub const PAGE: &str = "/page";
+const PAGE_BYTES: usize = 64 << 10;
 const LIMIT: Duration = Duration::from_secs(20);
 /// What a host of servers has: ports enough for as many connections as a round makes.
 const SETTINGS: &str = "
@@ -52,18 +55,24 @@ pub enum Way {
     Kernel,
     /// Ours, request by request.
     MeshHttp,
+    /// The same with TLS 1.3.
+    MeshTls,
     /// Ours, connection by connection.
     MeshTcp,
     /// The same, for bulk.
     MeshBulk,
     /// HAProxy, request by request.
     HaproxyHttp,
+    /// The same with TLS 1.3.
+    HaproxyTls,
     /// HAProxy, connection by connection.
     HaproxyTcp,
     /// The same, for bulk.
     HaproxyBulk,
     /// nginx, request by request.
     Nginx,
+    /// The same with TLS 1.3.
+    NginxTls,
 }
 
 impl fmt::Display for Way {
@@ -71,9 +80,9 @@ impl fmt::Display for Way {
         f.write_str(match self {
             Self::Direct => "direct",
             Self::Kernel => "kernel",
-            Self::MeshHttp | Self::MeshTcp | Self::MeshBulk => "mesh",
-            Self::HaproxyHttp | Self::HaproxyTcp | Self::HaproxyBulk => "HAProxy",
-            Self::Nginx => "nginx",
+            Self::MeshHttp | Self::MeshTls | Self::MeshTcp | Self::MeshBulk => "mesh",
+            Self::HaproxyHttp | Self::HaproxyTls | Self::HaproxyTcp | Self::HaproxyBulk => "HAProxy",
+            Self::Nginx | Self::NginxTls => "nginx",
         })
     }
 }
@@ -86,11 +95,19 @@ impl Way {
             Self::MeshHttp => 8_001,
             Self::MeshTcp => 8_002,
             Self::MeshBulk => 8_003,
+            Self::MeshTls => 8_004,
             Self::HaproxyHttp => 8_011,
             Self::HaproxyTcp => 8_012,
             Self::HaproxyBulk => 8_013,
+            Self::HaproxyTls => 8_014,
             Self::Nginx => 8_021,
+            Self::NginxTls => 8_024,
         }
+    }
+
+    /// Of its URLs.
+    pub fn scheme(self) -> &'static str {
+        if matches!(self, Self::MeshTls | Self::HaproxyTls | Self::NginxTls) { "https" } else { "http" }
     }
 }
 
@@ -119,7 +136,8 @@ impl Stage {
     /// # Errors
     /// Something does not start.
     pub fn set() -> Result<Self> {
-        let root = cached("proxies", SUITE, |root| debian::unpack(SUITE, &PACKAGES, root))?;
+        let name = format!("{SUITE}-{}", PACKAGES.join("-"));
+        let root = cached("proxies", &name, |root| debian::unpack(SUITE, &PACKAGES, root))?;
         let versions = [version(&root, HAPROXY)?, version(&root, NGINX)?];
         let lab = Lab::with(Plan { hosts: 3, engines: 0, versions: &[] })?;
         for host in lab.hosts() {
@@ -127,6 +145,9 @@ impl Stage {
         }
         let second = format!("{}/24", replicas(&lab)[1]);
         run(lab.host(2).command("ip").args(["addr", "add", &second, "dev", "eth0"]))?;
+        std::fs::write(lab.host(2).disk().join(&PAGE[1..]), "x".repeat(PAGE_BYTES))?;
+        let (chain, key) = Authority::found()?.host(1)?;
+        std::fs::write(certificate(&lab), chain + &key)?;
         let replicas = start(&lab, 2, (&root, NGINX), "replicas", &replicas_config())?;
         let nginx = start(&lab, 1, (&root, NGINX), "nginx", &nginx_config(&lab))?;
         let haproxy = start(&lab, 1, (&root, HAPROXY), "haproxy", &haproxy_config(&lab))?;
@@ -177,9 +198,13 @@ impl Stage {
     pub fn name_of(&self, way: Way) -> String {
         let [haproxy, nginx] = &self.versions;
         match way {
-            Way::HaproxyHttp | Way::HaproxyTcp | Way::HaproxyBulk => format!("{way} {haproxy}"),
-            Way::Nginx => format!("{way} {nginx}"),
-            Way::Direct | Way::Kernel | Way::MeshHttp | Way::MeshTcp | Way::MeshBulk => way.to_string(),
+            Way::HaproxyHttp | Way::HaproxyTls | Way::HaproxyTcp | Way::HaproxyBulk => {
+                format!("{way} {haproxy}")
+            }
+            Way::Nginx | Way::NginxTls => format!("{way} {nginx}"),
+            Way::Direct | Way::Kernel | Way::MeshHttp | Way::MeshTls | Way::MeshTcp | Way::MeshBulk => {
+                way.to_string()
+            }
         }
     }
 
@@ -211,9 +236,9 @@ impl Stage {
     pub fn cpu(&self, mesh: &Mesh, way: Way) -> Result<f64> {
         let process = match way {
             Way::Direct | Way::Kernel => return Ok(0.0),
-            Way::MeshHttp | Way::MeshTcp | Way::MeshBulk => &mesh.process,
-            Way::HaproxyHttp | Way::HaproxyTcp | Way::HaproxyBulk => &self.haproxy,
-            Way::Nginx => &self.nginx,
+            Way::MeshHttp | Way::MeshTls | Way::MeshTcp | Way::MeshBulk => &mesh.process,
+            Way::HaproxyHttp | Way::HaproxyTls | Way::HaproxyTcp | Way::HaproxyBulk => &self.haproxy,
+            Way::Nginx | Way::NginxTls => &self.nginx,
         };
         let pid = process.pid();
         let children = std::fs::read_to_string(format!("/proc/{pid}/task/{pid}/children"))?;
@@ -257,10 +282,16 @@ fn replicas(lab: &Lab) -> [Ipv4Addr; 2] {
     [first, Ipv4Addr::new(a, b, c, d + 100)]
 }
 
+/// The file with the certificate of all proxies, and its key.
+fn certificate(lab: &Lab) -> String {
+    lab.host(1).disk().join("site.pem").display().to_string()
+}
+
 fn command(host: &Host, root: &Path, path: &str) -> Result<Command> {
     let words = debian::program(root, path)?;
     let mut command = host.command(&words[0]);
-    command.args(&words[1..]);
+    // The settings of this machine's OpenSSL may prefer a slower exchange of keys.
+    command.args(&words[1..]).env("OPENSSL_CONF", "/dev/null");
     Ok(command)
 }
 
@@ -321,6 +352,7 @@ http {{{NGINX_PLACES}
     server {{
         listen {HTTP} backlog=8192;
         location / {{ return 200 '{body}'; }}
+        location {PAGE} {{ root .; sendfile on; open_file_cache max=1; }}
     }}
 }}",
         NGINX_HEAD.replace("NAME", "replicas")
@@ -338,6 +370,16 @@ http {{{NGINX_PLACES}
     upstream replicas {{ least_conn; {servers} keepalive 128; keepalive_requests 100000000; }}
     server {{
         listen {} backlog=8192;
+        listen {} backlog=8192 ssl;
+        http2 on;
+        ssl_protocols TLSv1.3;
+        ssl_ecdh_curve X25519;
+        ssl_certificate {certificate};
+        ssl_certificate_key {certificate};
+        # Bodies stay in memory, as with the others.
+        client_body_buffer_size 128k;
+        proxy_buffer_size 64k;
+        proxy_buffers 4 64k;
         location / {{
             proxy_pass http://replicas;
             proxy_http_version 1.1;
@@ -350,7 +392,9 @@ http {{{NGINX_PLACES}
     }}
 }}",
         NGINX_HEAD.replace("NAME", "proxy"),
-        Way::Nginx.port()
+        Way::Nginx.port(),
+        Way::NginxTls.port(),
+        certificate = certificate(lab),
     )
 }
 
@@ -371,6 +415,7 @@ defaults
 listen http
     mode http
     bind :{} backlog 8192
+    bind :{} backlog 8192 ssl crt {} ssl-min-ver TLSv1.3 curves X25519 alpn h2,http/1.1
     option forwardfor
     http-request set-header X-Forwarded-Proto http
     http-request set-header X-Forwarded-Host %[req.hdr(host)]
@@ -384,6 +429,8 @@ listen http
     option splice-auto
 {}",
         Way::HaproxyHttp.port(),
+        Way::HaproxyTls.port(),
+        certificate(lab),
         servers(HTTP),
         Way::HaproxyTcp.port(),
         servers(HTTP),
@@ -407,7 +454,12 @@ fn config(lab: &Lab) -> MeshConfig {
             .map(|task| Endpoint { task: TaskId(*task), node: NodeId(1), addresses: Vec::new() })
             .collect(),
     };
-    let requests = vec![port(Way::MeshHttp, HTTP, Some(HttpPort::default())), port(Way::MeshTcp, HTTP, None)];
+    let tls = PortTls { certificate: certificate(lab), key: certificate(lab), ..PortTls::default() };
+    let requests = vec![
+        port(Way::MeshHttp, HTTP, Some(HttpPort::default())),
+        port(Way::MeshTls, HTTP, Some(HttpPort { tls: Some(tls), ..HttpPort::default() })),
+        port(Way::MeshTcp, HTTP, None),
+    ];
     let services =
         vec![service(1, &[1, 2], requests), service(2, &[3], vec![port(Way::MeshBulk, BULK, None)])];
     let [first, second] = replicas(lab);
