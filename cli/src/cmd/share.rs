@@ -2,7 +2,7 @@
 
 use model::{
     cluster::{Object, ObjectKind},
-    request::Request,
+    request::{Request, Response},
     share::{Share, ShareSpec},
 };
 
@@ -26,7 +26,8 @@ pub async fn run(session: &Session, command: ShareCommand) -> Result<Code, Failu
             session.print(&spec, || format!("{} is shared with {}", spec.name, teams(&spec)));
         }
         ShareCommand::Ls(flags) => {
-            let shares: Vec<Share> = client.ask(Request::List(ObjectKind::Share)).await?;
+            let shares: Vec<Share> =
+                client.ask::<Response>(Request::List(ObjectKind::Share)).await?.declared()?;
             session.list(&flags, &shares, |share| share.spec.name.clone(), || table(&shares))?;
         }
         ShareCommand::Rm { resources } => delete(session, &client, ObjectKind::Share, &resources).await?,

@@ -17,8 +17,8 @@ use model::{
 };
 use serde_json::{Map, Value, json};
 
+use model::declared::Unit;
 pub use problems::Problems;
-pub use units::Unit;
 
 const DURATIONS: &[&str] = &[
     "template.container.stop_grace",
@@ -211,8 +211,8 @@ fn service_unit(path: &str) -> Option<Unit> {
 pub fn read_units(tree: &mut Value, unit: impl Fn(&str) -> Option<Unit>, problems: &mut Problems) {
     visit(tree, &mut String::new(), &mut |path, value| {
         if let (Value::String(text), Some(unit)) = (&*value, unit(path)) {
-            let read = problems.take(path, unit.read(text));
-            *value = read.unwrap_or_else(|| unit.zero());
+            let read = problems.take(path, units::read_in(unit, text));
+            *value = read.unwrap_or_else(|| units::zero(unit));
         }
     });
 }
@@ -220,7 +220,7 @@ pub fn read_units(tree: &mut Value, unit: impl Fn(&str) -> Option<Unit>, problem
 /// The reverse of [`read_units`].
 pub fn write_units(tree: &mut Value, unit: impl Fn(&str) -> Option<Unit>) {
     visit(tree, &mut String::new(), &mut |path, value| {
-        if let Some(text) = unit(path).and_then(|unit| unit.write(value)) {
+        if let Some(text) = unit(path).and_then(|unit| units::write_in(unit, value)) {
             *value = text;
         }
     });

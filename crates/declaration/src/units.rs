@@ -5,6 +5,7 @@
 
 use std::time::Duration;
 
+use model::declared::Unit;
 use model::time::ClusterTime;
 use serde_json::Value;
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
@@ -12,50 +13,33 @@ use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 /// What is wrong with a value, and what would be right.
 pub type Wrong = String;
 
-/// What a number in a declaration counts, and so how people write it.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Unit {
-    /// `1m30s`
-    Duration,
-    /// `512MiB`
-    Size,
-    /// `1/100`
-    Share,
-    /// `2026-11-23T08:00:00Z`
-    Time,
+/// A text with a unit, as the model reads it.
+pub(crate) fn read_in(unit: Unit, text: &str) -> Result<Value, Wrong> {
+    Ok(match unit {
+        Unit::Duration => duration_value(duration(text)?),
+        Unit::Size => bytes(text)?.into(),
+        Unit::Share => share(text)?.into(),
+        Unit::Time => time(text)?.0.into(),
+    })
 }
 
-impl Unit {
-    /// As the model reads it.
-    pub(crate) fn read(self, text: &str) -> Result<Value, Wrong> {
-        Ok(match self {
-            Self::Duration => duration_value(duration(text)?),
-            Self::Size => bytes(text)?.into(),
-            Self::Share => share(text)?.into(),
-            Self::Time => time(text)?.0.into(),
-        })
-    }
-
-    /// As people write it; `None`: it stays as it is.
-    pub(crate) fn write(self, value: &Value) -> Option<Value> {
-        match self {
-            Self::Duration => {
-                serde_json::from_value(value.clone()).ok().map(|span| duration_text(span).into())
-            }
-            Self::Size => value.as_u64().filter(|size| *size >= 1024).map(|size| bytes_text(size).into()),
-            Self::Share => {
-                let every = value.as_u64().and_then(|every| u32::try_from(every).ok());
-                every.map(|every| share_text(every).into())
-            }
-            Self::Time => value.as_u64().map(|at| time_text(ClusterTime(at)).into()),
+/// A value as people write it; `None`: it stays as it is.
+pub(crate) fn write_in(unit: Unit, value: &Value) -> Option<Value> {
+    match unit {
+        Unit::Duration => serde_json::from_value(value.clone()).ok().map(|span| duration_text(span).into()),
+        Unit::Size => value.as_u64().filter(|size| *size >= 1024).map(|size| bytes_text(size).into()),
+        Unit::Share => {
+            let every = value.as_u64().and_then(|every| u32::try_from(every).ok());
+            every.map(|every| share_text(every).into())
         }
+        Unit::Time => value.as_u64().map(|at| time_text(ClusterTime(at)).into()),
     }
+}
 
-    pub(crate) fn zero(self) -> Value {
-        match self {
-            Self::Duration => duration_value(Duration::ZERO),
-            Self::Size | Self::Share | Self::Time => 0.into(),
-        }
+pub(crate) fn zero(unit: Unit) -> Value {
+    match unit {
+        Unit::Duration => duration_value(Duration::ZERO),
+        Unit::Size | Unit::Share | Unit::Time => 0.into(),
     }
 }
 

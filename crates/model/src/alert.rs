@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    declared::{Declaration, Declared},
+    declared::{Declaration, Declared, Unit},
     problems::{MAX_AUTHORITY, Problems},
     text,
     time::ClusterTime,
@@ -89,6 +89,10 @@ impl Default for AlertSpec {
 impl Declaration for AlertSpec {
     fn name(&self) -> &str {
         &self.name
+    }
+
+    fn units(&self) -> &'static [(&'static str, Unit)] {
+        &[("after", Unit::Duration)]
     }
 
     fn check(&self, problems: &mut Problems) {

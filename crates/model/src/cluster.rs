@@ -7,26 +7,26 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     access::User,
-    acme::{Acme, AcmeSpec, Certificate},
-    alert::{Alert, AlertSpec, Delivery},
-    binding::{Binding, BindingSpec, Session},
-    declared::{Declaration, is_default},
+    acme::{Acme, Certificate},
+    alert::{Alert, Delivery},
+    binding::{Binding, Session},
+    declared::{Declaration, Unit, is_default},
     deployer::DeployToken,
     external::External,
-    freeze::{Freeze, FreezeSpec},
+    freeze::Freeze,
     id::{ClusterId, Generation, MemberId, NodeId, TokenId},
     identity::{Identity, JoinRole},
-    issuer::{Issuer, IssuerSpec},
+    issuer::Issuer,
     login::LoginMethod,
     network::AddressPool,
     node::Patience,
-    policy::{Policy, PolicySpec},
+    policy::Policy,
     problems::Problems,
-    registry::{DefaultRegistry, Registry, RegistrySpec},
+    registry::{DefaultRegistry, Registry},
     sealed::{DataKeys, KeyId, Sealed},
-    share::{Share, ShareSpec},
+    share::Share,
     time::ClusterTime,
-    volume::{Volume, VolumeSpec},
+    volume::Volume,
 };
 
 /// Settings of the whole cluster.
@@ -151,60 +151,121 @@ impl std::fmt::Debug for Authority {
     }
 }
 
-/// The kinds of objects that have a name, are declared as a whole, listed and deleted. What has a life of
-/// its own (services, nodes, managers) has requests of its own.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-#[expect(missing_docs, reason = "each has a file of its name")]
-pub enum ObjectKind {
-    Freeze,
-    Policy,
-    Issuer,
-    DeployBinding,
-    Registry,
-    Volume,
-    Share,
-    Alert,
-    AcmeAuthority,
+/// The list of the kinds of objects. It calls a macro with a row for each: its name, its declaration
+/// (in a `Box` if that is large), the word for one of them and that for several.
+#[macro_export]
+macro_rules! with_object_kinds {
+    ($then:ident) => {
+        $then! {
+            Freeze: freeze::FreezeSpec, "freeze", "freezes";
+            Policy: policy::PolicySpec in Box, "policy", "policies";
+            Issuer: issuer::IssuerSpec in Box, "issuer", "issuers";
+            DeployBinding: binding::BindingSpec in Box, "deploy-binding", "deploy-bindings";
+            Registry: registry::RegistrySpec in Box, "registry", "registries";
+            Volume: volume::VolumeSpec, "volume", "volumes";
+            Share: share::ShareSpec, "share", "shares";
+            Alert: alert::AlertSpec in Box, "alert", "alerts";
+            AcmeAuthority: acme::AcmeSpec in Box, "acme-authority", "acme-authorities";
+        }
+    };
+}
+
+/// A declaration's type, in a `Box` or not.
+macro_rules! held {
+    ($spec:ty) => { $spec };
+    ($spec:ty, $holder:ident) => { $holder<$spec> };
+}
+
+macro_rules! define_kinds {
+    ($($kind:ident: $module:ident::$spec:ident $(in $holder:ident)?, $one:literal, $many:literal;)*) => {
+        /// The kinds of objects that have a name, are declared as a whole, listed and deleted. What
+        /// has a life of its own (services, nodes, managers) has requests of its own.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+        #[serde(rename_all = "kebab-case")]
+        #[expect(missing_docs, reason = "each has a file of its name")]
+        pub enum ObjectKind {
+            $($kind,)*
+        }
+
+        /// A declaration of any of these kinds.
+        #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+        #[serde(rename_all = "kebab-case")]
+        #[expect(missing_docs, reason = "as of ObjectKind")]
+        pub enum Object {
+            $($kind(held!(crate::$module::$spec $(, $holder)?)),)*
+        }
+
+        impl ObjectKind {
+            /// All.
+            pub const ALL: &[Self] = &[$(Self::$kind,)*];
+
+            const fn words(self) -> (&'static str, &'static str) {
+                match self {
+                    $(Self::$kind => ($one, $many),)*
+                }
+            }
+
+            /// A declaration that says nothing.
+            pub fn empty(self) -> Object {
+                match self {
+                    $(Self::$kind => Object::$kind(Default::default()),)*
+                }
+            }
+        }
+
+        impl Object {
+            fn declaration(&self) -> (ObjectKind, &dyn Declaration) {
+                match self {
+                    $(Self::$kind(spec) => (ObjectKind::$kind, spec as &crate::$module::$spec),)*
+                }
+            }
+        }
+
+        $(impl OfKind for crate::$module::$spec {
+            const KIND: ObjectKind = ObjectKind::$kind;
+
+            fn to_object(&self) -> Object {
+                Object::$kind(self.clone().into())
+            }
+
+            fn of(object: &Object) -> Option<&Self> {
+                if let Object::$kind(spec) = object { Some(spec) } else { None }
+            }
+        })*
+    };
+}
+
+with_object_kinds!(define_kinds);
+
+/// The declaration of one kind of object.
+pub trait OfKind {
+    /// Of which.
+    const KIND: ObjectKind;
+    /// A copy, as one of any kind.
+    fn to_object(&self) -> Object;
+    /// `None`: it is of another kind.
+    fn of(object: &Object) -> Option<&Self>;
 }
 
 impl ObjectKind {
-    /// All.
-    pub const ALL: &[Self] = &[
-        Self::Freeze,
-        Self::Policy,
-        Self::Issuer,
-        Self::DeployBinding,
-        Self::Registry,
-        Self::Volume,
-        Self::Share,
-        Self::Alert,
-        Self::AcmeAuthority,
-    ];
-
-    /// One as the audit calls it, and several as sentences do.
-    const fn words(self) -> (&'static str, &'static str) {
-        match self {
-            Self::Freeze => ("freeze", "freezes"),
-            Self::Policy => ("policy", "policies"),
-            Self::Issuer => ("issuer", "issuers"),
-            Self::DeployBinding => ("deploy-binding", "deploy bindings"),
-            Self::Registry => ("registry", "registries"),
-            Self::Volume => ("volume", "volumes"),
-            Self::Share => ("share", "shares"),
-            Self::Alert => ("alert", "alerts"),
-            Self::AcmeAuthority => ("acme-authority", "acme authorities"),
-        }
-    }
-
     /// As the audit calls it, such as `deploy-binding`.
     pub const fn word(self) -> &'static str {
         self.words().0
     }
 
-    /// Several of them, such as `deploy bindings`.
-    pub fn plural(self) -> &'static str {
+    /// Where they are in the HTTP API, such as `deploy-bindings`.
+    pub const fn path(self) -> &'static str {
         self.words().1
+    }
+
+    /// Several of them in a sentence, such as `deploy bindings`.
+    pub fn plural(self) -> String {
+        self.path().replace('-', " ")
+    }
+
+    /// The fields of its declarations that people write with a unit, by their paths.
+    pub fn units(self) -> &'static [(&'static str, Unit)] {
+        self.empty().declaration().1.units()
     }
 }
 
@@ -215,37 +276,7 @@ impl fmt::Display for ObjectKind {
     }
 }
 
-/// A declaration of any of these kinds.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(rename_all = "kebab-case")]
-#[expect(missing_docs, reason = "as of ObjectKind")]
-pub enum Object {
-    Freeze(FreezeSpec),
-    Policy(Box<PolicySpec>),
-    Issuer(Box<IssuerSpec>),
-    DeployBinding(Box<BindingSpec>),
-    Registry(Box<RegistrySpec>),
-    Volume(VolumeSpec),
-    Share(ShareSpec),
-    Alert(Box<AlertSpec>),
-    AcmeAuthority(Box<AcmeSpec>),
-}
-
 impl Object {
-    fn declaration(&self) -> (ObjectKind, &dyn Declaration) {
-        match self {
-            Self::Freeze(spec) => (ObjectKind::Freeze, spec),
-            Self::Policy(spec) => (ObjectKind::Policy, &**spec),
-            Self::Issuer(spec) => (ObjectKind::Issuer, &**spec),
-            Self::DeployBinding(spec) => (ObjectKind::DeployBinding, &**spec),
-            Self::Registry(spec) => (ObjectKind::Registry, &**spec),
-            Self::Volume(spec) => (ObjectKind::Volume, spec),
-            Self::Share(spec) => (ObjectKind::Share, spec),
-            Self::Alert(spec) => (ObjectKind::Alert, &**spec),
-            Self::AcmeAuthority(spec) => (ObjectKind::AcmeAuthority, &**spec),
-        }
-    }
-
     /// Which kind it is of.
     pub fn kind(&self) -> ObjectKind {
         self.declaration().0
@@ -418,17 +449,4 @@ pub struct Token {
     pub created: ClusterTime,
     /// Labels and class that a node joining with it gets.
     pub node_spec: crate::node::NodeSpec,
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn no_kind_is_missing_among_all() {
-        // serde names every variant that it would have taken.
-        let refusal = serde_json::from_str::<ObjectKind>("\"none\"").expect_err("no kind").to_string();
-        let expected = refusal.split_once("expected").expect("what is expected").1;
-        assert_eq!(expected.matches('`').count() / 2, ObjectKind::ALL.len(), "{refusal}");
-    }
 }

@@ -19,6 +19,26 @@ pub struct Declared<S> {
     pub set: ClusterTime,
 }
 
+impl<S> Declared<S> {
+    /// The same with another form of its declaration.
+    pub fn with<T>(&self, spec: T) -> Declared<T> {
+        Declared { spec, generation: self.generation, by: self.by.clone(), set: self.set }
+    }
+}
+
+/// What a number in a declaration counts, and so how people write it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Unit {
+    /// `1m30s`
+    Duration,
+    /// `512MiB`
+    Size,
+    /// `1/100`
+    Share,
+    /// `2026-11-23T08:00:00Z`
+    Time,
+}
+
 /// What each kind says of its declarations, in its own file.
 pub trait Declaration {
     /// Unique among its kind.
@@ -30,6 +50,10 @@ pub trait Declaration {
     /// Whether its changes are counted, so that somebody may ask for one on what was seen.
     fn has_generation(&self) -> bool {
         false
+    }
+    /// The fields that people write with a unit, by their paths, such as `windows[].from`.
+    fn units(&self) -> &'static [(&'static str, Unit)] {
+        &[]
     }
     /// Adds everything that is wrong with it.
     fn check(&self, problems: &mut Problems);

@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    declared::{Declaration, Declared},
+    declared::{Declaration, Declared, Unit},
     id::NodeId,
     node::Node,
     problems::{Problems, labels, sentence},
@@ -59,6 +59,10 @@ pub struct FreezeSpec {
 impl Declaration for FreezeSpec {
     fn name(&self) -> &str {
         &self.name
+    }
+
+    fn units(&self) -> &'static [(&'static str, Unit)] {
+        &[("windows[].from", Unit::Time), ("windows[].until", Unit::Time)]
     }
 
     fn check(&self, problems: &mut Problems) {

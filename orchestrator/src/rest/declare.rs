@@ -7,12 +7,13 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use base64::{Engine as _, engine::general_purpose::STANDARD};
-use declaration::{Problems, Unit};
+use declaration::Problems;
 use model::{
     access::{DEFAULT_LIFE, UserChange, UserRole, UserSpec},
     cluster::{Object, ObjectKind},
     counted::Counts,
     cron::CronSpec,
+    declared::Unit,
     item::{ItemKind, ItemSpec},
     network::NetworkSpec,
     node::NodeSpec,
@@ -84,14 +85,8 @@ impl Kind {
 
     fn unit(&self, path: &str) -> Option<Unit> {
         match (self.is, path) {
-            (Is::User, "life") | (Is::Cron, "missed.run-once") | (Is::Object(ObjectKind::Alert), "after") => {
-                Some(Unit::Duration)
-            }
-            (Is::Object(ObjectKind::Freeze), "windows[].from" | "windows[].until") => Some(Unit::Time),
-            (
-                Is::Object(ObjectKind::Policy),
-                "caps.memory" | "caps.memory_total" | "quota.memory" | "quota.state",
-            ) => Some(Unit::Size),
+            (Is::User, "life") | (Is::Cron, "missed.run-once") => Some(Unit::Duration),
+            (Is::Object(kind), _) => kind.units().iter().find(|(of, _)| *of == path).map(|(_, unit)| *unit),
             _ => None,
         }
     }

@@ -5,7 +5,7 @@ use model::{
     cluster::ObjectKind,
     id::Generation,
     item::ItemKind,
-    request::{ApiError, ErrorCode, Request as Question, TaskFilter},
+    request::{ApiError, ErrorCode, Request as Question, Response, TaskFilter},
 };
 use serde_json::{Value, json};
 
@@ -43,22 +43,22 @@ pub struct Kind {
 
 /// In an order in which they can be declared: what is named by others comes before them.
 const KINDS: &[Kind] = &[
-    object(ObjectKind::Policy, "policies", &["pol"], "", "/spec/name"),
-    object(ObjectKind::Registry, "registries", &["reg"], "", "/host"),
-    object(ObjectKind::Issuer, "issuers", &[], "", "/name"),
+    object(ObjectKind::Policy, &["pol"], "", "/spec/name"),
+    object(ObjectKind::Registry, &["reg"], "", "/host"),
+    object(ObjectKind::Issuer, &[], "", "/name"),
     kind(Is::User, "user", "users", &[], "", "/spec/name"),
     kind(Is::Network, "network", "networks", &["net"], "/network", "/spec/name"),
     kind(Is::Item(ItemKind::Secret), "secret", "secrets", &[], "", "/spec/name"),
     kind(Is::Item(ItemKind::Config), "config", "configs", &["cm", "configmap"], "", "/spec/name"),
-    object(ObjectKind::Volume, "volumes", &["vol", "pv"], "", "/spec/name"),
-    object(ObjectKind::Share, "shares", &[], "", "/spec/name"),
-    object(ObjectKind::Alert, "alerts", &[], "/alert", "/spec/name"),
-    object(ObjectKind::AcmeAuthority, "acme-authorities", &["acme"], "/authority", "/spec/name"),
+    object(ObjectKind::Volume, &["vol", "pv"], "", "/spec/name"),
+    object(ObjectKind::Share, &[], "", "/spec/name"),
+    object(ObjectKind::Alert, &[], "/alert", "/spec/name"),
+    object(ObjectKind::AcmeAuthority, &["acme"], "/authority", "/spec/name"),
     kind(Is::Node, "node", "nodes", &["no"], "/node", "/facts/hostname"),
-    object(ObjectKind::Freeze, "freezes", &[], "/freeze", "/spec/name"),
+    object(ObjectKind::Freeze, &[], "/freeze", "/spec/name"),
     kind(Is::Service, "service", "services", &["svc", "deploy", "deployment"], "/service", "/spec/name"),
     kind(Is::Cron, "cron", "crons", &["cj", "cronjob"], "", "/spec/name"),
-    object(ObjectKind::DeployBinding, "deploy-bindings", &[], "", "/spec/name"),
+    object(ObjectKind::DeployBinding, &[], "", "/spec/name"),
     kind(Is::Task, "task", "tasks", &["po", "pod"], "/task", "/id"),
     kind(Is::Manager, "manager", "managers", &[], "/member", "/id"),
 ];
@@ -76,12 +76,17 @@ const fn kind(
 
 const fn object(
     of: ObjectKind,
-    path: &'static str,
     short: &'static [&'static str],
     object: &'static str,
     name: &'static str,
 ) -> Kind {
-    kind(Is::Object(of), of.word(), path, short, object, name)
+    kind(Is::Object(of), of.word(), of.path(), short, object, name)
+}
+
+/// All kinds. An object needs no row above if it names no other and is shown as it was declared.
+fn kinds() -> impl Iterator<Item = Kind> {
+    let plain = ObjectKind::ALL.iter().filter(|of| KINDS.iter().all(|kind| kind.is != Is::Object(**of)));
+    KINDS.iter().copied().chain(plain.map(|of| object(*of, &[], "", "/spec/name")))
 }
 
 impl Kind {
@@ -90,8 +95,8 @@ impl Kind {
     /// # Errors
     /// There is none; with those that there are.
     pub fn of(path: &str) -> Result<Self, Refusal> {
-        KINDS.iter().find(|kind| kind.path == path).copied().ok_or_else(|| {
-            let paths = KINDS.iter().map(|kind| kind.path).collect::<Vec<_>>().join(", ");
+        kinds().find(|kind| kind.path == path).ok_or_else(|| {
+            let paths = kinds().map(|kind| kind.path).collect::<Vec<_>>().join(", ");
             let message = format!("there is no /v1/{path}; there are {paths}");
             ApiError::new(ErrorCode::NotFound, message).into()
         })
@@ -99,9 +104,9 @@ impl Kind {
 
     /// All of them, for programs that ask what there is.
     pub fn all() -> Value {
-        let shown = |kind: &Kind| json!({ "kind": kind.word, "path": kind.path, "short": kind.short, "declared": kind.is_declared() });
-        let paths: Vec<String> = KINDS.iter().map(|kind| format!("/v1/{}", kind.path)).collect();
-        json!({ "paths": paths, "kinds": KINDS.iter().map(shown).collect::<Vec<_>>() })
+        let shown = |kind: Kind| json!({ "kind": kind.word, "path": kind.path, "short": kind.short, "declared": kind.is_declared() });
+        let paths: Vec<String> = kinds().map(|kind| format!("/v1/{}", kind.path)).collect();
+        json!({ "paths": paths, "kinds": kinds().map(shown).collect::<Vec<_>>() })
     }
 
     /// Whether somebody declares them; others come and end by themselves.
@@ -159,11 +164,16 @@ impl Kind {
         fresh: bool,
     ) -> Result<Vec<Value>, Refusal> {
         let answer = if fresh { caller.ask(question).await? } else { caller.look(question).await? };
+        let is_declared = matches!(answer, Response::Declared(_));
         // An answer is its kind with the list.
         let Ok(Value::Object(answer)) = serde_json::to_value(answer) else { return Err(unexpected().into()) };
         let Some(Value::Array(mut items)) = answer.into_iter().next().map(|(_, items)| items) else {
             return Err(unexpected().into());
         };
+        // Their declarations say their kind as well.
+        for item in items.iter_mut().filter(|_| is_declared) {
+            item["spec"] = item["spec"][self.word].take();
+        }
         items.sort_by_cached_key(|item| self.name(item));
         Ok(items)
     }
@@ -195,7 +205,7 @@ mod tests {
     /// A call that is missing there is added in `crates/declaration/tests/openapi/paths.rs`.
     #[test]
     fn every_call_of_every_kind_is_described() {
-        for kind in KINDS {
+        for kind in kinds() {
             let can_delete = kind.delete(String::new()).is_some();
             let calls = [("get", true), ("put", kind.is_declared()), ("delete", can_delete)];
             let calls = calls.into_iter().filter(|(_, is_there)| *is_there).map(|(call, _)| call.to_owned());
@@ -206,16 +216,8 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_that_is_declared_as_a_whole_has_a_path() {
-        for kind in ObjectKind::ALL {
-            assert!(KINDS.iter().any(|known| known.is == Is::Object(*kind)), "{kind:?}");
-        }
-    }
-
-    #[test]
     fn no_two_kinds_share_a_word() {
-        let mut words: Vec<&str> = KINDS
-            .iter()
+        let mut words: Vec<&str> = kinds()
             .flat_map(|kind| [kind.word, kind.path].into_iter().chain(kind.short.iter().copied()))
             .collect();
         let all = words.len();

@@ -1,11 +1,7 @@
 //! The same questions over HTTP: another door with the same decision behind it.
 
 use http_body_util::{BodyExt as _, Full};
-use model::{
-    cluster::{Object, ObjectKind},
-    item::ItemKind,
-    request::Request,
-};
+use model::{cluster::Object, item::ItemKind, request::Request};
 use serde_json::{Value, json};
 use tonic::{Status, body::Body, codegen::http};
 
@@ -38,7 +34,7 @@ impl Call {
             Request::ListMembers => get("managers"),
             Request::ListUsers => get("users"),
             Request::ListItems(kind) => get(path_of_items(*kind)),
-            Request::List(kind) => get(path_of(*kind)),
+            Request::List(kind) => get(kind.path()),
             Request::GetStatus => get("status"),
             Request::GetTraffic { .. } => get("traffic"),
             Request::GetAudit { .. } => get("audit"),
@@ -67,7 +63,7 @@ impl Call {
             Request::RemoveUser(name) => delete(format!("users/{name}")),
             Request::RemoveCron(name) => delete(format!("crons/{name}")),
             Request::RemoveItem { kind, name } => delete(format!("{}/{name}", path_of_items(*kind))),
-            Request::Delete { kind, name } => delete(format!("{}/{name}", path_of(*kind))),
+            Request::Delete { kind, name } => delete(format!("{}/{name}", kind.path())),
             Request::Put { object: Object::Freeze(spec), .. } => {
                 call("PUT", format!("freezes/{}?dry-run=true", spec.name), Some(json!(spec)))
             }
@@ -80,20 +76,6 @@ fn path_of_items(kind: ItemKind) -> &'static str {
     match kind {
         ItemKind::Secret => "secrets",
         ItemKind::Config => "configs",
-    }
-}
-
-fn path_of(kind: ObjectKind) -> &'static str {
-    match kind {
-        ObjectKind::Freeze => "freezes",
-        ObjectKind::Policy => "policies",
-        ObjectKind::Issuer => "issuers",
-        ObjectKind::DeployBinding => "deploy-bindings",
-        ObjectKind::Registry => "registries",
-        ObjectKind::Volume => "volumes",
-        ObjectKind::Share => "shares",
-        ObjectKind::Alert => "alerts",
-        ObjectKind::AcmeAuthority => "acme-authorities",
     }
 }
 

@@ -9,6 +9,7 @@ use model::{
     audit::Page,
     binding::{Binding, BindingSpec},
     cron::{Cron, CronSpec},
+    declared::Declared,
     event::Event,
     freeze::{FreezeSpec, FreezeView},
     issuer::{IssuerSpec, IssuerView},
@@ -109,7 +110,33 @@ impl Kind {
     }
 }
 
-fn kinds(all: &mut Schemas) -> Vec<Kind> {
+/// An object without a row of its own is described by its declaration: by the first paragraph of its
+/// documentation, and by its first example.
+fn plain<Spec: JsonSchema>(all: &mut Schemas, path: &'static str) -> Kind {
+    let schema = schemars::schema_for!(Spec).to_value();
+    let about =
+        schema["description"].as_str().and_then(|text| text.split("\n\n").next()).expect("documented");
+    let example = schema["examples"][0].clone();
+    assert!(example.is_object(), "the declaration of {path} has no example");
+    Kind::new::<Declared<Spec>>(all, path, about.replace('\n', " ").leak(), "example")
+        .declared::<Spec>(all, example)
+}
+
+macro_rules! add_plain_kinds {
+    ($($kind:ident: $module:ident::$spec:ident $(in $holder:ident)?, $one:literal, $many:literal;)*) => {
+        fn kinds(all: &mut Schemas) -> Vec<Kind> {
+            let mut kinds = with_rows(all);
+            $(if kinds.iter().all(|kind| kind.path != $many) {
+                kinds.push(plain::<model::$module::$spec>(all, $many));
+            })*
+            kinds
+        }
+    };
+}
+
+model::with_object_kinds!(add_plain_kinds);
+
+fn with_rows(all: &mut Schemas) -> Vec<Kind> {
     let service = json!({
         "mode": { "replicated": 2 },
         "template": { "container": { "image": "registry.example/web:1", "stop_grace": "45s" } },

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use declaration::{SHARES, SIZES, units};
+use model::{cluster::ObjectKind, declared::Unit};
 use schemars::{JsonSchema, SchemaGenerator, generate::SchemaSettings};
 use serde_json::{Value, json};
 
@@ -74,9 +75,14 @@ impl Schemas {
     }
 }
 
-/// Fields of other declarations with a unit, as `orchestrator/src/rest/declare.rs` reads them.
-const POLICY_SIZES: &[&str] = &["caps.memory", "caps.memory_total", "quota.memory", "quota.state"];
-const FREEZE_TIMES: &[&str] = &["windows[].from", "windows[].until"];
+macro_rules! name_declarations {
+    ($($kind:ident: $module:ident::$spec:ident $(in $holder:ident)?, $one:literal, $many:literal;)*) => {
+        /// The schema of each kind's declaration.
+        const DECLARATIONS: &[(ObjectKind, &str)] = &[$((ObjectKind::$kind, stringify!($spec)),)*];
+    };
+}
+
+model::with_object_kinds!(name_declarations);
 
 /// Durations are text everywhere; sizes, shares and times are numbers or text, in the fields that are read so.
 fn write_units(all: &mut Value) {
@@ -107,21 +113,26 @@ fn write_units(all: &mut Value) {
         r"^[0-9]{4}-[0-9]{2}-[0-9]{2}T[0-9]{2}:[0-9]{2}:[0-9]{2}(\.[0-9]+)?(Z|[+-][0-9]{2}:[0-9]{2})$",
         "2026-11-23T08:00:00Z",
     );
-    for (owner, paths, name) in [
-        ("ServiceSpec", SIZES, "Size"),
-        ("ServiceSpec", SHARES, "LogShare"),
-        ("PolicySpec", POLICY_SIZES, "Size"),
-        ("FreezeSpec", FREEZE_TIMES, "Time"),
-    ] {
-        for path in paths {
-            let place = find(all, owner, path);
-            let field = all.pointer_mut(&place).expect("it was found");
-            let described = field.get("description").cloned().unwrap_or_default();
-            let takes_null = field.to_string().contains("\"null\"");
-            let own = json!({ "$ref": format!("{PLACE}{name}") });
-            *field = if takes_null { json!({ "anyOf": [own, { "type": "null" }] }) } else { own };
-            field["description"] = described;
-        }
+    let of_services = [(SIZES, Unit::Size), (SHARES, Unit::Share)].into_iter();
+    let of_services =
+        of_services.flat_map(|(paths, unit)| paths.iter().map(move |path| ("ServiceSpec", *path, unit)));
+    let of_objects = DECLARATIONS
+        .iter()
+        .flat_map(|(kind, owner)| kind.units().iter().map(|(path, unit)| (*owner, *path, *unit)));
+    for (owner, path, unit) in of_services.chain(of_objects) {
+        let name = match unit {
+            Unit::Duration => continue,
+            Unit::Size => "Size",
+            Unit::Share => "LogShare",
+            Unit::Time => "Time",
+        };
+        let place = find(all, owner, path);
+        let field = all.pointer_mut(&place).expect("it was found");
+        let described = field.get("description").cloned().unwrap_or_default();
+        let takes_null = field.to_string().contains("\"null\"");
+        let own = json!({ "$ref": format!("{PLACE}{name}") });
+        *field = if takes_null { json!({ "anyOf": [own, { "type": "null" }] }) } else { own };
+        field["description"] = described;
     }
 }
 

@@ -169,18 +169,12 @@ fn objects(kind: ObjectKind) -> [Row; 3] {
     ]
 }
 
-/// Who may declare and forget an object of a kind, and one of them.
+/// Who may declare and forget an object of a kind, and one of them. Unless it is said here: admins.
 fn declared(kind: ObjectKind) -> (&'static str, Object) {
     match kind {
         ObjectKind::Freeze => ("AOB", Object::Freeze(freeze("run", &[("line", "id23")]))),
-        ObjectKind::Policy => ("A", Object::Policy(Box::default())),
-        ObjectKind::Issuer => ("A", Object::Issuer(Box::default())),
-        ObjectKind::DeployBinding => ("A", Object::DeployBinding(Box::default())),
-        ObjectKind::Registry => ("A", Object::Registry(Box::default())),
-        ObjectKind::Volume => ("AO", Object::Volume(VolumeSpec::default())),
-        ObjectKind::Share => ("AO", Object::Share(ShareSpec::default())),
-        ObjectKind::Alert => ("A", Object::Alert(Box::default())),
-        ObjectKind::AcmeAuthority => ("A", Object::AcmeAuthority(Box::default())),
+        ObjectKind::Volume | ObjectKind::Share => ("AO", kind.empty()),
+        _ => ("A", kind.empty()),
     }
 }
 

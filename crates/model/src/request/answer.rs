@@ -13,9 +13,10 @@ use crate::{
     audit,
     backup::BackupView,
     binding::Binding,
-    cluster::{ClusterSettings, Member, Token},
+    cluster::{ClusterSettings, Member, Object, OfKind, Token},
     command::Answer,
     cron::Cron,
+    declared::Declared,
     deployer::DeployTokenView,
     event::{Event, Revision},
     freeze::FreezeView,
@@ -31,7 +32,6 @@ use crate::{
     route::IngressPort,
     sealed::{Clear, KeyId},
     service::{Service, Slot},
-    share::Share,
     task::Task,
     time::ClusterTime,
     traffic::Traffic,
@@ -366,8 +366,8 @@ pub enum Response {
     Freezes(Vec<FreezeView>),
     /// Owners of volumes.
     Volumes(Vec<Volume>),
-    /// Shares.
-    Shares(Vec<Share>),
+    /// Objects of a kind of which nothing is shown but what was declared.
+    Declared(Vec<Declared<Object>>),
     /// Alerts, with what each has told.
     Alerts(Vec<AlertView>),
     /// Authorities that issue certificates by ACME, with those.
@@ -459,7 +459,7 @@ macro_rules! hold {
             fn try_from(response: Response) -> Result<Self, ApiError> {
                 match response {
                     Response::$variant(held) => Ok($($unbox)? held),
-                    _ => Err(ApiError::new(ErrorCode::Internal, "an unexpected answer of the cluster")),
+                    _ => Err(unexpected()),
                 }
             }
         }
@@ -476,9 +476,25 @@ hold! {
     Networks [] Vec<NetworkView>, Node [*] NodeView, Nodes [] Vec<NodeView>,
     Policies [] Vec<Policy>, PolicyCheck [] Vec<PolicyVerdict>, Preview [] Preview,
     Registries [] Vec<RegistryView>, Service [*] ServiceView, Services [] Vec<ServiceRow>,
-    Shares [] Vec<Share>, Status [*] ClusterStatus, Tasks [] Vec<TaskRow>, Tokens [] Vec<Token>,
+    Status [*] ClusterStatus, Tasks [] Vec<TaskRow>, Tokens [] Vec<Token>,
     Traffic [*] Traffic, Users [] Vec<User>, Verdict [] Verdict, Volumes [] Vec<Volume>,
     Whoami [*] Whoami,
+}
+
+impl Response {
+    /// The objects of an answer that is [`Response::Declared`].
+    ///
+    /// # Errors
+    /// It is another answer, or of another kind.
+    pub fn declared<S: OfKind + Clone>(&self) -> Result<Vec<Declared<S>>, ApiError> {
+        let Self::Declared(all) = self else { return Err(unexpected()) };
+        let one = |kept: &Declared<Object>| Some(kept.with(S::of(&kept.spec)?.clone()));
+        all.iter().map(one).collect::<Option<_>>().ok_or_else(unexpected)
+    }
+}
+
+fn unexpected() -> ApiError {
+    ApiError::new(ErrorCode::Internal, "an unexpected answer of the cluster")
 }
 
 /// A login method as it is shown.

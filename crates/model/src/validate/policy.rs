@@ -8,7 +8,7 @@ use super::{
 };
 use crate::{
     access::{MAX_ROLES, UserRole},
-    declared::Declaration,
+    declared::{Declaration, Unit},
     policy::{BindGrant, Grants, MAX_IDENTITIES, MAX_ITEMS, MAX_KEYS, PolicySpec, Selector},
     problems::{Problem, Problems, labels},
     signature::SignerIdentity,
@@ -25,6 +25,15 @@ impl Declaration for PolicySpec {
 
     fn has_generation(&self) -> bool {
         true
+    }
+
+    fn units(&self) -> &'static [(&'static str, Unit)] {
+        &[
+            ("caps.memory", Unit::Size),
+            ("caps.memory_total", Unit::Size),
+            ("quota.memory", Unit::Size),
+            ("quota.state", Unit::Size),
+        ]
     }
 
     fn check(&self, problems: &mut Problems) {

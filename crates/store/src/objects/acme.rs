@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use model::{
     access::Verb,
     acme::{Acme, AcmeSpec, AcmeView, Certificate, MAX_AUTHORITIES},
-    cluster::{Cluster, ObjectKind},
+    cluster::Cluster,
     command::{Answer, Rejection},
     item::{ItemKind, ItemSpec, NewVersion},
     request::Response,
@@ -15,7 +15,6 @@ use super::{Access, Rules};
 use crate::{Store, requests::Outcome, resolve::missing, write::Writer};
 
 impl Rules for AcmeSpec {
-    const KIND: ObjectKind = ObjectKind::AcmeAuthority;
     const MOST: usize = MAX_AUTHORITIES;
     type Kept = Acme;
 

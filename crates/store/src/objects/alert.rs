@@ -14,7 +14,6 @@ use super::{Access, Rules};
 use crate::{Store, requests::Outcome, resolve::missing, write::Writer};
 
 impl Rules for AlertSpec {
-    const KIND: ObjectKind = ObjectKind::Alert;
     const MOST: usize = MAX_ALERTS;
     type Kept = Alert;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use model::{
     access::Verb,
     binding::{Binding, BindingSpec, MAX_BINDINGS},
-    cluster::{Cluster, ObjectKind},
+    cluster::{Cluster, OfKind},
     command::Rejection,
     deployer::DeployToken,
     id::Generation,
@@ -32,7 +32,6 @@ impl Kept<BindingSpec> for Binding {
 }
 
 impl Rules for BindingSpec {
-    const KIND: ObjectKind = ObjectKind::DeployBinding;
     const MOST: usize = MAX_BINDINGS;
     type Kept = Binding;
 

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use model::{
-    cluster::{Cluster, ObjectKind},
+    cluster::Cluster,
     freeze::{Freeze, FreezeSpec, FreezeView, MAX_FREEZES},
     request::Response,
     time::ClusterTime,
@@ -13,7 +13,6 @@ use super::{Access, Rules};
 use crate::Store;
 
 impl Rules for FreezeSpec {
-    const KIND: ObjectKind = ObjectKind::Freeze;
     const MOST: usize = MAX_FREEZES;
     type Kept = Freeze;
 
@@ -55,7 +54,13 @@ impl Rules for FreezeSpec {
 
 #[cfg(test)]
 mod tests {
-    use model::{cluster::Object, command::Command, freeze::Window, id::NodeId, time::ClusterTime};
+    use model::{
+        cluster::{Object, ObjectKind},
+        command::Command,
+        freeze::Window,
+        id::NodeId,
+        time::ClusterTime,
+    };
 
     use super::*;
     use crate::testing::World;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use model::{
     access::Verb,
-    cluster::{Cluster, ObjectKind},
+    cluster::Cluster,
     command::Rejection,
     issuer::{Issuer, IssuerSpec, MAX_ISSUERS},
     request::Response,
@@ -14,7 +14,6 @@ use super::{Access, Rules};
 use crate::{Store, apply::ended};
 
 impl Rules for IssuerSpec {
-    const KIND: ObjectKind = ObjectKind::Issuer;
     const MOST: usize = MAX_ISSUERS;
     type Kept = Issuer;
 

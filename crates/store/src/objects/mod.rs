@@ -16,22 +16,14 @@ use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
 
 use model::{
     access::Verb,
-    acme::AcmeSpec,
-    alert::AlertSpec,
     audit::Digest,
-    binding::BindingSpec,
-    cluster::{Cluster, Object, ObjectKind},
+    cluster::{Cluster, Object, ObjectKind, OfKind},
     command::{Answer, Rejection},
     declared::{Declaration, Declared},
-    freeze::FreezeSpec,
     id::Generation,
-    issuer::IssuerSpec,
-    policy::PolicySpec,
-    registry::RegistrySpec,
     request::Response,
-    share::{Resource, ShareSpec},
+    share::Resource,
     time::ClusterTime,
-    volume::VolumeSpec,
 };
 use serde::Serialize;
 
@@ -74,8 +66,7 @@ impl<S: Declaration + Clone> Kept<S> for Declared<S> {
 }
 
 /// A kind of object that lies in the cluster's record, by its declaration.
-pub(crate) trait Rules: Declaration + Clone + PartialEq + Serialize {
-    const KIND: ObjectKind;
+pub(crate) trait Rules: Declaration + OfKind + Clone + PartialEq + Serialize {
     /// So many there may be.
     const MOST: usize;
     type Kept: Kept<Self>;
@@ -151,18 +142,27 @@ pub(crate) trait Rules: Declaration + Clone + PartialEq + Serialize {
     }
 }
 
-/// What a name is enough for.
-struct ByName {
-    access: fn(&str, &Store) -> Access,
+/// The [view](Rules::view) of a kind of which nothing is shown but what was declared.
+fn as_declared<T: OfKind>(all: &[Declared<T>]) -> Response {
+    Response::Declared(all.iter().map(|kept| kept.with(kept.spec.to_object())).collect())
+}
+
+/// The [`Rules`] of a kind, for whoever has only its name or an [`Object`].
+struct AnyRules {
+    may_put: fn(&Object, &Store) -> Access,
+    put: fn(&Object, Option<Generation>, &mut Writer<'_>) -> Outcome,
+    may_delete: fn(&str, &Store) -> Access,
     delete: fn(&str, &mut Writer<'_>) -> Outcome,
     digest: fn(&str, &Store) -> Option<Digest>,
     view: fn(&Store) -> Response,
 }
 
-impl ByName {
+impl AnyRules {
     fn of<T: Rules>() -> Self {
         Self {
-            access: |name, store| T::access(T::named(name, store), None),
+            may_put: |object, store| T::access(T::named(object.name(), store), T::of(object)),
+            put: |object, expected, writer| T::of(object).expect("found by its kind").put(expected, writer),
+            may_delete: |name, store| T::access(T::named(name, store), None),
             delete: T::delete,
             digest: |name, store| T::digest(T::named(name, store)?),
             view: T::view,
@@ -170,72 +170,46 @@ impl ByName {
     }
 }
 
-fn by_name(kind: ObjectKind) -> ByName {
-    match kind {
-        ObjectKind::Freeze => ByName::of::<FreezeSpec>(),
-        ObjectKind::Policy => ByName::of::<PolicySpec>(),
-        ObjectKind::Issuer => ByName::of::<IssuerSpec>(),
-        ObjectKind::DeployBinding => ByName::of::<BindingSpec>(),
-        ObjectKind::Registry => ByName::of::<RegistrySpec>(),
-        ObjectKind::Volume => ByName::of::<VolumeSpec>(),
-        ObjectKind::Share => ByName::of::<ShareSpec>(),
-        ObjectKind::Alert => ByName::of::<AlertSpec>(),
-        ObjectKind::AcmeAuthority => ByName::of::<AcmeSpec>(),
-    }
+macro_rules! find_rules {
+    ($($kind:ident: $module:ident::$spec:ident $(in $holder:ident)?, $one:literal, $many:literal;)*) => {
+        fn rules(kind: ObjectKind) -> AnyRules {
+            match kind {
+                $(ObjectKind::$kind => AnyRules::of::<model::$module::$spec>(),)*
+            }
+        }
+    };
 }
 
-fn access<T: Rules>(new: &T, store: &Store) -> Access {
-    T::access(T::named(new.name(), store), Some(new))
-}
+model::with_object_kinds!(find_rules);
 
 impl Store {
     /// Whom it takes to declare an object.
     pub fn may_put(&self, object: &Object) -> Access {
-        match object {
-            Object::Freeze(spec) => access(spec, self),
-            Object::Policy(spec) => access(&**spec, self),
-            Object::Issuer(spec) => access(&**spec, self),
-            Object::DeployBinding(spec) => access(&**spec, self),
-            Object::Registry(spec) => access(&**spec, self),
-            Object::Volume(spec) => access(spec, self),
-            Object::Share(spec) => access(spec, self),
-            Object::Alert(spec) => access(&**spec, self),
-            Object::AcmeAuthority(spec) => access(&**spec, self),
-        }
+        (rules(object.kind()).may_put)(object, self)
     }
 
     /// Whom it takes to forget the object of a name, which may not be there.
     pub fn may_delete(&self, kind: ObjectKind, name: &str) -> Access {
-        (by_name(kind).access)(name, self)
+        (rules(kind).may_delete)(name, self)
     }
 
     /// All objects of a kind, as people see them.
     pub fn list(&self, kind: ObjectKind) -> Response {
-        (by_name(kind).view)(self)
+        (rules(kind).view)(self)
     }
 
     /// What the audit keeps of an object; `None`: there is none.
     pub(crate) fn digest_of(&self, kind: ObjectKind, name: &str) -> Option<Digest> {
-        (by_name(kind).digest)(name, self)
+        (rules(kind).digest)(name, self)
     }
 }
 
 impl Writer<'_> {
     pub(crate) fn put(&mut self, object: &Object, expected: Option<Generation>) -> Outcome {
-        match object {
-            Object::Freeze(spec) => spec.put(expected, self),
-            Object::Policy(spec) => spec.put(expected, self),
-            Object::Issuer(spec) => spec.put(expected, self),
-            Object::DeployBinding(spec) => spec.put(expected, self),
-            Object::Registry(spec) => spec.put(expected, self),
-            Object::Volume(spec) => spec.put(expected, self),
-            Object::Share(spec) => spec.put(expected, self),
-            Object::Alert(spec) => spec.put(expected, self),
-            Object::AcmeAuthority(spec) => spec.put(expected, self),
-        }
+        (rules(object.kind()).put)(object, expected, self)
     }
 
     pub(crate) fn delete(&mut self, kind: ObjectKind, name: &str) -> Outcome {
-        (by_name(kind).delete)(name, self)
+        (rules(kind).delete)(name, self)
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use model::{
     access::Verb,
-    cluster::{Cluster, ObjectKind},
+    cluster::Cluster,
     policy::{MAX_POLICIES, Policy, PolicySpec},
     request::Response,
 };
@@ -13,7 +13,6 @@ use super::{Access, Rules};
 use crate::Store;
 
 impl Rules for PolicySpec {
-    const KIND: ObjectKind = ObjectKind::Policy;
     const MOST: usize = MAX_POLICIES;
     type Kept = Policy;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use model::{
     access::Verb,
     audit::Digest,
-    cluster::{Cluster, ObjectKind},
+    cluster::Cluster,
     command::Rejection,
     registry::{ImageName, MAX_REGISTRIES, Registry, RegistrySpec},
     request::{RegistryView, Response},
@@ -15,7 +15,6 @@ use super::{Access, Rules};
 use crate::{Store, apply::sealed_now, audit::digest};
 
 impl Rules for RegistrySpec {
-    const KIND: ObjectKind = ObjectKind::Registry;
     const MOST: usize = MAX_REGISTRIES;
     type Kept = Registry;
 

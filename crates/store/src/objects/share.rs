@@ -3,16 +3,15 @@
 use std::sync::Arc;
 
 use model::{
-    cluster::{Cluster, ObjectKind},
+    cluster::Cluster,
     request::Response,
     share::{MAX_SHARES, Resource, Share, ShareSpec},
 };
 
-use super::{Access, Rules};
+use super::{Access, Rules, as_declared};
 use crate::Store;
 
 impl Rules for ShareSpec {
-    const KIND: ObjectKind = ObjectKind::Share;
     const MOST: usize = MAX_SHARES;
     type Kept = Share;
 
@@ -30,6 +29,6 @@ impl Rules for ShareSpec {
     }
 
     fn view(store: &Store) -> Response {
-        Response::Shares(Self::all(store).to_vec())
+        as_declared(Self::all(store))
     }
 }

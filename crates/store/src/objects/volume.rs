@@ -22,7 +22,6 @@ use crate::{Store, requests::Outcome, resolve::missing, write::Writer};
 const STOPPED: Mode = Mode::Replicated(0);
 
 impl Rules for VolumeSpec {
-    const KIND: ObjectKind = ObjectKind::Volume;
     const MOST: usize = MAX_VOLUMES;
     type Kept = Volume;
 
