@@ -121,8 +121,7 @@ impl Declaration for AlertSpec {
         }
         problems.at_most(self.to.len(), MAX_TO, "to", "addresses");
         self.to.iter().for_each(|to| problems.line("to", to, MAX_URL));
-        problems.at_most(self.about.len(), MAX_ABOUT, "about", "names");
-        self.about.iter().for_each(|name| problems.line("about", name, MAX_URL));
+        check_names(problems, &self.about);
         problems.ensure(self.after <= MAX_AFTER, "after", || "it is at most 24h".into());
         if let Some(authority) = &self.authority {
             let right = authority.len() <= MAX_AUTHORITY && authority.contains("-----BEGIN CERTIFICATE-----");
@@ -147,12 +146,22 @@ impl AlertSpec {
 
     /// Whether it is about something of this name.
     pub fn is_about(&self, name: &str) -> bool {
-        let matches = |known: &String| match known.strip_suffix('*') {
-            Some(beginning) => name.starts_with(beginning),
-            None => known == name,
-        };
-        self.about.is_empty() || self.about.iter().any(matches)
+        self.about.is_empty() || is_among(name, &self.about)
     }
+}
+
+/// Whether a name is one of these; one that ends with `*` stands for all that begin with the rest.
+pub(crate) fn is_among(name: &str, names: &[String]) -> bool {
+    names.iter().any(|known| match known.strip_suffix('*') {
+        Some(beginning) => name.starts_with(beginning),
+        None => known == name,
+    })
+}
+
+/// Of a field `about`.
+pub(crate) fn check_names(problems: &mut Problems, names: &[String]) {
+    problems.at_most(names.len(), MAX_ABOUT, "about", "names");
+    names.iter().for_each(|name| problems.line("about", name, MAX_URL));
 }
 
 /// Whether managers send something there: by `https`, to a host, without a login that lists would show.
