@@ -8,8 +8,9 @@ use model::{
     alert::{AlertSpec, AlertView},
     audit::Page,
     binding::{Binding, BindingSpec},
+    cluster::ObjectKind,
     cron::{Cron, CronSpec},
-    declared::Declared,
+    declared::{Declared, Unit},
     event::Event,
     freeze::{FreezeSpec, FreezeView},
     issuer::{IssuerSpec, IssuerView},
@@ -551,9 +552,10 @@ fn of_kind(schemas: &mut Schemas, kind: &Kind, paths: &mut Map<String, Value>) {
                 Some(json!({ "anyOf": [alone, change] })),
             )
             .answer("201", "It is new.", Some(alone.clone()));
-        let put = match *path {
-            "freezes" => put.answer("204", "Its windows are over: it is gone already.", None),
-            _ => put,
+        let ends = |kind: &ObjectKind| kind.units().iter().any(|(_, unit)| *unit == Unit::Time);
+        let put = match ObjectKind::ALL.iter().any(|kind| kind.path() == *path && ends(kind)) {
+            true => put.answer("204", "Its time is over: it is gone already.", None),
+            false => put,
         };
         calls["put"] = put.tagged().refused(CHANGES);
         let delete = dry(Call::new(path, &format!("delete{id}"), format!("Delete {one}")))
