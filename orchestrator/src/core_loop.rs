@@ -228,8 +228,11 @@ impl CoreLoop {
                 hand_over()
             }
         };
-        if let Event::AgentClosed { connection } = &event {
-            self.agents.remove(connection);
+        match &event {
+            Event::AgentClosed { connection } => drop(self.agents.remove(connection)),
+            // The core answers it no more.
+            Event::Cancel { handle } => drop(self.replies.remove(handle)),
+            _ => {}
         }
         self.manager.handle_event(event, now(self.origin));
         None
