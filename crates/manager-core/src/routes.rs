@@ -53,6 +53,8 @@ pub(crate) struct Routes {
     nodes: BTreeSet<NodeId>,
     /// Where each node is dialled, as it was last told; a change concerns all.
     meshes: BTreeMap<NodeId, PeerRoute>,
+    /// Ingress nodes that are ready and can be dialled; a change concerns all.
+    ingress: BTreeSet<NodeId>,
     /// Nodes that were removed lately; a change concerns all.
     removed: Vec<NodeId>,
     /// What sticky cookies are made with; empty until all nodes know what it is for.
@@ -160,19 +162,23 @@ impl Routes {
                 None => self.services.remove(&id),
             };
         }
-        let mut moved = went;
+        let mut moved = false;
         for id in &self.nodes {
+            let is_ingress = store.node(*id).is_some_and(|node| {
+                node.state == NodeState::Ready && routes::dialled(node).is_some() && routes::is_ingress(node)
+            });
+            moved |= if is_ingress { self.ingress.insert(*id) } else { self.ingress.remove(id) };
             let peer = routes::peer(store, *id);
             if self.meshes.get(id) != peer.as_ref() {
-                // Nodes are told of each other only for the sake of some route.
-                moved |= !self.services.is_empty();
+                moved = true;
                 match peer {
                     Some(peer) => self.meshes.insert(*id, peer),
                     None => self.meshes.remove(id),
                 };
             }
         }
-        (changed, moved)
+        // Nodes are told of each other only for the sake of some route.
+        (changed, went || (moved && !self.services.is_empty()))
     }
 }
 
@@ -309,7 +315,7 @@ impl Routes {
         }
         changed.iter().copied().for_each(&mut consider);
         let peers = if first || moved || own || !upsert.is_empty() || !remove.is_empty() {
-            self.peers_of(store, node, sent)
+            self.peers_of(node, sent)
         } else {
             sent.peers.clone()
         };
@@ -358,18 +364,13 @@ impl Routes {
 
     /// The nodes that this one sends traffic to. One that cannot be dialled has to dial those that send to it: the ingress nodes
     /// and the nodes that share a network with it.
-    fn peers_of(&self, store: &Store, node: &Node, sent: &Sent) -> Vec<PeerRoute> {
+    fn peers_of(&self, node: &Node, sent: &Sent) -> Vec<PeerRoute> {
         let endpoints =
             sent.services.values().flat_map(|route| &route.endpoints).map(|endpoint| endpoint.node);
         let mut ids: BTreeSet<NodeId> = endpoints.collect();
         if !sent.services.is_empty() {
-            let ready = store.nodes().filter(|other| {
-                other.state == NodeState::Ready
-                    && routes::dialled(other).is_some()
-                    && routes::is_ingress(other)
-            });
             let most = if routes::dialled(node).is_none() { usize::MAX } else { MAX_STANDBY };
-            ids.extend(ready.map(|other| other.id).take(most));
+            ids.extend(self.ingress.iter().take(most));
         }
         ids.remove(&node.id);
         ids.into_iter().filter_map(|id| self.meshes.get(&id).cloned()).collect()

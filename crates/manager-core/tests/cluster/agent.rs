@@ -61,6 +61,8 @@ pub struct Agent {
     pub routed: Option<RouteVersion>,
     /// Nodes that it has nothing to do with any more.
     pub removed: Vec<NodeId>,
+    /// The nodes that it was told of.
+    pub peers: Vec<NodeId>,
     /// It answers to routes.
     pub routes_at_once: bool,
     /// Parts of a change of the routes that is arriving.
@@ -102,6 +104,7 @@ impl Agent {
             routes: BTreeMap::new(),
             routed: None,
             removed: Vec::new(),
+            peers: Vec::new(),
             routes_at_once: true,
             routes_arriving: Vec::new(),
             protocol: PROTOCOL,
@@ -226,6 +229,9 @@ impl Agent {
         for part in parts {
             assert_eq!(part.version, version, "parts of one change");
             self.removed = part.removed.unwrap_or_else(|| std::mem::take(&mut self.removed));
+            if let Some(peers) = part.peers {
+                self.peers = peers.iter().map(|peer| peer.node).collect();
+            }
             part.remove.iter().for_each(|id| drop(self.routes.remove(id)));
             self.routes.extend(part.upsert.into_iter().map(|route| (route.service, route)));
         }

@@ -96,6 +96,27 @@ fn a_node_sees_the_services_that_it_may_reach_and_no_others() {
 }
 
 #[test]
+fn a_workstation_hears_of_an_ingress_node_that_is_back() {
+    let mut world = World::new(35);
+    let [server, workstation] = [world.join_node(), world.join_node()];
+    world.agents.get_mut(&server).expect("an agent").mesh = Some("server:7421".into());
+    let class = NodeChange { class: Some(NodeClass::Workstation), ..NodeChange::default() };
+    world.admin(Request::UpdateNode { node: workstation.to_string(), change: class });
+    world.run_for(Duration::from_secs(1));
+    world.say(server, model::session::AgentMessage::Facts(world.agents[&server].facts()));
+    world.run_for(Duration::from_secs(1));
+    world.away.insert(server);
+    world.hang_up(server);
+    world.run_for(Duration::from_secs(5));
+    create(&mut world, "web", 1, published(80));
+    world.until("it serves", |world| endpoints(&world.agents[&workstation], "web") == 1);
+    assert_eq!(world.agents[&workstation].peers, []);
+
+    world.away.remove(&server);
+    world.until("it is told whom to dial", |world| world.agents[&workstation].peers == [server]);
+}
+
+#[test]
 fn a_down_nodes_tasks_leave_the_routes_and_large_tables_come_in_parts() {
     let knobs = Knobs { assignment_part: 2_000, ..Knobs::default() };
     let mut world = World::with_knobs(33, knobs);
