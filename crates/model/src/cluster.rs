@@ -25,6 +25,7 @@ use crate::{
     registry::{DefaultRegistry, Registry},
     sealed::{DataKeys, KeyId, Sealed},
     share::Share,
+    silence::Silence,
     time::ClusterTime,
     volume::Volume,
 };
@@ -166,6 +167,7 @@ macro_rules! with_object_kinds {
             Share: share::ShareSpec, "share", "shares";
             Alert: alert::AlertSpec in Box, "alert", "alerts";
             AcmeAuthority: acme::AcmeSpec in Box, "acme-authority", "acme-authorities";
+            Silence: silence::SilenceSpec, "silence", "silences";
         }
     };
 }
@@ -372,6 +374,9 @@ pub struct Cluster {
     /// How far those have come, by secret.
     #[serde(default, skip_serializing_if = "none_of")]
     pub certificates: Arc<Vec<Certificate>>,
+    /// What no alert tells of for a while, by name.
+    #[serde(default, skip_serializing_if = "none_of")]
+    pub silences: Arc<Vec<Silence>>,
 }
 
 /// What an administrator said of a manager that joins.

@@ -66,6 +66,7 @@ pub mod service;
 pub mod session;
 pub mod share;
 pub mod signature;
+pub mod silence;
 pub mod stack;
 pub mod task;
 pub mod template;

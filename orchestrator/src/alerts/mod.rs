@@ -19,6 +19,7 @@ use model::{
     cluster::ObjectKind,
     request::{ApiError, Request as Question},
     sealed::Clear,
+    silence::SilenceSpec,
 };
 use tokio::{
     sync::oneshot,
@@ -77,7 +78,12 @@ async fn look(
     if views.is_empty() {
         return Ok(());
     }
-    let seen = overview::see(caller).await?;
+    let mut seen = overview::see(caller).await?;
+    let silences = caller.ask(Question::List(ObjectKind::Silence)).await?.declared::<SilenceSpec>()?;
+    for problem in &mut seen.problems {
+        // As in a freeze: not told now, and not taken for over.
+        problem.frozen |= silences.iter().any(|silence| silence.spec.covers(&problem.name, seen.time));
+    }
     for view in views {
         let desk = desks.entry(view.alert.spec.name.clone()).or_default();
         let Some(news) = news::news(&view, &seen.problems, seen.time, &mut desk.well) else { continue };

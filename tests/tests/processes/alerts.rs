@@ -68,11 +68,20 @@ fn people_hear_of_each_cause_once_and_of_its_end_whoever_leads() {
         let heard = || texts().into_iter().find(|text| text.contains(what));
         cluster.ask(what, PATIENCE, heard).expect("it is told")
     };
+    let silence = "kind: silence\nname: disks\nabout: [mx-*]\nuntil: 2100-01-01T20:00:00Z\n";
+    ctl.ok(&["apply", "-f", &file("silence.yaml", silence)]).expect("a silence");
+    let shown = ctl.ok(&["get", "silences", "-o", "yaml"]).expect("all");
+    assert!(shown.contains("2100-01-01T20:00:00Z"), "{shown}");
+    create("mx-cache");
     create("web");
     let text = heard("web: 0 of 1 replicas serve");
+    assert!(!texts().concat().contains("mx-cache"), "{:?}", texts());
     assert!(text.contains("release 1 by operator ") && text.contains("orchctl why web"), "{text}");
     let noted = || ctl.json(&["alert", "ls"]).ok().filter(|views| views[0]["told"][0]["name"] == "web");
     cluster.ask("the managers to remember that", PATIENCE, noted).expect("noted");
+
+    ctl.ok(&["delete", "silence", "disks"]).expect("ended");
+    heard("mx-cache: 0 of 1 replicas serve");
 
     chat.stop();
     let leader = cluster.leader().expect("a leader");

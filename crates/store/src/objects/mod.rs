@@ -10,6 +10,7 @@ mod issuer;
 mod policy;
 mod registry;
 mod share;
+mod silence;
 mod volume;
 
 use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
