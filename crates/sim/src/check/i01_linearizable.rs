@@ -29,10 +29,14 @@ enum State {
     Present {
         value: Value,
         previous: Option<u64>,
+        earlier: Earlier,
     },
     /// Being removed; it goes by itself.
     Removing,
 }
+
+/// The tags that requests have replaced, the last one first: as many as a service keeps releases.
+type Earlier = [Option<u64>; 10];
 
 type Config = (Vec<u64>, State);
 
@@ -99,8 +103,8 @@ fn steps(state: State, call: &Call) -> Vec<State> {
 fn by_itself(state: State) -> Option<State> {
     match state {
         State::Removing => Some(State::Absent),
-        State::Present { value, previous: Some(tag) } if value.rolls_back_alone() => {
-            Some(State::Present { value: Value { tag, ..value }, previous: None })
+        State::Present { value, previous: Some(tag), earlier } if value.rolls_back_alone() => {
+            Some(State::Present { value: Value { tag, ..value }, previous: None, earlier })
         }
         State::Absent | State::Present { .. } => None,
     }
@@ -112,7 +116,9 @@ fn step(state: State, call: &Call) -> Vec<State> {
         outcome => outcome,
     };
     match (state, call.ask, outcome) {
-        (State::Absent, Ask::Create(value), Outcome::Done) => vec![State::Present { value, previous: None }],
+        (State::Absent, Ask::Create(value), Outcome::Done) => {
+            vec![State::Present { value, previous: None, earlier: Earlier::default() }]
+        }
         (State::Absent, Ask::Read, Outcome::Saw(Seen::Absent)) => vec![state],
         (State::Absent, Ask::Create(_) | Ask::Read, _) => Vec::new(),
         // Asked again, a manager knows of a refusal on record that there was one, and no longer why.
@@ -123,26 +129,35 @@ fn step(state: State, call: &Call) -> Vec<State> {
         (State::Removing, Ask::Read | Ask::Remove, _) => Vec::new(),
         (State::Removing, _, Outcome::Conflict) => vec![state],
         (State::Removing, ..) => Vec::new(),
-        (State::Present { value, previous }, ask, outcome) => present(value, previous, ask, outcome),
+        (State::Present { value, previous, earlier }, ask, outcome) => {
+            present(value, previous, earlier, ask, outcome)
+        }
     }
 }
 
-fn present(value: Value, previous: Option<u64>, ask: Ask, outcome: Outcome) -> Vec<State> {
-    let same = State::Present { value, previous };
+fn present(value: Value, previous: Option<u64>, earlier: Earlier, ask: Ask, outcome: Outcome) -> Vec<State> {
+    let same = State::Present { value, previous, earlier };
+    let replaced_by = |new: Value| {
+        let mut earlier = earlier;
+        earlier.rotate_right(1);
+        earlier[0] = Some(value.tag);
+        State::Present { value: new, previous: Some(value.tag), earlier }
+    };
     match (ask, outcome) {
         (Ask::Read, Outcome::Saw(Seen::Present(seen))) if seen == value => vec![same],
         (Ask::Create(_), Outcome::Exists) => vec![same],
-        (Ask::Update { saw, value: new }, Outcome::Done) if saw == value => {
-            vec![State::Present { value: new, previous: Some(value.tag) }]
-        }
+        (Ask::Update { saw, value: new }, Outcome::Done) if saw == value => vec![replaced_by(new)],
         (Ask::Update { .. } | Ask::Rollback, Outcome::Conflict) => vec![same],
         (Ask::Scale(replicas), Outcome::Done) => {
-            vec![State::Present { value: Value { replicas, ..value }, previous }]
+            vec![State::Present { value: Value { replicas, ..value }, previous, earlier }]
         }
-        (Ask::Rollback, Outcome::Done) => previous
-            .map(|tag| State::Present { value: Value { tag, ..value }, previous: Some(value.tag) })
-            .into_iter()
-            .collect(),
+        (Ask::Rollback, Outcome::Done) => {
+            // After a service went back by itself, the way leads to the newest earlier release that
+            // was done. Clients do not see which were.
+            let others = || earlier.into_iter().flatten().filter(|tag| *tag != value.tag).collect();
+            let tags: Vec<u64> = previous.map_or_else(others, |tag| vec![tag]);
+            tags.into_iter().map(|tag| replaced_by(Value { tag, ..value })).collect()
+        }
         (Ask::Remove, Outcome::Done) => vec![State::Removing, State::Absent],
         _ => Vec::new(),
     }
@@ -230,6 +245,23 @@ mod tests {
         assert_eq!(check(&calls), Verdict::Linearizable);
         let again = [&calls[..], &[read(50, Seen::Present(alone))]].concat();
         assert_eq!(check(&again), Verdict::Broken(4));
+    }
+
+    #[test]
+    fn a_rollback_after_one_by_itself_leads_to_an_earlier_release_and_not_to_the_failed_one() {
+        let (first, second, failed) = (value(1, 2), value(2, 2), Value { tag: 9, replicas: 2 });
+        let ending_with = |seen| {
+            check(&[
+                created(),
+                call(Ask::Update { saw: first, value: second }, 20, Some(25), Outcome::Done),
+                call(Ask::Update { saw: second, value: failed }, 30, Some(35), Outcome::Done),
+                read(40, Seen::Present(second)),
+                call(Ask::Rollback, 50, Some(55), Outcome::Done),
+                read(60, Seen::Present(seen)),
+            ])
+        };
+        assert_eq!(ending_with(first), Verdict::Linearizable);
+        assert_eq!([ending_with(second), ending_with(failed)], [Verdict::Broken(5), Verdict::Broken(5)]);
     }
 
     /// Tries every order of every choice of the unanswered calls: slow, and too simple to be wrong.
