@@ -19,7 +19,7 @@ use model::{
 
 use planted::Bug;
 
-use crate::{Action, Manager, audit::Asked, hidden::shown_to, manager::ByHandle};
+use crate::{Action, Manager, access::decide, audit::Asked, hidden::shown_to, manager::ByHandle};
 
 /// A client that names no deadline waits so long.
 const DEADLINE: Duration = Duration::from_secs(30);
@@ -162,6 +162,30 @@ impl Manager {
         } else {
             self.change(ask);
         }
+    }
+
+    /// Whether an identity may ask something, as the state is applied here. Asked again when a request that had to wait goes on.
+    ///
+    /// # Errors
+    /// Why not, which role it takes, and whom to ask.
+    pub(crate) fn authorize(&self, identity: &Identity, request: &Request) -> Result<(), ApiError> {
+        if let Identity::Deployer { .. } = identity {
+            return self.authorize_deployer(identity, request);
+        }
+        let asks_again = matches!(
+            (identity, request),
+            (Identity::Manager(old), Request::ReplaceMember { .. }) if self.store.unheard_successor(*old).is_some()
+        );
+        // A login may have ended since the last entry.
+        let now = if self.lead.is_some() { self.stamps.peek(self.now) } else { self.store.time() };
+        self.store.welcome_at(identity, now)?;
+        if self.store.is_revoked(identity) && self.is_serving() && !asks_again {
+            let message = format!(
+                "{identity} is not (or no longer) of this cluster; join again, with a fresh token of orchctl token create"
+            );
+            return Err(ApiError::new(ErrorCode::Unauthenticated, message));
+        }
+        decide(&self.store, identity, request)
     }
 
     /// Whether this state has heard of an identity; it may lag behind the one that has.

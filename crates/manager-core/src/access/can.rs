@@ -3,6 +3,7 @@
 use model::{
     access::{Extent, Label, Right, UserRole, Verb, Verdict},
     cluster::{Object, ObjectKind},
+    command::Rejection,
     freeze::FreezeSpec,
     id::{MemberId, TokenId},
     identity::Identity,
@@ -16,7 +17,6 @@ use model::{
 use store::Store;
 
 use super::{decide, decide::roles};
-use crate::admit::not_found;
 
 /// Whether an identity may do something to an object, or to anything at all.
 ///
@@ -108,7 +108,7 @@ fn hypothesis(store: &Store, verb: Verb, object: &str) -> Result<Request, ApiErr
         Verb::Logs | Verb::Exec
             if store.resolve_service(object).is_err() && store.resolve_task(object).is_err() =>
         {
-            return Err(not_found("service or task", object));
+            return Err(Rejection::Missing { kind: "service or task".into(), name: object.into() }.into());
         }
         Verb::Logs => Request::Logs { of, options: LogOptions::default() },
         Verb::Exec => Request::Exec { of, exec: Box::default() },
@@ -157,7 +157,8 @@ fn hypothesis(store: &Store, verb: Verb, object: &str) -> Result<Request, ApiErr
         Verb::Secrets => {
             let mut kinds = [ItemKind::Secret, ItemKind::Config].into_iter();
             let kind = kinds.find(|kind| store.item(*kind, object).is_some());
-            let kind = kind.ok_or_else(|| not_found("secret or config", object))?;
+            let missing = || Rejection::Missing { kind: "secret or config".into(), name: object.into() };
+            let kind = kind.ok_or_else(missing)?;
             Request::RemoveItem { kind, name: of }
         }
     })
