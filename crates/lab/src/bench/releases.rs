@@ -23,7 +23,7 @@ const AT_ONCE: usize = 10;
 /// A release does not land.
 pub fn measure(table: &mut Table, cluster: &Cluster, rounds: usize) -> Result<()> {
     let engine = Raw::of(cluster.node(0).engine());
-    let flags = ["--drain", "0s", "--update-order", "stop-first", "--quiet"];
+    let flags = ["--drain", "0s", "--update-order", "stop-first", "--update-monitor", "0s", "--quiet"];
     let replicas = ["--replicas", "5", MIMIC_1];
     cluster.ctl().ok(&[&["service", "create", "--name", SERVICE][..], &flags, &replicas].concat())?;
     let (mut ours, mut floor) = (Vec::new(), Vec::new());
@@ -37,10 +37,12 @@ pub fn measure(table: &mut Table, cluster: &Cluster, rounds: usize) -> Result<()
     table.row(what, ours.said(), said, ratio(&ours, &floor), "1.10x p50");
 
     cluster.ctl().ok(&["scale", &format!("{SERVICE}={AT_ONCE}"), "--quiet"])?;
+    // A rollback goes by the declaration that it returns to.
+    update(cluster, "AGAIN=", &["--update-parallelism", "10"])?;
     let (mut ours, mut floor) = (Vec::new(), Vec::new());
     for round in 0..rounds {
         floor.push(at_once(&engine, round)?);
-        update(cluster, &format!("AGAIN={round}"), &["--update-parallelism", "10"])?;
+        update(cluster, &format!("AGAIN={round}"), &[])?;
         let begun = Instant::now();
         cluster.ctl().ok(&["service", "rollback", SERVICE, "--quiet"])?;
         ours.push(begun.elapsed());
