@@ -8,7 +8,7 @@ use model::{
     time::Instant,
 };
 
-use crate::{Action, Manager, manager::ByHandle};
+use crate::{Action, Manager, manager::ByHandle, views::to_u32};
 
 /// Events of one reply: about a chunk of 64 KiB.
 const MAX_EVENTS: usize = 256;
@@ -75,7 +75,7 @@ impl Manager {
             self.watchers.due = None;
             return;
         }
-        let open = u32::try_from(self.watchers.open.len()).unwrap_or(u32::MAX);
+        let open = to_u32(self.watchers.open.len());
         let pause = if open < MANY_WATCHES { Duration::ZERO } else { PAUSE_PER_WATCH * open };
         if *self.watchers.due.get_or_insert(self.now.mono + pause) > self.now.mono {
             return;
