@@ -1,8 +1,9 @@
 //! Where the data of a replica lies. A named volume belongs to the node whose engine made it: its replica runs there, or waits, and
 //! never begins anew on an empty or an older copy.
 //!
-//! Nothing is stored for that but what an administrator said: the home of a slot's volumes is the node where it last had a container;
-//! before its first one, the node that has a volume of that name. So what ran before this rule stays where it is.
+//! Nothing is stored for that but what an administrator said: the home of a slot's volumes is the
+//! node where it last had a container, or may have one; before its first one, the node that has a
+//! volume of that name. So what ran before this rule stays where it is.
 
 use std::collections::BTreeSet;
 
@@ -15,7 +16,7 @@ use model::{
 };
 use store::Store;
 
-use crate::words::node_name;
+use crate::{reconcile::slot::node_of, words::node_name};
 
 /// Where a slot may have its next container.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -43,11 +44,12 @@ pub(crate) fn of(store: &Store, service: &Service, template: &TaskTemplate, slot
     if let Some((volume, node)) = declared(store, template) {
         return Home::At { node, volume: named(volume) };
     }
-    if let Some(node) = last_of(service, template, store.tasks_of_slot(service.id, slot)) {
+    if let Some(node) = last_of(store, service, template, slot) {
         return Home::At { node, volume: named(volume) };
     }
     // Replicas beside it have volumes of the same name, which are theirs.
-    let beside: BTreeSet<NodeId> = store.tasks_of_service(service.id).filter_map(|task| task.node).collect();
+    let others = store.tasks_of_service(service.id).filter(|task| task.slot != slot);
+    let beside: BTreeSet<NodeId> = others.filter_map(|task| task.node).collect();
     let has = |node: &&Node| !beside.contains(&node.id) && node.facts.volumes.contains(volume);
     let nodes: Vec<NodeId> = store.nodes().filter(has).map(|node| node.id).collect();
     match nodes[..] {
@@ -108,17 +110,20 @@ pub(crate) fn is_declared(store: &Store, service: &Service) -> bool {
     declared(store, &service.spec.template).is_some()
 }
 
-/// Where the newest container was that had one of the template's volumes.
-fn last_of<'a>(
-    service: &Service,
-    template: &TaskTemplate,
-    tasks: impl Iterator<Item = &'a Task>,
-) -> Option<NodeId> {
+/// Where the slot's newest container was that had one of the template's volumes.
+fn last_of(store: &Store, service: &Service, template: &TaskTemplate, slot: Slot) -> Option<NodeId> {
     let shares = |task: &&Task| {
         let own = service.template_of(task.template);
         own.is_none_or(|own| volumes(own).any(|volume| volumes(template).any(|other| other == volume)))
     };
-    let ran = tasks.filter(|task| !task.observed.container.is_empty()).filter(shares);
+    // A node that fell silent may have started it since its last report, or may not have told of it
+    // again since it registered anew.
+    let may_run = |task: &Task| {
+        let is_silent = |node: &Node| node.state == NodeState::Down || !task.is_active();
+        task.may_have_container() && node_of(store, task).is_some_and(is_silent)
+    };
+    let tasks = store.tasks_of_slot(service.id, slot);
+    let ran = tasks.filter(|task| !task.observed.container.is_empty() || may_run(task)).filter(shares);
     ran.max_by_key(|task| (task.created, task.id))?.node
 }
 
