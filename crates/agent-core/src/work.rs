@@ -25,8 +25,8 @@ use crate::{
 
 /// Characters kept of what the engine says.
 const MAX_MESSAGE: usize = 500;
-/// Between two looks at a device that another container still has.
-const DEVICES_AGAIN: Duration = Duration::from_millis(200);
+/// Between two looks at a device or volume that another container still has.
+const TAKEN_AGAIN: Duration = Duration::from_millis(200);
 
 impl Agent {
     /// Looks at every task that something happened to, and at those whose turn it has become by it.
@@ -140,7 +140,7 @@ impl Agent {
             Call::Stop { .. } if !task.is_wanted() => self.drained(id, now).map_err(Some),
             Call::Start { .. } => {
                 self.has_lease(id, now)?;
-                self.devices_free(id, now)?;
+                self.is_free(id, now)?;
                 self.files_ready(id, now).inspect_err(|_| self.note_wait(id, now))
             }
             Call::Create => {
@@ -156,26 +156,44 @@ impl Agent {
         }
     }
 
-    /// Managers give devices away again when a node stays away. What ran there meanwhile may still be on its way out.
-    fn devices_free(&mut self, id: TaskId, now: Instant) -> Result<(), Option<Instant>> {
-        let devices =
-            |task: &Task| task.assignment.as_ref().map(|own| own.devices.clone()).unwrap_or_default();
-        let own = self.tasks.get(&id).map(devices).unwrap_or_default();
-        let has_one = |(other, task): (&TaskId, &Task)| {
-            *other != id
-                && task.containers.values().any(|container| container.phase == Phase::Running)
-                // Nobody knows which ones a container has whose assignment was lost with the ledger.
- && (task.assignment.is_none() || devices(task).iter().any(|device| own.contains(device)))
-        };
-        if own.is_empty() || !self.tasks.iter().any(has_one) {
-            return Ok(());
-        }
+    /// Managers give devices and volumes away again when a node stays away. What ran there meanwhile
+    /// may still be on its way out.
+    fn is_free(&mut self, id: TaskId, now: Instant) -> Result<(), Option<Instant>> {
+        let Some(what) = self.tasks.get(&id).and_then(|own| self.still_taken(id, own)) else { return Ok(()) };
         if let Some(task) = self.tasks.get_mut(&id) {
-            task.observed.message = "waits for a device that another container still has".to_owned();
+            task.observed.message = format!("waits for {what} that another container still has");
         }
         self.starts.release(id);
         self.note_wait(id, now);
-        Err(Some(now + DEVICES_AGAIN))
+        Err(Some(now + TAKEN_AGAIN))
+    }
+
+    /// What a task needs for itself alone and another one has, in words.
+    fn still_taken(&self, id: TaskId, own: &Task) -> Option<&'static str> {
+        fn volumes(spec: &ContainerSpec) -> impl Iterator<Item = &str> {
+            spec.mounts.iter().filter_map(Mount::exclusive_volume)
+        }
+        let own = own.assignment.as_ref()?;
+        if own.devices.is_empty() && volumes(&own.container).next().is_none() {
+            return None;
+        }
+        let runs = |task: &Task| {
+            let starts = matches!(task.op, Some((_, Call::Start { .. })));
+            starts || task.containers.values().any(|container| container.phase == Phase::Running)
+        };
+        let mut others = self.tasks.iter().filter(|(other, task)| **other != id && runs(task));
+        others.find_map(|(_, task)| match &task.assignment {
+            // Nobody knows what a container has whose assignment was lost with the ledger.
+            None if own.devices.is_empty() => Some("a volume"),
+            None => Some("a device"),
+            Some(its) if its.devices.iter().any(|device| own.devices.contains(device)) => Some("a device"),
+            // What was declared before volumes had one writer goes on side by side.
+            Some(_) if task.is_wanted() => None,
+            Some(its) => {
+                let is_own = |name| volumes(&own.container).any(|other| other == name);
+                volumes(&its.container).any(is_own).then_some("a volume")
+            }
+        })
     }
 
     pub(crate) fn note_wait(&mut self, id: TaskId, now: Instant) {

@@ -14,7 +14,7 @@ use agent_core::{
     event::Event,
 };
 use model::{
-    container::{ContainerSpec, PullPolicy},
+    container::{ContainerSpec, Mount, MountSource, PullPolicy},
     id::TaskId,
     probe::{Check, Diagnosis, DiagnosisBy, Probe},
     registry::DefaultRegistry,
@@ -215,6 +215,10 @@ fn want(world: &mut World, task: u64, options: &[&str]) {
     for option in options {
         match option.split_once('=').unwrap_or((option, "")) {
             ("image", image) => spec.image = image.into(),
+            ("volume", name) => {
+                let (source, target) = (MountSource::Volume(name.into()), "/data".into());
+                spec.mounts.push(Mount { source, target, read_only: false, cache: false, shared: false });
+            }
             ("stopped", _) => wanted.desired = DesiredState::Stopped,
             ("pull", "never") => spec.pull = PullPolicy::Never,
             ("pull", _) => spec.pull = PullPolicy::Always,
