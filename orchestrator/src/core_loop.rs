@@ -32,7 +32,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
     acme::Orders,
-    api::control::exec::{Attended, attend},
+    api::control::exec::attend,
     backup, edge,
     inputs::{Class, Input, Inputs, Queues, ReplySink},
     issuers,
@@ -494,9 +494,9 @@ impl CoreLoop {
                 Action::Connect { address } => self.connect(address),
                 Action::Backup(backup) => self.back_up(*backup),
                 Action::List(listing) => self.list(listing),
-                Action::AttendData { streams, volume, who, verb, declared } => {
-                    let attended = Attended { who, verb: verb.to_owned(), volume: volume.clone(), declared };
-                    let task = self.sockets.spawn(attend(self.execs.clone(), streams, attended));
+                Action::AttendData { streams, end } => {
+                    let volume = end.task.clone();
+                    let task = self.sockets.spawn(attend(self.execs.clone(), streams, end));
                     self.attended.retain(|_, task| !task.is_finished());
                     self.attended.insert(volume, AbortOnDropHandle::new(task));
                 }

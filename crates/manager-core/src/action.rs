@@ -152,14 +152,8 @@ pub enum Action {
     AttendData {
         /// Who opens a stream, and its number. Of two, each gets the data that the other sends.
         streams: Vec<(NodeId, u64)>,
-        /// The volume's name.
-        volume: String,
-        /// Who asked for it: this member.
-        who: Identity,
-        /// What is done, as the audit calls it.
-        verb: &'static str,
-        /// See [`ExecEnd::declared`](model::request::ExecEnd::declared).
-        declared: bool,
+        /// What is to be said of it, but for how it ended; its `task` is the volume's name.
+        end: Box<model::request::ExecEnd>,
     },
     /// Close the streams of attended work, and say nothing of its end.
     EndData {

@@ -48,8 +48,8 @@ struct Step {
     which: MoveStep,
     /// When it began, or may begin again.
     since: Instant,
-    /// What nodes are doing for it, as the audit calls it.
-    begun: Option<&'static str>,
+    /// The [stream](ExecEnd::stream) of what nodes are doing for it.
+    begun: Option<u64>,
 }
 
 impl VolumeMoves {
@@ -251,10 +251,9 @@ impl Manager {
             return Ok(());
         }
         let work = self.work_of(volume, moving)?;
-        let verb = work.last().map(|opening| opening.exec.work.verb());
-        self.attend(volume, work, false)?;
+        let stream = self.attend(volume, work, false)?;
         if let Some(step) = self.lead.as_mut().and_then(|lead| lead.volume_moves.steps.get_mut(volume)) {
-            step.begun = verb;
+            step.begun = Some(stream);
         }
         Ok(())
     }
@@ -315,7 +314,8 @@ impl Manager {
         let Some(mut moving) = self.under_way().remove(volume) else { return };
         let step = self.lead.as_mut().and_then(|lead| lead.volume_moves.steps.get_mut(volume));
         let step = step.filter(|step| step.which == moving.step);
-        if step.and_then(|step| step.begun.take_if(|verb| *verb == end.verb)).is_none() {
+        let is_it = |stream: &mut u64| *stream == end.stream || planted::is(planted::Bug::AnyEndCounts);
+        if step.and_then(|step| step.begun.take_if(is_it)).is_none() {
             return;
         }
         let problem = match moving.step {

@@ -104,7 +104,7 @@ impl Manager {
         let work = DataWork { task: DataTask::Backup, ..DataWork::default() };
         let begun = self.open_data(&name, work).and_then(|opening| {
             let node = opening.place.on;
-            self.attend(&name, vec![opening], true).map(|()| node)
+            self.attend(&name, vec![opening], true).map(|_| node)
         });
         let Some(lead) = &mut self.lead else { return };
         match begun {
@@ -128,7 +128,7 @@ impl Manager {
     }
 
     /// Has nodes begin their work for a volume, with this manager as the client. `declared`: see
-    /// [`ExecEnd::declared`].
+    /// [`ExecEnd::declared`]. Returns its [`ExecEnd::stream`].
     ///
     /// # Errors
     /// One of them is not connected; none has begun then.
@@ -137,7 +137,7 @@ impl Manager {
         volume: &str,
         work: Vec<Opening>,
         declared: bool,
-    ) -> Result<(), ApiError> {
+    ) -> Result<u64, ApiError> {
         let (mut streams, mut messages, mut verb) = (Vec::new(), Vec::new(), "");
         for Opening { place, exec, .. } in work {
             let (connection, _) = self.agent_of(Some(place.on)).ok_or_else(|| {
@@ -149,10 +149,12 @@ impl Manager {
             let message = ManagerMessage::OpenExec { stream, task: place.task, exec };
             messages.push(Action::SendAgent { connection, message });
         }
-        let (volume, who) = (volume.to_owned(), Identity::Manager(self.config.member));
-        self.act(Action::AttendData { streams, volume, who, verb, declared });
+        let stream = streams.first().map_or(0, |(_, stream)| *stream);
+        let end = ExecEnd::new(Identity::Manager(self.config.member), verb, volume);
+        let end = Box::new(ExecEnd { volume: true, declared, stream, ..end });
+        self.act(Action::AttendData { streams, end });
         messages.into_iter().for_each(|message| self.act(message));
-        Ok(())
+        Ok(stream)
     }
 
     /// What was done with a volume's data has ended, whoever asked for it.

@@ -148,6 +148,8 @@ bugs! {
     ManagersLeftBehind,
     /// The key that a node was issued its newest certificate for is not noted.
     NodeKeyForgotten,
+    /// The end of any work on a volume is taken for that of the present step of its move.
+    AnyEndCounts,
 }
 
 impl fmt::Display for Bug {

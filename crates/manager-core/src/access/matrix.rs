@@ -291,7 +291,7 @@ fn ask(kind: Kind) -> (&'static str, Request) {
         // Sealed to nobody: it is not valid.
         Kind::Backup => ("AM", Request::Backup(SealTo::Recipients(Vec::new()))),
         Kind::MoveVolume => ("A", Request::MoveVolume { volume: nothing(), to: None, replace: false }),
-        Kind::NoteExec => ("M", Request::NoteExec(Box::new(exec_end()))),
+        Kind::NoteExec => ("M", Request::NoteExec(Box::new(ExecEnd::new(Identity::Anonymous, "exec", "")))),
         Kind::NoteRefusal => {
             ("M", Request::NoteRefusal { who: Identity::Anonymous, source: nothing(), reason: String::new() })
         }
@@ -490,13 +490,6 @@ fn images(node: &str) -> Request {
 }
 
 /// Without a task, which is refused.
-fn exec_end() -> ExecEnd {
-    let (task, outcome) = (String::new(), String::new());
-    let (volume, done, declared) = (false, false, false);
-    let (who, verb) = (Identity::Anonymous, "exec".into());
-    ExecEnd { who, verb, request: None, task, volume, done, declared, outcome, snapshots: Vec::new() }
-}
-
 fn change_secret(name: &str) -> Request {
     Request::UpdateItem { kind: ItemKind::Secret, name: name.into(), value: Clear::new(vec![1]), same: false }
 }

@@ -455,19 +455,8 @@ fn rows() -> Vec<(&'static str, Request)> {
     let provider = Provider::Ldap(Box::default());
     let method = LoginMethodSpec { name: "ldap".into(), provider, rules: Vec::new(), life: Duration::ZERO };
     let proof = Proof::Password { user: "ann".into(), password: Password::default() };
-    let (verb, task, outcome) = (String::new(), String::new(), String::new());
-    let (volume, done) = (false, false);
-    let end = ExecEnd {
-        who: Identity::Anonymous,
-        verb,
-        request: None,
-        task,
-        volume,
-        done,
-        declared: false,
-        outcome,
-        snapshots: Vec::new(),
-    };
+    let end =
+        ExecEnd { outcome: "exit code 0".into(), ..ExecEnd::new(Identity::Anonymous, "exec", "ispyb.1") };
     vec![
         ("create ispyb2 app=mx", Request::CreateService(service("ispyb2", "mx"))),
         ("create shop2 app=shop", Request::CreateService(service("shop2", "shop"))),

@@ -77,7 +77,7 @@ fn service_goes_on_with_the_newest_verified_backup_and_says_how_old_it_is() {
     let (mut world, own, other) = world(321, None);
     lose(&mut world, own);
     world.run_for(AFTER - Duration::from_secs(10));
-    assert_eq!(world.volume_work, Vec::<&str>::new(), "it may be back in time");
+    assert_eq!(world.volume_work, [], "it may be back in time");
     assert!(why(&mut world).contains("another node takes over with a backup"));
     let seen = [("old", Some(true)), ("good", Some(true)), ("bad", Some(false)), ("copy", None)];
     let seen = seen.map(|(id, verified)| snapshot(id, false, verified)).to_vec();
@@ -137,7 +137,7 @@ fn service_waits_for_its_node_when_no_backup_will_do_and_says_so() {
     world.until("it is given up", |world| moving(world).step == MoveStep::Done);
     world.run_for(Duration::from_secs(60));
     assert!(why(&mut world).contains("it sees no verified backup of volume data"));
-    assert_eq!(world.volume_work, Vec::<&str>::new());
+    assert_eq!(world.volume_work, []);
     let refused = world.insist(admin(), failover(&world, None)).expect_err("two could write");
     assert!(told(&refused).contains("--lease 30s"), "{}", told(&refused));
 }
@@ -172,7 +172,7 @@ fn primary_gets_the_volume_of_its_secondary_when_its_lease_has_ended() {
     assert!(!why(&mut world).contains("could not take over"));
     lose(&mut world, own);
     world.run_for(Duration::from_secs(35));
-    assert_eq!(world.volume_work, Vec::<&str>::new(), "it may still write");
+    assert_eq!(world.volume_work, [], "it may still write");
     for verb in ["exec", "set aside", "fail over"] {
         // Whoever leads next goes on there.
         world.until(verb, |world| !world.volume_work.is_empty());
@@ -220,7 +220,7 @@ fn nobody_gets_the_volume_of_a_service_that_names_another_one() {
     let (mut world, [own, ..]) = pair(328, "another");
     lose(&mut world, own);
     world.run_for(Duration::from_secs(90));
-    assert_eq!(world.volume_work, Vec::<&str>::new());
+    assert_eq!(world.volume_work, []);
     assert!(why(&mut world).contains("service copy does not declare --failover primary --failover-peer db"));
 }
 
@@ -231,7 +231,7 @@ fn secondary_keeps_its_data_while_its_primary_is_lost_too() {
     world.run_for(Duration::from_secs(5));
     lose(&mut world, other);
     world.run_for(Duration::from_secs(90));
-    assert_eq!(world.volume_work, Vec::<&str>::new());
+    assert_eq!(world.volume_work, []);
     world.away.remove(&other);
     work(&mut world, "exec", true);
 }

@@ -44,15 +44,17 @@ pub fn work(world: &mut World, verb: &str, done: bool) {
 }
 
 /// The same, with the snapshots that the node sees.
-pub fn work_of(world: &mut World, verb: &str, done: bool, snapshots: Vec<Snapshot>) {
+pub fn work_of(world: &mut World, verb: &str, done: bool, snapshots: Vec<Snapshot>) -> ExecEnd {
     world.until(verb, |world| !world.volume_work.is_empty());
-    assert_eq!(world.volume_work.split_off(0), [verb]);
-    let who = Identity::Manager(ONE);
-    let (task, outcome) = (world.volume_backups.last().expect("a volume").clone(), "as it may be".into());
-    let (verb, volume, declared) = (verb.into(), true, false);
-    let end =
-        ExecEnd { who: who.clone(), verb, request: None, task, volume, done, declared, outcome, snapshots };
-    world.insist(who, Request::NoteExec(Box::new(end))).expect("noted");
+    let [begun] = &world.volume_work.split_off(0)[..] else { panic!("more than one at a time") };
+    assert_eq!(begun.verb, verb);
+    let end = ExecEnd { done, outcome: "as it may be".into(), snapshots, ..begun.clone() };
+    tell(world, &end);
+    end
+}
+
+fn tell(world: &mut World, end: &ExecEnd) {
+    world.insist(Identity::Manager(ONE), Request::NoteExec(Box::new(end.clone()))).expect("noted");
 }
 
 #[test]
@@ -142,4 +144,16 @@ fn service_is_not_moved_away_from_its_other_volume() {
     world.run_for(std::time::Duration::from_secs(30));
     let refused = world.insist(admin(), ask(Some(other))).expect_err("one would be empty");
     assert!(refused.message.contains("without its other volumes"), "{refused:?}");
+}
+
+#[test]
+fn end_of_a_copy_that_is_told_once_more_is_not_that_of_the_last_one() {
+    let (mut world, other) = world(316);
+    world.admin(ask(Some(other)));
+    work(&mut world, "copy", true);
+    let earlier = work_of(&mut world, "copy", true, Vec::new());
+    world.until("the rest is copied", |world| !world.volume_work.is_empty());
+    tell(&mut world, &earlier);
+    world.run_for(std::time::Duration::from_secs(2));
+    assert_eq!(moving(&world).step, MoveStep::CopyRest);
 }

@@ -48,19 +48,9 @@ fn ended(world: &mut World, done: bool) {
 }
 
 fn ended_as(world: &mut World, done: bool, declared: bool) {
-    let (verb, task, outcome) = ("back up".into(), "data".into(), "as it may be".into());
-    let (who, volume) = (Identity::Manager(ONE), true);
-    let end = ExecEnd {
-        who: who.clone(),
-        verb,
-        request: None,
-        task,
-        volume,
-        done,
-        declared,
-        outcome,
-        snapshots: Vec::new(),
-    };
+    let (who, outcome) = (Identity::Manager(ONE), "as it may be".into());
+    let end =
+        ExecEnd { volume: true, done, declared, outcome, ..ExecEnd::new(who.clone(), "back up", "data") };
     world.insist(who, Request::NoteExec(Box::new(end))).expect("noted");
 }
 

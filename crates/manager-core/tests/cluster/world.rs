@@ -73,7 +73,7 @@ pub struct World {
     /// Volumes whose backup a shell was to attend.
     pub volume_backups: Vec<String>,
     /// What a shell was to attend that is done with their data, as the audit calls it.
-    pub volume_work: Vec<&'static str>,
+    pub volume_work: Vec<model::request::ExecEnd>,
     /// Nobody connects to addresses outside the cluster.
     pub is_external_away: bool,
     /// Every order of a certificate.
@@ -388,9 +388,9 @@ impl World {
                 let outcome = if self.is_external_away { Err("refused".into()) } else { Ok(()) };
                 self.send(Duration::from_millis(1), later(Event::Connected { address, outcome }));
             }
-            Action::AttendData { volume, verb, .. } => {
-                self.volume_backups.push(volume);
-                self.volume_work.push(verb);
+            Action::AttendData { end, .. } => {
+                self.volume_backups.push(end.task.clone());
+                self.volume_work.push(*end);
             }
             Action::EndData { .. } => self.volume_work.clear(),
             Action::OrderCertificate { job, order } => {

@@ -573,9 +573,29 @@ pub struct ExecEnd {
     /// The newest snapshots of the volume, oldest first, where a manager asked for them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub snapshots: Vec<Snapshot>,
+    /// The number of its first stream, where a manager asked for it; else 0. An end may be told late
+    /// and twice.
+    #[serde(default)]
+    pub stream: u64,
 }
 
 impl ExecEnd {
+    /// Of something in a task that is not done, has no outcome yet and tells of nothing else.
+    pub fn new(who: Identity, verb: &str, task: &str) -> Self {
+        Self {
+            who,
+            verb: verb.to_owned(),
+            request: None,
+            task: task.to_owned(),
+            volume: false,
+            done: false,
+            declared: false,
+            outcome: String::new(),
+            snapshots: Vec::new(),
+            stream: 0,
+        }
+    }
+
     /// What is recorded as done.
     pub fn about(&self) -> About {
         let object = match &*self.verb {

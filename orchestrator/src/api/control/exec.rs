@@ -12,7 +12,6 @@ use model::{
     audit::{MAX_TEXT, cut},
     exec::{Frame, MAX_FRAME, Work},
     id::NodeId,
-    identity::Identity,
     request::{ApiError, ErrorCode, ExecEnd, Reply, Response as ApiResponse},
     volume::{DataTask, Snapshot},
 };
@@ -159,9 +158,8 @@ impl Control {
             let done = outcome == DONE;
             let outcome = noted(&outcome, began);
             let request = (call.raw.request_id != 0).then_some(model::id::RequestId(call.raw.request_id));
-            let who = call.identity.clone();
-            let snapshots = Vec::new();
-            let end = ExecEnd { who, verb, request, task, volume, done, declared, outcome, snapshots };
+            let end = ExecEnd::new(call.identity.clone(), &verb, &task);
+            let end = ExecEnd { request, volume, done, declared, outcome, ..end };
             let _ = ended.send(ApiRequest::NoteExec(Box::new(end))).await;
         });
         let place = ExecReply { item: Some(Answer::Place(to_reply(Ok(reply)))) };
@@ -184,16 +182,8 @@ fn answer(frame: Bytes) -> ExecReply {
     ExecReply { item: Some(Answer::Frame(frame)) }
 }
 
-/// What managers have done with a volume's data; see [`ExecEnd`].
-pub struct Attended {
-    pub who: Identity,
-    pub verb: String,
-    pub volume: String,
-    pub declared: bool,
-}
-
 /// Is the client of work that nobody waits for, until it ends. Ends it by being dropped.
-pub async fn attend(execs: Execs, streams: Vec<(NodeId, u64)>, attended: Attended) {
+pub async fn attend(execs: Execs, streams: Vec<(NodeId, u64)>, mut end: Box<ExecEnd>) {
     let (began, mut expected) = (Instant::now(), Vec::new());
     let open = |stream| {
         let (to_client, from_agent) = mpsc::channel(EXEC_FRAMES);
@@ -206,14 +196,12 @@ pub async fn attend(execs: Execs, streams: Vec<(NodeId, u64)>, attended: Attende
     let (outputs, inputs): (Vec<_>, Vec<_>) = streams.into_iter().map(open).unzip();
     let listening = outputs.into_iter().enumerate().map(|(own, output)| listen(output, inputs.get(own ^ 1)));
     let snapshots = try_join_all(listening).await.and_then(|said| match &said[..] {
-        [list] if attended.verb == DataTask::List.verb() => newest(list),
+        [list] if end.verb == DataTask::List.verb() => newest(list),
         _ => Ok(Vec::new()),
     });
-    let (done, outcome) = (snapshots.is_ok(), noted(snapshots.as_ref().err().map_or(DONE, |why| why), began));
-    let (Attended { who, verb, volume: task, declared }, snapshots) =
-        (attended, snapshots.unwrap_or_default());
-    let end = ExecEnd { who, verb, request: None, task, volume: true, done, declared, outcome, snapshots };
-    let _ = execs.ended.send(ApiRequest::NoteExec(Box::new(end))).await;
+    end.outcome = noted(snapshots.as_ref().err().map_or(DONE, |why| why), began);
+    (end.done, end.snapshots) = (snapshots.is_ok(), snapshots.unwrap_or_default());
+    let _ = execs.ended.send(ApiRequest::NoteExec(end)).await;
 }
 
 /// Hands an agent's output on to its `peer`, or returns it without one.
@@ -326,6 +314,7 @@ async fn unwelcome(mut held: Held) -> String {
 
 #[cfg(test)]
 mod tests {
+    use model::identity::Identity;
     use model::validate::validate_request;
 
     use super::*;
@@ -333,17 +322,7 @@ mod tests {
     #[test]
     fn end_of_a_backup_is_noted_however_long_its_reason_is() {
         let outcome = noted(&"restic: \u{1b}[1mno space\n".repeat(99), Instant::now());
-        let end = ExecEnd {
-            who: Identity::Anonymous,
-            verb: "back up".into(),
-            request: None,
-            task: "db".into(),
-            volume: true,
-            done: false,
-            declared: true,
-            outcome,
-            snapshots: Vec::new(),
-        };
+        let end = ExecEnd { outcome, ..ExecEnd::new(Identity::Anonymous, "back up", "db") };
         assert_eq!(validate_request(&ApiRequest::NoteExec(Box::new(end))), []);
     }
 }
