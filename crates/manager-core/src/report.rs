@@ -75,11 +75,14 @@ impl Manager {
         }
     }
 
-    fn take_facts(&mut self, connection: u64, facts: Facts) {
+    fn take_facts(&mut self, connection: u64, mut facts: Facts) {
         if !model::validate::validate_facts(&facts).is_empty() {
             return;
         }
         let Some(session) = self.sessions.by_connection.get_mut(&connection) else { return };
+        if let Some(node) = self.store.node(session.node) {
+            facts.keep_volumes_of(&node.facts);
+        }
         session.facts = Some(facts);
         self.sessions.reporting.insert(connection);
     }

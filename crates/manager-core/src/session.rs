@@ -297,7 +297,7 @@ impl Manager {
         }
     }
 
-    fn admit_session(&mut self, connection: u64, hello: Box<Hello>) {
+    fn admit_session(&mut self, connection: u64, mut hello: Box<Hello>) {
         let Some(id) = self.sessions.by_connection.get(&connection).map(|session| session.node) else {
             return;
         };
@@ -310,6 +310,7 @@ impl Manager {
         if let Some(problem) = problems.first() {
             return self.reject(connection, format!("the facts of the node are not valid: {problem}"));
         }
+        hello.facts.keep_volumes_of(&node.facts);
         if let Some(older) = self.rival_of(id, connection, hello.run) {
             let until = self.now.mono + PONG_WITHIN;
             // One of the two is there.

@@ -111,6 +111,17 @@ pub struct Facts {
     pub standby: bool,
 }
 
+impl Facts {
+    /// An agent that has not reached its engine since it started knows of no volumes. Those that
+    /// the node had are still there, and their replicas must not begin elsewhere without them.
+    pub fn keep_volumes_of(&mut self, known: &Self) {
+        if self.engine.is_empty() {
+            self.volumes
+                .extend(known.volumes.iter().take(MAX_VOLUMES.saturating_sub(self.volumes.len())).cloned());
+        }
+    }
+}
+
 /// What the managers believe.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

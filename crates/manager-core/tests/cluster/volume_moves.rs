@@ -6,8 +6,10 @@ use model::{
     container::{Mount, MountSource},
     id::NodeId,
     identity::Identity,
+    node::Facts,
     request::{ErrorCode, ExecEnd, Request},
     service::Mode,
+    session::AgentMessage,
     task::{DesiredState, Task, TaskState},
     volume::{MoveStep, Snapshot, VolumeMove, VolumeSpec},
 };
@@ -156,4 +158,17 @@ fn end_of_a_copy_that_is_told_once_more_is_not_that_of_the_last_one() {
     tell(&mut world, &earlier);
     world.run_for(std::time::Duration::from_secs(2));
     assert_eq!(moving(&world).step, MoveStep::CopyRest);
+}
+
+#[test]
+fn node_keeps_its_volumes_while_its_agent_has_not_reached_the_engine() {
+    let (mut world, other) = world(318);
+    let mut says = |engine: &str, volumes: &[&str]| {
+        let volumes = volumes.iter().map(|name| (*name).to_owned()).collect();
+        let known = world.store(ONE).node(other).expect("joined").facts.clone();
+        world.say(other, AgentMessage::Facts(Facts { engine: engine.into(), volumes, ..known }));
+        world.run_for(std::time::Duration::from_secs(2));
+        world.store(ONE).node(other).expect("joined").facts.volumes.len()
+    };
+    assert_eq!([says("28", &["wiki"]), says("", &[]), says("28", &[])], [1, 1, 0]);
 }
