@@ -161,6 +161,19 @@ fn end_of_a_copy_that_is_told_once_more_is_not_that_of_the_last_one() {
 }
 
 #[test]
+fn services_start_again_when_a_move_is_given_up_while_they_are_being_stopped() {
+    let (mut world, other) = world(317);
+    world.admin(ask(Some(other)));
+    work(&mut world, "copy", true);
+    world.until("the second copy", |world| !world.volume_work.is_empty());
+    let end = ExecEnd { done: true, outcome: "done".into(), ..world.volume_work.remove(0) };
+    world.ask(ONE, Identity::Manager(ONE), Some(9_001), Request::NoteExec(Box::new(end)));
+    world.ask(ONE, admin(), Some(9_002), ask(None));
+    world.until("it is over", |world| !moving(world).is_under_way());
+    assert_eq!((moving(&world).services.len(), replicas(&world)), (1, Mode::Replicated(1)));
+}
+
+#[test]
 fn node_keeps_its_volumes_while_its_agent_has_not_reached_the_engine() {
     let (mut world, other) = world(318);
     let mut says = |engine: &str, volumes: &[&str]| {

@@ -94,6 +94,10 @@ impl Writer<'_> {
         if moving.step == MoveStep::Promote {
             self.is_still_lost(volume, moving)?;
         }
+        // Whoever gives it up may not have seen that services were stopped for it a moment ago.
+        let stopped = before.filter(|_| moving.step == MoveStep::Done).map(|before| before.services.clone());
+        let moving =
+            &VolumeMove { services: stopped.unwrap_or_else(|| moving.services.clone()), ..moving.clone() };
         if let Some(failover) = moving.failover.as_ref().filter(|failover| failover.secondary.is_none()) {
             let before = before.map(|before| before.step);
             spec.moving = Some(Box::new(moving.clone()));
