@@ -56,6 +56,11 @@ fn of(store: &Store, service: &Service) -> Option<Lost> {
     };
     let since = match store.node(node) {
         Some(known) if known.state == NodeState::Down => known.since,
+        // The lost node is back before another one has taken over: it begins anew itself.
+        Some(known) if is_outdated(store, service) => {
+            let (service, since) = (service.id, known.since);
+            return Some(Lost { service, volume, node, since, due: since, to: failover.to });
+        }
         Some(_) => return None,
         // It was removed, and its task was lost with that.
         None => store.tasks_of_slot(service.id, slot).map(|task| task.since).max()?,
@@ -72,6 +77,9 @@ pub fn successor(store: &Store, lost: &Lost, tried: &[NodeId]) -> Result<NodeId,
     let service = store.service(lost.service).ok_or("its service is gone")?;
     if let Some(why) = obstacle(store, service, &lost.volume) {
         return Err(why);
+    }
+    if store.node(lost.node).is_some_and(|node| node.state != NodeState::Down) {
+        return if tried.contains(&lost.node) { Err("its node was tried".into()) } else { Ok(lost.node) };
     }
     let mut tried = tried.to_vec();
     if lost.to.of_peer().is_some() {
@@ -223,13 +231,21 @@ pub(crate) fn waits(store: &Store, service: &Service) -> Option<String> {
     successor(store, &lost, &[]).err().map(|why| format!("no other node can take over: {why}"))
 }
 
+/// Whether the service is a secondary that must not start with what its home has.
+pub(crate) fn is_outdated(store: &Store, service: &Service) -> bool {
+    let is_outdated = |name| volume(store, name).is_some_and(|volume| volume.spec.outdated);
+    service.spec.failover.as_ref().is_some_and(|failover| failover.to == FailoverTo::Primary)
+        && service.spec.template.container.volumes().any(is_outdated)
+}
+
 /// Whether the service has no data yet, since its backup is being read.
 pub(crate) fn is_filling(store: &Store, service: &Service) -> bool {
     let is_filled = |volume: &str| moving(store, volume).is_some_and(|moving| moving.step == MoveStep::Fill);
     service.spec.failover.is_some() && service.spec.template.container.volumes().any(is_filled)
 }
 
-fn moving<'s>(store: &'s Store, name: &str) -> Option<&'s VolumeMove> {
+/// The move of a volume that is under way, or its last one.
+pub fn moving<'s>(store: &'s Store, name: &str) -> Option<&'s VolumeMove> {
     volume(store, name)?.spec.moving.as_deref()
 }
 
@@ -240,7 +256,8 @@ fn volume<'s>(store: &'s Store, name: &str) -> Option<&'s Volume> {
 /// That a secondary is taking over; or that a service went on with other data, for as long as the
 /// lost node has its own.
 pub(crate) fn happened(store: &Store, volume: &Volume) -> Option<Waiting> {
-    let moved = volume.spec.moving.as_deref().filter(|moved| moved.problem.is_empty())?;
+    let moved =
+        volume.spec.moving.as_deref().filter(|moved| moved.problem.is_empty() && moved.from != moved.to)?;
     let (failover, name) = (moved.failover.as_ref()?, &volume.spec.name);
     let node = store.node(moved.from).filter(|node| node.facts.volumes.contains(name))?;
     let (lost, to, data) = (&node.facts.hostname, node_name(store, moved.to), failover.data());

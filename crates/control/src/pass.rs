@@ -13,7 +13,7 @@ use model::{
 use store::Store;
 
 use crate::{
-    enforce,
+    enforce, failover,
     fetches::Fetches,
     home::{self, Home},
     lease, needs,
@@ -263,6 +263,10 @@ impl Pass<'_> {
         }
         if let Some(volume) = home::changing(self.store, template) {
             let message = format!("waits for volume {volume}, which is on its way to another node");
+            return Err(PendingReason { message, ..PendingReason::default() });
+        }
+        if failover::is_outdated(self.store, fill.service) {
+            let message = "waits for an empty volume, into which it copies its primary".to_owned();
             return Err(PendingReason { message, ..PendingReason::default() });
         }
         let times = (self.began, self.now);

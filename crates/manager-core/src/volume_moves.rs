@@ -107,6 +107,9 @@ impl Manager {
                 let node = self.node_name(moving.to);
                 return Err(conflict(format!("volume {volume} is on its way to node {node} already")));
             }
+            (Some(_), None) if known.spec.outdated => {
+                return Err(conflict(format!("volume {volume} has no data yet: its secondary begins anew")));
+            }
             (Some(to), None) => {
                 let to = self.store.resolve_node(to)?.id;
                 let work = DataWork { task: DataTask::Backup, ..DataWork::default() };
@@ -232,7 +235,9 @@ impl Manager {
     fn ends_early(&self, moving: &VolumeMove) -> Option<String> {
         let (node, what) = match (self.is_ready(moving.from), &moving.failover) {
             // What a secondary's hook has done may be for good.
-            (true, Some(_)) if moving.secondary().is_none() => (moving.from, "is back"),
+            (true, Some(_)) if moving.secondary().is_none() && moving.from != moving.to => {
+                (moving.from, "is back")
+            }
             (false, None) => (moving.from, "was lost"),
             _ if !self.is_ready(moving.to) => (moving.to, "was lost"),
             _ => return None,
@@ -347,7 +352,8 @@ impl Manager {
             return self.act(Action::EndData { volume: volume.to_owned() });
         }
         moving.step = if problem.is_some() { MoveStep::Done } else { next(&moving) };
-        if moving.failover.is_some() && problem.is_some() && !self.is_ready(moving.from) {
+        let is_back = self.is_ready(moving.from) && moving.from != moving.to;
+        if moving.failover.is_some() && problem.is_some() && !is_back {
             self.failover_failed(volume, &moving);
         }
         moving.problem = problem.unwrap_or_default();

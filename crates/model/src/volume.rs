@@ -44,6 +44,10 @@ pub struct VolumeSpec {
     /// Its way to another node: the one that is under way, or the last one. Written as the fields before.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub moving: Option<Box<VolumeMove>>,
+    /// It is a secondary's whose files have become the primary's: what its home has under its name
+    /// is of earlier times, and is set aside before it starts. Written as the fields before.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub outdated: bool,
 }
 
 /// A volume's way to another node, with the services that use it.

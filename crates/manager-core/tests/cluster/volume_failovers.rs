@@ -199,6 +199,9 @@ fn primary_stays_stopped_when_its_node_is_back_during_the_hook() {
         work(&mut world, verb, true);
     }
     runs_on(&mut world, "db", other);
+    world.run_for(Duration::from_secs(5));
+    assert!(!world.store(ONE).tasks().any(|task| runs(task, own)), "it may have a copy of earlier times");
+    work(&mut world, "set aside", true);
     runs_on(&mut world, "copy", own);
 }
 

@@ -51,8 +51,8 @@ impl Rules for VolumeSpec {
     /// A backup may have ended since the declaration was written.
     fn with_known(&self, old: Option<&Volume>) -> Cow<'_, Self> {
         let known = old.map(|old| old.spec.clone()).unwrap_or_default();
-        let Self { backed_up, backup_problem, moving, .. } = known;
-        Cow::Owned(Self { backed_up, backup_problem, moving, ..self.clone() })
+        let Self { backed_up, backup_problem, moving, outdated, .. } = known;
+        Cow::Owned(Self { backed_up, backup_problem, moving, outdated, ..self.clone() })
     }
 
     fn view(store: &Store) -> Response {
@@ -98,13 +98,17 @@ impl Writer<'_> {
         let stopped = before.filter(|_| moving.step == MoveStep::Done).map(|before| before.services.clone());
         let moving =
             &VolumeMove { services: stopped.unwrap_or_else(|| moving.services.clone()), ..moving.clone() };
+        let before = before.map(|before| before.step);
+        let has_arrived = moving.step == MoveStep::Done && moving.problem.is_empty();
+        spec.moving = Some(Box::new(moving.clone()));
+        spec.outdated &= !has_arrived;
         if let Some(failover) = moving.failover.as_ref().filter(|failover| failover.secondary.is_none()) {
-            let before = before.map(|before| before.step);
-            spec.moving = Some(Box::new(moving.clone()));
             return self.fail_over(cluster, volume, (before, moving), failover);
         }
-        spec.moving = Some(Box::new(moving.clone()));
-        let has_arrived = moving.step == MoveStep::Done && moving.problem.is_empty();
+        if let Some(secondary) = moving.secondary().filter(|_| has_arrived) {
+            let mut all = Arc::make_mut(&mut cluster.volumes).iter_mut();
+            all.find(|known| known.spec.name == secondary).into_iter().for_each(|it| it.spec.outdated = true);
+        }
         let mode = |service: &ServiceId| self.store.services.get(service).map(|service| service.spec.mode);
         let is_started = |(service, _): &(ServiceId, u32)| mode(service).is_some_and(|mode| mode != STOPPED);
         if has_arrived && moving.failover.is_none() && moving.services.iter().any(is_started) {
@@ -152,7 +156,7 @@ impl Writer<'_> {
         failover: &VolumeFailover,
     ) -> Outcome {
         let takes_over = moving.problem.is_empty() && matches!(moving.step, MoveStep::Fill | MoveStep::Done);
-        if takes_over {
+        if takes_over && moving.from != moving.to {
             self.is_still_lost(volume, moving)?;
         }
         let home = match (takes_over, before) {
