@@ -36,7 +36,7 @@ impl World {
         }
         match input {
             AgentInput::Timer => {
-                process.armed = None;
+                process.armed.take_if(|armed| *armed <= at);
                 let now = host.clock.read(at);
                 if process.core.poll_timeout().is_some_and(|due| due <= now.mono) {
                     process.core.handle_timeout(now.mono);

@@ -31,7 +31,8 @@ impl World {
         }
         match input {
             ManagerInput::Timer => {
-                process.armed = None;
+                // One that another has overtaken must not arm a second: they would never end.
+                process.armed.take_if(|armed| *armed <= self.queue.now());
                 let now = host.clock.read(self.queue.now());
                 if process.core.poll_timeout().is_some_and(|due| due <= now.mono) {
                     process.core.handle_timeout(now);
