@@ -156,10 +156,8 @@ impl World {
             }
             Action::Mesh(config) => self.tell_router(node, Said::Configure(config)),
             Action::DrainTask { task, .. } => self.tell_router(node, Said::Drain(task)),
-            Action::OpenLogs { .. }
-            | Action::SearchLogs { .. }
-            | Action::OpenStats { .. }
-            | Action::OpenExec { .. } => {}
+            Action::OpenExec { stream, container, exec, .. } => self.open_exec(node, stream, container, exec),
+            Action::OpenLogs { .. } | Action::SearchLogs { .. } | Action::OpenStats { .. } => {}
             Action::Authority { bundle, renew } => self.node_follows(node, bundle, renew),
             Action::KeepFiles { task, files } => {
                 self.nodes[node].files.insert(task, files);
@@ -431,7 +429,7 @@ impl World {
             api: "1.44".into(),
             cpu_millis: 4_000,
             memory: 8 << 30,
-            ..EngineFacts::default()
+            volumes: host.engine.volumes.keys().cloned().collect(),
         };
         self.tell_in_order(node, Input::EngineUp(facts));
         self.tell_in_order(node, Input::EngineListed { containers });

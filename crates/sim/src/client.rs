@@ -36,6 +36,8 @@ pub(crate) enum Purpose {
     Beside,
     /// A manager or a node needs another certificate.
     Paper(Holder),
+    /// A manager's, of work on a volume that has ended.
+    Note,
     /// The last look at a service.
     Final,
 }

@@ -82,7 +82,9 @@ impl World {
         let members: Vec<_> = self.managers.iter().map(|host| host.member).collect();
         let pipeline =
             self.workload.pipelines.as_mut().and_then(|pipelines| pipelines.step(Self::operator()));
-        let (identity, wish) = match pipeline {
+        let of_data = self.databases.as_mut().zip(self.checks.frontier());
+        let of_data = of_data.map(|(databases, store)| (Self::operator(), databases.step(store)));
+        let (identity, wish) = match pipeline.or(of_data) {
             Some((identity, request)) => {
                 self.workload.steps += 1;
                 (identity, Wish { request, on: None })
@@ -208,6 +210,10 @@ impl World {
             }
             return;
         }
+        if open.purpose == Purpose::Note {
+            // Each call of a manager's shell is a request of its own.
+            open.request_id = Some(RequestId(self.clients.rng.any()));
+        }
         open.attempt += 1;
         let attempt = open.attempt;
         let manager = to.unwrap_or_else(|| self.clients.rng.below(self.managers.len()));
@@ -271,7 +277,7 @@ impl World {
         self.check_recorded(operation, &result);
         match purpose {
             Purpose::Work { operator } => self.think_again(operator),
-            Purpose::Final | Purpose::Beside => {}
+            Purpose::Final | Purpose::Beside | Purpose::Note => {}
             Purpose::Paper(holder) => self.paper_came(operation, holder, &result),
             setup => self.set_up(setup, result),
         }

@@ -8,7 +8,6 @@ use agent_core::{
 use crate::{
     agent::NodeHost,
     engine::{Effect, Plan, Power},
-    knobs::FaultProfile,
     queue::MS,
     world::{AgentInput, Event, Phase, World},
 };
@@ -82,7 +81,7 @@ impl World {
     }
 
     fn stumbles(&mut self) -> bool {
-        self.phase == Phase::Storm && self.knobs.profile == FaultProfile::Rough && self.rng.permille(8)
+        self.phase == Phase::Storm && self.knobs.is_rough() && self.rng.permille(8)
     }
 
     fn answer_call(

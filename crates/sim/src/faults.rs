@@ -229,7 +229,7 @@ impl World {
         let hosts = (self.managers.len(), self.nodes.len());
         let fault = match self.knobs.profile {
             FaultProfile::Rough => {
-                let special = self.disk_fault().or_else(|| self.lone_leader());
+                let special = self.disk_fault().or_else(|| self.lone_leader()).or_else(|| self.lost_node());
                 special.unwrap_or_else(|| self.faults.choose(hosts.0, hosts.1))
             }
             FaultProfile::Calm => Fault::JumpClock(self.faults.rng.below(hosts.0 + hosts.1)),
@@ -247,6 +247,14 @@ impl World {
         self.checks.newest_leader().filter(|_| chosen).map(Fault::StopClock)
     }
 
+    /// Where there are databases, more nodes are lost.
+    fn lost_node(&mut self) -> Option<Fault> {
+        let rng = &mut self.faults.special_rng;
+        let node = (self.knobs.databases && rng.permille(100)).then(|| rng.below(self.nodes.len()))?;
+        let host = self.managers.len() + node;
+        rng.pick(&[Fault::Reboot(node), Fault::PauseAgent(node), Fault::Isolate(host)]).cloned()
+    }
+
     /// Draws what else there is to choose. A fault that is left out draws it too, so that those after it stay the same.
     fn details(&mut self, fault: &Fault) -> Details {
         let now_live = match fault {
@@ -254,7 +262,14 @@ impl World {
             _ => Vec::new(),
         };
         let rng = &mut self.faults.rng;
-        let lasts = rng.millis(200, 6_000);
+        let loses_node = match fault {
+            Fault::Reboot(_) | Fault::PauseAgent(_) => true,
+            Fault::Isolate(host) => *host >= self.managers.len(),
+            _ => false,
+        };
+        // Beyond a lease and the time after which others take over.
+        let is_long = self.knobs.databases && loses_node && rng.permille(700);
+        let lasts = if is_long { rng.millis(10_000, 60_000) } else { rng.millis(200, 6_000) };
         let number = match fault {
             Fault::CrashManagerMidStep(_) => rng.range(0, 12),
             Fault::CrashAgent(_) => u64::from(rng.permille(500)),

@@ -4,13 +4,23 @@ use std::time::Duration;
 
 use model::node::Patience;
 
-use crate::{rng::SimRng, skip::Skip};
+use crate::{
+    queue::{MS, Time},
+    rng::SimRng,
+    skip::Skip,
+};
 
 /// The most replicas in a world of usual size.
 const REPLICAS: u32 = 5;
 
 /// A storm that crons live through lasts so many seconds longer.
 const MINUTES: u64 = 85;
+
+/// See [`Knobs::turns`].
+pub(crate) const TURN: Time = 2 * MS;
+
+/// One seed in so many has databases.
+const DATABASES: u64 = 12;
 
 /// How hard a world is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -90,6 +100,8 @@ pub struct Knobs {
     pub devices: bool,
     /// Some services have leases, and the clocks of nodes differ by some percent.
     pub leases: bool,
+    /// All services have volumes, which are moved and fail over; nodes are lost for long.
+    pub databases: bool,
     /// Operators ask for balance now and then.
     pub balance: bool,
     /// Two services are deployed, steered and returned to older releases.
@@ -156,7 +168,8 @@ impl Knobs {
         let mixed = rough && versions.permille(250);
         let tokens = releases && SimRng::new(seed, "token knobs").permille(500);
         let policies = SimRng::new(seed, "policy knobs").permille(250);
-        Self {
+        let knobs = Self {
+            databases: false,
             mixed,
             // Where nothing else happens to nodes, floors are watched.
             drains: if profile == FaultProfile::Calm && upkeep.permille(500) { 400 } else { 0 },
@@ -213,7 +226,32 @@ impl Knobs {
                 let mut traffic = SimRng::new(seed, "traffic knobs");
                 traffic.permille(250).then(|| *traffic.pick(&[40, 80, 150]).expect("not empty"))
             },
+        };
+        if seed.is_multiple_of(DATABASES) { knobs.with_databases(&mut rng) } else { knobs }
+    }
+
+    /// Without other workloads, and long enough for backups, leases and some failovers.
+    fn with_databases(self, rng: &mut SimRng) -> Self {
+        Self {
+            databases: true,
+            leases: true,
+            nodes: rng.range(3, 5) as usize,
+            fault_secs: rng.range(120, 240),
+            fault_every_ms: rng.range(1_000, 8_000),
+            think_ms: rng.range(300, 2_500),
+            mixed: false,
+            guests: false,
+            tokens: false,
+            exchanges: false,
+            logins: false,
+            traffic_ms: None,
+            ..self
         }
+    }
+
+    /// Whether there are faults.
+    pub(crate) fn is_rough(&self) -> bool {
+        self.profile == FaultProfile::Rough
     }
 }
 

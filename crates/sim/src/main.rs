@@ -43,6 +43,9 @@ struct Seeds {
     /// Before them, those that once found something
     #[arg(long)]
     kept: bool,
+    /// Only seeds whose worlds have databases, which are moved and fail over
+    #[arg(long, conflicts_with_all = ["seed", "kept", "trace"])]
+    databases: bool,
     /// Worlds at a time; as many as there are cores unless said otherwise
     #[arg(long)]
     jobs: Option<usize>,
@@ -171,7 +174,11 @@ fn seeds(options: &Seeds) -> bool {
     if options.trace {
         return (from..from + seeds).all(|seed| trace(&world(seed)));
     }
-    let kept = if options.kept { kept_seeds() } else { Vec::new() };
+    let (kept, seeds) = if options.databases {
+        ((from..).filter(|seed| world(*seed).knobs.databases).take(seeds as usize).collect(), 0)
+    } else {
+        (if options.kept { kept_seeds() } else { Vec::new() }, seeds)
+    };
     let jobs = options.jobs.unwrap_or_else(cores);
     let fleet = Fleet { kept, from, seeds, jobs, all: options.all, nodes: options.nodes };
     let sum = fleet.run(|report| show(&world(report.seed), report));

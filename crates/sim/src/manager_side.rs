@@ -9,6 +9,7 @@ use model::{
 };
 
 use crate::{
+    knobs::TURN,
     logins,
     manager::Caller,
     network::Frame,
@@ -62,7 +63,7 @@ impl World {
         let can_wait = matches!(event, Input::Request { .. } | Input::AgentMessage { .. });
         process.core.handle_event(event, now);
         if can_wait && self.knobs.turns {
-            return self.later_manager(manager, 2 * MS, ManagerInput::Timer);
+            return self.later_manager(manager, TURN, ManagerInput::Timer);
         }
         self.drain_manager(manager);
     }
@@ -189,8 +190,8 @@ impl World {
                 let input = ManagerInput::Core(Input::Connected { address, outcome });
                 self.later_manager(manager, after, input);
             }
-            // No volume of these worlds has a schedule.
-            Action::AttendData { .. } | Action::EndData { .. } => {}
+            Action::AttendData { streams, end } => self.attend(manager, streams, *end),
+            Action::EndData { volume } => self.data.close(manager, Some(&volume)),
             // No authority is declared in this world.
             Action::OrderCertificate { .. } | Action::ChallengesServed { .. } => {}
             Action::AskLogin { job, question } => {
@@ -211,6 +212,8 @@ impl World {
                 self.trace.line(at, || format!("m{manager} leader={is_leader} term={term} knows={leader:?}"));
                 if is_leader {
                     self.leads(manager, term);
+                } else {
+                    self.data.close(manager, None);
                 }
             }
             Action::Notice(notice) => self.trace.line(at, || format!("m{manager} notice: {}", notice.text)),

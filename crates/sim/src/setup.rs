@@ -299,6 +299,9 @@ impl World {
             self.queue.after(self.knobs.think_ms * MS * operator as u64 / 4, Event::Think { operator });
         }
         self.queue.after(SEC, Event::NextFault);
+        if self.knobs.databases {
+            self.queue.after(SEC, Event::WriteRows);
+        }
         if self.knobs.traffic_ms.is_some() {
             self.queue.after(SEC, Event::ClientAsks);
         }

@@ -312,7 +312,8 @@ impl Workload {
             image,
             command: behaviour.command(rng.range(50, 3_000)),
             env: [("TAG".to_owned(), tag.to_string())].into(),
-            healthcheck: (behaviour == Behaviour::Sick && probes.is_empty() || rng.permille(300)).then(check),
+            healthcheck: (behaviour == Behaviour::Sick && probes.is_empty() || rng.permille(300))
+                .then(healthcheck),
             probes,
             stop_grace: Some(rng.span(600, 2_000)),
             ports: if rng.permille(80) { vec![port(8_000 + rng.range(0, 2) as u16)] } else { Vec::new() },
@@ -362,7 +363,8 @@ impl Workload {
     }
 }
 
-fn check() -> Healthcheck {
+/// One that the engine runs.
+pub(crate) fn healthcheck() -> Healthcheck {
     Healthcheck { test: vec!["CMD".into(), "true".into()], ..Healthcheck::default() }
 }
 

@@ -8,13 +8,15 @@ use std::collections::BTreeMap;
 
 use model::{
     id::{ClusterId, MemberId, TokenId},
-    request::{ApiError, Reply},
+    request::{ApiError, ExecEnd, Reply},
 };
 
 use crate::{
     agent::NodeHost,
     check::Checks,
     client::Clients,
+    data_side::DataWork,
+    databases::Databases,
     engine::Plan,
     faults::{Fault, Faults},
     guests::Guests,
@@ -86,6 +88,12 @@ pub(crate) enum Event {
     Watchdog {
         node: usize,
     },
+    /// Work on a volume may go on.
+    DataWork(u64),
+    /// The end of such work is told once more.
+    TellEnd(Box<ExecEnd>),
+    /// Databases write.
+    WriteRows,
     /// An operator looks for something to do.
     Think {
         operator: usize,
@@ -222,6 +230,8 @@ pub struct World {
     pub(crate) workload: Workload,
     pub(crate) guests: Option<Guests>,
     pub(crate) rotations: Option<Rotations>,
+    pub(crate) databases: Option<Databases>,
+    pub(crate) data: DataWork,
     pub(crate) faults: Faults,
     pub(crate) checks: Checks,
     pub(crate) trace: Trace,
@@ -254,7 +264,7 @@ impl World {
         let hosts = knobs.managers + knobs.nodes;
         let network =
             Network::new(hosts, knobs.delay_us, knobs.loss, knobs.duplication, SimRng::new(seed, "network"));
-        let names = (0..knobs.nodes).map(|node| format!("n{node}")).collect();
+        let names: Vec<_> = (0..knobs.nodes).map(|node| format!("n{node}")).collect();
         let managers = (0..knobs.managers).map(|number| crate::setup::manager(number, &mut rng)).collect();
         let nodes =
             (0..knobs.nodes).map(|number| crate::setup::node(seed, number, &knobs, &mut rng)).collect();
@@ -267,6 +277,8 @@ impl World {
             clients: Clients::new(SimRng::new(seed, "clients"), knobs.operators),
             guests: knobs.guests.then(|| Guests::new(seed)),
             rotations: knobs.rotations.then(|| Rotations::new(seed)),
+            databases: knobs.databases.then(|| Databases::new(seed, names.clone())),
+            data: DataWork::new(seed),
             workload: Workload::new(seed, names, &knobs),
             faults: Faults::new(SimRng::new(seed, "faults"), SimRng::new(seed, "disk faults")),
             checks: Checks::new(),
@@ -321,6 +333,9 @@ impl World {
             Event::CallTimeout { node, call } => self.call_timeout(node, call),
             Event::App { node, plan } => self.app(node, plan),
             Event::Watchdog { node } => self.watchdog(node),
+            Event::DataWork(id) => self.data_work(id),
+            Event::TellEnd(end) => self.tell_end(end),
+            Event::WriteRows => self.write_rows(),
             Event::Think { operator } => self.think(operator),
             Event::Ask { operation, attempt, manager } => self.ask(operation, attempt, manager),
             Event::Answer { operation, attempt, manager, result } => {

@@ -188,5 +188,8 @@ fn has_reason(task: &Task, state: &Store) -> bool {
     // One that was to move, and ended before its successor was good, begins anew elsewhere.
     let moves = task.moves;
     let changed = moves || over || done || ended || service.removing || scaled || !state.is_current(task);
-    changed || bad_node || doubled || unready
+    let homes = state.cluster().map(|cluster| &cluster.settings.volume_homes);
+    let is_elsewhere =
+        |volume| homes.and_then(|homes| homes.get(volume)).is_some_and(|home| task.node != Some(*home));
+    service.spec.template.container.volumes().any(is_elsewhere) || changed || bad_node || doubled || unready
 }

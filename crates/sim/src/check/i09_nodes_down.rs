@@ -7,7 +7,7 @@ use model::node::NodeState;
 use store::Store;
 
 use crate::{
-    knobs::FaultProfile,
+    knobs::{FaultProfile, TURN},
     queue::{SEC, Time},
     world::World,
 };
@@ -73,8 +73,8 @@ impl World {
             }
             self.checks.count("nodes down");
             let silence = self.checks.silence.longest(number, now);
-            // Clocks drift apart by less than a thousandth.
-            let patience = self.knobs.patience.server.as_nanos() as Time / 1_000 * 999;
+            // Clocks drift apart by less than a thousandth, and a welcome leaves at the end of a turn.
+            let patience = self.knobs.patience.server.as_nanos() as Time / 1_000 * 999 - TURN;
             if silence < patience || self.knobs.profile == FaultProfile::Calm {
                 let invariant = if self.knobs.profile == FaultProfile::Calm { "I17" } else { "I9" };
                 let what = format!(

@@ -26,6 +26,7 @@ impl World {
     pub(crate) fn unconverged(&self) -> Option<Missing> {
         let store = self.checks.frontier()?;
         self.hosts_missing(store)
+            .or_else(|| super::i27_rows::unfinished(store))
             .or_else(|| store.services().find_map(|service| self.service_missing(store, service)))
             .or_else(|| self.left_behind(store))
             .or_else(|| drained(store))

@@ -82,7 +82,8 @@ impl World {
     /// A client was told how a change ended.
     pub(crate) fn check_recorded(&mut self, operation: usize, result: &Result<Reply, ApiError>) {
         let asked = &self.clients.operations[operation];
-        let Some(request) = asked.request_id else { return };
+        // The end of work is recorded under the number of its beginning.
+        let Some(request) = asked.request_id.filter(|_| asked.purpose != Purpose::Note) else { return };
         let transfer = matches!(asked.request, Request::TransferLeader { .. });
         match result {
             // The lead is handed over because the disk takes nothing more, or not now.

@@ -29,6 +29,7 @@ mod i22_policies;
 mod i24_audit;
 mod i25_devices;
 mod i26_leases;
+mod i27_rows;
 mod jobs;
 mod releases;
 mod rotation;
@@ -77,6 +78,7 @@ pub(crate) struct Checks {
     floors: i11_floor::Floors,
     courses: i13_rollouts::Courses,
     events: i18_watch::Events,
+    rows: i27_rows::Rows,
     jobs: jobs::Jobs,
     rotation: rotation::Rotation,
     audit: i24_audit::Audits,
@@ -104,6 +106,7 @@ impl Checks {
             floors: i11_floor::Floors::default(),
             courses: i13_rollouts::Courses::default(),
             events: i18_watch::Events::default(),
+            rows: i27_rows::Rows::default(),
             jobs: jobs::Jobs::default(),
             rotation: rotation::Rotation::default(),
             audit: i24_audit::Audits::default(),
@@ -220,6 +223,7 @@ impl World {
             self.check_readiness(before, store);
             self.check_nodes_down(before, store);
             self.check_placements(before, store);
+            self.follow_moves(before, store);
         }
         self.check_floors(store);
         self.follow_rollouts(store);

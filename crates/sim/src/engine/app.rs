@@ -32,9 +32,11 @@ pub enum Behaviour {
     Sick,
     /// The engine cannot make it.
     Broken,
+    /// As `Serve`, and healthy only when it has caught up with its primary.
+    Secondary,
 }
 
-const NAMES: [(Behaviour, &str); 7] = [
+const NAMES: [(Behaviour, &str); 8] = [
     (Behaviour::Serve, "serve"),
     (Behaviour::Stubborn, "stubborn"),
     (Behaviour::Crash, "crash"),
@@ -42,6 +44,7 @@ const NAMES: [(Behaviour, &str); 7] = [
     (Behaviour::Leak, "leak"),
     (Behaviour::Sick, "sick"),
     (Behaviour::Broken, "broken"),
+    (Behaviour::Secondary, "secondary"),
 ];
 
 impl Behaviour {
@@ -62,7 +65,7 @@ impl Behaviour {
 
     /// It stays up and is fit for work once nothing disturbs it.
     pub(crate) fn is_sound(self) -> bool {
-        matches!(self, Self::Serve | Self::Stubborn)
+        matches!(self, Self::Serve | Self::Stubborn | Self::Secondary)
     }
 }
 
@@ -71,11 +74,11 @@ pub(crate) fn plan(spec: &ContainerSpec, rng: &mut SimRng) -> Vec<(Time, Act)> {
     let (behaviour, after) = Behaviour::of(spec);
     let after = after + rng.millis(0, 50);
     let mut acts = Vec::new();
-    if spec.healthcheck.is_some() {
+    if spec.healthcheck.is_some() && behaviour != Behaviour::Secondary {
         acts.push((rng.millis(50, 900), Act::Health(Health::Healthy)));
     }
     match behaviour {
-        Behaviour::Serve | Behaviour::Stubborn | Behaviour::Broken => {}
+        Behaviour::Serve | Behaviour::Stubborn | Behaviour::Broken | Behaviour::Secondary => {}
         Behaviour::Crash => acts.push((after, Act::Exit { code: 1 })),
         Behaviour::Job => acts.push((after, Act::Exit { code: 0 })),
         Behaviour::Leak => acts.push((after, Act::OutOfMemory)),

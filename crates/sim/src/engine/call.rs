@@ -186,6 +186,9 @@ impl Engine {
             false => self.own_id(&request.image).unwrap_or_else(|| format!("id of {}", request.image)),
         };
         self.containers.insert(id.clone(), Container::new(id.clone(), address, image, request));
+        for name in request.spec.volumes() {
+            self.volume(name);
+        }
         self.tell(&id, Change::Created, "made");
         Ok(OpOutcome::Created { id })
     }

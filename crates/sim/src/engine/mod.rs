@@ -7,9 +7,11 @@ pub(crate) mod app;
 mod call;
 mod container;
 pub(crate) mod probe;
+mod volumes;
 
 pub(crate) use call::{Effect, Pending};
 pub(crate) use container::{Container, Status};
+pub(crate) use volumes::Files;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -48,6 +50,8 @@ pub(crate) struct Engine {
     pub(crate) power: Power,
     pub(crate) containers: BTreeMap<String, Container>,
     pub(crate) images: BTreeSet<String>,
+    /// By their names; `None`: an empty one.
+    pub(crate) volumes: BTreeMap<String, Option<Files>>,
     /// Calls that were begun and not answered.
     pub(crate) calls: BTreeMap<u64, Pending>,
     pub(crate) registry_up: bool,
@@ -81,6 +85,7 @@ impl Engine {
             power: Power::Up,
             containers: BTreeMap::new(),
             images: BTreeSet::new(),
+            volumes: BTreeMap::new(),
             calls: BTreeMap::new(),
             registry_up: true,
             store: None,
