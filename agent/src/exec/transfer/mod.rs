@@ -3,8 +3,9 @@
 //!
 //! The sender notes a hash of each block that it sends in an index. The receiver keeps that index
 //! beside its copy and returns it when the next pass begins. So the receiver never reads its copy,
-//! and the sender reads only files whose inode has changed. rsync and restic read or rewrite a
-//! changed file as a whole on both nodes, and a database has most of its data in such a file.
+//! and in the last pass the sender reads only files whose inode has changed. rsync and restic read
+//! or rewrite a changed file as a whole on both nodes, and a database has most of its data in such
+//! a file.
 //!
 //! Read in this order: this file (volumes and streams), [`wire`], [`send`], [`receive`].
 

@@ -40,6 +40,9 @@ const THREAD_BLOCKS: usize = 16;
 /// Threads that read one file; more would only wait for the memory or the disk.
 const MAX_THREADS: usize = 8;
 
+/// A file that was written within so many seconds is likely to be written again when its service stops.
+const BUSY: i64 = 3_600;
+
 /// What the receiver has.
 #[derive(Default, Serialize, Deserialize)]
 struct Index {
@@ -62,6 +65,8 @@ struct Sender<'a> {
     index: Index,
     /// Whatever is written from now on gives its file a time of change in this second or later.
     began: i64,
+    /// No pass follows.
+    last: bool,
     /// The numbers of files with several names, by device and inode.
     linked: HashMap<(u64, u64), usize>,
 }
@@ -82,7 +87,7 @@ pub fn pass(directory: &Path, last: bool, mut socket: &UnixStream) -> Result<()>
     }
     let mut to = BufWriter::new(socket);
     let index = Index { seed: before.seed, ..Index::default() };
-    let mut sender = Sender { to: &mut to, before, index, began, linked: HashMap::new() };
+    let mut sender = Sender { to: &mut to, before, index, began, last, linked: HashMap::new() };
     sender.directory(&root, Path::new(""))?;
     let index = if last { Vec::new() } else { rmp_serde::to_vec(&sender.index)? };
     wire::write_message(&mut to, &index)?;
@@ -151,6 +156,10 @@ impl Sender<'_> {
         if contents != Contents::Same {
             sent.blocks = self.blocks(file, found.size(), &sent.blocks)?;
             sent.stamp = stamp.filter(|_| found.ctime() < self.began);
+        } else if !self.last && found.ctime() > self.began - BUSY {
+            // A database writes its tables when it stops, and then services wait while the whole
+            // file is compared. Read now, it is in memory by then, however long the first pass took.
+            unchanged(file, found.size(), &sent.blocks, self.index.seed);
         }
         self.index.files.insert(path, sent);
         Ok(())
