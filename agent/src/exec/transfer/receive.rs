@@ -17,7 +17,10 @@ use std::{
 };
 
 use anyhow::{Context as _, Result, bail, ensure};
-use rustix::fs::{AtFlags, CWD, Mode, mkfifoat, syncfs, utimensat};
+use rustix::{
+    fs::{AtFlags, CWD, FallocateFlags, Mode, fallocate, mkfifoat, syncfs, utimensat},
+    io::Errno,
+};
 
 use super::wire::{self, Attributes, Contents, Item, Kind, MAX_DEPTH, MAX_INDEX};
 
@@ -132,6 +135,14 @@ impl Receiver<'_> {
             }
         };
         file.set_len(attributes.size)?;
+        if attributes.allocated && attributes.size > 0 {
+            // Zeros are not sent. A database reserves room with them, and InnoDB damages its files
+            // when a write there finds the disk full.
+            match fallocate(&file, FallocateFlags::empty(), 0, attributes.size) {
+                Err(Errno::NOTSUP) => {}
+                reserved => reserved?,
+            }
+        }
         Ok(attributes.set_on(&file)?)
     }
 }

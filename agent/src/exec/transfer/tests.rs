@@ -102,6 +102,15 @@ fn only_changed_blocks_are_sent_and_holes_stay_holes() {
 }
 
 #[test]
+fn zeros_that_have_room_on_the_disk_get_it_in_the_copy_without_being_sent() {
+    let nodes = Nodes::with("head -c 4M /dev/zero > log");
+    assert!(nodes.check("") < BLOCK as u64);
+    let room = |directory: &Path| fs::metadata(directory.join("log")).unwrap().blocks() >= 4 << 11;
+    // A file system that compresses has none for them.
+    assert_eq!(room(&nodes.copy()), room(nodes.0.path()));
+}
+
+#[test]
 fn change_is_seen_although_size_and_time_of_modification_are_the_same() {
     let nodes = Nodes::with("echo old > a; touch -d 2020-01-01 a");
     let settled = SystemTime::now() + Duration::from_millis(1_100);

@@ -66,6 +66,8 @@ pub enum Contents {
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Attributes {
     pub size: u64,
+    /// The disk has room reserved for all of it, also for its zeros.
+    pub allocated: bool,
     pub uid: u32,
     pub gid: u32,
     pub mode: u32,
@@ -79,6 +81,7 @@ impl Attributes {
     pub fn basic(found: &Metadata) -> Self {
         Self {
             size: found.size(),
+            allocated: found.blocks() * 512 >= found.size(),
             uid: found.uid(),
             gid: found.gid(),
             mode: found.mode() & 0o7777,
