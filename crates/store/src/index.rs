@@ -80,6 +80,8 @@ fn published(template: &TaskTemplate) -> impl Iterator<Item = (u16, Protocol)> {
 pub(crate) struct Index {
     pub service_names: OrdMap<String, ServiceId>,
     pub node_names: OrdSet<(String, NodeId)>,
+    /// The /24 that nodes have.
+    pub node_numbers: OrdSet<u8>,
     pub slots: OrdSet<(ServiceId, Slot, TaskId)>,
     pub on_node: OrdSet<(NodeId, TaskId)>,
     /// Without a node and not ended.
@@ -105,6 +107,11 @@ impl Index {
 
     /// Follows a node's change.
     pub fn node(&mut self, old: Option<&Node>, new: Option<&Node>) {
+        let number = |node: Option<&Node>| node.map(|node| node.number).filter(|number| *number != 0);
+        if number(old) != number(new) {
+            number(old).and_then(|number| self.node_numbers.remove(&number));
+            number(new).and_then(|number| self.node_numbers.insert(number));
+        }
         if old.map(|node| &node.facts.hostname) == new.map(|node| &node.facts.hostname) {
             return;
         }

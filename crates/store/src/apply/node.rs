@@ -1,6 +1,6 @@
 //! Nodes: joining, registering, falling silent, leaving.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::sync::Arc;
 
 use model::{
     command::{Answer, Rejection},
@@ -53,8 +53,7 @@ impl Writer<'_> {
 
     /// The lowest /24 that no node has; 0 when there is none.
     fn free_number(&self) -> u8 {
-        let taken: BTreeSet<u8> = self.store.nodes().map(|node| node.number).collect();
-        (1..=MAX_NODE_NUMBER).find(|number| !taken.contains(number)).unwrap_or(0)
+        (1..=MAX_NODE_NUMBER).find(|number| !self.store.index.node_numbers.contains(number)).unwrap_or(0)
     }
 
     pub(super) fn update_node(
