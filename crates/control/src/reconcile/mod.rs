@@ -43,7 +43,8 @@ pub(crate) fn service(pass: &mut Pass<'_>, id: ServiceId, resume: u32) -> Option
         return job::job(pass, service, policy, status).then_some(0);
     }
     stack::follow(pass, service);
-    if let Some(choice) = replicated::choose(store, service) {
+    // A change of the service begins at 0 again; a look that goes on has been through all its tasks.
+    if let Some(choice) = (resume == 0).then(|| replicated::choose(store, service)).flatten() {
         pass.decisions.push(choice);
         return None;
     }
