@@ -37,6 +37,8 @@ const SHORT: usize = 8;
 const MAX_SAID: usize = 1_000;
 /// A verification has ended by then. Its command may wait for a database that never comes.
 const VERIFIED_WITHIN: Duration = Duration::from_secs(4 * 3600);
+/// A repository that does not answer keeps nobody from hearing why the work failed.
+const UNLOCKED_WITHIN: Duration = Duration::from_secs(20);
 
 /// Work that may begin.
 pub struct Ready {
@@ -233,7 +235,8 @@ pub async fn work(
 }
 
 /// Removes what a restore has left that did not come to its end, and what a backup was verified in.
-pub async fn clean_up(engine: &Engine, ready: &Ready) {
+/// `has_failed`: restic may have been killed.
+pub async fn clean_up(engine: &Engine, ready: &Ready, has_failed: bool) {
     if let Some(verifier) = &ready.verifier {
         engine.end_verifier(&verifier.id).await;
     }
@@ -242,6 +245,10 @@ pub async fn clean_up(engine: &Engine, ready: &Ready) {
         && let Err(reason) = engine.remove_volume(beside).await
     {
         tracing::warn!(volume = beside, reason, "what was restored of a volume is left over");
+    }
+    // Only this node sees that the holder of the lock is dead; others would wait for half an hour.
+    if has_failed && let Ok(Err(reason)) = timeout(UNLOCKED_WITHIN, ready.restic.unlock()).await {
+        tracing::debug!(volume = ready.volume, reason, "a lock may be left in the repository");
     }
 }
 

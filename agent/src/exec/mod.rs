@@ -210,7 +210,7 @@ impl Execs {
         if let Some((container, attached)) = &hook {
             engine.end(container, &attached.id).await;
         }
-        data::clean_up(engine, &ready).await;
+        data::clean_up(engine, &ready, done.is_err()).await;
         done
     }
 

@@ -97,7 +97,8 @@ impl Restic {
     }
 
     async fn found(&self) -> Result<Vec<Found>, String> {
-        let said = self.ask(&["snapshots", "--json", "--tag", &self.tag]).await?;
+        // A list harms nobody, and one that is given up would leave its lock.
+        let said = self.ask(&["snapshots", "--no-lock", "--json", "--tag", &self.tag]).await?;
         // An empty repository is `null` to some versions.
         let found: Option<Vec<Found>> = serde_json::from_slice(&said).map_err(|error| error.to_string())?;
         Ok(found.unwrap_or_default())

@@ -109,8 +109,9 @@ impl Site {
         self.cluster.nodes().iter().map(Self::verifiers_on).sum()
     }
 
-    /// Who reads a dump does not see its end when the restore is given up halfway.
-    fn gives_up_a_restore(&self) {
+    /// Who reads a dump does not see its end when the restore is given up halfway, and other nodes
+    /// find no lock in the repository.
+    fn gives_up_a_restore(&self, directory: &Path) {
         // More than the pipes on its way hold.
         self.ok(&["volume", "backup", "rows", "--hook", "head -c 20000000 /dev/zero"]);
         // It reads on when it is told to end, for as long as it is let.
@@ -124,6 +125,8 @@ impl Site {
         let ended = || is_so("! kill -0 $(cat /data/reader)");
         wait::until_true("no reader", PATIENCE, ended).expect("it is ended");
         assert!(is_so("! test -e /data/seen"), "half a dump was taken for a whole one");
+        let is_unlocked = || fs::read_dir(directory.join("repository/locks")).expect("locks").count() == 0;
+        wait::until_true("no lock", PATIENCE, is_unlocked).expect("its node removes it");
     }
 
     fn volumes(&self) -> usize {
@@ -248,7 +251,7 @@ fn damaged_volume_comes_back_from_its_snapshot_with_every_row() {
     let read: usize = site.ok(&["exec", "db", "--", "sh", "-c", &check]).parse().expect("right rows");
     assert!(read >= least, "{read} rows of {least}");
 
-    site.gives_up_a_restore();
+    site.gives_up_a_restore(directory.path());
     site.verifies_backups(least);
     site.makes_volumes();
 
