@@ -25,7 +25,7 @@ pub fn measure(table: &mut Table) -> Result<()> {
                 format!("{decide}/s"),
                 "-".into(),
                 format!("{apply}/s with apply"),
-                ">= 100,000/s at 10,000 nodes",
+                ">= 2,000,000/s",
             );
         }
     }
