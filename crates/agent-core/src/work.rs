@@ -179,7 +179,11 @@ impl Agent {
         }
         let runs = |task: &Task| {
             let starts = matches!(task.op, Some((_, Call::Start { .. })));
-            starts || task.containers.values().any(|container| container.phase == Phase::Running)
+            starts
+                || task
+                    .containers
+                    .values()
+                    .any(|container| container.phase == Phase::Running || container.doubted)
         };
         let mut others = self.tasks.iter().filter(|(other, task)| **other != id && runs(task));
         others.find_map(|(_, task)| match &task.assignment {
