@@ -78,14 +78,15 @@ pub fn successor(store: &Store, lost: &Lost, tried: &[NodeId]) -> Result<NodeId,
     if let Some(why) = obstacle(store, service, &lost.volume) {
         return Err(why);
     }
-    if store.node(lost.node).is_some_and(|node| node.state != NodeState::Down) {
-        return if tried.contains(&lost.node) { Err("its node was tried".into()) } else { Ok(lost.node) };
-    }
     let mut tried = tried.to_vec();
     if lost.to.of_peer().is_some() {
         let node = healthy_peer(store, service)?.node;
         if lost.to == FailoverTo::Secondary {
             return if tried.contains(&node) { Err("its secondary was tried".into()) } else { Ok(node) };
+        }
+        // Only now, with a primary to copy, may what it has be set aside.
+        if store.node(lost.node).is_some_and(|node| node.state != NodeState::Down) {
+            return if tried.contains(&lost.node) { Err("its node was tried".into()) } else { Ok(lost.node) };
         }
         tried.push(node);
     }
@@ -232,7 +233,7 @@ pub(crate) fn waits(store: &Store, service: &Service) -> Option<String> {
 }
 
 /// Whether the service is a secondary that must not start with what its home has.
-pub(crate) fn is_outdated(store: &Store, service: &Service) -> bool {
+pub fn is_outdated(store: &Store, service: &Service) -> bool {
     let is_outdated = |name| volume(store, name).is_some_and(|volume| volume.spec.outdated);
     service.spec.failover.as_ref().is_some_and(|failover| failover.to == FailoverTo::Primary)
         && service.spec.template.container.volumes().any(is_outdated)

@@ -8,6 +8,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use control::failover;
 use model::{
     command::Command,
     id::{NodeId, ServiceId},
@@ -98,6 +99,7 @@ impl Manager {
         self.same_versions("the move of a volume")?;
         let known = self.volume(&volume).ok_or_else(|| not_found("volume", &volume))?;
         let under_way = known.spec.moving.as_deref().filter(|moving| moving.is_under_way());
+        let owner = self.store.service_by_name(&known.spec.service);
         let moving = match (to, under_way) {
             (None, None) => return Err(conflict(format!("volume {volume} is not on its way"))),
             (None, Some(moving)) => {
@@ -107,7 +109,7 @@ impl Manager {
                 let node = self.node_name(moving.to);
                 return Err(conflict(format!("volume {volume} is on its way to node {node} already")));
             }
-            (Some(_), None) if known.spec.outdated => {
+            (Some(_), None) if owner.is_some_and(|owner| failover::is_outdated(&self.store, owner)) => {
                 return Err(conflict(format!("volume {volume} has no data yet: its secondary begins anew")));
             }
             (Some(to), None) => {
