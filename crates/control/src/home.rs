@@ -11,12 +11,12 @@ use model::{
     id::NodeId,
     node::{Node, NodeClass, NodeState},
     service::{Service, ServiceSpec, Slot, TaskTemplate},
-    task::Task,
+    task::{Task, TaskState},
     volume::MoveStep,
 };
 use store::Store;
 
-use crate::{reconcile::slot::node_of, words::node_name};
+use crate::{reconcile::slot::is_on_lost_node, words::node_name};
 
 /// Where a slot may have its next container.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -48,7 +48,7 @@ pub(crate) fn of(store: &Store, service: &Service, template: &TaskTemplate, slot
         return Home::At { node, volume: named(volume) };
     }
     // Replicas beside it have volumes of the same name, which are theirs.
-    let others = store.tasks_of_service(service.id).filter(|task| task.slot != slot);
+    let others = store.replicas_of_service(service.id).filter(|task| task.slot != slot);
     let beside: BTreeSet<NodeId> = others.filter_map(|task| task.node).collect();
     let has = |node: &&Node| !beside.contains(&node.id) && node.facts.volumes.contains(volume);
     let nodes: Vec<NodeId> = store.nodes().filter(has).map(|node| node.id).collect();
@@ -117,13 +117,17 @@ fn last_of(store: &Store, service: &Service, template: &TaskTemplate, slot: Slot
         own.is_none_or(|own| volumes(own).any(|volume| volumes(template).any(|other| other == volume)))
     };
     // A node that fell silent may have started it since its last report, or may not have told of it
-    // again since it registered anew.
+    // again since it registered anew. Readers and those who share a volume need not wait for it.
+    let is_writer = template.container.mounts.iter().any(|mount| mount.exclusive_volume().is_some());
     let may_run = |task: &Task| {
-        let is_silent = |node: &Node| node.state == NodeState::Down || !task.is_active();
-        task.may_have_container() && node_of(store, task).is_some_and(is_silent)
+        let is_silent = is_on_lost_node(store, task) || !task.is_active();
+        is_writer && is_silent && (task.may_have_container() || task.observed.state == TaskState::Lost)
     };
     let tasks = store.tasks_of_slot(service.id, slot);
-    let ran = tasks.filter(|task| !task.observed.container.is_empty() || may_run(task)).filter(shares);
+    let ran = tasks
+        .filter(|task| task.node.is_some())
+        .filter(|task| !task.observed.container.is_empty() || may_run(task))
+        .filter(shares);
     ran.max_by_key(|task| (task.created, task.id))?.node
 }
 
