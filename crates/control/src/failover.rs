@@ -258,7 +258,7 @@ fn volume<'s>(store: &'s Store, name: &str) -> Option<&'s Volume> {
 /// lost node has its own.
 pub(crate) fn happened(store: &Store, volume: &Volume) -> Option<Waiting> {
     let moved =
-        volume.spec.moving.as_deref().filter(|moved| moved.problem.is_empty() && moved.from != moved.to)?;
+        volume.spec.moving.as_deref().filter(|moved| moved.problem.is_empty() && !moved.is_in_place())?;
     let (failover, name) = (moved.failover.as_ref()?, &volume.spec.name);
     let node = store.node(moved.from).filter(|node| node.facts.volumes.contains(name))?;
     let (lost, to, data) = (&node.facts.hostname, node_name(store, moved.to), failover.data());

@@ -62,7 +62,7 @@ impl Manager {
         let next = lost.into_iter().filter(is_due).find_map(successor);
         let Some((moving, volume)) = next.filter(|_| self.other_version().is_none()) else { return };
         let names = [moving.from, moving.to].map(|node| self.node_name(node));
-        if moving.from != moving.to {
+        if !moving.is_in_place() {
             self.warn(format!("node {} takes volume {volume} over from node {}", names[1], names[0]));
         }
         self.note_move(volume, moving);
@@ -140,7 +140,7 @@ impl Manager {
 
     /// Another node is tried before this one is again.
     pub(crate) fn failover_failed(&mut self, volume: &str, moving: &VolumeMove) {
-        let is_only_one = moving.secondary().is_some() || moving.from == moving.to;
+        let is_only_one = moving.secondary().is_some() || moving.is_in_place();
         let until = self.now.mono + if is_only_one { SECONDARY_AGAIN } else { AGAIN };
         if let Some(lead) = &mut self.lead {
             lead.volume_moves.failovers.failed.insert((volume.to_owned(), moving.to), until);

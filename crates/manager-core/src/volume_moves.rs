@@ -237,7 +237,7 @@ impl Manager {
     fn ends_early(&self, moving: &VolumeMove) -> Option<String> {
         let (node, what) = match (self.is_ready(moving.from), &moving.failover) {
             // What a secondary's hook has done may be for good.
-            (true, Some(_)) if moving.secondary().is_none() && moving.from != moving.to => {
+            (true, Some(_)) if moving.secondary().is_none() && !moving.is_in_place() => {
                 (moving.from, "is back")
             }
             (false, None) => (moving.from, "was lost"),
@@ -354,7 +354,7 @@ impl Manager {
             return self.act(Action::EndData { volume: volume.to_owned() });
         }
         moving.step = if problem.is_some() { MoveStep::Done } else { next(&moving) };
-        let is_back = self.is_ready(moving.from) && moving.from != moving.to;
+        let is_back = self.is_ready(moving.from) && !moving.is_in_place();
         if moving.failover.is_some() && problem.is_some() && !is_back {
             self.failover_failed(volume, &moving);
         }

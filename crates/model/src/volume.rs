@@ -142,6 +142,12 @@ impl VolumeMove {
         self.failover.as_ref()?.secondary.as_deref()
     }
 
+    /// Whether the volume stays on its node, which only sets an [outdated](VolumeSpec::outdated)
+    /// copy aside.
+    pub fn is_in_place(&self) -> bool {
+        self.from == self.to
+    }
+
     /// Whether it is not done.
     pub fn is_under_way(&self) -> bool {
         self.step != MoveStep::Done

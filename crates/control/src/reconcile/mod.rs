@@ -44,7 +44,9 @@ pub(crate) fn service(pass: &mut Pass<'_>, id: ServiceId, resume: u32) -> Option
     }
     stack::follow(pass, service);
     // A change of the service begins at 0 again; a look that goes on has been through all its tasks.
-    if let Some(choice) = (resume == 0).then(|| replicated::choose(store, service)).flatten() {
+    if resume == 0
+        && let Some(choice) = replicated::choose(store, service)
+    {
         pass.decisions.push(choice);
         return None;
     }

@@ -291,6 +291,7 @@ fn ask(kind: Kind) -> (&'static str, Request) {
         // Sealed to nobody: it is not valid.
         Kind::Backup => ("AM", Request::Backup(SealTo::Recipients(Vec::new()))),
         Kind::MoveVolume => ("A", Request::MoveVolume { volume: nothing(), to: None, replace: false }),
+        // Without a task, which is refused.
         Kind::NoteExec => ("M", Request::NoteExec(Box::new(ExecEnd::new(Identity::Anonymous, "exec", "")))),
         Kind::NoteRefusal => {
             ("M", Request::NoteRefusal { who: Identity::Anonymous, source: nothing(), reason: String::new() })
@@ -489,7 +490,6 @@ fn images(node: &str) -> Request {
     Request::Exec { of: node.into(), exec: Box::new(exec) }
 }
 
-/// Without a task, which is refused.
 fn change_secret(name: &str) -> Request {
     Request::UpdateItem { kind: ItemKind::Secret, name: name.into(), value: Clear::new(vec![1]), same: false }
 }

@@ -156,7 +156,7 @@ impl Writer<'_> {
         failover: &VolumeFailover,
     ) -> Outcome {
         let takes_over = moving.problem.is_empty() && matches!(moving.step, MoveStep::Fill | MoveStep::Done);
-        if takes_over && moving.from != moving.to {
+        if takes_over && !moving.is_in_place() {
             self.is_still_lost(volume, moving)?;
         }
         let home = match (takes_over, before) {
