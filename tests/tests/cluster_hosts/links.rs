@@ -8,9 +8,11 @@ use super::{PATIENCE, Site};
 
 /// Flickers that must restart nothing.
 const FLICKERS: usize = 3;
-/// A link that is cut for longer is no flicker: TCP sends again after 0.2, 0.6 and 1.4 s, and a node
-/// that is silent for 1.5 s is lost. A busy machine can take so long to cut and restore a link.
+/// A link that is cut for longer is no flicker: a heartbeat's period before it and TCP's next try after
+/// it add 0.4 s to the silence. A busy machine can take so long to cut and restore a link.
 const MAX_FLICKER: Duration = Duration::from_millis(500);
+/// The link is up for so long between two flickers. Without a heartbeat between them they are one cut.
+const BETWEEN_FLICKERS: Duration = Duration::from_millis(600);
 
 #[test]
 fn cut_hosts_are_replaced_and_their_own_copies_end_when_the_link_is_back() {
@@ -48,6 +50,7 @@ fn link_that_flickers_restarts_nothing() {
         std::thread::sleep(Duration::from_millis(300));
         site.host(0).restore().expect("restored");
         let short = start.elapsed() < MAX_FLICKER;
+        std::thread::sleep(BETWEEN_FLICKERS);
         site.becomes(0, "ready");
         site.whole("web", 3);
         let after = site.ids("web");

@@ -104,12 +104,30 @@ fn unusable_authority(error: &dyn std::fmt::Display) -> TlsError {
     TlsError::Credentials { reason: format!("the authority's certificate: {error}") }
 }
 
-/// Small messages leave at once, and dead peers are noticed.
+/// Small messages leave at once, lost ones are repeated soon, and dead peers are noticed.
 fn tune(socket: &TcpStream) -> io::Result<()> {
     socket.set_nodelay(true)?;
+    // By default a lost heartbeat is sent again after 0.2, 0.6 and 1.4 s, and later ones wait behind
+    // it: a link that was away for 0.6 s would cost a node its replicas. With this it is every 0.2 s
+    // for the first six times. Not every kernel has the option, and all works without it.
+    #[cfg(target_os = "linux")]
+    let _ = socket2::SockRef::from(socket).set_tcp_thin_linear_timeouts(true);
     rustix::net::sockopt::set_socket_keepalive(socket, true)?;
     rustix::net::sockopt::set_tcp_keepidle(socket, KEEPALIVE_IDLE)?;
     rustix::net::sockopt::set_tcp_keepintvl(socket, KEEPALIVE_INTERVAL)?;
     rustix::net::sockopt::set_tcp_keepcnt(socket, KEEPALIVE_PROBES)?;
     Ok(())
+}
+
+#[cfg(all(test, target_os = "linux"))]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn lost_segments_are_sent_again_without_backing_off() {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let socket = TcpStream::connect(listener.local_addr().expect("an address")).await.expect("connected");
+        tune(&socket).expect("tuned");
+        assert!(socket2::SockRef::from(&socket).tcp_thin_linear_timeouts().expect("an option"));
+    }
 }
