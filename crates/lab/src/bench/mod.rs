@@ -24,7 +24,7 @@ mod releases;
 mod table;
 mod traffic;
 
-use std::process::ExitCode;
+use std::{process::ExitCode, time::Duration};
 
 use anyhow::Result;
 use clap::{Args, ValueEnum};
@@ -41,6 +41,9 @@ pub struct Options {
     /// Simulated agents of the subject `fleet`
     #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u16).range(1..))]
     agents: u16,
+    /// How long the subject `false-alarms` lasts
+    #[arg(long, default_value_t = 2)]
+    minutes: u64,
     /// Only these subjects
     #[arg(long, value_enum, value_delimiter = ',')]
     only: Vec<Subject>,
@@ -59,6 +62,8 @@ enum Subject {
     Leader,
     /// Lost nodes; needs root
     Nodes,
+    /// Nodes that are taken for lost on a busy machine; needs root
+    FalseAlarms,
     /// Memory and CPU at rest
     Idle,
     /// Searches over three days of logs, against zstd and grep
@@ -102,6 +107,9 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     }
     if wanted(Subject::Nodes) {
         nodes::measure(&mut table, options.rounds.div_ceil(2))?;
+    }
+    if wanted(Subject::FalseAlarms) {
+        nodes::false_alarms(&mut table, Duration::from_secs(60 * options.minutes))?;
     }
     if wanted(Subject::Logs) {
         logs::measure(&mut table)?;

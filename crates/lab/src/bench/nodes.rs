@@ -1,7 +1,11 @@
 //! Lost nodes: from the instant that a host loses its power or its cable until its replicas run elsewhere.
 
 use std::{
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    thread,
     time::{Duration, Instant},
 };
 
@@ -10,7 +14,8 @@ use model::{
     container::ContainerSpec,
     event::EventKind,
     id::NodeId,
-    request::Request,
+    node::{NodeState, Patience},
+    request::{NodeView, Request},
     service::{Mode, ServiceSpec, TaskTemplate},
     task::TaskState,
 };
@@ -23,7 +28,7 @@ use tests::{
 use super::table::Table;
 use crate::{
     client::{Client, block_on},
-    times::Times,
+    times::{Times, short},
 };
 
 const SERVICE: &str = "bench";
@@ -45,12 +50,66 @@ pub fn measure(table: &mut Table, rounds: usize) -> Result<()> {
     let client = Client::of(cluster.ctl().config(), &cluster.address(0))?;
     block_on(async { client.call(&Request::CreateService(Arc::new(spec())), PATIENCE).await })?;
     cluster.wait_healthy(SERVICE, REPLICAS as usize, PATIENCE)?;
-    let floor = "patience 1.5 s + one start".to_owned();
+    let floor = format!("patience {} + one start", short(Patience::default().server));
     for (what, fault) in [("node killed", Fault::Power), ("link cut", Fault::Cable)] {
         let times = times(&cluster, &client, rounds, fault)?;
         let what = format!("{what} -> its replica runs elsewhere");
         table.row(&what, times.said(), floor.clone(), "-".into(), "p50 <= 1.0 s + start");
     }
+    Ok(())
+}
+
+/// Adds the row of nodes that were taken for down while nothing was wrong with them, and all cores
+/// were busy.
+///
+/// # Errors
+/// The cluster does not come up.
+pub fn false_alarms(table: &mut Table, span: Duration) -> Result<()> {
+    if !require::is_root() {
+        println!("NOT RUN: false alarms: hosts in network namespaces need root");
+        return Ok(());
+    }
+    let place = Place::Lab { uplink: true };
+    let cluster = Cluster::start(Plan { place, release: true, ..Plan::lab(3, 3) })?;
+    let client = Client::of(cluster.ctl().config(), &cluster.address(0))?;
+    let states = || -> Result<Vec<_>> {
+        let reply = block_on(client.call(&Request::ListNodes, PATIENCE))?;
+        let nodes: Vec<NodeView> = reply.response.try_into()?;
+        Ok(nodes.into_iter().map(|view| (view.node.state, view.node.since)).collect())
+    };
+    let count = || -> Result<usize> {
+        let (begun, mut before, mut alarms) = (Instant::now(), states()?, 0);
+        while begun.elapsed() < span {
+            thread::sleep(Duration::from_secs(1));
+            let now = states()?;
+            // One that is back already has another time.
+            let new = before.iter().zip(&now).filter(|(old, new)| old.0 == NodeState::Ready && old != new);
+            for _ in new {
+                alarms += 1;
+                println!("  a false alarm after {}", short(begun.elapsed()));
+            }
+            before = now;
+        }
+        Ok(alarms)
+    };
+    let (cores, is_over) = (thread::available_parallelism()?.get(), AtomicBool::new(false));
+    let alarms = thread::scope(|scope| {
+        for _ in 0..2 * cores {
+            thread::Builder::new()
+                .name("busy".to_owned())
+                .spawn_scoped(scope, || {
+                    while !is_over.load(Ordering::Relaxed) {
+                        std::hint::spin_loop()
+                    }
+                })
+                .expect("a thread");
+        }
+        let alarms = count();
+        is_over.store(true, Ordering::Relaxed);
+        alarms
+    })?;
+    let what = format!("false alarms about 3 servers in {}, two busy threads on each core", short(span));
+    table.row(&what, alarms.to_string(), "-".into(), "-".into(), "0 in an hour");
     Ok(())
 }
 
