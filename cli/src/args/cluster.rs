@@ -102,6 +102,15 @@ pub enum NodeCommand {
         /// Name, id, or the beginning of an id
         node: String,
     },
+    /// Show or set how long a node may be silent before its replicas start elsewhere
+    Patience {
+        /// For servers
+        #[arg(long, value_name = "DURATION", value_parser = crate::value::duration)]
+        server: Option<Duration>,
+        /// For workstations
+        #[arg(long, value_name = "DURATION", value_parser = crate::value::duration)]
+        workstation: Option<Duration>,
+    },
     /// Make nodes of hosts, over ssh: install the agent, let it join, and wait until it is ready
     #[command(
         after_help = "Example:\n  orchctl node install --class workstation --label beamline=id30 root@ws1 root@ws2"

@@ -2,17 +2,17 @@
 
 use model::{
     id::NodeId,
-    node::Availability,
+    node::{Availability, Patience},
     request::{NodeChange, NodeView, Request, ServiceRow},
 };
 
-use super::{Session, get_node, hosts, inspect, volume};
+use super::{Session, get_node, hosts, inspect, network, volume};
 use crate::{
     args::{NodeCommand, NodeUpdate, WaitFlags},
     client::Client,
     exit::{Code, Failure},
     output::{self, age, progress::Progress, rows},
-    wait,
+    value, wait,
 };
 
 /// Runs a command about nodes.
@@ -51,6 +51,22 @@ pub async fn run(session: &Session, command: NodeCommand) -> Result<Code, Failur
         }
         NodeCommand::Pause { node } => {
             change(session, &client, node, availability(Availability::Pause), &WaitFlags::default()).await
+        }
+        NodeCommand::Patience { server, workstation } => {
+            let mut settings = network::settings(&client).await?;
+            let patience = Patience {
+                server: server.unwrap_or(settings.patience.server),
+                workstation: workstation.unwrap_or(settings.patience.workstation),
+            };
+            if patience != settings.patience {
+                settings.patience = patience.clone();
+                client.change(Request::SetSettings(settings)).await?;
+            }
+            let [server, workstation] = [patience.server, patience.workstation].map(value::duration_text);
+            session.print(&patience, || {
+                format!("a server is down after {server} of silence, a workstation after {workstation}")
+            });
+            Ok(Code::DONE)
         }
         NodeCommand::Maintain(flags) => hosts::maintain(session, &client, &flags).await,
         NodeCommand::Install(flags) => hosts::install(session, &client, &flags).await,

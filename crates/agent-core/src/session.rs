@@ -35,7 +35,7 @@ const LEAST_REFUSED_PAUSE: Duration = Duration::from_secs(1);
 /// So many heartbeats without an answer are silence, but never less than [`MIN_SILENCE`].
 const SILENT_BEATS: u32 = 4;
 /// A busy machine may stall a manager for so long without being dead.
-const MIN_SILENCE: Duration = Duration::from_secs(1);
+const MIN_SILENCE: Duration = Duration::from_secs(2);
 /// Bounds of what a manager may ask for as heartbeat.
 const HEARTBEATS: (Duration, Duration) = (Duration::from_millis(20), Duration::from_secs(60));
 /// Managers remembered; more than a cluster ever has.

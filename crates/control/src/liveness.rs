@@ -16,7 +16,7 @@ use std::{
 
 use model::{
     id::NodeId,
-    node::{NodeClass, NodeState, Patience},
+    node::{NodeClass, NodeState},
     time::Instant,
 };
 use planted::Bug;
@@ -46,7 +46,7 @@ struct Lease {
 impl Lease {
     fn new(store: &Store, node: NodeId, now: Instant) -> Self {
         let class = store.node(node).map(|node| node.spec.class).unwrap_or_default();
-        let ends = now + patience(store, class);
+        let ends = now + store.patience(class);
         Self { heard: now, ends, closed: false, is_expected: class == NodeClass::Server }
     }
 }
@@ -143,7 +143,7 @@ impl Liveness {
     /// Linear in the nodes. Half of the patience counts: their last heartbeats came one by one.
     fn most_servers_are_silent(&self, store: &Store, now: Instant) -> bool {
         let servers = || self.leases.values().filter(|lease| lease.is_expected);
-        let long = patience(store, NodeClass::Server) / 2;
+        let long = store.patience(NodeClass::Server) / 2;
         let silent = servers().filter(|lease| now.since(lease.heard) >= long).count();
         silent > 1 && 2 * silent > servers().count()
     }
@@ -154,9 +154,4 @@ impl Liveness {
         }
         self.by_end.insert((lease.ends, node));
     }
-}
-
-fn patience(store: &Store, class: NodeClass) -> Duration {
-    let default = Patience::default();
-    store.cluster().map_or(&default, |cluster| &cluster.settings.patience).of(class)
 }

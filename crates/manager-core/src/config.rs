@@ -73,7 +73,7 @@ pub struct Knobs {
     pub keep_entries: u64,
     /// Members compare a hash of their state every so many entries.
     pub hash_every: u64,
-    /// Agents beat so often: three beats within the patience with a server.
+    /// The time between two beats of an agent, unless the patience with its node asks for less.
     pub agent_heartbeat: Duration,
     /// One part of a set of assignments carries at most so many bytes.
     pub assignment_part: usize,

@@ -29,6 +29,10 @@ use crate::{Action, Manager, dispatch::Sent, proposal::Purpose, routes, views::t
 const CLOCK_OFF: Duration = Duration::from_secs(30);
 /// Agents connected to one leader: the size that it is measured for, twice over.
 const MAX_SESSIONS: usize = 20_000;
+/// Every agent beats at least so often within the patience with its node.
+const LEAST_BEATS: u32 = 5;
+/// The same for agents of 0.2, which would give a leader up sooner if they beat more often.
+const LEAST_BEATS_OF_OLD: u32 = 3;
 /// From so many agents on, nodes with a long patience beat more rarely, as Nomad's do.
 const MANY_SESSIONS: u32 = 1_000;
 /// Then each of them adds so much to the time between two beats.
@@ -261,7 +265,7 @@ impl Manager {
             (State::Waiting(_) | State::Doubted(_) | State::Registering(..), _) => {}
             // Not counted as heard, so that it is waited for with the patience that it had.
             (State::Open(open), message)
-                if open.heartbeat > self.config.knobs.agent_heartbeat
+                if open.heartbeat > self.usual_heartbeat(node, open.protocol)
                     && !matches!(message, AgentMessage::Goodbye { .. } | AgentMessage::Pong)
                     && open.heartbeat > self.longest_heartbeat(node) =>
             {
@@ -486,7 +490,7 @@ impl Manager {
         let Some(node) = self.sessions.by_connection.get(&connection).map(|session| session.node) else {
             return;
         };
-        let heartbeat = self.heartbeat(node);
+        let heartbeat = self.heartbeat(node, hello.protocol);
         let Some(lead) = &mut self.lead else { return };
         let Some(session) = self.sessions.by_connection.get_mut(&connection) else { return };
         lead.session += 1;
@@ -525,12 +529,21 @@ impl Manager {
     }
 
     /// The time between two beats for a node that is welcomed now.
-    fn heartbeat(&self, node: NodeId) -> Duration {
-        let (usual, sessions) = (self.config.knobs.agent_heartbeat, to_u32(self.sessions.len()));
+    fn heartbeat(&self, node: NodeId, protocol: u32) -> Duration {
+        let (usual, sessions) = (self.usual_heartbeat(node, protocol), to_u32(self.sessions.len()));
         if sessions <= MANY_SESSIONS {
             return usual;
         }
         usual.max(self.longest_heartbeat(node).min(HEARTBEAT_PER_SESSION * sessions))
+    }
+
+    fn usual_heartbeat(&self, node: NodeId, protocol: u32) -> Duration {
+        let beats = if protocol < model::session::LEASES_SINCE { LEAST_BEATS_OF_OLD } else { LEAST_BEATS };
+        self.config.knobs.agent_heartbeat.min(self.patience_with(node) / beats)
+    }
+
+    fn patience_with(&self, node: NodeId) -> Duration {
+        self.store.patience(self.store.node(node).map(|node| node.spec.class).unwrap_or_default())
     }
 
     /// Zero where a container has a lease: its node has to notice soon that a leader is silent.
@@ -539,9 +552,10 @@ impl Manager {
         let mut templates = store
             .tasks_on_node(id)
             .filter_map(|task| store.service(task.service)?.template_of(task.template));
-        let node = store.node(id).filter(|_| templates.all(|template| template.container.lease.is_none()));
-        let patience = store.cluster().zip(node).map(|(of, node)| of.settings.patience.of(node.spec.class));
-        patience.unwrap_or_default() / BEATS_WITHIN_PATIENCE
+        match templates.any(|template| template.container.lease.is_some()) {
+            true => Duration::ZERO,
+            false => self.patience_with(id) / BEATS_WITHIN_PATIENCE,
+        }
     }
 
     /// Told to all when a manager came, went or moved.

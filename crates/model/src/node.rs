@@ -32,7 +32,7 @@ pub enum Availability {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
 pub enum NodeClass {
-    /// Always on: down after about 1.5 s of silence, its tasks are replaced elsewhere.
+    /// Always on: down after 1.1 s of silence, its tasks are replaced elsewhere.
     #[default]
     Server,
     /// Down is normal: a longer patience, nothing pages.
@@ -205,7 +205,7 @@ pub struct Patience {
 
 impl Default for Patience {
     fn default() -> Self {
-        Self { server: Duration::from_millis(1_500), workstation: Duration::from_secs(30) }
+        Self { server: Duration::from_millis(1_100), workstation: Duration::from_secs(30) }
     }
 }
 

@@ -1,6 +1,6 @@
 //! The read API: what every decision, answer and assignment is made from. Nothing here copies an object.
 
-use std::{cmp::Reverse, collections::BTreeMap};
+use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
 use model::{
     access::User,
@@ -14,7 +14,7 @@ use model::{
     identity::Identity,
     login::LoginMethod,
     network::Network,
-    node::Node,
+    node::{Node, NodeClass, Patience},
     registry::{DefaultRegistry, ImageName, Registry},
     service::{Service, Slot, TaskTemplate, TemplateVersion},
     task::Task,
@@ -43,6 +43,11 @@ impl Store {
     /// The cluster; `None` before its first entry.
     pub fn cluster(&self) -> Option<&Cluster> {
         self.cluster.as_deref()
+    }
+
+    /// How long a node of this class may be silent before it is down.
+    pub fn patience(&self, class: NodeClass) -> Duration {
+        self.cluster().map_or(&Patience::default(), |cluster| &cluster.settings.patience).of(class)
     }
 
     /// Nodes that were removed, the newest first: so many as are remembered at most.

@@ -64,6 +64,7 @@ const CASES: &[Case] = &[
     case(&["service", "rollback", "taken", "--detach"], 5, &["previous"]),
     case(&["node", "inspect", "nothere"], 1, &["nothere"]),
     case(&["node", "update", "nothere", "--availability", "gone"], 2, &["gone"]),
+    case(&["node", "patience", "--server", "100ms"], 2, &["patience.server"]),
     case(&["manager", "remove", "nothere"], 1, &["nothere"]),
     case(&["token", "create", "--ttl", "400d"], 2, &["ttl"]),
     case(&["token", "create", "--uses", "0"], 2, &["uses"]),

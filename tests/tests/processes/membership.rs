@@ -229,6 +229,14 @@ fn survivor_of_a_lost_majority_is_made_a_cluster_again() {
 }
 
 #[test]
+fn patience_with_one_class_of_nodes_is_changed_and_that_with_the_other_stays() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    cluster.ctl().ok(&["node", "patience", "--server", "5s"]).expect("set");
+    let said = cluster.ctl().ok(&["node", "patience"]).expect("shown");
+    assert_eq!(said.trim(), "a server is down after 5s of silence, a workstation after 30s");
+}
+
+#[test]
 fn manager_that_joins_waits_for_approval_and_both_sides_show_its_fingerprint() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
     let ctl = cluster.ctl();

@@ -177,11 +177,11 @@ fn disk(stage: &Stage) -> Result<Vec<Figure>> {
     Ok(named)
 }
 
-/// Servers count as down after 1.5 s.
+/// Servers count as down after 1.1 s.
 fn node(stage: &Stage) -> Result<Vec<Figure>> {
     let node = stage.cluster.node(NODES - 1);
     host_of(node.agent()).cut()?;
-    let named = stage.named(&[node.name(), "down: "], Instant::now() + Duration::from_millis(1500))?;
+    let named = stage.named(&[node.name(), "down: "], Instant::now() + Duration::from_millis(1100))?;
     host_of(node.agent()).restore()?;
     Ok(named)
 }

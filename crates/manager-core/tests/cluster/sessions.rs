@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use manager_core::Event;
 use model::{
+    cluster::ClusterSettings,
     identity::Identity,
-    node::{NodeClass, NodeState},
+    node::{NodeClass, NodeState, Patience},
     request::{NodeChange, Request, Response},
     session::{AgentMessage, ManagerMessage, TaskReport},
     task::{Observed, TaskState},
@@ -400,5 +401,24 @@ fn among_many_agents_a_workstation_beats_rarely_until_it_becomes_a_server() {
     assert_eq!(world.manager(ONE).status().agents, sessions - 1, "it has to come anew");
     world.run_for(Duration::from_secs(3));
     assert_eq!(world.store(ONE).node(node).map(|node| node.state), Some(NodeState::Ready));
-    assert_eq!(greet(&mut world, 10_001), Some(Duration::from_millis(500)));
+    assert_eq!(greet(&mut world, 10_001), Some(Duration::from_millis(220)));
+}
+
+#[test]
+fn with_the_least_patience_an_agent_is_made_to_beat_five_times_within_it() {
+    let mut world = World::new(22);
+    let node = world.join_node();
+    let patience = Patience { server: Duration::from_millis(500), ..Patience::default() };
+    world.admin(Request::SetSettings(ClusterSettings { patience, ..ClusterSettings::default() }));
+    world.away.insert(node);
+    world.hang_up(node);
+    let connection = 10_000;
+    world.feed(ONE, Event::AgentOpened { connection, identity: Identity::Node(node) });
+    world.feed(ONE, Event::AgentMessage { connection, message: world.agents[&node].hello() });
+    world.run_for(Duration::from_millis(100));
+    let heartbeat = world.strays.iter().find_map(|(_, message)| match message {
+        ManagerMessage::Welcome { heartbeat, .. } => Some(*heartbeat),
+        _ => None,
+    });
+    assert_eq!(heartbeat, Some(Duration::from_millis(100)));
 }
