@@ -3,13 +3,13 @@
 //! Level-triggered: [`Control::mark`] only notes keys; [`Control::decide`] reads the store as it is. Everything here can be
 //! dropped and found again by [`Control::mark_all`], which reaches the same decisions.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use model::{
     external::address_of,
     id::{CronId, NodeId, ServiceId, TaskId, TokenId},
     service::{Service, Slot},
-    task::{Task, TaskState},
+    task::Task,
     time::ClusterTime,
 };
 use store::{Change, Store};
@@ -18,7 +18,7 @@ use crate::{
     cron,
     fetches::Fetches,
     home, lease,
-    pass::{Key, Pass, Soft},
+    pass::{Key, Pass, Soft, Taken},
     plan::{IdSource, Plan},
     reap, reconcile,
     scheduler::{
@@ -37,6 +37,9 @@ pub struct Control {
     all: bool,
     changed_nodes: BTreeSet<NodeId>,
     changed_tasks: BTreeSet<TaskId>,
+    /// Tasks that the last plan creates, in its order, where it decided nothing else for their slots.
+    /// The first change of one is its creation, which leaves nothing to look at.
+    expected: VecDeque<Taken>,
     /// Services to look at, each with the replica to begin with.
     services: BTreeMap<ServiceId, u32>,
     slots: BTreeSet<(ServiceId, Slot)>,
@@ -64,6 +67,7 @@ impl Control {
             all: true,
             changed_nodes: BTreeSet::new(),
             changed_tasks: BTreeSet::new(),
+            expected: VecDeque::new(),
             services: BTreeMap::new(),
             slots: BTreeSet::new(),
             tokens: BTreeSet::new(),
@@ -99,15 +103,20 @@ impl Control {
         &mut self.fetches
     }
 
-    /// Notes one change of the store. Cheap, idempotent; to be called for every change of every entry applied.
+    /// Notes one change of the store. Cheap; to be called for every change of every entry applied.
     pub fn mark(&mut self, change: &Change) {
         match change {
             Change::Service(id) => {
                 self.services.insert(*id, 0);
             }
-            Change::Task(id) => {
-                self.changed_tasks.insert(*id);
-            }
+            Change::Task(id) => match self.expected.front().filter(|taken| taken.task == *id) {
+                Some(taken) => {
+                    self.look_beside(taken.created_on);
+                    self.expected.pop_front();
+                    self.room.taken = true;
+                }
+                None => drop(self.changed_tasks.insert(*id)),
+            },
             Change::TaskGone { id, service, slot, .. } => {
                 self.changed_tasks.insert(*id);
                 self.slots.insert((*service, *slot));
@@ -156,7 +165,7 @@ impl Control {
             fetches: &mut self.fetches,
             batch: Batch::default(),
             decisions: Vec::new(),
-            acted: BTreeMap::new(),
+            acted: Default::default(),
             advanced: BTreeSet::new(),
         };
         while let Some(id) = self.tokens.pop_first() {
@@ -174,10 +183,11 @@ impl Control {
         room.retry(&mut pass, &mut self.slots);
         look(&mut pass, &mut self.services, &mut self.slots);
         let (decisions, acted) = (pass.decisions, pass.acted);
-        for taken in &mut self.soft.tentative {
-            taken.alone =
-                matches!(taken.key, Key::Slot(service, slot) if acted.get(&(service, slot)) == Some(&1));
-        }
+        let Soft { tentative, moving, .. } = &mut self.soft;
+        let is_alone =
+            |key| matches!(key, Key::Slot(id, slot) if acted[&(id, slot)] == 1 && !moving.contains(&id));
+        self.expected
+            .extend(tentative.extract_if(.., |taken| taken.created_on.is_some() && is_alone(taken.key)));
         let wake_at = self.soft.timers.first().map(|(at, _)| *at);
         Plan { decisions, wake_at }
     }
@@ -201,6 +211,7 @@ impl Control {
         self.soft = Soft { standby, ..Soft::default() };
         self.changed_nodes.clear();
         self.changed_tasks.clear();
+        self.expected.clear();
         self.slots.clear();
         self.room = Room::default();
         self.services = store.services().map(|service| (service.id, 0)).collect();
@@ -210,18 +221,10 @@ impl Control {
 
     /// Gives back what the last plan took and the state machine refused.
     fn settle(&mut self, store: &Store) {
-        for taken in std::mem::take(&mut self.soft.tentative) {
+        let unseen = std::mem::take(&mut self.expected);
+        for taken in std::mem::take(&mut self.soft.tentative).into_iter().chain(unseen) {
             self.room.taken = true;
             let kept = store.task(taken.task);
-            let assigned = kept.filter(|task| {
-                task.is_active() && task.node.is_some() && task.observed.state == TaskState::Assigned
-            });
-            if assigned.is_some_and(|task| taken.alone && !self.soft.moving.contains(&task.service)) {
-                // Exactly what was decided: nothing to look at again for that.
-                self.changed_tasks.remove(&taken.task);
-                self.look_beside(assigned);
-                continue;
-            }
             follow(&mut self.nodes, store, taken.task, kept);
             // An accepted decision is noted as a change of the task; a refused one must be made anew.
             if kept.is_none_or(|task| task.node.is_none()) {
@@ -251,7 +254,7 @@ impl Control {
         new.into_iter().for_each(|id| self.node_changed(store, id));
         for id in std::mem::take(&mut self.changed_tasks) {
             let task = store.task(id);
-            self.look_beside(task);
+            self.look_beside(task.and_then(|task| task.node));
             if let Some(number) = follow(&mut self.nodes, store, id, task) {
                 self.room.freed.insert(number);
             }
@@ -274,8 +277,7 @@ impl Control {
     }
 
     /// What stands by on a task's node may have lost its room to it.
-    fn look_beside(&mut self, task: Option<&Task>) {
-        let node = task.and_then(|task| task.node);
+    fn look_beside(&mut self, node: Option<NodeId>) {
         let there = self.soft.standby.iter().filter(|(_, on)| Some(**on) == node);
         self.slots.extend(there.map(|(slot, _)| *slot));
     }

@@ -10,6 +10,7 @@ use model::{
     task::{Inheritance, PendingReason, Task},
     time::ClusterTime,
 };
+use rustc_hash::FxHashMap;
 use store::Store;
 
 use crate::{
@@ -60,8 +61,8 @@ pub(crate) struct Soft {
 pub(crate) struct Taken {
     pub(crate) task: TaskId,
     pub(crate) key: Key,
-    /// The plan decided nothing else for the slot.
-    pub(crate) alone: bool,
+    /// The plan creates the task, on this node.
+    pub(crate) created_on: Option<NodeId>,
 }
 
 impl Soft {
@@ -86,7 +87,7 @@ pub(crate) struct Pass<'a> {
     pub(crate) batch: Batch,
     pub(crate) decisions: Vec<Decision>,
     /// Slots that this plan has decided something for, and how often: nothing more is decided for them on the same observation.
-    pub(crate) acted: BTreeMap<(ServiceId, Slot), u32>,
+    pub(crate) acted: FxHashMap<(ServiceId, Slot), u32>,
     /// Services whose replacements this plan has moved forward.
     pub(crate) advanced: BTreeSet<ServiceId>,
 }
@@ -201,7 +202,7 @@ impl Pass<'_> {
         let fill = Fill { service, slot: task.slot, version: task.template, previous: None, alongside: None };
         match self.place(Some(task.id), &fill, &task.inherited.avoid) {
             Ok((_, node)) => {
-                self.soft.tentative.push(Taken { task: task.id, key, alone: false });
+                self.soft.tentative.push(Taken { task: task.id, key, created_on: None });
                 self.act(service.id, task.slot);
                 let (id, expected) = (task.id, task.generation);
                 let devices = self.nodes.devices(id).to_vec();
@@ -286,8 +287,10 @@ impl Pass<'_> {
                 return Err(PendingReason { message, ..PendingReason::default() });
             }
         };
-        let others = if let Home::Open { avoid } = &home { &avoid[..] } else { &[] };
-        let avoid = &[avoid, others].concat()[..];
+        let avoid = match &home {
+            Home::Open { avoid: others } if !others.is_empty() => &[avoid, others].concat(),
+            _ => avoid,
+        };
         let hook = fill.slot == Slot::HOOK;
         let want = Want { service: fill.service, version: fill.version, only, avoid, hook };
         let ids = &mut self.ids;
@@ -324,7 +327,7 @@ impl Pass<'_> {
             Err(reason) => (TaskId(self.ids.next()), None, Some(reason)),
         };
         let (service, slot) = (fill.service.id, fill.slot);
-        self.soft.tentative.push(Taken { task: id, key: Key::Slot(service, slot), alone: false });
+        self.soft.tentative.push(Taken { task: id, key: Key::Slot(service, slot), created_on: node });
         self.act(service, slot);
         let (template, alongside) = (fill.version, fill.alongside);
         self.decisions.push(Decision::CreateTask {

@@ -13,7 +13,7 @@ use std::time::Duration;
 use model::{
     container::ContainerSpec,
     service::{Service, Slot},
-    task::{Health, Task, TaskState},
+    task::Task,
     time::ClusterTime,
 };
 
@@ -30,8 +30,7 @@ const SOON: Duration = Duration::from_secs(10);
 const LONG: Duration = Duration::from_secs(300);
 
 fn is_unready(pass: &Pass<'_>, task: &Task) -> bool {
-    let unready = (task.observed.state, task.observed.health) == (TaskState::Running, Health::Unready);
-    task.is_active() && unready && !is_on_lost_node(pass.store, task)
+    task.is_unready() && !is_on_lost_node(pass.store, task)
 }
 
 /// Whether a slot has one, so that its whole service has to be looked at.
@@ -46,6 +45,10 @@ fn since(task: &Task) -> ClusterTime {
 
 /// Replaces one that has been unready for long enough. Whether there are any whose turn may come: then every change of the service counts.
 pub(crate) fn restart(pass: &mut Pass<'_>, service: &Service) -> bool {
+    // Mostly none is, and then the others need no look.
+    if pass.store.unready_tasks(service.id).next().is_none() {
+        return false;
+    }
     let Some(container) = service.template_of(service.template).map(|template| &template.container) else {
         return false;
     };

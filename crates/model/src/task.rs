@@ -274,6 +274,12 @@ impl Task {
         self.desired == DesiredState::Running && !self.observed.state.is_terminal()
     }
 
+    /// It is active and runs, and its readiness probe fails.
+    pub fn is_unready(&self) -> bool {
+        self.is_active()
+            && (self.observed.state, self.observed.health) == (TaskState::Running, Health::Unready)
+    }
+
     /// Kept beside its successor, ready for a rollback.
     pub fn stands_by(&self) -> bool {
         self.desired == DesiredState::Standby && !self.observed.state.is_terminal()

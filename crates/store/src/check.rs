@@ -38,6 +38,7 @@ impl Store {
         ensure(rebuilt.slots == self.index.slots, || "tasks by slot differ".into())?;
         ensure(rebuilt.on_node == self.index.on_node, || "tasks by node differ".into())?;
         ensure(rebuilt.pending == self.index.pending, || "pending tasks differ".into())?;
+        ensure(rebuilt.unready == self.index.unready, || "unready tasks differ".into())?;
         ensure(rebuilt.template_uses == self.index.template_uses, || "template uses differ".into())?;
         ensure(rebuilt.usage == self.index.usage, || "reservations or ports differ".into())?;
         self.audit.verify_newest().map_err(|broken| Inconsistency(broken.to_string()))?;

@@ -86,6 +86,8 @@ pub(crate) struct Index {
     pub on_node: OrdSet<(NodeId, TaskId)>,
     /// Without a node and not ended.
     pub pending: OrdSet<TaskId>,
+    /// Those that run, are wanted and are not ready.
+    pub unready: OrdSet<(ServiceId, TaskId)>,
     /// How many tasks carry each template.
     pub template_uses: OrdMap<(ServiceId, TemplateVersion), u32>,
     pub usage: OrdMap<NodeId, Arc<Usage>>,
@@ -127,12 +129,14 @@ impl Index {
     /// and counted before anything is inserted.
     pub fn of_tasks<'a>(tasks: impl Iterator<Item = (&'a Task, Option<&'a TaskTemplate>)>) -> Self {
         let (mut slots, mut on_node, mut pending) = (Vec::new(), Vec::new(), Vec::new());
+        let mut unready = OrdSet::new();
         let mut uses: BTreeMap<_, u32> = BTreeMap::new();
         let mut usage: BTreeMap<NodeId, Usage> = BTreeMap::new();
         for (task, template) in tasks {
             slots.push((task.service, task.slot, task.id));
             on_node.extend(task.node.map(|node| (node, task.id)));
             pending.extend(is_pending(task).then_some(task.id));
+            unready.extend(unready_key(task));
             *uses.entry((task.service, task.template)).or_default() += 1;
             if let (Some(node), Some(template)) = (holding(task), template) {
                 usage.entry(node).or_default().hold(template);
@@ -145,6 +149,7 @@ impl Index {
             slots: slots.into_iter().collect(),
             on_node: on_node.into_iter().collect(),
             pending: pending.into_iter().collect(),
+            unready,
             template_uses: uses.into_iter().collect(),
             usage: usage.into_iter().map(|(node, usage)| (node, Arc::new(usage))).collect(),
             ..Self::default()
@@ -167,27 +172,10 @@ impl Index {
                 _ => self.template_uses.remove(&key),
             };
         }
-        self.task_on_node(old, new);
-        self.task_pending(old, new);
+        follow(&mut self.on_node, old, new, |task| task.node.map(|node| (node, task.id)));
+        follow(&mut self.pending, old, new, |task| is_pending(task).then_some(task.id));
+        follow(&mut self.unready, old, new, unready_key);
         self.task_usage(old, new, template);
-    }
-
-    fn task_on_node(&mut self, old: Option<&Task>, new: Option<&Task>) {
-        let key = |task: &Task| task.node.map(|node| (node, task.id));
-        let (before, after) = (old.and_then(key), new.and_then(key));
-        if before != after {
-            before.and_then(|key| self.on_node.remove(&key));
-            after.and_then(|key| self.on_node.insert(key));
-        }
-    }
-
-    fn task_pending(&mut self, old: Option<&Task>, new: Option<&Task>) {
-        let key = |task: &Task| is_pending(task).then_some(task.id);
-        let (before, after) = (old.and_then(key), new.and_then(key));
-        if before != after {
-            before.and_then(|id| self.pending.remove(&id));
-            after.and_then(|id| self.pending.insert(id));
-        }
     }
 
     fn task_usage(&mut self, old: Option<&Task>, new: Option<&Task>, template: Option<&TaskTemplate>) {
@@ -210,6 +198,24 @@ impl Index {
             }
         }
     }
+}
+
+/// Keeps a set of the keys of those tasks that have one.
+fn follow<K: Ord + Clone>(
+    set: &mut OrdSet<K>,
+    old: Option<&Task>,
+    new: Option<&Task>,
+    key: fn(&Task) -> Option<K>,
+) {
+    let (before, after) = (old.and_then(key), new.and_then(key));
+    if before != after {
+        before.and_then(|key| set.remove(&key));
+        after.and_then(|key| set.insert(key));
+    }
+}
+
+fn unready_key(task: &Task) -> Option<(ServiceId, TaskId)> {
+    task.is_unready().then_some((task.service, task.id))
 }
 
 /// The node on which the task holds what it reserves.

@@ -112,6 +112,12 @@ impl Store {
         self.index.on_node.range(range).filter_map(|(_, id)| self.task(*id))
     }
 
+    /// A service's tasks that are [unready](Task::is_unready), by id.
+    pub fn unready_tasks(&self, service: ServiceId) -> impl Iterator<Item = &Task> {
+        let range = (service, TaskId(0))..=(service, TaskId(u64::MAX));
+        self.index.unready.range(range).filter_map(|(_, id)| self.task(*id))
+    }
+
     /// Tasks that wait for a node, by id.
     pub fn pending_tasks(&self) -> impl Iterator<Item = &Task> {
         self.index.pending.iter().filter_map(|id| self.task(*id))

@@ -67,14 +67,13 @@ impl<'a> Writer<'a> {
     }
 
     pub fn put_task(&mut self, task: Task) {
-        let old = self.store.tasks.get(&task.id).cloned();
-        self.account(Table::Task, old.as_deref(), Some(&task));
+        let task = Arc::new(task);
+        let old = self.store.tasks.insert(task.id, task.clone());
+        self.account(Table::Task, old.as_deref(), Some(&*task));
         let template =
             self.store.services.get(&task.service).and_then(|service| service.template_of(task.template));
         self.store.index.task(old.as_deref(), Some(&task), template.map(|template| &**template));
-        let id = task.id;
-        self.store.tasks.insert(id, Arc::new(task));
-        self.changed(Change::Task(id));
+        self.changed(Change::Task(task.id));
     }
 
     pub fn remove_task(&mut self, id: TaskId) {

@@ -37,15 +37,21 @@ impl Class {
         let lasting = filter::candidates(nodes, template);
         let mut candidates = (*lasting).clone();
         filter::narrow(nodes, &mut candidates, service.id, template);
-        let same = service.templates.iter().filter(|(_, other)| ***other == *template);
+        let same = service
+            .templates
+            .iter()
+            .filter(|(_, other)| std::ptr::eq(&***other, template) || ***other == *template);
+        let peers: Vec<_> = same.map(|(version, _)| *version).collect();
+        let counts: Vec<_> =
+            nodes.service(service.id).into_iter().flat_map(|load| load.peers(&peers)).collect();
         let rules = Rules {
             shape,
             service: service.id,
-            peers: same.map(|(version, _)| *version).collect(),
+            peers,
             max_per_node: template.placement.max_per_node,
             foreign: false,
         };
-        let root = Group::new(nodes, &rules, candidates, &template.placement.spread);
+        let root = Group::new(nodes, &counts, candidates, &template.placement.spread);
         let seen = nodes.service(service.id).map_or(0, |load| load.changes);
         Self { rules, lasting, root, seen, refusal: None }
     }
@@ -100,17 +106,18 @@ enum Group {
 }
 
 impl Group {
-    fn new(nodes: &mut Nodes, rules: &Rules, candidates: Bits, spread: &[Attribute]) -> Self {
+    /// `counts`: tasks like this by the numbers of their nodes, as [`ServiceLoad::peers`](super::load::ServiceLoad::peers) has them.
+    fn new(nodes: &mut Nodes, counts: &[(u32, u32)], candidates: Bits, spread: &[Attribute]) -> Self {
         let Some((attribute, rest)) = spread.split_first() else {
-            return Self::Leaf(Leaf::new(nodes, rules, candidates));
+            return Self::Leaf(Leaf::new(counts, candidates));
         };
         let values: Vec<Bits> = nodes.values(attribute).nodes.values().cloned().collect();
         let (mut alive, mut children) = (BTreeSet::new(), Vec::new());
         for value in values {
             let part = candidates.and(&value);
             if !part.is_empty() {
-                alive.insert((tasks_on(nodes, rules, &value), children.len()));
-                children.push(Self::new(nodes, rules, part, rest));
+                alive.insert((tasks_on(nodes, counts, &value), children.len()));
+                children.push(Self::new(nodes, counts, part, rest));
             }
         }
         Self::Branches { alive, children }
@@ -139,10 +146,9 @@ impl Group {
 }
 
 /// Tasks like this on ready nodes of the set; what a lost node still holds has its replacement elsewhere.
-fn tasks_on(nodes: &Nodes, rules: &Rules, set: &Bits) -> u64 {
-    let counts = nodes.service(rules.service).into_iter().flat_map(|load| load.peers(&rules.peers));
-    let counts = counts.filter(|(number, _)| set.contains(*number) && nodes.ready.contains(*number));
-    counts.map(|(_, tasks)| u64::from(tasks)).sum()
+fn tasks_on(nodes: &Nodes, counts: &[(u32, u32)], set: &Bits) -> u64 {
+    let counts = counts.iter().filter(|(number, _)| set.contains(*number) && nodes.ready.contains(*number));
+    counts.map(|(_, tasks)| u64::from(*tasks)).sum()
 }
 
 /// Candidates by how many tasks of the service they have.
@@ -156,10 +162,9 @@ struct Leaf {
 }
 
 impl Leaf {
-    fn new(nodes: &Nodes, rules: &Rules, mut candidates: Bits) -> Self {
+    fn new(counts: &[(u32, u32)], mut candidates: Bits) -> Self {
         let mut levels = vec![Bits::default()];
-        let counts = nodes.service(rules.service).into_iter().flat_map(|load| load.peers(&rules.peers));
-        let mut counts = counts.peekable();
+        let mut counts = counts.iter().copied().peekable();
         while let Some((number, mut tasks)) = counts.next() {
             while let Some((_, more)) = counts.next_if(|(next, _)| *next == number) {
                 tasks += more;

@@ -43,6 +43,10 @@ impl Holders {
         choose(asked, free.map(String::as_str).collect())
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.nodes.is_empty()
+    }
+
     pub(crate) fn hold(&mut self, number: u32, task: TaskId, asked: &Counts, devices: Vec<String>) {
         let resources = asked.iter().filter(|(name, _)| !is_device(name));
         let resources = resources.map(|(name, count)| (name.clone(), *count)).collect();

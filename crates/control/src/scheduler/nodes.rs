@@ -15,6 +15,7 @@ use model::{
     placement::{Attribute, Constraint},
     service::{TaskTemplate, TemplateVersion},
 };
+use rustc_hash::FxHashMap;
 
 use super::{
     bits::Bits,
@@ -64,7 +65,7 @@ pub(crate) struct Nodes {
     shapes: Vec<Shape>,
     free_shapes: Vec<u32>,
     shape_of: BTreeMap<(ServiceId, TemplateVersion), u32>,
-    held: BTreeMap<TaskId, (u32, u32)>,
+    held: FxHashMap<TaskId, (u32, u32)>,
     holders: Holders,
 }
 
@@ -228,6 +229,9 @@ impl Nodes {
 
     /// The devices that a task holds.
     pub(crate) fn devices(&self, task: TaskId) -> &[String] {
+        if self.holders.is_empty() {
+            return &[];
+        }
         self.held.get(&task).map_or(&[], |(number, _)| self.holders.devices(*number, task))
     }
 

@@ -53,7 +53,8 @@ impl Writer<'_> {
 
     /// The lowest /24 that no node has; 0 when there is none.
     fn free_number(&self) -> u8 {
-        (1..=MAX_NODE_NUMBER).find(|number| !self.store.index.node_numbers.contains(number)).unwrap_or(0)
+        let mut taken = self.store.index.node_numbers.iter();
+        (1..=MAX_NODE_NUMBER).find(|number| taken.next() != Some(number)).unwrap_or(0)
     }
 
     pub(super) fn update_node(
