@@ -71,7 +71,7 @@ pub struct CoreLoop {
     authority_news: watch::Sender<Option<AuthorityNews>>,
     cut: Cutter,
     replies: HashMap<u64, ReplySink>,
-    agents: HashMap<u64, mpsc::Sender<ManagerMessage>>,
+    agents: HashMap<u64, mpsc::Sender<Box<ManagerMessage>>>,
     /// Its key is opened once and stays in memory.
     authority: Option<Arc<ClusterCa>>,
     sockets: tokio::runtime::Handle,
@@ -574,7 +574,7 @@ impl CoreLoop {
 
     fn send_agent(&mut self, connection: u64, message: ManagerMessage) {
         let Some(sink) = self.agents.get(&connection) else { return };
-        if sink.try_send(message).is_err() {
+        if sink.try_send(Box::new(message)).is_err() {
             // It does not read, or it is gone: dropping the sink ends the stream, and the agent comes back afresh.
             self.agents.remove(&connection);
             self.manager.handle_event(Event::AgentClosed { connection }, now(self.origin));

@@ -4,6 +4,8 @@
 //! by [`codec`], so that each has one definition (in `model`), not three twins. Not here: sockets and TLS (`rpc`).
 
 pub mod codec;
+#[cfg(feature = "services")]
+mod grpc;
 
 /// The services of `orch/v1/*.proto`; `tests/generated.rs` writes them anew after a change of these. Behind the feature `services`, so that the cores link no runtime.
 #[cfg(feature = "services")]

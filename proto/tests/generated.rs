@@ -12,7 +12,8 @@ fn generated_services_are_those_of_the_proto_files() {
     let files = ["orch/v1/control.proto", "orch/v1/agent.proto", "orch/v1/raft.proto"];
     let set = protox::compile(files, [root]).expect("the proto files compile");
     let fresh = tempfile::tempdir().expect("a directory");
-    let generator = tonic_prost_build::configure().bytes(".").out_dir(fresh.path());
+    let generator = tonic_prost_build::configure().bytes(".");
+    let generator = generator.codec_path("crate::grpc::Codec").out_dir(fresh.path());
     generator.compile_fds(set).expect("services can be made of them");
     let fresh = fs::read_to_string(fresh.path().join("orch.v1.rs")).expect("they were written");
     let kept = root.join("src/generated/orch.v1.rs");
