@@ -12,7 +12,7 @@ use std::{
 };
 
 use anyhow::{Context, Result};
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 use manager_core::{LogRecord, Persist, Recovered, SnapshotBlob, SpaceState};
 use wal::{Batch, FileDisk, OpenError, Options, Record, Space, Tended, Wal, WalError};
 
@@ -308,9 +308,8 @@ impl<R: FnMut(Written)> Writer<R> {
 
     fn write_snapshot(&mut self, blob: &SnapshotBlob, hard_state: Option<Bytes>) -> Result<(), WalError> {
         let mut writer = self.wal.begin_snapshot(blob.index, blob.term)?;
-        for chunk in join_snapshot(blob).chunks(wal::MAX_CHUNK) {
-            writer.write(chunk)?;
-        }
+        writer.write(&snapshot_head(blob))?;
+        writer.write(&blob.bytes)?;
         self.wal.install_snapshot(writer.finish()?, hard_state)?;
         Ok(())
     }
@@ -342,30 +341,17 @@ fn batch_of(persist: Persist) -> Batch {
     }
 }
 
-/// A stored snapshot is the length of the membership, the membership, the state.
-fn join_snapshot(blob: &SnapshotBlob) -> Bytes {
-    let mut out = BytesMut::with_capacity(4 + blob.conf.len() + blob.bytes.len());
+/// A stored snapshot is the length of the membership, the membership, the state. These are the first two.
+fn snapshot_head(blob: &SnapshotBlob) -> Bytes {
+    let mut out = BytesMut::with_capacity(4 + blob.conf.len());
     out.put_u32_le(u32::try_from(blob.conf.len()).expect("a membership has a few hundred bytes"));
     out.put(blob.conf.clone());
-    out.put(blob.bytes.clone());
     out.freeze()
 }
 
 fn split_snapshot(mut contents: Bytes) -> Option<(Bytes, Bytes)> {
-    let length = contents.split_to_checked(4)?;
-    let length = u32::from_le_bytes(length.as_ref().try_into().ok()?) as usize;
-    let conf = contents.split_to_checked(length)?;
-    Some((conf, contents))
-}
-
-trait SplitChecked: Sized {
-    fn split_to_checked(&mut self, at: usize) -> Option<Self>;
-}
-
-impl SplitChecked for Bytes {
-    fn split_to_checked(&mut self, at: usize) -> Option<Self> {
-        (at <= self.len()).then(|| self.split_to(at))
-    }
+    let length = contents.try_get_u32_le().ok()? as usize;
+    (length <= contents.len()).then(|| (contents.split_to(length), contents))
 }
 
 #[cfg(test)]
@@ -380,7 +366,7 @@ mod tests {
             conf: Bytes::from_static(b"conf"),
             bytes: Bytes::from_static(b"state"),
         };
-        let stored = join_snapshot(&blob);
+        let stored = Bytes::from([snapshot_head(&blob), blob.bytes.clone()].concat());
         assert_eq!(split_snapshot(stored.clone()), Some((blob.conf, blob.bytes)));
         assert_eq!(split_snapshot(stored.slice(..6)), None);
     }
