@@ -87,7 +87,12 @@ impl Lead {
         self.stale = true;
         self.certificates.stale |= matches!(change, Change::Service(_) | Change::Cluster);
         match change {
-            Change::Task(id) => self.dirty.mark_task(*id, store.task(*id).and_then(|task| task.node)),
+            Change::Task(id) => {
+                if let Some(task) = store.task(*id) {
+                    self.dirty.mark_task(*id, task.node);
+                    self.routes.note_task(task, store);
+                }
+            }
             Change::TaskGone { id, node, .. } => self.dirty.mark_task(*id, *node),
             Change::Node(id) => self.dirty.mark_node(*id),
             Change::Service(id) => {

@@ -17,6 +17,7 @@ use model::{
     route::{NetworkRoute, PeerRoute, PortTls, RouteVersion, ServiceRoute},
     sealed::Clear,
     session::{ManagerMessage, RouteChange},
+    task::Task,
 };
 use store::{Change, Store};
 
@@ -89,16 +90,18 @@ impl Sent {
 }
 
 impl Routes {
+    /// A task is new or has changed.
+    pub(crate) fn note_task(&mut self, task: &Task, store: &Store) {
+        self.dirty.insert(task.service);
+        let template = store.service(task.service).and_then(|of| of.template_of(task.template));
+        if template.is_none_or(|template| !template.container.networks.is_empty()) {
+            self.nodes.extend(task.node);
+        }
+    }
+
+    /// Any other change.
     pub(crate) fn note(&mut self, change: &Change, store: &Store) {
         match change {
-            Change::Task(id) => {
-                let Some(task) = store.task(*id) else { return };
-                self.dirty.insert(task.service);
-                let template = store.service(task.service).and_then(|of| of.template_of(task.template));
-                if template.is_none_or(|template| !template.container.networks.is_empty()) {
-                    self.nodes.extend(task.node);
-                }
-            }
             Change::TaskGone { service, node, .. } => {
                 self.dirty.insert(*service);
                 self.nodes.extend(*node);
@@ -121,7 +124,7 @@ impl Routes {
                     .filter(|service| service.spec.ports.iter().any(|port| port.tls().is_some()));
                 self.dirty.extend(secured.map(|service| service.id));
             }
-            Change::Cluster | Change::Member(_) | Change::Token(_) | Change::Cron(_) => {}
+            Change::Task(_) | Change::Cluster | Change::Member(_) | Change::Token(_) | Change::Cron(_) => {}
         }
     }
 

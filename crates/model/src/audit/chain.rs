@@ -18,6 +18,9 @@ use crate::id::ClusterId;
 pub struct Digest([u8; 32]);
 
 impl Digest {
+    /// Stands where a hash is not computed yet.
+    pub const UNSET: Self = Self([0; 32]);
+
     /// Of bytes.
     pub fn of(bytes: &[u8]) -> Self {
         let hash = ring::digest::digest(&ring::digest::SHA256, bytes);
@@ -72,7 +75,7 @@ impl FromStr for Digest {
 
 impl Serialize for Digest {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
+        serializer.serialize_str(std::str::from_utf8(&self.digits()).expect("digits are ASCII"))
     }
 }
 

@@ -117,7 +117,6 @@ impl Writer<'_> {
 
 /// A record that says when, who and where from.
 fn draft(at: ClusterTime, who: String, origin: &Origin, request: Option<RequestId>) -> Record {
-    let nothing = Digest::of(b"");
     Record {
         number: 0,
         at,
@@ -132,8 +131,8 @@ fn draft(at: ClusterTime, who: String, origin: &Origin, request: Option<RequestI
         new: None,
         verdict: Verdict::Accepted,
         reason: String::new(),
-        previous: nothing,
-        hash: nothing,
+        previous: Digest::UNSET,
+        hash: Digest::UNSET,
     }
 }
 
