@@ -204,11 +204,16 @@ fn standing(task: &Task, service: &Service, frozen: bool) -> Standing {
 }
 
 /// Whether a task runs what is declared now: a rollback leaves tasks alone that carry an older template of the same contents
-/// and the same image, under its old number.
+/// and the same image, under its old number. So does a change of the placement those that run where it
+/// allows them, which are all that are left when its rollout is over.
 pub fn is_current(task: &Task, service: &Service) -> bool {
     let (theirs, newest) = (task.template, service.template);
-    let same_contents =
-        || service.template_of(theirs).is_some_and(|t| Some(t) == service.template_of(newest));
+    let is_over = matches!(state_of(service), None | Some(RolloutState::Done | RolloutState::RolledBack));
+    let same_contents = || {
+        service.template_of(theirs).zip(service.template_of(newest)).is_some_and(|(own, wanted)| {
+            own.differs_in_placement_at_most(wanted) && (is_over || own.placement == wanted.placement)
+        })
+    };
     let same_image = || service.pins.get(&theirs) == service.pins.get(&newest);
     theirs == newest || (same_contents() && same_image())
 }

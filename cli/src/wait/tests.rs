@@ -244,3 +244,19 @@ fn a_global_service_waits_for_as_many_tasks_as_the_managers_want() {
     assert_eq!(judgement.verdict, Verdict::Converged);
     assert_eq!(judgement.lines[0].label, "probe@h1");
 }
+
+#[test]
+fn replica_that_a_new_constraint_leaves_where_it_is_is_not_waited_for() {
+    let old = model::service::TaskTemplate::default();
+    let mut new = old.clone();
+    new.placement.constraints.push("node.hostname==h1".parse().expect("a constraint"));
+    let templates = BTreeMap::from([(TemplateVersion(1), old.into()), (TemplateVersion(2), new.into())]);
+    let judged = |state| {
+        let service = Service { templates: templates.clone(), rollout: Some(rollout(state)), ..service(1) };
+        verdict(service, vec![task(1, 1, 1, TaskState::Running)])
+    };
+    assert_eq!(
+        [RolloutState::Updating, RolloutState::Done].map(judged),
+        [Verdict::Working, Verdict::Converged]
+    );
+}

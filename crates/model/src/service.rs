@@ -101,6 +101,14 @@ pub struct TaskTemplate {
     pub force: u64,
 }
 
+impl TaskTemplate {
+    /// Whether a task of the one would be the same with the other, on a node that both allow.
+    pub fn differs_in_placement_at_most(&self, other: &Self) -> bool {
+        let Self { container, placement: _, restart, force } = self;
+        (container, restart, force) == (&other.container, &other.restart, &other.force)
+    }
+}
+
 /// What a user declares.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -357,8 +357,8 @@ impl Store {
 
     /// Whether templates differ only in where a task may run, and it runs where the newer one allows it too.
     fn differs_in_place(&self, task: &Task, own: &TaskTemplate, wanted: &TaskTemplate) -> bool {
-        let TaskTemplate { container, placement, restart, force } = own;
-        let same = (container, restart, force) == (&wanted.container, &wanted.restart, &wanted.force);
+        let TaskTemplate { container, placement, .. } = own;
+        let same = own.differs_in_placement_at_most(wanted);
         let narrower = wanted.placement.max_per_node != placement.max_per_node;
         let constraints = &wanted.placement.constraints;
         let node = task.node.and_then(|node| self.node(node));
