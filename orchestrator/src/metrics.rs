@@ -206,7 +206,7 @@ fn backups(registry: &mut Registry, volumes: &[Volume]) {
     let ended = gauge(registry, "volume_backup_timestamp_seconds", help, None);
     let help = "1 when the last scheduled backup of a volume failed";
     let failed = gauge(registry, "volume_backup_failed", help, None);
-    for volume in volumes.iter().filter(|volume| volume.spec.backup.is_some()) {
+    for volume in volumes.iter().filter(|volume| volume.spec.scheduled().is_some()) {
         let of = OfVolume { volume: volume.spec.name.clone() };
         let at = volume.spec.backed_up.unwrap_or_default().0 / 1_000_000;
         ended.get_or_create(&of).set(number(at));

@@ -115,7 +115,7 @@ pub struct VolumeSet {
     /// By the clocks of this place, such as Europe/Paris (default: UTC)
     #[arg(long)]
     pub zone: Option<String>,
-    /// Keep so many snapshots, the newest ones; 0 keeps all
+    /// Keep so many snapshots of each kind (files or dump, verified or not), the newest ones; 0 keeps all
     #[arg(long, value_name = "COUNT")]
     pub keep: Option<u32>,
     /// A command for `sh` in the container of the service that the volume belongs to: its output is backed up in place of the files
@@ -131,8 +131,8 @@ pub struct VolumeSet {
     /// Verify backups no more
     #[arg(long, conflicts_with = "verify")]
     pub no_verify: bool,
-    /// Back it up no more, except when asked
-    #[arg(long, conflicts_with_all = ["backup", "zone", "keep", "hook", "no_hook", "verify", "no_verify"])]
+    /// Back it up only when asked, and end a scheduled backup that runs; hook and verification stay
+    #[arg(long, conflicts_with = "backup")]
     pub no_backup: bool,
 }
 

@@ -56,6 +56,6 @@ pub use liveness::Liveness;
 pub use needs::circle as needs_in_a_circle;
 pub use plan::{IdSource, MAX_DECISIONS, Plan};
 pub use room::{Stuck, stuck};
-pub use volume_backup::backup_is_due;
+pub use volume_backup::{backup_is_due, backup_is_late};
 pub use words::with_cause;
 pub use writers::two_writers;

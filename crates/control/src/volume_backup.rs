@@ -1,16 +1,13 @@
 //! When a volume's data is to be backed up, and when nobody should rely any more on what there is.
 
-use model::{
-    request::Waiting,
-    time::ClusterTime,
-    volume::{BackupPlan, Volume},
-};
+use model::{request::Waiting, time::ClusterTime, volume::Volume};
 use store::Store;
 
 use crate::schedule::Schedule;
 
 /// The first two times at which a volume should be backed up, after its last good backup or its declaration.
-fn times(volume: &Volume, plan: &BackupPlan) -> Option<(ClusterTime, ClusterTime)> {
+fn times(volume: &Volume) -> Option<(ClusterTime, ClusterTime)> {
+    let plan = volume.spec.scheduled()?;
     let schedule = Schedule::parse(&plan.schedule, &plan.zone).ok()?;
     let first = schedule.next(since(volume))?;
     Some((first, schedule.next(first)?))
@@ -22,14 +19,17 @@ fn since(volume: &Volume) -> ClusterTime {
 
 /// Whether a volume should have been backed up by now. Times that nobody could use, because its node was away, are made up for once.
 pub fn backup_is_due(volume: &Volume, now: ClusterTime) -> bool {
-    let plan = volume.spec.backup.as_ref();
-    plan.and_then(|plan| times(volume, plan)).is_some_and(|(first, _)| first <= now)
+    times(volume).is_some_and(|(first, _)| first <= now)
+}
+
+/// Whether it has missed two of its times in a row.
+pub fn backup_is_late(volume: &Volume, now: ClusterTime) -> bool {
+    times(volume).is_some_and(|(_, second)| second <= now)
 }
 
 /// A volume that missed two backups in a row.
 pub(crate) fn late(store: &Store, volume: &Volume) -> Option<Waiting> {
-    let (_, second) = times(volume, volume.spec.backup.as_ref()?)?;
-    if store.time() < second {
+    if !backup_is_late(volume, store.time()) {
         return None;
     }
     let name = &volume.spec.name;
@@ -47,7 +47,11 @@ pub(crate) fn late(store: &Store, volume: &Volume) -> Option<Waiting> {
 
 #[cfg(test)]
 mod tests {
-    use model::{id::Generation, identity::Identity, volume::VolumeSpec};
+    use model::{
+        id::Generation,
+        identity::Identity,
+        volume::{BackupPlan, VolumeSpec},
+    };
 
     use super::*;
 

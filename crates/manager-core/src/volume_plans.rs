@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use control::{backup_is_due, schedule::Schedule};
+use control::{backup_is_due, backup_is_late, schedule::Schedule};
 use model::{
     audit::{MAX_TEXT, cut},
     cluster::Object,
@@ -19,7 +19,7 @@ use model::{
     session::ManagerMessage,
     time::Instant,
     validate::Problem,
-    volume::{BackupPlan, DataTask, DataWork, Volume},
+    volume::{BackupPlan, DataTask, DataWork, Volume, VolumeSpec},
 };
 
 use crate::{Action, Manager, exec::Opening, proposal::Purpose};
@@ -63,9 +63,13 @@ impl Manager {
     pub(crate) fn may_plan(&self, identity: &Identity, object: &Object) -> Result<(), ApiError> {
         let Object::Volume(spec) = object else { return Ok(()) };
         if let Some(BackupPlan { schedule, zone, hook, verify, .. }) = &spec.backup {
-            Schedule::parse(schedule, zone).map_err(|(path, message)| {
+            let wrong = |(path, message): (&str, String)| {
                 ApiError::from(vec![Problem { path: format!("backup.{path}"), message }])
-            })?;
+            };
+            if !schedule.is_empty() {
+                let next = Schedule::parse(schedule, zone).map_err(wrong)?.next(self.cluster_time());
+                next.ok_or_else(|| wrong(("schedule", "its time never comes".into())))?;
+            }
             if hook.is_some() || verify.is_some() {
                 let service = self.store.resolve_service(&spec.service)?;
                 self.may_run_hook(identity, service)?;
@@ -85,21 +89,34 @@ impl Manager {
         let plans = &mut lead.volume_plans;
         plans.look_at = now + LOOK_EVERY;
         plans.failed.retain(|_, until| *until > now);
+        let Some(cluster) = self.store.cluster() else { return };
+        let planned = || cluster.volumes.iter().filter(|volume| volume.spec.scheduled().is_some());
+        plans.any = planned().next().is_some();
         // A node that has lost its power never says that its backup has ended.
         let is_ready = |node| self.store.node(node).is_some_and(|node| node.state == NodeState::Ready);
-        if let Some((volume, ..)) =
-            plans.running.take_if(|(_, node, until)| *until <= now || !is_ready(*node))
-        {
+        let is_over = |(name, node, until): &mut (String, NodeId, Instant)| {
+            *until <= now || !is_ready(*node) || !planned().any(|volume| volume.spec.name == *name)
+        };
+        if let Some((volume, ..)) = plans.running.take_if(is_over) {
             return self.act(Action::EndData { volume });
         }
-        let Some(cluster) = self.store.cluster() else { return };
-        let mut planned = cluster.volumes.iter().filter(|volume| volume.spec.backup.is_some()).peekable();
-        plans.any = planned.peek().is_some();
-        if plans.running.is_some() || moves {
-            return;
+        if let Some((running, ..)) = &plans.running {
+            let why = format!(
+                "another backup has not ended yet, that of volume {running}; to end it: orchctl volume set {running} --no-backup"
+            );
+            let waits = |volume: &&Volume| {
+                let VolumeSpec { name, backup_problem, .. } = &volume.spec;
+                name != running && backup_problem.is_empty() && backup_is_late(volume, time)
+            };
+            let waiting: Vec<String> =
+                planned().filter(waits).map(|volume| volume.spec.name.clone()).collect();
+            return waiting.iter().for_each(|name| self.note_volume_backup(name, &why));
         }
-        let due = planned
-            .find(|volume| !plans.failed.contains_key(&volume.spec.name) && backup_is_due(volume, time));
+        // The one that has waited longest: one that is always due must not keep the others out.
+        let due = planned()
+            .filter(|volume| !moves && !plans.failed.contains_key(&volume.spec.name))
+            .filter(|volume| backup_is_due(volume, time))
+            .min_by_key(|volume| volume.spec.backed_up);
         let Some(name) = due.map(|volume| volume.spec.name.clone()) else { return };
         let work = DataWork { task: DataTask::Backup, ..DataWork::default() };
         let begun = self.open_data(&name, work).and_then(|opening| {
@@ -170,10 +187,8 @@ impl Manager {
             }
             return;
         }
-        if let Some(lead) = &mut self.lead {
-            if is_own {
-                lead.volume_plans.ended(&end.task);
-            }
+        if let Some(lead) = self.lead.as_mut().filter(|_| is_own) {
+            lead.volume_plans.ended(&end.task);
             if !end.done {
                 lead.volume_plans.failed.insert(end.task.clone(), now + AGAIN);
             }

@@ -32,7 +32,7 @@ pub struct VolumeSpec {
     pub service: String,
     /// That one's labels.
     pub labels: BTreeMap<String, String>,
-    /// When its data is backed up; `None`: when somebody asks for it.
+    /// When and how its data is backed up; `None`: its files, when somebody asks for it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub backup: Option<BackupPlan>,
     /// When the last good backup ended. The managers write it; what a declaration says here is not read.
@@ -200,16 +200,16 @@ fn span(time: Duration) -> String {
     }
 }
 
-/// Backups that nobody has to ask for.
+/// How a volume is backed up, and when without being asked.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct BackupPlan {
-    /// Minute, hour, day of month, month, day of week.
+    /// Minute, hour, day of month, month, day of week; empty: only when somebody asks for it.
     pub schedule: String,
     /// An IANA name such as Europe/Paris.
     pub zone: String,
-    /// So many snapshots stay, the newest ones; 0: all.
+    /// So many snapshots of each kind stay (files or dump, verified or not), the newest ones; 0: all.
     pub keep: u32,
     /// A command for `sh` in the container of the service that the volume belongs to, whose output is backed up in place of the files.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -226,6 +226,13 @@ impl Default for BackupPlan {
     }
 }
 
+impl VolumeSpec {
+    /// Its plan, if that has a schedule.
+    pub fn scheduled(&self) -> Option<&BackupPlan> {
+        self.backup.as_ref().filter(|plan| !plan.schedule.is_empty())
+    }
+}
+
 impl Declaration for VolumeSpec {
     fn name(&self) -> &str {
         &self.name
@@ -236,7 +243,9 @@ impl Declaration for VolumeSpec {
         problems.judge("service", text::object_name(&self.service));
         labels(problems, "labels", &self.labels);
         if let Some(BackupPlan { schedule, zone, hook, verify, .. }) = &self.backup {
-            problems.line("backup.schedule", schedule, MAX_SCHEDULE);
+            if !schedule.is_empty() {
+                problems.line("backup.schedule", schedule, MAX_SCHEDULE);
+            }
             problems.line("backup.zone", zone, MAX_SCHEDULE);
             if let Some(hook) = hook {
                 problems.line("backup.hook", hook, MAX_HOOK);

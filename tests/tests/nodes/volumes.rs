@@ -167,7 +167,7 @@ impl Site {
         agent.start().expect("started");
         wait::until_true("no container", PATIENCE, || (self.verifiers(), self.volumes()) == (0, volumes))
             .expect("removed");
-        set(&["--no-backup"]);
+        set(&["--no-backup", "--no-verify"]);
     }
 }
 

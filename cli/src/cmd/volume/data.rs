@@ -140,24 +140,27 @@ pub(super) async fn set(session: &Session, client: &Client, set: VolumeSet) -> R
     let VolumeSet { name, backup, zone, keep, hook, no_hook, verify, no_verify, no_backup } = set;
     let volumes: Vec<Volume> = client.ask(Request::List(ObjectKind::Volume)).await?;
     let known = volumes.into_iter().find(|volume| volume.spec.name == name);
-    let missing = || Failure::invalid(format!("no service has ever declared a volume {name}"));
+    let missing =
+        || Failure::invalid(format!("no service has mounted a volume {name} yet: create that first"));
     let mut spec = known.ok_or_else(missing)?.spec;
     let mut plan = spec.backup.take().unwrap_or_default();
-    plan.schedule = backup.unwrap_or(plan.schedule);
+    plan.schedule = if no_backup { String::new() } else { backup.unwrap_or(plan.schedule) };
     plan.zone = zone.unwrap_or(plan.zone);
     plan.keep = keep.unwrap_or(plan.keep);
     plan.hook = hook.or(plan.hook).filter(|_| !no_hook);
     plan.verify = verify.or(plan.verify).filter(|_| !no_verify);
-    spec.backup = (!no_backup).then_some(plan);
+    spec.backup = Some(plan.clone()).filter(|plan| *plan != BackupPlan::default());
     client.change(Request::put(Object::Volume(spec.clone()))).await?;
-    session.print(&spec, || match &spec.backup {
-        None => format!("{name} is backed up when somebody asks for it"),
-        Some(BackupPlan { schedule, zone, keep, hook, verify }) => {
-            let what = if hook.is_some() { "what its hook writes" } else { "its files" };
-            let kept = if *keep == 0 { "all snapshots".into() } else { format!("{keep} snapshots") };
-            let verified = if verify.is_some() { "; each is verified" } else { "" };
-            format!("{name} is backed up at \"{schedule}\" ({zone}): {what}, and {kept} are kept{verified}")
-        }
+    session.print(&spec, || {
+        let BackupPlan { schedule, zone, keep, hook, verify } = &plan;
+        let when = match &**schedule {
+            "" => "when somebody asks for it".to_owned(),
+            _ => format!("at \"{schedule}\" ({zone})"),
+        };
+        let what = if hook.is_some() { "what its hook writes" } else { "its files" };
+        let kept = if *keep == 0 { "all snapshots".into() } else { format!("{keep} snapshots") };
+        let verified = if verify.is_some() { "; each is verified" } else { "" };
+        format!("{name} is backed up {when}: {what}, and {kept} are kept{verified}")
     });
     Ok(())
 }

@@ -111,8 +111,37 @@ fn declaration_changes_neither_what_is_known_of_backups_nor_takes_a_schedule_wit
     let known = volume(&world).spec;
     world.admin(Request::put(Object::Volume(VolumeSpec { backed_up: None, backup: None, ..known.clone() })));
     assert_eq!(volume(&world).spec.backed_up, known.backed_up);
-    let plan = BackupPlan { schedule: "at night".into(), ..BackupPlan::default() };
-    let wrong = Object::Volume(VolumeSpec { backup: Some(plan), ..known });
-    let refused = world.insist(admin(), Request::put(wrong)).expect_err("no schedule");
-    assert_eq!((refused.code, &*refused.problems[0].path), (ErrorCode::Invalid, "backup.schedule"));
+    for schedule in ["at night", "0 2 30 2 *"] {
+        let plan = BackupPlan { schedule: schedule.into(), ..BackupPlan::default() };
+        let wrong = Object::Volume(VolumeSpec { backup: Some(plan), ..known.clone() });
+        let refused = world.insist(admin(), Request::put(wrong)).expect_err("no schedule");
+        assert_eq!((refused.code, &*refused.problems[0].path), (ErrorCode::Invalid, "backup.schedule"));
+    }
+}
+
+#[test]
+fn backup_that_does_not_end_is_named_by_those_that_wait_and_ends_with_its_schedule() {
+    let mut world = world(305);
+    world.run_for(11 * MINUTE);
+    let known = volume(&world).spec;
+    world.admin(Request::put(Object::Volume(VolumeSpec { name: "other".into(), ..known.clone() })));
+    world.run_for(21 * MINUTE);
+    let waits = "volume other: it was never backed up; the last try: another backup has not ended yet, that of volume data";
+    assert!(waiting(&mut world).contains(waits), "{}", waiting(&mut world));
+    let by_hand = Some(BackupPlan { hook: Some("dump".into()), ..BackupPlan::default() });
+    world.admin(Request::put(Object::Volume(VolumeSpec { backup: by_hand, ..known })));
+    world.run_for(MINUTE);
+    // It was its turn, and no node has it.
+    assert!(!waiting(&mut world).contains("another backup"), "{}", waiting(&mut world));
+}
+
+#[test]
+fn backup_by_hand_that_fails_does_not_hold_up_the_schedule() {
+    let mut world = world(306);
+    let end = ExecEnd { volume: true, outcome: "no".into(), ..ExecEnd::new(admin(), "back up", "data") };
+    while world.volume_backups.is_empty() {
+        world.insist(Identity::Manager(ONE), Request::NoteExec(Box::new(end.clone()))).expect("noted");
+        world.run_for(MINUTE);
+        assert!(!waiting(&mut world).contains("volume data"), "it is late");
+    }
 }
