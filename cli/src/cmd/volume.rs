@@ -72,7 +72,13 @@ pub async fn run(session: &Session, command: VolumeCommand) -> Result<Code, Fail
             let mut settings = network::settings(&client).await?;
             settings.volume_homes.insert(name.clone(), home.id);
             client.change(Request::SetSettings(settings)).await?;
-            session.print(&home.id, || format!("{name} is at home on {host}"));
+            let volumes: Vec<Volume> = client.ask(Request::List(ObjectKind::Volume)).await?;
+            match volumes.iter().find(|volume| volume.spec.name == name) {
+                Some(volume) => volume.spec.why_suspended().into_iter().for_each(output::note),
+                None => output::note(format!("no service has mounted a volume {name} yet")),
+            }
+            let document = serde_json::json!({ "volume": name, "node": home.id });
+            session.print(&document, || format!("{name} is at home on {host}"));
         }
         VolumeCommand::Create(create) => data::create(session, &client, create).await?,
         VolumeCommand::Inspect { name, node } => data::inspect(session, &client, name, node).await?,

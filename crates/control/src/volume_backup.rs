@@ -27,12 +27,15 @@ pub fn backup_is_late(volume: &Volume, now: ClusterTime) -> bool {
     times(volume).is_some_and(|(_, second)| second <= now)
 }
 
-/// A volume that missed two backups in a row.
+/// A volume whose schedule is suspended, or that missed two backups in a row.
 pub(crate) fn late(store: &Store, volume: &Volume) -> Option<Waiting> {
+    let name = &volume.spec.name;
+    if let Some(why) = volume.spec.why_suspended() {
+        return Some(Waiting { what: format!("volume {name}"), why, since: since(volume) });
+    }
     if !backup_is_late(volume, store.time()) {
         return None;
     }
-    let name = &volume.spec.name;
     let last = if volume.spec.backed_up.is_some() {
         "the last good backup is too old"
     } else {

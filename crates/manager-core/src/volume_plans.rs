@@ -28,6 +28,8 @@ use crate::{Action, Manager, exec::Opening, proposal::Purpose};
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 /// What failed is tried again after so long.
 const AGAIN: Duration = Duration::from_secs(600);
+/// Any restore, for its verb.
+const RESTORE: DataTask = DataTask::Restore { snapshot: String::new(), replace: false };
 
 /// What a leader knows of the backups that it began.
 #[derive(Default)]
@@ -90,8 +92,9 @@ impl Manager {
         plans.look_at = now + LOOK_EVERY;
         plans.failed.retain(|_, until| *until > now);
         let Some(cluster) = self.store.cluster() else { return };
-        let planned = || cluster.volumes.iter().filter(|volume| volume.spec.scheduled().is_some());
-        plans.any = planned().next().is_some();
+        let scheduled = || cluster.volumes.iter().filter(|volume| volume.spec.scheduled().is_some());
+        plans.any = scheduled().next().is_some();
+        let planned = || scheduled().filter(|volume| !volume.spec.backup_suspended);
         // A node that has lost its power never says that its backup has ended.
         let is_ready = |node| self.store.node(node).is_some_and(|node| node.state == NodeState::Ready);
         let is_over = |(name, node, until): &mut (String, NodeId, Instant)| {
@@ -181,9 +184,15 @@ impl Manager {
         }
         let now = self.now.mono;
         let is_own = end.who == Identity::Manager(self.config.member);
+        let is_suspended = self.volume(&end.task).is_some_and(|volume| volume.spec.backup_suspended);
+        let home = self.store.cluster().and_then(|cluster| cluster.settings.volume_homes.get(&end.task));
+        let is_at_home = end.node.as_ref() == home;
         if end.verb != DataTask::Backup.verb() {
             if is_own {
                 self.move_went_on(end);
+            } else if is_suspended && is_at_home && end.done && end.verb == RESTORE.verb() {
+                let (volume, problem) = (end.task.clone(), String::new());
+                self.propose_own(Command::NoteBackup { volume, problem, restored: true }, Purpose::Nobody);
             }
             return;
         }
@@ -195,6 +204,8 @@ impl Manager {
         }
         let is_verified = self.plan(&end.task).is_some_and(|plan| plan.verify.is_some());
         match &end.who {
+            // It was begun at the home of before.
+            _ if is_suspended && !is_at_home => {}
             // One that was not verified does not count for one that was.
             _ if end.done && is_verified && !end.declared => {}
             _ if end.done => self.note_volume_backup(&end.task, ""),
@@ -213,7 +224,7 @@ impl Manager {
         }
         if problem.is_empty() || volume.spec.backup_problem != problem {
             let (volume, problem) = (name.to_owned(), cut(problem, MAX_TEXT));
-            self.propose_own(Command::NoteBackup { volume, problem }, Purpose::Nobody);
+            self.propose_own(Command::NoteBackup { volume, problem, restored: false }, Purpose::Nobody);
         }
     }
 

@@ -41,6 +41,10 @@ pub struct VolumeSpec {
     /// Why the last scheduled backup failed; empty: it did not. Written as the field before.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub backup_problem: String,
+    /// An administrator has given it another home, whose data may be none or old: its schedule rests
+    /// until it is restored or backed up there by hand. Written as the fields before.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub backup_suspended: bool,
     /// Its way to another node: the one that is under way, or the last one. Written as the fields before.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub moving: Option<Box<VolumeMove>>,
@@ -230,6 +234,17 @@ impl VolumeSpec {
     /// Its plan, if that has a schedule.
     pub fn scheduled(&self) -> Option<&BackupPlan> {
         self.backup.as_ref().filter(|plan| !plan.schedule.is_empty())
+    }
+
+    /// That its schedule is [suspended](Self::backup_suspended), and the ways on, in words.
+    pub fn why_suspended(&self) -> Option<String> {
+        let name = &self.name;
+        self.scheduled().filter(|_| self.backup_suspended).map(|_| {
+            format!(
+                "its scheduled backups are suspended, since it has another home; they go on after `orchctl volume restore {name}`, \
+                 or after `orchctl volume backup {name}` if the data there is right"
+            )
+        })
     }
 }
 

@@ -145,3 +145,22 @@ fn backup_by_hand_that_fails_does_not_hold_up_the_schedule() {
         assert!(!waiting(&mut world).contains("volume data"), "it is late");
     }
 }
+
+#[test]
+fn schedule_is_suspended_at_a_new_home_until_the_volume_is_restored_there() {
+    let mut world = world(307);
+    let first = world.store(ONE).nodes().next().expect("a node").id;
+    let other = world.join_node();
+    let settings = world.store(ONE).cluster().expect("founded").settings.clone();
+    let volume_homes = [("data".into(), other)].into();
+    world.admin(Request::SetSettings(ClusterSettings { volume_homes, ..settings }));
+    for (node, backups) in [(first, 0), (other, 1)] {
+        assert!(waiting(&mut world).contains("volume data: its scheduled backups are suspended"));
+        let end = ExecEnd::new(admin(), "restore", "data");
+        let end =
+            ExecEnd { volume: true, node: Some(node), done: true, outcome: "exit code 0".into(), ..end };
+        world.insist(Identity::Manager(ONE), Request::NoteExec(Box::new(end))).expect("noted");
+        world.run_for(11 * MINUTE);
+        assert_eq!((world.volume_backups.len(), volume(&world).spec.backed_up), (backups, None));
+    }
+}

@@ -562,6 +562,9 @@ pub struct ExecEnd {
     /// It was done to a volume, not in a task.
     #[serde(default)]
     pub volume: bool,
+    /// On which node, where a client asked for it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<crate::id::NodeId>,
     /// It came to its end, with the exit code 0.
     #[serde(default)]
     pub done: bool,
@@ -588,6 +591,7 @@ impl ExecEnd {
             request: None,
             task: task.to_owned(),
             volume: false,
+            node: None,
             done: false,
             declared: false,
             outcome: String::new(),

@@ -59,10 +59,14 @@ impl Writer<'_> {
     }
 
     pub(super) fn set_settings(&mut self, settings: &ClusterSettings) -> Outcome {
-        let cluster = self.next_cluster()?;
+        let mut cluster = self.next_cluster()?;
         // A move or a failover may have given a volume another home since the settings were read.
         let mut volume_homes = cluster.settings.volume_homes.clone();
-        volume_homes.extend(settings.volume_homes.clone());
+        for (volume, home) in &settings.volume_homes {
+            if volume_homes.insert(volume.clone(), *home) != Some(*home) {
+                self.suspend_backups(&mut cluster, volume, *home);
+            }
+        }
         let settings = ClusterSettings { volume_homes, ..settings.clone() };
         if cluster.settings != settings {
             self.put_cluster(Cluster { settings, ..cluster });

@@ -123,7 +123,7 @@ impl Writer<'_> {
             Command::NoteFault { task, release, message } => self.note_fault(*task, *release, message),
             Command::NoteExternal { address, problem } => self.note_external(address, problem),
             Command::NoteDelivery { alert, told, problem } => self.note_delivery(alert, told, problem),
-            Command::NoteBackup { volume, problem } => self.note_backup(volume, problem),
+            Command::NoteBackup { volume, problem, restored } => self.note_backup(volume, problem, *restored),
             Command::MoveVolume { volume, moving } => self.move_volume(volume, moving),
             Command::NoteCertificate { certificate, value } => {
                 self.note_certificate(certificate, value.as_ref())

@@ -6,7 +6,7 @@ use model::{
     cluster::{Cluster, ObjectKind},
     command::{Answer, Rejection},
     event::ObjectChange,
-    id::ServiceId,
+    id::{NodeId, ServiceId},
     node::NodeState,
     request::Response,
     service::Mode,
@@ -51,8 +51,8 @@ impl Rules for VolumeSpec {
     /// A backup may have ended since the declaration was written.
     fn with_known(&self, old: Option<&Volume>) -> Cow<'_, Self> {
         let known = old.map(|old| old.spec.clone()).unwrap_or_default();
-        let Self { backed_up, backup_problem, moving, outdated, .. } = known;
-        Cow::Owned(Self { backed_up, backup_problem, moving, outdated, ..self.clone() })
+        let Self { backed_up, backup_problem, backup_suspended, moving, outdated, .. } = known;
+        Cow::Owned(Self { backed_up, backup_problem, backup_suspended, moving, outdated, ..self.clone() })
     }
 
     fn view(store: &Store) -> Response {
@@ -61,12 +61,25 @@ impl Rules for VolumeSpec {
 }
 
 impl Writer<'_> {
-    /// What became of a volume's last backup.
-    pub(crate) fn note_backup(&mut self, volume: &str, problem: &str) -> Outcome {
+    /// Suspends the schedule of a volume that gets another home, unless its service runs there: a
+    /// snapshot of what is there would take the place of a good one.
+    pub(crate) fn suspend_backups(&self, cluster: &mut Cluster, volume: &str, home: NodeId) {
+        let Some(at) = cluster.volumes.iter().position(|known| known.spec.name == volume) else { return };
+        let spec = &cluster.volumes[at].spec;
+        let service = self.store.service_by_name(&spec.service);
+        let mut tasks = service.into_iter().flat_map(|service| self.store.tasks_of_service(service.id));
+        if spec.scheduled().is_some() && !tasks.any(|task| task.is_active() && task.node == Some(home)) {
+            Arc::make_mut(&mut cluster.volumes)[at].spec.backup_suspended = true;
+        }
+    }
+
+    /// What became of a volume's last backup, or that it was `restored` at its home.
+    pub(crate) fn note_backup(&mut self, volume: &str, problem: &str, restored: bool) -> Outcome {
         let mut cluster = (*self.cluster()?).clone();
         let known = Arc::make_mut(&mut cluster.volumes).iter_mut().find(|known| known.spec.name == volume);
         let spec = &mut known.ok_or_else(|| missing(&ObjectKind::Volume.to_string(), volume))?.spec;
-        if problem.is_empty() {
+        spec.backup_suspended &= !problem.is_empty();
+        if problem.is_empty() && !restored {
             spec.backed_up = Some(self.at);
         }
         problem.clone_into(&mut spec.backup_problem);
@@ -198,7 +211,6 @@ mod tests {
     use model::{
         cluster::{ClusterSettings, Object},
         command::Command,
-        id::NodeId,
         volume::BackupPlan,
     };
 
@@ -230,7 +242,11 @@ mod tests {
     #[test]
     fn backup_that_ends_and_a_declaration_written_before_keep_what_the_other_says() {
         let mut world = World::new();
-        let note = |problem: &str| Command::NoteBackup { volume: "db".into(), problem: problem.into() };
+        let note = |problem: &str| Command::NoteBackup {
+            volume: "db".into(),
+            problem: problem.into(),
+            restored: false,
+        };
         world.refused(note(""));
         let spec = VolumeSpec { name: "db".into(), service: "db".into(), ..VolumeSpec::default() };
         world.done(Command::put(Object::Volume(spec.clone())));

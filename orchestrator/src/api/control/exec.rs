@@ -138,7 +138,7 @@ impl Control {
         let expected = self.context.execs.streams.wait_for((place.on, place.stream), side);
         let (client, answers) = mpsc::channel(1);
         let (verb, volume, declared) = (held.verb.to_owned(), held.volume, held.declared);
-        let (task, ended) = (place.label.clone(), self.context.execs.ended.clone());
+        let (task, node, ended) = (place.label.clone(), Some(place.on), self.context.execs.ended.clone());
         call.peer.welcome();
         tokio::spawn(async move {
             let began = Instant::now();
@@ -159,7 +159,7 @@ impl Control {
             let outcome = noted(&outcome, began);
             let request = (call.raw.request_id != 0).then_some(model::id::RequestId(call.raw.request_id));
             let end = ExecEnd::new(call.identity.clone(), &verb, &task);
-            let end = ExecEnd { request, volume, done, declared, outcome, ..end };
+            let end = ExecEnd { request, volume, node, done, declared, outcome, ..end };
             let _ = ended.send(ApiRequest::NoteExec(Box::new(end))).await;
         });
         let place = ExecReply { item: Some(Answer::Place(to_reply(Ok(reply)))) };
