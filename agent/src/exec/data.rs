@@ -161,9 +161,14 @@ fn short(id: &str) -> &str {
 }
 
 fn choose(all: Vec<Snapshot>, wanted: &str, volume: &str) -> Result<Snapshot, Cut> {
-    let fits = |snapshot: &Snapshot| wanted == LATEST || snapshot.id.starts_with(wanted);
+    let fits = |snapshot: &Snapshot| match wanted {
+        LATEST => snapshot.verified != Some(false),
+        _ => snapshot.id.starts_with(wanted),
+    };
+    let which =
+        if wanted == LATEST && !all.is_empty() { "but those whose verification failed" } else { wanted };
     let missing =
-        || Cut::Over(format!("volume {volume} has no snapshot {wanted}: orchctl volume snapshots {volume}"));
+        || Cut::Over(format!("volume {volume} has no snapshot {which}: orchctl volume snapshots {volume}"));
     all.into_iter().rfind(fits).ok_or_else(missing)
 }
 

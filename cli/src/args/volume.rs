@@ -160,7 +160,7 @@ pub struct VolumeBackup {
 pub struct VolumeRestore {
     /// The volume
     pub name: String,
-    /// Which snapshot: the beginning of its id
+    /// Which snapshot: the beginning of its id. `latest` leaves those out whose verification failed
     #[arg(long, value_name = "ID", default_value = LATEST)]
     pub snapshot: String,
     /// The node that is to have the data; without it the one that has the volume

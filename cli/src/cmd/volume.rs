@@ -33,6 +33,8 @@ struct Row {
     ready: bool,
     /// An administrator said that this node has it.
     declared: bool,
+    /// Another node is its home: no service uses this copy.
+    old_copy: bool,
     /// The service whose team may mount it; empty: no service ever declared it.
     owner: String,
     services: Vec<String>,
@@ -120,13 +122,15 @@ async fn rows(client: &Client) -> Result<Vec<Row>, Failure> {
             moving.from == node.id
                 && (moving.is_under_way() || !moving.problem.is_empty() || moving.failover.is_some())
         };
+        let is_old = |name: &String| homes.get(name).is_some_and(|home| *home != node.id);
         let row = |name: &String| Row {
             name: name.clone(),
             node: node.facts.hostname.clone(),
             ready: node.state == NodeState::Ready,
             declared: homes.get(name) == Some(&node.id),
+            old_copy: is_old(name),
             owner: owner(name).map(|volume| volume.spec.service.clone()).unwrap_or_default(),
-            services: users.get(name).cloned().unwrap_or_default(),
+            services: users.get(name).filter(|_| !is_old(name)).cloned().unwrap_or_default(),
             backed_up: owner(name).and_then(|volume| volume.spec.backed_up),
             backup_problem: owner(name).map(|volume| volume.spec.backup_problem.clone()).unwrap_or_default(),
             moving: owner(name)
@@ -155,6 +159,7 @@ pub(super) fn users(services: &[ServiceRow]) -> BTreeMap<String, Vec<String>> {
 
 fn note(row: &Row) -> String {
     let home = row.declared.then(|| "declared its home".to_owned());
+    let home = home.or_else(|| row.old_copy.then(|| "an old copy: another node is its home".to_owned()));
     let problem = Some(&row.backup_problem).filter(|problem| !problem.is_empty());
     let problem = problem.map(|problem| format!("the last backup failed: {problem}"));
     let moving = row.moving.as_ref().map(|moving| match (&*moving.problem, moving.is_under_way()) {

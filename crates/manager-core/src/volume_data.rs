@@ -54,6 +54,14 @@ impl Manager {
             None => self.node_with(volume, work)?,
         };
         let node = self.node_name(on);
+        if work.task == DataTask::Backup
+            && let Some(home) = self.node_with(volume, work).ok().filter(|home| *home != on)
+        {
+            return Err(conflict(format!(
+                "volume \"{volume}\" is on node \"{}\": a snapshot of the copy on \"{node}\" would be taken for its newest one",
+                self.node_name(home)
+            )));
+        }
         let since = if work.task.is_for_managers() { MOVES_SINCE } else { SINCE };
         match self.agent_of(Some(on)) {
             Some((_, open)) if open.protocol >= since => {}

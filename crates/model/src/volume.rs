@@ -281,7 +281,7 @@ pub type Volume = Declared<VolumeSpec>;
 const MAX_SCHEDULE: usize = 128;
 /// Bytes of a hook's command at most.
 pub const MAX_HOOK: usize = 4_096;
-/// The snapshot that was made last.
+/// The snapshot that was made last, of those whose verification has not failed.
 pub const LATEST: &str = "latest";
 
 /// Something to be done with a volume's data.

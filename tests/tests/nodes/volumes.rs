@@ -155,6 +155,8 @@ impl Site {
         let all = all.as_array().expect("a list").iter().rev().map(|one| one["verified"].as_bool());
         assert_eq!(all.take(3).collect::<Vec<_>>(), [Some(false), Some(true), Some(true)]);
         assert_eq!((self.verifiers(), self.volumes()), (0, volumes), "nothing is left");
+        // The newest one has files, which no hook reads; the good one before it is a dump.
+        self.ok(&["volume", "restore", "rows", "--hook", "cat > /dev/null", "--confirm", "rows"]);
 
         // An agent that dies in the middle of it removes the rest when it is back.
         set(&["--verify", "sleep 1000"]);
@@ -270,7 +272,10 @@ fn damaged_volume_comes_back_from_its_snapshot_with_every_row() {
     site.ok(&["volume", "snapshots", "rows"]);
     site.ok(&["volume", "move", "rows", "--to", other]);
     assert!(site.wait_rows(least) >= least && home(&site) == other);
-    assert!(site.ok(&["volume", "ls"]).contains("declared its home"));
+    let listed = site.ok(&["volume", "ls"]);
+    assert!(listed.contains("declared its home") && listed.contains("an old copy"), "{listed}");
+    let refused = ctl.say(&["volume", "backup", "rows", "--node", &first]);
+    assert!(refused.code != 0 && refused.err.contains("would be taken for its newest"), "{refused:?}");
     site.fails_over(other);
     assert_eq!(home(&site), first);
 
