@@ -161,9 +161,12 @@ impl Home {
         }
     }
 
-    /// The same, with how long its node has been away.
+    /// The same, with how long its node has been away; `None` also when that is there, and lacks something.
     pub(crate) fn waits_since(&self, store: &Store) -> Option<String> {
         let Home::At { node, .. } = self else { return self.waits(store) };
+        if store.node(*node).is_some_and(|node| node.state == NodeState::Ready) {
+            return None;
+        }
         let away = store.node(*node).filter(|node| node.state == NodeState::Down);
         let away = away.map(|node| format!(", away for {} s", store.time().since(node.since).as_secs()));
         Some(self.waits(store)? + &away.unwrap_or_default())

@@ -1,9 +1,9 @@
-//! Whether other nodes have room for what runs on one: asked before it is drained.
+//! Whether other nodes have room for what runs on one: asked before it is drained, or a volume is moved.
 
 use model::{
-    id::NodeId,
+    id::{NodeId, ServiceId, TaskId},
     node::{Availability, Node, NodeSpec, NodeState},
-    service::Slot,
+    service::{Service, Slot},
 };
 use store::Store;
 
@@ -46,7 +46,9 @@ pub fn stuck(store: &Store, id: NodeId) -> Vec<Stuck> {
         let only = if let Home::At { node, .. } = &home { Some(*node) } else { None };
         let want = Want { service, version: task.template, only, avoid: &[], hook: false };
         let why = match home {
-            Home::At { node, volume } if node == id => format!("its volume {volume} is on this node"),
+            Home::At { node, volume } if node == id => {
+                format!("its volume {volume} is on this node (orchctl volume move {volume} --to NODE)")
+            }
             _ => match batch.place(&mut nodes, want, || task.id) {
                 Ok(_) => continue,
                 Err(reason) => missing(store, &mut nodes, want, id).unwrap_or(reason.message),
@@ -55,6 +57,26 @@ pub fn stuck(store: &Store, id: NodeId) -> Vec<Stuck> {
         stuck.push(Stuck { replica: format!("{}.{}", service.spec.name, task.slot), why });
     }
     stuck
+}
+
+/// The first of these services whose replicas, so many of each, would not all fit on a node, and why.
+/// Linear in all tasks and nodes.
+pub fn lacks<'s>(
+    store: &'s Store,
+    replicas: &[(ServiceId, u32)],
+    node: NodeId,
+) -> Option<(&'s Service, String)> {
+    let (mut nodes, mut batch, mut ids) = (built(store), Batch::default(), (1..).map(TaskId));
+    for (service, count) in replicas.iter().filter_map(|(id, count)| Some((store.service(*id)?, *count))) {
+        let want = Want { service, version: service.template, only: Some(node), avoid: &[], hook: false };
+        for _ in 0..count {
+            let id = || ids.find(|id| store.task(*id).is_none()).unwrap_or_default();
+            if let Err(reason) = batch.place(&mut nodes, want, id) {
+                return Some((service, lack(&mut nodes, want, node).unwrap_or(reason.message)));
+            }
+        }
+    }
+    None
 }
 
 /// What each other node lacks; `None` when there are too many to name them.

@@ -129,7 +129,11 @@ impl Manager {
                     )));
                 }
                 self.not_frozen([from, to].into_iter(), "Move it afterwards")?;
-                self.users_of_move(&volume, None).map_err(conflict)?;
+                let users = self.users_of_move(&volume, None).map_err(conflict)?;
+                if let Some((service, lack)) = control::lacks(&self.store, &users, to) {
+                    let (name, node) = (&service.spec.name, self.node_name(to));
+                    return Err(conflict(format!("service {name} could not start on node {node}: {lack}")));
+                }
                 let (step, services, problem) = (MoveStep::Copy, Vec::new(), String::new());
                 VolumeMove { from, to, replace, step, services, problem, failover: None }
             }

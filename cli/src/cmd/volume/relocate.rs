@@ -95,7 +95,7 @@ async fn starts(client: &Client, name: &str, moved: &VolumeMove) -> Result<(), F
     let started = wait::bounded(client, "the start of its services", waiting).await;
     if started.is_err() {
         // Some of them may have written there already: only a person can give that up.
-        let from = moved.from;
+        let from = get_node(client, moved.from.to_string()).await?.node.facts.hostname;
         output::note(format!(
             "{name} has moved; back to its data of before: orchctl volume set-home {name} {from}"
         ));

@@ -6,8 +6,8 @@ use model::{
     container::{Mount, MountSource},
     id::NodeId,
     identity::Identity,
-    node::Facts,
-    request::{ErrorCode, ExecEnd, Request},
+    node::{Availability, Facts},
+    request::{ErrorCode, ExecEnd, NodeChange, Request},
     service::Mode,
     session::AgentMessage,
     task::{DesiredState, Task, TaskState},
@@ -184,4 +184,13 @@ fn node_keeps_its_volumes_while_its_agent_has_not_reached_the_engine() {
         world.store(ONE).node(other).expect("joined").facts.volumes.len()
     };
     assert_eq!([says("28", &["wiki"]), says("", &[]), says("28", &[])], [1, 1, 0]);
+}
+
+#[test]
+fn volume_is_not_moved_to_a_node_where_its_service_could_not_start() {
+    let (mut world, other) = world(331);
+    let change = NodeChange { availability: Some(Availability::Pause), ..NodeChange::default() };
+    world.admin(Request::UpdateNode { node: other.to_string(), change });
+    let refused = world.insist(admin(), ask(Some(other))).expect_err("it would stay down");
+    assert!(refused.message.starts_with("service db could not start on node"), "{refused:?}");
 }
