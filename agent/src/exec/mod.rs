@@ -211,10 +211,11 @@ impl Execs {
             engine.end(container, &attached.id).await;
         }
         data::clean_up(engine, &ready, done.is_err()).await;
+        self.tell_of_volumes(work).await;
         done
     }
 
-    /// Makes, shows, copies or removes a volume; the managers hear which ones there are.
+    /// Makes, shows, copies or removes a volume.
     async fn manage(&self, work: &DataWork, from: FromClient<'_>, to: ToClient<'_>) -> Result<i64, Cut> {
         let (engine, name) = (&self.engine, work.order.as_ref().map_or("", |order| &order.volume));
         let mut facts = None;
@@ -225,14 +226,20 @@ impl Execs {
             }
             _ => facts = Some(volume::manage(engine, self.ours, name, &work.task).await?),
         }
-        if !work.task.is_read()
-            && let Ok(names) = engine.volume_names().await
-        {
-            let _ = self.events.send(Event::EngineVolumes(names)).await;
-        }
+        self.tell_of_volumes(work).await;
         match facts {
             Some(facts) => data::answer(&to, &facts).await,
             None => Ok(0),
+        }
+    }
+
+    /// The managers hear which volumes there are, if the work may have changed that.
+    async fn tell_of_volumes(&self, work: &DataWork) {
+        if !work.task.is_read()
+            && work.task != DataTask::Backup
+            && let Ok(names) = self.engine.volume_names().await
+        {
+            let _ = self.events.send(Event::EngineVolumes(names)).await;
         }
     }
 

@@ -25,7 +25,7 @@ pub(crate) enum Home {
     Open { avoid: Vec<NodeId> },
     /// There.
     At { node: NodeId, volume: String },
-    /// Several nodes have a volume of that name, and nobody knows which of them is meant.
+    /// Several nodes have a volume of that name, or another one than where it ran: nobody knows which is meant.
     Unclear { nodes: Vec<NodeId>, volume: String },
 }
 
@@ -44,7 +44,13 @@ pub(crate) fn of(store: &Store, service: &Service, template: &TaskTemplate, slot
     if let Some((volume, node)) = declared(store, template) {
         return Home::At { node, volume: named(volume) };
     }
-    if let Some(node) = last_of(store, service, template, slot) {
+    let last = last_of(store, service, template, slot);
+    let is_removed = |node: NodeId| {
+        let lacks = |node: &Node| node.state == NodeState::Ready && node.facts.lacks_volume(volume);
+        store.node(node).is_some_and(lacks)
+            && !store.tasks_of_slot(service.id, slot).any(Task::may_have_container)
+    };
+    if let Some(node) = last.filter(|node| !is_removed(*node)) {
         return Home::At { node, volume: named(volume) };
     }
     // Replicas beside it have volumes of the same name, which are theirs.
@@ -52,6 +58,13 @@ pub(crate) fn of(store: &Store, service: &Service, template: &TaskTemplate, slot
     let beside: BTreeSet<NodeId> = others.filter_map(|task| task.node).collect();
     let has = |node: &&Node| !beside.contains(&node.id) && node.facts.volumes.contains(volume);
     let nodes: Vec<NodeId> = store.nodes().filter(has).map(|node| node.id).collect();
+    if let Some(node) = last {
+        // What another node has may have been restored there, or be of long ago.
+        return match nodes.is_empty() {
+            true => Home::At { node, volume: named(volume) },
+            false => Home::Unclear { nodes, volume: named(volume) },
+        };
+    }
     match nodes[..] {
         [] => {
             let workstations = store.nodes().filter(|node| node.spec.class == NodeClass::Workstation);
@@ -155,8 +168,13 @@ impl Home {
             }
             Home::Unclear { nodes, volume } => {
                 let names: Vec<String> = nodes.iter().map(|node| node_name(store, *node)).collect();
-                let names = names.join(" and ");
-                Some(format!("nodes {names} have a volume {volume}: orchctl volume set-home {volume} NODE"))
+                let who = match &names[..] {
+                    [name] => {
+                        format!("node {name} has a volume {volume}, and the node where it ran has none")
+                    }
+                    _ => format!("nodes {} have a volume {volume}", names.join(" and ")),
+                };
+                Some(format!("{who}: orchctl volume set-home {volume} NODE"))
             }
         }
     }

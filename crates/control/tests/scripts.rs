@@ -100,11 +100,15 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
             let facts = model::node::Facts { engine_ok: *state == "on", ..node.facts };
             world.must(Command::NodeFacts { id, incarnation: node.incarnation, facts });
         }
-        ["has", name, volume] => {
+        [verb @ ("has" | "lacks"), name, volume] => {
             let id = node(world, name);
             let node = world.store.node(id).expect(at).clone();
             let mut facts = node.facts;
             facts.volumes.insert((*volume).into());
+            if *verb == "lacks" {
+                facts.volumes.remove(*volume);
+                facts.signatures = true;
+            }
             world.must(Command::NodeFacts { id, incarnation: node.incarnation, facts });
         }
         ["home", volume, name] => {

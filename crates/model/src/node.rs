@@ -112,6 +112,11 @@ pub struct Facts {
 }
 
 impl Facts {
+    /// Whether it is known to have no volume of this name. Agents tell of volumes since they verify signatures.
+    pub fn lacks_volume(&self, name: &str) -> bool {
+        self.signatures && self.engine_ok && self.volumes.len() < MAX_VOLUMES && !self.volumes.contains(name)
+    }
+
     /// An agent that has not reached its engine since it started knows of no volumes. Those that
     /// the node had are still there, and their replicas must not begin elsewhere without them.
     pub fn keep_volumes_of(&mut self, known: &Self) {

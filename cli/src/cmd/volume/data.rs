@@ -124,10 +124,21 @@ pub(super) async fn restore(
         return Err(Failure::invalid(format!("\"{typed}\" is not {name}: nothing was changed")));
     }
     let task = DataTask::Restore { snapshot, replace: confirm.is_some() };
+    let (is_read, is_elsewhere) = (hook.is_some(), to.is_some() && hook.is_none());
     let work = DataWork { task, node: to, hook, order: None };
-    let (restored, _): (Restored, _) = ask(session, client, &name, work, despite_freeze).await?;
+    let (restored, ExecPlace { node, .. }): (Restored, _) =
+        ask(session, client, &name, work, despite_freeze).await?;
+    if is_elsewhere {
+        output::note(format!(
+            "services that ran on another node use it after: orchctl volume set-home {name} {node}"
+        ));
+    }
     session.print(&restored, || {
-        let mut text = format!("{name} is as in snapshot {}", short(&restored.snapshot));
+        let id = short(&restored.snapshot);
+        let mut text = match is_read {
+            true => format!("{name}: the hook has ended well with snapshot {id}"),
+            false => format!("{name} on {node} is as in snapshot {id}"),
+        };
         if let Some(former) = &restored.former {
             text += &format!("; what was there before is in volume {former}");
         }
