@@ -194,7 +194,9 @@ pub async fn is_mounted(place: &str) -> Result<(), String> {
 fn directory(volume: Volume) -> Result<PathBuf, String> {
     let name = &volume.name;
     if volume.driver != "local" || !volume.options.is_empty() {
-        return Err(format!("volume {name} does not lie on this node's disk: back it up where it lies"));
+        return Err(format!(
+            "volume {name} was made with a directory, options or a driver: Orch neither backs up nor moves its files"
+        ));
     }
     let directory = PathBuf::from(&volume.mountpoint);
     if directory.is_dir() {

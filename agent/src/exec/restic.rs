@@ -220,6 +220,9 @@ impl Restic {
     /// What restic said last, without what is secret.
     pub fn why(&self, stderr: &[u8]) -> String {
         let mut text = String::from_utf8_lossy(stderr).trim().to_owned();
+        if let Some((cause, _)) = text.split_once("\nIs there a repository") {
+            text = format!("{cause}\nis the repository there, and was `restic init` run?");
+        }
         for (name, value) in &self.variables {
             if name == VARIABLES[0] {
                 text = text.replace(value.as_str(), "the repository");

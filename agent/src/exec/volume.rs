@@ -36,6 +36,14 @@ pub async fn manage(engine: &Engine, ours: Ours, name: &str, task: &DataTask) ->
             if !made.mounted.is_empty() {
                 is_mounted(&made.mounted).await?;
             }
+            let is_bind = made.options.get("o").is_some_and(|how| how.split(',').any(|word| word == "bind"));
+            if let Some(directory) = made.options.get("device").filter(|_| is_bind) {
+                // The engine would find out when a container starts.
+                let found = tokio::fs::metadata(directory).await;
+                if !directory.starts_with('/') || !found.is_ok_and(|found| found.is_dir()) {
+                    return Err(format!("{directory} is not the whole path of a directory of this node"));
+                }
+            }
             engine.make_volume_with(ours, name, made).await?;
             engine.volume_facts(name).await?.ok_or_else(missing)
         }

@@ -3,7 +3,7 @@
 use model::{
     id::NodeId,
     node::{Availability, Patience},
-    request::{NodeChange, NodeView, Request, ServiceRow},
+    request::{ClusterStatus, NodeChange, NodeView, Request, ServiceRow},
 };
 
 use super::{Session, get_node, hosts, inspect, network, volume};
@@ -139,7 +139,11 @@ async fn tell_of_volumes(client: &Client, view: &NodeView) -> Result<(), Failure
     let services: Vec<ServiceRow> = client.ask(Request::ListServices).await?;
     let users = volume::users(&services);
     let host = &view.node.facts.hostname;
-    for volume in view.node.facts.volumes.iter().filter(|volume| users.contains_key(*volume)) {
+    let homes = client.ask::<ClusterStatus>(Request::GetStatus).await?.settings.volume_homes;
+    let is_used = |volume: &&String| {
+        users.contains_key(*volume) && homes.get(*volume).is_none_or(|home| *home == view.node.id)
+    };
+    for volume in view.node.facts.volumes.iter().filter(is_used) {
         output::note(format!(
             "volume {volume} stays on {host}; to another node, with the services that use it: orchctl volume move {volume} --to NODE"
         ));

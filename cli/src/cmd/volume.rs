@@ -99,6 +99,7 @@ pub async fn run(session: &Session, command: VolumeCommand) -> Result<Code, Fail
             if let Some(secret) = secret {
                 settings.volume_repository = secret;
                 client.change(Request::SetSettings(settings.clone())).await?;
+                data::try_repository(session, &client).await;
             }
             session.print(&settings.volume_repository, || match &*settings.volume_repository {
                 "" => "no secret tells where snapshots are kept: orchctl volume repository SECRET".to_owned(),

@@ -38,12 +38,15 @@ impl Site {
         let repository = directory.join("repository");
         let repository = repository.to_str().expect("text");
         let variables = [("RESTIC_REPOSITORY", repository), ("RESTIC_PASSWORD", PASSWORD)];
-        run(Command::new("restic").arg("init").envs(variables)).expect("a repository");
         let secret = directory.join("secret");
         let lines = variables.map(|(name, value)| format!("{name}={value}\n")).concat();
         fs::write(&secret, lines).expect("written");
         self.ok(&["secret", "create", "snapshots", secret.to_str().expect("text")]);
-        self.ok(&["volume", "repository", "snapshots"]);
+        let named = self.cluster.ctl().say(&["volume", "repository", "snapshots"]);
+        assert!(named.code == 0 && named.err.contains("restic init"), "{named:?}");
+        run(Command::new("restic").arg("init").envs(variables)).expect("a repository");
+        let refused = self.cluster.ctl().say(&["secret", "rm", "snapshots"]);
+        assert!(refused.code != 0 && refused.err.contains("opens the snapshots"), "{refused:?}");
     }
 
     /// Volumes with options, and the end of volumes. A tmpfs stands in for what a server shares:
@@ -52,6 +55,8 @@ impl Site {
         let (ctl, host, node) = (self.cluster.ctl(), self.host(), self.node().name());
         let at = host.disk().join("nas");
         let place = at.to_str().expect("text");
+        let refused = ctl.say(&["volume", "create", "raw", "--node", node, "--directory", place]);
+        assert!(refused.code != 0 && refused.err.contains("of a directory of this node"), "{refused:?}");
         run(host.command("mkdir").arg("-p").arg(&at)).expect("a directory");
         let create = ["volume", "create", "raw", "--node", node, "--directory", place, "--mounted", place];
         let refused = ctl.say(&create);

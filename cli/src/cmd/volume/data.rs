@@ -1,5 +1,7 @@
 //! Backups of volumes and the way back: the agent of the volume's node does it, and tells how far it is.
 
+use std::time::Duration;
+
 use model::{
     cluster::{Object, ObjectKind},
     exec::{Exec, Frame, Work},
@@ -20,6 +22,8 @@ use crate::{
 
 /// Letters of an id that tell snapshots apart.
 const SHORT: usize = 8;
+/// Restic itself tries a server that is away for minutes.
+const OPENS_WITHIN: Duration = Duration::from_secs(15);
 
 pub(super) async fn backup(session: &Session, client: &Client, backup: VolumeBackup) -> Result<(), Failure> {
     let VolumeBackup { name, hook, files, node, despite_freeze } = backup;
@@ -27,6 +31,7 @@ pub(super) async fn backup(session: &Session, client: &Client, backup: VolumeBac
     let work = DataWork { task: DataTask::Backup, node, hook, order: None };
     let (made, _): (BackedUp, _) = ask(session, client, &name, work, despite_freeze).await?;
     session.print(&made, || {
+        let size = |bytes| if bytes < 1 << 20 { format!("{bytes} bytes") } else { size(bytes) };
         let (id, bytes, added) = (short(&made.snapshot), size(made.bytes), size(made.added));
         let verified = match made.verified.as_deref() {
             None => String::new(),
@@ -112,6 +117,17 @@ pub(super) async fn snapshots(
 ) -> Result<(), Failure> {
     let (found, _): (Vec<Snapshot>, _) = ask(session, client, &name, DataWork::default(), None).await?;
     session.list(flags, &found, |snapshot| snapshot.id.clone(), || table(&found))
+}
+
+/// Has a node open the repository, so that a mistake shows now and not at the first backup.
+pub(super) async fn try_repository(session: &Session, client: &Client) {
+    let listing = ask::<Vec<Snapshot>>(session, client, "any", DataWork::default(), None);
+    let why = match tokio::time::timeout(OPENS_WITHIN, listing).await {
+        Ok(Ok(_)) => return,
+        Ok(Err(failure)) => failure.to_string(),
+        Err(_) => format!("no answer within {} s", OPENS_WITHIN.as_secs()),
+    };
+    output::note(format!("no backup will work until a node can open the repository: {why}"));
 }
 
 pub(super) async fn restore(
