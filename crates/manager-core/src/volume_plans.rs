@@ -28,8 +28,6 @@ use crate::{Action, Manager, exec::Opening, proposal::Purpose};
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 /// What failed is tried again after so long.
 const AGAIN: Duration = Duration::from_secs(600);
-/// Any restore, for its verb.
-const RESTORE: DataTask = DataTask::Restore { snapshot: String::new(), replace: false };
 
 /// What a leader knows of the backups that it began.
 #[derive(Default)]
@@ -184,15 +182,10 @@ impl Manager {
         }
         let now = self.now.mono;
         let is_own = end.who == Identity::Manager(self.config.member);
-        let is_suspended = self.volume(&end.task).is_some_and(|volume| volume.spec.backup_suspended);
-        let home = self.store.cluster().and_then(|cluster| cluster.settings.volume_homes.get(&end.task));
-        let is_at_home = end.node.as_ref() == home;
+        self.follow_data(end);
         if end.verb != DataTask::Backup.verb() {
             if is_own {
                 self.move_went_on(end);
-            } else if is_suspended && is_at_home && end.done && end.verb == RESTORE.verb() {
-                let (volume, problem) = (end.task.clone(), String::new());
-                self.propose_own(Command::NoteBackup { volume, problem, restored: true }, Purpose::Nobody);
             }
             return;
         }
@@ -204,14 +197,31 @@ impl Manager {
         }
         let is_verified = self.plan(&end.task).is_some_and(|plan| plan.verify.is_some());
         match &end.who {
-            // It was begun at the home of before.
-            _ if is_suspended && !is_at_home => {}
             // One that was not verified does not count for one that was.
             _ if end.done && is_verified && !end.declared => {}
             _ if end.done => self.note_volume_backup(&end.task, ""),
             Identity::Manager(_) => self.note_volume_backup(&end.task, &end.outcome),
             // Whoever asked for it was told.
             _ => {}
+        }
+    }
+
+    /// Suspends the schedule of a volume that somebody has removed at its home, and lets it go on when
+    /// somebody has restored it there or backed it up.
+    fn follow_data(&mut self, end: &ExecEnd) {
+        let Some(node) = end.node.filter(|_| end.done && self.other_version().is_none()) else { return };
+        let Some(spec) = self.volume(&end.task).map(|volume| &volume.spec) else { return };
+        let restore = DataTask::Restore { snapshot: String::new(), replace: false };
+        let suspended = match &*end.verb {
+            verb if verb == DataTask::Remove { with_data: true }.verb() && spec.scheduled().is_some() => true,
+            verb if verb == DataTask::Backup.verb() || verb == restore.verb() => false,
+            _ => return,
+        };
+        let home = self.node_with(&end.task, &DataWork { task: DataTask::Backup, ..DataWork::default() });
+        // Where nobody knows its home, it had better rest.
+        if suspended != spec.backup_suspended && home.map_or(suspended, |home| home == node) {
+            let volume = end.task.clone();
+            self.propose_own(Command::SuspendBackups { volume, suspended }, Purpose::Nobody);
         }
     }
 
@@ -224,7 +234,7 @@ impl Manager {
         }
         if problem.is_empty() || volume.spec.backup_problem != problem {
             let (volume, problem) = (name.to_owned(), cut(problem, MAX_TEXT));
-            self.propose_own(Command::NoteBackup { volume, problem, restored: false }, Purpose::Nobody);
+            self.propose_own(Command::NoteBackup { volume, problem }, Purpose::Nobody);
         }
     }
 

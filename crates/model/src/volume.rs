@@ -41,7 +41,7 @@ pub struct VolumeSpec {
     /// Why the last scheduled backup failed; empty: it did not. Written as the field before.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub backup_problem: String,
-    /// An administrator has given it another home, whose data may be none or old: its schedule rests
+    /// It was removed or got another home by hand, so its data may be none or old: its schedule rests
     /// until it is restored or backed up there by hand. Written as the fields before.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub backup_suspended: bool,
@@ -241,7 +241,7 @@ impl VolumeSpec {
         let name = &self.name;
         self.scheduled().filter(|_| self.backup_suspended).map(|_| {
             format!(
-                "its scheduled backups are suspended, since it has another home; they go on after `orchctl volume restore {name}`, \
+                "its scheduled backups are suspended, since it was removed or got another home; they go on after `orchctl volume restore {name}`, \
                  or after `orchctl volume backup {name}` if the data there is right"
             )
         })

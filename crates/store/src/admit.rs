@@ -71,6 +71,7 @@ impl Store {
             | Command::NoteExternal { .. }
             | Command::NoteDelivery { .. }
             | Command::NoteBackup { .. }
+            | Command::SuspendBackups { .. }
             | Command::MoveVolume { .. }
             | Command::NoteCertificate { .. }
             | Command::ForgetCertificate { .. }

@@ -163,4 +163,8 @@ fn schedule_is_suspended_at_a_new_home_until_the_volume_is_restored_there() {
         world.run_for(11 * MINUTE);
         assert_eq!((world.volume_backups.len(), volume(&world).spec.backed_up), (backups, None));
     }
+    let end = ExecEnd::new(admin(), "remove", "data");
+    let end = ExecEnd { volume: true, node: Some(other), done: true, outcome: "exit code 0".into(), ..end };
+    world.insist(Identity::Manager(ONE), Request::NoteExec(Box::new(end))).expect("noted");
+    world.until("it is suspended again", |world| volume(world).spec.backup_suspended);
 }

@@ -159,9 +159,13 @@ pub enum Command {
         volume: String,
         /// Why it failed; empty: it is good.
         problem: String,
-        /// No backup was made: one was restored at its home.
-        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-        restored: bool,
+    },
+    /// Whether a volume's schedule is [suspended](crate::volume::VolumeSpec::backup_suspended) from now on.
+    SuspendBackups {
+        /// Its name.
+        volume: String,
+        /// `false`: it goes on.
+        suspended: bool,
     },
     /// A volume's way to another node begins, or has come further. Rejected when it has already.
     MoveVolume {

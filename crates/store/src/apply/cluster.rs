@@ -64,7 +64,7 @@ impl Writer<'_> {
         let mut volume_homes = cluster.settings.volume_homes.clone();
         for (volume, home) in &settings.volume_homes {
             if volume_homes.insert(volume.clone(), *home) != Some(*home) {
-                self.suspend_backups(&mut cluster, volume, *home);
+                self.suspend_for_new_home(&mut cluster, volume, *home);
             }
         }
         let settings = ClusterSettings { volume_homes, ..settings.clone() };

@@ -123,7 +123,8 @@ impl Writer<'_> {
             Command::NoteFault { task, release, message } => self.note_fault(*task, *release, message),
             Command::NoteExternal { address, problem } => self.note_external(address, problem),
             Command::NoteDelivery { alert, told, problem } => self.note_delivery(alert, told, problem),
-            Command::NoteBackup { volume, problem, restored } => self.note_backup(volume, problem, *restored),
+            Command::NoteBackup { volume, problem } => self.note_backup(volume, problem),
+            Command::SuspendBackups { volume, suspended } => self.suspend_backups(volume, *suspended),
             Command::MoveVolume { volume, moving } => self.move_volume(volume, moving),
             Command::NoteCertificate { certificate, value } => {
                 self.note_certificate(certificate, value.as_ref())

@@ -161,6 +161,7 @@ impl Subject {
             | Command::NoteExternal { .. }
             | Command::NoteDelivery { .. }
             | Command::NoteBackup { .. }
+            | Command::SuspendBackups { .. }
             | Command::NoteCertificate { value: None, .. }
             | Command::ForgetCertificate { .. }
             | Command::UseKey { .. }

@@ -9,7 +9,7 @@ use model::{
     id::{NodeId, ServiceId},
     node::NodeState,
     request::Response,
-    service::Mode,
+    service::{Mode, Service},
     share::{Resource, ResourceKind},
     task::{DesiredState, Task},
     volume::{MAX_VOLUMES, MoveStep, Volume, VolumeFailover, VolumeMove, VolumeSpec},
@@ -60,26 +60,42 @@ impl Rules for VolumeSpec {
     }
 }
 
+fn spec_of<'c>(cluster: &'c mut Cluster, volume: &str) -> Result<&'c mut VolumeSpec, Rejection> {
+    let known = Arc::make_mut(&mut cluster.volumes).iter_mut().find(|known| known.spec.name == volume);
+    Ok(&mut known.ok_or_else(|| missing(&ObjectKind::Volume.to_string(), volume))?.spec)
+}
+
 impl Writer<'_> {
-    /// Suspends the schedule of a volume that gets another home, unless its service runs there: a
-    /// snapshot of what is there would take the place of a good one.
-    pub(crate) fn suspend_backups(&self, cluster: &mut Cluster, volume: &str, home: NodeId) {
-        let Some(at) = cluster.volumes.iter().position(|known| known.spec.name == volume) else { return };
-        let spec = &cluster.volumes[at].spec;
-        let service = self.store.service_by_name(&spec.service);
-        let mut tasks = service.into_iter().flat_map(|service| self.store.tasks_of_service(service.id));
-        if spec.scheduled().is_some() && !tasks.any(|task| task.is_active() && task.node == Some(home)) {
-            Arc::make_mut(&mut cluster.volumes)[at].spec.backup_suspended = true;
+    /// Suspends the schedule of a volume that gets another home, and of those that its services take
+    /// along, unless they run there: a snapshot of what is there would take the place of a good one.
+    pub(crate) fn suspend_for_new_home(&self, cluster: &mut Cluster, volume: &str, home: NodeId) {
+        let mounts =
+            |service: &&Service| service.spec.template.container.volumes().any(|name| name == volume);
+        let users = || self.store.services().filter(mounts);
+        let mut tasks = users().flat_map(|service| self.store.tasks_of_service(service.id));
+        if tasks.any(|task| task.is_active() && task.node == Some(home)) {
+            return;
+        }
+        let beside = users().flat_map(|service| service.spec.template.container.volumes());
+        for name in beside.chain([volume]) {
+            if let Some(spec) = spec_of(cluster, name).ok().filter(|spec| spec.scheduled().is_some()) {
+                spec.backup_suspended = true;
+            }
         }
     }
 
-    /// What became of a volume's last backup, or that it was `restored` at its home.
-    pub(crate) fn note_backup(&mut self, volume: &str, problem: &str, restored: bool) -> Outcome {
+    pub(crate) fn suspend_backups(&mut self, volume: &str, suspended: bool) -> Outcome {
         let mut cluster = (*self.cluster()?).clone();
-        let known = Arc::make_mut(&mut cluster.volumes).iter_mut().find(|known| known.spec.name == volume);
-        let spec = &mut known.ok_or_else(|| missing(&ObjectKind::Volume.to_string(), volume))?.spec;
-        spec.backup_suspended &= !problem.is_empty();
-        if problem.is_empty() && !restored {
+        spec_of(&mut cluster, volume)?.backup_suspended = suspended;
+        self.put_cluster(cluster);
+        Ok(Answer::Done)
+    }
+
+    /// What became of a volume's last backup.
+    pub(crate) fn note_backup(&mut self, volume: &str, problem: &str) -> Outcome {
+        let mut cluster = (*self.cluster()?).clone();
+        let spec = spec_of(&mut cluster, volume)?;
+        if problem.is_empty() {
             spec.backed_up = Some(self.at);
         }
         problem.clone_into(&mut spec.backup_problem);
@@ -93,8 +109,7 @@ impl Writer<'_> {
     /// start with that, in one step.
     pub(crate) fn move_volume(&mut self, volume: &str, moving: &VolumeMove) -> Outcome {
         let mut cluster = (*self.cluster()?).clone();
-        let known = Arc::make_mut(&mut cluster.volumes).iter_mut().find(|known| known.spec.name == volume);
-        let spec = &mut known.ok_or_else(|| missing(&ObjectKind::Volume.to_string(), volume))?.spec;
+        let spec = spec_of(&mut cluster, volume)?;
         let before = spec.moving.as_deref().filter(|before| before.is_under_way());
         let begins = match moving.secondary() {
             Some(_) => moving.step == MoveStep::Promote,
@@ -115,6 +130,8 @@ impl Writer<'_> {
         let has_arrived = moving.step == MoveStep::Done && moving.problem.is_empty();
         spec.moving = Some(Box::new(moving.clone()));
         spec.outdated &= !has_arrived;
+        // A failover brings good data.
+        spec.backup_suspended &= !(has_arrived && moving.failover.is_some());
         if let Some(failover) = moving.failover.as_ref().filter(|failover| failover.secondary.is_none()) {
             return self.fail_over(cluster, volume, (before, moving), failover);
         }
@@ -211,6 +228,8 @@ mod tests {
     use model::{
         cluster::{ClusterSettings, Object},
         command::Command,
+        container::{Mount, MountSource},
+        service::ServiceSpec,
         volume::BackupPlan,
     };
 
@@ -240,13 +259,30 @@ mod tests {
     }
 
     #[test]
+    fn new_home_suspends_the_schedules_of_all_volumes_that_go_with_it() {
+        let mut world = World::new();
+        let mut service = ServiceSpec { name: "db".into(), ..ServiceSpec::default() };
+        for name in ["rows", "files", "another"] {
+            let backup = Some(BackupPlan { schedule: "0 2 * * *".into(), ..BackupPlan::default() });
+            let spec =
+                VolumeSpec { name: name.into(), service: "db".into(), backup, ..VolumeSpec::default() };
+            world.done(Command::put(Object::Volume(spec)));
+            let (source, target) = (MountSource::Volume(name.into()), format!("/{name}"));
+            let mount = Mount { source, target, read_only: false, cache: false, shared: false };
+            service.template.container.mounts.extend((name != "another").then_some(mount));
+        }
+        world.done(Command::CreateService { id: ServiceId(9), spec: service.into() });
+        let volume_homes = [("rows".into(), NodeId(2))].into();
+        world.done(Command::SetSettings(ClusterSettings { volume_homes, ..ClusterSettings::default() }));
+        let is_suspended =
+            |name| VolumeSpec::named(name, &world.store).expect("declared").spec.backup_suspended;
+        assert_eq!(["rows", "files", "another"].map(is_suspended), [true, true, false]);
+    }
+
+    #[test]
     fn backup_that_ends_and_a_declaration_written_before_keep_what_the_other_says() {
         let mut world = World::new();
-        let note = |problem: &str| Command::NoteBackup {
-            volume: "db".into(),
-            problem: problem.into(),
-            restored: false,
-        };
+        let note = |problem: &str| Command::NoteBackup { volume: "db".into(), problem: problem.into() };
         world.refused(note(""));
         let spec = VolumeSpec { name: "db".into(), service: "db".into(), ..VolumeSpec::default() };
         world.done(Command::put(Object::Volume(spec.clone())));
