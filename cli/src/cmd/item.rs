@@ -104,7 +104,8 @@ async fn update(session: &Session, kind: ItemKind, update: ItemUpdate) -> Result
             before.push(seen.service);
         }
     }
-    let (answer, index) = client.change(Request::UpdateItem { kind, name, value, same: false }).await?;
+    let (answer, index) =
+        client.change(Request::UpdateItem { kind, name, value, same: false, except: Vec::new() }).await?;
     let Answer::Item { version, services } = answer else { return Err(unexpected()) };
     let known = mounted.versions.last().is_some_and(|newest| newest.number == version);
     if !session.global.json && !update.wait.quiet {

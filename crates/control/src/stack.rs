@@ -48,7 +48,10 @@ fn came_with(service: &Service, wanted: Deployment<'_>) -> bool {
     let is_it = |spec| deployment(spec) == Some(wanted);
     let goes_back =
         service.rollout.as_ref().is_some_and(|rollout| rollout.state == RolloutState::RollingBack);
+    // One that only got other replicas or ports would return to the deployment before last.
+    let is_released = service.release(service.template).is_none_or(|release| is_it(&release.spec));
     is_it(&service.spec)
+        && is_released
         && service.previous.as_ref().is_some_and(|previous| !is_it(previous))
         && !goes_back
         && !service.removing

@@ -265,7 +265,9 @@ impl Manager {
             Request::RemoveDeployToken(name) => Command::RemoveDeployToken { name },
             Request::Exchange(exchange) => self.exchange(*exchange)?,
             Request::CreateItem { spec, value } => self.create_item(spec, &value)?,
-            Request::UpdateItem { kind, name, value, same } => self.update_item(kind, name, &value, same)?,
+            Request::UpdateItem { kind, name, value, same, except } => {
+                self.update_item(kind, name, &value, same, except)?
+            }
             Request::RemoveItem { kind, name } => self.remove_item(kind, name)?,
             Request::RotateKey => return Ok(Work::RotateKey),
             Request::Backup(to) => return Ok(Work::Backup(to)),

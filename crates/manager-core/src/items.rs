@@ -30,6 +30,7 @@ impl Manager {
         name: String,
         value: &Clear,
         has_to_be_same: bool,
+        mut except: Vec<String>,
     ) -> Result<Command, ApiError> {
         self.same_versions(&format!("a {kind}"))?;
         let item = self.store.item(kind, &name).ok_or_else(|| not_found(&kind.to_string(), &name))?;
@@ -56,7 +57,8 @@ impl Manager {
             let number = newest.number + 1;
             self.sealed_version(&spec, number, value)?
         };
-        Ok(Command::UpdateItem { kind, name, version })
+        except.retain(|name| self.store.service_by_name(name).is_some());
+        Ok(Command::UpdateItem { kind, name, version, except })
     }
 
     pub(crate) fn remove_item(&self, kind: ItemKind, name: String) -> Result<Command, ApiError> {

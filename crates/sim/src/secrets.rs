@@ -52,7 +52,13 @@ impl Secrets {
             0..35 => Request::CreateService(Arc::new(self.mounting(base(keeper)))),
             35..75 => {
                 let value = self.value();
-                Request::UpdateItem { kind: ItemKind::Secret, name: secret, value, same: false }
+                Request::UpdateItem {
+                    kind: ItemKind::Secret,
+                    name: secret,
+                    value,
+                    same: false,
+                    except: Vec::new(),
+                }
             }
             75..85 => Request::RollbackService(keeper.to_owned()),
             85..90 => Request::RemoveService(keeper.to_owned()),

@@ -92,7 +92,7 @@ async fn update(caller: Caller, kind: ItemKind, id: String, body: Body) -> Resul
     let item = find(&caller, kind, &id).await?;
     if let Some(value) = unchanged(&item.spec, &given)? {
         let name = item.spec.name;
-        caller.ask(Request::UpdateItem { kind, name, value, same: true }).await?;
+        caller.ask(Request::UpdateItem { kind, name, value, same: true, except: Vec::new() }).await?;
     }
     Ok(())
 }

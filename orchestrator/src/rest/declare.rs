@@ -310,9 +310,13 @@ impl Kind {
                         Err(vec![Problem { path: "value".into(), message }].into())
                     }
                     (Some(value), None) => only(Question::CreateItem { spec, value }),
-                    (Some(value), Some(_)) => {
-                        only(Question::UpdateItem { kind, name: spec.name, value, same: false })
-                    }
+                    (Some(value), Some(_)) => only(Question::UpdateItem {
+                        kind,
+                        name: spec.name,
+                        value,
+                        same: false,
+                        except: Vec::new(),
+                    }),
                 }
             }
             (Is::Node, Some(present)) => {

@@ -251,3 +251,36 @@ fn manager_that_is_locked_with_a_passphrase_waits_for_it_and_votes_again() {
     let said = type_it(&["transfer"], "correct horse battery\n");
     assert_eq!(said.code, 0, "it proves who it is with its sealed key: {said:?}");
 }
+
+#[test]
+fn new_value_in_a_stack_comes_and_goes_with_the_release_of_its_deployment() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let (ctl, file) = (cluster.ctl(), cluster.dir().join("compose.yaml"));
+    let stack = |verb: &str, (image, value, label): (u32, &str, &str)| {
+        let web = format!(
+            "image: 'orch/mimic:{image}', configs: [conf], deploy: {{ replicas: 0, labels: [{label}] }}"
+        );
+        let text = format!("services: {{ web: {{ {web} }} }}\nconfigs: {{ conf: {{ content: {value} }} }}\n");
+        std::fs::write(&file, text).expect("written");
+        // Deployments are told apart by their second.
+        std::thread::sleep(std::time::Duration::from_secs(1));
+        ctl.ok(&["stack", verb, "-c", file.to_str().expect("text"), "app"]).expect(verb)
+    };
+    let has = |image: u32, version: u32| {
+        let shown = ctl.ok(&["service", "inspect", "app_web"]).expect("shown");
+        let (image, version) = (format!("orch/mimic:{image}"), format!("app_conf version {version}"));
+        assert!(shown.contains(&image) && shown.contains(&version), "not {image} and {version}: {shown}");
+    };
+    stack("deploy", (1, "one", "a=1"));
+    assert!(stack("diff", (1, "two", "a=1")).contains("config app_conf: another value"));
+    stack("deploy", (2, "two", "a=1"));
+    has(2, 2);
+    ctl.ok(&["stack", "rollback", "app"]).expect("back");
+    has(1, 1);
+    stack("deploy", (1, "two", "a=1"));
+    has(1, 2);
+    stack("deploy", (1, "two", "a=2"));
+    let refused = ctl.say(&["stack", "rollback", "app"]);
+    assert!(refused.code != 0 && refused.err.contains("deploy the files of before"), "{refused:?}");
+    has(1, 2);
+}

@@ -1,12 +1,11 @@
 //! Carries out what has to change, as one release of the whole stack.
 
 use std::{
-    collections::BTreeSet,
+    sync::Arc,
     time::{SystemTime, UNIX_EPOCH},
 };
 
 use model::{
-    command::Answer,
     id::ServiceId,
     item::ItemSpec,
     request::{ErrorCode, Request},
@@ -22,7 +21,7 @@ use crate::{
     args::WaitFlags,
     client::Client,
     cmd::{Session, made, scale},
-    compose::Stack,
+    compose::{Stack, StackFile},
     exit::{Code, Failure},
     output::{self, progress::Progress},
     wait::{self, Target, converge::Expected},
@@ -39,52 +38,30 @@ pub(super) async fn run(
     flags: &WaitFlags,
 ) -> Result<Code, Failure> {
     let client = session.client()?;
-    let present = present(&client, &stack.name).await?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
+    let mut index = prepare(&client, stack, now).await?;
+    // Only now it is known which values are new.
+    let present = present(&client, &stack.name).await?;
     let plan = Plan::new(stack, &present, now);
-    for network in &plan.networks {
-        client.change(Request::CreateNetwork(network.clone())).await?;
-    }
     let mut targets = Vec::new();
-    let mut index = 0;
-    // Rollouts that went on before say nothing about this deployment.
-    let target = |service: &Service| Target {
-        id: service.id,
-        name: service.spec.name.clone(),
-        expected: Expected { before: service.rollout.clone(), ..Expected::default() },
-    };
-    let mut touched: BTreeSet<String> = BTreeSet::new();
-    for (file, is_new) in &plan.files {
-        let (kind, name, value) = (file.kind, file.name.clone(), Clear::new(file.value.clone()));
-        let request = if *is_new {
-            let labels = stack.labels.clone();
-            Request::CreateItem { spec: ItemSpec { kind, name, labels, template: false }, value }
-        } else {
-            Request::UpdateItem { kind, name, value, same: false }
-        };
-        let (answer, at) = client.change(request).await?;
-        index = index.max(at);
-        if let Answer::Item { services, .. } = answer {
-            touched.extend(services);
-        }
-    }
     let mut changed = Vec::new();
-    for service in &plan.services {
+    for service in plan.services.iter().filter(|service| service.change != Change::Same) {
         let known = present.service(&service.name);
-        if service.change == Change::Same {
-            targets.extend(known.filter(|known| touched.contains(&known.spec.name)).map(target));
-            continue;
-        }
         match send(&client, service, known).await {
             Ok((id, at)) => {
                 index = index.max(at);
-                let expected = known.map(target).map(|target| target.expected).unwrap_or_default();
+                // Rollouts that went on before say nothing about this deployment.
+                let before = known.and_then(|known| known.rollout.clone());
+                let expected = Expected { before, ..Expected::default() };
                 targets.push(Target { id, name: service.name.clone(), expected });
-                changed.push((id, service.change));
+                changed.push((id, Undo::of(service, known)));
             }
             Err(failure) => {
                 take_back(&client, &changed).await;
-                let message = format!("service {}: {failure}; the stack is as it was before", service.name);
+                let message = format!(
+                    "service {}: {failure}; the services of the stack are as they were before",
+                    service.name
+                );
                 return Err(Failure { message, problems: Vec::new(), ..failure });
             }
         }
@@ -94,11 +71,9 @@ pub(super) async fn run(
     }
     if prune {
         self::prune(&client, &plan.surplus).await?;
-    } else {
-        for name in &plan.surplus.services {
-            output::note(format!("service {name} is not declared any more; --prune removes it"));
-        }
     }
+    let fate = if prune { " and was removed" } else { "; --prune removes it" };
+    plan.surplus.names().for_each(|what| output::note(format!("{what} is not declared any more{fate}")));
     if targets.is_empty() {
         session.print(&serde_json::json!({ "stack": stack.name, "changed": [] }), || {
             format!("stack {} is as declared", stack.name)
@@ -122,28 +97,75 @@ pub(super) async fn run(
     ended
 }
 
+/// Makes the networks, and stores the values of secrets and configs. The stack's services do not follow
+/// those by themselves: each gets all that is new for it in one release, which can be taken back as one.
+/// Returns the log index of the last change.
+async fn prepare(client: &Client, stack: &Stack, now: u64) -> Result<u64, Failure> {
+    let plan = Plan::new(stack, &present(client, &stack.name).await?, now);
+    let mut index = 0;
+    for network in plan.networks {
+        client.change(Request::CreateNetwork(network)).await?;
+    }
+    for (file, is_new) in &plan.files {
+        let request = if *is_new {
+            let (kind, name, labels) = (file.kind, file.name.clone(), stack.labels.clone());
+            let value = Clear::new(file.value.clone());
+            Request::CreateItem { spec: ItemSpec { kind, name, labels, template: false }, value }
+        } else {
+            new_value(stack, file)
+        };
+        index = client.change(request).await?.1;
+    }
+    Ok(index)
+}
+
+/// The request that gives a secret or config its value in the files.
+pub(super) fn new_value(stack: &Stack, file: &StackFile) -> Request {
+    let (kind, name, value) = (file.kind, file.name.clone(), Clear::new(file.value.clone()));
+    let except = stack.services.iter().map(|spec| spec.name.clone()).collect();
+    Request::UpdateItem { kind, name, value, same: false, except }
+}
+
+/// How the change of one service is taken back.
+enum Undo {
+    Remove,
+    RollBack,
+    /// It made no release, so a rollback would go to an earlier one.
+    Declare(Arc<ServiceSpec>),
+}
+
+impl Undo {
+    fn of(service: &ServicePlan, known: Option<&Service>) -> Self {
+        match known.filter(|_| service.change == Change::Update) {
+            None => Self::Remove,
+            Some(known) if known.spec.template == service.spec.template => Self::Declare(known.spec.clone()),
+            Some(_) => Self::RollBack,
+        }
+    }
+}
+
+/// Gives a service another declaration; returns the log index.
+async fn declare(client: &Client, id: ServiceId, spec: &Arc<ServiceSpec>) -> Result<u64, Failure> {
+    let mut attempt = 1;
+    loop {
+        let expected = wait::view(client, id.to_string()).await?.0.service.generation;
+        let request = Request::UpdateService { service: id.to_string(), expected, spec: spec.clone() };
+        match client.change(request).await {
+            Err(failure) if failure.api == Some(ErrorCode::Conflict) && attempt < ATTEMPTS => attempt += 1,
+            done => return Ok(done?.1),
+        }
+    }
+}
+
 /// Declares a service anew.
 async fn send(
     client: &Client,
     service: &ServicePlan,
     known: Option<&Service>,
 ) -> Result<(ServiceId, u64), Failure> {
-    let spec = std::sync::Arc::new(service.spec.clone());
+    let spec = Arc::new(service.spec.clone());
     if let (Change::Update, Some(known)) = (service.change, known) {
-        let mut attempt = 1;
-        loop {
-            let (now, _) = wait::view(client, known.id.to_string()).await?;
-            let expected = now.service.generation;
-            let request =
-                Request::UpdateService { service: known.id.to_string(), expected, spec: spec.clone() };
-            match client.change(request).await {
-                Ok((_, index)) => return Ok((known.id, index)),
-                Err(failure) if failure.api == Some(ErrorCode::Conflict) && attempt < ATTEMPTS => {
-                    attempt += 1
-                }
-                Err(failure) => return Err(failure),
-            }
-        }
+        return Ok((known.id, declare(client, known.id, &spec).await?));
     }
     if let Some(known) = known {
         remove_services(client, &[known.id]).await?;
@@ -154,18 +176,16 @@ async fn send(
 
 /// Undoes what a deployment did, as far as it can be undone; what cannot is said. Returns the services that
 /// go back, and since when.
-async fn take_back(client: &Client, changed: &[(ServiceId, Change)]) -> (Vec<Target>, u64) {
+async fn take_back(client: &Client, changed: &[(ServiceId, Undo)]) -> (Vec<Target>, u64) {
     let (mut back, mut index) = (Vec::new(), 0);
-    for (id, change) in changed.iter().rev() {
-        let undone = match change {
-            Change::Create | Change::Again => {
-                client.change(Request::RemoveService(id.to_string())).await.map(drop)
-            }
-            Change::Update => roll_back(client, *id).await.map(|(target, at)| {
+    for (id, undo) in changed.iter().rev() {
+        let undone = match undo {
+            Undo::Remove => client.change(Request::RemoveService(id.to_string())).await.map(drop),
+            Undo::RollBack => roll_back(client, *id).await.map(|(target, at)| {
                 back.push(target);
                 index = index.max(at);
             }),
-            Change::Same => Ok(()),
+            Undo::Declare(spec) => declare(client, *id, spec).await.map(drop),
         };
         if let Err(failure) = undone {
             output::warn(format!("service {id} stays as it is: {failure}"));
@@ -208,6 +228,16 @@ pub(super) async fn rollback(session: &Session, stack: &str, flags: &WaitFlags) 
         let is_back = view.service.previous.as_ref().is_some_and(|previous| stamp(previous) > last);
         let state = view.service.rollout.as_ref().map(|rollout| rollout.state);
         if is_back || state == Some(RolloutState::RollingBack) {
+            continue;
+        }
+        // A rollback would take back the release of an earlier deployment.
+        let release = view.service.release(view.service.template);
+        if release.is_some_and(|release| stamp(&release.spec) != last) {
+            let name = &row.service.spec.name;
+            output::warn(format!(
+                "service {name} stays as it is: the last deployment changed only what is no release, such as replicas or ports; \
+                 deploy the files of before"
+            ));
             continue;
         }
         match send_back(&client, &view.service).await {

@@ -226,13 +226,32 @@ async fn diff(session: &Session, stack: &Stack, exit_code: bool) -> Result<Code,
         };
         effects.insert(service.name.clone(), effect);
     }
-    let told = serde_json::json!({ "services": plan.services, "crons": plan.crons, "effects": effects, "surplus": plan.surplus });
-    session.print(&told, || planned(stack, &plan, &effects));
-    let changes = plan.changes_services() || !plan.networks.is_empty();
+    let mut values = Vec::new();
+    for (file, _) in plan.files.iter().filter(|(_, is_new)| !is_new) {
+        let what = format!("{} {}", file.kind, file.name);
+        match client.ask::<Preview>(Request::Preview(Box::new(deploy::new_value(stack, file)))).await {
+            Ok(preview) => values.extend((preview.changes == Some(true)).then_some(what)),
+            Err(refusal) if refusal.api.is_some() => {
+                output::note(format!("{what} is not compared: {refusal}"))
+            }
+            Err(failure) => return Err(failure),
+        }
+    }
+    let told = serde_json::json!({
+        "services": plan.services, "crons": plan.crons, "values": values, "effects": effects, "surplus": plan.surplus,
+    });
+    session.print(&told, || planned(stack, &plan, &values, &effects));
+    let changes = plan.changes_services() || !plan.networks.is_empty() || !values.is_empty();
     Ok(if exit_code && changes { Code::ERROR } else { Code::DONE })
 }
 
-fn planned(stack: &Stack, plan: &Plan, effects: &BTreeMap<String, Result<Preview, String>>) -> String {
+/// `values`: secrets and configs that get another one.
+fn planned(
+    stack: &Stack,
+    plan: &Plan,
+    values: &[String],
+    effects: &BTreeMap<String, Result<Preview, String>>,
+) -> String {
     let mut lines = Vec::new();
     lines.extend(plan.networks.iter().map(|network| format!("+ network {}", network.name)));
     lines.extend(
@@ -240,6 +259,9 @@ fn planned(stack: &Stack, plan: &Plan, effects: &BTreeMap<String, Result<Preview
             .iter()
             .filter(|(_, is_new)| *is_new)
             .map(|(file, _)| format!("+ {} {}", file.kind, file.name)),
+    );
+    lines.extend(
+        values.iter().map(|what| format!("~ {what}: another value; the replicas that mount it are replaced")),
     );
     for service in &plan.services {
         let name = short(&service.name, &stack.name);
@@ -256,12 +278,9 @@ fn planned(stack: &Stack, plan: &Plan, effects: &BTreeMap<String, Result<Preview
         lines.push(format!("{} cron {}", if fields.is_empty() { '+' } else { '~' }, cron.name));
         lines.extend(fields.iter().map(|field| format!("    {}", changed(field))));
     }
-    let surplus = &plan.surplus;
-    let gone = surplus.services.iter().map(|name| format!("service {name}"));
-    let gone = gone.chain(surplus.crons.iter().map(|name| format!("cron {name}")));
-    let gone = gone.chain(surplus.networks.iter().map(|name| format!("network {name}")));
-    let gone = gone.chain(surplus.items.iter().map(|(kind, name)| format!("{kind} {name}")));
-    lines.extend(gone.map(|what| format!("- {what}: no longer declared; stays unless deploy --prune")));
+    lines.extend(
+        plan.surplus.names().map(|what| format!("- {what}: no longer declared; stays unless deploy --prune")),
+    );
     if lines.is_empty() { "nothing to change".to_owned() } else { lines.join("\n") }
 }
 

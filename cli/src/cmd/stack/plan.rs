@@ -107,6 +107,16 @@ pub fn is_of(stack: &str, labels: &BTreeMap<String, String>) -> bool {
     labels.get(NAMESPACE).is_some_and(|name| name == stack)
 }
 
+impl Surplus {
+    /// Each of them with its kind, such as `service web`.
+    pub fn names(&self) -> impl Iterator<Item = String> {
+        let kinds = [("service", &self.services), ("cron", &self.crons), ("network", &self.networks)];
+        let named =
+            kinds.into_iter().flat_map(|(kind, all)| all.iter().map(move |name| format!("{kind} {name}")));
+        named.chain(self.items.iter().map(|(kind, name)| format!("{kind} {name}")))
+    }
+}
+
 impl Present {
     /// A service by its name.
     pub fn service(&self, name: &str) -> Option<&Service> {
@@ -121,7 +131,15 @@ impl Plan {
         let known = |file: &StackFile| {
             present.items.iter().any(|item| (item.spec.kind, &item.spec.name) == (file.kind, &file.name))
         };
-        let services = stack.services.iter().map(|spec| service(spec, present.service(&spec.name), now));
+        // What the files have now is the newest version; what is external stays as it is mounted.
+        let newest = |kind: ItemKind, name: &str| {
+            let file = stack.files.iter().find(|file| (file.kind, &*file.name) == (kind, name))?;
+            let item =
+                present.items.iter().find(|item| (item.spec.kind, &item.spec.name) == (kind, &file.name))?;
+            Some(item.versions.last()?.number)
+        };
+        let services =
+            stack.services.iter().map(|spec| service(spec, present.service(&spec.name), newest, now));
         Self {
             networks: stack.networks.iter().filter(is_new).cloned().collect(),
             files: stack.files.iter().map(|file| (file.clone(), !known(file))).collect(),
@@ -163,7 +181,13 @@ fn surplus(stack: &Stack, present: &Present) -> Surplus {
     }
 }
 
-fn service(wanted: &ServiceSpec, present: Option<&Service>, now: u64) -> ServicePlan {
+/// `newest`: the version of a secret or config that it is to mount, where the stack says so.
+fn service(
+    wanted: &ServiceSpec,
+    present: Option<&Service>,
+    newest: impl Fn(ItemKind, &str) -> Option<u64>,
+    now: u64,
+) -> ServicePlan {
     let name = wanted.name.clone();
     let stamped = |mut spec: ServiceSpec| {
         let digest = digest(&spec);
@@ -179,8 +203,21 @@ fn service(wanted: &ServiceSpec, present: Option<&Service>, now: u64) -> Service
             fields: Vec::new(),
         };
     };
-    let spec = on_top(wanted, &present.spec);
-    let fields = differences(&present.spec, &spec);
+    let mut spec = on_top(wanted, &present.spec);
+    let mut fields = differences(&present.spec, &spec);
+    // A job does not run again for a new value alone.
+    if present.job.is_none() || !fields.is_empty() {
+        for (kind, mount) in spec.template.container.files_mut() {
+            let Some((old, new)) =
+                mount.version.zip(newest(kind, &mount.name)).filter(|(old, new)| old != new)
+            else {
+                continue;
+            };
+            mount.version = Some(new);
+            let path = format!("version of {kind} {}", mount.name);
+            fields.push(Field { path, before: Some(old.into()), after: Some(new.into()) });
+        }
+    }
     let change = match (fields.is_empty(), present.job.is_some() || spec.job.is_some()) {
         (true, _) => Change::Same,
         (false, true) => Change::Again,

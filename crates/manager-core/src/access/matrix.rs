@@ -491,7 +491,13 @@ fn images(node: &str) -> Request {
 }
 
 fn change_secret(name: &str) -> Request {
-    Request::UpdateItem { kind: ItemKind::Secret, name: name.into(), value: Clear::new(vec![1]), same: false }
+    Request::UpdateItem {
+        kind: ItemKind::Secret,
+        name: name.into(),
+        value: Clear::new(vec![1]),
+        same: false,
+        except: Vec::new(),
+    }
 }
 
 fn token() -> Request {

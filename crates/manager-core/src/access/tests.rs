@@ -385,7 +385,13 @@ fn secret(name: &str, app: &str) -> ItemSpec {
 }
 
 fn change_secret(name: &str) -> Request {
-    Request::UpdateItem { kind: ItemKind::Secret, name: name.into(), value: Clear::default(), same: false }
+    Request::UpdateItem {
+        kind: ItemKind::Secret,
+        name: name.into(),
+        value: Clear::default(),
+        same: false,
+        except: Vec::new(),
+    }
 }
 
 /// Service ispyb is to mount this secret too.

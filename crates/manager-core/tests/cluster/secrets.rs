@@ -30,7 +30,13 @@ fn create(world: &mut World, name: &str, value: &str) {
 
 fn update(world: &mut World, name: &str, value: &str) -> (u64, Vec<String>) {
     let value = Clear::new(value.as_bytes().to_vec());
-    match world.admin(Request::UpdateItem { kind: ItemKind::Secret, name: name.into(), value, same: false }) {
+    match world.admin(Request::UpdateItem {
+        kind: ItemKind::Secret,
+        name: name.into(),
+        value,
+        same: false,
+        except: Vec::new(),
+    }) {
         Response::Changed { answer: Answer::Item { version, services }, .. } => (version, services),
         other => panic!("{other:?}"),
     }
@@ -358,7 +364,13 @@ fn a_certificate_is_there_and_whole_for_as_long_as_a_port_presents_it() {
     update(&mut world, "web-tls", CERTIFICATE);
     declare(&mut world, certified("web-tls")).expect("declared");
     let value = Clear::new("hunter2");
-    let update = Request::UpdateItem { kind: ItemKind::Secret, name: "web-tls".into(), value, same: false };
+    let update = Request::UpdateItem {
+        kind: ItemKind::Secret,
+        name: "web-tls".into(),
+        value,
+        same: false,
+        except: Vec::new(),
+    };
     assert_eq!(world.insist(admin(), update).expect_err("refused").code, ErrorCode::Invalid);
     let remove = || Request::RemoveItem { kind: ItemKind::Secret, name: "web-tls".into() };
     let held = world.insist(admin(), remove()).expect_err("it is presented");

@@ -458,6 +458,9 @@ pub enum Command {
         name: String,
         /// The value. The newest version as it is changes nothing.
         version: NewVersion,
+        /// Services, by name, that keep their version.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        except: Vec<String>,
     },
     /// Forget a secret or config with all its versions. Rejected while a service mounts it, or would after a way back.
     RemoveItem {

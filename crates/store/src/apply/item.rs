@@ -44,7 +44,13 @@ impl Writer<'_> {
         Ok(Answer::Item { version: 1, services: Vec::new() })
     }
 
-    pub(crate) fn update_item(&mut self, kind: ItemKind, name: &str, version: &NewVersion) -> Outcome {
+    pub(crate) fn update_item(
+        &mut self,
+        kind: ItemKind,
+        name: &str,
+        version: &NewVersion,
+        except: &[String],
+    ) -> Outcome {
         let mut item = (*self.item(kind, name)?).clone();
         let old = item.newest().number;
         if version.number == old && version.value == item.newest().value {
@@ -57,7 +63,7 @@ impl Writer<'_> {
         item.updated = self.at;
         self.put_item(item);
         let what = format!("{kind} {name} {old} -> {}", version.number);
-        let services = self.roll_services(kind, name, version.number, &what);
+        let services = self.roll_services(kind, name, version.number, &what, except);
         self.roll_crons(kind, name, version.number);
         self.trim_item(kind, name);
         self.item_event(kind, name, ObjectChange::Updated, format!("version {}", version.number));
@@ -131,10 +137,18 @@ impl Writer<'_> {
         }
     }
 
-    fn roll_services(&mut self, kind: ItemKind, name: &str, number: u64, what: &str) -> Vec<String> {
+    fn roll_services(
+        &mut self,
+        kind: ItemKind,
+        name: &str,
+        number: u64,
+        what: &str,
+        except: &[String],
+    ) -> Vec<String> {
         let mounts = |service: &&Arc<Service>| {
             let container = &service.spec.template.container;
-            !service.removing && service.job.is_none() && container.mounts_item(kind, name).next().is_some()
+            let follows = !service.removing && service.job.is_none() && !except.contains(&service.spec.name);
+            follows && container.mounts_item(kind, name).next().is_some()
         };
         let services: Vec<Arc<Service>> = self.store.services.values().filter(mounts).cloned().collect();
         let note = ReleaseNote { job: what.to_owned(), ..ReleaseNote::default() };

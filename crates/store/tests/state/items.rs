@@ -31,7 +31,12 @@ fn make(name: &str) -> Command {
 }
 
 fn change(name: &str, number: u64, text: &str) -> Command {
-    Command::UpdateItem { kind: SECRET, name: name.into(), version: version(number, 1, text) }
+    Command::UpdateItem {
+        kind: SECRET,
+        name: name.into(),
+        version: version(number, 1, text),
+        except: Vec::new(),
+    }
 }
 
 fn keeps(world: &mut World, key: u64) {
@@ -164,7 +169,12 @@ fn same_value_and_a_number_out_of_turn_change_nothing() {
     assert_eq!((told.outcome, told.changes), (Ok(Answer::Item { version: 1, services: vec![] }), vec![]));
     conflict(world.refused(change("db", 1, "other")), "meanwhile");
     conflict(world.refused(change("db", 3, "other")), "meanwhile");
-    let other = Command::UpdateItem { kind: SECRET, name: "db".into(), version: version(2, 7, "x") };
+    let other = Command::UpdateItem {
+        kind: SECRET,
+        name: "db".into(),
+        version: version(2, 7, "x"),
+        except: Vec::new(),
+    };
     conflict(world.refused(other), "the data key is 1");
     conflict(world.refused(make("db")), "exists already");
 }

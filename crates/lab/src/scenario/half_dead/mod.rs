@@ -101,8 +101,13 @@ pub fn run(options: &Options) -> Result<ExitCode> {
     let own = OwnClient::of(cluster.ctl().config());
     let writer = Writer::start(&cluster, move |number| {
         let value = Clear::new(format!("shift {number}").into_bytes());
-        let request =
-            Request::UpdateItem { kind: ItemKind::Config, name: CONFIG.to_owned(), value, same: false };
+        let request = Request::UpdateItem {
+            kind: ItemKind::Config,
+            name: CONFIG.to_owned(),
+            value,
+            same: false,
+            except: Vec::new(),
+        };
         own.change(request, WRITE).map(|()| String::new())
     });
     let stage = Stage { writer, disks, cluster };
