@@ -104,10 +104,22 @@ async fn update(session: &Session, kind: ItemKind, update: ItemUpdate) -> Result
             before.push(seen.service);
         }
     }
-    let (answer, index) =
+    let (answer, mut index) =
         client.change(Request::UpdateItem { kind, name, value, same: false, except: Vec::new() }).await?;
-    let Answer::Item { version, services } = answer else { return Err(unexpected()) };
+    let Answer::Item { version, mut services } = answer else { return Err(unexpected()) };
     let known = mounted.versions.last().is_some_and(|newest| newest.number == version);
+    // After a rollback the value is the newest one already, and services mount an older one.
+    for service in before.iter().filter(|service| known && service.job.is_none()) {
+        let mut spec = (*service.spec).clone();
+        let mounts = spec.template.container.files_mut();
+        let own = mounts.filter(|(of, mount)| (*of, &mount.name) == (kind, &update.name));
+        own.for_each(|(_, mount)| mount.version = Some(version));
+        if spec != *service.spec {
+            services.push(spec.name.clone());
+            let (service, expected) = (service.id.to_string(), service.generation);
+            index = client.change(Request::UpdateService { service, expected, spec: spec.into() }).await?.1;
+        }
+    }
     if !session.global.json && !update.wait.quiet {
         let note = if known { "; it had this value already" } else { "" };
         output::note(format!("{kind} {} has version {version}{note}", update.name));

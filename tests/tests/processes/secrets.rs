@@ -210,6 +210,9 @@ fn what_is_mounted_is_pinned_and_kept_and_what_is_wrong_is_refused() {
     ctl.ok(&["service", "rollback", "--detach", "web"]).expect("back");
     let inspected = ctl.ok(&["service", "inspect", "web"]).expect("shown");
     assert!(inspected.contains("db version 1 at /etc/db"), "{inspected}");
+    secret(&cluster, &["update", "--detach", "db", "-"], "another");
+    let inspected = ctl.ok(&["service", "inspect", "web"]).expect("shown");
+    assert!(inspected.contains("db version 2 at /etc/db"), "{inspected}");
 
     let held = ctl.say(&["secret", "rm", "db"]);
     assert!(held.code == 5 && held.err.contains("service \"web\" mounts it"), "{held:?}");
