@@ -4,7 +4,7 @@ use declaration::Problems;
 use model::{
     id::ServiceId,
     request::{Reference, Request, ServiceView},
-    service::Mode,
+    service::{Mode, RolloutState},
 };
 
 use super::Session;
@@ -14,7 +14,10 @@ use crate::{
     exit::{Code, Failure},
     output::{self, json, progress::Progress},
     value,
-    wait::{self, Target, converge::Expected},
+    wait::{
+        self, Target,
+        converge::{Expected, is_current},
+    },
 };
 
 /// `scale a=3 b=2`
@@ -75,6 +78,11 @@ pub async fn finish(
         return Ok(Code::DONE);
     }
     for view in &views {
+        let done = view.service.rollout.as_ref().filter(|rollout| rollout.state == RolloutState::Done);
+        let is_behind = view.tasks.iter().any(|task| task.is_active() && !is_current(task, &view.service));
+        if let Some(rollout) = done.filter(|rollout| is_behind && !rollout.message.is_empty()) {
+            output::warn(format!("{}: {}", view.service.spec.name, rollout.message));
+        }
         output::print(if flags.quiet { view.service.id.to_string() } else { sentence(view) });
     }
     Ok(Code::DONE)

@@ -10,7 +10,7 @@ use model::{
     id::NodeId,
     node::NodeState,
     request::ServiceView,
-    service::{Mode, Promotion, Rollout, RolloutState, Service, Slot, TemplateVersion},
+    service::{Mode, Promotion, ReleaseResult, Rollout, RolloutState, Service, Slot, TemplateVersion},
     task::{DesiredState, Task, TaskState},
 };
 
@@ -33,6 +33,18 @@ pub struct Expected {
     pub global_tasks: u32,
     /// A line tells how far the release has come.
     pub release: bool,
+    /// The release that the change made, where a later one must not pass for it.
+    pub made: Option<TemplateVersion>,
+}
+
+impl Expected {
+    /// Of a declaration that a service has already. A rollout of it that is paused has still not arrived.
+    pub fn again(before: Option<Rollout>) -> Self {
+        // What is declared during a way back is where that leads.
+        let rollback = before.as_ref().is_some_and(|rollout| rollout.state == RolloutState::RollingBack);
+        let before = before.filter(|rollout| rollout.state != RolloutState::Paused);
+        Self { before, rollback, ..Self::default() }
+    }
 }
 
 /// Where it stands.
@@ -46,6 +58,8 @@ pub enum Verdict {
     RolledBack(String),
     /// The rollout failed and waits for a person.
     Paused(String),
+    /// Another release took its place before it was done.
+    Superseded,
     /// Every slot has ended for good, and some failed.
     Failed(String),
 }
@@ -71,7 +85,15 @@ enum Standing {
 pub fn judge(view: &ServiceView, expected: &Expected, nodes: &Nodes) -> Judgement {
     let service = &view.service;
     let ours = service.rollout.as_ref().filter(|rollout| expected.before.as_ref() != Some(*rollout));
-    let frozen = ours.is_none() && state_of(service) == Some(RolloutState::Paused);
+    // Old replicas stay so while a rollout is paused, and where one that is done has skipped their node
+    // or has gone on after their successors failed.
+    let old = match (state_of(service), ours) {
+        (Some(RolloutState::Done), Some(rollout)) if rollout.has_gone_past_failures() => {
+            Some(Standing::Failed)
+        }
+        (Some(RolloutState::Done), _) | (Some(RolloutState::Paused), None) => None,
+        _ => Some(Standing::Working),
+    };
     let mut lines: Vec<Line> =
         ours.filter(|_| expected.release).map(|rollout| release_line(service, rollout)).into_iter().collect();
     let mut main_tasks = BTreeSet::new();
@@ -79,7 +101,7 @@ pub fn judge(view: &ServiceView, expected: &Expected, nodes: &Nodes) -> Judgemen
     for slot in wanted_slots(view, expected) {
         let task = slot.and_then(|slot| main_task(view, slot));
         main_tasks.extend(task.map(|task| task.id));
-        let standing = task.map_or(Standing::Working, |task| standing(task, service, frozen));
+        let standing = task.map_or(Standing::Working, |task| standing(task, service, old));
         slots.push(standing);
         lines.push(slot_line(service, slot, task, standing, nodes));
     }
@@ -128,6 +150,10 @@ fn verdict(
     no_leftovers: bool,
     nodes: &Nodes,
 ) -> Verdict {
+    let made = expected.made.and_then(|number| view.service.release(number));
+    if made.is_some_and(|release| release.result == ReleaseResult::Superseded) {
+        return Verdict::Superseded;
+    }
     match ours.map(|rollout| (rollout.state, rollout)) {
         Some((RolloutState::Paused, rollout)) => return Verdict::Paused(failure(view, rollout, nodes)),
         Some((RolloutState::RolledBack, rollout)) if !expected.rollback => {
@@ -143,7 +169,11 @@ fn verdict(
         return Verdict::Working;
     }
     if slots.contains(&Standing::Failed) {
-        return Verdict::Failed(failures(view, None, nodes).join("\n"));
+        let told =
+            ours.filter(|rollout| rollout.has_gone_past_failures()).map(|rollout| rollout.message.clone());
+        return Verdict::Failed(
+            told.into_iter().chain(failures(view, None, nodes)).collect::<Vec<_>>().join("\n"),
+        );
     }
     Verdict::Converged
 }
@@ -191,9 +221,10 @@ fn main_task(view: &ServiceView, slot: Slot) -> Option<&Task> {
     tasks.max_by_key(|task| (task.is_active(), task.template, task.created))
 }
 
-fn standing(task: &Task, service: &Service, frozen: bool) -> Standing {
-    if !is_current(task, service) && !frozen {
-        return Standing::Working;
+/// `old`: that of a task with an older template; `None`: as any other's.
+fn standing(task: &Task, service: &Service, old: Option<Standing>) -> Standing {
+    if let Some(standing) = old.filter(|_| !is_current(task, service)) {
+        return standing;
     }
     match task.observed.state {
         TaskState::Completed => Standing::Done,
@@ -240,7 +271,7 @@ fn slot_line(
         Some(Slot::Node(node)) => format!("{name}@{}", node_name(node, nodes)),
     };
     let mut text = task.map_or("waiting for a task".into(), |task| task_text(task, nodes));
-    if standing == Standing::Working && task.is_some_and(|task| !is_current(task, service)) {
+    if task.is_some_and(|task| !is_current(task, service)) {
         text.push_str(" (old)");
     }
     Line { label, text, done: standing == Standing::Done }

@@ -376,6 +376,12 @@ fn conclude(verdicts: Vec<(String, Verdict)>) -> Result<bool, Failure> {
                     ),
                 ));
             }
+            Verdict::Superseded => {
+                let message = format!(
+                    "another change of service {name} came before this one was done: orchctl service history {name}"
+                );
+                return Err(Failure::new(Code::CONFLICT, message));
+            }
             Verdict::Failed(why) => {
                 return Err(Failure::error(format!("service {name} has ended with a failure: {why}")));
             }

@@ -260,3 +260,23 @@ fn replica_that_a_new_constraint_leaves_where_it_is_is_not_waited_for() {
         [Verdict::Working, Verdict::Converged]
     );
 }
+
+#[test]
+fn replica_that_a_finished_rollout_has_skipped_is_not_waited_for() {
+    let after = |message: &str| {
+        let done = Rollout { message: message.into(), ..rollout(RolloutState::Done) };
+        let service = Service { rollout: Some(done), ..service(1) };
+        judged(service, vec![task(1, 1, 1, TaskState::Running)], &Expected::default())
+    };
+    let skipped = after("1 skipped because their node is down or paused");
+    assert!(skipped.verdict == Verdict::Converged && skipped.lines[0].text.ends_with("(old)"));
+    assert_eq!(after("1 failed").verdict, Verdict::Failed("1 failed".into()));
+}
+
+#[test]
+fn the_same_declaration_again_has_not_arrived_while_its_rollout_is_paused() {
+    let service = Service { rollout: Some(rollout(RolloutState::Paused)), ..service(1) };
+    let expected = Expected::again(service.rollout.clone());
+    let judgement = judged(service, vec![task(1, 1, 1, TaskState::Running)], &expected);
+    assert!(matches!(judgement.verdict, Verdict::Paused(_)), "{judgement:?}");
+}

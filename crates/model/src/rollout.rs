@@ -362,6 +362,11 @@ pub struct Rollout {
 }
 
 impl Rollout {
+    /// Whether it is done although replicas failed, as its policy allows. Its message counts them.
+    pub fn has_gone_past_failures(&self) -> bool {
+        self.state == RolloutState::Done && self.message.contains(" failed")
+    }
+
     /// The hook that runs now: no replica changes before it has succeeded.
     pub fn awaited_hook(&self) -> Option<&Hook> {
         self.hook.as_ref().filter(|_| self.state == RolloutState::Updating)

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use http::{Method, StatusCode};
-use model::{request::PreviewedTask, service::Rollout};
+use model::{request::PreviewedTask, service::RolloutState};
 use serde_json::{Value, json};
 
 use super::{Kind, Told, declared, delete, kinds, named, unreadable};
@@ -53,7 +53,17 @@ pub async fn apply(session: &Session, apply: Apply) -> Result<Code, Failure> {
     let all = steps.len();
     for (place, Step { kind, document, told }) in steps.iter().enumerate() {
         let change = match told {
-            Ok(told) if apply.dry_run || told.change == "unchanged" => told.change.as_str(),
+            Ok(told) if apply.dry_run => told.change.as_str(),
+            Ok(told) if told.change == "unchanged" => {
+                if apply.wait && kind.kind == "service" {
+                    let before = wait::view(&client, document.name.clone()).await?.0.service.rollout;
+                    let is_open = |state: RolloutState| state.is_under_way() || state == RolloutState::Paused;
+                    if before.as_ref().is_some_and(|rollout| is_open(rollout.state)) {
+                        awaited.push((document.name.clone(), Expected::again(before)));
+                    }
+                }
+                told.change.as_str()
+            }
             Err(_) if apply.dry_run => "unchecked",
             _ => {
                 // A release of before says nothing of this change.
@@ -67,7 +77,7 @@ pub async fn apply(session: &Session, apply: Apply) -> Result<Code, Failure> {
                     client.rest(Method::PUT, &kind.at(&document.name, ""), Some(&document.tree())).await;
                 let (status, _) = put.map_err(|failure| of(document, failure, all - place - 1))?;
                 if let Some(before) = before {
-                    awaited.push((document.name.clone(), before));
+                    awaited.push((document.name.clone(), Expected { before, ..Expected::default() }));
                 }
                 if status == StatusCode::CREATED { "created" } else { "changed" }
             }
@@ -90,21 +100,20 @@ pub async fn apply(session: &Session, apply: Apply) -> Result<Code, Failure> {
     Ok(Code::DONE)
 }
 
-/// Waits for services, each with the release that it had before.
+/// Waits for services, each with what is expected of it.
 ///
 /// # Errors
 /// One of them does not become as declared.
 async fn arrival(
     session: &Session,
     client: &Client,
-    services: Vec<(String, Option<Rollout>)>,
+    services: Vec<(String, Expected)>,
 ) -> Result<(), Failure> {
     let (mut targets, mut since) = (Vec::new(), 0);
-    for (name, before) in services {
+    for (name, expected) in services {
         let (view, index) = wait::view(client, name.clone()).await?;
         since = index;
         if view.service.job.is_none() {
-            let expected = Expected { before, ..Expected::default() };
             targets.push(Target { id: view.service.id, name, expected });
         }
     }

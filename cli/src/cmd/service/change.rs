@@ -42,8 +42,14 @@ pub async fn update(session: &Session, update: &Update) -> Result<Code, Failure>
     let (spec, warnings) = spec::update::spec(update, &seen.service.spec)?;
     warnings.iter().for_each(output::warn);
     advise(&spec);
-    let (before, index) = send(&client, &seen, &spec.into()).await?;
-    let expected = Expected { before, ..Expected::default() };
+    let spec = Arc::new(spec);
+    let (before, index) = send(&client, &seen, &spec).await?;
+    let is_release = spec.template != seen.service.spec.template;
+    let made = is_release.then_some(TemplateVersion(seen.service.template.0 + 1));
+    let expected = match spec == seen.service.spec {
+        true => Expected::again(before),
+        false => Expected { before, made, ..Expected::default() },
+    };
     let target = Target { id: seen.service.id, name: seen.service.spec.name.clone(), expected };
     scale::finish(session, &client, vec![target], index, &update.wait).await
 }

@@ -45,8 +45,17 @@ pub(super) async fn run(
     let plan = Plan::new(stack, &present, now);
     let mut targets = Vec::new();
     let mut changed = Vec::new();
-    for service in plan.services.iter().filter(|service| service.change != Change::Same) {
+    for service in &plan.services {
         let known = present.service(&service.name);
+        if service.change == Change::Same {
+            let is_paused =
+                |known: &&Service| known.rollout.as_ref().is_some_and(|it| it.state == RolloutState::Paused);
+            targets.extend(known.filter(is_paused).map(|known| {
+                let expected = Expected::again(known.rollout.clone());
+                Target { id: known.id, name: service.name.clone(), expected }
+            }));
+            continue;
+        }
         match send(&client, service, known).await {
             Ok((id, at)) => {
                 index = index.max(at);
