@@ -46,7 +46,7 @@ pub async fn run(session: &Session, command: CronCommand) -> Result<Code, Failur
 }
 
 async fn set(session: &Session, set: &CronSet) -> Result<(), Failure> {
-    let spec = spec::job::cron(set, ServiceSpec::default())?;
+    let mut spec = spec::job::cron(set, ServiceSpec::default())?;
     let problems = validate_cron(&spec);
     if !problems.is_empty() {
         return Err(problems.into());
@@ -54,6 +54,8 @@ async fn set(session: &Session, set: &CronSet) -> Result<(), Failure> {
     lint_service(&spec.job).iter().for_each(|advice| output::warn(advice.to_string()));
     let client = session.client()?;
     let name = spec.name.clone();
+    // Whoever suspended it had a reason.
+    spec.suspended |= crons(&client).await?.iter().any(|cron| cron.spec.name == name && cron.spec.suspended);
     client.change(Request::SetCron(spec.into())).await?;
     show(session, &client, &name).await
 }
