@@ -248,8 +248,7 @@ impl Manager {
             }
             Request::RotateAuthority { current, successor } => self.rotate_authority(current, successor)?,
             Request::FinishRotation { current, leave_behind } => {
-                self.same_versions("the end of a rotation")?;
-                Command::FinishRotation { current, leave_behind }
+                self.finish_rotation(current, leave_behind)?
             }
             Request::CreateUser(spec) => self.create_user(spec)?,
             Request::UpdateUser { user, change } => self.update_user(&user, change)?,

@@ -38,6 +38,26 @@ impl Manager {
         Ok(Command::RotateAuthority { current, certificate, bridge, sealed })
     }
 
+    /// The entry that ends the trust in the authority of before.
+    ///
+    /// # Errors
+    /// A manager has an older version, or is not heard: it may have crashed before it stored the
+    /// certificate that it was issued, and would be shut out for good.
+    pub(crate) fn finish_rotation(&self, current: String, leave_behind: bool) -> Result<Command, ApiError> {
+        self.same_versions("the end of a rotation")?;
+        let alive = self.alive();
+        let away = self.store.members().find(|member| !alive.contains(&member.id));
+        // Of those that were issued none the state says so.
+        if let Some(member) = away.filter(|_| self.store.members_behind().next().is_none()) {
+            let message = format!(
+                "manager {} is not heard, and may lack its new certificate: wait for it, or remove it (orchctl manager rm)",
+                member.name
+            );
+            return Err(ApiError::new(ErrorCode::Unavailable, message));
+        }
+        Ok(Command::FinishRotation { current, leave_behind })
+    }
+
     pub(crate) fn authority_view(&self) -> Result<AuthorityView, ApiError> {
         let none = || ApiError::new(ErrorCode::Unavailable, "there is no cluster yet");
         let Authority { certificate, former, .. } = &self.store.cluster().ok_or_else(none)?.authority;

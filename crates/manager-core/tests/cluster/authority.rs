@@ -132,3 +132,21 @@ fn join_tokens_end_with_the_authority_and_a_successor_comes_from_a_leader_only()
     let refused = world.answer(handle).expect("answered").as_ref().expect_err("nobody has made one");
     assert_eq!(refused.code, ErrorCode::Unavailable);
 }
+
+#[test]
+fn rotation_is_not_finished_while_a_manager_that_was_issued_a_certificate_is_away() {
+    let mut world = World::of_three(69);
+    rotate(&mut world, "b").expect("rotated");
+    let members: Vec<_> = world.running().map(|(id, _)| id).collect();
+    members.iter().for_each(|member| renew(&mut world, Identity::Manager(*member)));
+    let leader = world.leader().expect("a leader");
+    let away = *members.iter().find(|member| **member != leader).expect("another one");
+    world.crash(away);
+    world.run_for(std::time::Duration::from_secs(1));
+    let request = Request::FinishRotation { current: view(&mut world).certificate, leave_behind: true };
+    let handle = world.ask(leader, admin(), Some(1), request);
+    world.until("an answer", |world| world.answer(handle).is_some());
+    assert!(world.answer(handle).is_some_and(|answer| answer.is_err()), "it may not have stored it");
+    world.restart(away);
+    finish(&mut world, true).expect("it is back");
+}
