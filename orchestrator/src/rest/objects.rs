@@ -50,6 +50,10 @@ pub async fn list(caller: Caller, Path(kind): Path<String>, Params(filter): Para
         list => list,
     };
     let mut items = kind.items(&caller, question, false).await?;
+    if spec {
+        // Nobody declared the runs of a cron: applied elsewhere they would run again.
+        items.retain(|item| kind.object(item).pointer("/job/cron").is_none_or(Value::is_null));
+    }
     if let Some(label) = &label {
         let (key, value) = label.split_once('=').map_or((&**label, None), |(key, value)| (key, Some(value)));
         items.retain(|item| {
