@@ -301,7 +301,8 @@ pub fn why(observed: &Observed, pending: Option<&PendingReason>) -> String {
 /// A pending reason with what each filter removed.
 pub fn pending_text(reason: &PendingReason) -> String {
     let counts: Vec<String> = reason.filters.iter().map(|f| format!("{}: {}", f.filter, f.nodes)).collect();
-    match (counts.is_empty(), reason.message.is_empty()) {
+    let is_told = reason.filters.iter().all(|count| reason.message.contains(&count.filter));
+    match (is_told, reason.message.is_empty()) {
         (true, _) => reason.message.clone(),
         (false, true) => format!("of {} nodes, removed by {}", reason.nodes, counts.join(", ")),
         (false, false) => {

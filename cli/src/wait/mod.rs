@@ -174,7 +174,7 @@ pub async fn job(
 ) -> Result<ServiceView, Failure> {
     let ids = BTreeSet::from([id]);
     let mut nodes = Nodes::new();
-    let target = Target { id, name: "of this job".into(), expected: Expected::default() };
+    let target = Target { id, name: id.to_string(), expected: Expected::default() };
     until(
         client,
         index,
