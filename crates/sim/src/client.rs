@@ -53,6 +53,8 @@ pub(crate) struct Operation {
     pub(crate) on: Option<(String, usize)>,
     pub(crate) ask: Option<Ask>,
     pub(crate) invoked: Time,
+    /// The newest entry that some manager had applied by then.
+    pub(crate) applied: u64,
     pub(crate) attempt: u32,
     pub(crate) done: bool,
 }

@@ -48,6 +48,7 @@ impl World {
             on,
             ask,
             invoked,
+            applied: self.checks.frontier().map_or(0, store::Store::applied),
             attempt: 0,
             done: false,
         });
@@ -229,6 +230,16 @@ impl World {
         open.done = true;
         let purpose = open.purpose.clone();
         let (on, ask) = (open.on.clone(), open.ask);
+        // A history shows a stale read only where the same service was changed meanwhile.
+        if let Some(reply) =
+            result.as_ref().ok().filter(|reply| open.request.is_read() && reply.index < open.applied)
+        {
+            let what = format!(
+                "a read is answered at entry {}, and {} was applied before",
+                reply.index, open.applied
+            );
+            self.violate("I1", what, Vec::new());
+        }
         let open = &self.clients.operations[operation];
         let wrong = self
             .guests
