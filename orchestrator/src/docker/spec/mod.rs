@@ -18,6 +18,7 @@ use std::collections::BTreeMap;
 use model::{
     network::Network,
     request::{ApiError, ErrorCode},
+    route::IngressPort,
     service::ServiceSpec,
 };
 use serde_json::Value;
@@ -79,8 +80,41 @@ pub fn change(
     let (theirs, warnings) = after.finish(theirs)?;
     let mut spec = merge::specs(present, &base, &theirs)
         .map_err(|error| ApiError::new(ErrorCode::Internal, format!("the changed declaration: {error}")))?;
+    if base.ports != theirs.ports {
+        spec.ports = ports(&present.ports, &theirs.ports);
+    }
     wording::keep(given, &show::spec(&spec, known), &mut spec.labels);
     Ok((spec, warnings))
+}
+
+/// The published ports that a client wants, with what it does not see of them. To it several routes
+/// of one port look alike, and the docker CLI keeps one of those.
+fn ports(present: &[IngressPort], wanted: &[IngressPort]) -> Vec<IngressPort> {
+    let numbers = |port: &IngressPort| (port.published, port.target);
+    let has =
+        |ports: &[IngressPort], port: &IngressPort| ports.iter().any(|other| numbers(other) == numbers(port));
+    let mut ports: Vec<IngressPort> = Vec::new();
+    for port in wanted {
+        if has(&ports, port) {
+            continue;
+        }
+        // One that is gone and shares a number with a new one was changed into that.
+        let is_it = |old: &&IngressPort| match has(present, port) {
+            true => numbers(old) == numbers(port),
+            false => !has(wanted, old) && (old.published == port.published || old.target == port.target),
+        };
+        let (published, target) = numbers(port);
+        let mut routes = present
+            .iter()
+            .filter(is_it)
+            .map(|old| IngressPort { published, target, ..old.clone() })
+            .peekable();
+        match routes.peek() {
+            Some(_) => ports.extend(routes),
+            None => ports.push(port.clone()),
+        }
+    }
+    ports
 }
 
 /// Labels without what this API keeps in them.

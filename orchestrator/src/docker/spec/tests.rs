@@ -254,3 +254,15 @@ fn no_number_is_too_large_to_be_refused_in_words() {
     let (spec, _) = create(&given, &known()).expect("the managers judge numbers");
     assert!(change(&spec, &shown(&spec, &known()), &known()).is_ok());
 }
+
+#[test]
+fn routes_of_one_port_stay_when_a_client_that_takes_them_for_one_adds_another_port() {
+    let (mut present, known) = (ours(), known());
+    let http = Some(HttpPort { hosts: vec!["other.example".into()], ..HttpPort::default() });
+    present.ports.push(IngressPort { http, ..present.ports[0].clone() });
+    let mut given = shown(&present, &known);
+    given["EndpointSpec"]["Ports"][1]["PublishedPort"] = json!(95);
+    let (spec, _) = change(&present, &given, &known).expect("valid");
+    present.ports.push(IngressPort { published: 95, target: 8080, http: None, proxy_protocol: false });
+    assert_eq!(spec.ports, present.ports);
+}
