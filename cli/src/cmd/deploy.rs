@@ -100,7 +100,8 @@ async fn release(session: &Session, args: &DeployRelease) -> Result<Code, Failur
                 if args.at_next_window && is_held(&client, &now).await? {
                     return Ok(finished(session, &args.flags, &now.service, "frozen"));
                 }
-                return follow(session, &client, &now.service, service.rollout, index, &args.flags).await;
+                return follow(session, &client, &now.service, (service.rollout, false), index, &args.flags)
+                    .await;
             }
             Err(failure) if failure.api == Some(ErrorCode::Conflict) => failure,
             Err(failure) => return Err(failure),
@@ -151,7 +152,7 @@ async fn stay(
         Present::Coming => {
             let (name, number) = (&service.spec.name, service.template.0);
             output::note(format!("{name}: release {number} with this image is under way"));
-            follow(session, client, service, None, index, flags).await
+            follow(session, client, service, (None, false), index, flags).await
         }
     }
 }
@@ -182,20 +183,25 @@ async fn free(client: &Client, service: &Service, index: u64, until: Instant) ->
     }
 }
 
-/// Follows a release to its end, and keeps the last lines of what it starts.
+/// Follows a release to its end, and keeps the last lines of what it starts. `aborts`: the way back is
+/// what was asked for.
 async fn follow(
     session: &Session,
     client: &Client,
     service: &Service,
-    before: Option<Rollout>,
+    (before, aborts): (Option<Rollout>, bool),
     index: u64,
     flags: &WaitFlags,
 ) -> Result<Code, Failure> {
     if flags.detach {
         return Ok(finished(session, flags, service, "accepted"));
     }
-    let returning =
-        service.rollout.as_ref().is_some_and(|rollout| rollout.state == RolloutState::RollingBack);
+    // A way back that replaces nothing may be over already.
+    let is_back = |rollout: &Rollout| match rollout.state {
+        RolloutState::RolledBack => aborts,
+        state => state == RolloutState::RollingBack,
+    };
+    let returning = service.rollout.as_ref().is_some_and(is_back);
     let expected = Expected { before, rollback: returning, release: true, ..Expected::default() };
     let number = service.template;
     let mut targets = [Target { id: service.id, name: service.spec.name.clone(), expected }];
@@ -321,7 +327,15 @@ async fn steer(
             Ok(Code::DONE)
         }
         RolloutStep::Resume | RolloutStep::Promote | RolloutStep::Abort => {
-            follow(session, &client, &now.service, service.rollout, index, &args.wait).await
+            follow(
+                session,
+                &client,
+                &now.service,
+                (service.rollout, step == RolloutStep::Abort),
+                index,
+                &args.wait,
+            )
+            .await
         }
     }
 }

@@ -85,13 +85,14 @@ enum Standing {
 pub fn judge(view: &ServiceView, expected: &Expected, nodes: &Nodes) -> Judgement {
     let service = &view.service;
     let ours = service.rollout.as_ref().filter(|rollout| expected.before.as_ref() != Some(*rollout));
-    // Old replicas stay so while a rollout is paused, and where one that is done has skipped their node
+    // Old replicas stay so while a rollout is paused or awaits a person, and where one that is done has skipped their node
     // or has gone on after their successors failed.
     let old = match (state_of(service), ours) {
         (Some(RolloutState::Done), Some(rollout)) if rollout.has_gone_past_failures() => {
             Some(Standing::Failed)
         }
         (Some(RolloutState::Done), _) | (Some(RolloutState::Paused), None) => None,
+        _ if awaits_a_person(service) => None,
         _ => Some(Standing::Working),
     };
     let mut lines: Vec<Line> =
@@ -165,7 +166,10 @@ fn verdict(
         }
         _ => {}
     }
-    if view.service.is_rolling() || !no_leftovers || slots.contains(&Standing::Working) {
+    if (view.service.is_rolling() && !awaits_a_person(&view.service))
+        || !no_leftovers
+        || slots.contains(&Standing::Working)
+    {
         return Verdict::Working;
     }
     if slots.contains(&Standing::Failed) {
@@ -176,6 +180,12 @@ fn verdict(
         );
     }
     Verdict::Converged
+}
+
+fn awaits_a_person(service: &Service) -> bool {
+    let awaits =
+        |rollout: &Rollout| rollout.state == RolloutState::AwaitingPromotion && waits_for_a_person(rollout);
+    service.rollout.as_ref().is_some_and(awaits)
 }
 
 fn waits_for_a_person(rollout: &Rollout) -> bool {

@@ -7,7 +7,8 @@ use model::{
     node::NodeState,
     request::ServiceView,
     service::{
-        ImagePin, Mode, Rollout, RolloutState, Service, ServiceSpec, Slot, TaskTemplate, TemplateVersion,
+        Canary, CanaryPolicy, ImagePin, Mode, Promotion, Rollout, RolloutState, Service, ServiceSpec, Slot,
+        TaskTemplate, TemplateVersion,
     },
     task::{DesiredState, Exit, FilterCount, Health, Inheritance, Observed, PendingReason, Task, TaskState},
     time::ClusterTime,
@@ -279,4 +280,16 @@ fn the_same_declaration_again_has_not_arrived_while_its_rollout_is_paused() {
     let expected = Expected::again(service.rollout.clone());
     let judgement = judged(service, vec![task(1, 1, 1, TaskState::Running)], &expected);
     assert!(matches!(judgement.verdict, Verdict::Paused(_)), "{judgement:?}");
+}
+
+#[test]
+fn canaries_that_awaited_a_person_before_hold_no_other_change_up() {
+    let policy = CanaryPolicy { promotion: Promotion::Manual, ..CanaryPolicy::default() };
+    let canary = Some(Canary { policy, promoted: false });
+    let before = Some(Rollout { canary, ..rollout(RolloutState::AwaitingPromotion) });
+    let service = Service { rollout: before.clone(), ..service(2) };
+    let after =
+        |tasks| judged(service.clone(), tasks, &Expected { before: before.clone(), ..Expected::default() });
+    assert_eq!(after(vec![running(1, 1)]).verdict, Verdict::Working);
+    assert_eq!(after(vec![running(1, 1), task(2, 2, 1, TaskState::Running)]).verdict, Verdict::Converged);
 }
