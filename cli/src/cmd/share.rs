@@ -10,7 +10,7 @@ use super::{Session, delete};
 use crate::{
     args::ShareCommand,
     exit::{Code, Failure},
-    output::{age, table::Table},
+    output::{self, age, table::Table},
 };
 
 /// Runs a command about shares.
@@ -22,7 +22,19 @@ pub async fn run(session: &Session, command: ShareCommand) -> Result<Code, Failu
     match command {
         ShareCommand::Set { resource, with } => {
             let spec = ShareSpec { name: resource.to_string(), with };
+            let shares: Vec<Share> =
+                client.ask::<Response>(Request::List(ObjectKind::Share)).await?.declared()?;
             client.change(Request::put(Object::Share(spec.clone()))).await?;
+            let loses = |old: &ShareSpec| {
+                old.with.is_empty() || old.with.iter().any(|team| !spec.with.contains(team))
+            };
+            let old = shares.iter().map(|share| &share.spec).find(|old| old.name == spec.name);
+            if let Some(old) = old.filter(|old| !spec.with.is_empty() && loses(old)) {
+                output::warn(format!(
+                    "it was shared with {}; give --with for each team that is to keep it",
+                    teams(old)
+                ));
+            }
             session.print(&spec, || format!("{} is shared with {}", spec.name, teams(&spec)));
         }
         ShareCommand::Ls(flags) => {

@@ -70,6 +70,14 @@ impl Manager {
             );
             return Err(ApiError::new(ErrorCode::Conflict, message));
         }
+        let mut alerts = self.store.cluster().into_iter().flat_map(|cluster| cluster.alerts.iter());
+        if let Some(alert) =
+            alerts.find(|alert| kind == ItemKind::Secret && alert.spec.secret.as_ref() == Some(&name))
+        {
+            let message =
+                format!("secret \"{name}\" cannot be removed: alert \"{}\" is sent with it", alert.spec.name);
+            return Err(ApiError::new(ErrorCode::Conflict, message));
+        }
         Ok(Command::RemoveItem { kind, name })
     }
 

@@ -119,6 +119,9 @@ async fn bring(stream: ExecStream, from: End, path: String) -> Result<(), Failur
     if from == End::Archive && !directory {
         return Err(Failure::error(format!("{path} is no directory: an archive is unpacked in one")));
     }
+    if !directory && path.ends_with('/') && matches!(&from, End::Here(from) if !from.is_dir()) {
+        return Err(Failure::error(format!("there is no directory {path} in the task")));
+    }
     let (sink, mut pieces) = pipe();
     let reading = spawn_blocking(move || match from {
         End::Here(from) => pack::pack(&from, (!directory).then_some(Path::new(&path)), sink),

@@ -122,7 +122,9 @@ pub fn keeps_migrations(
         let release = service.release(*number);
         let hook = release.and_then(|release| release.spec.update.pre_deploy.as_ref());
         let command = hook.map(|hook| hook.command.join(" ")).unwrap_or_default();
-        format!("release {} came with a migration: what \"{command}\" changed is not changed back", number.0)
+        // A deploy token is not shown the command.
+        let what = if command.is_empty() { "its hook".to_owned() } else { format!("\"{command}\"") };
+        format!("release {} came with a migration: what {what} changed is not changed back", number.0)
     });
     if migration.keep_migration || stays.is_empty() {
         told.for_each(output::warn);
