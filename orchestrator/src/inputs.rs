@@ -131,7 +131,8 @@ pub enum Input {
         connection: u64,
         /// From its certificate.
         identity: Identity,
-        /// Where its messages go. Boxed: a channel keeps room for 32 of them, and there is one for each agent.
+        /// Where its messages go. Boxed: a channel keeps room for 32 of them, and there is one for
+        /// each agent.
         sink: mpsc::Sender<Box<ManagerMessage>>,
     },
     /// A certificate that this manager signs by itself: for itself, because its own has run out and nobody lets it in to ask; or for root on

@@ -341,7 +341,8 @@ fn batch_of(persist: Persist) -> Batch {
     }
 }
 
-/// A stored snapshot is the length of the membership, the membership, the state. These are the first two.
+/// A stored snapshot is the length of the membership, the membership, the state. These are the
+/// first two.
 fn snapshot_head(blob: &SnapshotBlob) -> Bytes {
     let mut out = BytesMut::with_capacity(4 + blob.conf.len());
     out.put_u32_le(u32::try_from(blob.conf.len()).expect("a membership has a few hundred bytes"));

@@ -322,7 +322,8 @@ pub enum DevCommand {
         #[arg(long)]
         preview: bool,
     },
-    /// Stop both, and remove what they and `dev up` made, also the volumes of their services with all data
+    /// Stop both, and remove what they and `dev up` made, also the volumes of their services with
+    /// all data
     Down {
         /// Where everything is kept
         #[arg(long, value_name = "DIR")]

@@ -115,7 +115,8 @@ pub struct VolumeSet {
     /// By the clocks of this place, such as Europe/Paris (default: UTC)
     #[arg(long)]
     pub zone: Option<String>,
-    /// Keep so many snapshots of each kind (files or dump, verified or not), the newest ones; 0 keeps all
+    /// Keep so many snapshots of each kind (files or dump, verified or not), the newest ones; 0
+    /// keeps all
     #[arg(long, value_name = "COUNT")]
     pub keep: Option<u32>,
     /// A command for `sh` in the container of the service that the volume belongs to: its output is backed up in place of the files

@@ -183,8 +183,8 @@ async fn free(client: &Client, service: &Service, index: u64, until: Instant) ->
     }
 }
 
-/// Follows a release to its end, and keeps the last lines of what it starts. `aborts`: the way back is
-/// what was asked for.
+/// Follows a release to its end, and keeps the last lines of what it starts. `aborts`: the way back
+/// is what was asked for.
 async fn follow(
     session: &Session,
     client: &Client,

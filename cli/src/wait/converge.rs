@@ -38,7 +38,8 @@ pub struct Expected {
 }
 
 impl Expected {
-    /// Of a declaration that a service has already. A rollout of it that is paused has still not arrived.
+    /// Of a declaration that a service has already. A rollout of it that is paused has still not
+    /// arrived.
     pub fn again(before: Option<Rollout>) -> Self {
         // What is declared during a way back is where that leads.
         let rollback = before.as_ref().is_some_and(|rollout| rollout.state == RolloutState::RollingBack);
@@ -85,8 +86,8 @@ enum Standing {
 pub fn judge(view: &ServiceView, expected: &Expected, nodes: &Nodes) -> Judgement {
     let service = &view.service;
     let ours = service.rollout.as_ref().filter(|rollout| expected.before.as_ref() != Some(*rollout));
-    // Old replicas stay so while a rollout is paused or awaits a person, and where one that is done has skipped their node
-    // or has gone on after their successors failed.
+    // Old replicas stay so while a rollout is paused or awaits a person, and where one that is done
+    // has skipped their node or has gone on after their successors failed.
     let old = match (state_of(service), ours) {
         (Some(RolloutState::Done), Some(rollout)) if rollout.has_gone_past_failures() => {
             Some(Standing::Failed)
@@ -245,8 +246,8 @@ fn standing(task: &Task, service: &Service, old: Option<Standing>) -> Standing {
 }
 
 /// Whether a task runs what is declared now: a rollback leaves tasks alone that carry an older template of the same contents
-/// and the same image, under its old number. So does a change of the placement those that run where it
-/// allows them, which are all that are left when its rollout is over.
+/// and the same image, under its old number. So does a change of the placement those that run where
+/// it allows them, which are all that are left when its rollout is over.
 pub fn is_current(task: &Task, service: &Service) -> bool {
     let (theirs, newest) = (task.template, service.template);
     let is_over = matches!(state_of(service), None | Some(RolloutState::Done | RolloutState::RolledBack));

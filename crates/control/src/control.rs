@@ -37,8 +37,8 @@ pub struct Control {
     all: bool,
     changed_nodes: BTreeSet<NodeId>,
     changed_tasks: BTreeSet<TaskId>,
-    /// Tasks that the last plan creates, in its order, where it decided nothing else for their slots.
-    /// The first change of one is its creation, which leaves nothing to look at.
+    /// Tasks that the last plan creates, in its order, where it decided nothing else for their
+    /// slots. The first change of one is its creation, which leaves nothing to look at.
     expected: VecDeque<Taken>,
     /// Services to look at, each with the replica to begin with.
     services: BTreeMap<ServiceId, u32>,

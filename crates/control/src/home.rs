@@ -25,7 +25,8 @@ pub(crate) enum Home {
     Open { avoid: Vec<NodeId> },
     /// There.
     At { node: NodeId, volume: String },
-    /// Several nodes have a volume of that name, or another one than where it ran: nobody knows which is meant.
+    /// Several nodes have a volume of that name, or another one than where it ran: nobody knows
+    /// which is meant.
     Unclear { nodes: Vec<NodeId>, volume: String },
 }
 
@@ -179,7 +180,8 @@ impl Home {
         }
     }
 
-    /// The same, with how long its node has been away; `None` also when that is there, and lacks something.
+    /// The same, with how long its node has been away; `None` also when that is there, and lacks
+    /// something.
     pub(crate) fn waits_since(&self, store: &Store) -> Option<String> {
         let Home::At { node, .. } = self else { return self.waits(store) };
         if store.node(*node).is_some_and(|node| node.state == NodeState::Ready) {

@@ -1,4 +1,5 @@
-//! Whether other nodes have room for what runs on one: asked before it is drained, or a volume is moved.
+//! Whether other nodes have room for what runs on one: asked before it is drained, or a volume is
+//! moved.
 
 use model::{
     id::{NodeId, ServiceId, TaskId},
@@ -59,8 +60,8 @@ pub fn stuck(store: &Store, id: NodeId) -> Vec<Stuck> {
     stuck
 }
 
-/// The first of these services whose replicas, so many of each, would not all fit on a node, and why.
-/// Linear in all tasks and nodes.
+/// The first of these services whose replicas, so many of each, would not all fit on a node, and
+/// why. Linear in all tasks and nodes.
 pub fn lacks<'s>(
     store: &'s Store,
     replicas: &[(ServiceId, u32)],

@@ -206,8 +206,8 @@ impl Manager {
         }
     }
 
-    /// Suspends the schedule of a volume that somebody has removed at its home, and lets it go on when
-    /// somebody has restored it there or backed it up.
+    /// Suspends the schedule of a volume that somebody has removed at its home, and lets it go on
+    /// when somebody has restored it there or backed it up.
     fn follow_data(&mut self, end: &ExecEnd) {
         let Some(node) = end.node.filter(|_| end.done && self.other_version().is_none()) else { return };
         let Some(spec) = self.volume(&end.task).map(|volume| &volume.spec) else { return };

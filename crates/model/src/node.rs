@@ -112,7 +112,8 @@ pub struct Facts {
 }
 
 impl Facts {
-    /// Whether it is known to have no volume of this name. Agents tell of volumes since they verify signatures.
+    /// Whether it is known to have no volume of this name. Agents tell of volumes since they verify
+    /// signatures.
     pub fn lacks_volume(&self, name: &str) -> bool {
         self.signatures && self.engine_ok && self.volumes.len() < MAX_VOLUMES && !self.volumes.contains(name)
     }

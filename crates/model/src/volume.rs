@@ -41,8 +41,8 @@ pub struct VolumeSpec {
     /// Why the last scheduled backup failed; empty: it did not. Written as the field before.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub backup_problem: String,
-    /// It was removed or got another home by hand, so its data may be none or old: its schedule rests
-    /// until it is restored or backed up there by hand. Written as the fields before.
+    /// It was removed or got another home by hand, so its data may be none or old: its schedule
+    /// rests until it is restored or backed up there by hand. Written as the fields before.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub backup_suspended: bool,
     /// Its way to another node: the one that is under way, or the last one. Written as the fields before.
@@ -213,7 +213,8 @@ pub struct BackupPlan {
     pub schedule: String,
     /// An IANA name such as Europe/Paris.
     pub zone: String,
-    /// So many snapshots of each kind stay (files or dump, verified or not), the newest ones; 0: all.
+    /// So many snapshots of each kind stay (files or dump, verified or not), the newest ones; 0:
+    /// all.
     pub keep: u32,
     /// A command for `sh` in the container of the service that the volume belongs to, whose output is backed up in place of the files.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -8,10 +8,11 @@ use super::{PATIENCE, Site};
 
 /// Flickers that must restart nothing.
 const FLICKERS: usize = 3;
-/// A link that is cut for longer is no flicker: a heartbeat's period before it and TCP's next try after
-/// it add 0.4 s to the silence. A busy machine can take so long to cut and restore a link.
+/// A link that is cut for longer is no flicker: a heartbeat's period before it and TCP's next try
+/// after it add 0.4 s to the silence. A busy machine can take so long to cut and restore a link.
 const MAX_FLICKER: Duration = Duration::from_millis(500);
-/// The link is up for so long between two flickers. Without a heartbeat between them they are one cut.
+/// The link is up for so long between two flickers. Without a heartbeat between them they are one
+/// cut.
 const BETWEEN_FLICKERS: Duration = Duration::from_millis(600);
 
 #[test]

@@ -106,9 +106,9 @@ pub(super) async fn run(
     ended
 }
 
-/// Makes the networks, and stores the values of secrets and configs. The stack's services do not follow
-/// those by themselves: each gets all that is new for it in one release, which can be taken back as one.
-/// Returns the log index of the last change.
+/// Makes the networks, and stores the values of secrets and configs. The stack's services do not
+/// follow those by themselves: each gets all that is new for it in one release, which can be taken
+/// back as one. Returns the log index of the last change.
 async fn prepare(client: &Client, stack: &Stack, now: u64) -> Result<u64, Failure> {
     let plan = Plan::new(stack, &present(client, &stack.name).await?, now);
     let mut index = 0;

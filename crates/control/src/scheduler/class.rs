@@ -106,7 +106,8 @@ enum Group {
 }
 
 impl Group {
-    /// `counts`: tasks like this by the numbers of their nodes, as [`ServiceLoad::peers`](super::load::ServiceLoad::peers) has them.
+    /// `counts`: tasks like this by the numbers of their nodes, as
+    /// [`ServiceLoad::peers`](super::load::ServiceLoad::peers) has them.
     fn new(nodes: &mut Nodes, counts: &[(u32, u32)], candidates: Bits, spread: &[Attribute]) -> Self {
         let Some((attribute, rest)) = spread.split_first() else {
             return Self::Leaf(Leaf::new(counts, candidates));

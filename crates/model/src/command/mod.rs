@@ -160,7 +160,8 @@ pub enum Command {
         /// Why it failed; empty: it is good.
         problem: String,
     },
-    /// Whether a volume's schedule is [suspended](crate::volume::VolumeSpec::backup_suspended) from now on.
+    /// Whether a volume's schedule is [suspended](crate::volume::VolumeSpec::backup_suspended) from
+    /// now on.
     SuspendBackups {
         /// Its name.
         volume: String,

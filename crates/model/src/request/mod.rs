@@ -346,8 +346,8 @@ pub enum Request {
         /// Refused if it is another value than the newest one: for clients to whom a value never changes.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         same: bool,
-        /// Services, by name, that keep their version: the caller gives them the new one together with
-        /// other changes, in one release.
+        /// Services, by name, that keep their version: the caller gives them the new one together
+        /// with other changes, in one release.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         except: Vec<String>,
     },

@@ -107,9 +107,10 @@ fn unusable_authority(error: &dyn std::fmt::Display) -> TlsError {
 /// Small messages leave at once, lost ones are repeated soon, and dead peers are noticed.
 fn tune(socket: &TcpStream) -> io::Result<()> {
     socket.set_nodelay(true)?;
-    // By default a lost heartbeat is sent again after 0.2, 0.6 and 1.4 s, and later ones wait behind
-    // it: a link that was away for 0.6 s would cost a node its replicas. With this it is every 0.2 s
-    // for the first six times. Not every kernel has the option, and all works without it.
+    // By default a lost heartbeat is sent again after 0.2, 0.6 and 1.4 s, and later ones wait
+    // behind it: a link that was away for 0.6 s would cost a node its replicas. With this it is
+    // every 0.2 s for the first six times. Not every kernel has the option, and all works without
+    // it.
     #[cfg(target_os = "linux")]
     let _ = socket2::SockRef::from(socket).set_tcp_thin_linear_timeouts(true);
     rustix::net::sockopt::set_socket_keepalive(socket, true)?;

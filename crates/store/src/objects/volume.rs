@@ -66,8 +66,9 @@ fn spec_of<'c>(cluster: &'c mut Cluster, volume: &str) -> Result<&'c mut VolumeS
 }
 
 impl Writer<'_> {
-    /// Suspends the schedule of a volume that gets another home, and of those that its services take
-    /// along, unless they run there: a snapshot of what is there would take the place of a good one.
+    /// Suspends the schedule of a volume that gets another home, and of those that its services
+    /// take along, unless they run there: a snapshot of what is there would take the place of a
+    /// good one.
     pub(crate) fn suspend_for_new_home(&self, cluster: &mut Cluster, volume: &str, home: NodeId) {
         let mounts =
             |service: &&Service| service.spec.template.container.volumes().any(|name| name == volume);
