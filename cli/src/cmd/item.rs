@@ -110,10 +110,7 @@ async fn update(session: &Session, kind: ItemKind, update: ItemUpdate) -> Result
     let known = mounted.versions.last().is_some_and(|newest| newest.number == version);
     // After a rollback the value is the newest one already, and services mount an older one.
     for service in before.iter().filter(|service| known && service.job.is_none()) {
-        let mut spec = (*service.spec).clone();
-        let mounts = spec.template.container.files_mut();
-        let own = mounts.filter(|(of, mount)| (*of, &mount.name) == (kind, &update.name));
-        own.for_each(|(_, mount)| mount.version = Some(version));
+        let spec = service.spec.with_version(kind, &update.name, version);
         if spec != *service.spec {
             services.push(spec.name.clone());
             let (service, expected) = (service.id.to_string(), service.generation);

@@ -63,21 +63,6 @@ impl Manager {
 
     pub(crate) fn remove_item(&self, kind: ItemKind, name: String) -> Result<Command, ApiError> {
         self.store.item(kind, &name).ok_or_else(|| not_found(&kind.to_string(), &name))?;
-        let repository = self.store.cluster().map(|cluster| &cluster.settings.volume_repository);
-        if kind == ItemKind::Secret && repository == Some(&name) {
-            let message = format!(
-                "secret \"{name}\" cannot be removed: it opens the snapshots of volumes (orchctl volume repository)"
-            );
-            return Err(ApiError::new(ErrorCode::Conflict, message));
-        }
-        let mut alerts = self.store.cluster().into_iter().flat_map(|cluster| cluster.alerts.iter());
-        if let Some(alert) =
-            alerts.find(|alert| kind == ItemKind::Secret && alert.spec.secret.as_ref() == Some(&name))
-        {
-            let message =
-                format!("secret \"{name}\" cannot be removed: alert \"{}\" is sent with it", alert.spec.name);
-            return Err(ApiError::new(ErrorCode::Conflict, message));
-        }
         Ok(Command::RemoveItem { kind, name })
     }
 

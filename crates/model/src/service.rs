@@ -143,6 +143,19 @@ pub struct ServiceSpec {
     pub failover: Option<Failover>,
 }
 
+impl ServiceSpec {
+    /// The same with another version of a secret or config, wherever it mounts that.
+    pub fn with_version(&self, kind: crate::item::ItemKind, name: &str, number: u64) -> Self {
+        let mut spec = self.clone();
+        for (of, mount) in spec.template.container.files_mut() {
+            if of == kind && mount.name == name {
+                mount.version = Some(number);
+            }
+        }
+        spec
+    }
+}
+
 /// When a service whose data lies on a lost node starts on another one, and with what.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -66,7 +66,15 @@ impl Store {
         let crons = self
             .crons()
             .filter(move |cron| cron.spec.job.template.container.mounts_item(kind, name).next().is_some());
-        certified.chain(services).chain(crons.map(|cron| format!("cron \"{}\" mounts it", cron.spec.name)))
+        let crons = crons.map(|cron| format!("cron \"{}\" mounts it", cron.spec.name));
+        let cluster = self.cluster().filter(|_| kind == ItemKind::Secret);
+        let repository = cluster.filter(|cluster| cluster.settings.volume_repository == name);
+        let repository =
+            repository.map(|_| "it opens the snapshots of volumes (orchctl volume repository)".to_owned());
+        let alerts = cluster.into_iter().flat_map(|cluster| cluster.alerts.iter());
+        let alerts = alerts.filter(move |alert| alert.spec.secret.as_deref() == Some(name));
+        let alerts = alerts.map(|alert| format!("alert \"{}\" is sent with it", alert.spec.name));
+        certified.chain(services).chain(crons).chain(repository).chain(alerts)
     }
 
     /// The versions of an item that something mounts, or would after a way back. Linear in the number of kept releases.

@@ -214,6 +214,11 @@ fn what_is_mounted_is_pinned_and_kept_and_what_is_wrong_is_refused() {
     let inspected = ctl.ok(&["service", "inspect", "web"]).expect("shown");
     assert!(inspected.contains("db version 2 at /etc/db"), "{inspected}");
 
+    secret(&cluster, &["create", "token", "-"], "t");
+    ctl.ok(&["alert", "set", "pager", "--webhook", "https://pager.example/", "--secret", "token"])
+        .expect("set");
+    let held = ctl.say(&["secret", "rm", "token"]);
+    assert!(held.code == 5 && held.err.contains("alert \"pager\" is sent with it"), "{held:?}");
     let held = ctl.say(&["secret", "rm", "db"]);
     assert!(held.code == 5 && held.err.contains("service \"web\" mounts it"), "{held:?}");
     assert!(ctl.ok(&["config", "inspect", "--value", "app.conf"]).expect("shown").contains("secret \"db\""));

@@ -40,14 +40,8 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// # Errors
 /// The replicas do not come up elsewhere.
 pub fn measure(table: &mut Table, rounds: usize) -> Result<()> {
-    if !require::is_root() {
-        println!("NOT RUN: lost nodes: hosts in network namespaces need root");
-        return Ok(());
-    }
-    let place = Place::Lab { uplink: true };
-    let cluster = Cluster::start(Plan { place, release: true, ..Plan::lab(1, 3) })?;
+    let Some((cluster, client)) = three_nodes("lost nodes", 1)? else { return Ok(()) };
     cluster.load_mimic()?;
-    let client = Client::of(cluster.ctl().config(), &cluster.address(0))?;
     block_on(async { client.call(&Request::CreateService(Arc::new(spec())), PATIENCE).await })?;
     cluster.wait_healthy(SERVICE, REPLICAS as usize, PATIENCE)?;
     let floor = format!("patience {} + one start", short(Patience::default().server));
@@ -65,13 +59,7 @@ pub fn measure(table: &mut Table, rounds: usize) -> Result<()> {
 /// # Errors
 /// The cluster does not come up.
 pub fn false_alarms(table: &mut Table, span: Duration) -> Result<()> {
-    if !require::is_root() {
-        println!("NOT RUN: false alarms: hosts in network namespaces need root");
-        return Ok(());
-    }
-    let place = Place::Lab { uplink: true };
-    let cluster = Cluster::start(Plan { place, release: true, ..Plan::lab(3, 3) })?;
-    let client = Client::of(cluster.ctl().config(), &cluster.address(0))?;
+    let Some((_cluster, client)) = three_nodes("false alarms", 3)? else { return Ok(()) };
     let states = || -> Result<Vec<_>> {
         let reply = block_on(client.call(&Request::ListNodes, PATIENCE))?;
         let nodes: Vec<NodeView> = reply.response.try_into()?;
@@ -111,6 +99,18 @@ pub fn false_alarms(table: &mut Table, span: Duration) -> Result<()> {
     let what = format!("false alarms about 3 servers in {}, two busy threads on each core", short(span));
     table.row(&what, alarms.to_string(), "-".into(), "-".into(), "0 in an hour");
     Ok(())
+}
+
+/// A cluster on hosts of their own; `None`, and said so, where there can be none.
+fn three_nodes(subject: &str, managers: usize) -> Result<Option<(Cluster, Client)>> {
+    if !require::is_root() {
+        println!("NOT RUN: {subject}: hosts in network namespaces need root");
+        return Ok(None);
+    }
+    let place = Place::Lab { uplink: true };
+    let cluster = Cluster::start(Plan { place, release: true, ..Plan::lab(managers, 3) })?;
+    let client = Client::of(cluster.ctl().config(), &cluster.address(0))?;
+    Ok(Some((cluster, client)))
 }
 
 #[derive(Clone, Copy)]

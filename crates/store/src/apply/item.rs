@@ -154,7 +154,7 @@ impl Writer<'_> {
         let note = ReleaseNote { job: what.to_owned(), ..ReleaseNote::default() };
         for old in &services {
             let mut service = (**old).clone();
-            service.spec = with_version(&old.spec, kind, name, number);
+            service.spec = old.spec.with_version(kind, name, number).into();
             service.updated = self.at;
             service.previous = left_behind(old);
             self.supersede(&mut service);
@@ -172,7 +172,7 @@ impl Writer<'_> {
             |cron: &&Arc<Cron>| cron.spec.job.template.container.mounts_item(kind, name).next().is_some();
         let crons: Vec<Arc<Cron>> = self.store.crons.values().filter(mounts).cloned().collect();
         for old in crons {
-            let job = with_version(&old.spec.job, kind, name, number);
+            let job = old.spec.job.with_version(kind, name, number).into();
             let spec = Arc::new(CronSpec { job, ..(*old.spec).clone() });
             self.put_cron(Cron { spec, generation: self.generation, ..(*old).clone() });
         }
@@ -293,17 +293,6 @@ impl Writer<'_> {
     fn item_event(&mut self, kind: ItemKind, name: &str, change: ObjectChange, message: impl Into<String>) {
         self.event(EventKind::Item { kind, name: name.to_owned(), change }, message);
     }
-}
-
-/// The declaration with another version of what it mounts.
-fn with_version(spec: &ServiceSpec, kind: ItemKind, name: &str, number: u64) -> Arc<ServiceSpec> {
-    let mut spec = spec.clone();
-    for (of, mount) in spec.template.container.files_mut() {
-        if of == kind && mount.name == name {
-            mount.version = Some(number);
-        }
-    }
-    Arc::new(spec)
 }
 
 fn mounts<'a>(
