@@ -270,8 +270,6 @@ fn new_value_in_a_stack_comes_and_goes_with_the_release_of_its_deployment() {
         );
         let text = format!("services: {{ web: {{ {web} }} }}\nconfigs: {{ conf: {{ content: {value} }} }}\n");
         std::fs::write(&file, text).expect("written");
-        // Deployments are told apart by their second.
-        std::thread::sleep(std::time::Duration::from_secs(1));
         ctl.ok(&["stack", verb, "-c", file.to_str().expect("text"), "app"]).expect(verb)
     };
     let has = |image: u32, version: u32| {

@@ -14,7 +14,7 @@ use model::{
 };
 
 use super::{
-    plan::{Change, DEPLOYED, Plan, ServicePlan, Surplus, is_of},
+    plan::{Change, Plan, ServicePlan, Surplus, is_of, stamp},
     present, services,
 };
 use crate::{
@@ -228,7 +228,6 @@ async fn send_back(client: &Client, service: &Service) -> Result<(Target, u64), 
 pub(super) async fn rollback(session: &Session, stack: &str, flags: &WaitFlags) -> Result<Code, Failure> {
     let client = session.client()?;
     let rows = services(&client, stack).await?;
-    let stamp = |spec: &ServiceSpec| spec.labels.get(DEPLOYED).and_then(|text| text.parse::<u64>().ok());
     let last = rows.iter().filter_map(|row| stamp(&row.service.spec)).max();
     let (mut targets, mut index) = (Vec::new(), 0);
     for row in rows.iter().filter(|row| last.is_some() && stamp(&row.service.spec) == last) {

@@ -9,6 +9,7 @@ use model::{
     network::NetworkSpec,
     request::ItemView,
     service::{Service, ServiceSpec},
+    stack::DEPLOYED,
 };
 use serde::Serialize;
 use serde_json::Value;
@@ -20,7 +21,6 @@ use crate::{
 
 /// What a service was when the stack was deployed; tells what somebody changed since.
 pub const DIGEST: &str = "orch.stack.digest";
-pub use model::stack::DEPLOYED;
 
 /// What of a stack is in the cluster.
 #[derive(Debug, Default)]
@@ -102,6 +102,11 @@ pub struct Field {
     pub after: Option<Value>,
 }
 
+/// The deployment that brought a declaration; later ones have higher numbers.
+pub fn stamp(spec: &ServiceSpec) -> Option<u64> {
+    spec.labels.get(DEPLOYED)?.parse().ok()
+}
+
 /// Whether something with these labels belongs to a stack.
 pub fn is_of(stack: &str, labels: &BTreeMap<String, String>) -> bool {
     labels.get(NAMESPACE).is_some_and(|name| name == stack)
@@ -131,6 +136,10 @@ impl Plan {
         let known = |file: &StackFile| {
             present.items.iter().any(|item| (item.spec.kind, &item.spec.name) == (file.kind, &file.name))
         };
+        // Two deployments within a second, or by a clock that is behind, still have their order.
+        let specs =
+            present.services.iter().flat_map(|service| service.previous.iter().chain([&service.spec]));
+        let now = specs.filter_map(|spec| stamp(spec)).map(|last| last.saturating_add(1)).fold(now, u64::max);
         // What the files have now is the newest version; what is external stays as it is mounted.
         let newest = |kind: ItemKind, name: &str| {
             let file = stack.files.iter().find(|file| (file.kind, &*file.name) == (kind, name))?;
