@@ -191,8 +191,13 @@ fn task_waits(store: &Store, service: &Service, task: &Task) -> Option<String> {
                 format!("node {}, down {down} s", node.facts.hostname)
             },
         );
+        let mut others = store.tasks_of_slot(service.id, task.slot).filter(|other| other.id != task.id);
+        let successor = others.find(|other| other.is_active()).and_then(|other| other.node);
         return Some(match service.spec.mode {
             Mode::Global => format!("waits for {node}"),
+            Mode::Replicated(_) if let Some(next) = successor => {
+                format!("is on {node}; its replacement starts on node {}", node_name(store, next))
+            }
             Mode::Replicated(_) => home()
                 .or_else(|| leased(store, service, task))
                 .unwrap_or_else(|| format!("waits for {node}; no other node fits")),

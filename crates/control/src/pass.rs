@@ -185,7 +185,9 @@ impl Pass<'_> {
         let inherited = self.inherited(&fill);
         let place = self.place(None, &fill, &inherited.avoid);
         if place.is_ok() {
-            self.stop(lost, reason);
+            if fill.alongside.is_none() {
+                self.stop(lost, reason);
+            }
             self.push_create(fill, inherited, place);
         } else {
             self.wait(fill.service.id, fill.slot);

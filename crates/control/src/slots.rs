@@ -3,6 +3,7 @@
 
 use model::{
     id::NodeId,
+    node::NodeState,
     service::{Mode, Rollout, RolloutState, Service, Share, Slot, TemplateVersion},
     task::Task,
     time::ClusterTime,
@@ -12,7 +13,11 @@ use planted::Bug;
 use crate::{
     enforce,
     pass::Pass,
-    reconcile::{global, slot::SlotTasks},
+    reconcile::{
+        global,
+        lost::CONFIRMED_AFTER,
+        slot::{SlotTasks, is_on_lost_node, node_of},
+    },
 };
 
 /// The wanted slots, in order.
@@ -45,7 +50,25 @@ pub(crate) fn wants(pass: &Pass<'_>, service: &Service, slot: Slot) -> bool {
 
 /// Reads a slot of a service.
 pub(crate) fn read<'a>(pass: &Pass<'a>, service: &Service, slot: Slot) -> SlotTasks<'a> {
-    SlotTasks::read(pass.store, service.id, slot)
+    let mut tasks = SlotTasks::read(pass.store, service.id, slot);
+    if let [old, new] = tasks.active[..]
+        && is_replaced(pass, service, old, new)
+    {
+        tasks.replaced = Some(tasks.active.remove(0));
+    }
+    tasks
+}
+
+/// Whether `new` was made for `old`, whose node is lost or has just come back.
+fn is_replaced(pass: &Pass<'_>, service: &Service, old: &Task, new: &Task) -> bool {
+    let is_unconfirmed = node_of(pass.store, old).is_some_and(|node| {
+        let is_just_back = node.since >= new.created && pass.now < node.since + CONFIRMED_AFTER;
+        node.state == NodeState::Down || is_just_back
+    });
+    is_unconfirmed
+        && service.spec.order().start_first
+        && !is_on_lost_node(pass.store, new)
+        && [old, new].iter().all(|task| pass.store.is_current(task) && !wants_to_move(pass, service, task))
 }
 
 /// Whether a task should be replaced when the budget allows it.

@@ -6,7 +6,7 @@ use model::{
 };
 
 use super::{
-    replicated,
+    lost, replicated,
     slot::{SlotTasks, has_engine, is_on_lost_node, node_of},
 };
 use crate::{
@@ -43,6 +43,7 @@ pub(crate) fn slot(pass: &mut Pass<'_>, service: &Service, slot: Slot) -> bool {
     if tasks.active.is_empty() {
         return fill_empty(pass, service, slot, &tasks);
     }
+    lost::look(pass, &tasks);
     for task in &tasks.active {
         keep(pass, service, &tasks, task);
     }
@@ -50,7 +51,7 @@ pub(crate) fn slot(pass: &mut Pass<'_>, service: &Service, slot: Slot) -> bool {
 }
 
 fn clear(pass: &mut Pass<'_>, service: &Service, slot: Slot, tasks: &SlotTasks<'_>) {
-    for task in tasks.active.iter().chain(&tasks.standby) {
+    for task in tasks.active.iter().chain(&tasks.replaced).chain(&tasks.standby) {
         let reason = match (service.spec.mode, node_of(pass.store, task)) {
             _ if slot == Slot::HOOK => "its release is not coming any more".to_owned(),
             (Mode::Global, Some(node)) => enforce::must_leave(pass.store, service, task)
@@ -98,7 +99,7 @@ pub(super) fn keep(pass: &mut Pass<'_>, service: &Service, tasks: &SlotTasks<'_>
     if !is_on_lost_node(pass.store, task) || service.spec.mode == Mode::Global {
         return;
     }
-    let reason = format!("node {} is down: {}", node.facts.hostname, node.message);
+    let reason = lost::reason(node);
     // Of two on lost nodes the older one is kept, to go on or to be replaced as soon as it is alone.
     let is_first = tasks.active.first().is_some_and(|first| first.id == task.id);
     let heard = tasks.active.iter().any(|other| !is_on_lost_node(pass.store, other));
@@ -108,7 +109,8 @@ pub(super) fn keep(pass: &mut Pass<'_>, service: &Service, tasks: &SlotTasks<'_>
         // An engine that does not answer holds an old container for as long as it likes: nobody waits for it.
         let wanted = tasks.newest.filter(|newest| newest.desired == DesiredState::Running);
         let version = version_for(pass, service, task.slot, wanted.or(Some(task)));
-        let fill = Fill { service, slot: task.slot, version, previous: None, alongside: None };
+        let alongside = lost::stays(pass, service, tasks, task).then_some(task.id);
+        let fill = Fill { service, slot: task.slot, version, previous: None, alongside };
         pass.replace_if_possible(task, fill, reason);
     }
 }

@@ -13,6 +13,9 @@ use store::Store;
 pub(crate) struct SlotTasks<'a> {
     /// Wanted and not ended, oldest first; two during a start-first replacement.
     pub(crate) active: Vec<&'a Task>,
+    /// Wanted too, and not among the active ones: its node was lost, and the active one is its
+    /// replacement; see [`lost`](super::lost).
+    pub(crate) replaced: Option<&'a Task>,
     /// Kept for a rollback, beside whoever fills the slot.
     pub(crate) standby: Vec<&'a Task>,
     /// On its way out on a node that can be heard: its container may still run.
@@ -26,7 +29,7 @@ pub(crate) struct SlotTasks<'a> {
 impl<'a> SlotTasks<'a> {
     pub(crate) fn read(store: &'a Store, service: ServiceId, slot: Slot) -> Self {
         let (active, standby, ended) = Default::default();
-        let mut tasks = Self { active, standby, stopping: None, ended, newest: None };
+        let mut tasks = Self { active, replaced: None, standby, stopping: None, ended, newest: None };
         for task in store.tasks_of_slot(service, slot) {
             if tasks.newest.is_none_or(|newest| age(newest) < age(task)) {
                 tasks.newest = Some(task);
