@@ -3,6 +3,7 @@
 use declaration::Problems;
 use model::{
     id::ServiceId,
+    node::NodeState,
     request::{Reference, Request, ServiceView},
     service::{Mode, RolloutState},
 };
@@ -106,7 +107,9 @@ fn detached(session: &Session, targets: &[Target], index: u64, quiet: bool) -> C
 }
 
 fn healthy(view: &ServiceView) -> usize {
-    view.tasks.iter().filter(|task| task.is_active() && task.observed.is_healthy()).count()
+    let down = || view.nodes.iter().filter(|node| node.state == NodeState::Down);
+    let healthy = view.tasks.iter().filter(|task| task.is_active() && task.observed.is_healthy());
+    healthy.filter(|task| !down().any(|node| Some(node.id) == task.node)).count()
 }
 
 fn sentence(view: &ServiceView) -> String {

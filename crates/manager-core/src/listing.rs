@@ -7,6 +7,7 @@ use std::{
 };
 
 use model::{
+    id::NodeId,
     identity::Identity,
     node::{Node, NodeState},
     request::{
@@ -125,7 +126,9 @@ impl Listing {
     }
 
     fn service_rows(&self) -> impl Iterator<Item = ServiceRow> {
-        self.store.services().map(|service| self.service_row(service))
+        let down = self.store.nodes().filter(|node| node.state == NodeState::Down);
+        let down: BTreeSet<NodeId> = down.map(|node| node.id).collect();
+        self.store.services().map(move |service| self.service_row(service, &down))
     }
 
     fn service_view(&self, service: &Service) -> ServiceView {
@@ -147,12 +150,14 @@ impl Listing {
         }
     }
 
-    fn service_row(&self, service: &Service) -> ServiceRow {
+    /// What a node that is `down` said last does not count.
+    fn service_row(&self, service: &Service, down: &BTreeSet<NodeId>) -> ServiceRow {
         let [mut active, mut healthy, mut running, mut completed] = [0; 4];
         for task in self.store.replicas_of_service(service.id) {
             active += u32::from(task.is_active());
-            healthy += u32::from(task.observed.is_healthy());
-            running += u32::from(task.observed.state == TaskState::Running);
+            let is_heard = task.node.is_some_and(|node| !down.contains(&node));
+            healthy += u32::from(is_heard && task.is_active() && task.observed.is_healthy());
+            running += u32::from(is_heard && !task.stands_by() && task.observed.state == TaskState::Running);
             completed += u32::from(task.observed.state == TaskState::Completed);
         }
         ServiceRow {

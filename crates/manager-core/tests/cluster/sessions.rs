@@ -131,6 +131,28 @@ fn a_node_that_stays_away_is_down_and_its_tasks_run_elsewhere() {
 }
 
 #[test]
+fn what_a_node_said_before_it_went_down_counts_in_no_list() {
+    let mut world = World::new(5);
+    let gone = world.join_node();
+    world.create("web", 2);
+    let counted = |world: &mut World| match world.admin(Request::ListServices) {
+        Response::Services(rows) => (rows[0].healthy, rows[0].running, rows[0].wanted),
+        other => panic!("{other:?}"),
+    };
+    world.until("it runs", |world| settled(world, 2));
+    assert_eq!(counted(&mut world), (2, 2, 2));
+    world.away.insert(gone);
+    world.hang_up(gone);
+    world.until("it is down", |world| {
+        world.store(ONE).node(gone).is_some_and(|node| node.state == NodeState::Down)
+    });
+    assert_eq!(counted(&mut world), (0, 0, 2));
+    world.join_node();
+    world.until("others run", |world| settled(world, 4));
+    assert_eq!(counted(&mut world), (2, 2, 2));
+}
+
+#[test]
 fn a_manager_that_starts_alone_waits_for_a_node_that_still_dials_others() {
     let mut world = World::new(5);
     let late = world.join_node();

@@ -144,9 +144,9 @@ pub struct NodeView {
 pub struct ServiceRow {
     /// The service.
     pub service: Service,
-    /// Tasks that are healthy.
+    /// Tasks that take requests: wanted, healthy, and on a node that is not down.
     pub healthy: u32,
-    /// Tasks that run.
+    /// Tasks that run, but for those on nodes that are down and those that stand by.
     pub running: u32,
     /// Tasks wanted.
     pub wanted: u32,
