@@ -78,4 +78,11 @@ impl Engine {
         let mut addresses = networks.into_values().filter_map(|network| network.ip_address?.parse().ok());
         addresses.next().ok_or_else(|| "the task is in no network".to_owned())
     }
+
+    /// Waits until a container does not run, or the engine does not tell any more.
+    pub async fn until_ended(&self, container: &str) {
+        if let Ok(client) = self.client().await {
+            client.wait_container(container, None).next().await;
+        }
+    }
 }

@@ -23,7 +23,7 @@ use crate::engine::Engine;
 /// A container on this machine takes a connection at once, or does not at all.
 const CONNECT: Duration = Duration::from_secs(5);
 
-/// Connects to ports of a container for as long as the client is there.
+/// Connects to ports of a container for as long as the client and the container are there.
 pub async fn forward(
     engine: &Engine,
     container: &str,
@@ -71,6 +71,8 @@ pub async fn forward(
         () = reading => Err(Cut::Gone),
         cut = writing => cut.map(|()| 0),
         () = serving => Err(Cut::Gone),
+        // The engine gives its address to the next container, which may be anybody's.
+        () = engine.until_ended(container) => Err(Cut::Over("ended: the task's container is gone".into())),
     }
 }
 

@@ -262,10 +262,22 @@ fn files_are_copied_both_ways_and_ports_are_reached() {
         asked.into_iter().map(|one| one.join().expect("no panic")).collect::<Vec<_>>()
     });
     assert!(open.iter().all(|said| said == "c\nd\nend\n"), "{open:?}");
-    for child in [&mut forwarding, &mut serving] {
-        child.kill().expect("killed");
-        child.wait().expect("it ended");
-    }
+    serving.kill().expect("killed");
+    serving.wait().expect("it ended");
+
+    // The port is one of that container; the logs are those of the replica.
+    let mut logs = site.cluster.ctl().command(&["logs", "--follow", "--no-prefix", "box.1"]);
+    site.ok(&["exec", "box.1", "--", "sh", "-c", "echo first >/proc/1/fd/1"]);
+    let mut following = logs.stdout(Stdio::piped()).spawn().expect("it starts");
+    let mut lines = BufReader::new(following.stdout.take().expect("piped")).lines().map_while(Result::ok);
+    assert!(lines.any(|line| line == "first"));
+    site.ok(&["service", "update", "--force", "--update-monitor", "0s", "box"]);
+    let ended = site.cluster.ask("port-forward to end", PATIENCE, || forwarding.try_wait().expect("a child"));
+    assert_eq!(ended.expect("in time").code(), Some(1));
+    site.ok(&["exec", "box.1", "--", "sh", "-c", "echo second >/proc/1/fd/1"]);
+    site.ok(&["service", "rm", "box"]);
+    assert!(lines.any(|line| line == "second"));
+    assert!(following.wait().expect("it ended").success());
 }
 
 #[test]

@@ -14,6 +14,7 @@ use model::{
     event::{Event, EventKind, ObjectChange, Revision},
     id::{ServiceId, TaskId},
     request::{ErrorCode, Request, ServiceView},
+    service::Slot,
     session::{LogFrame, LogOptions},
     task::{DesiredState, Task, TaskState},
 };
@@ -37,26 +38,37 @@ type Next = BoxFuture<'static, (usize, LogStream, Result<Option<LogItem>, String
 /// Whose logs are followed.
 #[derive(Clone, Copy)]
 pub struct Subject {
-    /// The service, if it is one; a single task never gets another.
-    service: Option<ServiceId>,
+    service: ServiceId,
+    /// Only this replica, whichever tasks it gets.
+    slot: Option<Slot>,
     /// Events after this index may tell of tasks that the first plan does not have.
-    index: Option<u64>,
+    index: u64,
     /// Tasks that end are looked at as well: one that ends at once may never be told to run.
     ended: bool,
 }
 
-/// Finds out whose logs are meant; to be asked before they are opened, so that no task is missed in between.
+/// Finds out whose logs are meant, `SERVICE` or `SERVICE.SLOT`; to be asked before they are opened,
+/// so that no task is missed in between. `None`: a task by its id, whose logs end with its container.
 ///
 /// # Errors
 /// Those of the call.
-pub async fn subject(client: &Client, of: &str) -> Result<Subject, Failure> {
-    match wait::view(client, of.to_owned()).await {
-        Ok((view, index)) => Ok(Subject { service: Some(view.service.id), index: Some(index), ended: false }),
-        Err(failure) if failure.api == Some(ErrorCode::NotFound) => {
-            Ok(Subject { service: None, index: None, ended: false })
-        }
-        Err(failure) => Err(failure),
+pub async fn subject(client: &Client, of: &str) -> Result<Option<Subject>, Failure> {
+    let replica = of.rsplit_once('.').map(|(service, slot)| (service, Some(slot)));
+    for (service, slot) in [(of, None)].into_iter().chain(replica) {
+        let (view, index) = match wait::view(client, service.to_owned()).await {
+            Err(failure) if failure.api == Some(ErrorCode::NotFound) => continue,
+            other => other?,
+        };
+        let subject = |slot| Subject { service: view.service.id, slot, index, ended: false };
+        return Ok(slot.map_or(Some(None), |slot| slot_named(&view, slot).map(Some)).map(subject));
     }
+    Ok(None)
+}
+
+/// A replica by its number, or that of a global service by its node's name.
+fn slot_named(view: &ServiceView, name: &str) -> Option<Slot> {
+    let of_node = || view.nodes.iter().find(|node| node.name == name).map(|node| Slot::Node(node.id));
+    name.parse().ok().map(Slot::Replica).or_else(of_node)
 }
 
 /// Follows until the service is removed.
@@ -74,7 +86,7 @@ pub async fn follow(
     let service = subject.service;
     let mut follower = Follower::new(client, options, printer);
     stream.into_iter().for_each(|stream| follower.take(stream));
-    let mut watch = client.watch(subject.index.map(|index| Revision { index, ordinal: u32::MAX }));
+    let mut watch = client.watch(Some(Revision { index: subject.index, ordinal: u32::MAX }));
     loop {
         let retry = !follower.broken.is_empty();
         tokio::select! {
@@ -100,7 +112,7 @@ pub async fn follow(
 /// Keeps the last lines of every task of a service that starts after an index of the log, for as long as it is polled: a task
 /// that a failed rollout stopped has no container any more, and its lines are gone with it.
 pub async fn keep(client: &Client, service: ServiceId, index: u64, kept: Kept) {
-    let subject = Subject { service: Some(service), index: Some(index), ended: true };
+    let subject = Subject { service, slot: None, index, ended: true };
     let options = LogOptions { follow: true, timestamps: true, ..LogOptions::default() };
     // Lines are a help, not the matter: without them the deployment is followed all the same.
     let _ = follow(client, subject, options, None, Printer::keeping(kept)).await;
@@ -119,7 +131,7 @@ pub async fn until(
     done: impl Future<Output = Result<ServiceView, Failure>>,
 ) -> Result<ServiceView, Failure> {
     client.wait_longer();
-    let subject = Subject { service: Some(service), index: Some(index), ended: true };
+    let subject = Subject { service, slot: None, index, ended: true };
     let options = LogOptions { follow: true, ..LogOptions::default() };
     let mut follower = Follower::new(client, options, Printer::new(style));
     let mut watch = client.watch(Some(Revision { index, ordinal: u32::MAX }));
@@ -142,19 +154,19 @@ pub async fn until(
     Ok(view)
 }
 
-fn is_removal(event: &Event, service: Option<ServiceId>) -> bool {
-    matches!(&event.kind, EventKind::Service { id, change: ObjectChange::Removed, .. } if Some(*id) == service)
+fn is_removal(event: &Event, service: ServiceId) -> bool {
+    matches!(&event.kind, EventKind::Service { id, change: ObjectChange::Removed, .. } if *id == service)
 }
 
 /// The task that has something to say now, if it is one of ours.
 fn starts(event: &Event, of: &Subject) -> Option<TaskId> {
-    let EventKind::Task { id, service, state, .. } = &event.kind else { return None };
+    let EventKind::Task { id, service, slot, state, .. } = &event.kind else { return None };
     let ended = matches!(
         state,
         TaskState::Restarting | TaskState::CrashLoop | TaskState::Failed | TaskState::Completed
     );
     let speaks = *state == TaskState::Running || (ended && of.ended);
-    (speaks && Some(*service) == of.service).then_some(*id)
+    (speaks && *service == of.service && of.slot.is_none_or(|only| only == *slot)).then_some(*id)
 }
 
 struct Follower<'a> {

@@ -39,7 +39,7 @@ pub async fn run(session: &Session, logs: Logs) -> Result<Code, Failure> {
     let client = session.client()?;
     // A search is followed by the nodes.
     let subject = if logs.follow && options.search.is_none() {
-        Some(follow::subject(&client, &logs.of).await?)
+        follow::subject(&client, &logs.of).await?
     } else {
         None
     };
