@@ -9,7 +9,7 @@ use std::{error::Error as _, sync::Arc};
 
 use bytes::{Bytes, BytesMut};
 use reqwest::{StatusCode, header::HeaderMap, redirect::Policy};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::{CertificateError, ClientConfig, RootCertStore};
 use rustls_pki_types::{CertificateDer, pem::PemObject as _};
 
 pub use form_urlencoded::parse as parse_form;
@@ -21,8 +21,8 @@ pub enum Error {
     /// Nobody answers there.
     #[error("it cannot be reached: {0}")]
     Connect(String),
-    /// No authority that is trusted vouches for the server.
-    #[error("its certificate is not accepted: {0}; --ca FILE names the authority that vouches for it")]
+    /// No authority that is trusted vouches for the server, by this name and now.
+    #[error("its certificate is not accepted: {0}")]
     Certificate(String),
     /// Something else than TLS came back.
     #[error("it does not speak TLS: {0}")]
@@ -134,11 +134,27 @@ fn why(error: &reqwest::Error) -> Error {
     let causes = std::iter::successors(error.source(), |cause| (**cause).source());
     let words = causes.last().map_or_else(|| "the request is none".into(), ToString::to_string);
     match error.source().and_then(of_tls) {
-        Some(rustls::Error::InvalidCertificate(why)) => Error::Certificate(format!("{why:?}")),
-        Some(rustls::Error::InvalidMessage(why)) => Error::NoTls(format!("{why:?}")),
+        Some(rustls::Error::InvalidCertificate(why)) => Error::Certificate(fault_of(why)),
+        Some(rustls::Error::InvalidMessage(_)) => Error::NoTls("it may speak plain HTTP".into()),
         Some(other) => Error::NoTls(other.to_string()),
         None if error.is_connect() => Error::Connect(words),
         None => Error::Http(words),
+    }
+}
+
+/// What is wrong with a certificate, and what helps.
+fn fault_of(error: &CertificateError) -> String {
+    match error {
+        CertificateError::UnknownIssuer | CertificateError::BadSignature => {
+            "no trusted authority has signed it; --ca FILE names the one that has".into()
+        }
+        // What `openssl req -x509` makes. rustls passes this error of webpki on without a name.
+        CertificateError::Other(other) if other.to_string().contains("CaUsedAsEndEntity") => {
+            "it is that of an authority (CA:TRUE); give the server one without that, and name who signed \
+             it with --ca FILE"
+                .into()
+        }
+        other => other.to_string(),
     }
 }
 

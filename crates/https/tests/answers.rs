@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use https::{Answer, Error, ask, client};
+use rcgen::{BasicConstraints, CertificateParams, IsCa, KeyPair};
 use rustls::{
     ServerConfig,
     pki_types::{PrivateKeyDer, PrivatePkcs8KeyDer},
@@ -26,13 +27,27 @@ async fn say(mut stream: impl AsyncRead + AsyncWrite + Unpin) {
 
 /// Asks a server of its own, with TLS or without; `known`: its certificate is declared.
 async fn asked(encrypted: bool, known: bool, most: usize) -> Result<Answer, Error> {
-    let made = rcgen::generate_simple_self_signed(vec!["127.0.0.1".to_owned()]).expect("a certificate");
-    let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(made.signing_key.serialize_der()));
+    asked_with(named("127.0.0.1"), encrypted, known, most).await
+}
+
+fn named(name: &str) -> CertificateParams {
+    CertificateParams::new([name.to_owned()]).expect("a name")
+}
+
+async fn asked_with(
+    of: CertificateParams,
+    encrypted: bool,
+    known: bool,
+    most: usize,
+) -> Result<Answer, Error> {
+    let key = KeyPair::generate().expect("a key");
+    let certificate = of.self_signed(&key).expect("a certificate");
+    let key = PrivateKeyDer::Pkcs8(PrivatePkcs8KeyDer::from(key.serialize_der()));
     let config = ServerConfig::builder_with_provider(Arc::new(rustls::crypto::ring::default_provider()))
         .with_safe_default_protocol_versions()
         .expect("versions")
         .with_no_client_auth()
-        .with_single_cert(vec![made.cert.der().clone()], key)
+        .with_single_cert(vec![certificate.der().clone()], key)
         .expect("a key");
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let url = format!("https://{}/secret", listener.local_addr().expect("an address"));
@@ -45,7 +60,7 @@ async fn asked(encrypted: bool, known: bool, most: usize) -> Result<Answer, Erro
             say(stream).await;
         }
     });
-    let authority = made.cert.pem();
+    let authority = certificate.pem();
     let client = client(known.then_some(&*authority), "test").expect("a client");
     ask(client.get(url), most).await
 }
@@ -73,4 +88,15 @@ async fn what_is_wrong_with_a_server_is_told_apart() {
         gone.starts_with("it cannot be reached: Connection refused") && !gone.contains("secret"),
         "{gone}"
     );
+}
+
+#[tokio::test]
+async fn a_certificate_that_no_authority_can_help_says_what_is_wrong_with_it() {
+    let said = async |of| asked_with(of, true, true, 5).await.expect_err("refused").to_string();
+    let misnamed = said(named("other.example")).await;
+    assert!(misnamed.contains("other.example") && !misnamed.contains("--ca"), "{misnamed}");
+    let mut authority = named("127.0.0.1");
+    authority.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    let authority = said(authority).await;
+    assert!(authority.contains("CA:TRUE"), "{authority}");
 }
