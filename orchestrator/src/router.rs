@@ -1,18 +1,25 @@
 //! Which handler gets what reaches the managers' port, or the local socket, and is no gRPC.
 
-use std::sync::Arc;
+use std::{
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll},
+    time::Duration,
+};
 
 use ::http::{
-    Method,
+    Method, Version,
     header::{CONTENT_TYPE, HOST, ORIGIN},
 };
 use axum::{
     Router,
-    body::{Body, HttpBody as _},
+    body::{Body, Bytes, HttpBody},
     extract::Request,
     response::IntoResponse as _,
     routing::get,
 };
+use http_body_util::BodyExt as _;
+use hyper::body::{Frame, SizeHint};
 use model::request::{ApiError, ErrorCode};
 use rpc::identity::Peer;
 use tokio_util::sync::CancellationToken;
@@ -25,6 +32,9 @@ use crate::{
     http::{Caller, Refusal},
     metrics, rest, ui,
 };
+
+/// For the rest of a body that nobody wants.
+const REST_OF_A_BODY: Duration = Duration::from_secs(1);
 
 /// Serves everything else beside the gRPC services.
 pub fn beside(grpc: Routes, control: Arc<Control>) -> Routes {
@@ -46,6 +56,10 @@ pub fn beside(grpc: Routes, control: Arc<Control>) -> Routes {
                 return Refusal::from(ApiError::new(ErrorCode::Denied, message)).into_response();
             }
             let peer = request.extensions().get::<Peer>().cloned();
+            let request = match request.version() {
+                Version::HTTP_2 => request.map(|body| Body::new(ReadToEnd(body))),
+                _ => request,
+            };
             let answer = others.oneshot(request).await.into_response();
             // What has no size yet is a stream, which comes as things happen.
             if let (Some(peer), Some(bytes)) = (peer, answer.body().size_hint().exact()) {
@@ -55,6 +69,42 @@ pub fn beside(grpc: Routes, control: Arc<Control>) -> Routes {
         }
     };
     grpc.into_axum_router().fallback(fallback).into()
+}
+
+/// A request's body that is read to its end even if the request is refused before. Otherwise
+/// HTTP/2 resets the stream behind the answer, and curl 7.88 tells of that instead of the refusal.
+struct ReadToEnd(Body);
+
+impl HttpBody for ReadToEnd {
+    type Data = Bytes;
+    type Error = axum::Error;
+
+    fn poll_frame(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+    ) -> Poll<Option<Result<Frame<Bytes>, axum::Error>>> {
+        Pin::new(&mut self.0).poll_frame(context)
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.0.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.0.size_hint()
+    }
+}
+
+impl Drop for ReadToEnd {
+    fn drop(&mut self) {
+        if !self.0.is_end_stream()
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            let mut rest = std::mem::take(&mut self.0);
+            let read = async move { while let Some(Ok(_)) = rest.frame().await {} };
+            runtime.spawn(async { tokio::time::timeout(REST_OF_A_BODY, read).await });
+        }
+    }
 }
 
 fn is_grpc(request: &Request) -> bool {
@@ -91,4 +141,20 @@ pub async fn serve_metrics(
     let scrape = move || metrics::scrape(caller.clone());
     let router = Router::new().route("/metrics", get(scrape));
     axum::serve(listener, router).with_graceful_shutdown(stop.cancelled_owned()).await
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio_stream::wrappers::ReceiverStream;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_body_that_nobody_wants_is_read_all_the_same() {
+        let (client, pieces) = tokio::sync::mpsc::channel::<std::io::Result<Bytes>>(1);
+        drop(ReadToEnd(Body::from_stream(ReceiverStream::new(pieces))));
+        for _ in 0..3 {
+            client.send(Ok(Bytes::from_static(b"{}"))).await.expect("somebody reads");
+        }
+    }
 }
