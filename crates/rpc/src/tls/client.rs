@@ -11,7 +11,6 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use hyper_util::rt::TokioIo;
 use model::identity::MANAGER_SERVER_NAME;
-use rustls::client::danger::ServerCertVerifier;
 use rustls::client::{Resumption, WebPkiServerVerifier};
 use rustls::sign::CertifiedKey;
 use rustls::{ClientConfig, ConfigBuilder, WantsVerifier};
@@ -24,9 +23,10 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Endpoint};
 
-use super::late_clock::AcceptsEarly;
+use super::late_clock::verify_despite_late_clock;
 use super::names::Names;
-use super::pinned::PinnedAuthority;
+use super::pinned::pinned;
+use super::verifier::verifier;
 use super::{ALPN, CertReloader, TlsError, provider, roots_of, tune};
 
 /// For the address, TCP and TLS together. Two lost SYNs (1 s and 2 s) are survived; a machine that is gone is given up
@@ -107,7 +107,7 @@ impl ClientTls {
     /// # Errors
     /// The crypto library lacks TLS 1.3: stop.
     pub fn pinned(fingerprint: [u8; 32]) -> Result<Self, TlsError> {
-        let verifier = Arc::new(PinnedAuthority::new(fingerprint));
+        let verifier = pinned(fingerprint);
         let config = builder()?.dangerous().with_custom_certificate_verifier(verifier).with_no_client_auth();
         Ok(Self::new(finished(config), CertReloader::default()))
     }
@@ -177,8 +177,10 @@ fn config_of(
     let managers = WebPkiServerVerifier::builder_with_provider(roots_of(ca_pem)?, provider())
         .build()
         .map_err(|error| TlsError::Credentials { reason: error.to_string() })?;
-    let managers: Arc<dyn ServerCertVerifier> =
-        if accepts_early { Arc::new(AcceptsEarly(managers)) } else { managers };
+    let managers = verifier(move |chain, now| match accepts_early {
+        true => verify_despite_late_clock(now, |now| chain.verify(&*managers, now)),
+        false => chain.verify(&*managers, now),
+    });
     let config = builder()?.dangerous().with_custom_certificate_verifier(managers);
     Ok(finished(config.with_client_cert_resolver(resolver)))
 }
@@ -272,7 +274,7 @@ impl AsyncWrite for ClientStream {
     }
 }
 
-fn builder() -> Result<ConfigBuilder<ClientConfig, WantsVerifier>, TlsError> {
+pub(super) fn builder() -> Result<ConfigBuilder<ClientConfig, WantsVerifier>, TlsError> {
     ClientConfig::builder_with_provider(provider())
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(|error| TlsError::Credentials { reason: error.to_string() })

@@ -6,10 +6,10 @@
 
 use std::sync::Arc;
 
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::danger::HandshakeSignatureValid;
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, SignatureScheme};
-use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls_pki_types::{CertificateDer, UnixTime};
 
 /// Verifies at `now`, or at the certificate's first second where that is later.
 pub(super) fn verify_despite_late_clock<T>(
@@ -24,46 +24,9 @@ pub(super) fn verify_despite_late_clock<T>(
     }
 }
 
-/// A verifier of servers or clients that accepts what begins in this machine's future.
+/// A verifier of clients that accepts what begins in this machine's future.
 #[derive(Debug)]
 pub(super) struct AcceptsEarly<V: ?Sized>(pub(super) Arc<V>);
-
-impl<V: ServerCertVerifier + ?Sized> ServerCertVerifier for AcceptsEarly<V> {
-    fn verify_server_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        server_name: &ServerName<'_>,
-        ocsp_response: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        verify_despite_late_clock(now, |now| {
-            self.0.verify_server_cert(end_entity, intermediates, server_name, ocsp_response, now)
-        })
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls12_signature(message, certificate, signature)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        self.0.verify_tls13_signature(message, certificate, signature)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_verify_schemes()
-    }
-}
 
 impl<V: ClientCertVerifier + ?Sized> ClientCertVerifier for AcceptsEarly<V> {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {

@@ -15,7 +15,7 @@
 //! Clients verify the one name [`MANAGER_SERVER_NAME`](model::identity::MANAGER_SERVER_NAME) whatever address they dialled. There is no plaintext mode.
 //!
 //! Reading order: `credentials` (what we present), `server` and `incoming` (accept), `client` and `names` (dial), `pinned` (the
-//! joiner's first contact), `node` (nodes among themselves), `late_clock`, `error` and `clocks`.
+//! joiner's first contact), `node` (nodes among themselves), `verifier`, `late_clock`, `error` and `clocks`.
 
 mod client;
 mod clocks;
@@ -28,6 +28,7 @@ mod names;
 mod node;
 mod pinned;
 mod server;
+mod verifier;
 
 pub use client::{
     CONNECT_TIMEOUT, ClientStream, ClientTls, MANAGER_PORT, PING_INTERVAL, PING_TIMEOUT, channel, with_port,

@@ -12,24 +12,19 @@ use model::{
     identity::{CertName, Identity},
 };
 use rustls::{
-    CertificateError, ClientConfig, DigitallySignedStruct, DistinguishedName, Error, OtherError,
-    RootCertStore, ServerConfig, SignatureScheme,
-    client::{
-        Resumption,
-        danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier},
-        verify_server_cert_signed_by_trust_anchor,
-    },
-    crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature},
+    RootCertStore, ServerConfig,
+    client::{Resumption, danger::ServerCertVerifier, verify_server_cert_signed_by_trust_anchor},
     server::{NoServerSessionStorage, ParsedCertificate, WebPkiClientVerifier},
 };
-use rustls_pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls_pki_types::ServerName;
 use tokio::{net::TcpStream, time::timeout};
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 
 use super::{
-    CertReloader, HANDSHAKE_TIMEOUT, TlsError,
+    CertReloader, HANDSHAKE_TIMEOUT, TlsError, client,
     late_clock::{AcceptsEarly, verify_despite_late_clock},
     provider, roots_of,
+    verifier::{refused, verifier},
 };
 use crate::identity::PeerCertificate;
 
@@ -82,16 +77,10 @@ impl NodeTls {
     /// # Errors
     /// Somebody else is there, or nobody who speaks this.
     pub async fn dial(&self, socket: TcpStream, node: NodeId) -> Result<TlsStream<TcpStream>, TlsError> {
-        let verifier = OneNode {
-            expected: CertName { cluster: self.cluster, identity: Identity::Node(node) },
-            roots: self.trust.load().roots.clone(),
-            algorithms: provider().signature_verification_algorithms,
-        };
-        let mut config = ClientConfig::builder_with_provider(provider())
-            .with_protocol_versions(&[&rustls::version::TLS13])
-            .map_err(|error| unusable(&error))?
+        let expected = CertName { cluster: self.cluster, identity: Identity::Node(node) };
+        let mut config = client::builder()?
             .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier))
+            .with_custom_certificate_verifier(one_node(expected, self.trust.load().roots.clone()))
             .with_client_cert_resolver(Arc::new(self.credentials.clone()));
         config.resumption = Resumption::disabled();
         config.alpn_protocols = self.alpn.first().cloned().into_iter().collect();
@@ -164,61 +153,17 @@ fn unusable(error: &dyn fmt::Display) -> TlsError {
 }
 
 /// Accepts one node of the cluster.
-#[derive(Debug)]
-struct OneNode {
-    expected: CertName,
-    roots: Arc<RootCertStore>,
-    algorithms: WebPkiSupportedAlgorithms,
-}
-
-impl ServerCertVerifier for OneNode {
-    fn verify_server_cert(
-        &self,
-        end_entity: &CertificateDer<'_>,
-        intermediates: &[CertificateDer<'_>],
-        _server_name: &ServerName<'_>,
-        _ocsp_response: &[u8],
-        now: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        let parsed = ParsedCertificate::try_from(end_entity)?;
-        let algorithms = self.algorithms.all;
+fn one_node(expected: CertName, roots: Arc<RootCertStore>) -> Arc<dyn ServerCertVerifier> {
+    let algorithms = provider().signature_verification_algorithms.all;
+    verifier(move |chain, now| {
+        let parsed = ParsedCertificate::try_from(chain.leaf)?;
         verify_despite_late_clock(now, |now| {
-            verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, algorithms)
+            verify_server_cert_signed_by_trust_anchor(&parsed, &roots, chain.intermediates, now, algorithms)
         })?;
-        let found = PeerCertificate::read(end_entity.clone().into_owned()).map_err(refused)?.name;
-        if found != self.expected {
+        let found = PeerCertificate::read(chain.leaf.clone().into_owned()).map_err(refused)?.name;
+        if found != expected {
             return Err(refused(TlsError::WrongNode { found: found.to_string() }));
         }
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls12_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        verify_tls13_signature(message, certificate, signature, &self.algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.algorithms.supported_schemes()
-    }
-
-    fn root_hint_subjects(&self) -> Option<&[DistinguishedName]> {
-        None
-    }
-}
-
-fn refused(error: TlsError) -> Error {
-    Error::InvalidCertificate(CertificateError::Other(OtherError(Arc::new(error))))
+        Ok(())
+    })
 }
