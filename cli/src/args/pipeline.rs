@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
-use clap::{Args, Subcommand, ValueEnum};
+use clap::{Args, Subcommand};
 use model::{binding::RefType, deployer::DeployVerb};
 
-use super::{ListFlags, Names};
+use super::{ListFlags, Names, cluster::choice};
 
 /// `issuer …`
 #[derive(Debug, Subcommand)]
@@ -102,20 +102,12 @@ pub struct BindingCreate {
     pub allow: Vec<DeployVerb>,
 }
 
-/// `--ref-type`
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum RefTypeArg {
-    /// A branch
-    Branch,
-    /// A tag
-    Tag,
-}
-
-impl From<RefTypeArg> for RefType {
-    fn from(arg: RefTypeArg) -> Self {
-        match arg {
-            RefTypeArg::Branch => Self::Branch,
-            RefTypeArg::Tag => Self::Tag,
-        }
+choice!(
+    /// `--ref-type`
+    RefTypeArg => RefType {
+        /// A branch
+        Branch => RefType::Branch,
+        /// A tag
+        Tag => RefType::Tag,
     }
-}
+);

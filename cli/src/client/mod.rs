@@ -142,17 +142,7 @@ impl Client {
                 (tls, None)
             }
         };
-        Ok(Self {
-            managers: context.managers.iter().map(|address| Manager::new(address, &tls)).collect(),
-            preferred: Cell::new(0),
-            context: context.name.clone(),
-            token,
-            stale,
-            deadline: timeout.map(|timeout| Instant::now() + timeout),
-            patience: Cell::new(REACH_PATIENCE),
-            stale_said: Cell::new(false),
-            job: job(),
-        })
+        Ok(Self { token, stale, ..Self::nobody(&context.name, &context.managers, &tls, timeout) })
     }
 
     /// A client that has nothing to show of itself, of managers that have to prove to be of an authority.
@@ -171,8 +161,16 @@ impl Client {
 
     /// A client that has nothing to show of itself; `context` is what messages call it.
     pub fn nobody(context: &str, managers: &[String], tls: &ClientTls, timeout: Option<Duration>) -> Self {
+        Self::of_managers(
+            context,
+            managers.iter().map(|address| Manager::new(address, tls)).collect(),
+            timeout,
+        )
+    }
+
+    fn of_managers(context: &str, managers: Vec<Manager>, timeout: Option<Duration>) -> Self {
         Self {
-            managers: managers.iter().map(|address| Manager::new(address, tls)).collect(),
+            managers,
             preferred: Cell::new(0),
             context: context.to_owned(),
             token: None,
@@ -187,21 +185,8 @@ impl Client {
     /// A client of the manager on this machine, through its local socket.
     pub fn local(socket: &Path, stale: bool, timeout: Option<Duration>) -> Self {
         let address = socket.display().to_string();
-        Self {
-            managers: vec![Manager {
-                address: address.clone(),
-                channel: rpc::local::channel(socket),
-                tls: None,
-            }],
-            preferred: Cell::new(0),
-            context: address,
-            token: None,
-            stale,
-            deadline: timeout.map(|timeout| Instant::now() + timeout),
-            patience: Cell::new(REACH_PATIENCE),
-            stale_said: Cell::new(false),
-            job: job(),
-        }
+        let manager = Manager { address: address.clone(), channel: rpc::local::channel(socket), tls: None };
+        Self { stale, ..Self::of_managers(&address, vec![manager], timeout) }
     }
 
     /// Hands JSON to a manager over its HTTP API, on the same connection.

@@ -19,7 +19,6 @@ pub(crate) struct Log {
     /// Index and term of the entry before the first one kept.
     before: (u64, u64),
     entries: VecDeque<Entry>,
-    size: u64,
     /// The state at start; the library reads it once.
     initial: HardState,
     /// A peer needs a newer snapshot than the one at hand.
@@ -33,8 +32,7 @@ fn entry_size(entry: &Entry) -> u64 {
 impl Log {
     pub(crate) fn new(meta: SnapshotMeta, bytes: Bytes, entries: Vec<Entry>, initial: HardState) -> Self {
         let before = (meta.index, meta.term);
-        let size = entries.iter().map(entry_size).sum();
-        Self { meta, bytes, before, entries: entries.into(), size, initial, wanted: Cell::new(false) }
+        Self { meta, bytes, before, entries: entries.into(), initial, wanted: Cell::new(false) }
     }
 
     fn first(&self) -> u64 {
@@ -43,11 +41,6 @@ impl Log {
 
     pub(crate) fn last(&self) -> u64 {
         self.before.0 + self.entries.len() as u64
-    }
-
-    /// Bytes of the entries kept.
-    pub(crate) fn size(&self) -> u64 {
-        self.size
     }
 
     pub(crate) fn snapshot_meta(&self) -> &SnapshotMeta {
@@ -74,10 +67,8 @@ impl Log {
         );
         let replaced = (first <= self.last()).then_some(first);
         while self.last() >= first {
-            let gone = self.entries.pop_back().expect("the log reaches past the first new entry");
-            self.size -= entry_size(&gone);
+            self.entries.pop_back().expect("the log reaches past the first new entry");
         }
-        self.size += entries.iter().map(entry_size).sum::<u64>();
         self.entries.extend(entries.iter().cloned());
         replaced
     }
@@ -86,7 +77,6 @@ impl Log {
     pub(crate) fn restore(&mut self, meta: SnapshotMeta, bytes: Bytes) {
         self.before = (meta.index, meta.term);
         self.entries.clear();
-        self.size = 0;
         self.meta = meta;
         self.bytes = bytes;
     }
@@ -104,7 +94,6 @@ impl Log {
         while self.before.0 < upto
             && let Some(entry) = self.entries.pop_front()
         {
-            self.size -= entry_size(&entry);
             self.before = (entry.get_index(), entry.get_term());
             gone = Some(self.before.0);
         }

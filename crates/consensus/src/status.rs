@@ -75,11 +75,6 @@ impl Node {
         self.raw.raft.prs().iter().map(|(id, peer)| (MemberId(*id), peer.matched)).collect()
     }
 
-    /// Bytes of the entries kept in memory.
-    pub fn log_size(&self) -> u64 {
-        self.raw.store().size()
-    }
-
     /// The newest snapshot's index, be it durable or on its way to the disk: none is taken twice.
     pub fn snapshot_index(&self) -> u64 {
         let on_its_way = self.pending.iter().filter_map(|pending| pending.own_snapshot.as_ref());

@@ -39,19 +39,24 @@ pub(crate) fn dns_label(text: &str) -> Result<(), String> {
 
 /// The name of a service or network, or another one for it in a network: as Docker has them.
 pub(crate) fn object_name(text: &str) -> Result<(), String> {
-    let fits = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'-');
+    docker_name(text, MAX_LABEL)
+}
+
+fn docker_name(text: &str, most: usize) -> Result<(), String> {
     let ends = |byte: Option<&u8>| byte.is_some_and(u8::is_ascii_alphanumeric);
     let bytes = text.as_bytes();
-    let good = bytes.len() <= MAX_LABEL
-        && bytes.iter().all(|byte| fits(*byte))
-        && ends(bytes.first())
-        && ends(bytes.last());
+    let good =
+        bytes.len() <= most && text.bytes().all(fits_name) && ends(bytes.first()) && ends(bytes.last());
     good.then_some(()).ok_or_else(|| {
         format!(
-            "{} is no name; write 1 to {MAX_LABEL} of letters, digits, _ . and -, a letter or digit at both ends",
+            "{} is no name; write 1 to {most} of letters, digits, _ . and -, a letter or digit at both ends",
             quote(text)
         )
     })
+}
+
+fn fits_name(byte: u8) -> bool {
+    byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'-')
 }
 
 /// A host's name: DNS labels with dots between them; upper case is taken as lower case.
@@ -103,9 +108,8 @@ pub(crate) fn normal_path(text: &str) -> String {
 
 /// A name of a volume.
 pub(crate) fn volume_name(text: &str) -> Result<(), String> {
-    let fits = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'-');
     let good = (2..=MAX_KEY).contains(&text.len())
-        && text.bytes().all(fits)
+        && text.bytes().all(fits_name)
         && text.as_bytes()[0].is_ascii_alphanumeric();
     good.then_some(()).ok_or_else(|| {
         let text = quote(text);
@@ -115,17 +119,7 @@ pub(crate) fn volume_name(text: &str) -> Result<(), String> {
 
 /// The name of a secret or config: what Docker takes for one.
 pub(crate) fn item_name(text: &str) -> Result<(), String> {
-    let ends = |byte: Option<&u8>| byte.is_some_and(u8::is_ascii_alphanumeric);
-    let fits = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'_' | b'.' | b'-');
-    let bytes = text.as_bytes();
-    let good =
-        (1..=64).contains(&text.len()) && text.bytes().all(fits) && ends(bytes.first()) && ends(bytes.last());
-    good.then_some(()).ok_or_else(|| {
-        format!(
-            "{} is no name; write 1 to 64 of letters, digits, _ . and -, a letter or digit at both ends",
-            quote(text)
-        )
-    })
+    docker_name(text, 64)
 }
 
 /// The name of an environment variable.

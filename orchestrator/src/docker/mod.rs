@@ -155,15 +155,9 @@ impl Refusal {
 impl From<ApiError> for Refusal {
     fn from(error: ApiError) -> Self {
         let status = match error.code {
-            ErrorCode::Invalid | ErrorCode::Conflict => StatusCode::BAD_REQUEST,
-            ErrorCode::NotFound => StatusCode::NOT_FOUND,
-            ErrorCode::AlreadyExists => StatusCode::CONFLICT,
-            ErrorCode::Denied | ErrorCode::Frozen => StatusCode::FORBIDDEN,
-            ErrorCode::Unauthenticated => StatusCode::UNAUTHORIZED,
-            ErrorCode::Deadline => StatusCode::GATEWAY_TIMEOUT,
-            ErrorCode::Unavailable | ErrorCode::NotLeader => StatusCode::SERVICE_UNAVAILABLE,
-            ErrorCode::Exhausted => StatusCode::TOO_MANY_REQUESTS,
-            ErrorCode::Internal => StatusCode::INTERNAL_SERVER_ERROR,
+            ErrorCode::Conflict => StatusCode::BAD_REQUEST,
+            ErrorCode::Frozen => StatusCode::FORBIDDEN,
+            _ => crate::http::Refusal::from(error.clone()).status,
         };
         // Clients show the message and nothing else.
         let message = match &error.problems[..] {
