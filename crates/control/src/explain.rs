@@ -116,7 +116,8 @@ fn waiting_service(store: &Store, service: &Service) -> Vec<Waiting> {
     }
     let stuck = store.tasks_of_service(service.id).filter_map(|task| {
         let what = format!("{kind} {name} slot {}", slot_name(store, task.slot));
-        let since = task.unfit_since.unwrap_or(task.since);
+        let lost = node_of(store, task).filter(|node| node.state == NodeState::Down);
+        let since = lost.map_or(task.unfit_since.unwrap_or(task.since), |node| node.since);
         task_waits(store, service, task).map(|why| Waiting { what, why, since })
     });
     list.extend(stuck);
