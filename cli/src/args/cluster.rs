@@ -149,7 +149,7 @@ pub struct NodeUpdate {
     /// How many it has of something that services ask for by name, such as detector-license=2; =0 takes it away
     #[arg(long, value_name = "NAME=N", value_parser = crate::value::counted)]
     pub resource: Vec<(String, u32)>,
-    /// Why it is drained although it is frozen
+    /// Why it is drained, or loses a label or its class, although it is frozen
     #[arg(long, value_name = "REASON")]
     pub despite_freeze: Option<String>,
 }

@@ -55,7 +55,7 @@ pub use host_ports::host_port_clashes;
 pub use liveness::Liveness;
 pub use needs::circle as needs_in_a_circle;
 pub use plan::{IdSource, MAX_DECISIONS, Plan};
-pub use room::{Stuck, lacks, stuck};
+pub use room::{Stuck, disturbed, lacks, stuck};
 pub use volume_backup::{backup_is_due, backup_is_late};
 pub use words::with_cause;
 pub use writers::two_writers;

@@ -1,16 +1,21 @@
-//! Whether other nodes have room for what runs on one: asked before it is drained, or a volume is
-//! moved.
+//! What a change would mean for the replicas of a node: asked before it is drained or labelled, a
+//! volume is moved, or a replica is stopped for its successor.
 
 use model::{
     id::{NodeId, ServiceId, TaskId},
     node::{Availability, Node, NodeSpec, NodeState},
     service::{Service, Slot},
+    task::Task,
 };
 use store::Store;
 
 use crate::{
     home::{self, Home},
-    scheduler::{Batch, Want, lack, nodes::Nodes, view::built},
+    scheduler::{
+        Batch, Want, lack,
+        nodes::Nodes,
+        view::{built, follow},
+    },
     words::node_name,
 };
 
@@ -58,6 +63,38 @@ pub fn stuck(store: &Store, id: NodeId) -> Vec<Stuck> {
         stuck.push(Stuck { replica: format!("{}.{}", service.spec.name, task.slot), why });
     }
     stuck
+}
+
+/// Whether a replica of the newest template would fit on a node if the service's outdated ones were
+/// gone from it. Linear in the node's tasks.
+pub(crate) fn fits_in_their_place(store: &Store, service: &Service, node: &Node) -> bool {
+    let mut nodes = Nodes::default();
+    nodes.upsert(node);
+    let stays = |task: &&Task| task.is_active() && (task.service != service.id || store.is_current(task));
+    for task in store.tasks_on_node(node.id).filter(stays) {
+        follow(&mut nodes, store, task.id, Some(task));
+    }
+    let want = Want { service, version: service.template, only: Some(node.id), avoid: &[], hook: false };
+    lack(&mut nodes, want, node.id).is_none()
+}
+
+/// Why a node's new class or labels would disturb what runs there or end its freeze; `None`: they
+/// would not.
+pub fn disturbed(store: &Store, node: &Node, spec: &NodeSpec) -> Option<String> {
+    if spec.class != node.spec.class {
+        return Some("its class says whether it answers on published ports".to_owned());
+    }
+    let changed = Node { spec: spec.clone(), ..node.clone() };
+    if let Some((freeze, _)) = store.freeze_of(node.id, store.time()).filter(|(of, _)| !of.covers(&changed)) {
+        return Some(format!("freeze {} would not cover it any more", freeze.spec.name));
+    }
+    store.tasks_on_node(node.id).filter(|task| task.is_active()).find_map(|task| {
+        let service = store.service(task.service)?;
+        let mut constraints = service.template_of(task.template)?.placement.constraints.iter();
+        let broken =
+            constraints.find(|constraint| constraint.admits(node) && !constraint.admits(&changed))?;
+        Some(format!("service {} needs {broken}", service.spec.name))
+    })
 }
 
 /// The first of these services whose replicas, so many of each, would not all fit on a node, and

@@ -396,6 +396,12 @@ impl Manager {
         if drains && change.despite_freeze.is_none() {
             self.not_frozen(std::iter::once(node.id), "--despite-freeze REASON drains it all the same")?;
         }
+        if change.despite_freeze.is_none()
+            && let Some(why) = control::disturbed(&self.store, node, &spec)
+        {
+            let hint = format!("{why}; --despite-freeze REASON changes it all the same");
+            self.not_frozen(std::iter::once(node.id), &format!("The change is refused: {hint}"))?;
+        }
         if drains && change.if_room {
             self.has_room_elsewhere(node)?;
         }

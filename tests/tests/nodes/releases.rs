@@ -268,9 +268,9 @@ fn spawned(site: &Site, args: &[&str]) -> Child {
 #[test]
 fn frozen_node_is_left_alone_until_its_freeze_ends_or_somebody_says_why_not() {
     let Some(site) = Site::start("a freeze") else { return };
-    site.create("web", 1, &FLAGS);
     let node = site.node().name();
-    site.ok(&["node", "update", "--label-add", "beamline=id23-1", node]);
+    site.ok(&["node", "update", "--label-add", "beamline=id23-1", "--label-add", "detector=yes", node]);
+    site.create("web", 1, &[&FLAGS[..], &["--constraint", "node.labels.detector==yes"]].concat());
     let set = ["freeze", "set", "beam", "--nodes", "beamline=id23-1", "--for", "1h", "--reason", "MX-2345"];
     assert!(site.ok(&set).contains(node));
 
@@ -278,6 +278,15 @@ fn frozen_node_is_left_alone_until_its_freeze_ends_or_somebody_says_why_not() {
     assert!(refused.code == 6 && refused.err.contains("MX-2345"), "{}", refused.all());
     let drained = site.cluster.ctl().say(&["node", "drain", node]);
     assert!(drained.code == 6 && drained.err.contains("--despite-freeze"), "{}", drained.all());
+    for (flag, value, why) in [
+        ("--label-rm", "detector", "service web needs"),
+        ("--label-add", "beamline=id30", "would not cover"),
+        ("--class", "workstation", "published ports"),
+    ] {
+        let changed = site.cluster.ctl().say(&["node", "update", flag, value, node]);
+        assert!(changed.code == 6 && changed.err.contains(why), "{}", changed.all());
+    }
+    site.ok(&["node", "update", "--label-add", "room=12", node]);
 
     let queued = site.deploy(MIMIC_2, &["--at-next-window"]);
     assert!(queued.code == 0 && queued.out.contains("frozen"), "{}", queued.all());

@@ -47,8 +47,11 @@ use planted::Bug;
 use crate::{
     enforce,
     pass::{Fill, Key, Pass},
-    reconcile::{global, slot::is_on_lost_node},
-    scheduler::filter::candidates,
+    reconcile::{
+        global,
+        slot::{is_on_lost_node, node_of},
+    },
+    room,
     slots::{self, is_under_way},
     standby,
 };
@@ -151,9 +154,9 @@ fn finish_pairs(pass: &mut Pass<'_>, service: &Service, standings: &[Standing<'_
     }
 }
 
-/// Whether nodes that would take the successor have no room for it beside the old one, and nobody insisted on start-first: as
-/// with stop-first the old one goes.
-fn yields(pass: &mut Pass<'_>, service: &Service, standing: &Standing<'_>) -> bool {
+/// Whether the successor has no room but the old one's, and nobody insisted on start-first: as with
+/// stop-first the old one goes.
+fn yields(pass: &Pass<'_>, service: &Service, standing: &Standing<'_>) -> bool {
     let refused = standing.stays.filter(|task| {
         task.node.is_none() && task.pending.as_ref().is_some_and(|reason| !reason.filters.is_empty())
     });
@@ -164,7 +167,8 @@ fn yields(pass: &mut Pass<'_>, service: &Service, standing: &Standing<'_>) -> bo
     service.spec.update.order == UpdateOrder::Auto
         && refused.is_some()
         && !others.any(leaving)
-        && candidates(pass.nodes, &service.spec.template).count() > 0
+        && (standing.goes.and_then(|old| node_of(pass.store, old)))
+            .is_some_and(|node| room::fits_in_their_place(pass.store, service, node))
 }
 
 /// Starts replacements within the budget: unhealthy replicas first, then drained ones, then by slot.
