@@ -1,7 +1,7 @@
 //! The leg between two nodes.
 
 use std::net::TcpStream;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use mesh::control::MeshConfig;
 use model::id::{NodeId, TaskId};
@@ -222,8 +222,12 @@ fn a_removed_nodes_connections_end_and_its_certificate_opens_none() {
     wait::until_true("a request that hangs", LIMIT, || backend.requests() >= 2).unwrap();
 
     home.table.removed = vec![NodeId(1)];
+    let removed = Instant::now();
     there.serve(&home);
     here.process.wait_for_line("disconnected", LIMIT).unwrap();
-    there.process.wait_for_line("was removed from the cluster", LIMIT).unwrap();
+    let refusals = || there.process.log_text().matches("was removed from the cluster").count();
+    wait::until_true("it to dial again and again", LIMIT, || refusals() >= 4).unwrap();
+    // A slow machine only makes it later.
+    assert!(removed.elapsed() > Duration::from_millis(500), "it does not pause between its dials");
     assert_eq!(get(port, "/").status, 503);
 }

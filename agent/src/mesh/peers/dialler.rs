@@ -24,6 +24,8 @@ pub(super) const CONNECT: Duration = Duration::from_secs(3);
 /// After a first failure; doubled by each further one.
 const FIRST_PAUSE: Duration = Duration::from_millis(200);
 const LONGEST_PAUSE: Duration = Duration::from_secs(5);
+/// A connection that ends sooner was refused after its handshake, as those of a removed node are.
+const SHORT_LIVED: Duration = Duration::from_secs(1);
 /// A connection that nothing needs is kept so long.
 const LINGER: Duration = Duration::from_secs(60);
 /// When nothing happens at all.
@@ -100,16 +102,17 @@ async fn dial(proxy: Arc<ProxyState>, attempts: Arc<Attempts>, node: NodeId, add
     };
     match dialled.await {
         Ok(stream) => {
-            attempts.succeed(node);
-            inbound::run(proxy, stream, node, true).await;
+            let (failures, begun) = (attempts.succeed(node), Instant::now());
+            inbound::run(proxy.clone(), stream, node, true).await;
+            if begun.elapsed() >= SHORT_LIVED {
+                return;
+            }
+            attempts.take_back(node, failures);
         }
-        Err(error) => {
-            tracing::info!(%node, address, error = %format!("{error:#}"), "not connected");
-            let jitter = proxy.random.next();
-            sleep(attempts.fail(node, jitter)).await;
-            proxy.peers.look_again();
-        }
+        Err(error) => tracing::info!(%node, address, error = %format!("{error:#}"), "not connected"),
     }
+    sleep(attempts.fail(node, proxy.random.next())).await;
+    proxy.peers.look_again();
 }
 
 impl Attempts {
@@ -127,11 +130,20 @@ impl Attempts {
         more
     }
 
-    fn succeed(&self, node: NodeId) {
+    /// Notes a handshake; returns how many failures went before it.
+    fn succeed(&self, node: NodeId) -> u32 {
         let mut attempts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let attempt = attempts.entry(node).or_default();
-        (attempt.dialling, attempt.failures, attempt.not_before) =
-            (attempt.dialling.saturating_sub(1), 0, None);
+        (attempt.dialling, attempt.not_before) = (attempt.dialling.saturating_sub(1), None);
+        std::mem::take(&mut attempt.failures)
+    }
+
+    /// A dial that seemed to have succeeded is under way again, to fail.
+    fn take_back(&self, node: NodeId, failures: u32) {
+        let mut attempts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let attempt = attempts.entry(node).or_default();
+        attempt.dialling += 1;
+        attempt.failures = attempt.failures.max(failures);
     }
 
     /// Notes a failure; returns how long to wait.
