@@ -257,6 +257,8 @@ pub enum ContextCommand {
         /// Its name; without it, the current one
         name: Option<String>,
     },
+    /// Ask the cluster for its managers, and use all of them from now on
+    Sync,
     /// Let Docker's clients use one: write its certificate as they want it, and print the variables
     ///
     /// In a shell: eval "$(orchctl context docker)"

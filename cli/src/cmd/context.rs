@@ -2,10 +2,10 @@
 
 use std::path::{Path, PathBuf};
 
-use model::time::ClusterTime;
+use model::{request::MemberStatus, time::ClusterTime};
 use pki::LeafCertificate;
 
-use super::{Session, whoami};
+use super::{Session, manager, whoami};
 use crate::{
     args::{ContextCommand, ListFlags},
     context::{Context, Contexts, Credentials, write_private},
@@ -30,6 +30,13 @@ pub async fn run(session: &Session, command: ContextCommand) -> Result<Code, Fai
             for_docker(session, contexts.choose(name.as_deref())?, dir)?;
         }
         ContextCommand::Renew { name } => return whoami::renew(session, name).await,
+        ContextCommand::Sync => {
+            let members = manager::members(&session.client()?).await?;
+            let synced = sync(session, &members, None)?;
+            let synced =
+                synced.ok_or_else(|| Failure::invalid("this command uses no context of the file"))?;
+            session.print(&synced, || synced.join("\n"));
+        }
         ContextCommand::Use { name } => {
             contexts.get(&name)?;
             contexts.current = Some(name);
@@ -63,6 +70,46 @@ pub async fn run(session: &Session, command: ContextCommand) -> Result<Code, Fai
         }
     }
     Ok(Code::DONE)
+}
+
+/// Gives the context in use the addresses of all managers, behind those that it has: these may be
+/// tunnels or names for several. It loses that of a `removed` one. Returns what it has then; `None`:
+/// no context of the file is in use.
+///
+/// # Errors
+/// The file cannot be written.
+pub fn sync(
+    session: &Session,
+    members: &[MemberStatus],
+    removed: Option<&str>,
+) -> Result<Option<Vec<String>>, Failure> {
+    let Some((mut contexts, mut context)) = session.stored_context()? else { return Ok(None) };
+    context.managers.extend(unknown(&context, members));
+    context.managers.retain(|address| Some(address.as_str()) != removed);
+    let managers = context.managers.clone();
+    if contexts.get(&context.name)?.managers != managers {
+        contexts.put(context);
+        contexts.save(&session.config)?;
+    }
+    Ok(Some(managers))
+}
+
+/// Says if the context in use knows only some of the managers: it is lost with these.
+pub fn warn_of_unknown(session: &Session, members: &[MemberStatus]) {
+    let Ok(Some((_, context))) = session.stored_context() else { return };
+    let is_member = |address: &String| members.iter().any(|status| status.member.address == *address);
+    // Another address may lead to all of them.
+    if context.managers.iter().all(is_member) && !unknown(&context, members).is_empty() {
+        let (name, known, all) = (&context.name, context.managers.len(), members.len());
+        output::note(format!(
+            "context {name} knows {known} of {all} managers; for all: orchctl context sync"
+        ));
+    }
+}
+
+fn unknown(context: &Context, members: &[MemberStatus]) -> Vec<String> {
+    let addresses = members.iter().map(|status| &status.member.address);
+    addresses.filter(|address| !context.managers.contains(address)).cloned().collect()
 }
 
 /// The certificate as Docker's clients read it, and what tells them to.

@@ -1,16 +1,16 @@
 //! `manager …`
 
 use model::{
-    id::MemberId,
+    cluster::Member,
     request::{JoinerView, MemberStatus, Request},
 };
 
-use super::{Session, network};
+use super::{Session, context, network};
 use crate::{
     args::{ManagerCommand, SwitchArg},
     client::Client,
     exit::{Code, Failure},
-    output::{age, rows},
+    output::{self, age, rows},
 };
 
 /// Runs a command about managers.
@@ -28,10 +28,11 @@ pub async fn run(session: &Session, command: ManagerCommand) -> Result<Code, Fai
                 |status| status.member.id.to_string(),
                 || rows::members(&members, age::now()),
             )?;
+            context::warn_of_unknown(session, &members);
         }
         ManagerCommand::Transfer { to } => {
             let to = match to {
-                Some(name) => Some(find(&members(&client).await?, &name)?),
+                Some(name) => Some(find(&members(&client).await?, &name)?.id),
                 None => None,
             };
             client.change(Request::TransferLeader { to }).await?;
@@ -71,9 +72,16 @@ pub async fn run(session: &Session, command: ManagerCommand) -> Result<Code, Fai
             session.print(&manager, || format!("manager {manager} may not join"));
         }
         ManagerCommand::Remove { manager } => {
-            let member = find(&members(&client).await?, &manager)?;
-            client.change(Request::RemoveMember(member)).await?;
-            session.print(&member, || format!("manager {member} was removed"));
+            let members = members(&client).await?;
+            let Member { id, name, address, .. } = find(&members, &manager)?;
+            client.change(Request::RemoveMember(*id)).await?;
+            session.print(id, || format!("manager {name} ({id}) was removed"));
+            // It may have been the only one that this context knows. Its successor may have its address.
+            let is_vacant =
+                members.iter().all(|other| other.member.id == *id || other.member.address != *address);
+            if let Err(failure) = context::sync(session, &members, is_vacant.then_some(address)) {
+                output::warn(format!("the context still names it: {failure}"));
+            }
         }
     }
     Ok(Code::DONE)
@@ -92,13 +100,13 @@ pub async fn members(client: &Client) -> Result<Vec<MemberStatus>, Failure> {
 }
 
 /// The member of that id or name.
-fn find(members: &[MemberStatus], reference: &str) -> Result<MemberId, Failure> {
+fn find<'a>(members: &'a [MemberStatus], reference: &str) -> Result<&'a Member, Failure> {
     let named: Vec<&MemberStatus> = members
         .iter()
         .filter(|status| status.member.name == reference || reference.parse() == Ok(status.member.id))
         .collect();
     match named[..] {
-        [only] => Ok(only.member.id),
+        [only] => Ok(&only.member),
         [] => Err(Failure::error(format!(
             "manager \"{reference}\" does not exist; orchctl manager ls shows all"
         ))),

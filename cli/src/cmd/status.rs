@@ -5,7 +5,7 @@ use model::{
     time::ClusterTime,
 };
 
-use super::Session;
+use super::{Session, context};
 use crate::{
     exit::{Code, Failure},
     output::{age, rows, table::Table},
@@ -18,6 +18,7 @@ use crate::{
 pub async fn run(session: &Session) -> Result<Code, Failure> {
     let status: ClusterStatus = session.client()?.ask(Request::GetStatus).await?;
     session.print(&status, || text(&status, age::now()));
+    context::warn_of_unknown(session, &status.members);
     Ok(Code::DONE)
 }
 

@@ -169,6 +169,25 @@ fn manager_that_leaves_is_gone_and_cannot_come_back() {
 }
 
 #[test]
+fn context_that_knows_one_manager_learns_of_the_others() {
+    let cluster = Cluster::start(Plan::loopback(3)).expect("three managers");
+    let first = (cluster.leader().expect("a leader") + 1) % 3;
+    let known = || cluster.ctl().json(&["context", "show"]).expect("a context")["managers"].clone();
+    set_managers(cluster.ctl().config(), &[cluster.address(first)]).expect("written");
+    assert!(cluster.ctl().say(&["status"]).err.contains("knows 1 of 3 managers"));
+    cluster.ctl().ok(&["context", "sync"]).expect("synced");
+    assert_eq!(known().as_array().map(Vec::len), Some(3));
+    assert_eq!(cluster.ctl().say(&["status"]).err, "");
+
+    // Who removes the only one that is known is not locked out.
+    set_managers(cluster.ctl().config(), &[cluster.address(first)]).expect("written");
+    cluster.ctl().ok(&["manager", "remove", cluster.manager(first).name()]).expect("removed");
+    cluster.manager(first).wait_exit(PATIENCE).expect("its process ends by itself");
+    assert!(!known().to_string().contains(&format!("\"{}\"", cluster.address(first))), "{}", known());
+    create(&cluster, "after");
+}
+
+#[test]
 fn manager_with_a_new_address_is_found_again() {
     let cluster = Cluster::start(Plan::loopback(3)).expect("three managers");
     let leader = cluster.leader().expect("a leader");
