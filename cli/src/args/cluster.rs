@@ -123,7 +123,7 @@ pub enum NodeCommand {
         /// Names, ids, or beginnings of ids
         #[arg(required = true)]
         nodes: Vec<String>,
-        /// Although it is up: its containers go on until its agent notices
+        /// Although it is up: its containers go on until `orch-agent leave` is run there
         #[arg(long, short)]
         force: bool,
     },

@@ -2,8 +2,9 @@
 
 use model::{
     id::NodeId,
-    node::{Availability, Patience},
+    node::{Availability, Node, NodeState, Patience},
     request::{ClusterStatus, NodeChange, NodeView, Request, ServiceRow},
+    task::Task,
 };
 
 use super::{Session, get_node, hosts, inspect, network, volume};
@@ -104,10 +105,15 @@ async fn change(
     change: NodeChange,
     flags: &WaitFlags,
 ) -> Result<Code, Failure> {
-    let id = get_node(client, node).await?.node.id;
+    let Node { id, state, spec, facts, .. } = get_node(client, node).await?.node;
+    for label in change.remove_labels.iter().filter(|label| !spec.labels.contains_key(*label)) {
+        output::warn(format!("{} has no label {label}", facts.hostname));
+    }
     let drains = change.availability == Some(Availability::Drain);
     let (_, index) = client.change(Request::UpdateNode { node: id.to_string(), change }).await?;
-    if drains && !flags.detach {
+    if drains && state == NodeState::Down {
+        output::note(format!("{} is down: what still runs there stops when it is back", facts.hostname));
+    } else if drains && !flags.detach {
         wait_until_empty(session, client, id, index, flags).await?;
     }
     let view = get_node(client, id.to_string()).await?;
@@ -164,9 +170,24 @@ fn sentence(view: &NodeView) -> String {
 }
 
 async fn remove(session: &Session, client: &Client, nodes: &[String], force: bool) -> Result<Code, Failure> {
+    // A mistyped name removes none of them.
+    let mut views = Vec::new();
     for node in nodes {
-        client.change(Request::RemoveNode { node: node.clone(), force }).await?;
+        views.push(get_node(client, node.clone()).await?);
     }
-    session.print(nodes, || nodes.join("\n"));
+    for (name, view) in nodes.iter().zip(views) {
+        client.change(Request::RemoveNode { node: view.node.id.to_string(), force }).await?;
+        if !session.global.json {
+            output::print(name);
+        }
+        if view.tasks.iter().any(Task::may_have_container) && view.node.state == NodeState::Ready {
+            output::warn(format!(
+                "the containers of {name} still run: stop its agent, then orch-agent leave"
+            ));
+        }
+    }
+    if session.global.json {
+        output::json::print(nodes);
+    }
     Ok(Code::DONE)
 }

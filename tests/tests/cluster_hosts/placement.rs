@@ -41,7 +41,9 @@ fn drained_node_ends_empty_and_takes_work_again_when_activated() {
     assert_eq!(site.by_node("web"), even.into(), "before: {before:?}");
 
     // A node that is forgotten does not come back; its work runs elsewhere.
-    site.ok(&["node", "rm", "--force", "h3"]);
+    assert_eq!(site.cluster.ctl().say(&["node", "rm", "--force", "h3", "mistyped"]).code, 1);
+    let removed = site.cluster.ctl().say(&["node", "rm", "--force", "h3"]);
+    assert!(removed.code == 0 && removed.err.contains("orch-agent leave"), "{removed:?}");
     site.cluster
         .wait_tasks("the work elsewhere", "web", PATIENCE, |tasks| {
             tasks.iter().filter(|task| task.node != "h3" && task.is_healthy()).count() == 9
@@ -111,6 +113,9 @@ fn global_service_has_one_task_on_every_node_that_fits() {
     site.host(0).power_off().expect("off");
     site.becomes(0, "down");
     assert_eq!(site.by_node("probe").iter().filter(|(node, _)| *node != "h1").count(), 2);
+    let drained = site.cluster.ctl().say(&["node", "drain", "h1"]);
+    assert!(drained.code == 0 && drained.err.contains("h1 is down"), "{drained:?}");
+    site.ok(&["node", "activate", "h1"]);
     site.host(0).power_on().expect("on");
     site.host(0).engine().start().expect("its engine starts");
     site.node(0).agent().start().expect("its agent starts");

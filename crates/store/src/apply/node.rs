@@ -86,7 +86,7 @@ impl Writer<'_> {
         let node = self.known(id)?;
         if node.state != NodeState::Down && !force {
             return Err(Rejection::Conflict(format!(
-                "node \"{}\" is not down; drain it and stop its agent first, or use force",
+                "node \"{}\" is not down; drain it and stop its agent first, or use --force",
                 node.facts.hostname
             )));
         }
