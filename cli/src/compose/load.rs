@@ -1,13 +1,16 @@
 //! From files to one tree: variables, includes, services that extend others, and files on top of each other.
 //!
-//! Rules: <https://github.com/compose-spec/compose-spec/blob/main/13-merge.md>. Paths are made absolute
-//! where they are read, since each means one thing in the directory of its own file.
+//! Rules: <https://github.com/compose-spec/compose-spec/blob/main/13-merge.md>. Paths are
+//! made absolute where they are read: they start at the first file of their project, and an
+//! included or extended file is a project of its own.
 
 use std::{
     collections::{BTreeMap, HashMap},
     path::{Path, PathBuf},
+    sync::{LazyLock, OnceLock},
 };
 
+use regex::Regex;
 use serde_json::{Map, Value};
 
 use super::section::{Notes, Verdict, pair, scalar};
@@ -28,6 +31,9 @@ const LISTS: [&str; 6] = ["dns", "dns_opt", "dns_search", "env_file", "label_fil
 const RESET: &str = "!reset";
 const OVERRIDE: &str = "!override";
 
+/// The key under which a service of an included file carries that project's variables.
+const VARIABLES: &str = "x-included-variables";
+
 /// Reads files, later ones on top of earlier ones.
 pub fn read(
     files: &[PathBuf],
@@ -36,12 +42,22 @@ pub fn read(
 ) -> Result<Map<String, Value>, Failure> {
     let mut whole = Value::Object(Map::new());
     for file in files {
-        whole = merge("", whole, Value::Object(one(file, None, variables, notes, 0)?));
+        whole = merge("", whole, one(file, files[0].parent(), variables, notes, 0)?);
     }
     match untagged(whole) {
         Value::Object(tree) => Ok(tree),
         _ => Err(Failure::invalid("a Compose file is a mapping")),
     }
+}
+
+/// Takes the variables of their own projects out of the services that were included.
+pub fn included_variables(tree: &mut Map<String, Value>) -> BTreeMap<String, BTreeMap<String, String>> {
+    let services = tree.get_mut("services").and_then(Value::as_object_mut).into_iter().flatten();
+    let own = |(name, service): (&String, &mut Value)| {
+        let variables = service.as_object_mut()?.remove(VARIABLES)?;
+        Some((name.clone(), serde_json::from_value(variables).ok()?))
+    };
+    services.filter_map(own).collect()
 }
 
 /// Tags that had nothing below them to take away or to replace.
@@ -59,69 +75,83 @@ fn one(
     variables: &BTreeMap<String, String>,
     notes: &Notes,
     depth: usize,
-) -> Result<Map<String, Value>, Failure> {
+) -> Result<Value, Failure> {
     if depth > MAX_DEPTH {
         return Err(Failure::invalid(format!("{}: files include each other in a circle", file.display())));
     }
-    let mut tree = parse(file, variables, notes)?;
-    let beside = file.parent().unwrap_or(Path::new(""));
-    let directory = project.unwrap_or(beside).to_owned();
+    let directory = project.or(file.parent()).unwrap_or(Path::new(""));
+    parse(file, variables, notes)?.into_iter().try_fold(Value::Object(Map::new()), |whole, tree| {
+        Ok(merge("", whole, document(tree, directory, variables, notes, depth)?))
+    })
+}
+
+/// One of a file's YAML documents.
+fn document(
+    mut tree: Map<String, Value>,
+    directory: &Path,
+    variables: &BTreeMap<String, String>,
+    notes: &Notes,
+    depth: usize,
+) -> Result<Value, Failure> {
     let mut whole = Value::Object(Map::new());
     for included in as_list(tree.remove("include")) {
         let of = |key: &str| as_list(included.get(key).cloned());
         let paths = if included.is_object() { of("path") } else { vec![included.clone()] };
         let paths: Vec<PathBuf> = paths.iter().filter_map(scalar).map(|path| directory.join(path)).collect();
         let project = of("project_directory").first().and_then(scalar).map(|path| directory.join(path));
-        let beside = paths.first().and_then(|path| path.parent());
+        let project = project.as_deref().or_else(|| paths.first()?.parent());
         let mut env_files: Vec<PathBuf> =
             of("env_file").iter().filter_map(scalar).map(|path| directory.join(path)).collect();
         if env_files.is_empty() {
-            let usual = project.as_deref().or(beside).map(|directory| directory.join(".env"));
+            let usual = project.map(|directory| directory.join(".env"));
             env_files.extend(usual.filter(|path| path.exists()));
         }
         // Theirs are only defaults below those of whoever includes them.
         let mut theirs = BTreeMap::new();
         for path in &env_files {
-            theirs.extend(super::env_file(path, variables, notes)?);
+            theirs.extend(super::env_file(path, variables, &theirs.clone(), notes)?);
         }
         theirs.extend(variables.clone());
         for path in &paths {
-            let included = one(path, project.as_deref(), &theirs, notes, depth + 1)?;
-            whole = merge("", whole, Value::Object(included));
+            let mut included = one(path, project, &theirs, notes, depth + 1)?;
+            for service in mappings(included.get_mut("services")) {
+                service.entry(VARIABLES).or_insert_with(|| serde_json::json!(theirs));
+            }
+            whole = merge("", whole, included);
         }
         notes.remark("include", Verdict::Honoured);
     }
     if let Some(Value::Object(services)) = tree.get_mut("services") {
         let known = services.clone();
         for (name, service) in services.iter_mut() {
-            let extended = extend(service.take(), &known, &directory, variables, notes, 0);
+            let extended = extend(service.take(), &known, directory, variables, notes, 0);
             *service =
                 extended.map_err(|error| Failure::invalid(format!("services.{name}.extends: {error}")))?;
         }
     }
     for kind in ["configs", "secrets"] {
         for source in mappings(tree.get_mut(kind)) {
-            absolute(source.get_mut("file"), &directory);
+            absolute(source.get_mut("file"), directory);
         }
     }
-    match merge("", whole, Value::Object(tree)) {
-        Value::Object(tree) => Ok(tree),
-        _ => Err(Failure::invalid(format!("{}: a Compose file is a mapping", file.display()))),
-    }
+    Ok(merge("", whole, Value::Object(tree)))
 }
 
 fn parse(
     file: &Path,
     variables: &BTreeMap<String, String>,
     notes: &Notes,
-) -> Result<Map<String, Value>, Failure> {
-    let text = match file.as_os_str() == "-" {
-        true => std::io::read_to_string(std::io::stdin()),
-        false => std::fs::read_to_string(file),
+) -> Result<Vec<Map<String, Value>>, Failure> {
+    // Files that name their project are read twice.
+    static STDIN: OnceLock<String> = OnceLock::new();
+    let text = match (file.as_os_str() == "-", STDIN.get()) {
+        (true, Some(text)) => Ok(text.clone()),
+        (true, None) => std::io::read_to_string(std::io::stdin()).inspect(|text| _ = STDIN.set(text.clone())),
+        (false, _) => std::fs::read_to_string(file),
     };
     let text = text.map_err(|error| Failure::file("read", file, &error))?;
     note_unset(&text, variables, notes);
-    let parsed = serde_saphyr::from_str_with_options(&tags_as_keys(&text), yaml(variables));
+    let parsed = serde_saphyr::from_str_multiple_with_options(&tags_as_keys(&text), yaml(variables));
     parsed.map_err(|error| Failure::invalid(format!("{}: {error}", file.display())))
 }
 
@@ -158,19 +188,11 @@ fn note_unset(text: &str, variables: &BTreeMap<String, String>, notes: &Notes) {
 
 /// Writes `ports: !override [...]` as `ports!override: [...]`, since the parser's values have no tags.
 fn tags_as_keys(text: &str) -> String {
-    let mut lines: Vec<String> = text.lines().map(str::to_owned).collect();
-    for line in &mut lines {
-        for tag in [RESET, OVERRIDE] {
-            let written = format!(": {tag}");
-            if let Some((key, rest)) = line.split_once(&written)
-                && !key.trim_start().starts_with('#')
-                && rest.chars().next().is_none_or(char::is_whitespace)
-            {
-                *line = format!("{key}{tag}:{rest}");
-            }
-        }
-    }
-    lines.join("\n")
+    static TAGGED: LazyLock<Regex> = LazyLock::new(|| {
+        let pattern = r#"(?<quote>["']?):(?<before>\s+(&\S+\s+)?)(?<tag>!reset|!override)(?<end>\s|$)"#;
+        Regex::new(pattern).expect("a pattern")
+    });
+    TAGGED.replace_all(text, "${tag}${quote}:${before}${end}").into_owned()
 }
 
 /// Variables that are asked for and have neither a value nor a default.
@@ -192,7 +214,7 @@ fn unset(text: &str, variables: &BTreeMap<String, String>) -> Vec<String> {
             let (name, behind) = name_at.split_at(end.unwrap_or(name_at.len()));
             let is_bare = !is_braced || behind.starts_with('}');
             if is_bare
-                && !name.is_empty()
+                && name.starts_with(|first: char| !first.is_ascii_digit())
                 && !variables.contains_key(name)
                 && !found.contains(&name.to_owned())
             {
@@ -268,12 +290,14 @@ fn prepare_keys(service: &mut Map<String, Value>, directory: &Path) {
             *list = merge_lists(key, Vec::new(), all);
         }
     }
-    match service.get_mut("env_file") {
-        Some(Value::Array(files)) => files.iter_mut().for_each(|file| match file {
-            Value::Object(file) => absolute(file.get_mut("path"), directory),
-            file => absolute(Some(file), directory),
-        }),
-        file => absolute(file, directory),
+    for key in ["env_file", "label_file"] {
+        match service.get_mut(key) {
+            Some(Value::Array(files)) => files.iter_mut().for_each(|file| match file {
+                Value::Object(file) => absolute(file.get_mut("path"), directory),
+                file => absolute(Some(file), directory),
+            }),
+            file => absolute(file, directory),
+        }
     }
     let Some(Value::Array(volumes)) = service.get_mut("volumes") else { return };
     for volume in volumes {
@@ -297,15 +321,21 @@ fn to_mapping(key: &str, value: Option<&mut Value>) {
     let Value::Array(lines) = value else { return };
     // Whoever reads the service says what is wrong with other lists.
     let Some(lines) = lines.iter().map(scalar).collect::<Option<Vec<String>>>() else { return };
-    let pairs = lines.iter().map(|line| match key {
-        "extra_hosts" if !line.contains('=') => {
-            let (name, address) = line.split_once(':').unwrap_or((line, ""));
-            (name.to_owned(), Some(address.to_owned()))
+    let mut mapping = Map::new();
+    for line in &lines {
+        let (name, mut value) = match line.split_once(':') {
+            Some((name, address)) if key == "extra_hosts" && !line.contains('=') => {
+                (name.to_owned(), Some(address.to_owned()))
+            }
+            _ => pair(line),
+        };
+        // As Compose itself lets several addresses of one name be written.
+        if let Some(Value::String(before)) = mapping.get(&name).filter(|_| key == "extra_hosts") {
+            value = value.map(|address| format!("{before},{address}"));
         }
-        _ => pair(line),
-    });
-    let pairs = pairs.map(|(name, value)| (name, value.map_or(Value::Null, Value::String)));
-    *value = Value::Object(pairs.collect());
+        mapping.insert(name, value.map_or(Value::Null, Value::String));
+    }
+    *value = Value::Object(mapping);
 }
 
 fn absolute(path: Option<&mut Value>, directory: &Path) {
@@ -334,7 +364,7 @@ fn resolved(path: &str, directory: &Path) -> String {
 fn merge(key: &str, base: Value, over: Value) -> Value {
     let is_either = |value: &Value| value.is_array() || value.is_object();
     match (base, over) {
-        (base, Value::Null) => base,
+        (base, Value::Null) if !REPLACED.contains(&key) => base,
         (base, over) if LISTS.contains(&key) => {
             Value::Array(merge_lists(key, as_list(Some(base)), as_list(Some(over))))
         }
@@ -349,6 +379,8 @@ fn merge(key: &str, base: Value, over: Value) -> Value {
         // Options are those of one driver.
         (base, over) if key == "logging" && other_driver(&base, &over) => over,
         (Value::Object(mut base), Value::Object(over)) => {
+            // A variable without a value is one of the environment, whatever it was before.
+            let has_values = MAPPINGS.contains(&key);
             for (key, value) in over {
                 if let Some(key) = key.strip_suffix(RESET) {
                     base.remove(key);
@@ -359,8 +391,8 @@ fn merge(key: &str, base: Value, over: Value) -> Value {
                     continue;
                 }
                 let merged = match base.remove(&key) {
-                    Some(known) => merge(&key, known, value),
-                    None => value,
+                    Some(known) if !has_values => merge(&key, known, value),
+                    _ => value,
                 };
                 base.insert(key, merged);
             }
@@ -400,7 +432,19 @@ fn place(key: &str, value: &Value) -> String {
     match (key, text) {
         ("volumes", Some(text)) => text.split(':').nth(1).unwrap_or(&text).to_owned(),
         ("volumes", None) => of("target").unwrap_or_default(),
-        ("secrets" | "configs", None) => of("target").or(of("source")).unwrap_or_default(),
+        ("secrets" | "configs", text) => {
+            let target = text.or(of("target")).or(of("source")).unwrap_or_default();
+            let directory = if key == "secrets" { "/run/secrets" } else { "/" };
+            Path::new(directory).join(target).display().to_string()
+        }
+        ("ports", text) => {
+            let long = || {
+                let parts = [of("host_ip"), of("published"), of("target")];
+                let ports = parts.into_iter().flatten().collect::<Vec<_>>().join(":");
+                format!("{ports}/{}", of("protocol").as_deref().unwrap_or("tcp"))
+            };
+            text.unwrap_or_else(long).trim_end_matches("/tcp").to_owned()
+        }
         (_, Some(text)) => text,
         _ => value.to_string(),
     }

@@ -35,7 +35,7 @@ use model::{
 };
 use serde_json::Value;
 
-use crate::exit::Failure;
+use crate::{exit::Failure, spec::Written};
 use section::{Notes, Section};
 pub use section::{Remark, Verdict};
 
@@ -101,7 +101,17 @@ impl std::fmt::Debug for StackFile {
     }
 }
 
+/// A secret or config whose value cannot be had.
+struct Unreadable {
+    kind: ItemKind,
+    name: String,
+    /// Where it stands in the files.
+    path: String,
+    why: String,
+}
+
 /// What the services of a stack may name.
+#[derive(Default)]
 struct Known {
     stack: String,
     /// By the name in the files, that in the cluster; `None`: the node's own network.
@@ -113,6 +123,8 @@ struct Known {
     /// Services whose profile is not asked for.
     left_out: BTreeSet<String>,
     variables: BTreeMap<String, String>,
+    /// In their place for services of included files, by service.
+    included: BTreeMap<String, BTreeMap<String, String>>,
 }
 
 impl Known {
@@ -175,8 +187,13 @@ pub fn check(options: &Options) -> Result<(Stack, Vec<Problem>), Failure> {
     let declared = tree.get("name").and_then(section::scalar);
     let name = [given, declared, directory];
     let name = name.into_iter().flatten().find(|name| !name.is_empty()).unwrap_or_else(|| "stack".into());
+    if variables.insert(PROJECT.to_owned(), name.clone()).as_ref() != Some(&name) {
+        tree = load::read(&files, &variables, &notes)?;
+    }
     let left_out = leave_out(&mut tree, &profiles, &notes);
-    let stack = convert(Section::new("", Value::Object(tree), &notes), name, variables, left_out);
+    let included = load::included_variables(&mut tree);
+    let known = Known { stack: name, left_out, variables, included, ..Known::default() };
+    let stack = convert(Section::new("", Value::Object(tree), &notes), known);
     let (remarks, problems) = notes.into_parts();
     Ok((Stack { remarks, ..stack }, problems))
 }
@@ -190,24 +207,28 @@ fn variables(options: &Options, notes: &Notes) -> Result<BTreeMap<String, String
         variables.insert(PROJECT.to_owned(), options.name.clone());
     }
     if let Some(path) = options.env_file.clone().or(beside) {
-        for (name, value) in env_file(&path, &variables, notes)? {
-            variables.entry(name).or_insert(value);
-        }
+        variables =
+            env_file(&path, &variables, &BTreeMap::new(), notes)?.into_iter().chain(variables).collect();
     }
     Ok(variables)
 }
 
-/// Reads a file of variables, whose values may name others.
+/// Reads a file of variables, whose values may name others: `variables`, else those of the lines
+/// above, else `earlier` ones. A name without a value takes it from there too, or is left out.
 fn env_file(
     path: &Path,
     variables: &BTreeMap<String, String>,
+    earlier: &BTreeMap<String, String>,
     notes: &Notes,
 ) -> Result<Vec<(String, String)>, Failure> {
     let mut problems = declaration::Problems::default();
-    let fill = |above: &[(String, String)], text: &str| {
-        let mut all: BTreeMap<String, String> = above.iter().cloned().collect();
-        all.extend(variables.clone());
-        load::fill(text, &all, notes)
+    let fill = |above: &[(String, String)], written: Written<'_>| {
+        let mut all = earlier.clone();
+        all.extend(above.iter().cloned().chain(variables.clone()));
+        match written {
+            Written::Value(text) => load::fill(text, &all, notes).map(Some),
+            Written::Name(name) => Ok(all.remove(name)),
+        }
     };
     let pairs = crate::spec::env_file(path, &mut problems, Some(&fill));
     Ok(problems.finish(pairs)?)
@@ -246,12 +267,7 @@ fn leave_out(
     left_out
 }
 
-fn convert(
-    mut tree: Section<'_>,
-    stack: String,
-    variables: BTreeMap<String, String>,
-    left_out: BTreeSet<String>,
-) -> Stack {
+fn convert(mut tree: Section<'_>, mut known: Known) -> Stack {
     let notes = tree.notes;
     tree.take("name");
     tree.ignore(&[("version", "nobody needs it any more")]);
@@ -259,16 +275,7 @@ fn convert(
     if services.is_empty() {
         notes.problem("services", "there is none");
     }
-    let mut known = Known {
-        networks: BTreeMap::new(),
-        volumes: BTreeMap::new(),
-        secrets: BTreeMap::new(),
-        configs: BTreeMap::new(),
-        services: services.iter().map(|(name, _)| name.clone()).collect(),
-        left_out,
-        variables,
-        stack,
-    };
+    known.services = services.iter().map(|(name, _)| name.clone()).collect();
     let mut networks = networks(tree.sections("networks"), &mut known);
     known.volumes = tree
         .sections("volumes")
@@ -288,6 +295,8 @@ fn convert(
     let service::Said { complete, mut crons, links } = said;
     links.iter().for_each(|link| name_as(link, &mut specs));
     share_volumes(&mut specs);
+    let files =
+        files.into_iter().filter_map(|file| file.map_err(|file| file.note(&specs, notes)).ok()).collect();
     take_jobs(&mut crons, &mut specs, notes);
     for spec in specs.iter_mut().filter(|spec| complete.contains(&spec.name)) {
         // Others wait for its end, so that it has one.
@@ -342,7 +351,12 @@ fn networks(sections: Vec<(String, Section<'_>)>, known: &mut Known) -> Vec<Netw
     let mut networks = Vec::new();
     for (name, mut section) in sections {
         let (in_cluster, is_external) = named(&name, &mut section, known);
-        let is_host = in_cluster == "host" || section.text("driver").as_deref() == Some("host");
+        let driver = section.text("driver");
+        let is_host = in_cluster == "host" || driver.as_deref() == Some("host");
+        if driver.is_some_and(|driver| !["bridge", "overlay", "host"].contains(&&*driver)) {
+            let text = "it is a network of the cluster as any other: machines outside reach its services by published ports";
+            section.notes.remark(&section.at("driver"), Verdict::Ignored(text.to_owned()));
+        }
         let labels = section.labels("labels").into_iter().collect();
         let internal = section.flag("internal").unwrap_or_default();
         section.take_mapped(
@@ -383,7 +397,7 @@ fn files(
     kind: ItemKind,
     sections: Vec<(String, Section<'_>)>,
     known: &Known,
-    files: &mut Vec<StackFile>,
+    files: &mut Vec<Result<StackFile, Unreadable>>,
 ) -> BTreeMap<String, String> {
     let mut names = BTreeMap::new();
     for (name, mut section) in sections {
@@ -408,14 +422,33 @@ fn files(
         match value {
             None if !is_external => notes.problem(&path, "a file, a variable or external: true is needed"),
             Some(value) if !is_external => {
-                let value = notes.check(&path, value).unwrap_or_default();
-                files.push(StackFile { kind, name: in_cluster.clone(), value });
+                let name = in_cluster.clone();
+                files.push(match value {
+                    Ok(value) => Ok(StackFile { kind, name, value }),
+                    Err(why) => Err(Unreadable { kind, name, path, why }),
+                });
             }
             _ => {}
         }
         names.insert(name, in_cluster);
     }
     names
+}
+
+impl Unreadable {
+    /// It is a mistake only if a service needs it: it may be of a profile that is not asked for.
+    fn note(self, specs: &[ServiceSpec], notes: &Notes) {
+        let mounts =
+            specs.iter().map(|spec| &spec.template.container).flat_map(|container| match self.kind {
+                ItemKind::Secret => &container.secrets,
+                ItemKind::Config => &container.configs,
+            });
+        if mounts.into_iter().any(|mount| mount.name == self.name) {
+            notes.problem(&self.path, self.why);
+        } else {
+            notes.remark(&self.path, Verdict::Ignored(format!("{}, and no service has it", self.why)));
+        }
+    }
 }
 
 /// Gives a service the name by which one that has a link to it calls it.

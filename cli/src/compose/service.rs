@@ -23,7 +23,7 @@ use serde_json::Value;
 use super::{
     Known, NAMESPACE, device, env_file, port,
     section::{Notes, Section, Verdict, pair, scalar},
-    volume,
+    short, volume,
 };
 use crate::{
     args::{Create, CronSet},
@@ -320,6 +320,7 @@ fn platform(section: &mut Section<'_>, spec: &mut ServiceSpec) {
 
 fn container(section: &mut Section<'_>, spec: &mut ServiceSpec, known: &Known) {
     let notes = section.notes;
+    let variables = known.included.get(short(&spec.name, &known.stack)).unwrap_or(&known.variables);
     let container = &mut spec.template.container;
     match section.text("image") {
         Some(image) => container.image = image,
@@ -330,27 +331,32 @@ fn container(section: &mut Section<'_>, spec: &mut ServiceSpec, known: &Known) {
     }
     container.pull = pull(section);
     start(section, container);
+    // Without a value it is passed on from here, if it is set.
+    let passed_on = |(name, value): (String, Option<String>)| {
+        let value = value.or_else(|| variables.get(&name).cloned())?;
+        Some((name, value))
+    };
+    let environment: BTreeMap<String, String> =
+        section.pairs("environment").into_iter().filter_map(passed_on).collect();
+    let named = environment.clone().into_iter().chain(variables.clone()).collect();
     for (position, file) in section.list("env_file").into_iter().enumerate() {
         let path = format!("{}[{position}]", section.at("env_file"));
-        container.env.extend(env_entry(file, &path, known, notes));
+        container.env.extend(env_entry(file, &path, &named, &container.env, notes));
     }
-    for (name, value) in section.pairs("environment") {
-        // Without a value it is passed on from here, if it is set.
-        if let Some(value) = value.or_else(|| known.variables.get(&name).cloned()) {
-            container.env.insert(name, value);
-        }
-    }
-    container.labels.extend(section.labels("labels"));
+    container.env.extend(environment);
     for file in section.texts("label_file") {
-        match env_file(file.as_ref(), &known.variables, notes) {
+        match env_file(file.as_ref(), variables, &BTreeMap::new(), notes) {
             Ok(pairs) => container.labels.extend(pairs),
             Err(failure) => notes.problem(&section.at("label_file"), failure.to_string()),
         }
     }
-    container.user = section.text("user");
-    container.workdir = section.text("working_dir");
-    container.hostname = section.text("hostname");
-    container.stop_signal = section.text("stop_signal");
+    container.labels.extend(section.labels("labels"));
+    // `user: ${USER:-}` is as good as none.
+    let mut text = |key| section.text(key).filter(|text| !text.is_empty());
+    container.user = text("user");
+    container.workdir = text("working_dir");
+    container.hostname = text("hostname");
+    container.stop_signal = text("stop_signal");
     container.stop_grace = section.duration("stop_grace_period");
     container.init = section.flag("init").unwrap_or_default();
     container.read_only = section.flag("read_only").unwrap_or_default();
@@ -409,7 +415,13 @@ fn start(section: &mut Section<'_>, container: &mut ContainerSpec) {
 }
 
 /// The variables of one entry of `env_file`: a path, or a mapping that says more about it.
-fn env_entry(entry: Value, path: &str, known: &Known, notes: &Notes) -> Vec<(String, String)> {
+fn env_entry(
+    entry: Value,
+    path: &str,
+    variables: &BTreeMap<String, String>,
+    earlier: &BTreeMap<String, String>,
+    notes: &Notes,
+) -> Vec<(String, String)> {
     let (mut file, mut is_needed, mut is_raw) = (scalar(&entry), true, false);
     if file.is_none() {
         let mut entry = Section::new(path, entry, notes);
@@ -422,16 +434,16 @@ fn env_entry(entry: Value, path: &str, known: &Known, notes: &Notes) -> Vec<(Str
     if !is_needed && !file.exists() {
         return Vec::new();
     }
-    let read = if is_raw { raw(&file, known) } else { env_file(&file, &known.variables, notes) };
+    let read = if is_raw { raw(&file, variables) } else { env_file(&file, variables, earlier, notes) };
     notes.check(path, read.map_err(|failure| failure.to_string())).unwrap_or_default()
 }
 
 /// Variables as `docker run --env-file` reads them: quotes and dollars are part of the value.
-fn raw(file: &Path, known: &Known) -> Result<Vec<(String, String)>, Failure> {
+fn raw(file: &Path, variables: &BTreeMap<String, String>) -> Result<Vec<(String, String)>, Failure> {
     let text = std::fs::read_to_string(file).map_err(|error| Failure::file("read", file, &error))?;
     let lines = text.lines().map(str::trim_start).filter(|line| !line.is_empty() && !line.starts_with('#'));
     let value = |(name, value): (String, Option<String>)| {
-        let value = value.or_else(|| known.variables.get(&name).cloned());
+        let value = value.or_else(|| variables.get(&name).cloned());
         value.map(|value| (name, value))
     };
     Ok(lines.map(pair).filter_map(value).collect())
@@ -605,7 +617,14 @@ fn runtime(section: &mut Section<'_>, runtime: &mut Runtime) {
     runtime.dns = servers.filter_map(|text| notes.check(&path, address(text))).collect();
     runtime.dns_search = section.texts("dns_search");
     runtime.dns_options = section.texts("dns_opt");
-    runtime.hosts = section.labels("extra_hosts").into_iter().collect();
+    for (name, addresses) in section.labels("extra_hosts") {
+        let (first, others) = addresses.split_once(',').unwrap_or((&addresses, ""));
+        if !others.is_empty() {
+            let text = format!("a name has one address: {name} has {first}");
+            notes.remark(&section.at("extra_hosts"), Verdict::Mapped(text));
+        }
+        runtime.hosts.insert(name, first.trim_matches(['[', ']']).to_owned());
+    }
     runtime.groups = section.texts("group_add");
     runtime.sysctls = section.labels("sysctls").into_iter().collect();
     runtime.shm_size = section.bytes("shm_size").unwrap_or_default();

@@ -11,7 +11,9 @@ use super::*;
 fn stack(given: &[&str], files: &[(&str, &str)]) -> Result<Stack, Failure> {
     let directory = tempfile::tempdir().unwrap();
     for (name, text) in files {
-        std::fs::write(directory.path().join(name), text).unwrap();
+        let path = directory.path().join(name);
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, text).unwrap();
     }
     let options = Options {
         files: given.iter().map(|name| directory.path().join(name)).collect(),
@@ -434,6 +436,90 @@ fn a_later_file_adds_to_what_is_written_in_another_form() {
     assert_eq!(container.runtime.dns.len(), 2);
     assert_eq!(container.runtime.log_driver.as_ref().unwrap().options.len(), 1);
     assert_eq!((&*web.labels["a"], &*web.labels["b"]), ("1", "2"));
+}
+
+fn env_of(stack: &Stack, name: &str) -> String {
+    let env = service(stack, name).template.container.env.iter();
+    env.map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(" ")
+}
+
+/// What is expected in this test and the next three is what `docker compose config` 5.5 prints.
+#[test]
+fn files_of_variables_see_the_project_the_service_and_those_before_them() {
+    let files = [
+        (
+            "c.yaml",
+            "include: [i/c.yaml]\nservices:\n  web: { image: 'w:1', env_file: [a.env, b.env], environment: { C: 3 } }\n",
+        ),
+        (".env", "H=first\nH=dot\n"),
+        ("a.env", "\u{feff}H=a\nG=a\nX=${H}${G}\n"),
+        ("b.env", "Y=${H}${G}${C}\nG=b\nZ=${G}\nH\nNOPE\nQ: r\nW='a\\n\\'s'\nP=$2y$10\n"),
+        ("i/c.yaml", "services:\n  part: { image: 'p:1', env_file: p.env, environment: [PW] }\n"),
+        ("i/.env", "PW=theirs\n"),
+        ("i/p.env", "U=${PW}\n"),
+    ];
+    let stack = stack(&["c.yaml"], &files).unwrap();
+    assert_eq!(env_of(&stack, "lab_web"), "C=3 G=b H=dot P=$2y$10 Q=r W=a\\n's X=dota Y=dota3 Z=b");
+    assert_eq!(env_of(&stack, "lab_part"), "PW=theirs U=theirs");
+    assert!(stack.remarks.iter().all(|remark| remark.verdict == Verdict::Honoured), "{:?}", stack.remarks);
+}
+
+#[test]
+fn a_later_file_starts_its_paths_at_the_first_one_and_replaces_what_means_the_same() {
+    let base = "services:\n  web:\n    image: web:1\n    command: [a]\n    environment: { A: 1, TAG: 2 }\n    \
+                ports: ['82:80', '83:80']\n    secrets: [s]\nsecrets: { s: { external: true }, t: { external: true } }\n";
+    let over = "services:\n  web:\n    command: null\n    environment: [A, TAG]\n    env_file: top.env\n    \
+                ports: ['82:80/tcp', { published: 83, target: 80 }]\n    secrets: [{ source: t, target: /run/secrets/s }]\n";
+    let files =
+        [("c.yaml", base), ("prod/c.yaml", over), ("top.env", "AT=top\n"), ("prod/top.env", "AT=prod\n")];
+    let stack = stack(&["c.yaml", "prod/c.yaml"], &files).unwrap();
+    let web = service(&stack, "lab_web");
+    assert_eq!(env_of(&stack, "lab_web"), "AT=top TAG=8.1");
+    assert_eq!((web.ports.len(), web.template.container.args.len()), (2, 0));
+    assert_eq!(web.template.container.secrets.iter().map(|mount| &*mount.name).collect::<Vec<_>>(), ["t"]);
+}
+
+#[test]
+fn tags_count_however_they_are_written() {
+    let base = "services:\n  web: { image: 'web:1', ports: ['80:80'], labels: { a.b: 1, c: 2 } }\n---\n";
+    for ports in [
+        "ports:  !override ['81:81']",
+        "ports: &p !override ['81:81']",
+        "ports:\n      !override\n      - 81:81",
+    ] {
+        let stack =
+            one(&format!("{base}services:\n  web:\n    {ports}\n    labels:\n      \"a.b\": !reset null\n"));
+        let web = service(&stack, "lab_web");
+        assert_eq!(web.ports.iter().map(|port| port.published).collect::<Vec<_>>(), [81], "{ports}");
+        assert_eq!(web.template.container.labels.keys().collect::<Vec<_>>(), ["c", NAMESPACE]);
+    }
+}
+
+#[test]
+fn the_name_in_the_file_is_that_of_the_project() {
+    let directory = tempfile::tempdir().unwrap();
+    let file = directory.path().join("c.yaml");
+    std::fs::write(&file, "name: shop\nservices:\n  web: { image: 'web:${COMPOSE_PROJECT_NAME}' }\n")
+        .unwrap();
+    let stack = read(&Options { files: vec![file], ..Options::default() }).unwrap();
+    assert_eq!(service(&stack, "shop_web").template.container.image, "web:shop");
+}
+
+#[test]
+fn what_is_empty_or_unused_stops_nothing_and_what_is_lost_is_said() {
+    let text = "services:\n  web:\n    image: web:1\n    user: ${U:-}\n    labels: { a: own }\n    label_file: labels\n    \
+                extra_hosts: ['six=[::1]', 'two:192.0.2.1', 'two:192.0.2.2']\n    networks: [lan]\n\
+                networks: { lan: { driver: macvlan } }\nsecrets: { unused: { file: missing } }\n";
+    let stack = stack(&["c.yaml"], &[("c.yaml", text), ("labels", "a=file\n")]).unwrap();
+    let container = &service(&stack, "lab_web").template.container;
+    assert_eq!((&container.user, &*container.labels["a"]), (&None, "own"));
+    assert_eq!(container.runtime.hosts.values().collect::<Vec<_>>(), ["::1", "192.0.2.1"]);
+    for path in ["services.web.extra_hosts", "networks.lan.driver", "secrets.unused.file"] {
+        assert_ne!(verdict(&stack, path), &Verdict::Honoured, "{path}");
+    }
+    let needed =
+        stack_of("services:\n  web: { image: 'web:1', secrets: [s] }\nsecrets: { s: { file: missing } }\n");
+    assert!(needed.unwrap_err().to_string().contains("cannot read"));
 }
 
 fn stack_of(text: &str) -> Result<Stack, Failure> {

@@ -21,6 +21,9 @@ use std::path::Path;
 
 use declaration::Problems;
 
+/// Between a name and its value in a file of variables.
+const SEPARATORS: [char; 2] = ['=', ':'];
+
 /// Reads `KEY=VALUE` or `KEY`, whose value is then taken from the environment of this process.
 fn env_pair(text: &str) -> Result<(String, String), String> {
     if text.contains('=') {
@@ -31,10 +34,19 @@ fn env_pair(text: &str) -> Result<(String, String), String> {
         .map_err(|_| format!("\"{text}\" has no value here; write {text}=VALUE"))
 }
 
-/// Puts variables into a value; it is given the lines above, too.
-pub type Fill<'a> = &'a dyn Fn(&[(String, String)], &str) -> Result<String, String>;
+/// What a line of a file of variables has.
+#[derive(Clone, Copy)]
+pub enum Written<'a> {
+    /// A value, which may name variables.
+    Value(&'a str),
+    /// Nothing but the variable's name.
+    Name(&'a str),
+}
 
-/// Reads a file of `KEY=VALUE` lines as Compose does: quotes around a value are no part of it, and ` #`
+/// The value of a line, given the lines above; `None` leaves its variable out.
+pub type Fill<'a> = &'a dyn Fn(&[(String, String)], Written<'_>) -> Result<Option<String>, String>;
+
+/// Reads a file of `KEY=VALUE` or `KEY: VALUE` lines as Compose does: quotes around a value are no part of it, and ` #`
 /// begins a comment. What is in quotes may have several lines, as keys do. A `$` stands for itself unless
 /// `fill` is there; in single quotes it always does.
 pub fn env_file(path: &Path, problems: &mut Problems, fill: Option<Fill<'_>>) -> Vec<(String, String)> {
@@ -46,7 +58,8 @@ pub fn env_file(path: &Path, problems: &mut Problems, fill: Option<Fill<'_>>) ->
         }
     };
     let mut pairs = Vec::new();
-    let mut lines = text.lines().enumerate();
+    // As editors on Windows begin a file.
+    let mut lines = text.trim_start_matches('\u{feff}').lines().enumerate();
     while let Some((number, line)) = lines.next() {
         let mut line = line.trim_start().to_owned();
         while is_open(&line)
@@ -57,17 +70,19 @@ pub fn env_file(path: &Path, problems: &mut Problems, fill: Option<Fill<'_>>) ->
         if !line.is_empty() && !line.starts_with('#') {
             let place = format!("{}:{}", path.display(), number + 1);
             let line = line.strip_prefix("export ").unwrap_or(&line);
-            let pair = env_pair(line).and_then(|(key, value)| match line.contains('=') {
-                true => match fill {
-                    Some(fill) if !value.trim_start().starts_with('\'') => {
-                        Ok((key, fill(&pairs, &plain_value(&value, "$$")?)?))
-                    }
-                    _ => Ok((key, plain_value(&value, "$")?)),
-                },
-                false => Ok((key, value)),
-            });
-            let pair = problems.take(&place, pair);
-            pairs.extend(pair.map(|(key, value)| (key.trim_end().to_owned(), value)));
+            let (key, value) =
+                line.split_once(SEPARATORS).map_or((line, None), |(key, value)| (key, Some(value)));
+            let key = key.trim_end();
+            let value = match (value, fill) {
+                (Some(_), _) if key.is_empty() => Err("a name is missing before the value".to_owned()),
+                (Some(value), Some(fill)) if !value.trim_start().starts_with('\'') => {
+                    plain_value(value, "$$").and_then(|value| fill(&pairs, Written::Value(&value)))
+                }
+                (Some(value), _) => plain_value(value, "$").map(Some),
+                (None, Some(fill)) => fill(&pairs, Written::Name(key)),
+                (None, None) => env_pair(key).map(|(_, value)| Some(value)),
+            };
+            pairs.extend(problems.take(&place, value).flatten().map(|value| (key.to_owned(), value)));
         }
     }
     pairs
@@ -75,14 +90,14 @@ pub fn env_file(path: &Path, problems: &mut Problems, fill: Option<Fill<'_>>) ->
 
 /// Whether a value has begun with a quote that does not end yet.
 fn is_open(line: &str) -> bool {
-    let value = line.split_once('=').map(|(_, value)| value.trim_start()).unwrap_or_default();
+    let value = line.split_once(SEPARATORS).map(|(_, value)| value.trim_start()).unwrap_or_default();
     let mut letters = value.chars();
     let Some(quote) = letters.next().filter(|first| ['"', '\''].contains(first)) else { return false };
     let mut is_escaped = false;
     !line.starts_with('#')
         && !letters.any(|letter| {
             let is_end = letter == quote && !is_escaped;
-            is_escaped = letter == '\\' && quote == '"' && !is_escaped;
+            is_escaped = letter == '\\' && !is_escaped;
             is_end
         })
 }
@@ -106,6 +121,10 @@ fn plain_value(text: &str, dollar: &str) -> Result<String, String> {
                 Some('t') => value.push('\t'),
                 Some('$') => value.push_str(dollar),
                 Some(other @ ('"' | '\\')) => value.push(other),
+                other => value.extend(std::iter::once('\\').chain(other)),
+            },
+            Some('\\') => match rest.next() {
+                Some('\'') => value.push('\''),
                 other => value.extend(std::iter::once('\\').chain(other)),
             },
             Some(other) => value.push(other),
