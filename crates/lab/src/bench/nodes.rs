@@ -14,7 +14,7 @@ use model::{
     container::ContainerSpec,
     event::EventKind,
     id::NodeId,
-    node::{NodeState, Patience},
+    node::NodeState,
     request::{NodeView, Request},
     service::{Mode, ServiceSpec, TaskTemplate},
     task::TaskState,
@@ -25,15 +25,18 @@ use tests::{
     require,
 };
 
-use super::table::Table;
+use super::table::{Goal, Table};
 use crate::{
     client::{Client, block_on},
-    times::{Times, short},
+    raw_engine::Raw,
+    times::{Times, above, short},
 };
 
 const SERVICE: &str = "bench";
 const REPLICAS: u32 = 3;
 const PATIENCE: Duration = Duration::from_secs(60);
+/// The mark: from the fault until the engine is asked.
+const BEFORE_THE_START: Duration = Duration::from_secs(1);
 
 /// Adds the rows.
 ///
@@ -44,11 +47,13 @@ pub fn measure(table: &mut Table, rounds: usize) -> Result<()> {
     cluster.load_mimic()?;
     block_on(async { client.call(&Request::CreateService(Arc::new(spec())), PATIENCE).await })?;
     cluster.wait_healthy(SERVICE, REPLICAS as usize, PATIENCE)?;
-    let floor = format!("patience {} + one start", short(Patience::default().server));
     for (what, fault) in [("node killed", Fault::Power), ("link cut", Fault::Cable)] {
-        let times = times(&cluster, &client, rounds, fault)?;
+        let (ours, starts) = times(&cluster, &client, rounds, fault)?;
         let what = format!("{what} -> its replica runs elsewhere");
-        table.row(&what, times.said(), floor.clone(), "-".into(), "p50 <= 1.0 s + start");
+        let floor = format!("engine create + start {}", starts.said());
+        let figure = ours.p50().as_secs_f64() / (BEFORE_THE_START + starts.p50()).as_secs_f64();
+        let against = format!("{}, {figure:.2} x (1 s + start)", above(&ours, &starts));
+        table.judged(&what, ours.said(), floor, (against, figure), Goal::AtMost(1.0));
     }
     Ok(())
 }
@@ -129,11 +134,18 @@ fn spec() -> ServiceSpec {
     }
 }
 
-fn times(cluster: &Cluster, client: &Client, rounds: usize, fault: Fault) -> Result<Times> {
-    let mut times = Vec::new();
+/// Our times, and in turns with them those of a start on another node.
+fn times(cluster: &Cluster, client: &Client, rounds: usize, fault: Fault) -> Result<(Times, Times)> {
+    let (mut times, mut starts) = (Vec::new(), Vec::new());
     for _ in 0..rounds {
         let tasks = cluster.wait_healthy(SERVICE, REPLICAS as usize, PATIENCE)?;
-        let lost = cluster.index_of(&tasks.first().context("a task")?.node)?;
+        // Several replicas would share the cores while they start.
+        let beside = |node: &str| tasks.iter().filter(|task| task.node == node).count();
+        let alone = tasks.iter().min_by_key(|task| beside(&task.node)).context("a task")?;
+        let lost = cluster.index_of(&alone.node)?;
+        let engine = Raw::of(cluster.node((lost + 1) % 3).engine());
+        starts.push(engine.create_and_start("floor")?);
+        engine.remove("floor")?;
         times.push(block_on(lose(cluster, client, lost, fault))?);
         let host = cluster.node(lost).agent().seat().host().context("a host")?;
         match fault {
@@ -146,7 +158,7 @@ fn times(cluster: &Cluster, client: &Client, rounds: usize, fault: Fault) -> Res
         }
         cluster.wait_node(cluster.node(lost).name(), "ready", PATIENCE)?;
     }
-    Ok(Times::new(times))
+    Ok((Times::new(times), Times::new(starts)))
 }
 
 async fn lose(cluster: &Cluster, client: &Client, lost: usize, fault: Fault) -> Result<Duration> {
