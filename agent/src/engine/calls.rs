@@ -78,8 +78,8 @@ impl Engine {
             }
             EngineCall::Inspect { container } => within(SHORT, self.examine(&container)).await,
             EngineCall::FindImage { images } => within(SHORT, self.find(&images)).await,
-            EngineCall::ResolveImage { image, registry } => {
-                self.resolve(&image, &registry).await.map(OpOutcome::Resolved)
+            EngineCall::ResolveImage { image, registry, current } => {
+                self.resolve(&image, &registry, current).await.map(OpOutcome::Resolved)
             }
         }
     }
@@ -353,8 +353,13 @@ impl Engine {
 
     /// What a reference means. An image of this node is what it is under its tag, unless it is a
     /// registry's too: then what that has under the tag now. `default`: the only registry that is
-    /// asked about a name which tells none.
-    async fn resolve(&self, image: &str, default: &DefaultRegistry) -> Result<ImagePin, EngineError> {
+    /// asked about a name which tells none. `current`: not what it had under the tag earlier.
+    async fn resolve(
+        &self,
+        image: &str,
+        default: &DefaultRegistry,
+        current: bool,
+    ) -> Result<ImagePin, EngineError> {
         if image.contains("@sha256:") {
             return Ok(ImagePin::Digest(image.to_owned()));
         }
@@ -384,6 +389,10 @@ impl Engine {
             None => None,
         };
         match (registry.digest(&name).await, known) {
+            (Err(refusal), Some(_)) if current => Err(EngineError {
+                kind: EngineErrorKind::ImageMissing,
+                message: format!("its registry says: {refusal}"),
+            }),
             (Ok(digest), _) | (Err(_), Some(digest)) => Ok(ImagePin::Digest(digest)),
             (Err(refusal), None) => Err(missing(&format!("its registry says: {refusal}"))),
         }

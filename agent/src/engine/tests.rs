@@ -198,13 +198,17 @@ fn an_image_is_resolved_here_or_refused_with_what_the_registry_said() {
     run("images", async || {
         let engine = engine();
         let local = engine
-            .call(EngineCall::ResolveImage { image: MIMIC_1.into(), registry: DefaultRegistry::default() })
+            .call(EngineCall::ResolveImage {
+                image: MIMIC_1.into(),
+                registry: DefaultRegistry::default(),
+                current: true,
+            })
             .await;
         let Ok(OpOutcome::Resolved(ImagePin::LocalId(id))) = local else { panic!("{local:?}") };
         assert!(id.starts_with("sha256:"), "{id}");
         let nowhere = "127.0.0.1:9/absent:1".to_owned();
         let registry = DefaultRegistry::Disabled;
-        let ask = EngineCall::ResolveImage { image: nowhere.clone(), registry };
+        let ask = EngineCall::ResolveImage { image: nowhere.clone(), registry, current: false };
         let unresolved = engine.call(ask).await.unwrap_err();
         assert!(unresolved.message.contains("127.0.0.1:9"), "{unresolved:?}");
         assert_eq!(

@@ -82,6 +82,8 @@ pub enum EngineCall {
         image: String,
         /// The registry that it is from if it tells none and is not here. No other is asked.
         registry: DefaultRegistry,
+        /// What was pulled earlier is no answer while the registry gives none.
+        current: bool,
     },
 }
 

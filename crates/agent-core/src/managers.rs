@@ -91,8 +91,8 @@ impl Agent {
             ManagerMessage::Assign(set) => self.assign(set, now),
             ManagerMessage::Routes(change) => self.route(*change),
             ManagerMessage::Managers(managers) => self.learn(managers),
-            ManagerMessage::ResolveImage { image, registry } => {
-                self.resolve_image(connection, image, registry);
+            ManagerMessage::ResolveImage { image, registry, current } => {
+                self.resolve_image(connection, image, registry, current);
             }
             ManagerMessage::PullGranted { pull, login, from } => {
                 self.pull_granted(pull, Given { login, from })
@@ -214,9 +214,9 @@ impl Agent {
         }
     }
 
-    fn resolve_image(&mut self, connection: u64, image: String, registry: DefaultRegistry) {
+    fn resolve_image(&mut self, connection: u64, image: String, registry: DefaultRegistry, current: bool) {
         self.next_op += 1;
-        let call = EngineCall::ResolveImage { image: image.clone(), registry };
+        let call = EngineCall::ResolveImage { image: image.clone(), registry, current };
         self.ops.insert(self.next_op, Owner::ResolveImage { connection, image });
         self.actions.push_back(Action::Engine { op: self.next_op, call });
     }

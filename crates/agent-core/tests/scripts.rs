@@ -196,7 +196,7 @@ fn command(world: &mut World, words: &[&str]) {
         "tell" => world.tell_one(),
         "resolve" => {
             let registry = world.registry.clone();
-            world.say(ManagerMessage::ResolveImage { image: words[1].into(), registry });
+            world.say(ManagerMessage::ResolveImage { image: words[1].into(), registry, current: false });
         }
         "logs" => world.say(ManagerMessage::OpenLogs {
             stream: 1,

@@ -178,7 +178,7 @@ impl Manager {
             return false;
         }
         let registry = self.store.default_registry();
-        let message = ManagerMessage::ResolveImage { image: image.to_owned(), registry };
+        let message = ManagerMessage::ResolveImage { image: image.to_owned(), registry, current: false };
         self.act(Action::SendAgent { connection, message });
         true
     }

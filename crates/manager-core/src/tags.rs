@@ -74,7 +74,7 @@ impl Manager {
     pub(crate) fn node_to_be_asked(&self, request: &Request) -> Option<(u64, String)> {
         let Request::Deploy { service, image, .. } = request else { return None };
         let service = self.store.resolve_service(service).ok()?;
-        let again = service.spec.template.container.has_image(image);
+        let again = self.is_deployed_again(request);
         let by_default = !tells_registry(image) && self.store.registry_of(image).is_some();
         if is_exact(image) || !(again || by_default) {
             return None;
@@ -90,10 +90,19 @@ impl Manager {
         Some((connection, image.clone()))
     }
 
+    /// Whether it deploys the image that its service has.
+    fn is_deployed_again(&self, request: &Request) -> bool {
+        let Request::Deploy { service, image, .. } = request else { return false };
+        self.store
+            .resolve_service(service)
+            .is_ok_and(|service| service.spec.template.container.has_image(image))
+    }
+
     pub(crate) fn ask_node(&mut self, connection: u64, image: String, ask: Ask) {
         let job = self.next_id();
         let until = self.now.mono + self.config.knobs.pin_patience;
         let registry = self.store.default_registry();
+        let current = self.is_deployed_again(&ask.request);
         let Some(lead) = &mut self.lead else { return };
         let open = Open {
             host: String::new(),
@@ -104,7 +113,7 @@ impl Manager {
             until,
         };
         lead.registries.open.insert(job, open);
-        let message = ManagerMessage::ResolveImage { image, registry };
+        let message = ManagerMessage::ResolveImage { image, registry, current };
         self.act(Action::SendAgent { connection, message });
     }
 

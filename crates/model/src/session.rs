@@ -379,6 +379,9 @@ pub enum ManagerMessage {
         /// The registry that it is from if it tells none.
         #[serde(default)]
         registry: DefaultRegistry,
+        /// What the node got from the registry earlier is no answer: is the tag another by now?
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        current: bool,
     },
     /// A pull may begin.
     PullGranted {

@@ -169,7 +169,7 @@ impl Agent {
             }
             ManagerMessage::Assign(set) => self.assign(set),
             ManagerMessage::Routes(change) => self.route(*change),
-            ManagerMessage::ResolveImage { image, registry } => {
+            ManagerMessage::ResolveImage { image, registry, .. } => {
                 self.asked += 1;
                 if !self.resolves {
                     return Vec::new();
