@@ -50,7 +50,7 @@ pub(crate) enum Question {
     Nodes,
     Node(Reference),
     Status(Result<Box<ClusterStatus>, ApiError>),
-    Explain { reference: Reference, late: Vec<String> },
+    Explain { reference: Reference, failed: Vec<String> },
 }
 
 impl Manager {
@@ -64,7 +64,7 @@ impl Manager {
             Request::GetNode(reference) => Question::Node(reference.clone()),
             Request::GetStatus => Question::Status(self.cluster_status().map(Box::new)),
             Request::Explain(reference) => {
-                Question::Explain { reference: reference.clone(), late: self.late_answers(reference) }
+                Question::Explain { reference: reference.clone(), failed: self.failed_requests(reference) }
             }
             _ => return None,
         })
@@ -113,9 +113,9 @@ impl Listing {
                 status.waiting.splice(..0, control::waiting(&store.seen_at(self.time)));
                 Response::Status(status)
             }
-            Question::Explain { reference, late } => {
+            Question::Explain { reference, failed } => {
                 let sentences = control::explain(&store.seen_at(self.time), reference);
-                Response::Explanation([sentences, late.clone()].concat())
+                Response::Explanation([sentences, failed.clone()].concat())
             }
         };
         Ok(Reply {

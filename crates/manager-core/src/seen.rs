@@ -34,17 +34,19 @@ struct Observation {
 #[derive(Debug, Default)]
 pub(crate) struct OutlierStats {
     watched: BTreeMap<TaskId, BTreeMap<NodeId, Observation>>,
-    /// Answers of each replica that were too late, by the node whose mesh gave them up.
-    late: BTreeMap<TaskId, BTreeMap<NodeId, u64>>,
+    /// Of each replica, what the nodes last said whose meshes have seen it fail.
+    failing: BTreeMap<TaskId, BTreeMap<NodeId, Seen>>,
 }
 
 impl Manager {
     pub(crate) fn on_seen(&mut self, node: NodeId, seen: Vec<Seen>) {
         let Some(lead) = &mut self.lead else { return };
         let store = &self.store;
-        lead.outliers.late.retain(|task, _| store.task(*task).is_some_and(Task::is_active));
-        for seen in seen.iter().filter(|seen| seen.late > 0 && store.task(seen.task).is_some()) {
-            lead.outliers.late.entry(seen.task).or_default().insert(node, seen.late);
+        lead.outliers.failing.retain(|task, _| store.task(*task).is_some_and(Task::is_active));
+        for seen in
+            seen.iter().filter(|seen| seen.failures.max(seen.late) > 0 && store.task(seen.task).is_some())
+        {
+            lead.outliers.failing.entry(seen.task).or_default().insert(node, *seen);
         }
         let sights = &mut lead.outliers.watched;
         sights.retain(|task, _| concerned(store, *task).is_some());
@@ -68,7 +70,17 @@ impl Manager {
 impl OutlierStats {
     /// Answers of a replica that were too late.
     pub(crate) fn late(&self, task: TaskId) -> u64 {
-        self.late.get(&task).map_or(0, |nodes| nodes.values().sum())
+        self.of(task).map(|seen| seen.late).sum()
+    }
+
+    /// Requests to a replica from nodes for which not one of them went well, and none was late.
+    pub(crate) fn all_failed(&self, task: TaskId) -> u64 {
+        let hopeless = self.of(task).filter(|seen| seen.failures == seen.requests && seen.late == 0);
+        hopeless.map(|seen| seen.requests).sum()
+    }
+
+    fn of(&self, task: TaskId) -> impl Iterator<Item = &Seen> {
+        self.failing.get(&task).into_iter().flat_map(BTreeMap::values)
     }
 }
 

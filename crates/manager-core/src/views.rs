@@ -78,14 +78,25 @@ impl Manager {
         self.lead.as_ref().map_or(0, |lead| lead.outliers.late(task))
     }
 
-    /// Of a service: what its clients were not given because it took too long.
-    pub(crate) fn late_answers(&self, reference: &str) -> Vec<String> {
+    /// Of a service: what its clients were not given, because it took too long or nothing answers.
+    pub(crate) fn failed_requests(&self, reference: &str) -> Vec<String> {
         let Ok(service) = self.store.resolve_service(reference) else { return Vec::new() };
         let late: u64 = self.store.replicas_of_service(service.id).map(|task| self.late(task.id)).sum();
         let sentence = format!(
             "{late} requests were given up because no answer had begun in time; the published port's timeout= sets how long that is"
         );
-        if late > 0 { vec![sentence] } else { Vec::new() }
+        let failed = |task: &Task| self.lead.as_ref().map_or(0, |lead| lead.outliers.all_failed(task.id));
+        let failed: u64 = self.store.replicas_of_service(service.id).map(failed).sum();
+        let targets: BTreeSet<String> =
+            service.spec.ports.iter().map(|port| port.target.to_string()).collect();
+        let targets: Vec<String> = targets.into_iter().collect();
+        let hopeless = format!(
+            "traffic: {failed} requests failed at replicas that have answered none well; does its program listen on \
+             port {}, and not on 127.0.0.1 alone?",
+            targets.join(", ")
+        );
+        let all = [(late > 0, sentence), (failed > 0 && !targets.is_empty(), hopeless)];
+        all.into_iter().filter(|(is_so, _)| *is_so).map(|(_, sentence)| sentence).collect()
     }
 
     fn endpoints(&self, service: &Service) -> EndpointsView {
