@@ -252,8 +252,8 @@ pub struct UpdateLists {
     /// Add or replace a published port
     #[arg(long, value_name = "PORT")]
     pub publish_add: Vec<String>,
-    /// Remove a published port by its target: TARGET[/PROTOCOL]
-    #[arg(long, value_name = "TARGET")]
+    /// Remove the published ports of a target, or one of them: [PUBLISHED:]TARGET[/PROTOCOL]
+    #[arg(long, value_name = "PORT")]
     pub publish_rm: Vec<String>,
     /// Add or replace a limit such as nofile=1024:4096
     #[arg(long, value_name = "ULIMIT")]

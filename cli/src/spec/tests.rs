@@ -555,3 +555,19 @@ image = "ispyb:1.2"
     let wrong = "name = \"a\"\n[[ports]]\npublished = 80\ntarget = 80\n[ports.http]\nlog = \"some\"\n";
     assert_eq!(paths(file::parse(wrong).unwrap_err()), ["ports[].http.log"]);
 }
+
+#[test]
+fn one_of_several_ports_of_a_target_is_removed_and_what_else_goes_is_said() {
+    let route = "published=80,target=8080,http,host=a.example";
+    let before = created(&["--name", "web", "--publish", route, "--publish", "443:8080", "web:1"]).unwrap();
+    let after = |line: &[&str]| {
+        let (spec, warnings) = updated(&before, line).unwrap();
+        (spec.ports.iter().map(|port| port.published).collect::<Vec<_>>(), warnings.concat())
+    };
+    assert_eq!(after(&["--publish-rm", "443:8080"]), (vec![80], String::new()));
+    assert!(after(&["--publish-rm", "8080"]).1.contains("removes 2 ports"));
+    assert!(
+        after(&["--publish-add", "published=80,target=8080,http,host=b.example"]).1.contains("a.example")
+    );
+    assert!(after(&["--image", "web:1"]).1.contains("orchctl deploy web"));
+}

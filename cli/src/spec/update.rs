@@ -30,6 +30,12 @@ pub fn spec(update: &Update, current: &ServiceSpec) -> Result<(ServiceSpec, Vec<
     };
     let container = &mut spec.template.container;
     if let Some(image) = &update.image {
+        if container.image == *image && !image.contains('@') {
+            let name = &current.name;
+            change.warnings.push(format!(
+                "it has {image} already; if that tag was moved: orchctl deploy {name} --image {image}"
+            ));
+        }
         container.image.clone_from(image);
     }
     if let Some(text) = &update.args
@@ -128,10 +134,14 @@ impl Change {
         let own = &mut spec.template.container.ports;
         for text in &lists.publish_rm {
             let before = own.len() + spec.ports.len();
-            own.retain(|port| !is_port(port.target, port.protocol, text));
-            spec.ports.retain(|port| !is_port(port.target, Protocol::Tcp, text));
-            if own.len() + spec.ports.len() == before {
-                self.found_nothing("--publish-rm", text);
+            own.retain(|port| !is_port((port.published, port.target), port.protocol, text));
+            spec.ports.retain(|port| !is_port((port.published, port.target), Protocol::Tcp, text));
+            match before - own.len() - spec.ports.len() {
+                0 => self.found_nothing("--publish-rm", text),
+                1 => {}
+                all => self
+                    .warnings
+                    .push(format!("--publish-rm {text} removes {all} ports; PUBLISHED:TARGET names one")),
             }
         }
         for port in self.problems.all("--publish-add", &lists.publish_add, value::port) {
@@ -146,6 +156,17 @@ impl Change {
                     let IngressPort { published, target, .. } = *port;
                     let as_own = PortSpec { target, published, protocol: Protocol::Tcp };
                     own.retain(|other| !takes_place(other, &as_own));
+                    let hosts_and_path = |port: &IngressPort| {
+                        port.http.as_ref().map(|http| (http.hosts.clone(), http.path.clone()))
+                    };
+                    let replaced =
+                        spec.ports.iter().find(|other| other.published == published).and_then(hosts_and_path);
+                    if let Some((hosts, path)) =
+                        replaced.filter(|route| Some(route) != hosts_and_path(&port).as_ref())
+                    {
+                        let route = format!("{}{path}", hosts.join(","));
+                        self.warnings.push(format!("port {published} no longer has the route {route}"));
+                    }
                     put(&mut spec.ports, *port, |a, b| a.published == b.published);
                 }
             }
@@ -205,11 +226,11 @@ fn takes_place(other: &PortSpec, added: &PortSpec) -> bool {
     other.protocol == added.protocol && (same_number || chosen)
 }
 
-fn is_port(target: u16, protocol: Protocol, text: &str) -> bool {
-    match text.split_once('/') {
-        Some((number, name)) => number.parse() == Ok(target) && name == protocol_name(protocol),
-        None => text.parse() == Ok(target),
-    }
+/// Whether `[PUBLISHED:]TARGET[/PROTOCOL]` means this port.
+fn is_port((published, target): (u16, u16), protocol: Protocol, text: &str) -> bool {
+    let (numbers, name) = text.split_once('/').unwrap_or((text, protocol_name(protocol)));
+    let is_it = numbers == target.to_string() || numbers == format!("{published}:{target}");
+    is_it && name == protocol_name(protocol)
 }
 
 fn protocol_name(protocol: Protocol) -> &'static str {
