@@ -177,6 +177,10 @@ impl Contexts {
         match (chosen, &self.contexts[..]) {
             (Some(name), _) => self.get(name),
             (None, [only]) => Ok(only),
+            (None, []) if std::env::var_os("ORCH_MANAGERS").is_some() => Err(Failure::error(
+                "ORCH_MANAGERS is set, but ORCH_TOKEN is not; a protected variable reaches the jobs of protected \
+                 branches only",
+            )),
             (None, []) => Err(Failure::error(
                 "no cluster is known here\n\
                  start one on this machine:      orchctl dev up\n\
