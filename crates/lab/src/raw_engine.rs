@@ -10,6 +10,9 @@ use std::{
 use anyhow::{Context, Result, ensure};
 use tests::{engine::Engine, image::MIMIC_1};
 
+/// The network of our containers that are in none of the cluster's.
+const ISOLATED: &str = "orch-isolated";
+
 /// The engine's API without any client library in between.
 pub struct Raw {
     socket: PathBuf,
@@ -27,7 +30,12 @@ impl Raw {
     /// It refuses, or is not there; as with every call here.
     pub fn create_and_start(&self, name: &str) -> Result<Duration> {
         let log = r#""LogConfig":{"Type":"json-file","Config":{"max-size":"10485760","max-file":"3"}}"#;
-        let body = format!(r#"{{"Image":"{MIMIC_1}","HostConfig":{{{log},"PidsLimit":4096}}}}"#);
+        // In any network but its default the engine sets up a name server for each container, which
+        // takes a fifth of a start. The agent makes this one with its first container.
+        let is_there = self.ask("GET", &format!("/networks/{ISOLATED}"), "").is_ok();
+        let network = if is_there { ISOLATED } else { "default" };
+        let host = format!(r#"{{{log},"PidsLimit":4096,"NetworkMode":"{network}"}}"#);
+        let body = format!(r#"{{"Image":"{MIMIC_1}","HostConfig":{host}}}"#);
         let begun = Instant::now();
         self.ask("POST", &format!("/containers/create?name={name}"), &body)?;
         self.ask("POST", &format!("/containers/{name}/start"), "")?;
