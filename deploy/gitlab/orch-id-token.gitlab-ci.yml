@@ -31,8 +31,6 @@ orch:rollback:
   id_tokens:
     ORCH_ID_TOKEN:
       aud: $ORCH_AUDIENCE
-    ORCH_ID_TOKEN_ABORT:
-      aud: $ORCH_AUDIENCE
     ORCH_ID_TOKEN_STATUS:
       aud: $ORCH_AUDIENCE
     ORCH_ID_TOKEN_HISTORY:
@@ -43,7 +41,6 @@ orch:rollback:
       if [ -n "$ORCH_RELEASE" ]; then
         orchctl service rollback "$ORCH_SERVICE" --to "$ORCH_RELEASE" --keep-migration="$ORCH_KEEP_MIGRATION" --job "$CI_JOB_URL" --timeout "$ORCH_TIMEOUT"
       else
-        ORCH_ID_TOKEN="$ORCH_ID_TOKEN_ABORT" orchctl deploy abort "$ORCH_SERVICE" --keep-migration="$ORCH_KEEP_MIGRATION" --timeout "$ORCH_TIMEOUT" ||
-          orchctl service rollback "$ORCH_SERVICE" --keep-migration="$ORCH_KEEP_MIGRATION" --job "$CI_JOB_URL" --timeout "$ORCH_TIMEOUT"
+        orchctl service rollback "$ORCH_SERVICE" --once --keep-migration="$ORCH_KEEP_MIGRATION" --job "$CI_JOB_URL" --timeout "$ORCH_TIMEOUT"
       fi
     - ORCH_ID_TOKEN="$ORCH_ID_TOKEN_HISTORY" orchctl service history "$ORCH_SERVICE"

@@ -71,8 +71,9 @@ orch:canary:
       when: manual
       allow_failure: true
 
-# By hand, at any time, also while orch:deploy runs or after it failed. What is under way is aborted; else the release before comes back,
-# from the images on the nodes. ORCH_RELEASE names an older one (`orchctl service history` lists them).
+# By hand, at any time, also while orch:deploy runs or after it failed. The last release that was
+# done before comes back, from the images on the nodes; where it is back already, nothing happens.
+# ORCH_RELEASE names an older one (`orchctl service history` lists them).
 orch:rollback:
   extends: .orch
   stage: rollback
@@ -91,7 +92,7 @@ orch:rollback:
       if [ -n "$ORCH_RELEASE" ]; then
         orchctl service rollback "$ORCH_SERVICE" --to "$ORCH_RELEASE" --keep-migration="$ORCH_KEEP_MIGRATION" --job "$CI_JOB_URL" --timeout "$ORCH_TIMEOUT"
       else
-        orchctl deploy abort "$ORCH_SERVICE" --keep-migration="$ORCH_KEEP_MIGRATION" --timeout "$ORCH_TIMEOUT" || orchctl service rollback "$ORCH_SERVICE" --keep-migration="$ORCH_KEEP_MIGRATION" --job "$CI_JOB_URL" --timeout "$ORCH_TIMEOUT"
+        orchctl service rollback "$ORCH_SERVICE" --once --keep-migration="$ORCH_KEEP_MIGRATION" --job "$CI_JOB_URL" --timeout "$ORCH_TIMEOUT"
       fi
     - orchctl service history "$ORCH_SERVICE"
   rules:

@@ -84,6 +84,7 @@ async fn release(session: &Session, args: &DeployRelease) -> Result<Code, Failur
             canary: args.canary_policy(),
             at_next_window: args.at_next_window,
             despite_freeze: args.despite_freeze.clone(),
+            ..ReleaseNote::default()
         };
         let request =
             Request::Deploy { service: service.id.to_string(), image: image.clone(), note: Box::new(note) };
@@ -93,15 +94,21 @@ async fn release(session: &Session, args: &DeployRelease) -> Result<Code, Failur
                 if now.service.template == service.template {
                     return stay(session, &client, &now.service, (image, index), &args.flags).await;
                 }
-                output::note(format!(
-                    "{}: release {} begins: {image}",
-                    service.spec.name, now.service.template.0
-                ));
+                // Another one may have come since.
+                let number = TemplateVersion(service.template.0 + 1);
+                output::note(format!("{}: release {} begins: {image}", service.spec.name, number.0));
                 if args.at_next_window && is_held(&client, &now).await? {
                     return Ok(finished(session, &args.flags, &now.service, "frozen"));
                 }
-                return follow(session, &client, &now.service, (service.rollout, false), index, &args.flags)
-                    .await;
+                return follow(
+                    session,
+                    &client,
+                    (&now.service, number),
+                    (service.rollout, false),
+                    index,
+                    &args.flags,
+                )
+                .await;
             }
             Err(failure) if failure.api == Some(ErrorCode::Conflict) => failure,
             Err(failure) => return Err(failure),
@@ -152,7 +159,7 @@ async fn stay(
         Present::Coming => {
             let (name, number) = (&service.spec.name, service.template.0);
             output::note(format!("{name}: release {number} with this image is under way"));
-            follow(session, client, service, (None, false), index, flags).await
+            follow(session, client, (service, service.template), (None, false), index, flags).await
         }
     }
 }
@@ -188,7 +195,7 @@ async fn free(client: &Client, service: &Service, index: u64, until: Instant) ->
 async fn follow(
     session: &Session,
     client: &Client,
-    service: &Service,
+    (service, number): (&Service, TemplateVersion),
     (before, aborts): (Option<Rollout>, bool),
     index: u64,
     flags: &WaitFlags,
@@ -201,9 +208,10 @@ async fn follow(
         RolloutState::RolledBack => aborts,
         state => state == RolloutState::RollingBack,
     };
-    let returning = service.rollout.as_ref().is_some_and(is_back);
-    let expected = Expected { before, rollback: returning, release: true, ..Expected::default() };
-    let number = service.template;
+    let returning =
+        service.rollout.as_ref().is_some_and(|rollout| rollout.target == number && is_back(rollout));
+    let expected =
+        Expected { before, rollback: returning, release: true, made: Some(number), ..Expected::default() };
     let mut targets = [Target { id: service.id, name: service.spec.name.clone(), expected }];
     let kept = logs::Kept::default();
     let mut progress = Progress::new(flags.quiet || session.global.json);
@@ -330,7 +338,7 @@ async fn steer(
             follow(
                 session,
                 &client,
-                &now.service,
+                (&now.service, now.service.template),
                 (service.rollout, step == RolloutStep::Abort),
                 index,
                 &args.wait,

@@ -284,6 +284,7 @@ fn deploy(world: &mut World, name: &str, image: &str, options: &[&str], at: &str
         match option.split_once('=').unwrap_or((option, "")) {
             ("after", number) => note.after = Some(TemplateVersion(number.parse().expect(at))),
             ("job", job) => note.job = job.into(),
+            ("skips", _) => note.skips_unfinished = true,
             ("despite", why) => note.despite_freeze = Some(why.into()),
             _ => panic!("{at}: {option}"),
         }

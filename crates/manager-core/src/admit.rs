@@ -161,7 +161,7 @@ impl Manager {
                     return Err(vec![Problem { path, message: why }].into());
                 }
                 let (id, spec) = (old.id, self.signed(spec.clone(), &spec.name, Some(old))?);
-                Command::UpdateService { id, expected, spec, note: ReleaseNote::default() }
+                Command::UpdateService { id, expected, spec, note: self.forward(ReleaseNote::default()) }
             }
             Request::ScaleServices(scales) => self.scale(&scales)?,
             Request::RollbackService(service) => self.return_to(&service, None, ReleaseNote::default())?,

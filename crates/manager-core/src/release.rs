@@ -10,7 +10,10 @@ use model::{
     id::NodeId,
     request::{ApiError, ErrorCode},
     route::HttpPort,
-    service::{ReleaseNote, RolloutStep, Service, ServiceSpec, TemplateVersion, UpdateOrder, UpdatePolicy},
+    service::{
+        ReleaseNote, Rollout, RolloutState, RolloutStep, Service, ServiceSpec, TemplateVersion, UpdateOrder,
+        UpdatePolicy,
+    },
     time::ClusterTime,
 };
 
@@ -58,7 +61,12 @@ impl Manager {
             Arc::make_mut(&mut spec).template.force = service.spec.template.force;
         }
         note.after = note.after.or(Some(service.template));
-        Ok(Command::UpdateService { id, expected, spec, note })
+        Ok(Command::UpdateService { id, expected, spec, note: self.forward(note) })
+    }
+
+    /// The note of a release that is no way back.
+    pub(crate) fn forward(&self, note: ReleaseNote) -> ReleaseNote {
+        ReleaseNote { skips_unfinished: self.other_version().is_none(), ..note }
     }
 
     pub(crate) fn return_to(
@@ -69,12 +77,22 @@ impl Manager {
     ) -> Result<Command, ApiError> {
         let service = self.store.resolve_service(reference)?;
         let id = service.id;
+        let is_paused = |rollout: &Rollout| rollout.paused_from == Some(RolloutState::RollingBack);
+        if to.is_none() && service.rollout.as_ref().is_some_and(is_paused) {
+            // It would lead to the release that is being left.
+            let name = &service.spec.name;
+            let message = format!(
+                "the rollback of service \"{name}\" is paused: go on with orchctl deploy resume {name}, or name \
+                 another release with --to"
+            );
+            return Err(ApiError::new(ErrorCode::Conflict, message));
+        }
         let earlier = || service.previous.is_none().then(|| Some(service.earlier()?.number))?;
         let to = to.or_else(earlier);
         if to.is_some() {
             self.same_versions("a way back to a release by its number")?;
         }
-        Ok(Command::RollbackService { id, to, note })
+        Ok(Command::RollbackService { id, to, note: ReleaseNote { skips_unfinished: false, ..note } })
     }
 
     pub(crate) fn steer(

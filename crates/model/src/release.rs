@@ -94,6 +94,10 @@ pub struct ReleaseNote {
     /// Why this is done although nodes are frozen: no freeze holds it back.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub despite_freeze: Option<String>,
+    /// The way back from this release leads past one that it supersedes, to the last that was done.
+    /// The leader says so once all managers know it: entries of before are applied as they were.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub skips_unfinished: bool,
 }
 
 impl ReleaseNote {

@@ -260,6 +260,40 @@ fn canaries_wait_for_a_word_and_no_request_fails_meanwhile() {
     assert!(outcome.asked > 100 && outcome.failed() == 0, "{outcome:?}");
 }
 
+#[test]
+fn way_back_leads_past_releases_that_were_never_done_and_is_taken_once() {
+    let Some(site) = Site::start("superseded releases") else { return };
+    site.create("web", 1, &["--probe-readiness", STATUS, "--update-monitor", "100ms"]);
+    site.ok(&["deploy", "web", "--image", MIMIC_2]);
+    let mut waiting = spawned(&site, &["deploy", "web", "--image", MIMIC_BROKEN]);
+    wait::until_true("release 3", PATIENCE, || site.releases().len() == 3).expect("it begins");
+    site.ok(&["service", "update", "web", "--env-add", "STILL=broken", "--detach"]);
+    assert_eq!(waiting.wait().expect("it ends").code(), Some(5), "it was superseded");
+    for _ in 0..2 {
+        site.ok(&["service", "rollback", "web", "--once"]);
+        assert_eq!((site.versions(), site.releases().len()), (vec!["2".to_owned()], 5));
+    }
+
+    // A rollback that is paused does not lead to what it leaves.
+    site.ok(&["service", "rollback", "web", "--to", "3", "--detach"]);
+    site.ok(&["deploy", "pause", "web"]);
+    let refused = site.cluster.ctl().say(&["service", "rollback", "web"]);
+    assert!(refused.code == 5 && refused.err.contains("deploy resume"), "{}", refused.all());
+}
+
+#[test]
+fn why_names_a_target_port_on_which_nothing_listens() {
+    let Some(site) = Site::start("wrong target") else { return };
+    site.create("web", 1, &["--publish", "published=80,target=81,http"]);
+    let target = SocketAddr::from((site.host().address(), 80));
+    let is_told = || {
+        drop(site.host().get(target, "/version"));
+        site.ok(&["why", "web"]).contains("does its program listen on port 81")
+    };
+    wait::until_every(tests::cluster::ASK, "why to tell", PATIENCE, || is_told().then_some(()))
+        .expect("told");
+}
+
 fn spawned(site: &Site, args: &[&str]) -> Child {
     let mut command = site.cluster.ctl().command(args);
     command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("orchctl starts")

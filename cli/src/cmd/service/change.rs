@@ -5,7 +5,7 @@ use std::sync::Arc;
 use model::{
     id::ServiceId,
     request::{ErrorCode, Request, ServiceView},
-    service::{ReleaseNote, Rollout, Service, ServiceSpec, TemplateVersion},
+    service::{ReleaseNote, Rollout, RolloutState, Service, ServiceSpec, TemplateVersion},
     validate::lint_service,
 };
 
@@ -86,24 +86,30 @@ async fn send(
 pub async fn rollback(
     session: &Session,
     service: String,
-    (to, migration): (Option<TemplateVersion>, KeepMigration),
+    (to, once, migration): (Option<TemplateVersion>, bool, KeepMigration),
     job: Option<String>,
     flags: &WaitFlags,
 ) -> Result<Code, Failure> {
     let client = session.client()?;
-    let (seen, _) = wait::view(&client, service).await?;
+    let (seen, mut index) = wait::view(&client, service).await?;
     let service = seen.service;
-    let id = service.id.to_string();
-    keeps_migrations(&service, to, migration)?;
-    let request = match (to, job) {
-        (None, None) => Request::RollbackService(id),
-        (release, job) => {
-            let note = ReleaseNote { job: job.unwrap_or_default(), ..ReleaseNote::default() };
-            Request::ReturnTo { service: id, release, note: Box::new(note) }
-        }
-    };
-    let (_, index) = client.change(request).await?;
-    let expected = Expected { before: service.rollout, rollback: true, ..Expected::default() };
+    let mut expected = Expected { rollback: true, ..Expected::default() };
+    let is_back =
+        |rollout: &Rollout| matches!(rollout.state, RolloutState::RollingBack | RolloutState::RolledBack);
+    if once && service.rollout.as_ref().is_some_and(is_back) {
+        output::note(format!("{}: release {} is a way back already", service.spec.name, service.template.0));
+    } else {
+        keeps_migrations(&service, to, migration)?;
+        // The managers may go back by themselves at this moment.
+        let after = once.then_some(service.template);
+        let note = ReleaseNote { job: job.unwrap_or_default(), after, ..ReleaseNote::default() };
+        let request = match to.is_none() && note.is_empty() {
+            true => Request::RollbackService(service.id.to_string()),
+            false => Request::ReturnTo { service: service.id.to_string(), release: to, note: Box::new(note) },
+        };
+        index = client.change(request).await?.1;
+        expected.before = service.rollout;
+    }
     let target = Target { id: service.id, name: service.spec.name.clone(), expected };
     scale::finish(session, &client, vec![target], index, flags).await
 }

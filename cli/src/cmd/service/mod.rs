@@ -27,8 +27,8 @@ pub async fn run(session: &Session, command: ServiceCommand) -> Result<Code, Fai
     match command {
         ServiceCommand::Create(create) => change::create(session, &create).await,
         ServiceCommand::Update(update) => change::update(session, &update).await,
-        ServiceCommand::Rollback { service, to, job, migration, wait } => {
-            change::rollback(session, service, (to.map(TemplateVersion), migration), job, &wait).await
+        ServiceCommand::Rollback { service, to, once, job, migration, wait } => {
+            change::rollback(session, service, (to.map(TemplateVersion), once, migration), job, &wait).await
         }
         ServiceCommand::History { service } => history(session, service).await,
         ServiceCommand::Rm { services, wait } => change::remove(session, &services, &wait).await,

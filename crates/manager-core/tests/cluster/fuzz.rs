@@ -152,6 +152,7 @@ fn fuzz_requests() {
         canary: Some(CanaryPolicy::default()),
         at_next_window: true,
         despite_freeze: Some("why not".into()),
+        ..ReleaseNote::default()
     });
     let freeze = FreezeSpec {
         name: "beam".into(),

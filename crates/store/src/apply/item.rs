@@ -156,7 +156,7 @@ impl Writer<'_> {
             let mut service = (**old).clone();
             service.spec = old.spec.with_version(kind, name, number).into();
             service.updated = self.at;
-            service.previous = left_behind(old);
+            service.previous = left_behind(old, &note);
             self.supersede(&mut service);
             self.begin_rollout(&mut service, RolloutState::Updating, &note, None, "");
             let message = format!("updated to template {}: {what}", service.template.0);

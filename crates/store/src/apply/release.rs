@@ -46,7 +46,10 @@ impl Writer<'_> {
         let old = self.changeable(id)?;
         expect_newest(&old, note)?;
         if old.rollout.as_ref().is_some_and(|rollout| rollout.state == RolloutState::RollingBack) {
-            let message = format!("service \"{}\" is being rolled back already", old.spec.name);
+            let name = &old.spec.name;
+            let message = format!(
+                "service \"{name}\" is being rolled back already; orchctl deploy pause {name} stops that"
+            );
             return Err(Rejection::Conflict(message));
         }
         let mut way = match to {
@@ -261,7 +264,7 @@ impl Writer<'_> {
         message: &str,
     ) {
         let skipped =
-            service.rollout.as_ref().filter(|_| is_unprepared(service)).and_then(|rollout| rollout.from);
+            service.rollout.as_ref().filter(|_| is_skipped(service, note)).and_then(|rollout| rollout.from);
         let from = service.template;
         service.template = TemplateVersion(from.0.saturating_add(1));
         service.templates.insert(service.template, Arc::new(service.spec.template.clone()));
@@ -371,9 +374,19 @@ fn is_unprepared(service: &Service) -> bool {
     service.release(service.template).is_some_and(|release| release.unprepared)
 }
 
-/// What a release that comes next could return to: never to one that no replica may run.
-pub(super) fn left_behind(old: &Service) -> Option<Arc<ServiceSpec>> {
-    if is_unprepared(old) { old.previous.clone() } else { Some(old.spec.clone()) }
+/// Whether the newest release is none to return to: no replica may run it, or it was never done.
+fn is_skipped(service: &Service, note: &ReleaseNote) -> bool {
+    let is_unfinished = |rollout: &Rollout| match rollout.state {
+        RolloutState::Updating | RolloutState::AwaitingPromotion => true,
+        RolloutState::Paused => is_forward(rollout),
+        RolloutState::RollingBack | RolloutState::Done | RolloutState::RolledBack => false,
+    };
+    is_unprepared(service) || (note.skips_unfinished && service.rollout.as_ref().is_some_and(is_unfinished))
+}
+
+/// What a release that comes next could return to.
+pub(super) fn left_behind(old: &Service, note: &ReleaseNote) -> Option<Arc<ServiceSpec>> {
+    if is_skipped(old, note) { old.previous.clone() } else { Some(old.spec.clone()) }
 }
 
 fn is_forward(rollout: &Rollout) -> bool {

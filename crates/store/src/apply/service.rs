@@ -111,7 +111,7 @@ impl Writer<'_> {
             service.previous = old.previous.as_ref().map(present);
             self.finish(service, "updated without a change of its template".into());
         } else {
-            service.previous = left_behind(&old);
+            service.previous = left_behind(&old, note);
             self.supersede(&mut service);
             self.begin_rollout(&mut service, RolloutState::Updating, note, None, "");
             let message = format!("updated to template {}", service.template.0);
