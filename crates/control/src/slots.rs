@@ -1,9 +1,11 @@
 //! What is asked of a slot by all who decide about it: whether the service wants it, which version
 //! is for it, and whether a rollout leaves it alone.
 
+use std::time::Duration;
+
 use model::{
     id::NodeId,
-    node::NodeState,
+    node::{Node, NodeState},
     service::{Mode, Rollout, RolloutState, Service, Share, Slot, TemplateVersion},
     task::Task,
     time::ClusterTime,
@@ -15,10 +17,15 @@ use crate::{
     pass::Pass,
     reconcile::{
         global,
-        lost::CONFIRMED_AFTER,
         slot::{SlotTasks, is_on_lost_node, node_of},
     },
 };
+
+/// A node is ready before it has reported what became of its containers, and a link that came back
+/// may go again.
+const CONFIRMED_AFTER: Duration = Duration::from_secs(5);
+/// A node that is lost twice within this time is no place for a replica.
+const FLAPS_WITHIN: Duration = Duration::from_secs(600);
 
 /// The wanted slots, in order.
 pub(crate) fn wanted(pass: &Pass<'_>, service: &Service, resume: u32) -> Vec<Slot> {
@@ -52,23 +59,38 @@ pub(crate) fn wants(pass: &Pass<'_>, service: &Service, slot: Slot) -> bool {
 pub(crate) fn read<'a>(pass: &Pass<'a>, service: &Service, slot: Slot) -> SlotTasks<'a> {
     let mut tasks = SlotTasks::read(pass.store, service.id, slot);
     if let [old, new] = tasks.active[..]
-        && is_replaced(pass, service, old, new)
+        && is_replaced(pass, service, &tasks, old, new)
     {
         tasks.replaced = Some(tasks.active.remove(0));
     }
     tasks
 }
 
-/// Whether `new` was made for `old`, whose node is lost or has just come back.
-fn is_replaced(pass: &Pass<'_>, service: &Service, old: &Task, new: &Task) -> bool {
+/// Whether `new` was made for `old`, whose node is lost or has not been back for long enough.
+fn is_replaced(pass: &Pass<'_>, service: &Service, tasks: &SlotTasks<'_>, old: &Task, new: &Task) -> bool {
     let is_unconfirmed = node_of(pass.store, old).is_some_and(|node| {
-        let is_just_back = node.since >= new.created && pass.now < node.since + CONFIRMED_AFTER;
+        let is_just_back =
+            node.since >= new.created && pass.now < confirmed(service, tasks, node, (old, new));
         node.state == NodeState::Down || is_just_back
     });
     is_unconfirmed
         && service.spec.order().start_first
         && !is_on_lost_node(pass.store, new)
         && [old, new].iter().all(|task| pass.store.is_current(task) && !wants_to_move(pass, service, task))
+}
+
+/// When a replacement is given up for the replica on a node that is back. Where one was given up a
+/// short time ago the node comes and goes, and this one has all its time to become healthy.
+pub(crate) fn confirmed(
+    service: &Service,
+    tasks: &SlotTasks<'_>,
+    node: &Node,
+    (old, new): (&Task, &Task),
+) -> ClusterTime {
+    let is_given_up = |task: &&Task| task.created > old.created && new.created < task.since + FLAPS_WITHIN;
+    let flaps = tasks.ended.iter().chain(&tasks.stopping).any(is_given_up);
+    let has_time = if flaps { service.spec.update.progress_deadline } else { Duration::ZERO };
+    (node.since + CONFIRMED_AFTER).max(new.created + has_time)
 }
 
 /// Whether a task should be replaced when the budget allows it.

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use tests::hosts::switch::Direction;
+use tests::{cluster::view::Task, hosts::switch::Direction};
 
 use super::{PATIENCE, Site};
 
@@ -38,6 +38,28 @@ fn cut_hosts_are_replaced_and_their_own_copies_end_when_the_link_is_back() {
         site.ok(&["scale", "web=4"]);
         site.whole("web", 4);
     }
+}
+
+#[test]
+fn replica_of_a_host_that_is_back_serves_while_its_replacement_starts() {
+    let Some(site) = Site::start("short cut") else { return };
+    let status = "http:8080/ispyb/ispyb-ws/rest/schema/status,interval=300ms";
+    site.create("web", 1, &["--env", "MIMIC_START_MS=12000", "--probe-readiness", status]);
+    let old = site.whole("web", 1).remove(0);
+    let index = site.cluster.index_of(&old.node).expect("its node");
+    site.host(index).cut().expect("cut");
+    let is_replaced = |tasks: &[Task]| tasks.iter().any(|task| task.id != old.id);
+    site.cluster.wait_tasks("a replacement", "web", PATIENCE, is_replaced).expect("replaced");
+    site.host(index).restore().expect("restored");
+    site.becomes(index, "ready");
+    // On a slow machine the replacement may be first; then that one serves.
+    let is_decided = |tasks: &[Task]| {
+        let wanted: Vec<&Task> = tasks.iter().filter(|task| task.is_active()).collect();
+        assert!(wanted.iter().any(|task| task.is_healthy()), "nobody serves: {tasks:#?}");
+        wanted.len() == 1
+    };
+    site.cluster.wait_tasks("one of the two to stay", "web", PATIENCE, is_decided).expect("decided");
+    site.whole("web", 1);
 }
 
 #[test]

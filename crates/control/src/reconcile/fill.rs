@@ -43,7 +43,7 @@ pub(crate) fn slot(pass: &mut Pass<'_>, service: &Service, slot: Slot) -> bool {
     if tasks.active.is_empty() {
         return fill_empty(pass, service, slot, &tasks);
     }
-    lost::look(pass, &tasks);
+    lost::look(pass, service, &tasks);
     for task in &tasks.active {
         keep(pass, service, &tasks, task);
     }

@@ -2,13 +2,11 @@
 //! replacement is healthy. A link that is cut for some seconds must not cost the minutes in which a
 //! JVM starts.
 //!
-//! If the node is back first, the replica takes requests again. Once the node has stayed for
-//! [`CONFIRMED_AFTER`] the slot has two tasks like any other, and keeps the healthier one. Until then
+//! If the node is back first, the replica takes requests again. Once the node's return is
+//! [`confirmed`] the slot has two tasks like any other, and keeps the healthier one. Until then
 //! the others who decide about the slot see the replacement alone ([`SlotTasks::replaced`]).
 //!
 //! Only where two containers of a slot may live side by side, as in a start-first update.
-
-use std::time::Duration;
 
 use model::{
     node::{Node, NodeState},
@@ -17,11 +15,10 @@ use model::{
 };
 
 use super::slot::{SlotTasks, is_healthy, node_of};
-use crate::pass::{Key, Pass};
-
-/// A node is ready before it has reported what became of its containers, and a link that came back
-/// may go again.
-pub(crate) const CONFIRMED_AFTER: Duration = Duration::from_secs(5);
+use crate::{
+    pass::{Key, Pass},
+    slots::confirmed,
+};
 
 /// Whether a task on a lost node stays wanted beside the replacement that it is about to get.
 pub(super) fn stays(pass: &Pass<'_>, service: &Service, tasks: &SlotTasks<'_>, task: &Task) -> bool {
@@ -32,13 +29,13 @@ pub(super) fn stays(pass: &Pass<'_>, service: &Service, tasks: &SlotTasks<'_>, t
 }
 
 /// Ends the replaced task of a slot when it is of no use any more.
-pub(super) fn look(pass: &mut Pass<'_>, tasks: &SlotTasks<'_>) {
+pub(super) fn look(pass: &mut Pass<'_>, service: &Service, tasks: &SlotTasks<'_>) {
     let (Some(old), Some(new)) = (tasks.replaced, tasks.active.first()) else { return };
     let Some(node) = node_of(pass.store, old) else { return };
     if is_healthy(pass.store, new) || !old.observed.is_healthy() {
         pass.stop_beside(old, Some(new), reason(node));
     } else if node.state != NodeState::Down {
-        pass.wake(node.since + CONFIRMED_AFTER, Key::Slot(old.service, old.slot));
+        pass.wake(confirmed(service, tasks, node, (old, new)), Key::Slot(old.service, old.slot));
     }
 }
 
