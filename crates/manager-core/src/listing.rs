@@ -9,7 +9,7 @@ use std::{
 use model::{
     id::NodeId,
     identity::Identity,
-    node::{Node, NodeState},
+    node::{Node, NodeClass, NodeState},
     request::{
         ApiError, ClusterStatus, NodeView, Reference, Reply, Request, Response, ServiceRow, ServiceView,
         TaskFilter, TaskNode, TaskRow,
@@ -127,7 +127,7 @@ impl Listing {
 
     fn service_rows(&self) -> impl Iterator<Item = ServiceRow> {
         let down = self.store.nodes().filter(|node| node.state == NodeState::Down);
-        let down: BTreeSet<NodeId> = down.map(|node| node.id).collect();
+        let down: BTreeMap<NodeId, NodeClass> = down.map(|node| (node.id, node.spec.class)).collect();
         self.store.services().map(move |service| self.service_row(service, &down))
     }
 
@@ -151,11 +151,14 @@ impl Listing {
     }
 
     /// What a node that is `down` said last does not count.
-    fn service_row(&self, service: &Service, down: &BTreeSet<NodeId>) -> ServiceRow {
+    fn service_row(&self, service: &Service, down: &BTreeMap<NodeId, NodeClass>) -> ServiceRow {
         let [mut active, mut healthy, mut running, mut completed] = [0; 4];
         for task in self.store.replicas_of_service(service.id) {
-            active += u32::from(task.is_active());
-            let is_heard = task.node.is_some_and(|node| !down.contains(&node));
+            let lost = task.node.and_then(|node| down.get(&node));
+            let is_heard = lost.is_none();
+            // Being off is normal for a workstation: a global service lacks nothing there.
+            let is_off = service.spec.mode == Mode::Global && lost == Some(&NodeClass::Workstation);
+            active += u32::from(task.is_active() && !is_off);
             healthy += u32::from(is_heard && task.is_active() && task.observed.is_healthy());
             running += u32::from(is_heard && !task.stands_by() && task.observed.state == TaskState::Running);
             completed += u32::from(task.observed.state == TaskState::Completed);

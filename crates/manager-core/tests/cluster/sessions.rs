@@ -8,6 +8,7 @@ use model::{
     identity::Identity,
     node::{NodeClass, NodeState, Patience},
     request::{NodeChange, Request, Response},
+    service::{Mode, ServiceSpec},
     session::{AgentMessage, ManagerMessage, TaskReport},
     task::{Observed, TaskState},
     time::WallTime,
@@ -150,6 +151,23 @@ fn what_a_node_said_before_it_went_down_counts_in_no_list() {
     world.join_node();
     world.until("others run", |world| settled(world, 4));
     assert_eq!(counted(&mut world), (2, 2, 2));
+}
+
+#[test]
+fn a_global_service_lacks_nothing_on_a_workstation_that_is_off() {
+    let mut world = World::new(5);
+    let (off, _) = (world.join_node(), world.join_node());
+    let change = NodeChange { class: Some(NodeClass::Workstation), ..NodeChange::default() };
+    world.admin(Request::UpdateNode { node: off.to_string(), change });
+    let mut spec = ServiceSpec { name: "probe".into(), mode: Mode::Global, ..ServiceSpec::default() };
+    spec.template.container.image = "probe:1".into();
+    world.admin(Request::CreateService(spec.into()));
+    world.until("it runs", |world| settled(world, 2));
+    world.away.insert(off);
+    world.hang_up(off);
+    world.run_for(Patience::default().workstation + Duration::from_secs(1));
+    let Response::Services(rows) = world.admin(Request::ListServices) else { panic!("no list") };
+    assert_eq!((rows[0].healthy, rows[0].wanted), (1, 1));
 }
 
 #[test]
