@@ -65,12 +65,16 @@ pub fn stuck(store: &Store, id: NodeId) -> Vec<Stuck> {
     stuck
 }
 
-/// Whether a replica of the newest template would fit on a node if the service's outdated ones were
-/// gone from it. Linear in the node's tasks.
+/// Whether a replica of the newest template would fit on a node if those were gone from it whose
+/// successors wait for a node. Linear in the node's tasks.
 pub(crate) fn fits_in_their_place(store: &Store, service: &Service, node: &Node) -> bool {
     let mut nodes = Nodes::default();
     nodes.upsert(node);
-    let stays = |task: &&Task| task.is_active() && (task.service != service.id || store.is_current(task));
+    let is_awaited = |task: &Task| {
+        let mut slot = store.tasks_of_slot(task.service, task.slot);
+        task.service == service.id && slot.any(|next| next.is_active() && next.node.is_none())
+    };
+    let stays = |task: &&Task| task.is_active() && !is_awaited(task);
     for task in store.tasks_on_node(node.id).filter(stays) {
         follow(&mut nodes, store, task.id, Some(task));
     }
@@ -90,7 +94,8 @@ pub fn disturbed(store: &Store, node: &Node, spec: &NodeSpec) -> Option<String> 
     }
     store.tasks_on_node(node.id).filter(|task| task.is_active()).find_map(|task| {
         let service = store.service(task.service)?;
-        let mut constraints = service.template_of(task.template)?.placement.constraints.iter();
+        let version = if store.is_current(task) { service.template } else { task.template };
+        let mut constraints = service.template_of(version)?.placement.constraints.iter();
         let broken =
             constraints.find(|constraint| constraint.admits(node) && !constraint.admits(&changed))?;
         Some(format!("service {} needs {broken}", service.spec.name))
