@@ -161,7 +161,8 @@ impl Manager {
                     return Err(vec![Problem { path, message: why }].into());
                 }
                 let (id, spec) = (old.id, self.signed(spec.clone(), &spec.name, Some(old))?);
-                Command::UpdateService { id, expected, spec, note: self.forward(ReleaseNote::default()) }
+                let note = ReleaseNote { skips_unfinished: self.may_skip(old), ..ReleaseNote::default() };
+                Command::UpdateService { id, expected, spec, note }
             }
             Request::ScaleServices(scales) => self.scale(&scales)?,
             Request::RollbackService(service) => self.return_to(&service, None, ReleaseNote::default())?,

@@ -61,12 +61,19 @@ impl Manager {
             Arc::make_mut(&mut spec).template.force = service.spec.template.force;
         }
         note.after = note.after.or(Some(service.template));
-        Ok(Command::UpdateService { id, expected, spec, note: self.forward(note) })
+        // Its failure must not undo more than images: a pipeline may change nothing else.
+        let beyond = self.store.beyond_image_of_return(service, None);
+        note.skips_unfinished =
+            self.may_skip(service) && beyond.is_some_and(|(differs, _)| differs.is_empty());
+        Ok(Command::UpdateService { id, expected, spec, note })
     }
 
-    /// The note of a release that is no way back.
-    pub(crate) fn forward(&self, note: ReleaseNote) -> ReleaseNote {
-        ReleaseNote { skips_unfinished: self.other_version().is_none(), ..note }
+    /// Whether the way back from the next release may lead past the newest one, if that is not done.
+    /// Not to the old value of a secret, which is to count no more.
+    pub(crate) fn may_skip(&self, service: &Service) -> bool {
+        let secrets = &service.spec.template.container.secrets;
+        let is_same = |previous: &Arc<ServiceSpec>| previous.template.container.secrets == *secrets;
+        self.other_version().is_none() && service.previous.as_ref().is_some_and(is_same)
     }
 
     pub(crate) fn return_to(
@@ -78,7 +85,7 @@ impl Manager {
         let service = self.store.resolve_service(reference)?;
         let id = service.id;
         let is_paused = |rollout: &Rollout| rollout.paused_from == Some(RolloutState::RollingBack);
-        if to.is_none() && service.rollout.as_ref().is_some_and(is_paused) {
+        if to.is_none() && service.previous.is_some() && service.rollout.as_ref().is_some_and(is_paused) {
             // It would lead to the release that is being left.
             let name = &service.spec.name;
             let message = format!(

@@ -96,18 +96,23 @@ pub async fn rollback(
     let mut expected = Expected { rollback: true, ..Expected::default() };
     let is_back =
         |rollout: &Rollout| matches!(rollout.state, RolloutState::RollingBack | RolloutState::RolledBack);
-    if once && service.rollout.as_ref().is_some_and(is_back) {
+    let is_back = |service: &Service| once && service.rollout.as_ref().is_some_and(is_back);
+    if is_back(&service) {
         output::note(format!("{}: release {} is a way back already", service.spec.name, service.template.0));
     } else {
         keeps_migrations(&service, to, migration)?;
-        // The managers may go back by themselves at this moment.
-        let after = once.then_some(service.template);
+        let (id, after) = (service.id.to_string(), once.then_some(service.template));
         let note = ReleaseNote { job: job.unwrap_or_default(), after, ..ReleaseNote::default() };
         let request = match to.is_none() && note.is_empty() {
-            true => Request::RollbackService(service.id.to_string()),
-            false => Request::ReturnTo { service: service.id.to_string(), release: to, note: Box::new(note) },
+            true => Request::RollbackService(id.clone()),
+            false => Request::ReturnTo { service: id.clone(), release: to, note: Box::new(note) },
         };
-        index = client.change(request).await?.1;
+        match client.change(request).await {
+            Ok((_, at)) => index = at,
+            // The managers have gone back by themselves at this moment.
+            Err(_) if once && is_back(&wait::view(&client, id).await?.0.service) => {}
+            Err(failure) => return Err(failure),
+        }
         expected.before = service.rollout;
     }
     let target = Target { id: service.id, name: service.spec.name.clone(), expected };

@@ -137,16 +137,19 @@ fn step(state: State, call: &Call) -> Vec<State> {
 
 fn present(value: Value, previous: Option<u64>, earlier: Earlier, ask: Ask, outcome: Outcome) -> Vec<State> {
     let same = State::Present { value, previous, earlier };
-    let replaced_by = |new: Value| {
+    let replaced_by = |new: Value, previous: Option<u64>| {
         let mut earlier = earlier;
         earlier.rotate_right(1);
         earlier[0] = Some(value.tag);
-        State::Present { value: new, previous: Some(value.tag), earlier }
+        State::Present { value: new, previous, earlier }
     };
     match (ask, outcome) {
         (Ask::Read, Outcome::Saw(Seen::Present(seen))) if seen == value => vec![same],
         (Ask::Create(_), Outcome::Exists) => vec![same],
-        (Ask::Update { saw, value: new }, Outcome::Done) if saw == value => vec![replaced_by(new)],
+        (Ask::Update { saw, value: new }, Outcome::Done) if saw == value => {
+            // The way back leads past a release that was not done. Clients do not see whether it was.
+            [value.tag].into_iter().chain(previous).map(|tag| replaced_by(new, Some(tag))).collect()
+        }
         (Ask::Update { .. } | Ask::Rollback, Outcome::Conflict) => vec![same],
         (Ask::Scale(replicas), Outcome::Done) => {
             vec![State::Present { value: Value { replicas, ..value }, previous, earlier }]
@@ -156,7 +159,7 @@ fn present(value: Value, previous: Option<u64>, earlier: Earlier, ask: Ask, outc
             // was done. Clients do not see which were.
             let others = || earlier.into_iter().flatten().filter(|tag| *tag != value.tag).collect();
             let tags: Vec<u64> = previous.map_or_else(others, |tag| vec![tag]);
-            tags.into_iter().map(|tag| replaced_by(Value { tag, ..value })).collect()
+            tags.into_iter().map(|tag| replaced_by(Value { tag, ..value }, Some(value.tag))).collect()
         }
         (Ask::Remove, Outcome::Done) => vec![State::Removing, State::Absent],
         _ => Vec::new(),

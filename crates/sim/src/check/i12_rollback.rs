@@ -1,6 +1,6 @@
 //! I12: a rollback is always possible once there was an update.
 //!
-//! A refusal is right only when there is no previous declaration, when a rollback is already under way, or when the service
+//! A refusal is right only when there is no previous declaration, when a rollback is under way or paused, or when the service
 //! is being removed; the state that was newest when the answer came says which.
 
 use model::{
@@ -23,8 +23,8 @@ impl World {
         let Some(service) = self.checks.frontier().and_then(|store| store.service_by_name(name)) else {
             return;
         };
-        let rolling =
-            service.rollout.as_ref().is_some_and(|rollout| rollout.state == RolloutState::RollingBack);
+        let state = service.rollout.as_ref().map(|rollout| rollout.paused_from.unwrap_or(rollout.state));
+        let rolling = state == Some(RolloutState::RollingBack);
         // Old enough that it was so when the question was asked.
         let lasting = self.clients.operations.iter().rev().take(200).all(|operation| {
             operation.on.as_ref().is_none_or(|(key, _)| key != name)
