@@ -2,7 +2,7 @@
 
 use model::{
     id::ServiceId,
-    node::{Node, NodeState},
+    node::{Availability, Node, NodeState},
     service::Slot,
     task::{DesiredState, Task, TaskState},
 };
@@ -40,7 +40,7 @@ impl<'a> SlotTasks<'a> {
                 tasks.standby.push(task);
             } else if task.observed.state.is_terminal() {
                 tasks.ended.push(task);
-            } else if !is_on_lost_node(store, task) {
+            } else if !is_on_lost_node(store, task) && !is_left_behind(store, task) {
                 tasks.stopping = Some(task);
             }
         }
@@ -72,6 +72,14 @@ pub(crate) fn node_of<'a>(store: &'a Store, task: &Task) -> Option<&'a Node> {
 /// Whether the task's node cannot be heard; false for a task without a node.
 pub(crate) fn is_on_lost_node(store: &Store, task: &Task) -> bool {
     task.node.is_some() && node_of(store, task).is_none_or(|node| node.state == NodeState::Down)
+}
+
+/// Whether its node was drained while the engine there does not answer. Where two containers may
+/// live side by side, the next one does not wait for an end that nobody can bring about.
+fn is_left_behind(store: &Store, task: &Task) -> bool {
+    let is_given_up = |node: &Node| node.spec.availability == Availability::Drain && !node.facts.engine_ok;
+    node_of(store, task).is_some_and(is_given_up)
+        && store.service(task.service).is_some_and(|service| service.spec.order().start_first)
 }
 
 /// Whether the engine of the task's node answers, as far as the node last said.
