@@ -23,7 +23,7 @@ groups:
           summary: The managers elected {{ $value }} leaders within 15 minutes.
           runbook: docs/monitoring.md#orchelections
       - alert: OrchNodeDown
-        expr: max by (node) (orch_node_up) == 0
+        expr: max by (node) (orch_node_up) == 0 unless max by (node) (orch_node_is_workstation) == 1
         for: 5m
         labels: { severity: warning }
         annotations:

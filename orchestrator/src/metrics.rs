@@ -9,7 +9,7 @@ use axum::response::{IntoResponse, Response};
 use http::header::CONTENT_TYPE;
 use model::{
     cluster::ObjectKind,
-    node::{Availability, NodeState},
+    node::{Availability, NodeClass, NodeState},
     request::{
         ApiError, ClusterStatus, ErrorCode, NodeView, Request as Question, Response as Answer, ServiceRow,
         TaskFilter, TaskRow,
@@ -218,6 +218,7 @@ fn nodes(registry: &mut Registry, views: &[NodeView]) {
     let up = gauge(registry, "node_up", "Whether a node answers", None);
     let active = gauge(registry, "node_takes_tasks", "Whether a node is neither paused nor drained", None);
     let engine = gauge(registry, "node_engine_up", "Whether a node's container engine answers", None);
+    let workstation = gauge(registry, "node_is_workstation", "Whether being off is normal for a node", None);
     let tasks = gauge(registry, "node_tasks", "Tasks that a node has", None);
     let memory = gauge(registry, "node_memory", "Memory of a node", Some(Unit::Bytes));
     let reserved =
@@ -226,6 +227,7 @@ fn nodes(registry: &mut Registry, views: &[NodeView]) {
         let labels = OfNode { node: node.facts.hostname.clone() };
         up.get_or_create(&labels).set((node.state == NodeState::Ready).into());
         active.get_or_create(&labels).set((node.spec.availability == Availability::Active).into());
+        workstation.get_or_create(&labels).set((node.spec.class == NodeClass::Workstation).into());
         engine.get_or_create(&labels).set(node.facts.engine_ok.into());
         tasks
             .get_or_create(&labels)

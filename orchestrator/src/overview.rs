@@ -386,10 +386,13 @@ fn summary(rows: &[ServiceRow], problems: &[Problem], cut_off: bool) -> String {
     if cut_off {
         return "No manager leads: services run on, and nothing can be changed".into();
     }
-    let count = rows.iter().filter(|row| row.service.job.is_none()).count();
+    let services = || rows.iter().filter(|row| row.service.job.is_none());
+    let count = services().count();
+    let serving = services().filter(|row| row.healthy + row.completed > 0 || row.wanted == 0).count();
     match (problems.first(), count) {
         (Some(worst), _) if worst.level < Level::Waits => format!("{}: {}", worst.name, worst.summary),
         (_, 0) => "No services yet".into(),
+        _ if serving < count => format!("{serving} of {count} services serve"),
         (_, 1) => "The one service serves".into(),
         (_, count) => format!("All {count} services serve"),
     }

@@ -134,20 +134,23 @@ impl Overview {
 
     fn one(&self, kind: &str, name: &str) -> Result<Report, Failure> {
         let absent = || Failure::invalid(format!("there is no {kind} \"{name}\""));
-        let (is_away, well, performance) = match kind {
+        let (is_away, said, performance) = match kind {
             "service" => {
                 let service = self.services.iter().find(|row| row.name == name).ok_or_else(absent)?;
                 let Service { wanted, healthy, .. } = service;
-                let well = format!("{healthy} of {wanted} replicas serve");
-                (false, well, vec![format!("replicas={healthy};;;0;{wanted}")])
+                let said = format!("{healthy} of {wanted} replicas serve");
+                let is_down = *healthy == 0 && *wanted > 0 && !service.job;
+                (is_down, said, vec![format!("replicas={healthy};;;0;{wanted}")])
             }
             "node" => {
                 let node = self.nodes.iter().find(|row| row.name == name).ok_or_else(absent)?;
-                (node.state == "down", node.state.clone(), Vec::new())
+                let is_down = node.state == "down";
+                (is_down, if is_down { "is down".to_owned() } else { node.state.clone() }, Vec::new())
             }
             "manager" => {
                 let manager = self.managers.iter().find(|row| row.name == name).ok_or_else(absent)?;
-                (!manager.reachable, "reachable".to_owned(), Vec::new())
+                let state = if manager.reachable { "reachable" } else { "is down" };
+                (!manager.reachable, state.to_owned(), Vec::new())
             }
             _ => return Err(Failure::invalid(format!("{kind}: write service, node or manager"))),
         };
@@ -156,10 +159,10 @@ impl Overview {
         let (state, message) = match problem {
             _ if self.cut_off && kind != "manager" => (State::Unknown, self.summary.clone()),
             _ if is_away => {
-                (State::Critical, problem.map_or_else(|| format!("{name}: is down"), Problem::text))
+                (State::Critical, problem.map_or_else(|| format!("{name}: {said}"), Problem::text))
             }
             Some(problem) => (problem.state(), problem.text()),
-            None => (State::Ok, format!("{name}: {well}")),
+            None => (State::Ok, format!("{name}: {said}")),
         };
         Ok(Report { state, message, performance })
     }
@@ -240,6 +243,8 @@ mod tests {
         let state = |kind, name| seen.one(kind, name).map(|report| report.state).map_err(|error| error.code);
         assert_eq!(state("service", "web"), Ok(State::Critical));
         assert_eq!(state("service", "db"), Ok(State::Ok));
+        let starting = overview(&json!([]), false).one("service", "web");
+        assert_eq!(starting.map(|report| report.state), Ok(State::Critical));
         assert_eq!([state("node", "n1"), state("node", "n2")], [Ok(State::Ok), Ok(State::Critical)]);
         assert_eq!(state("manager", "m2"), Ok(State::Critical));
         assert_eq!([state("service", "wbe"), state("nodes", "n1")], [Err(Code::INVALID); 2]);

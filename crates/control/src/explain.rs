@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use model::{
     alert::Delivery,
     id::NodeId,
-    node::{Availability, Node, NodeState},
+    node::{Availability, Node, NodeClass, NodeState},
     request::Waiting,
     service::{Mode, Promotion, RolloutState, Service, Slot},
     task::{DesiredState, Health, PULLING, Task, TaskState},
@@ -22,7 +22,7 @@ use crate::{
     failover, home, lease, needs,
     reconcile::{
         global,
-        slot::{is_healthy, is_on_lost_node, node_of},
+        slot::{SlotTasks, is_healthy, is_on_lost_node, node_of},
     },
     routes,
     update::fetches,
@@ -114,11 +114,14 @@ fn waiting_service(store: &Store, service: &Service) -> Vec<Waiting> {
     {
         list.push(Waiting { what: format!("rollout of {name}"), why, since: rollout.since });
     }
+    let serves =
+        store.replicas_of_service(service.id).any(|task| task.is_active() && is_healthy(store, task));
     let stuck = store.tasks_of_service(service.id).filter_map(|task| {
         let what = format!("{kind} {name} slot {}", slot_name(store, task.slot));
         let lost = node_of(store, task).filter(|node| node.state == NodeState::Down);
         let since = lost.map_or(task.unfit_since.unwrap_or(task.since), |node| node.since);
-        task_waits(store, service, task).map(|why| Waiting { what, why, since })
+        let why = task_waits(store, service, task).or_else(|| fails(store, service, task, serves));
+        why.map(|why| Waiting { what, why, since })
     });
     list.extend(stuck);
     list.extend(global_without_nodes(store, service));
@@ -154,11 +157,12 @@ fn waiting_node(store: &Store, node: &Node) -> Option<Waiting> {
     let why = match (node.state, node.spec.availability) {
         (NodeState::Down, _) => format!("down: {}", node.message),
         (NodeState::Joining, _) => "joined, but its agent has not connected yet".into(),
+        // Other problems follow from this one.
+        (NodeState::Ready, _) if !node.facts.engine_ok => "its container engine does not answer".into(),
         (NodeState::Ready, Availability::Drain) if node.facts.problems.is_empty() => {
             drain_sentence(store, node)?
         }
         (NodeState::Ready, _) if !node.facts.problems.is_empty() => node.facts.problems.join("; "),
-        (NodeState::Ready, _) if !node.facts.engine_ok => "its container engine does not answer".into(),
         (NodeState::Ready, _) => return None,
     };
     Some(Waiting { what, why, since: node.since })
@@ -185,6 +189,11 @@ fn task_waits(store: &Store, service: &Service, task: &Task) -> Option<String> {
         return leased(store, service, task).or_else(home).or_else(|| Some(pending.message.clone() + &more));
     }
     if is_on_lost_node(store, task) {
+        // People switch workstations off.
+        let is_off = node_of(store, task).is_some_and(|node| node.spec.class == NodeClass::Workstation);
+        if is_off && service.spec.mode == Mode::Global && service.job.is_none() {
+            return None;
+        }
         let node = node_of(store, task).map_or_else(
             || "a removed node".into(),
             |node| {
@@ -203,6 +212,10 @@ fn task_waits(store: &Store, service: &Service, task: &Task) -> Option<String> {
                 .or_else(|| leased(store, service, task))
                 .unwrap_or_else(|| format!("waits for {node}; no other node fits")),
         });
+    }
+    if let Some(node) = node_of(store, task).filter(|node| !node.facts.engine_ok) {
+        let name = &node.facts.hostname;
+        return Some(format!("is in an unknown state: the container engine of node {name} does not answer"));
     }
     match (task.observed.state, task.observed.health) {
         (TaskState::Assigned | TaskState::Preparing | TaskState::Starting, _)
@@ -224,6 +237,22 @@ fn task_waits(store: &Store, service: &Service, task: &Task) -> Option<String> {
             enforce::must_leave(store, service, task).map(|why| format!("{why}; waits for its turn to move"))
         }
     }
+}
+
+/// Why a replica does not serve although nothing is waited for: it was given up, or it is between
+/// two crashes while no other one `serves`.
+fn fails(store: &Store, service: &Service, task: &Task, serves: bool) -> Option<String> {
+    if service.job.is_some() || task.slot == Slot::HOOK || is_on_lost_node(store, task) {
+        return None;
+    }
+    if task.observed.state == TaskState::Failed {
+        let occupant = SlotTasks::read(store, service.id, task.slot).occupant();
+        let is_given_up = occupant.is_some_and(|occupant| occupant.id == task.id);
+        return is_given_up.then(|| format!("has failed and is not restarted{}", with_cause(task)));
+    }
+    let has_ended = task.observed.restarts > 0 || task.observed.state == TaskState::Restarting;
+    let cause = last_end(task).map_or_else(|| with_cause(task), |end| format!(": {end}"));
+    (task.is_active() && has_ended && !serves).then(|| format!("is being restarted{cause}"))
 }
 
 /// Why a replica on a lost node is not replaced yet.
