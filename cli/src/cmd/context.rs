@@ -73,8 +73,8 @@ pub async fn run(session: &Session, command: ContextCommand) -> Result<Code, Fai
 }
 
 /// Gives the context in use the addresses of all managers, behind those that it has: these may be
-/// tunnels or names for several. It loses that of a `removed` one. Returns what it has then; `None`:
-/// no context of the file is in use.
+/// tunnels or names for several. It loses that of a `removed` one. Returns what it has then;
+/// `None`: no context of the file is in use.
 ///
 /// # Errors
 /// The file cannot be written.

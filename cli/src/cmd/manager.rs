@@ -76,7 +76,8 @@ pub async fn run(session: &Session, command: ManagerCommand) -> Result<Code, Fai
             let Member { id, name, address, .. } = find(&members, &manager)?;
             client.change(Request::RemoveMember(*id)).await?;
             session.print(id, || format!("manager {name} ({id}) was removed"));
-            // It may have been the only one that this context knows. Its successor may have its address.
+            // It may have been the only one that this context knows. Its successor may have its
+            // address.
             let is_vacant =
                 members.iter().all(|other| other.member.id == *id || other.member.address != *address);
             if let Err(failure) = context::sync(session, &members, is_vacant.then_some(address)) {

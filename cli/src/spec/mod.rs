@@ -46,9 +46,9 @@ pub enum Written<'a> {
 /// The value of a line, given the lines above; `None` leaves its variable out.
 pub type Fill<'a> = &'a dyn Fn(&[(String, String)], Written<'_>) -> Result<Option<String>, String>;
 
-/// Reads a file of `KEY=VALUE` or `KEY: VALUE` lines as Compose does: quotes around a value are no part of it, and ` #`
-/// begins a comment. What is in quotes may have several lines, as keys do. A `$` stands for itself unless
-/// `fill` is there; in single quotes it always does.
+/// Reads a file of `KEY=VALUE` or `KEY: VALUE` lines as Compose does: quotes around a value are no
+/// part of it, and ` #` begins a comment. What is in quotes may have several lines, as keys do. A
+/// `$` stands for itself unless `fill` is there; in single quotes it always does.
 pub fn env_file(path: &Path, problems: &mut Problems, fill: Option<Fill<'_>>) -> Vec<(String, String)> {
     let text = match std::fs::read_to_string(path) {
         Ok(text) => text,

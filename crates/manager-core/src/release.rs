@@ -68,8 +68,8 @@ impl Manager {
         Ok(Command::UpdateService { id, expected, spec, note })
     }
 
-    /// Whether the way back from the next release may lead past the newest one, if that is not done.
-    /// Not to the old value of a secret, which is to count no more.
+    /// Whether the way back from the next release may lead past the newest one, if that is not
+    /// done. Not to the old value of a secret, which is to count no more.
     pub(crate) fn may_skip(&self, service: &Service) -> bool {
         let secrets = &service.spec.template.container.secrets;
         let is_same = |previous: &Arc<ServiceSpec>| previous.template.container.secrets == *secrets;

@@ -48,7 +48,8 @@ pub struct Subject {
 }
 
 /// Finds out whose logs are meant, `SERVICE` or `SERVICE.SLOT`; to be asked before they are opened,
-/// so that no task is missed in between. `None`: a task by its id, whose logs end with its container.
+/// so that no task is missed in between. `None`: a task by its id, whose logs end with its
+/// container.
 ///
 /// # Errors
 /// Those of the call.

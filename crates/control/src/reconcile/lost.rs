@@ -22,7 +22,8 @@ use crate::{
 
 /// Whether a task on a lost node stays wanted beside the replacement that it is about to get.
 pub(super) fn stays(pass: &Pass<'_>, service: &Service, tasks: &SlotTasks<'_>, task: &Task) -> bool {
-    // After a replacement that failed, the next ones need the pauses between tries of an empty slot.
+    // After a replacement that failed, the next ones need the pauses between tries of an empty
+    // slot.
     let has_failed = |newest: &Task| newest.id != task.id && newest.desired == DesiredState::Running;
     let is_wanted = task.observed.is_healthy() && !task.moves && pass.store.is_current(task);
     is_wanted && service.spec.order().start_first && !tasks.newest.is_some_and(has_failed)

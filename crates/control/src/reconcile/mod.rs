@@ -2,9 +2,9 @@
 //!
 //! Flow: [`mod@slot`] reads one slot; [`fill`] does what cannot wait (an empty slot, a lost node, a slot that is not wanted any
 //! more); what may be done in an order of our choice (a new template, a drained node) is left to [`update`],
-//! which holds the budget. [`lost`] keeps the replica of a lost node until its replacement is healthy.
-//! [`replicated`] and [`global`] say which slots there should be. A [`mod@job`] looks at its slots by
-//! itself.
+//! which holds the budget. [`lost`] keeps the replica of a lost node until its replacement is
+//! healthy. [`replicated`] and [`global`] say which slots there should be. A [`mod@job`] looks at
+//! its slots by itself.
 
 pub(crate) mod fill;
 pub(crate) mod global;

@@ -15,7 +15,8 @@
 //! Clients verify the one name [`MANAGER_SERVER_NAME`](model::identity::MANAGER_SERVER_NAME) whatever address they dialled. There is no plaintext mode.
 //!
 //! Reading order: `credentials` (what we present), `server` and `incoming` (accept), `client` and `names` (dial), `pinned` (the
-//! joiner's first contact), `node` (nodes among themselves), `verifier`, `late_clock`, `error` and `clocks`.
+//! joiner's first contact), `node` (nodes among themselves), `verifier`, `late_clock`, `error` and
+//! `clocks`.
 
 mod client;
 mod clocks;

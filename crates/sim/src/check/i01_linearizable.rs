@@ -147,7 +147,8 @@ fn present(value: Value, previous: Option<u64>, earlier: Earlier, ask: Ask, outc
         (Ask::Read, Outcome::Saw(Seen::Present(seen))) if seen == value => vec![same],
         (Ask::Create(_), Outcome::Exists) => vec![same],
         (Ask::Update { saw, value: new }, Outcome::Done) if saw == value => {
-            // The way back leads past a release that was not done. Clients do not see whether it was.
+            // The way back leads past a release that was not done. Clients do not see whether it
+            // was.
             [value.tag].into_iter().chain(previous).map(|tag| replaced_by(new, Some(tag))).collect()
         }
         (Ask::Update { .. } | Ask::Rollback, Outcome::Conflict) => vec![same],

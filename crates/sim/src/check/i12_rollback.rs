@@ -1,7 +1,8 @@
 //! I12: a rollback is always possible once there was an update.
 //!
-//! A refusal is right only when there is no previous declaration, when a rollback is under way or paused, or when the service
-//! is being removed; the state that was newest when the answer came says which.
+//! A refusal is right only when there is no previous declaration, when a rollback is under way or
+//! paused, or when the service is being removed; the state that was newest when the answer came
+//! says which.
 
 use model::{
     request::{ApiError, ErrorCode, Reply},
