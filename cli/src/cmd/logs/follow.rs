@@ -61,7 +61,10 @@ pub async fn subject(client: &Client, of: &str) -> Result<Option<Subject>, Failu
             other => other?,
         };
         let subject = |slot| Subject { service: view.service.id, slot, index, ended: false };
-        return Ok(slot.map_or(Some(None), |slot| slot_named(&view, slot).map(Some)).map(subject));
+        return Ok(match slot {
+            None => Some(subject(None)),
+            Some(name) => slot_named(&view, name).map(|slot| subject(Some(slot))),
+        });
     }
     Ok(None)
 }
