@@ -145,6 +145,8 @@ impl Manager {
                 lead.registries.fresh.insert(image, (pin, now + FRESH));
             }
             Err(why) => {
+                // The tag may have been moved since the answer before.
+                lead.registries.fresh.remove(&image);
                 lead.registries.doubted.insert(image.clone(), (why, now + DOUBT));
                 let registry = self.store.registry_of(&image).filter(|_| !tells_registry(&image));
                 if let Some(registry) = registry.map(|registry| registry.spec.clone()) {

@@ -134,12 +134,15 @@ fn moved_tag_splits_no_service_and_a_registry_that_is_down_stops_nobody() {
 fn tag_is_not_said_to_run_already_while_its_registry_is_away() {
     let Some(place) = Place::start("tag without registry", &registry::Plan::default()) else { return };
     place.create(1, &[]);
-    let again = ["deploy", "web", "--image", &place.registry.image("mx/web:prod")];
+    let image = place.registry.image("mx/web:prod");
+    // Agents pull by digest; a node has the tag where somebody pulled or built it there.
+    for node in place.cluster.nodes() {
+        node.engine().docker(&["pull", &image]).expect("pulled");
+    }
+    let again = ["deploy", "web", "--image", &image];
     assert!(place.ok(&again).contains("already"));
     place.registry.stop().expect("stopped");
-    // The managers believe an answer for a moment.
-    let refused = || Some(place.say(&again)).filter(|said| said.code != 0);
-    let refused = place.cluster.ask("a refusal", PATIENCE, refused).expect("refused");
+    let refused = place.say(&again);
     assert!(refused.code == 2 && refused.err.contains("nobody can say"), "{}", refused.all());
 }
 
