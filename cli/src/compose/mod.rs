@@ -9,9 +9,10 @@
 //! services of its networks. So two stacks may both have a `db`.
 //!
 //! Read in this order: this file, `load` (files to a tree), `section` (a tree's keys, and what became of
-//! them), `service`, `volume`, `port`, `device`.
+//! them), `service`, `environment`, `volume`, `port`, `device`.
 
 mod device;
+mod environment;
 mod load;
 mod port;
 mod section;

@@ -1,10 +1,7 @@
 //! One service of a file: each key of the specification, honoured, mapped with a remark, or named with what
 //! to write instead.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    path::{Path, PathBuf},
-};
+use std::collections::{BTreeMap, BTreeSet};
 
 use clap::Args;
 use model::{
@@ -21,13 +18,12 @@ use model::{
 use serde_json::Value;
 
 use super::{
-    Known, NAMESPACE, device, env_file, port,
-    section::{Notes, Section, Verdict, pair, scalar},
+    Known, NAMESPACE, device, env_file, environment, port,
+    section::{Section, Verdict, scalar},
     short, volume,
 };
 use crate::{
     args::{Create, CronSet},
-    exit::Failure,
     spec, value,
     value::Published,
 };
@@ -331,19 +327,7 @@ fn container(section: &mut Section<'_>, spec: &mut ServiceSpec, known: &Known) {
     }
     container.pull = pull(section);
     start(section, container);
-    // Without a value it is passed on from here, if it is set.
-    let passed_on = |(name, value): (String, Option<String>)| {
-        let value = value.or_else(|| variables.get(&name).cloned())?;
-        Some((name, value))
-    };
-    let environment: BTreeMap<String, String> =
-        section.pairs("environment").into_iter().filter_map(passed_on).collect();
-    let named = environment.clone().into_iter().chain(variables.clone()).collect();
-    for (position, file) in section.list("env_file").into_iter().enumerate() {
-        let path = format!("{}[{position}]", section.at("env_file"));
-        container.env.extend(env_entry(file, &path, &named, &container.env, notes));
-    }
-    container.env.extend(environment);
+    container.env.extend(environment::read(section, variables));
     for file in section.texts("label_file") {
         match env_file(file.as_ref(), variables, &BTreeMap::new(), notes) {
             Ok(pairs) => container.labels.extend(pairs),
@@ -412,41 +396,6 @@ fn start(section: &mut Section<'_>, container: &mut ContainerSpec) {
             section.notes.remark(&section.at("entrypoint"), Verdict::Ignored(text.to_owned()));
         }
     }
-}
-
-/// The variables of one entry of `env_file`: a path, or a mapping that says more about it.
-fn env_entry(
-    entry: Value,
-    path: &str,
-    variables: &BTreeMap<String, String>,
-    earlier: &BTreeMap<String, String>,
-    notes: &Notes,
-) -> Vec<(String, String)> {
-    let (mut file, mut is_needed, mut is_raw) = (scalar(&entry), true, false);
-    if file.is_none() {
-        let mut entry = Section::new(path, entry, notes);
-        file = entry.text("path");
-        is_needed = entry.flag("required").unwrap_or(true);
-        is_raw = entry.choice("format", &[("raw", true)]).unwrap_or_default();
-        entry.finish();
-    }
-    let file = PathBuf::from(file.unwrap_or_default());
-    if !is_needed && !file.exists() {
-        return Vec::new();
-    }
-    let read = if is_raw { raw(&file, variables) } else { env_file(&file, variables, earlier, notes) };
-    notes.check(path, read.map_err(|failure| failure.to_string())).unwrap_or_default()
-}
-
-/// Variables as `docker run --env-file` reads them: quotes and dollars are part of the value.
-fn raw(file: &Path, variables: &BTreeMap<String, String>) -> Result<Vec<(String, String)>, Failure> {
-    let text = std::fs::read_to_string(file).map_err(|error| Failure::file("read", file, &error))?;
-    let lines = text.lines().map(str::trim_start).filter(|line| !line.is_empty() && !line.starts_with('#'));
-    let value = |(name, value): (String, Option<String>)| {
-        let value = value.or_else(|| variables.get(&name).cloned());
-        value.map(|value| (name, value))
-    };
-    Ok(lines.map(pair).filter_map(value).collect())
 }
 
 /// A text is split as a shell would.
