@@ -2,6 +2,7 @@
 
 use model::{
     node::{Availability, NodeState},
+    placement::Constraint,
     service::Service,
     task::Task,
 };
@@ -25,9 +26,12 @@ pub(crate) fn must_leave(store: &Store, service: &Service, task: &Task) -> Optio
     if home::keeps(service, task) {
         return None;
     }
-    // What was let stay when the constraints changed is held to the new ones.
-    let version = if store.is_current(task) { service.template } else { task.template };
-    let template = service.template_of(version)?;
-    let broken = template.placement.constraints.iter().find(|constraint| !constraint.admits(node))?;
+    let broken = constraints(store, service, task)?.iter().find(|constraint| !constraint.admits(node))?;
     Some(format!("node {} no longer meets {broken}", node.facts.hostname))
+}
+
+/// Those that a task is held to: the new ones, if it was let stay when they changed.
+pub(crate) fn constraints<'s>(store: &Store, service: &'s Service, task: &Task) -> Option<&'s [Constraint]> {
+    let version = if store.is_current(task) { service.template } else { task.template };
+    Some(&service.template_of(version)?.placement.constraints)
 }

@@ -10,6 +10,7 @@ use model::{
 use store::Store;
 
 use crate::{
+    enforce,
     home::{self, Home},
     scheduler::{
         Batch, Want, lack,
@@ -94,8 +95,7 @@ pub fn disturbed(store: &Store, node: &Node, spec: &NodeSpec) -> Option<String> 
     }
     store.tasks_on_node(node.id).filter(|task| task.is_active()).find_map(|task| {
         let service = store.service(task.service)?;
-        let version = if store.is_current(task) { service.template } else { task.template };
-        let mut constraints = service.template_of(version)?.placement.constraints.iter();
+        let mut constraints = enforce::constraints(store, service, task)?.iter();
         let broken =
             constraints.find(|constraint| constraint.admits(node) && !constraint.admits(&changed))?;
         Some(format!("service {} needs {broken}", service.spec.name))

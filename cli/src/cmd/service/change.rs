@@ -94,9 +94,10 @@ pub async fn rollback(
     let (seen, mut index) = wait::view(&client, service).await?;
     let service = seen.service;
     let mut expected = Expected { rollback: true, ..Expected::default() };
-    let is_back =
-        |rollout: &Rollout| matches!(rollout.state, RolloutState::RollingBack | RolloutState::RolledBack);
-    let is_back = |service: &Service| once && service.rollout.as_ref().is_some_and(is_back);
+    let is_back = |service: &Service| {
+        let state = service.rollout.as_ref().map(|rollout| rollout.state);
+        once && matches!(state, Some(RolloutState::RollingBack | RolloutState::RolledBack))
+    };
     if is_back(&service) {
         output::note(format!("{}: release {} is a way back already", service.spec.name, service.template.0));
     } else {
