@@ -30,8 +30,8 @@ impl Raw {
     /// It refuses, or is not there; as with every call here.
     pub fn create_and_start(&self, name: &str) -> Result<Duration> {
         let log = r#""LogConfig":{"Type":"json-file","Config":{"max-size":"10485760","max-file":"3"}}"#;
-        // In any network but its default the engine sets up a name server for each container, which
-        // takes a fifth of a start. The agent makes this one with its first container.
+        // A start takes a fifth longer in this network than on the default bridge.
+        // The agent makes it with its first container.
         let is_there = self.ask("GET", &format!("/networks/{ISOLATED}"), "").is_ok();
         let network = if is_there { ISOLATED } else { "default" };
         let host = format!(r#"{{{log},"PidsLimit":4096,"NetworkMode":"{network}"}}"#);
