@@ -20,7 +20,7 @@ use bollard::{
 use futures_util::TryStreamExt;
 use model::{
     container::MountSource,
-    registry::{DefaultRegistry, ImageName, where_from},
+    registry::{DefaultRegistry, ImageName, tells_registry, where_from},
     service::ImagePin,
     session::ImageSource,
 };
@@ -381,20 +381,22 @@ impl Engine {
         };
         let login = self.0.logins.of(&name);
         let registry = RegistryOf { client: &client, login, repository: repository(&name) };
+        let refused = |refusal: EngineError| EngineError {
+            kind: EngineErrorKind::ImageMissing,
+            message: format!("its registry says: {}", refusal.message),
+        };
         let known = match local.zip(id) {
             Some((local, id)) => match registry.knows(&local, &id).await {
-                Some(known) => Some(known),
-                None => return Ok(ImagePin::LocalId(id)),
+                Ok(Some(known)) => Some(known),
+                Err(refusal) if current && tells_registry(image) => return Err(refused(refusal)),
+                Ok(None) | Err(_) => return Ok(ImagePin::LocalId(id)),
             },
             None => None,
         };
         match (registry.digest(&name).await, known) {
-            (Err(refusal), Some(_)) if current => Err(EngineError {
-                kind: EngineErrorKind::ImageMissing,
-                message: format!("its registry says: {refusal}"),
-            }),
+            (Err(refusal), Some(_)) if current => Err(refused(refusal)),
             (Ok(digest), _) | (Err(_), Some(digest)) => Ok(ImagePin::Digest(digest)),
-            (Err(refusal), None) => Err(missing(&format!("its registry says: {refusal}"))),
+            (Err(refusal), None) => Err(missing(&refused(refusal).message)),
         }
     }
 }
@@ -408,29 +410,37 @@ struct RegistryOf<'a> {
 
 impl RegistryOf<'_> {
     /// The digest by which the registry has an image of this node; `None`: it was only built or
-    /// loaded here, as far as anybody can tell.
-    async fn knows(&self, local: &ImageInspect, id: &str) -> Option<String> {
+    /// loaded here.
+    ///
+    /// # Errors
+    /// Only the registry can tell, and it is away or refuses the login.
+    async fn knows(&self, local: &ImageInspect, id: &str) -> Result<Option<String>, EngineError> {
         let mut digests = local.repo_digests.iter().flatten();
         let is_id = |known: &String| known.split_once('@').is_some_and(|(_, digest)| digest == id);
         if digests.clone().any(is_id) {
             // The containerd image store: an image's id is its manifest's digest, and each image
             // has one, wherever it is from.
-            return self.digest(&format!("{}@{id}", self.repository)).await.ok();
+            return match self.digest(&format!("{}@{id}", self.repository)).await {
+                Err(refusal) if refusal.kind == EngineErrorKind::ImageMissing => Ok(None),
+                answer => answer.map(Some),
+            };
         }
-        digests.find(|known| same_repository(known, self.repository)).cloned()
+        Ok(digests.find(|known| same_repository(known, self.repository)).cloned())
     }
 
     /// What the registry has under a name, by its digest; or why not.
-    async fn digest(&self, name: &str) -> Result<String, String> {
+    async fn digest(&self, name: &str) -> Result<String, EngineError> {
         let asking = self.client.inspect_registry_image(name, self.login.credentials.clone());
         let asked = tokio::time::timeout(RESOLVE, asking).await;
-        match asked.unwrap_or(Err(DockerError::RequestTimeoutError)) {
-            Ok(answer) => match answer.descriptor.digest {
-                Some(digest) => Ok(format!("{}@{digest}", self.repository)),
-                None => Err("it names no digest".to_owned()),
-            },
-            Err(error) => Err(self.login.explain(sorted(Doing::Pull, &error).message)),
-        }
+        let answer = asked.unwrap_or(Err(DockerError::RequestTimeoutError)).map_err(|error| {
+            let EngineError { kind, message } = sorted(Doing::Pull, &error);
+            EngineError { kind, message: self.login.explain(message) }
+        })?;
+        let digest = answer.descriptor.digest.ok_or_else(|| EngineError {
+            kind: EngineErrorKind::Other,
+            message: "it names no digest".to_owned(),
+        })?;
+        Ok(format!("{}@{digest}", self.repository))
     }
 }
 

@@ -74,7 +74,7 @@ impl Manager {
     pub(crate) fn node_to_be_asked(&self, request: &Request) -> Option<(u64, String)> {
         let Request::Deploy { service, image, .. } = request else { return None };
         let service = self.store.resolve_service(service).ok()?;
-        let again = self.is_deployed_again(request);
+        let again = self.deployed_again(request).is_some();
         let by_default = !tells_registry(image) && self.store.registry_of(image).is_some();
         if is_exact(image) || !(again || by_default) {
             return None;
@@ -90,19 +90,21 @@ impl Manager {
         Some((connection, image.clone()))
     }
 
-    /// Whether it deploys the image that its service has.
-    fn is_deployed_again(&self, request: &Request) -> bool {
-        let Request::Deploy { service, image, .. } = request else { return false };
-        self.store
-            .resolve_service(service)
-            .is_ok_and(|service| service.spec.template.container.has_image(image))
+    /// The service, if the request deploys the image that it has.
+    fn deployed_again(&self, request: &Request) -> Option<&Service> {
+        let Request::Deploy { service, image, .. } = request else { return None };
+        let service: &Service = self.store.resolve_service(service).ok()?;
+        service.spec.template.container.has_image(image).then_some(service)
     }
 
     pub(crate) fn ask_node(&mut self, connection: u64, image: String, ask: Ask) {
         let job = self.next_id();
         let until = self.now.mono + self.config.knobs.pin_patience;
         let registry = self.store.default_registry();
-        let current = self.is_deployed_again(&ask.request);
+        // An image that was only built or loaded on the nodes needs no answer of a registry.
+        let current = self.deployed_again(&ask.request).is_some_and(|service| {
+            !matches!(service.pins.get(&service.template), Some(ImagePin::LocalId(_)))
+        });
         let Some(lead) = &mut self.lead else { return };
         let open = Open {
             host: String::new(),

@@ -144,6 +144,15 @@ fn tag_is_not_said_to_run_already_while_its_registry_is_away() {
     place.registry.stop().expect("stopped");
     let refused = place.say(&again);
     assert!(refused.code == 2 && refused.err.contains("nobody can say"), "{}", refused.all());
+
+    // What only the nodes have does not depend on the registry whose name it bears.
+    let own = place.registry.image("mx/own:1");
+    for node in place.cluster.nodes() {
+        node.engine().docker(&["tag", &image, &own]).expect("tagged");
+    }
+    let again = ["deploy", "web", "--image", &own];
+    place.ok(&again);
+    assert!(place.ok(&again).contains("already"));
 }
 
 #[test]
