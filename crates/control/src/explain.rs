@@ -21,7 +21,7 @@ use crate::{
     explain_jobs::{cron, job_summary, waiting_cron},
     failover, home, lease, needs,
     reconcile::{
-        global,
+        global, job,
         slot::{SlotTasks, is_healthy, is_on_lost_node, node_of},
     },
     routes,
@@ -203,8 +203,12 @@ fn task_waits(store: &Store, service: &Service, task: &Task) -> Option<String> {
         );
         let mut others = store.tasks_of_slot(service.id, task.slot).filter(|other| other.id != task.id);
         let successor = others.find(|other| other.is_active()).and_then(|other| other.node);
+        let given_up = service.job.as_ref().and_then(|_| job::given_up_at(store, task, store.time()));
         return Some(match service.spec.mode {
             Mode::Global => format!("waits for {node}"),
+            Mode::Replicated(_) if let Some(at) = given_up => {
+                format!("is on {node}; it is given up in {} s", at.since(store.time()).as_secs())
+            }
             Mode::Replicated(_) if let Some(next) = successor => {
                 format!("is on {node}; its replacement starts on node {}", node_name(store, next))
             }

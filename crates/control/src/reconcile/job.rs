@@ -6,18 +6,23 @@
 //!
 //! At least once: a slot whose node fell silent runs again elsewhere, although its container may still run there or may just have
 //! ended well. What that node reports later counts: a slot with any task that completed has completed.
+//! A container that runs is given up only after [`SILENCE`].
+
+use std::time::Duration;
 
 use model::{
     command::Decision,
     job::{JobPolicy, JobState, JobStatus, OnLost},
     service::{Service, Slot},
     task::{DesiredState, Task, TaskState},
+    time::ClusterTime,
 };
 use planted::Bug;
+use store::Store;
 
 use super::{
     fill,
-    slot::{SlotTasks, is_on_lost_node},
+    slot::{SlotTasks, is_on_lost_node, node_of},
 };
 use crate::{
     enforce,
@@ -30,6 +35,17 @@ use crate::{
 /// Refusals of a slot in a row, by as many nodes as there are, that end a job: half a minute of tries, after which an image that does not
 /// exist will not appear.
 const MAX_REJECTIONS: u32 = 5;
+
+/// How long a node may be down before the work of a job there counts as lost. Nobody waits for a
+/// job's answer as for a replica's, and hours of work must not end with a link cut for seconds.
+const SILENCE: Duration = Duration::from_secs(30);
+
+/// When a job's task that was running on a node that is down is given up, if that is after `now`.
+pub(crate) fn given_up_at(store: &Store, task: &Task, now: ClusterTime) -> Option<ClusterTime> {
+    let was_running = task.observed.state == TaskState::Running && is_on_lost_node(store, task);
+    let node = node_of(store, task).filter(|_| was_running)?;
+    Some(node.since + SILENCE).filter(|at| *at > now)
+}
 
 /// Looks at a whole job; returns whether the plan was full before the end.
 pub(crate) fn job(pass: &mut Pass<'_>, service: &Service, policy: &JobPolicy, status: &JobStatus) -> bool {
@@ -121,7 +137,9 @@ fn failed(pass: &Pass<'_>, tasks: &SlotTasks<'_>, policy: &JobPolicy) -> Option<
         let times = words::times(restart::failures(newest));
         return Some(format!("was refused {times} in a row{}", words::with_cause(newest)));
     }
-    let lost = newest.observed.state == TaskState::Lost || is_on_lost_node(pass.store, newest);
+    let is_silent =
+        is_on_lost_node(pass.store, newest) && given_up_at(pass.store, newest, pass.now).is_none();
+    let lost = newest.observed.state == TaskState::Lost || is_silent;
     let asked = newest.desired == DesiredState::Running || newest.observed.state == TaskState::Lost;
     if lost && asked && policy.on_lost == OnLost::Fail {
         let node = newest.node.map(|node| words::node_name(pass.store, node)).unwrap_or_default();
@@ -146,9 +164,10 @@ fn runs(tasks: &SlotTasks<'_>) -> bool {
 /// A task that is wanted: it is placed, replaced when its node is lost, and stopped when it may not stay where it is; its slot is then
 /// filled anew.
 fn keep(pass: &mut Pass<'_>, service: &Service, tasks: &SlotTasks<'_>, task: &Task) {
-    match enforce::must_leave(pass.store, service, task) {
-        Some(reason) => pass.stop(task, reason),
-        None => fill::keep(pass, service, tasks, task),
+    match (enforce::must_leave(pass.store, service, task), given_up_at(pass.store, task, pass.now)) {
+        (Some(reason), _) => pass.stop(task, reason),
+        (None, Some(at)) => pass.wake(at, Key::Service(service.id)),
+        (None, None) => fill::keep(pass, service, tasks, task),
     }
 }
 

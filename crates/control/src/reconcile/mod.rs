@@ -8,7 +8,7 @@
 
 pub(crate) mod fill;
 pub(crate) mod global;
-mod job;
+pub(crate) mod job;
 pub(crate) mod lost;
 pub(crate) mod replicated;
 pub(crate) mod slot;
