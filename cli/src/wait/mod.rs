@@ -18,6 +18,7 @@ use futures_util::FutureExt as _;
 use model::{
     event::{Event, EventKind, Revision},
     id::{NodeId, ServiceId},
+    node::NodeState,
     request::{ErrorCode, NodeView, Request, ServiceRow, ServiceView, TaskFilter, TaskRow},
     service::Mode,
 };
@@ -191,6 +192,31 @@ pub async fn job(
         },
     )
     .await
+}
+
+/// Asks for the removal of services; returns the index of the last change.
+///
+/// # Errors
+/// Those of the calls.
+pub async fn begin_removal(client: &Client, views: &[ServiceView]) -> Result<u64, Failure> {
+    let mut index = 0;
+    for view in views {
+        index = client.change(Request::RemoveService(view.service.id.to_string())).await?.1;
+        warn_of_replicas_out_of_reach(view);
+    }
+    Ok(index)
+}
+
+/// A removal neither stops them nor waits for them.
+fn warn_of_replicas_out_of_reach(view: &ServiceView) {
+    for node in view.nodes.iter().filter(|node| node.state == NodeState::Down) {
+        for task in view.tasks.iter().filter(|task| task.node == Some(node.id) && task.may_have_container()) {
+            let (name, node) = (output::event::task_name(&view.service.spec.name, task.slot), &node.name);
+            output::warn(format!(
+                "{name} may still run on node {node}, which is down; it stops when {node} is back"
+            ));
+        }
+    }
 }
 
 /// Waits until services are gone.

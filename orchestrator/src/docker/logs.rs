@@ -10,10 +10,10 @@ use axum::{
     extract::Path,
     response::{IntoResponse, Response},
 };
-use futures_util::StreamExt as _;
+use futures_util::{StreamExt as _, stream};
 use model::{
     id::TaskId,
-    request::{ApiError, ErrorCode, ServiceView},
+    request::{ApiError, ErrorCode, LogSource, ServiceView},
     session::{LogFrame, LogOptions},
 };
 
@@ -76,8 +76,22 @@ async fn read(caller: &Caller, of: String, view: &ServiceView, params: &Params) 
             )
         })
         .collect();
-    let pieces = frames.filter_map(move |(source, frame)| {
-        let piece = details.get(source).and_then(|details| shape.piece(&frame, details));
+    let gap = |source: &LogSource, why: &str| format!("{} on {}: {why}", source.label, source.node);
+    let mut gaps: Vec<String> =
+        sources.iter().filter_map(|source| Some(gap(source, source.missing.as_ref()?))).collect();
+    if !gaps.is_empty() && gaps.len() == sources.len() {
+        let message = format!("none of the logs can be read now: {}", gaps.join("; "));
+        return Err(Refusal::new(::http::StatusCode::SERVICE_UNAVAILABLE, message));
+    }
+    let pieces = frames.map(Some).chain(stream::iter([None])).filter_map(move |next| {
+        let piece = match next {
+            Some((source, LogFrame::End(Some(why)))) => {
+                gaps.extend(sources.get(source).map(|source| gap(source, &why)));
+                None
+            }
+            Some((source, frame)) => details.get(source).and_then(|details| shape.piece(&frame, details)),
+            None => shape.incomplete(&gaps),
+        };
         async move { piece.map(Ok::<_, std::convert::Infallible>) }
     });
     let kind = if shape.framed {
@@ -112,6 +126,15 @@ struct Shape {
 }
 
 impl Shape {
+    /// The last frame when logs are missing, as Swarm sends it: `docker` prints it and fails.
+    fn incomplete(self, gaps: &[String]) -> Option<Bytes> {
+        /// The stream of the daemon's own errors.
+        const SYSTEM_ERROR: u8 = 3;
+        let text = format!("warning: incomplete log stream: {}\n", gaps.join("; "));
+        let length = u32::try_from(text.len()).ok().filter(|_| self.framed && !gaps.is_empty())?;
+        Some([&[SYSTEM_ERROR, 0, 0, 0], &length.to_be_bytes(), text.as_bytes()].concat().into())
+    }
+
     /// The lines of a frame of ours, each in one of Docker's.
     fn piece(self, frame: &LogFrame, details: &str) -> Option<Bytes> {
         let LogFrame::Data { stderr, bytes } = frame else { return None };
@@ -149,5 +172,8 @@ mod tests {
         let piece = shape.piece(&frame(true), "a=b").expect("it was asked for");
         assert_eq!(&piece[..], b"\x02\0\0\0\0\0\0\x0e12:00 a=b one\n\x02\0\0\0\0\0\0\x0e12:01 a=b two\n");
         assert_eq!(shape.piece(&frame(false), "a=b"), None);
+        assert_eq!(shape.incomplete(&[]), None);
+        let last = shape.incomplete(&["x".into()]).expect("a frame");
+        assert_eq!(&last[..], b"\x03\0\0\0\0\0\0\x22warning: incomplete log stream: x\n");
     }
 }

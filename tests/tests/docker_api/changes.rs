@@ -128,3 +128,18 @@ fn roles_and_policies_hold_for_docker_too() {
     let refused = site.say(0, &[&CREATE[..], &["web", MIMIC_1]].concat());
     assert!(refused.code != 0 && refused.err.contains("ann"), "{refused:?}");
 }
+
+#[test]
+fn replica_on_a_node_that_is_down_is_not_passed_over_in_silence() {
+    let Some(site) = Site::start("node down", 1, &[]) else { return };
+    let ctl = site.cluster.ctl();
+    ctl.ok(&["service", "create", "--name", "web", "--quiet", MIMIC_1]).expect("running");
+    site.cluster.node(0).agent().kill().expect("killed");
+    let is_down =
+        || site.docker(0, &["node", "ls", "--format", "{{.Status}}"]).contains("Down").then_some(());
+    site.cluster.ask("the node to be down", PATIENCE, is_down).expect("down");
+    let logs = site.say(0, &["service", "logs", "web"]);
+    assert!(logs.code != 0 && logs.err.contains("is not connected"), "{logs:?}");
+    let removed = ctl.say(&["service", "rm", "web"]);
+    assert!(removed.code == 0 && removed.err.contains("web.1 may still run"), "{}", removed.all());
+}

@@ -152,14 +152,12 @@ pub fn keeps_migrations(
 /// `service rm`
 pub async fn remove(session: &Session, services: &[String], flags: &WaitFlags) -> Result<Code, Failure> {
     let client = session.client()?;
-    let mut seen = Vec::new();
+    let mut views = Vec::new();
     for service in services {
-        seen.push(wait::view(&client, service.clone()).await?.0.service);
+        views.push(wait::view(&client, service.clone()).await?.0);
     }
-    let mut index = 0;
-    for service in &seen {
-        index = client.change(Request::RemoveService(service.id.to_string())).await?.1;
-    }
+    let index = wait::begin_removal(&client, &views).await?;
+    let seen: Vec<_> = views.into_iter().map(|view| view.service).collect();
     let ids: Vec<ServiceId> = seen.iter().map(|service| service.id).collect();
     if !flags.detach {
         let mut progress = Progress::new(flags.quiet || session.global.json);

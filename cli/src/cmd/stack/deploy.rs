@@ -177,7 +177,7 @@ async fn send(
         return Ok((known.id, declare(client, known.id, &spec).await?));
     }
     if let Some(known) = known {
-        remove_services(client, &[known.id]).await?;
+        remove_services(client, std::slice::from_ref(&known.spec.name)).await?;
     }
     let (answer, index) = client.change(Request::CreateService(spec)).await?;
     Ok((made(&answer)?, index))
@@ -289,11 +289,7 @@ pub(super) async fn remove(session: &Session, stacks: &[String]) -> Result<Code,
 
 /// Removes what is not declared any more, services first, since they hold the rest.
 async fn prune(client: &Client, surplus: &Surplus) -> Result<(), Failure> {
-    let mut ids = Vec::new();
-    for name in &surplus.services {
-        ids.push(wait::view(client, name.clone()).await?.0.service.id);
-    }
-    remove_services(client, &ids).await?;
+    remove_services(client, &surplus.services).await?;
     for name in &surplus.crons {
         client.change(Request::RemoveCron(name.clone())).await?;
     }
@@ -306,15 +302,17 @@ async fn prune(client: &Client, surplus: &Surplus) -> Result<(), Failure> {
     Ok(())
 }
 
-async fn remove_services(client: &Client, ids: &[ServiceId]) -> Result<(), Failure> {
-    let mut index = 0;
-    for id in ids {
-        index = client.change(Request::RemoveService(id.to_string())).await?.1;
+async fn remove_services(client: &Client, names: &[String]) -> Result<(), Failure> {
+    let mut views = Vec::new();
+    for name in names {
+        views.push(wait::view(client, name.clone()).await?.0);
     }
-    if ids.is_empty() {
+    if views.is_empty() {
         return Ok(());
     }
+    let index = wait::begin_removal(client, &views).await?;
+    let ids: Vec<ServiceId> = views.iter().map(|view| view.service.id).collect();
     let mut progress = Progress::new(true);
-    let waiting = wait::removal(client, ids, index, &mut progress);
+    let waiting = wait::removal(client, &ids, index, &mut progress);
     wait::bounded(client, "the removal", waiting).await
 }
