@@ -94,6 +94,13 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
                 spec.labels.insert(key.into(), value.into());
             });
         }
+        ["devices", name, devices @ ..] => {
+            let id = node(world, name);
+            let node = world.store.node(id).expect(at).clone();
+            let devices = devices.iter().map(|device| (*device).to_owned()).collect();
+            let facts = model::node::Facts { devices, ..node.facts };
+            world.must(Command::NodeFacts { id, incarnation: node.incarnation, facts });
+        }
         ["engine", name, state] => {
             let id = node(world, name);
             let node = world.store.node(id).expect(at).clone();

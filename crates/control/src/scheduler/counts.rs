@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
-    counted::{Counts, choose, is_device},
+    counted::{Counts, choose, is_device, is_one_of},
     id::TaskId,
     node::Node,
 };
@@ -39,7 +39,11 @@ impl Holders {
             true => BTreeSet::new(),
             false => held().flat_map(|held| &held.devices).collect(),
         };
-        let free = node.facts.devices.iter().filter(|device| !taken.contains(device));
+        // One that is held and no longer listed may be any of its kind under a new name.
+        let unlisted = taken.iter().filter(|device| !node.facts.devices.contains(**device));
+        let doubted: Vec<&str> = unlisted.filter_map(|device| Some(device.split_once('=')?.0)).collect();
+        let is_doubted = |device: &str| doubted.iter().any(|kind| is_one_of(device, kind));
+        let free = node.facts.devices.iter().filter(|device| !taken.contains(device) && !is_doubted(device));
         choose(asked, free.map(String::as_str).collect())
     }
 
