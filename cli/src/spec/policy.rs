@@ -4,7 +4,7 @@ use std::path::Path;
 
 use declaration::{Problems, find_unknown, prune};
 use model::{
-    policy::{PolicySpec, Quota},
+    policy::{BindGrant, PolicySpec, Quota},
     security::capability_name,
     validate::validate_policy,
 };
@@ -49,7 +49,14 @@ pub fn apply(set: &PolicySet, mut spec: PolicySpec) -> Result<PolicySpec, Failur
         spec.contact.clone_from(contact);
     }
     add(&mut spec.services.names, &set.service);
-    spec.services.labels.extend(set.label.iter().cloned());
+    for (key, value) in &set.label {
+        // The services that it was about would be free of it.
+        if let Some(old) = spec.services.labels.insert(key.clone(), value.clone()).filter(|old| old != value)
+        {
+            let message = format!("it is about {key}={old} already; make another policy for {key}={value}");
+            problems.add("--label", message);
+        }
+    }
     add(&mut spec.services.except, &set.except);
     add(&mut spec.require.images, &set.image);
     spec.require.digest = set.digest.unwrap_or(spec.require.digest);
@@ -89,6 +96,12 @@ fn grant(flags: &GrantFlags, spec: &mut PolicySpec) {
     let names: Vec<String> = flags.grant_cap.iter().map(|name| capability_name(name)).collect();
     add(&mut grants.capabilities, &names);
     add(&mut grants.devices, &flags.grant_device);
+    // Beside a grant for writing, one for reading would mean nothing.
+    let is_given = |old: &str| {
+        let BindGrant { path, user, .. } = BindGrant::of(old);
+        flags.grant_bind.iter().map(|new| BindGrant::of(new)).any(|new| (new.path, new.user) == (path, user))
+    };
+    grants.binds.retain(|old| flags.grant_bind.contains(old) || !is_given(old));
     add(&mut grants.binds, &flags.grant_bind);
     add(&mut grants.ports, &flags.grant_port);
     add(&mut grants.node_labels, &flags.grant_node_label);
@@ -230,6 +243,17 @@ memory = "64GiB"
             .expect_err("wrong");
         let paths: Vec<&str> = failure.problems.iter().map(|problem| problem.path.as_str()).collect();
         assert_eq!(paths, ["caps.memory", "caps.replica", "forbid.ports", "name"]);
+    }
+
+    #[test]
+    fn flags_leave_no_team_out_and_no_grant_wider_than_they_say() {
+        let before = "name = 'p'\nservices = { names = ['a'], labels = { app = 'mx' } }\ngrants.binds = ['/d/w', '/d/x']";
+        let before = parse(before).expect("a policy");
+        let other = PolicySet { label: vec![("app".into(), "shop".into())], ..PolicySet::default() };
+        assert!(apply(&other, before.clone()).expect_err("another team").to_string().contains("app=mx"));
+        let grants = GrantFlags { grant_bind: vec!["/d/w:ro".into()], ..GrantFlags::default() };
+        let narrower = apply(&PolicySet { grants, ..PolicySet::default() }, before).expect("right flags");
+        assert_eq!(narrower.grants.binds, ["/d/x", "/d/w:ro"]);
     }
 
     #[test]
