@@ -31,6 +31,7 @@ impl Manager {
             policies.push(Policy { spec: spec.clone(), generation, by: Identity::Anonymous, set });
         }
         let verdicts = self.store.out_of_policy(&policies, ownership).into_iter();
+        let verdicts = verdicts.chain(self.store.beyond_quotas(&policies));
         let of_others = if ownership { self.named_of_others() } else { Vec::new() };
         verdicts.map(|(what, refusal)| PolicyVerdict { what, refusal }).chain(of_others).collect()
     }

@@ -193,21 +193,34 @@ impl Store {
         };
         let Some((_, first)) = changes.first() else { return Ok(()) };
         let is_changed = |name: &str| changes.iter().any(|(_, new)| new.name == name);
-        // A cron stands for its jobs.
-        let is_left_out = |service: &Service| {
-            let job = service.job.as_ref();
-            service.removing || job.is_some_and(|job| job.is_over() || job.cron.is_some())
-        };
-        let crons = self.crons.values().map(|cron| named(&cron.spec.job, &cron.spec.name));
-        let crons: Vec<ServiceSpec> = crons.filter(|job| !is_changed(&job.name)).collect();
-        let services = self.services.values().filter(|service| !is_left_out(service));
-        let services = services.map(|service| &*service.spec).filter(|spec| !is_changed(&spec.name));
-        let others: Vec<&ServiceSpec> = services.chain(&crons).collect();
+        let counted = self.counted_by_quotas();
+        let others: Vec<&ServiceSpec> =
+            counted.iter().map(|spec| &**spec).filter(|spec| !is_changed(&spec.name)).collect();
         let found = quota::judge(self.policies(), &changes, &others, self.nodes.len() as u64);
         if found.is_empty() {
             return Ok(());
         }
         Err(Rejection::Refused(Box::new(Refusal::new(actor, verb, first, found))))
+    }
+
+    /// What quotas count. A cron stands for its jobs.
+    fn counted_by_quotas(&self) -> Vec<Cow<'_, ServiceSpec>> {
+        let is_left_out = |service: &Service| {
+            let job = service.job.as_ref();
+            service.removing || job.is_some_and(|job| job.is_over() || job.cron.is_some())
+        };
+        let services = self.services().filter(|service| !is_left_out(service));
+        let crons = self.crons.values().map(|cron| Cow::Owned(named(&cron.spec.job, &cron.spec.name)));
+        services.map(|service| Cow::Borrowed(&*service.spec)).chain(crons).collect()
+    }
+
+    /// The quotas of these policies that what is there exceeds, if any.
+    pub fn beyond_quotas(&self, policies: &[Policy]) -> Option<(String, Refusal)> {
+        let counted = self.counted_by_quotas();
+        let all: Vec<quota::Change<'_>> = counted.iter().map(|spec| (None, &**spec)).collect();
+        let breaches = quota::judge(policies, &all, &[], self.nodes.len() as u64);
+        let what = "services together".to_owned();
+        (!breaches.is_empty()).then(|| (what.clone(), Refusal { what, breaches }))
     }
 
     /// The declaration that somebody brings with a command, in which way and in place of which. What only counts replicas, and what managers

@@ -7,7 +7,11 @@ use super::{
     Policy,
     admit::{Breach, Judge, at_most},
 };
-use crate::{counted::is_device, service::ServiceSpec, validate::service::spec_bytes};
+use crate::{
+    counted::is_device,
+    service::{Mode, ServiceSpec, UpdateOrder},
+    validate::service::spec_bytes,
+};
 
 /// Of all services that a policy is about, with its crons; 0 = no quota.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,11 +49,16 @@ impl Quota {
         let replicas = at_most(spec).unwrap_or(nodes);
         let counted = spec.template.container.counted.iter();
         let devices = counted.filter(|(name, _)| is_device(name)).map(|(_, count)| u64::from(*count));
+        // Unless told otherwise, an update stops a replica first where there is no spare device.
+        let with_devices = match (spec.update.order, spec.mode) {
+            (UpdateOrder::Auto, Mode::Replicated(declared)) => replicas.min(declared.into()),
+            _ => replicas,
+        };
         Self {
             services: 1,
             replicas,
             memory: replicas.saturating_mul(spec.template.container.resources.memory()),
-            devices: replicas.saturating_mul(devices.sum()),
+            devices: with_devices.saturating_mul(devices.sum()),
             connections: replicas.saturating_mul(spec.connections.into()),
             state: spec_bytes(spec) as u64,
         }
@@ -92,7 +101,12 @@ pub fn judge(
         for (n, (rule, path, what, most)) in policy.spec.quota.fields().into_iter().enumerate() {
             let total = rest[n].saturating_add(after[n]);
             if most > 0 && total > most && after[n] > before[n] {
-                let message = format!("all together would have {total} {what}; at most {most} are allowed");
+                let mut message =
+                    format!("all together would have {total} {what}; at most {most} are allowed");
+                let starts_first = changes.iter().any(|(_, new)| covers(new) && new.order().start_first);
+                if starts_first && rule == "quota.replicas" {
+                    message.push_str("; those count that updates start first (--update-order)");
+                }
                 judge.asks(rule, policy, path, message);
             }
         }
@@ -107,7 +121,6 @@ mod tests {
         id::Generation,
         identity::Identity,
         policy::{PolicySpec, Selector},
-        service::Mode,
         time::ClusterTime,
     };
 
@@ -115,7 +128,7 @@ mod tests {
         let mut spec = ServiceSpec { name: name.into(), ..ServiceSpec::default() };
         spec.mode = Mode::Replicated(replicas);
         spec.template.container.resources.memory_limit = 100;
-        spec.update.order = crate::service::UpdateOrder::StopFirst;
+        spec.update.order = UpdateOrder::StopFirst;
         spec
     }
 
@@ -126,6 +139,17 @@ mod tests {
         let others = [service("mx-web", 4), service("shop", 50)];
         let found = judge(&[policy], &[(old, new)], &others.each_ref(), 3);
         found.into_iter().map(|breach| format!("{}: {}", breach.rule, breach.message)).collect()
+    }
+
+    #[test]
+    fn quota_of_one_device_is_enough_for_one_replica() {
+        let mut scan = service("mx-scan", 1);
+        scan.template.container.counted.insert("site.example/camera".into(), 1);
+        let one = Quota { devices: 1, ..Quota::default() };
+        for (order, refusals) in [(UpdateOrder::Auto, 0), (UpdateOrder::StartFirst, 1)] {
+            scan.update.order = order;
+            assert_eq!(refused(one, None, &scan).len(), refusals, "{order:?}");
+        }
     }
 
     #[test]
