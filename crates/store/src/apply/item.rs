@@ -15,6 +15,7 @@ use model::{
     route::IngressPort,
     sealed::{DataKeys, KeyId, KeyRecord, Sealed},
     service::{ReleaseNote, RolloutState, Service, ServiceSpec},
+    share::Resource,
 };
 
 use super::release::left_behind;
@@ -77,6 +78,7 @@ impl Writer<'_> {
         }
         let version = item.newest().number;
         self.remove_item(kind, name);
+        self.unshare(&Resource::new(kind, name));
         self.item_event(kind, name, ObjectChange::Removed, "removed");
         Ok(Answer::Item { version, services: Vec::new() })
     }

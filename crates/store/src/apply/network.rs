@@ -8,6 +8,7 @@ use model::{
     id::{NetworkId, ServiceId},
     network::{Network, NetworkSpec},
     service::{Service, ServiceSpec},
+    share::{Resource, ResourceKind},
 };
 
 use crate::{requests::Outcome, resolve::missing, write::Writer};
@@ -50,6 +51,7 @@ impl Writer<'_> {
             )));
         }
         self.remove_network(id);
+        self.unshare(&Resource::new(ResourceKind::Network, name));
         self.network_event(&network, ObjectChange::Removed, "removed");
         Ok(Answer::Network { id })
     }

@@ -14,6 +14,7 @@ use model::{
     job::{CronRunRef, JobStatus},
     route::IngressPort,
     service::{ImagePin, Mode, ReleaseNote, RolloutState, Service, ServiceSpec, TemplateVersion},
+    share::{Resource, ResourceKind},
 };
 
 use super::{
@@ -165,6 +166,9 @@ impl Writer<'_> {
     pub(super) fn remove_service_of(&mut self, id: ServiceId) -> Outcome {
         let old = self.store.services.get(&id).cloned().ok_or_else(|| missing("service", id))?;
         self.note_removal(&old);
+        if !old.removing {
+            self.unshare(&Resource::new(ResourceKind::Service, &old.spec.name));
+        }
         if self.store.tasks_of_service(id).next().is_none() {
             self.remove_service(id);
             self.service_event(&old, ObjectChange::Removed, "removed");

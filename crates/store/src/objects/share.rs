@@ -9,7 +9,7 @@ use model::{
 };
 
 use super::{Access, Rules, as_declared};
-use crate::Store;
+use crate::{Store, write::Writer};
 
 impl Rules for ShareSpec {
     const MOST: usize = MAX_SHARES;
@@ -30,5 +30,21 @@ impl Rules for ShareSpec {
 
     fn view(store: &Store) -> Response {
         as_declared(Self::all(store))
+    }
+}
+
+/// A share ends with what it is about: the next one of that name may be another team's.
+pub(super) fn end_share(cluster: &mut Cluster, resource: &Resource) {
+    let name = resource.to_string();
+    Arc::make_mut(&mut cluster.shares).retain(|share| share.spec.name != name);
+}
+
+impl Writer<'_> {
+    /// [`end_share`], if there is one.
+    pub(crate) fn unshare(&mut self, resource: &Resource) {
+        if let Some(mut cluster) = self.store.share(resource).and_then(|_| self.next_cluster().ok()) {
+            end_share(&mut cluster, resource);
+            self.put_cluster(cluster);
+        }
     }
 }

@@ -15,7 +15,7 @@ use model::{
     volume::{MAX_VOLUMES, MoveStep, Volume, VolumeFailover, VolumeMove, VolumeSpec},
 };
 
-use super::{Access, Rules};
+use super::{Access, Rules, share::end_share};
 use crate::{Store, requests::Outcome, resolve::missing, write::Writer};
 
 /// A service without replicas.
@@ -40,11 +40,12 @@ impl Rules for VolumeSpec {
     }
 
     /// Only its move knows how many replicas the services had that were stopped for it.
-    fn settle(old: Option<&Volume>, new: Option<&Self>, _: &mut Cluster) -> Result<(), Rejection> {
-        let moving = old.and_then(|old| old.spec.moving.as_deref());
-        if new.is_none() && moving.is_some_and(VolumeMove::is_under_way) {
+    fn settle(old: Option<&Volume>, new: Option<&Self>, cluster: &mut Cluster) -> Result<(), Rejection> {
+        let Some(Volume { spec, .. }) = old.filter(|_| new.is_none()) else { return Ok(()) };
+        if spec.moving.as_deref().is_some_and(VolumeMove::is_under_way) {
             return Err(Rejection::Conflict("the volume is on its way to another node".into()));
         }
+        end_share(cluster, &Resource::new(ResourceKind::Volume, &spec.name));
         Ok(())
     }
 
@@ -57,6 +58,26 @@ impl Rules for VolumeSpec {
 
     fn view(store: &Store) -> Response {
         Response::Volumes(Self::all(store).to_vec())
+    }
+}
+
+impl Store {
+    /// Whether the cluster may forget whose a volume is and when it is backed up. The leader asks.
+    ///
+    /// # Errors
+    /// A service or cron mounts it, or a node has its data.
+    pub fn may_forget_volume(&self, name: &str) -> Result<(), Rejection> {
+        let services = self.services().map(|service| ("service", &service.spec.name, &service.spec));
+        let crons = self.crons().map(|cron| ("cron", &cron.spec.name, &cron.spec.job));
+        let mut users = services.chain(crons).filter(|(.., spec)| spec.template.container.has_volume(name));
+        let why = match (users.next(), self.nodes().find(|node| node.facts.volumes.contains(name))) {
+            (Some((kind, user, _)), _) => format!("{kind} \"{user}\" mounts it"),
+            (None, Some(node)) => {
+                format!("its data lies on node {}; first: orchctl volume rm {name}", node.facts.hostname)
+            }
+            (None, None) => return Ok(()),
+        };
+        Err(Rejection::Conflict(format!("volume \"{name}\" keeps its owner and its backups: {why}")))
     }
 }
 
