@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use model::{
     backup::SealTo,
+    cluster::ObjectKind,
     cluster::{ClusterSettings, Ownership, Token},
     command::{Command, Rejection},
     container::Mount,
@@ -195,6 +196,9 @@ impl Manager {
             }
             Request::Delete { kind, name } => {
                 self.same_versions(&format!("a change of {}", kind.plural()))?;
+                if kind == ObjectKind::Volume {
+                    self.store.may_forget_volume(&name)?;
+                }
                 Command::Delete { kind, name }
             }
             Request::SetCron(spec) => self.set_cron(spec)?,
@@ -481,6 +485,12 @@ impl Manager {
     fn network(&mut self, spec: NetworkSpec) -> Result<Command, ApiError> {
         if spec.default {
             self.same_versions("the default network of a team")?;
+            let mut others = self.store.default_networks(&spec.labels).into_iter().map(|other| &other.spec);
+            if let Some(other) = others.find(|other| other.labels == spec.labels && other.name != spec.name) {
+                let message =
+                    format!("network \"{}\" is the default one of these labels already", other.name);
+                return Err(ApiError::new(ErrorCode::Conflict, message));
+            }
         }
         if spec.internal {
             self.same_versions("an internal network")?;

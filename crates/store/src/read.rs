@@ -249,15 +249,16 @@ impl Store {
         self.networks().find(|network| network.spec.name == name)
     }
 
-    /// The network of services with these labels that name none: the one with the most labels.
-    pub fn default_network(&self, labels: &BTreeMap<String, String>) -> Option<&Network> {
+    /// The networks for services with these labels that name none, that with the most labels first.
+    pub fn default_networks(&self, labels: &BTreeMap<String, String>) -> Vec<&Network> {
         let is_theirs = |network: &&Network| {
             let spec = &network.spec;
             let has = |(key, value): (&String, &String)| labels.get(key) == Some(value);
             spec.default && !spec.labels.is_empty() && spec.labels.iter().all(has)
         };
-        let rank = |network: &&Network| (network.spec.labels.len(), Reverse(network.id));
-        self.networks().filter(is_theirs).max_by_key(rank)
+        let mut found: Vec<&Network> = self.networks().filter(is_theirs).collect();
+        found.sort_by_key(|network| Reverse(network.spec.labels.len()));
+        found
     }
 
     /// All networks, by id.
