@@ -53,6 +53,14 @@ impl Failure {
         Self { code, message: message.into(), problems: Vec::new(), api: None }
     }
 
+    /// Whether it speaks of something with this name, and not only of a longer one.
+    pub fn names(&self, name: &str) -> bool {
+        let text = self.to_string();
+        let goes_on = |letter: char| letter.is_alphanumeric() || "-_=".contains(letter);
+        text.match_indices(name)
+            .any(|(at, _)| !text[..at].ends_with(goes_on) && !text[at + name.len()..].starts_with(goes_on))
+    }
+
     /// A failure that no other code describes.
     pub fn error(message: impl Into<String>) -> Self {
         Self::new(Code::ERROR, message)

@@ -80,11 +80,7 @@ fn files(paths: &[PathBuf]) -> Result<Vec<PathBuf>, Failure> {
             files.push(path.clone());
             continue;
         }
-        let entries = std::fs::read_dir(path).map_err(|error| Failure::file("read", path, &error))?;
-        let entries = entries.filter_map(|entry| Some(entry.ok()?.path()));
-        let is_ours =
-            |path: &PathBuf| path.extension().is_some_and(|end| ENDINGS.iter().any(|known| end == *known));
-        let mut found: Vec<PathBuf> = entries.filter(is_ours).collect();
+        let mut found = below(path)?;
         if found.is_empty() {
             let message = format!("{} has no files that end in {}", path.display(), ENDINGS.join(", "));
             return Err(Failure::invalid(message));
@@ -95,8 +91,30 @@ fn files(paths: &[PathBuf]) -> Result<Vec<PathBuf>, Failure> {
     Ok(files)
 }
 
+/// The files of a folder and of those in it, but hidden ones. None is passed over for an error:
+/// `--prune` would delete what it declares.
+fn below(folder: &Path) -> Result<Vec<PathBuf>, Failure> {
+    let unread = |error| Failure::file("read", folder, &error);
+    let mut found = Vec::new();
+    for entry in std::fs::read_dir(folder).map_err(unread)? {
+        let path = entry.map_err(unread)?.path();
+        if path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b".")) {
+            continue;
+        }
+        if path.is_dir() {
+            found.append(&mut below(&path)?);
+        } else if path
+            .extension()
+            .is_some_and(|end| ENDINGS.iter().any(|known| end.eq_ignore_ascii_case(known)))
+        {
+            found.push(path);
+        }
+    }
+    Ok(found)
+}
+
 fn parse(path: &Path, text: &str) -> Result<Vec<Value>, String> {
-    let is_toml = path.extension().is_some_and(|end| end == "toml");
+    let is_toml = path.extension().is_some_and(|end| end.eq_ignore_ascii_case("toml"));
     // JSON is YAML, but for its errors.
     let trees: Vec<Value> = if is_toml {
         vec![toml::from_str(text).map_err(|error| format!("is no TOML: {error}"))?]

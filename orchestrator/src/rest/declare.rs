@@ -423,8 +423,8 @@ fn without_empty(value: Value) -> Value {
     };
     match value {
         Value::Object(fields) => {
-            let fields = fields.into_iter().filter(|(_, value)| !is_empty(value));
-            Value::Object(fields.map(|(key, value)| (key, without_empty(value))).collect())
+            let fields = fields.into_iter().map(|(key, value)| (key, without_empty(value)));
+            Value::Object(fields.filter(|(_, value)| !is_empty(value)).collect())
         }
         other => other,
     }

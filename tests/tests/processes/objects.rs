@@ -153,6 +153,8 @@ fn a_change_is_shown_before_it_is_made_and_what_is_left_over_goes_by_its_label_a
     ] {
         assert!(told.out.contains(line), "{line} in {}", told.out);
     }
+    let ahead = ctl.ok(&["apply", "-f", &file, "--prune", "-l", "team=mx", "--dry-run"]).expect("a dry run");
+    assert!(ahead.contains("cron/sync deleted") && ahead.contains("config/app unchecked"), "{ahead}");
     let pruned = ctl.say(&["apply", "-f", &file, "--prune", "-l", "team=mx"]);
     assert_eq!(pruned.code, 5, "the config is in use still: {}", pruned.all());
     let names = |kind: &str| ctl.ok(&["get", kind, "-o", "name"]).expect("names");
@@ -177,4 +179,72 @@ fn a_change_is_shown_before_it_is_made_and_what_is_left_over_goes_by_its_label_a
     let nobody = service.replace("replicated: 2", "replicated: 0");
     let waited = ctl.say_to(&["apply", "-f", "-", "--wait"], &nobody);
     assert_eq!((waited.code, &*waited.out), (0, "service/web changed"), "{}", waited.all());
+}
+
+/// A service of the team `mx` without replicas, with more fields of its container.
+fn service(name: &str, more: &str) -> String {
+    let template = format!("{{ container: {{ image: 'registry.example/web:1', {more} }} }}");
+    format!(
+        "kind: service\nname: {name}\nlabels: {{ team: mx }}\nmode: {{ replicated: 0 }}\ntemplate: {template}\n"
+    )
+}
+
+#[test]
+fn prune_deletes_nothing_that_a_file_below_the_folder_declares_and_nothing_for_an_empty_file() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("a manager");
+    let ctl = cluster.ctl();
+    let folder = cluster.dir().join("declared");
+    std::fs::create_dir_all(folder.join("below")).expect("made");
+    for (file, name) in [("a.yaml", "a"), ("below/b.yaml", "b"), ("c.YAML", "c")] {
+        write(&folder, file, &service(name, ""));
+        apply(&cluster, &service(name, ""));
+    }
+    write(&folder, ".gitlab-ci.yml", "stages: [deploy]");
+    let prune = |path: &str| ctl.say(&["apply", "-f", path, "--prune", "-l", "team=mx"]);
+    let same = prune(&folder.display().to_string());
+    assert_eq!((same.code, same.out.matches(" unchanged").count()), (0, 3), "{}", same.all());
+    let empty = prune(&write(cluster.dir(), "empty.yaml", "# nothing\n"));
+    assert_eq!(empty.code, 2, "{}", empty.all());
+    assert_eq!(ctl.ok(&["get", "services", "-o", "name"]).expect("names").lines().count(), 3);
+
+    let ahead = ctl.say(&["policy", "set", "mx", "--label", "team=mx", "--quota-services", "2", "--dry-run"]);
+    assert!(ahead.code == 4 && ahead.out.contains("3 services"), "{}", ahead.all());
+    apply(&cluster, "kind: policy\nname: mx\nquota: { replicas: 0 }\n");
+}
+
+#[test]
+fn share_ends_with_its_object_and_a_volume_in_use_keeps_its_owner() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("a manager");
+    let ctl = cluster.ctl();
+    apply(&cluster, DECLARATIONS);
+    apply(&cluster, &service("db", "mounts: [{ source: { volume: data }, target: /data }]"));
+    let shared = ["service/web", "network/front", "secret/db", "config/app", "volume/data"];
+    for name in shared {
+        ctl.ok(&["share", "set", name]).expect("shared");
+    }
+    let used = ctl.say(&["delete", "volume", "data"]);
+    assert!(used.code == 5 && used.err.contains("service \"db\" mounts it"), "{}", used.all());
+    ctl.ok(&["delete", "service", "db"]).expect("deleted");
+    for (gone, name) in shared.into_iter().enumerate() {
+        let left = ctl.ok(&["get", "shares", "-o", "name"]).expect("names");
+        assert!(left.contains(name) && left.lines().count() == shared.len() - gone, "{left}");
+        ctl.ok(&["delete", name]).expect("deleted");
+    }
+    assert_eq!(ctl.ok(&["get", "shares", "-o", "name"]).expect("names"), "");
+}
+
+#[test]
+fn service_stays_in_the_default_network_that_it_came_to() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("a manager");
+    let ctl = cluster.ctl();
+    let create = |name, more: &[&str]| {
+        ctl.say(&[&["network", "create", name, "--default", "--label", "team=mx"], more].concat())
+    };
+    assert_eq!(create("first", &[]).code, 0);
+    let declared = service("web", "").replace("team: mx", "team: mx, site: id23");
+    apply(&cluster, &declared);
+    let second = create("second", &[]);
+    assert!(second.code == 5 && second.err.contains("first"), "{}", second.all());
+    assert_eq!(create("narrower", &["--label", "site=id23"]).code, 0);
+    assert_eq!(apply(&cluster, &declared), "service/web unchanged");
 }

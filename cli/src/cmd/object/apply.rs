@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 
 use http::{Method, StatusCode};
-use model::{request::PreviewedTask, service::RolloutState};
+use model::{
+    request::{ErrorCode, PreviewedTask},
+    service::RolloutState,
+};
 use serde_json::{Value, json};
 
 use super::{Kind, Told, declared, delete, kinds, named, unreadable};
@@ -34,6 +37,11 @@ struct Step<'a> {
 /// A declaration is wrong or refused. What could be known beforehand is told before anything changes.
 pub async fn apply(session: &Session, apply: Apply) -> Result<Code, Failure> {
     let documents = documents::load(&apply.files.files)?;
+    if documents.is_empty() && apply.selector.is_some() {
+        return Err(Failure::invalid(
+            "the files declare nothing, so --prune would delete all; nothing was changed",
+        ));
+    }
     let client = session.client()?;
     let kinds = kinds(&client).await?;
     let steps = plan(&client, &kinds, documents).await?;
@@ -88,11 +96,16 @@ pub async fn apply(session: &Session, apply: Apply) -> Result<Code, Failure> {
         }
     }
     arrival(session, &client, awaited).await?;
-    for (kind, name) in surplus {
+    for (place, (kind, name)) in surplus.iter().enumerate() {
         if !apply.dry_run {
-            delete::end(session, &client, kind, &name).await?;
+            delete::end(session, &client, kind, name).await?;
+        } else if let Err(failure) = delete::check(&client, kind, name, &surplus[..place]).await {
+            // What is applied before may end that.
+            tell(kind, name, "unchecked");
+            output::note(format!("  as things are now it cannot be deleted: {failure}"));
+            continue;
         }
-        tell(kind, &name, "deleted");
+        tell(kind, name, "deleted");
     }
     if session.global.json {
         json::print(&done);
@@ -139,7 +152,7 @@ pub async fn diff(session: &Session, files: Files) -> Result<Code, Failure> {
     let mut found = Vec::new();
     for Step { kind, document, told } in steps {
         let told = told.unwrap_or_else(|_| Told {
-            change: "created".into(),
+            change: "unchecked".into(),
             before: Value::Null,
             after: document.tree(),
             replaced: Vec::new(),
@@ -188,10 +201,9 @@ async fn plan<'a>(
             Ok((_, told)) => Ok(serde_json::from_value::<Told>(told).map_err(unreadable)?),
             Err(failure) => {
                 // Such as a service in a network that is declared beside it.
-                let text = failure.to_string();
                 let is_awaited = |step: &Step<'_>| {
                     let is_new = step.told.as_ref().map_or(true, |told| told.change != "unchanged");
-                    is_new && text.contains(&step.document.name)
+                    is_new && may_end(&failure, &step.kind.kind, &step.document.name)
                 };
                 if !planned.iter().any(is_awaited) {
                     return Err(of(&document, failure, 0));
@@ -202,6 +214,18 @@ async fn plan<'a>(
         planned.push(Step { kind, document, told });
     }
     Ok(planned)
+}
+
+/// Whether the declaration of an object may end a refusal. A team's name is often that of its
+/// objects too, and is in every refusal of its people.
+fn may_end(failure: &Failure, kind: &str, name: &str) -> bool {
+    let gives_rights = ["policy", "share"].contains(&kind);
+    match failure.api {
+        Some(ErrorCode::Denied) if !gives_rights => {
+            failure.to_string().contains(&format!("{kind} \"{name}\""))
+        }
+        _ => failure.names(name),
+    }
 }
 
 /// A refusal with what it is about, and what was left undone for it.
@@ -313,6 +337,15 @@ fn flatten(tree: &Value, path: String, leaves: &mut BTreeMap<String, String>) {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn refusal_waits_only_for_the_object_that_it_is_about() {
+        let refused = |api, text| Failure { api: Some(api), ..Failure::error(text) };
+        let denied = refused(ErrorCode::Denied, "the role team:app=mx may not update service \"portal\"");
+        assert!(!may_end(&denied, "config", "mx") && !may_end(&denied, "network", "portal"));
+        let missing = refused(ErrorCode::NotFound, "network \"mx-front\" does not exist");
+        assert!(may_end(&missing, "network", "mx-front") && !may_end(&missing, "network", "mx"));
+    }
 
     #[test]
     fn a_difference_names_the_fields_and_the_lines_of_a_text_that_changed() {

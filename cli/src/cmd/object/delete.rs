@@ -2,7 +2,6 @@
 
 use http::Method;
 use model::request::ErrorCode;
-use serde_json::Value;
 
 use super::{Kind, declared, kinds, targets};
 use crate::{
@@ -39,9 +38,9 @@ pub async fn delete(session: &Session, delete: Delete) -> Result<Code, Failure> 
     // What is named by others goes after them.
     wanted.sort_by_key(|(kind, _)| std::cmp::Reverse(kinds.iter().position(|known| known.kind == kind.kind)));
     let mut gone = Vec::new();
-    for (kind, name) in &wanted {
+    for (place, (kind, name)) in wanted.iter().enumerate() {
         let ended = if delete.dry_run {
-            client.rest(Method::DELETE, &kind.at(name, "?dry-run=true"), None).await.map(|_| ())
+            check(&client, kind, name, &wanted[..place]).await
         } else {
             end(session, &client, kind, name).await
         };
@@ -49,8 +48,6 @@ pub async fn delete(session: &Session, delete: Delete) -> Result<Code, Failure> 
             Ok(()) => "deleted",
             // Of a file, what is not there is as it should be.
             Err(failure) if failure.api == Some(ErrorCode::NotFound) && delete.kind.is_none() => "missing",
-            // What needs it would be gone by then.
-            Err(failure) if delete.dry_run && is_named(&failure, &gone) => "deleted",
             Err(failure) => return Err(failure),
         };
         if !session.global.json {
@@ -68,9 +65,20 @@ pub async fn delete(session: &Session, delete: Delete) -> Result<Code, Failure> 
     Ok(Code::DONE)
 }
 
-fn is_named(failure: &Failure, gone: &[Value]) -> bool {
-    let mut names = gone.iter().filter_map(|gone| gone["name"].as_str());
-    failure.api == Some(ErrorCode::Conflict) && names.any(|name| failure.message.contains(name))
+/// Whether one could be ended after those that go `before` it, which may be what needs it now.
+pub async fn check(
+    client: &Client,
+    kind: &Kind,
+    name: &str,
+    before: &[(&Kind, String)],
+) -> Result<(), Failure> {
+    let is_over_by_then = |failure: &Failure| {
+        failure.api == Some(ErrorCode::Conflict) && before.iter().any(|(_, gone)| failure.names(gone))
+    };
+    match client.rest(Method::DELETE, &kind.at(name, "?dry-run=true"), None).await {
+        Err(failure) if !is_over_by_then(&failure) => Err(failure),
+        _ => Ok(()),
+    }
 }
 
 /// Ends one, and waits until its containers have stopped: what they use can only go then.
