@@ -195,8 +195,13 @@ impl Exchange<'_> {
         };
         let named = cookie.and_then(|cookie| service.named(cookie));
         let repeatable = self.asked.idempotent && client.upload.is_none();
+        let only_reads = matches!(self.asked.request.method(), "GET" | "HEAD" | "OPTIONS");
+        let patience = if only_reads && named.is_none() { HANGS } else { HANGS_SURELY };
         let mut tries = Tries::new(proxy, service, named.map(|replica| replica.task));
         let mut now = self.asked.began;
+        if let Some(upload) = &mut client.upload {
+            upload.is_stream = self.route.settings.backend == Backend::H2c && self.asked.request.is_grpc();
+        }
         while let Some((replica, ticket)) = tries.next() {
             note.try_begins(replica.task);
             let pooled = if tries.only_new { None } else { self.pooled(&ticket, repeatable) };

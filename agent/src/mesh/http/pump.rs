@@ -17,7 +17,7 @@ use super::{client::Client, conn::ReplicaConn, engine::BUFFER};
 use crate::mesh::access::Note;
 
 /// An answer that does not move for this long is given up: its replica hangs.
-const ANSWER_IDLE: Duration = Duration::from_secs(300);
+pub const ANSWER_IDLE: Duration = Duration::from_secs(300);
 
 /// A body on its way.
 struct Pump<'a> {

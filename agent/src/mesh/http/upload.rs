@@ -17,6 +17,7 @@ use super::{
     client::Client,
     engine::BUFFER,
     kept::{BODY_IDLE, body_time},
+    pump::ANSWER_IDLE,
 };
 
 /// A body on its way to a replica.
@@ -36,6 +37,8 @@ pub struct Upload {
     stands: Option<(Instant, Turn)>,
     /// The client waits for a word before it sends any of it.
     expects: bool,
+    /// It is a stream of gRPC messages, which come when there is something to say.
+    pub is_stream: bool,
     end: End,
 }
 
@@ -70,6 +73,7 @@ impl Upload {
             waited: Duration::ZERO,
             stands: None,
             expects,
+            is_stream: false,
             end: End::Open,
         }
     }
@@ -98,6 +102,7 @@ impl Upload {
     pub fn until(&self) -> Option<(Instant, Turn)> {
         let (since, turn) = self.stands?;
         let patience = match turn {
+            _ if self.is_stream => ANSWER_IDLE,
             Turn::Client => BODY_IDLE.min(body_time(self.came).saturating_sub(self.waited)),
             Turn::Replica => BODY_IDLE,
         };
@@ -181,5 +186,22 @@ impl Upload {
             self.stands = Some((Instant::now(), turn));
         }
         Poll::Pending
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh::http1::{Framing, body::Form};
+
+    use super::*;
+
+    #[test]
+    fn a_stream_of_messages_may_be_slower_than_an_upload() {
+        let since = Instant::now();
+        let mut upload = Upload::new(Body::new(Framing::Chunked, Form::Plain), false);
+        (upload.stands, upload.waited) = (Some((since, Turn::Client)), 2 * BODY_IDLE);
+        assert_eq!(upload.until(), Some((since, Turn::Client)));
+        upload.is_stream = true;
+        assert_eq!(upload.until(), Some((since + ANSWER_IDLE, Turn::Client)));
     }
 }
