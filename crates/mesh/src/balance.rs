@@ -42,7 +42,10 @@ const REFUSED_EJECTION: Duration = Duration::from_millis(500);
 /// Broken answers in a row until a replica is excluded: one may be the request's own fault.
 const STRIKES: u32 = 3;
 /// A replica that has not answered our own question for so long hangs.
-const HANGS: Duration = Duration::from_millis(500);
+pub const HANGS: Duration = Duration::from_millis(500);
+/// The same where another replica would cost something: a session, or a change that is made twice.
+/// Longer than a JVM stops to collect garbage.
+pub const HANGS_SURELY: Duration = Duration::from_secs(5);
 /// What a replica that has just become ready gets of a full share.
 const FIRST_SHARE: f64 = 0.05;
 
@@ -98,7 +101,8 @@ struct Health {
 }
 
 impl Balancer {
-    /// Chooses one of `endpoints` that is not among `tried`; `preferred` (a sticky client's) whenever it is not excluded.
+    /// Chooses one of `endpoints` that is not among `tried`; `preferred` (a sticky client's) whenever it is not excluded
+    /// and has not been silent for [`HANGS_SURELY`].
     pub fn choose(
         &self,
         endpoints: &mut dyn Iterator<Item = TaskId>,
@@ -111,10 +115,11 @@ impl Balancer {
         for task in endpoints.filter(|task| !tried.contains(task)) {
             let health = self.replicas.get(&task);
             let in_flight = health.map_or(0, |health| health.in_flight);
-            let is_silent = health.is_some_and(|health| health.asked.is_some());
+            let silence = health.and_then(|health| health.asked).map(|since| now.since(since));
+            let is_kept = preferred == Some(task) && silence.is_none_or(|silence| silence < HANGS_SURELY);
             match health.and_then(|health| health.until.map(|until| (until, health.probing))) {
-                None if is_silent => silent.push((task, in_flight)),
-                None if preferred == Some(task) => return Some(task),
+                None if is_kept => return Some(task),
+                None if silence.is_some() => silent.push((task, in_flight)),
                 None => good.push((task, in_flight)),
                 Some((until, probing)) => {
                     if until <= now && !probing {
@@ -191,18 +196,19 @@ impl Balancer {
         self.replicas.get(&task).is_some_and(|health| health.asked.is_some())
     }
 
-    /// Whether the replica hangs and another one of `endpoints` would do better.
+    /// Whether the replica has been silent for `patience` and another one of `endpoints` would do better.
     pub fn hangs_alone(
         &self,
         task: TaskId,
         mut endpoints: impl Iterator<Item = TaskId>,
+        patience: Duration,
         now: Instant,
     ) -> bool {
         let asked = self.replicas.get(&task).and_then(|health| health.asked);
         let is_well = |task| {
             self.replicas.get(&task).is_none_or(|health| health.asked.is_none() && health.until.is_none())
         };
-        asked.is_some_and(|since| now.since(since) >= HANGS)
+        asked.is_some_and(|since| now.since(since) >= patience)
             && endpoints.any(|other| other != task && is_well(other))
     }
 
@@ -431,7 +437,7 @@ mod tests {
         assert!(!gets_some(&balancer, at(1)));
         assert_eq!(balancer.choose(&mut [TaskId(1)].into_iter(), &[], None, at(1), 7), Some(TaskId(1)));
         let hangs = |balancer: &Balancer, among: &[TaskId], now| {
-            balancer.hangs_alone(TaskId(1), among.iter().copied(), now)
+            balancer.hangs_alone(TaskId(1), among.iter().copied(), HANGS, now)
         };
         assert!(!hangs(&balancer, &TASKS, at(100)), "it has had no time to answer");
         assert!(hangs(&balancer, &TASKS, at(1_000)) && !hangs(&balancer, &[TaskId(1)], at(1_000)));
@@ -461,6 +467,15 @@ mod tests {
         assert!((0..20).all(|seed| sticky(&balancer, seed) == TaskId(1)));
         balancer.fail(TaskId(1), Failure::Unreachable, at(0));
         assert!((0..20).all(|seed| sticky(&balancer, seed) != TaskId(1)));
+    }
+
+    #[test]
+    fn a_sticky_client_waits_for_a_pause_of_its_replica_but_not_for_ever() {
+        let mut balancer = Balancer::default();
+        balancer.ask(TaskId(1), at(0));
+        let sticky = |millis| balancer.choose(&mut TASKS.into_iter(), &[], Some(TaskId(1)), at(millis), 7);
+        assert_eq!(sticky(4_000), Some(TaskId(1)));
+        assert_ne!(sticky(5_000), Some(TaskId(1)));
     }
 
     #[test]

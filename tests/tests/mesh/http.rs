@@ -159,6 +159,30 @@ fn a_replica_that_hangs_loses_what_may_be_asked_twice_and_gets_nothing_new() {
 }
 
 #[test]
+fn a_session_outlasts_a_pause_of_its_replica() {
+    let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+    let backends = two(target);
+    mesh.serve(&config(sticky(port, target), &[1, 2]));
+    let first = get(port, "/");
+    let cookie = format!("Cookie: {}\r\n", first.cookie().unwrap());
+    let own = &backends[usize::from(first.body == "task 2")];
+    own.freeze();
+    let ask = |method: &'static str| {
+        let cookie = cookie.clone();
+        thread::spawn(move || Client::connect(port).unwrap().ask(method, "/", &cookie, "").unwrap())
+    };
+    let early = ask("GET");
+    wait::until_true("the first question", LIMIT, || own.asked() > 0).unwrap();
+    let late = ask("POST");
+    // By then a request that belongs to no session has moved.
+    wait::until_true("the second question", LIMIT, || own.asked() > 1).unwrap();
+    own.release();
+    for answer in [early, late].map(|asked| asked.join().unwrap()) {
+        assert_eq!((&answer.body, answer.cookie()), (&first.body, None));
+    }
+}
+
+#[test]
 fn what_a_trusted_proxy_says_of_the_client_is_passed_on() {
     let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
     let _backend = Backend::start(1, target);

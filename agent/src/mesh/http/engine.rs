@@ -9,7 +9,7 @@ use std::{cell::RefCell, time::Duration};
 
 use mesh::{
     Table,
-    balance::Failure,
+    balance::{Failure, HANGS, HANGS_SURELY},
     http as rules,
     retry::Body,
     table::{HttpRoute, Port, Replica},
@@ -217,7 +217,8 @@ impl Exchange<'_> {
             let (failure, had_ended) = match conn {
                 Ok(mut conn) => {
                     let until = self.deadline.min(now + self.route.settings.try_timeout);
-                    let wait = Wait::new(proxy, self.route, replica, repeatable && tries.is_first(), until);
+                    let moves_after = (repeatable && tries.is_first()).then_some(patience);
+                    let wait = Wait::new(proxy, self.route, replica, moves_after, until);
                     let fresh = self.fresh_cookie(replica, cookie);
                     match conn.ask(client, self.asked, self.terms(), fresh.as_deref(), wait).await {
                         Ok(begun) => {

@@ -31,8 +31,8 @@ pub struct Wait<'a> {
     proxy: &'a Arc<ProxyState>,
     route: &'a HttpRoute,
     replica: &'a Replica,
-    /// It may go to another replica, for nothing is lost when two have it.
-    may_move: bool,
+    /// After how long a silence of the replica it may go to another one; `None`: never.
+    moves_after: Option<Duration>,
     began: Instant,
     look: Instant,
     until: Instant,
@@ -44,11 +44,11 @@ impl<'a> Wait<'a> {
         proxy: &'a Arc<ProxyState>,
         route: &'a HttpRoute,
         replica: &'a Replica,
-        may_move: bool,
+        moves_after: Option<Duration>,
         until: Instant,
     ) -> Self {
         let began = Instant::now();
-        Self { proxy, route, replica, may_move, began, look: began + SLOW, until }
+        Self { proxy, route, replica, moves_after, began, look: began + SLOW, until }
     }
 
     /// The request has only now been sent in full: the replica has the time of one try from here.
@@ -68,7 +68,7 @@ impl<'a> Wait<'a> {
     /// The request is not to wait for this replica any longer.
     pub fn look(&mut self) -> Result<(), Failure> {
         let is_over = self.look >= self.until;
-        if !is_over && self.may_move && self.hangs_alone() {
+        if !is_over && self.moves_after.is_some_and(|patience| self.hangs_alone(patience)) {
             return Err(Failure::Hung);
         }
         let now = self.proxy.clock.now();
@@ -83,12 +83,13 @@ impl<'a> Wait<'a> {
         Ok(())
     }
 
-    fn hangs_alone(&self) -> bool {
+    fn hangs_alone(&self, patience: Duration) -> bool {
         let now = self.proxy.clock.now();
         let service = &self.route.service;
         let others = service.endpoints.iter().map(|replica| replica.task);
         let mut balancer = self.proxy.balancer();
-        balancer.hangs_alone(self.replica.task, others, now) && balancer.budget(service.id).has_one()
+        balancer.hangs_alone(self.replica.task, others, patience, now)
+            && balancer.budget(service.id).has_one()
     }
 }
 
