@@ -96,7 +96,7 @@ async fn accept(proxy: Arc<ProxyState>, listener: TcpListener) {
 async fn serve(proxy: Arc<ProxyState>, socket: TcpStream, asker: SocketAddr) {
     let Some(meant) = meant_for(&socket) else { return };
     let IpAddr::V4(source) = asker.ip() else { return };
-    if socket::tune_client(&socket).is_ok() {
+    if socket::tune(&socket).is_ok() {
         let find = |table: &Table| Some((table.at_address(*meant.ip(), source)?, meant.port()));
         tcp::carry(&proxy, find, socket, asker, &[]).await;
     }

@@ -107,7 +107,7 @@ pub async fn open_local(
     let permit = proxy.gates.pass(task).ok_or(Failure::Withdrawn)?;
     let dialled = timeout(CONNECT, TcpStream::connect((address, port))).await;
     let socket = dialled.map_err(|_| Failure::Unreachable)?.map_err(|_| Failure::Unreachable)?;
-    socket::tune(&socket, socket::CONTAINER).map_err(|_| Failure::Unreachable)?;
+    socket::tune(&socket).map_err(|_| Failure::Unreachable)?;
     Ok(Backend { transport: Transport::Socket(socket), guard: ConnGuard::Local(permit) })
 }
 

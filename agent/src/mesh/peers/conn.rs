@@ -146,7 +146,7 @@ impl PeerConn {
 
 /// Tunes a socket for a connection.
 pub fn tune(socket: &TcpStream) -> std::io::Result<()> {
-    socket::tune(socket, socket::NODE)?;
+    socket::tune_node(socket)?;
     sockopt::set_tcp_keepidle(socket, KEEPALIVE)?;
     Ok(sockopt::set_tcp_keepintvl(socket, Duration::from_secs(1))?)
 }
