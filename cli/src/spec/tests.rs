@@ -566,8 +566,8 @@ fn one_of_several_ports_of_a_target_is_removed_and_what_else_goes_is_said() {
     };
     assert_eq!(after(&["--publish-rm", "443:8080"]), (vec![80], String::new()));
     assert!(after(&["--publish-rm", "8080"]).1.contains("removes 2 ports"));
-    assert!(
-        after(&["--publish-add", "published=80,target=8080,http,host=b.example"]).1.contains("a.example")
-    );
+    assert_eq!(after(&["--publish-add", "80:8080,host=b.example"]), (vec![80, 443, 80], String::new()));
+    assert_eq!(after(&["--publish-add", "80:8081,host=a.example"]), (vec![80, 443], String::new()));
+    assert!(after(&["--publish-add", "80:8080"]).1.contains("no longer has the route a.example"));
     assert!(after(&["--image", "web:1"]).1.contains("orchctl deploy web"));
 }

@@ -129,7 +129,8 @@ impl Change {
         }
     }
 
-    /// Published ports of both kinds, told apart by the published number: one that is added takes the place of the one before it.
+    /// Published ports of both kinds, told apart by the published number, and by host and path: one that is added
+    /// takes the place of those that cannot be served beside it.
     fn ports(&mut self, lists: &UpdateLists, spec: &mut ServiceSpec) {
         let own = &mut spec.template.container.ports;
         for text in &lists.publish_rm {
@@ -159,15 +160,16 @@ impl Change {
                     let hosts_and_path = |port: &IngressPort| {
                         port.http.as_ref().map(|http| (http.hosts.clone(), http.path.clone()))
                     };
-                    let replaced =
-                        spec.ports.iter().find(|other| other.published == published).and_then(hosts_and_path);
-                    if let Some((hosts, path)) =
-                        replaced.filter(|route| Some(route) != hosts_and_path(&port).as_ref())
-                    {
+                    let replaced = spec.ports.iter().filter(|other| other.clashes(&port));
+                    for (hosts, path) in replaced.filter_map(hosts_and_path) {
                         let route = format!("{}{path}", hosts.join(","));
-                        self.warnings.push(format!("port {published} no longer has the route {route}"));
+                        if Some((hosts, path)) != hosts_and_path(&port) {
+                            self.warnings.push(format!("port {published} no longer has the route {route}"));
+                        }
                     }
-                    put(&mut spec.ports, *port, |a, b| a.published == b.published);
+                    let place = spec.ports.iter().position(|other| other.clashes(&port));
+                    spec.ports.retain(|other| !other.clashes(&port));
+                    spec.ports.insert(place.unwrap_or(spec.ports.len()), *port);
                 }
             }
         }
