@@ -92,6 +92,18 @@ fn a_port_speaks_tls_with_the_certificate_of_the_moment() {
 }
 
 #[test]
+fn a_certificate_for_another_host_is_a_problem() {
+    let (mut mesh, port) = (Mesh::alone(), free_port());
+    let files = write(mesh.dir.path(), &Authority::found().host(1));
+    let mut problems = |host: &str| {
+        let settings = HttpPort { tls: Some(files.clone()), hosts: vec![host.into()], ..HttpPort::default() };
+        mesh.configure(&config(IngressPort { http: Some(settings), ..http(port, 80) }, &[])).join("; ")
+    };
+    assert_eq!(problems("orch-manager"), "");
+    assert!(problems("shop.example").contains("is not for shop.example"));
+}
+
+#[test]
 fn a_port_presents_no_identity_of_the_cluster() {
     let authority = Authority::found();
     let (mut mesh, port, target) = (Mesh::start(&authority, 1), free_port(), free_port());

@@ -21,11 +21,12 @@ use model::{acme, route::PortTls};
 use pki::CaCertificate;
 use rustls::{
     ServerConfig,
+    client::verify_server_name,
     crypto::ring::default_provider,
-    server::{ClientHello, ResolvesServerCert},
+    server::{ClientHello, ParsedCertificate, ResolvesServerCert},
     sign::CertifiedKey,
 };
-use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
+use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject};
 use time::OffsetDateTime;
 use tokio_rustls::TlsAcceptor;
 
@@ -57,14 +58,14 @@ impl Certificates {
             Port::Http(routes) => Some(routes),
             Port::Tcp(_) => None,
         });
-        let files: Vec<&PortTls> =
-            ports.flat_map(|routes| routes.certificates.iter().map(|(_, files)| files)).collect();
-        known.retain(|held, _| files.contains(&held));
+        let used: Vec<_> = ports.flat_map(|routes| &routes.certificates).collect();
+        known.retain(|held, _| used.iter().any(|(_, files)| files == held));
         let mut problems = Vec::new();
-        for files in files {
+        for (hosts, files) in used {
             let loaded = known.entry(files.clone()).or_default();
             loaded.refresh(files, authority);
-            problems.extend(loaded.problem.clone().or_else(|| loaded.ending(files, SystemTime::now())));
+            let problem = loaded.problem.clone().or_else(|| loaded.ending(files, SystemTime::now()));
+            problems.extend(problem.or_else(|| loaded.misnamed(files, hosts)));
         }
         problems
     }
@@ -106,6 +107,20 @@ impl Loaded {
         Some(format!(
             "the certificate {which} {word} on {date}; clients refuse it from then on: bring another one"
         ))
+    }
+
+    /// What is to be said of a certificate that is not for one of the hosts of its route.
+    fn misnamed(&self, files: &PortTls, hosts: &[String]) -> Option<String> {
+        // The managers order a new one when a host is added.
+        let certified = self.certified.as_ref().filter(|_| !files.secret().is_some_and(acme::is_own))?;
+        let parsed = ParsedCertificate::try_from(certified.end_entity_cert().ok()?).ok()?;
+        // Which of the names below `*.example` are asked for, nobody knows here.
+        let is_missing = |host: &&String| {
+            ServerName::try_from(host.as_str()).is_ok_and(|name| verify_server_name(&parsed, &name).is_err())
+        };
+        let host = hosts.iter().find(is_missing)?;
+        let which = files.secret().unwrap_or(&files.certificate);
+        Some(format!("the certificate {which} is not for {host}; clients refuse it: bring another one"))
     }
 
     fn refresh(&mut self, files: &PortTls, authority: &str) {
