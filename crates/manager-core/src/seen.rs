@@ -18,7 +18,7 @@ use store::Store;
 use crate::{Manager, proposal::Purpose};
 
 /// Failures that are too few to judge by: clients go away, and a start has its first moments.
-const FEW: u64 = 10;
+pub(crate) const FEW: u64 = 10;
 
 /// What one node's mesh saw of one replica.
 #[derive(Debug, Clone, Copy)]
@@ -77,6 +77,11 @@ impl OutlierStats {
     pub(crate) fn all_failed(&self, task: TaskId) -> u64 {
         let hopeless = self.of(task).filter(|seen| seen.failures == seen.requests && seen.late == 0);
         hopeless.map(|seen| seen.requests).sum()
+    }
+
+    /// The replicas that some node has seen fail.
+    pub(crate) fn failing(&self) -> impl Iterator<Item = TaskId> {
+        self.failing.keys().copied()
     }
 
     fn of(&self, task: TaskId) -> impl Iterator<Item = &Seen> {

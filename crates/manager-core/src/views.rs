@@ -20,7 +20,7 @@ use model::{
     task::Task,
 };
 
-use crate::{Action, Manager, exec, session::State};
+use crate::{Action, Manager, exec, seen::FEW, session::State};
 
 /// Log streams of one request: more cannot be read, and each is a stream of its own.
 pub(crate) const MAX_LOG_STREAMS: usize = 256;
@@ -85,18 +85,39 @@ impl Manager {
         let sentence = format!(
             "{late} requests were given up because no answer had begun in time; the published port's timeout= sets how long that is"
         );
-        let failed = |task: &Task| self.lead.as_ref().map_or(0, |lead| lead.outliers.all_failed(task.id));
-        let failed: u64 = self.store.replicas_of_service(service.id).map(failed).sum();
+        (late > 0).then_some(sentence).into_iter().chain(self.never_answered(service, 1)).collect()
+    }
+
+    /// That at least so many requests failed at replicas that have answered none well.
+    fn never_answered(&self, service: &Service, at_least: u64) -> Option<String> {
+        let failed: u64 = self.store.replicas_of_service(service.id).map(|task| self.all_failed(task)).sum();
         let targets: BTreeSet<String> =
             service.spec.ports.iter().map(|port| port.target.to_string()).collect();
         let targets: Vec<String> = targets.into_iter().collect();
-        let hopeless = format!(
-            "traffic: {failed} requests failed at replicas that have answered none well; does its program listen on \
-             port {}, and not on 127.0.0.1 alone?",
-            targets.join(", ")
-        );
-        let all = [(late > 0, sentence), (failed > 0 && !targets.is_empty(), hopeless)];
-        all.into_iter().filter(|(is_so, _)| *is_so).map(|(_, sentence)| sentence).collect()
+        (failed >= at_least && !targets.is_empty()).then(|| {
+            format!(
+                "traffic: {failed} requests failed at replicas that have answered none well; does its program listen on \
+                 port {}, and not on 127.0.0.1 alone?",
+                targets.join(", ")
+            )
+        })
+    }
+
+    fn all_failed(&self, task: &Task) -> u64 {
+        self.lead.as_ref().map_or(0, |lead| lead.outliers.all_failed(task.id))
+    }
+
+    /// Services whose replicas are all healthy, and answer no request.
+    fn unanswered_waiting(&self) -> Vec<Waiting> {
+        let failing = self.lead.iter().flat_map(|lead| lead.outliers.failing());
+        let services: BTreeSet<_> = failing.filter_map(|task| Some(self.store.task(task)?.service)).collect();
+        let waiting = |service: &Service| {
+            let mut active = self.store.replicas_of_service(service.id).filter(|task| task.is_active());
+            let is_useless = active.all(|task| task.observed.is_healthy() && self.all_failed(task) > 0);
+            let why = self.never_answered(service, FEW).filter(|_| is_useless)?;
+            Some(Waiting { what: format!("service {}", service.spec.name), why, since: service.updated })
+        };
+        services.into_iter().filter_map(|id| waiting(self.store.service(id)?)).collect()
     }
 
     fn endpoints(&self, service: &Service) -> EndpointsView {
@@ -168,6 +189,7 @@ impl Manager {
         let ready = nodes.filter(|node| node.state == NodeState::Ready).count();
         let mut waiting = self.managers_waiting();
         waiting.extend(self.policy_waiting());
+        waiting.extend(self.unanswered_waiting());
         Ok(ClusterStatus {
             cluster: cluster.id,
             settings: cluster.settings.clone(),

@@ -288,7 +288,8 @@ fn why_names_a_target_port_on_which_nothing_listens() {
     let target = SocketAddr::from((site.host().address(), 80));
     let is_told = || {
         drop(site.host().get(target, "/version"));
-        site.ok(&["why", "web"]).contains("does its program listen on port 81")
+        let tells = |args: &[&str]| site.cluster.ctl().say(args).out.contains("program listen on port 81");
+        tells(&["why", "web"]) && tells(&["check"])
     };
     wait::until_every(tests::cluster::ASK, "why to tell", PATIENCE, || is_told().then_some(()))
         .expect("told");
