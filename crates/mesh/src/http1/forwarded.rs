@@ -48,7 +48,7 @@ impl<'b> Told<'b> {
         Self {
             address: client,
             secure: scheme.map(|scheme| scheme.eq_ignore_ascii_case(b"https")),
-            host: request.values("x-forwarded-host").next().map(String::from_utf8_lossy),
+            host: request.values("x-forwarded-host").flat_map(tokens).last().map(String::from_utf8_lossy),
         }
     }
 }
@@ -82,6 +82,8 @@ mod tests {
         let fields = "X-Forwarded-For: 6.6.6.6, 192.0.2.7\r\nX-Forwarded-For: 10.1.0.9\r\n\
                       X-Forwarded-Proto: https\r\nX-Forwarded-Host: ispyb.example.org\r\n";
         assert_eq!(told(fields), ("192.0.2.7".into(), Some(true), Some("ispyb.example.org".into())));
+        let hosts = "X-Forwarded-Host: first.example\r\nX-Forwarded-Host: far.example, near.example\r\n";
+        assert_eq!(told(hosts).2.as_deref(), Some("near.example"));
         assert_eq!(told(""), ("10.1.0.5".into(), None, None));
         for (written, read) in [
             ("192.0.2.7:4711", "192.0.2.7"),
