@@ -32,10 +32,12 @@ fn is_child(host: &str, parent: &str) -> bool {
     cut > 1 && is_parent && host.as_bytes()[cut - 1] == b'.'
 }
 
-/// Whether a path is another one or lies below it: `/ispyb` has `/ispyb` and `/ispyb/x`, and not `/ispybx`.
+/// Whether a path is another one or lies below it: `/ispyb` has `/ispyb`, `/ispyb/x` and
+/// a servlet's `/ispyb;jsessionid=1`, and not `/ispybx`.
 pub fn path_lies_under(path: &str, parent: &str) -> bool {
     let parent = parent.strip_suffix('/').unwrap_or(parent);
-    path.strip_prefix(parent).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))
+    let is_session = |rest: &str| rest.starts_with(";jsessionid=") && !rest.contains('/');
+    path.strip_prefix(parent).is_some_and(|rest| rest.is_empty() || rest.starts_with('/') || is_session(rest))
 }
 
 /// Whether every server reads a path alike: no escapes, parameters, backslashes, empty segments or segments that begin with a dot.
@@ -117,6 +119,7 @@ mod tests {
     #[test]
     fn a_path_ends_at_a_slash_and_not_within_a_word() {
         assert!(path_lies_under("/ispyb", "/ispyb") && path_lies_under("/ispyb/rest", "/ispyb"));
+        assert!(path_lies_under("/ispyb;jsessionid=1", "/ispyb"));
         assert!(!path_lies_under("/ispybx", "/ispyb") && !path_lies_under("/", "/ispyb"));
         assert!(path_lies_under("/anything", "/") && path_lies_under("/ispyb/rest", "/ispyb/"));
     }

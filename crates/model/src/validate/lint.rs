@@ -27,6 +27,12 @@ pub fn lint_service(spec: &ServiceSpec) -> Vec<Problem> {
             problems.add(format!("template.container.ports[{position}].published"), message);
         }
     }
+    for (position, port) in spec.ports.iter().enumerate() {
+        if port.http.as_ref().is_some_and(|http| http.path.contains('*')) {
+            let message = "a * stands for itself here; a path such as /api has all that is below it";
+            problems.add(format!("ports[{position}].http.path"), message);
+        }
+    }
     problems.0
 }
 
