@@ -392,7 +392,7 @@ pub struct Ps {
 }
 
 /// `logs`
-#[derive(Debug, Clone, Args)]
+#[derive(Debug, Clone, Default, Args)]
 pub struct Logs {
     /// A service or a task
     pub of: String,

@@ -23,7 +23,13 @@ pub(super) enum Source {
 
 /// A volume of the top level.
 pub(super) fn declared(name: &str, mut section: Section<'_>, known: &Known) -> Source {
-    let (name, _) = super::named(name, &mut section, known);
+    let (name, is_external) = super::named(name, &mut section, known);
+    if is_external {
+        let text = format!(
+            "a node that has no volume {name} makes an empty one; orchctl volume ls says where it lies"
+        );
+        section.notes.remark(&section.at("external"), Verdict::Mapped(text));
+    }
     let driver = section.text("driver").unwrap_or_else(|| "local".into());
     let options: BTreeMap<String, String> = section.labels("driver_opts").into_iter().collect();
     section.ignore(&[("labels", "volumes get the cluster's labels")]);

@@ -1,6 +1,10 @@
 //! Applications from their Compose files, on real engines.
 
-use tests::image::{MIMIC_2, MIMIC_FAILING};
+use tests::{
+    cluster::ctl::Said,
+    command::finish,
+    image::{MIMIC_2, MIMIC_FAILING},
+};
 
 use super::{networks::inside, *};
 
@@ -112,4 +116,56 @@ fn a_stack_is_deployed_changed_broken_taken_back_and_removed() {
     let volumes = site.cluster.nodes().iter().map(|node| node.engine().docker(&["volume", "ls", "-q"]));
     let volumes: Vec<String> = volumes.map(|said| said.expect("volumes")).collect();
     assert!(volumes.concat().contains("lab_data"), "data stays: {volumes:?}");
+}
+
+/// A migration, and a service that stops its replica before the next one starts.
+const MIGRATED: &str = r#"
+services:
+  migrate: { image: "orch/mimic:1", command: "work 10 ${CODE} migration-${VERSION}" }
+  web:
+    image: ${IMAGE}
+    environment: { VERSION: "${VERSION}" }
+    volumes: ["data:/data"]
+    deploy: { update_config: { monitor: 1s } }
+    depends_on: { migrate: { condition: service_completed_successfully } }
+volumes: { data: }
+networks: { default: { internal: "${INTERNAL:-false}" } }
+"#;
+
+#[test]
+fn a_migration_that_fails_stops_no_replica_and_no_deployment_loses_its_job() {
+    let Some(site) = Site::start("a migration", 1) else { return };
+    let compose = site.cluster.dir().join("migrated.yaml");
+    std::fs::write(&compose, MIGRATED).expect("a file");
+    let deploy = |variables: &[(&str, &str)], more: &[&str]| {
+        let args = [&["stack", "deploy", "-c", compose.to_str().expect("text"), "app"], more].concat();
+        let mut command = site.cluster.ctl().command(&args);
+        command.envs([("CODE", "0"), ("VERSION", "1"), ("IMAGE", MIMIC_1)]).envs(variables.iter().copied());
+        Said::from(finish(&mut command).expect("orchctl starts"))
+    };
+    let ends = |code, variables: &[(&str, &str)], more: &[&str]| {
+        let said = deploy(variables, more);
+        assert_eq!(said.code, code, "{variables:?}: {}", said.all());
+        said.all()
+    };
+    // Neither a retry nor a mended job ends well before the replica runs.
+    ends(1, &[("CODE", "9")], &[]);
+    ends(1, &[("CODE", "9")], &[]);
+    ends(0, &[], &[]);
+    let running = || {
+        let containers = site.cluster.containers("app_web").into_iter();
+        containers.filter(|container| container.running).map(|container| container.id).collect::<Vec<_>>()
+    };
+    let first = running();
+    assert_eq!(first.len(), 1, "the service that did not change was waited for");
+
+    let said = ends(3, &[("CODE", "9"), ("VERSION", "2")], &[]);
+    assert!(said.contains("migration-2"), "{said}");
+    assert_eq!(running(), first);
+    assert!(ends(0, &[], &[]).contains("is as declared"), "the job of before is back, and complete");
+
+    ends(3, &[("IMAGE", MIMIC_FAILING), ("VERSION", "3")], &[]);
+    site.ok(&["job", "wait", "app_migrate"]);
+    site.whole("app_web", 1);
+    assert!(ends(2, &[("INTERNAL", "true")], &[]).contains("cannot change to internal"));
 }

@@ -8,6 +8,7 @@ use std::{
 use model::{
     id::ServiceId,
     item::ItemSpec,
+    job::JobState,
     request::{ErrorCode, Request},
     sealed::Clear,
     service::{RolloutState, Service, ServiceSpec},
@@ -18,9 +19,9 @@ use super::{
     present, services,
 };
 use crate::{
-    args::WaitFlags,
+    args::{Logs, WaitFlags},
     client::Client,
-    cmd::{Session, made, scale},
+    cmd::{Session, logs, made, scale},
     compose::{Stack, StackFile},
     exit::{Code, Failure},
     output::{self, progress::Progress},
@@ -29,6 +30,8 @@ use crate::{
 
 /// The cluster may touch a service between our reading and our writing; so often we look again.
 const ATTEMPTS: usize = 5;
+/// Of a job that has failed, so many lines are shown.
+const LAST_LINES: u32 = 20;
 
 /// `stack deploy`
 pub(super) async fn run(
@@ -48,13 +51,18 @@ pub(super) async fn run(
     for service in &plan.services {
         let known = present.service(&service.name);
         if service.change == Change::Same {
-            let is_paused =
-                |known: &&Service| known.rollout.as_ref().is_some_and(|it| it.state == RolloutState::Paused);
-            targets.extend(known.filter(is_paused).map(|known| {
+            // A deployment that is repeated has arrived no more than the first.
+            targets.extend(known.filter(|_| present.unsettled.contains(&service.name)).map(|known| {
                 let expected = Expected::again(known.rollout.clone());
                 Target { id: known.id, name: service.name.clone(), expected }
             }));
             continue;
+        }
+        if service.change == Change::Update
+            && !flags.detach
+            && let Err(failure) = await_jobs(session, &client, &service.spec, (&targets, index), flags).await
+        {
+            return Err(go_back(session, &client, stack, &changed, flags, failure).await);
         }
         match send(&client, service, known).await {
             Ok((id, at)) => {
@@ -66,6 +74,9 @@ pub(super) async fn run(
                 changed.push((id, Undo::of(service, known)));
             }
             Err(failure) => {
+                // A job is removed before its successor can be refused.
+                let removed = known.filter(|_| service.change == Change::Again);
+                changed.extend(removed.map(|known| (known.id, Undo::of(service, Some(known)))));
                 take_back(&client, &changed).await;
                 let message = format!(
                     "service {}: {failure}; the services of the stack are as they were before",
@@ -89,28 +100,75 @@ pub(super) async fn run(
         });
         return Ok(Code::DONE);
     }
-    let ended = scale::finish(session, &client, targets, index, flags).await;
-    if let Err(failure) = &ended
-        && failure.code == Code::ROLLED_BACK
-    {
-        let (mut back, index) = take_back(&client, &changed).await;
-        output::note(format!("stack {} goes back as a whole", stack.name));
+    match scale::finish(session, &client, targets, index, flags).await {
+        Err(failure) => Err(go_back(session, &client, stack, &changed, flags, failure).await),
+        done => done,
+    }
+}
+
+/// Waits for the jobs of this deployment that a service needs. Its update could stop replicas whose
+/// successors cannot start before those are complete, and never if one fails.
+///
+/// # Errors
+/// Exit 3 when one has failed; those of the wait.
+async fn await_jobs(
+    session: &Session,
+    client: &Client,
+    spec: &ServiceSpec,
+    (targets, index): (&[Target], u64),
+    flags: &WaitFlags,
+) -> Result<(), Failure> {
+    for Target { id, name, .. } in targets.iter().filter(|target| spec.needs.contains(&target.name)) {
+        if wait::view(client, id.to_string()).await?.0.service.job.is_none() {
+            continue;
+        }
         let mut progress = Progress::new(flags.quiet || session.global.json);
-        let waiting = wait::services(&client, &mut back, index, &mut progress);
-        let waited = wait::bounded(&client, "the return", waiting).await;
+        let what = format!("job {name}, without which {} is not updated,", spec.name);
+        let waited = wait::bounded(client, &what, wait::job(client, *id, index, false, &mut progress)).await;
         progress.finish();
-        if let Err(failure) = waited {
-            output::warn(format!("it is not back yet: {failure}"));
+        if let Some(job) = waited?.service.job.filter(|job| job.state == JobState::Failed) {
+            if !session.global.json {
+                // They go with the job.
+                let last = Logs { of: id.to_string(), tail: Some(LAST_LINES), ..Logs::default() };
+                drop(logs::run(session, last).await);
+            }
+            return Err(Failure::new(Code::ROLLED_BACK, format!("job {name} has failed: {}", job.message)));
         }
     }
-    ended
+    Ok(())
+}
+
+/// Takes a deployment back if this is the failure of a release, and gives the failure back.
+async fn go_back(
+    session: &Session,
+    client: &Client,
+    stack: &Stack,
+    changed: &[(ServiceId, Undo)],
+    flags: &WaitFlags,
+    failure: Failure,
+) -> Failure {
+    if failure.code != Code::ROLLED_BACK {
+        return failure;
+    }
+    let (mut back, index) = take_back(client, changed).await;
+    output::note(format!("stack {} goes back as a whole", stack.name));
+    let mut progress = Progress::new(flags.quiet || session.global.json);
+    let waiting = wait::services(client, &mut back, index, &mut progress);
+    let waited = wait::bounded(client, "the return", waiting).await;
+    progress.finish();
+    if let Err(failure) = waited {
+        output::warn(format!("it is not back yet: {failure}"));
+    }
+    failure
 }
 
 /// Makes the networks, and stores the values of secrets and configs. The stack's services do not
 /// follow those by themselves: each gets all that is new for it in one release, which can be taken
 /// back as one. Returns the log index of the last change.
 async fn prepare(client: &Client, stack: &Stack, now: u64) -> Result<u64, Failure> {
-    let plan = Plan::new(stack, &present(client, &stack.name).await?, now);
+    let present = present(client, &stack.name).await?;
+    present.keeps_networks(stack)?;
+    let plan = Plan::new(stack, &present, now);
     let mut index = 0;
     for network in plan.networks {
         client.change(Request::CreateNetwork(network)).await?;
@@ -141,12 +199,15 @@ enum Undo {
     RollBack,
     /// It made no release, so a rollback would go to an earlier one.
     Declare(Arc<ServiceSpec>),
+    /// It took the place of this one, without which those that need it could start no replica.
+    Restore(Arc<ServiceSpec>),
 }
 
 impl Undo {
     fn of(service: &ServicePlan, known: Option<&Service>) -> Self {
-        match known.filter(|_| service.change == Change::Update) {
+        match known {
             None => Self::Remove,
+            Some(known) if service.change == Change::Again => Self::Restore(known.spec.clone()),
             Some(known) if known.spec.template == service.spec.template => Self::Declare(known.spec.clone()),
             Some(_) => Self::RollBack,
         }
@@ -195,12 +256,36 @@ async fn take_back(client: &Client, changed: &[(ServiceId, Undo)]) -> (Vec<Targe
                 index = index.max(at);
             }),
             Undo::Declare(spec) => declare(client, *id, spec).await.map(drop),
+            Undo::Restore(spec) => restore(client, spec).await.map(|target| back.extend(target)),
         };
         if let Err(failure) = undone {
             output::warn(format!("service {id} stays as it is: {failure}"));
         }
     }
     (back, index)
+}
+
+/// Brings back a job that was replaced, and runs it again, unless its successor does what others
+/// need of it: what that has done is not undone.
+async fn restore(client: &Client, spec: &ServiceSpec) -> Result<Option<Target>, Failure> {
+    let name = spec.name.clone();
+    match wait::view(client, name.clone()).await {
+        Ok((view, _)) => {
+            let serves = view.service.job.is_some_and(|job| job.state != JobState::Failed);
+            if serves && spec.job.is_some() {
+                output::note(format!("job {name} stays: what it has done is not undone"));
+                return Ok(None);
+            }
+            remove_services(client, std::slice::from_ref(&name)).await?;
+        }
+        Err(failure) if failure.api == Some(ErrorCode::NotFound) => {}
+        Err(failure) => return Err(failure),
+    }
+    let mut spec = spec.clone();
+    // A new declaration can have the newest values only.
+    spec.template.container.files_mut().for_each(|(_, mount)| mount.version = None);
+    let (answer, _) = client.change(Request::CreateService(spec.into())).await?;
+    Ok(Some(Target { id: made(&answer)?, name, expected: Expected::default() }))
 }
 
 /// Returns to the declaration before, unless the managers do so already.
@@ -227,7 +312,9 @@ async fn send_back(client: &Client, service: &Service) -> Result<(Target, u64), 
 /// `stack rollback`
 pub(super) async fn rollback(session: &Session, stack: &str, flags: &WaitFlags) -> Result<Code, Failure> {
     let client = session.client()?;
-    let rows = services(&client, stack).await?;
+    let mut rows = services(&client, stack).await?;
+    // A job has no releases.
+    rows.retain(|row| row.service.job.is_none());
     let last = rows.iter().filter_map(|row| stamp(&row.service.spec)).max();
     let (mut targets, mut index) = (Vec::new(), 0);
     for row in rows.iter().filter(|row| last.is_some() && stamp(&row.service.spec) == last) {
@@ -273,7 +360,7 @@ pub(super) async fn remove(session: &Session, stacks: &[String]) -> Result<Code,
         // With the jobs of its crons, which would go on to their end.
         let rows = services(&client, stack).await?;
         let present = present(&client, stack).await?;
-        let own = present.networks.iter().filter(|(_, is_own)| **is_own).map(|(name, _)| name.clone());
+        let own = present.networks_of(stack).cloned();
         let items = present.items.iter().filter(|item| is_of(stack, &item.spec.labels));
         let all = Surplus {
             services: rows.into_iter().map(|row| row.service.spec.name.clone()).collect(),

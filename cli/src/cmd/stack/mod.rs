@@ -12,7 +12,7 @@ use model::{
     cron::Cron,
     item::ItemKind,
     request::{ItemView, NetworkView, Preview, PreviewedTask, Request, ServiceRow, TaskFilter},
-    service::{Service, ServiceSpec},
+    service::{RolloutState, Service, ServiceSpec},
 };
 
 use super::{Session, ps, service};
@@ -147,15 +147,23 @@ async fn present(client: &Client, stack: &str) -> Result<Present, Failure> {
         let views: Vec<ItemView> = client.ask(Request::ListItems(kind)).await?;
         items.extend(views);
     }
-    let networks = networks.into_iter().map(|view| {
-        let spec = view.network.spec;
-        let own = is_of(stack, &spec.labels);
-        (spec.name, own)
-    });
-    let rows = service::rows(client).await?.into_iter().filter(|row| is_of(stack, &row.service.spec.labels));
-    let services = rows.map(|row| row.service).filter(is_declared).collect();
+    let networks = networks.into_iter().map(|view| view.network.spec).collect();
+    let mut rows = service::rows(client).await?;
+    rows.retain(|row| is_of(stack, &row.service.spec.labels) && is_declared(&row.service));
+    let unsettled =
+        rows.iter().filter(|row| !is_settled(row)).map(|row| row.service.spec.name.clone()).collect();
+    let services = rows.into_iter().map(|row| row.service).collect();
     let crons = crons(client, stack).await?.into_iter().map(|cron| (*cron.spec).clone()).collect();
-    Ok(Present { services, networks: networks.collect(), items, crons })
+    Ok(Present { services, unsettled, networks, items, crons })
+}
+
+fn is_settled(row: &ServiceRow) -> bool {
+    let is_open = |state: RolloutState| state.is_under_way() || state == RolloutState::Paused;
+    match (&row.service.job, &row.service.rollout) {
+        (Some(job), _) => job.is_over(),
+        (None, Some(rollout)) if is_open(rollout.state) => false,
+        (None, _) => row.healthy + row.completed >= row.wanted,
+    }
 }
 
 /// What a cron has made is its, and nobody declared it.
@@ -210,6 +218,7 @@ async fn list(session: &Session, flags: &ListFlags) -> Result<Code, Failure> {
 async fn diff(session: &Session, stack: &Stack, exit_code: bool) -> Result<Code, Failure> {
     let client = session.client()?;
     let present = present(&client, &stack.name).await?;
+    present.keeps_networks(stack)?;
     let plan = Plan::new(stack, &present, 0);
     let mut effects: BTreeMap<String, Result<Preview, String>> = BTreeMap::new();
     for service in plan.services.iter().filter(|service| service.change == Change::Update) {

@@ -6,6 +6,7 @@ use model::{
     cron::CronSpec,
     hash::Fnv,
     item::ItemKind,
+    job::JobState,
     network::NetworkSpec,
     request::ItemView,
     service::{Service, ServiceSpec},
@@ -16,6 +17,7 @@ use serde_json::Value;
 
 use crate::{
     compose::{NAMESPACE, Stack, StackFile},
+    exit::Failure,
     spec::file,
 };
 
@@ -27,8 +29,10 @@ pub const DIGEST: &str = "orch.stack.digest";
 pub struct Present {
     /// Its services.
     pub services: Vec<Service>,
-    /// The names of all networks, and whether each is this stack's.
-    pub networks: BTreeMap<String, bool>,
+    /// The names of those that lack replicas, or whose release or work is not done.
+    pub unsettled: BTreeSet<String>,
+    /// All networks.
+    pub networks: Vec<NetworkSpec>,
     /// All secrets and configs.
     pub items: Vec<ItemView>,
     /// Its crons.
@@ -127,12 +131,33 @@ impl Present {
     pub fn service(&self, name: &str) -> Option<&Service> {
         self.services.iter().find(|service| service.spec.name == name)
     }
+
+    /// The names of a stack's networks.
+    pub fn networks_of<'a>(&'a self, stack: &'a str) -> impl Iterator<Item = &'a String> {
+        self.networks.iter().filter(move |network| is_of(stack, &network.labels)).map(|network| &network.name)
+    }
+
+    /// Whether the networks that are there can stay as they are.
+    ///
+    /// # Errors
+    /// The files make one internal, or no longer so.
+    pub fn keeps_networks(&self, stack: &Stack) -> Result<(), Failure> {
+        let differs = |wanted: &&NetworkSpec| {
+            self.networks.iter().any(|known| known.name == wanted.name && known.internal != wanted.internal)
+        };
+        let Some(NetworkSpec { name, internal, .. }) = stack.networks.iter().find(differs) else {
+            return Ok(());
+        };
+        Err(Failure::invalid(format!(
+            "network {name} cannot change to internal: {internal}; give it another name in the files, or remove the stack first"
+        )))
+    }
 }
 
 impl Plan {
     /// Compares. `now`: seconds since 1970.
     pub fn new(stack: &Stack, present: &Present, now: u64) -> Self {
-        let is_new = |network: &&NetworkSpec| !present.networks.contains_key(&network.name);
+        let is_new = |network: &&NetworkSpec| present.networks.iter().all(|known| known.name != network.name);
         let known = |file: &StackFile| {
             present.items.iter().any(|item| (item.spec.kind, &item.spec.name) == (file.kind, &file.name))
         };
@@ -172,7 +197,7 @@ fn surplus(stack: &Stack, present: &Present) -> Surplus {
         stack.files.iter().any(|file| (file.kind, &file.name) == (item.spec.kind, &item.spec.name))
     };
     let gone = present.services.iter().map(|service| &service.spec.name);
-    let own = present.networks.iter().filter(|(_, is_own)| **is_own).map(|(name, _)| name);
+    let own = present.networks_of(&stack.name);
     let items = present.items.iter().filter(is_ours).filter(|item| !stays(item));
     Surplus {
         services: gone
@@ -214,6 +239,13 @@ fn service(
     };
     let mut spec = on_top(wanted, &present.spec);
     let mut fields = differences(&present.spec, &spec);
+    if present.job.as_ref().is_some_and(|job| job.state == JobState::Failed) {
+        fields.push(Field {
+            path: "state".into(),
+            before: Some("failed".into()),
+            after: Some("running".into()),
+        });
+    }
     // A job does not run again for a new value alone.
     if present.job.is_none() || !fields.is_empty() {
         for (kind, mount) in spec.template.container.files_mut() {
