@@ -59,10 +59,14 @@ pub async fn create(
     headers: HeaderMap,
     body: Body,
 ) -> Result<(StatusCode, Json<Value>), Refusal> {
-    let given = declaration(&caller, body).await?;
-    let (mut spec, mut warnings) = spec::create(&given, &known(&caller, None).await?)?;
-    if spec.name.is_empty() {
-        spec.name = unnamed(&spec.template.container.image)?;
+    let mut given = declaration(&caller, body).await?;
+    let known = known(&caller, None).await?;
+    let (mut spec, mut warnings) = spec::create(&given, &known)?;
+    if let Some(fields) = given.as_object_mut().filter(|_| spec.name.is_empty()) {
+        // Read again, since volumes are named after it.
+        fields.retain(|key, _| !key.eq_ignore_ascii_case("Name"));
+        fields.insert("Name".into(), unnamed(&spec.template.container.image)?.into());
+        (spec, warnings) = spec::create(&given, &known)?;
     }
     warnings.extend(images::unused_login(&caller, &headers, &spec.template.container.image).await?);
     let name = spec.name.clone();

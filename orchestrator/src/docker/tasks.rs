@@ -155,7 +155,8 @@ fn rows(service: &Service, task: &Task, known: &Known) -> Vec<Value> {
             "Timestamp": time(at),
             "State": if attempt.exit.code == 0 && !attempt.exit.oom { "complete" } else { "failed" },
             "Message": "finished",
-            "Err": reason(&attempt.exit),
+            // One that was stopped for its health may end with 0.
+            "Err": if attempt.exit.code == 0 { attempt.exit.message.clone() } else { reason(&attempt.exit) },
             "ContainerStatus": { "ContainerID": attempt.container, "PID": 0, "ExitCode": attempt.exit.code },
             "PortStatus": {},
         });

@@ -37,7 +37,7 @@ pub fn spec(given: &Value, known: &Known, present: Option<&ServiceSpec>, notes: 
         ..ServiceSpec::default()
     };
     let task = given.section("TaskTemplate");
-    spec.template = template(&task);
+    spec.template = template(&task, &spec.name);
     mode(&given.section("Mode"), &mut spec, task.has("RestartPolicy"));
     if given.has("UpdateConfig") {
         spec.update = update(&given.section("UpdateConfig"));
@@ -114,7 +114,7 @@ fn update(given: &Fields<'_>) -> UpdatePolicy {
     update
 }
 
-fn template(given: &Fields<'_>) -> TaskTemplate {
+fn template(given: &Fields<'_>, service: &str) -> TaskTemplate {
     match given.text("Runtime").as_deref() {
         None | Some("container") => {}
         Some(other) => {
@@ -124,7 +124,7 @@ fn template(given: &Fields<'_>) -> TaskTemplate {
             );
         }
     }
-    let mut container = container(&given.section("ContainerSpec"));
+    let mut container = container(&given.section("ContainerSpec"), service);
     let (limits, kept) = {
         let resources = given.section("Resources");
         (resources.section("Limits"), resources.section("Reservations"))
@@ -199,7 +199,7 @@ fn placement(given: &Fields<'_>) -> Placement {
             _ if plain.starts_with("node.ip") => {
                 given.notes.problem(&path, format!("\"{text}\": write node.hostname or node.labels.KEY"));
             }
-            _ => placement.constraints.extend(given.notes.check(&path, Constraint::of_swarm(&plain))),
+            _ => placement.constraints.extend(given.notes.check(&path, Constraint::of_swarm(&text))),
         }
     }
     for preference in given.sections("Preferences") {
@@ -209,7 +209,7 @@ fn placement(given: &Fields<'_>) -> Placement {
     placement
 }
 
-fn container(given: &Fields<'_>) -> ContainerSpec {
+fn container(given: &Fields<'_>, service: &str) -> ContainerSpec {
     // A name alone takes a variable of the image away, which cannot be said here; Compose files have them for variables that are not set.
     let pair = |text: String| text.split_once('=').map(|(name, value)| (name.to_owned(), value.to_owned()));
     let mut container = ContainerSpec {
@@ -226,7 +226,7 @@ fn container(given: &Fields<'_>) -> ContainerSpec {
         stop_grace: given.duration("StopGracePeriod").filter(|grace| *grace != Duration::from_secs(10)),
         init: given.flag("Init"),
         read_only: given.flag("ReadOnly"),
-        mounts: given.sections("Mounts").iter().filter_map(mount).collect(),
+        mounts: given.sections("Mounts").iter().filter_map(|given| mount(given, service)).collect(),
         healthcheck: given.has("Healthcheck").then(|| healthcheck(&given.section("Healthcheck"))),
         runtime: runtime(given),
         security: security(given),
@@ -313,7 +313,7 @@ fn security(given: &Fields<'_>) -> Security {
     }
 }
 
-fn mount(given: &Fields<'_>) -> Option<Mount> {
+fn mount(given: &Fields<'_>, service: &str) -> Option<Mount> {
     let notes = given.notes;
     let kind = given.text("Type").unwrap_or_else(|| "volume".into());
     let target = given.text("Target").unwrap_or_default();
@@ -324,7 +324,9 @@ fn mount(given: &Fields<'_>) -> Option<Mount> {
             MountSource::Tmpfs(Tmpfs { size, mode, ..Tmpfs::default() })
         }
         ("bind", Some(source)) => bind(given, source),
-        ("volume", source) => volume(given, source, &target),
+        ("volume", source) => {
+            volume(given, source.unwrap_or_else(|| unnamed(service, &target, notes)), &target)
+        }
         _ => {
             notes.problem(
                 &given.path("Type"),
@@ -351,7 +353,16 @@ fn bind(given: &Fields<'_>, source: String) -> MountSource {
     MountSource::bind_of_swarm(source)
 }
 
-fn volume(given: &Fields<'_>, source: Option<String>, target: &str) -> MountSource {
+/// A volume that nobody named is named after its service and place, so that the next container
+/// finds it and no other service's does.
+fn unnamed(service: &str, target: &str, notes: &Notes) -> String {
+    let letter = |letter: char| if letter.is_ascii_alphanumeric() { letter } else { '-' };
+    let name = format!("{service}{}", target.chars().map(letter).collect::<String>());
+    notes.warn(format!("{target}: the volume is called {name} and stays; replicas on one node share it"));
+    name
+}
+
+fn volume(given: &Fields<'_>, name: String, target: &str) -> MountSource {
     let options = given.section("VolumeOptions");
     if options.flag("NoCopy") {
         given
@@ -362,11 +373,6 @@ fn volume(given: &Fields<'_>, source: Option<String>, target: &str) -> MountSour
         let instead = format!("\"{path}\": mount the whole volume, and use the directory in it");
         given.notes.problem(&options.path("Subpath"), instead);
     }
-    // One that nobody named is named after its place, so that the next container finds it.
-    let name = source.unwrap_or_else(|| {
-        let letter = |letter: char| if letter.is_ascii_alphanumeric() { letter } else { '-' };
-        format!("unnamed{}", target.chars().map(letter).collect::<String>())
-    });
     let driver = options.section("DriverConfig");
     let (kind, settings) = (driver.text("Name").unwrap_or_else(|| "local".into()), driver.map("Options"));
     let flags = settings.get("o").map(String::as_str).unwrap_or_default();

@@ -176,6 +176,18 @@ fn names_are_read_as_go_reads_them() {
 }
 
 #[test]
+fn a_volume_without_a_name_is_its_services_and_a_constraint_keeps_its_spaces() {
+    let given = json!({ "Name": "shop_db", "TaskTemplate": {
+        "ContainerSpec": { "Image": "app", "Mounts": [{ "Type": "volume", "Target": "/var/lib" }] },
+        "Placement": { "Constraints": ["node.labels.site == Hall A"] },
+    } });
+    let (spec, warnings) = create(&given, &known()).expect("valid");
+    assert_eq!(spec.template.container.volume_names().collect::<Vec<_>>(), ["shop_db-var-lib"]);
+    assert!(warnings.concat().contains("shop_db-var-lib"), "{warnings:?}");
+    assert_eq!(spec.template.placement.constraints[0].to_string(), "node.labels.site==Hall A");
+}
+
+#[test]
 fn a_port_that_nobody_chose_is_free_and_stays() {
     let port = |published| {
         json!({ "Name": "a", "TaskTemplate": { "ContainerSpec": { "Image": "a" } },
