@@ -137,21 +137,21 @@ fn a_migration_that_fails_stops_no_replica_and_no_deployment_loses_its_job() {
     let Some(site) = Site::start("a migration", 1) else { return };
     let compose = site.cluster.dir().join("migrated.yaml");
     std::fs::write(&compose, MIGRATED).expect("a file");
-    let deploy = |variables: &[(&str, &str)], more: &[&str]| {
-        let args = [&["stack", "deploy", "-c", compose.to_str().expect("text"), "app"], more].concat();
+    let deploy = |variables: &[(&str, &str)]| {
+        let args = ["stack", "deploy", "-c", compose.to_str().expect("text"), "app"];
         let mut command = site.cluster.ctl().command(&args);
         command.envs([("CODE", "0"), ("VERSION", "1"), ("IMAGE", MIMIC_1)]).envs(variables.iter().copied());
         Said::from(finish(&mut command).expect("orchctl starts"))
     };
-    let ends = |code, variables: &[(&str, &str)], more: &[&str]| {
-        let said = deploy(variables, more);
+    let ends = |code, variables: &[(&str, &str)]| {
+        let said = deploy(variables);
         assert_eq!(said.code, code, "{variables:?}: {}", said.all());
         said.all()
     };
     // Neither a retry nor a mended job ends well before the replica runs.
-    ends(1, &[("CODE", "9")], &[]);
-    ends(1, &[("CODE", "9")], &[]);
-    ends(0, &[], &[]);
+    ends(1, &[("CODE", "9")]);
+    ends(3, &[("CODE", "9")]);
+    ends(0, &[]);
     let running = || {
         let containers = site.cluster.containers("app_web").into_iter();
         containers.filter(|container| container.running).map(|container| container.id).collect::<Vec<_>>()
@@ -159,13 +159,15 @@ fn a_migration_that_fails_stops_no_replica_and_no_deployment_loses_its_job() {
     let first = running();
     assert_eq!(first.len(), 1, "the service that did not change was waited for");
 
-    let said = ends(3, &[("CODE", "9"), ("VERSION", "2")], &[]);
+    let said = ends(3, &[("CODE", "9"), ("VERSION", "2")]);
     assert!(said.contains("migration-2"), "{said}");
     assert_eq!(running(), first);
-    assert!(ends(0, &[], &[]).contains("is as declared"), "the job of before is back, and complete");
+    // The same when nothing but the job changes.
+    ends(3, &[("CODE", "9")]);
+    assert!(ends(0, &[]).contains("is as declared"), "the job of before is back, and complete");
 
-    ends(3, &[("IMAGE", MIMIC_FAILING), ("VERSION", "3")], &[]);
+    ends(3, &[("IMAGE", MIMIC_FAILING), ("VERSION", "3")]);
     site.ok(&["job", "wait", "app_migrate"]);
     site.whole("app_web", 1);
-    assert!(ends(2, &[("INTERNAL", "true")], &[]).contains("cannot change to internal"));
+    assert!(ends(2, &[("INTERNAL", "true")]).contains("cannot change to internal"));
 }

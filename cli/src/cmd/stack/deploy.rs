@@ -52,38 +52,39 @@ pub(super) async fn run(
         let known = present.service(&service.name);
         if service.change == Change::Same {
             // A deployment that is repeated has arrived no more than the first.
-            targets.extend(known.filter(|_| present.unsettled.contains(&service.name)).map(|known| {
-                let expected = Expected::again(known.rollout.clone());
-                Target { id: known.id, name: service.name.clone(), expected }
-            }));
-            continue;
+            let Some(known) = known.filter(|_| present.unsettled.contains(&service.name)) else { continue };
+            let expected = Expected::again(known.rollout.clone());
+            targets.push(Target { id: known.id, name: service.name.clone(), expected });
+        } else {
+            let (id, at) = match send(&client, service, known).await {
+                Ok(sent) => sent,
+                Err(failure) => {
+                    // A job is removed before its successor can be refused.
+                    let removed = known.filter(|_| service.change == Change::Again);
+                    changed.extend(removed.map(|known| (known.id, Undo::of(service, Some(known)))));
+                    take_back(&client, &changed).await;
+                    let message = format!(
+                        "service {}: {failure}; the services of the stack are as they were before",
+                        service.name
+                    );
+                    return Err(Failure { message, problems: Vec::new(), ..failure });
+                }
+            };
+            index = index.max(at);
+            // Rollouts that went on before say nothing about this deployment.
+            let before = known.and_then(|known| known.rollout.clone());
+            let expected = Expected { before, ..Expected::default() };
+            targets.push(Target { id, name: service.name.clone(), expected });
+            changed.push((id, Undo::of(service, known)));
         }
-        if service.change == Change::Update
+        // Updates could stop replicas whose successors cannot start before the job is complete.
+        let is_needed = stack.services.iter().any(|other| other.needs.contains(&service.name));
+        let is_awaited = service.spec.job.is_some() && is_needed && !present.services.is_empty();
+        if is_awaited
             && !flags.detach
-            && let Err(failure) = await_jobs(session, &client, &service.spec, (&targets, index), flags).await
+            && let Err(failure) = await_job(session, &client, &service.spec, (&targets, index), flags).await
         {
             return Err(go_back(session, &client, stack, &changed, flags, failure).await);
-        }
-        match send(&client, service, known).await {
-            Ok((id, at)) => {
-                index = index.max(at);
-                // Rollouts that went on before say nothing about this deployment.
-                let before = known.and_then(|known| known.rollout.clone());
-                let expected = Expected { before, ..Expected::default() };
-                targets.push(Target { id, name: service.name.clone(), expected });
-                changed.push((id, Undo::of(service, known)));
-            }
-            Err(failure) => {
-                // A job is removed before its successor can be refused.
-                let removed = known.filter(|_| service.change == Change::Again);
-                changed.extend(removed.map(|known| (known.id, Undo::of(service, Some(known)))));
-                take_back(&client, &changed).await;
-                let message = format!(
-                    "service {}: {failure}; the services of the stack are as they were before",
-                    service.name
-                );
-                return Err(Failure { message, problems: Vec::new(), ..failure });
-            }
         }
     }
     for (cron, _) in &plan.crons {
@@ -106,36 +107,37 @@ pub(super) async fn run(
     }
 }
 
-/// Waits for the jobs of this deployment that a service needs. Its update could stop replicas whose
-/// successors cannot start before those are complete, and never if one fails.
+/// Waits for a job, which is the last of the targets, and for those of them that it needs.
 ///
 /// # Errors
-/// Exit 3 when one has failed; those of the wait.
-async fn await_jobs(
+/// Exit 3 when one of them has failed; those of the wait.
+async fn await_job(
     session: &Session,
     client: &Client,
     spec: &ServiceSpec,
     (targets, index): (&[Target], u64),
     flags: &WaitFlags,
 ) -> Result<(), Failure> {
-    for Target { id, name, .. } in targets.iter().filter(|target| spec.needs.contains(&target.name)) {
-        if wait::view(client, id.to_string()).await?.0.service.job.is_none() {
-            continue;
+    let Some(Target { id, name, .. }) = targets.last() else { return Ok(()) };
+    let mut needed = targets.to_vec();
+    needed.retain(|target| spec.needs.contains(&target.name));
+    let mut progress = Progress::new(flags.quiet || session.global.json);
+    let waiting = async {
+        if !needed.is_empty() {
+            wait::services(client, &mut needed, index, &mut progress).await?;
         }
-        let mut progress = Progress::new(flags.quiet || session.global.json);
-        let what = format!("job {name}, without which {} is not updated,", spec.name);
-        let waited = wait::bounded(client, &what, wait::job(client, *id, index, false, &mut progress)).await;
-        progress.finish();
-        if let Some(job) = waited?.service.job.filter(|job| job.state == JobState::Failed) {
-            if !session.global.json {
-                // They go with the job.
-                let last = Logs { of: id.to_string(), tail: Some(LAST_LINES), ..Logs::default() };
-                drop(logs::run(session, last).await);
-            }
-            return Err(Failure::new(Code::ROLLED_BACK, format!("job {name} has failed: {}", job.message)));
-        }
+        wait::job(client, *id, index, false, &mut progress).await
+    };
+    let what = format!("job {name}, after which the rest has to be deployed again,");
+    let waited = wait::bounded(client, &what, waiting).await;
+    progress.finish();
+    let Some(job) = waited?.service.job.filter(|job| job.state == JobState::Failed) else { return Ok(()) };
+    if !session.global.json {
+        // They go with the job.
+        let last = Logs { of: id.to_string(), tail: Some(LAST_LINES), ..Logs::default() };
+        drop(logs::run(session, last).await);
     }
-    Ok(())
+    Err(Failure::new(Code::ROLLED_BACK, format!("job {name} has failed: {}", job.message)))
 }
 
 /// Takes a deployment back if this is the failure of a release, and gives the failure back.
@@ -201,12 +203,15 @@ enum Undo {
     Declare(Arc<ServiceSpec>),
     /// It took the place of this one, without which those that need it could start no replica.
     Restore(Arc<ServiceSpec>),
+    /// The job before it had failed, and is not worth another run.
+    Keep,
 }
 
 impl Undo {
     fn of(service: &ServicePlan, known: Option<&Service>) -> Self {
         match known {
             None => Self::Remove,
+            Some(Service { job: Some(job), .. }) if job.state == JobState::Failed => Self::Keep,
             Some(known) if service.change == Change::Again => Self::Restore(known.spec.clone()),
             Some(known) if known.spec.template == service.spec.template => Self::Declare(known.spec.clone()),
             Some(_) => Self::RollBack,
@@ -256,6 +261,7 @@ async fn take_back(client: &Client, changed: &[(ServiceId, Undo)]) -> (Vec<Targe
                 index = index.max(at);
             }),
             Undo::Declare(spec) => declare(client, *id, spec).await.map(drop),
+            Undo::Keep => Ok(()),
             Undo::Restore(spec) => restore(client, spec).await.map(|target| back.extend(target)),
         };
         if let Err(failure) = undone {
@@ -272,7 +278,7 @@ async fn restore(client: &Client, spec: &ServiceSpec) -> Result<Option<Target>, 
     match wait::view(client, name.clone()).await {
         Ok((view, _)) => {
             let serves = view.service.job.is_some_and(|job| job.state != JobState::Failed);
-            if serves && spec.job.is_some() {
+            if serves && !view.service.removing && spec.job.is_some() {
                 output::note(format!("job {name} stays: what it has done is not undone"));
                 return Ok(None);
             }
