@@ -1,7 +1,7 @@
 //! `/services/{id}/logs` and `/tasks/{id}/logs`: lines of all containers, each in a frame that tells its stream.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
@@ -83,10 +83,14 @@ async fn read(caller: &Caller, of: String, view: &ServiceView, params: &Params) 
         let message = format!("none of the logs can be read now: {}", gaps.join("; "));
         return Err(Refusal::new(::http::StatusCode::SERVICE_UNAVAILABLE, message));
     }
+    // A task that is still being prepared has written nothing that could be missing.
+    let begun = view.tasks.iter().filter(|task| task.observed.attempt > 0);
+    let begun: BTreeSet<TaskId> = begun.map(|task| task.id).collect();
     let pieces = frames.map(Some).chain(stream::iter([None])).filter_map(move |next| {
         let piece = match next {
             Some((source, LogFrame::End(Some(why)))) => {
-                gaps.extend(sources.get(source).map(|source| gap(source, &why)));
+                let source = sources.get(source).filter(|source| begun.contains(&source.task));
+                gaps.extend(source.map(|source| gap(source, &why)));
                 None
             }
             Some((source, frame)) => details.get(source).and_then(|details| shape.piece(&frame, details)),
