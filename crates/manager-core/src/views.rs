@@ -112,8 +112,9 @@ impl Manager {
         let failing = self.lead.iter().flat_map(|lead| lead.outliers.failing());
         let services: BTreeSet<_> = failing.filter_map(|task| Some(self.store.task(task)?.service)).collect();
         let waiting = |service: &Service| {
-            let mut active = self.store.replicas_of_service(service.id).filter(|task| task.is_active());
-            let is_useless = active.all(|task| task.observed.is_healthy() && self.all_failed(task) > 0);
+            let active = || self.store.replicas_of_service(service.id).filter(|task| task.is_active());
+            let fails = |task: &Task| task.observed.is_healthy() && self.all_failed(task) > 0;
+            let is_useless = active().next().is_some() && active().all(fails);
             let why = self.never_answered(service, FEW).filter(|_| is_useless)?;
             Some(Waiting { what: format!("service {}", service.spec.name), why, since: service.updated })
         };
