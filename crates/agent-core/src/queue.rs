@@ -33,6 +33,11 @@ impl FairQueue {
         self.holders.contains_key(&task)
     }
 
+    /// Whether a task that does not fail holds a slot.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.holders.values().any(|failing| !failing)
+    }
+
     /// Lines a task up, unless it waits already or holds a slot. `failing`: its last attempts ended in a row.
     pub(crate) fn request(&mut self, task: TaskId, service: ServiceId, failing: bool) {
         let waits = self.waiting.values().any(|queue| queue.contains(&task));

@@ -94,6 +94,8 @@ pub(crate) struct Task {
     pub retry_at: Option<Instant>,
     /// No look, stop or removal before this time: the last one failed.
     pub pause_until: Option<Instant>,
+    /// Its containers are removed at this time at the latest, although others start.
+    pub removal_due: Option<Instant>,
     /// The record changed and is to be stored.
     pub unsaved: bool,
     /// The agent took it up again after a restart: the present attempt may have been begun, and told, before.
@@ -152,6 +154,7 @@ impl Task {
             op: None,
             retry_at: None,
             pause_until: None,
+            removal_due: None,
             unsaved: false,
             resumed: false,
             drain: Drain::NotBegun,

@@ -25,8 +25,10 @@ use crate::{
 
 /// Characters kept of what the engine says.
 const MAX_MESSAGE: usize = 500;
-/// Between two looks at a device or volume that another container still has.
-const TAKEN_AGAIN: Duration = Duration::from_millis(200);
+/// Between two looks at what other containers still have: a device, a volume, the engine.
+const LOOK_AGAIN: Duration = Duration::from_millis(200);
+/// How long the removal of a container waits at most for other containers' starts.
+const REMOVAL_WAIT: Duration = Duration::from_secs(5);
 
 impl Agent {
     /// Looks at every task that something happened to, and at those whose turn it has become by it.
@@ -138,6 +140,11 @@ impl Agent {
         let Some(task) = self.tasks.get_mut(&id) else { return Ok(()) };
         match call {
             Call::Stop { .. } if !task.is_wanted() => self.drained(id, now).map_err(Some),
+            // The engine does little at once: removals would slow the starts of the same rollout.
+            Call::Remove { .. } if task.is_over() && self.starts.is_busy() => {
+                let latest = *task.removal_due.get_or_insert(now + REMOVAL_WAIT);
+                if now < latest { Err(Some(latest.min(now + LOOK_AGAIN))) } else { Ok(()) }
+            }
             Call::Start { .. } => {
                 self.has_lease(id, now)?;
                 self.is_free(id, now)?;
@@ -165,7 +172,7 @@ impl Agent {
         }
         self.starts.release(id);
         self.note_wait(id, now);
-        Err(Some(now + TAKEN_AGAIN))
+        Err(Some(now + LOOK_AGAIN))
     }
 
     /// What a task needs for itself alone and another one has, in words.
