@@ -64,6 +64,9 @@ pub const SYSTEMS: [Wanted; 1] = [wanted("mmdebstrap", "mmdebstrap")];
 /// File systems on loop files, for the power-cut tests.
 pub const DISKS: [Wanted; 1] = [wanted("mkfs.ext4", "e2fsprogs")];
 
+/// What compiles a library in C that a peer of the benchmarks has.
+pub const CMAKE: [Wanted; 2] = [wanted("cmake", "cmake"), wanted("make", "make")];
+
 /// A name server.
 pub const NAMES: [Wanted; 1] = [wanted("dnsmasq", "dnsmasq-base")];
 

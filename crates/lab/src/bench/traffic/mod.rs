@@ -1,4 +1,5 @@
-//! The mesh beside HAProxy and nginx, as Debian's next release has them, and beside the kernel.
+//! The mesh beside HAProxy and nginx, as Debian's next release has them, beside [`pingora`], and
+//! beside the kernel.
 //!
 //! Three hosts on one switch: clients, the proxies, two replicas. All take turns in every round, with the same load, the same
 //! replicas and the same machine, so that what is compared is the ratio within a round; its median is the figure. What counts is the CPU of
@@ -7,6 +8,7 @@
 //! Read in this order: this file, [`stage`] (hosts and proxies), [`load`] (clients).
 
 mod load;
+mod pingora;
 mod stage;
 
 use std::time::Duration;
@@ -42,8 +44,8 @@ pub fn measure(table: &mut Table, rounds: usize) -> Result<()> {
 /// Requests of layer 7 and connections of layer 4.
 fn requests(table: &mut Table, stage: &Stage, rounds: usize) -> Result<()> {
     let mesh = stage.mesh()?;
-    let layer7 = [Way::MeshHttp, Way::HaproxyHttp, Way::Nginx];
-    let secure = [Way::MeshTls, Way::HaproxyTls, Way::NginxTls];
+    let layer7 = [Way::MeshHttp, Way::HaproxyHttp, Way::Nginx, Way::Pingora];
+    let secure = [Way::MeshTls, Way::HaproxyTls, Way::NginxTls, Way::PingoraTls];
     let layer4 = [Way::MeshTcp, Way::HaproxyTcp];
     for (what, ways, load, goal) in [
         ("layer 7, kept connections", &layer7[..], Load::Kept, 1.5),

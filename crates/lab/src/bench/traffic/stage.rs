@@ -24,6 +24,7 @@ use tests::{
     wait,
 };
 
+use super::pingora;
 use crate::usage;
 
 /// The suite of Debian with HAProxy's long-term release and the newest nginx.
@@ -73,6 +74,10 @@ pub enum Way {
     Nginx,
     /// The same with TLS 1.3.
     NginxTls,
+    /// Pingora, request by request.
+    Pingora,
+    /// The same with TLS 1.3.
+    PingoraTls,
 }
 
 impl fmt::Display for Way {
@@ -83,6 +88,7 @@ impl fmt::Display for Way {
             Self::MeshHttp | Self::MeshTls | Self::MeshTcp | Self::MeshBulk => "mesh",
             Self::HaproxyHttp | Self::HaproxyTls | Self::HaproxyTcp | Self::HaproxyBulk => "HAProxy",
             Self::Nginx | Self::NginxTls => "nginx",
+            Self::Pingora | Self::PingoraTls => "Pingora",
         })
     }
 }
@@ -102,12 +108,15 @@ impl Way {
             Self::HaproxyTls => 8_014,
             Self::Nginx => 8_021,
             Self::NginxTls => 8_024,
+            Self::Pingora => 8_031,
+            Self::PingoraTls => 8_034,
         }
     }
 
     /// Of its URLs.
     pub fn scheme(self) -> &'static str {
-        if matches!(self, Self::MeshTls | Self::HaproxyTls | Self::NginxTls) { "https" } else { "http" }
+        let has_tls = matches!(self, Self::MeshTls | Self::HaproxyTls | Self::NginxTls | Self::PingoraTls);
+        if has_tls { "https" } else { "http" }
     }
 }
 
@@ -116,6 +125,7 @@ pub struct Stage {
     // Order matters: processes end before their hosts go.
     haproxy: Process,
     nginx: Process,
+    pingora: Process,
     _replicas: Process,
     lab: Lab,
     /// With the peers' programs.
@@ -139,6 +149,7 @@ impl Stage {
         let name = format!("{SUITE}-{}", PACKAGES.join("-"));
         let root = cached("proxies", &name, |root| debian::unpack(SUITE, &PACKAGES, root))?;
         let versions = [version(&root, HAPROXY)?, version(&root, NGINX)?];
+        let pingora = pingora::program().with_context(|| format!("Pingora {}", pingora::RELEASE))?;
         let lab = Lab::with(Plan { hosts: 3, engines: 0, versions: &[] })?;
         for host in lab.hosts() {
             run(host.command("sh").args(["-c", SETTINGS]))?;
@@ -151,11 +162,12 @@ impl Stage {
         let replicas = start(&lab, 2, (&root, NGINX), "replicas", &replicas_config())?;
         let nginx = start(&lab, 1, (&root, NGINX), "nginx", &nginx_config(&lab))?;
         let haproxy = start(&lab, 1, (&root, HAPROXY), "haproxy", &haproxy_config(&lab))?;
-        let stage = Self { haproxy, nginx, _replicas: replicas, lab, root, versions };
-        for way in [Way::Direct, Way::HaproxyHttp, Way::HaproxyTcp, Way::Nginx] {
+        let pingora = start_pingora(&lab, &pingora)?;
+        let stage = Self { haproxy, nginx, pingora, _replicas: replicas, lab, root, versions };
+        for way in [Way::Direct, Way::HaproxyHttp, Way::HaproxyTcp, Way::Nginx, Way::Pingora] {
             let answers =
                 || stage.clients().get(stage.address(way), "/").is_ok_and(|answer| answer.status == 200);
-            let words = || format!("{}\n{}", stage.haproxy.log_text(), stage.nginx.log_text());
+            let words = || [&stage.haproxy, &stage.nginx, &stage.pingora].map(Process::log_text).join("\n");
             wait::until_true(&format!("{way:?} to answer"), LIMIT, answers).with_context(words)?;
         }
         Ok(stage)
@@ -202,6 +214,7 @@ impl Stage {
                 format!("{way} {haproxy}")
             }
             Way::Nginx | Way::NginxTls => format!("{way} {nginx}"),
+            Way::Pingora | Way::PingoraTls => format!("{way} {}", pingora::RELEASE),
             Way::Direct | Way::Kernel | Way::MeshHttp | Way::MeshTls | Way::MeshTcp | Way::MeshBulk => {
                 way.to_string()
             }
@@ -239,6 +252,7 @@ impl Stage {
             Way::MeshHttp | Way::MeshTls | Way::MeshTcp | Way::MeshBulk => &mesh.process,
             Way::HaproxyHttp | Way::HaproxyTls | Way::HaproxyTcp | Way::HaproxyBulk => &self.haproxy,
             Way::Nginx | Way::NginxTls => &self.nginx,
+            Way::Pingora | Way::PingoraTls => &self.pingora,
         };
         let pid = process.pid();
         let children = std::fs::read_to_string(format!("/proc/{pid}/task/{pid}/children"))?;
@@ -322,6 +336,13 @@ fn start(
         _ => command.arg("-db").arg("-f").arg(&path),
     };
     host.spawn(name, command)
+}
+
+fn start_pingora(lab: &Lab, program: &Path) -> Result<Process> {
+    let mut command = lab.host(1).command(program);
+    command.args([Way::Pingora, Way::PingoraTls].map(|way| way.port().to_string())).arg(certificate(lab));
+    command.args(replicas(lab).map(|address| format!("{address}:{HTTP}")));
+    lab.host(1).spawn("pingora", command)
 }
 
 const NGINX_HEAD: &str = "
