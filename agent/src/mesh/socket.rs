@@ -19,8 +19,8 @@ pub fn tune_node(socket: impl AsFd) -> io::Result<()> {
 }
 
 /// For clients and containers: what is written leaves at once. They may read nothing for as long as
-/// they like, as a database does during a long statement; a container that is gone is noticed by its
-/// agent. What is set on a listening socket holds for all that it accepts.
+/// they like, as a database does during a long statement; a container that is gone is noticed by
+/// its agent. What is set on a listening socket holds for all that it accepts.
 pub fn tune(socket: impl AsFd) -> io::Result<()> {
     sockopt::set_tcp_nodelay(&socket, true)?;
     sockopt::set_socket_keepalive(&socket, true)?;

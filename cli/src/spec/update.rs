@@ -129,8 +129,8 @@ impl Change {
         }
     }
 
-    /// Published ports of both kinds, told apart by the published number, and by host and path: one that is added
-    /// takes the place of those that cannot be served beside it.
+    /// Published ports of both kinds, told apart by the published number, and by host and path: one
+    /// that is added takes the place of those that cannot be served beside it.
     fn ports(&mut self, lists: &UpdateLists, spec: &mut ServiceSpec) {
         let own = &mut spec.template.container.ports;
         for text in &lists.publish_rm {

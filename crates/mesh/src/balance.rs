@@ -101,8 +101,8 @@ struct Health {
 }
 
 impl Balancer {
-    /// Chooses one of `endpoints` that is not among `tried`; `preferred` (a sticky client's) whenever it is not excluded
-    /// and has not been silent for [`HANGS_SURELY`].
+    /// Chooses one of `endpoints` that is not among `tried`; `preferred` (a sticky client's)
+    /// whenever it is not excluded and has not been silent for [`HANGS_SURELY`].
     pub fn choose(
         &self,
         endpoints: &mut dyn Iterator<Item = TaskId>,
@@ -196,7 +196,8 @@ impl Balancer {
         self.replicas.get(&task).is_some_and(|health| health.asked.is_some())
     }
 
-    /// Whether the replica has been silent for `patience` and another one of `endpoints` would do better.
+    /// Whether the replica has been silent for `patience` and another one of `endpoints` would do
+    /// better.
     pub fn hangs_alone(
         &self,
         task: TaskId,
