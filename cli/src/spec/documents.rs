@@ -101,12 +101,10 @@ fn below(folder: &Path) -> Result<Vec<PathBuf>, Failure> {
         if path.file_name().is_some_and(|name| name.as_encoded_bytes().starts_with(b".")) {
             continue;
         }
+        let ending = path.extension().unwrap_or_default();
         if path.is_dir() {
             found.append(&mut below(&path)?);
-        } else if path
-            .extension()
-            .is_some_and(|end| ENDINGS.iter().any(|known| end.eq_ignore_ascii_case(known)))
-        {
+        } else if ENDINGS.iter().any(|known| ending.eq_ignore_ascii_case(known)) {
             found.push(path);
         }
     }

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use model::{
     backup::SealTo,
-    cluster::ObjectKind,
-    cluster::{ClusterSettings, Ownership, Token},
+    cluster::{ClusterSettings, ObjectKind, Ownership, Token},
     command::{Command, Rejection},
     container::Mount,
     id::{DeployTokenId, MemberId, NetworkId, ServiceId, TokenId},

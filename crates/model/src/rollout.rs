@@ -311,6 +311,11 @@ impl RolloutState {
             Self::Paused | Self::Done | Self::RolledBack => false,
         }
     }
+
+    /// Whether the rollout has not come to its end: it is under way or paused.
+    pub fn is_open(self) -> bool {
+        self.is_under_way() || self == Self::Paused
+    }
 }
 
 /// The canaries of one rollout.

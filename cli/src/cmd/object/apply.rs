@@ -3,10 +3,7 @@
 use std::collections::BTreeMap;
 
 use http::{Method, StatusCode};
-use model::{
-    request::{ErrorCode, PreviewedTask},
-    service::RolloutState,
-};
+use model::request::{ErrorCode, PreviewedTask};
 use serde_json::{Value, json};
 
 use super::{Kind, Told, declared, delete, kinds, named, unreadable};
@@ -65,8 +62,7 @@ pub async fn apply(session: &Session, apply: Apply) -> Result<Code, Failure> {
             Ok(told) if told.change == "unchanged" => {
                 if apply.wait && kind.kind == "service" {
                     let before = wait::view(&client, document.name.clone()).await?.0.service.rollout;
-                    let is_open = |state: RolloutState| state.is_under_way() || state == RolloutState::Paused;
-                    if before.as_ref().is_some_and(|rollout| is_open(rollout.state)) {
+                    if before.as_ref().is_some_and(|rollout| rollout.state.is_open()) {
                         awaited.push((document.name.clone(), Expected::again(before)));
                     }
                 }

@@ -12,7 +12,7 @@ use model::{
     cron::Cron,
     item::ItemKind,
     request::{ItemView, NetworkView, Preview, PreviewedTask, Request, ServiceRow, TaskFilter},
-    service::{RolloutState, Service, ServiceSpec},
+    service::{Service, ServiceSpec},
 };
 
 use super::{Session, ps, service};
@@ -158,10 +158,9 @@ async fn present(client: &Client, stack: &str) -> Result<Present, Failure> {
 }
 
 fn is_settled(row: &ServiceRow) -> bool {
-    let is_open = |state: RolloutState| state.is_under_way() || state == RolloutState::Paused;
     match (&row.service.job, &row.service.rollout) {
         (Some(job), _) => job.is_over(),
-        (None, Some(rollout)) if is_open(rollout.state) => false,
+        (None, Some(rollout)) if rollout.state.is_open() => false,
         (None, _) => row.healthy + row.completed >= row.wanted,
     }
 }
