@@ -74,7 +74,8 @@ enum Subject {
     Readers,
     /// Placement through the whole system, with simulated agents
     Fleet,
-    /// Requests, connections and bulk through the mesh, against HAProxy and nginx; needs root
+    /// Requests, connections and bulk through the mesh, against HAProxy, nginx and Pingora; needs
+    /// root
     Traffic,
     /// Placements, and the simulator
     Kernels,
