@@ -5,6 +5,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    pin::pin,
     sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
@@ -102,12 +103,14 @@ async fn dial(proxy: Arc<ProxyState>, attempts: Arc<Attempts>, node: NodeId, add
     };
     match dialled.await {
         Ok(stream) => {
-            let (failures, begun) = (attempts.succeed(node), Instant::now());
-            inbound::run(proxy.clone(), stream, node, true).await;
-            if begun.elapsed() >= SHORT_LIVED {
-                return;
+            // A refusal comes after the handshake. Until it can no longer come the dial counts as
+            // under way, or each handshake would let the next dial begin without a pause.
+            let mut used = pin!(inbound::run(proxy.clone(), stream, node, true));
+            if timeout(SHORT_LIVED, &mut used).await.is_err() {
+                attempts.succeed(node);
+                proxy.peers.look_again();
+                return used.await;
             }
-            attempts.take_back(node, failures);
         }
         Err(error) => tracing::info!(%node, address, error = %format!("{error:#}"), "not connected"),
     }
@@ -130,20 +133,11 @@ impl Attempts {
         more
     }
 
-    /// Notes a handshake; returns how many failures went before it.
-    fn succeed(&self, node: NodeId) -> u32 {
+    /// Notes a connection that has lasted.
+    fn succeed(&self, node: NodeId) {
         let mut attempts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         let attempt = attempts.entry(node).or_default();
-        (attempt.dialling, attempt.not_before) = (attempt.dialling.saturating_sub(1), None);
-        std::mem::take(&mut attempt.failures)
-    }
-
-    /// A dial that seemed to have succeeded is under way again, to fail.
-    fn take_back(&self, node: NodeId, failures: u32) {
-        let mut attempts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let attempt = attempts.entry(node).or_default();
-        attempt.dialling += 1;
-        attempt.failures = attempt.failures.max(failures);
+        *attempt = Attempt { dialling: attempt.dialling.saturating_sub(1), ..Attempt::default() };
     }
 
     /// Notes a failure; returns how long to wait.
