@@ -342,6 +342,26 @@ fn clients_of_http2_reach_a_replica_that_speaks_http1() {
 }
 
 #[test]
+fn a_stream_is_not_reset_when_its_answer_comes_before_the_end_of_its_upload() {
+    run(async {
+        let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+        let answer = "HTTP/1.1 413 Too Long\r\nContent-Length: 2\r\nConnection: close\r\n\r\nno";
+        super::http::answer_early(target, answer, |mut rest| std::io::copy(&mut rest, &mut std::io::sink()));
+        mesh.serve(&config(http(port, target), &[1]));
+        let mut client = connect(port).await;
+        let (sender, body) = channel();
+        sender.send(Frame::data("first".into())).await.unwrap();
+        let answer = soon(client.send_request(request("/", body))).await.unwrap();
+        assert_eq!(answer.status(), 413);
+        assert_eq!(soon(answer.into_body().collect()).await.unwrap().to_bytes(), "no");
+        // More than the stream's window, so it has to be read.
+        for _ in 0..20 {
+            soon(sender.send(Frame::data(vec![b'x'; 100_000].into()))).await.expect("no reset");
+        }
+    });
+}
+
+#[test]
 fn a_drain_waits_for_a_stream_and_takes_no_new_one() {
     run(async {
         let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());

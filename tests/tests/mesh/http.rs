@@ -301,7 +301,7 @@ fn a_client_that_asks_first_is_told_to_send_its_body_if_anybody_wants_it() {
 }
 
 /// A replica that answers a request's head and then sees what becomes of it.
-fn answer_early<T: Send + 'static>(
+pub fn answer_early<T: Send + 'static>(
     target: u16,
     answer: &'static str,
     then: impl FnOnce(BufReader<TcpStream>) -> T + Send + 'static,

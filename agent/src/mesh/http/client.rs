@@ -44,7 +44,7 @@ const PREFACE: &[u8] = b"PRI ";
 /// What a client waits for that asks before it sends a body.
 const CONTINUE: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";
 /// How long a client that still sends has time to read why nobody listens.
-const LINGER: Duration = Duration::from_secs(2);
+pub(super) const LINGER: Duration = Duration::from_secs(2);
 
 /// A client's connection between its bytes and its requests.
 pub struct Client<'a, S> {

@@ -16,6 +16,7 @@ use http::{
     HeaderValue, Method, Request, Response, StatusCode,
     header::{CONNECTION, CONTENT_LENGTH, COOKIE, EXPECT, HOST, TE},
 };
+use http_body_util::BodyExt;
 use hyper::{
     body::{Body, Frame, Incoming},
     server::conn::http2,
@@ -27,10 +28,13 @@ use mesh::http1::{
     body::{self, Form},
     response, space,
 };
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    time::timeout,
+};
 
 use super::text::{self, Text};
-use crate::mesh::http::{MAX_HEAD, engine, state::Arrival};
+use crate::mesh::http::{MAX_HEAD, client::LINGER, engine, state::Arrival};
 
 /// Requests at a time on one connection.
 const MAX_STREAMS: u32 = 200;
@@ -145,6 +149,16 @@ impl Written {
     /// A panic elsewhere cannot leave it half-changed.
     fn lock(&self) -> MutexGuard<'_, Vec<u8>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Stream {
+    /// The library resets a stream whose request is dropped unread, and curl then drops the answer
+    /// too, such as a 413.
+    fn drop(&mut self) {
+        if let Some(mut rest) = self.request.take_rest() {
+            tokio::spawn(timeout(LINGER, async move { while let Some(Ok(_)) = rest.frame().await {} }));
+        }
     }
 }
 

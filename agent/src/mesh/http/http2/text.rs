@@ -57,6 +57,11 @@ impl Text {
         Poll::Ready(Ok(()))
     }
 
+    /// What has not been read of the body, if the other side may still send some.
+    pub fn take_rest(&mut self) -> Option<Incoming> {
+        self.body.take().filter(|body| !body.is_end_stream())
+    }
+
     fn write(&mut self, frame: Option<Frame<Bytes>>) {
         let trailers = match frame.map(Frame::into_data) {
             Some(Ok(data)) if self.is_chunked => return write_chunk(&mut self.text, &data),
