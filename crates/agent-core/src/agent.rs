@@ -94,6 +94,8 @@ pub struct Agent {
     /// Until then remembered tasks are not started. Gone with the first word of a manager.
     pub(crate) hold_until: Option<Instant>,
     pub(crate) starts: FairQueue,
+    /// Tasks whose containers are removed when nothing is being started.
+    pub(crate) deferred_removals: BTreeSet<TaskId>,
     /// Containers that take long to start, of which each has the processors almost for itself.
     pub(crate) warmups: FairQueue,
     pub(crate) pulls: FairQueue,
@@ -148,6 +150,7 @@ impl Agent {
             unknown_containers: BTreeMap::new(),
             confirmed: false,
             starts: FairQueue::new(MAX_STARTS),
+            deferred_removals: BTreeSet::new(),
             warmups: FairQueue::new(LEAST_WARMUPS),
             pulls: FairQueue::new(MAX_PULLS),
             pull_permits: PullPermits::default(),

@@ -25,7 +25,7 @@ use crate::{
 
 /// Characters kept of what the engine says.
 const MAX_MESSAGE: usize = 500;
-/// Between two looks at what other containers still have: a device, a volume, the engine.
+/// Between two looks at a device or volume that another container still has.
 const LOOK_AGAIN: Duration = Duration::from_millis(200);
 /// How long the removal of a container waits at most for other containers' starts.
 const REMOVAL_WAIT: Duration = Duration::from_secs(5);
@@ -43,9 +43,10 @@ impl Agent {
                 None
             };
             match granted {
-                Some(task) => self.dirty.insert(task),
-                None => return,
-            };
+                Some(task) => drop(self.dirty.insert(task)),
+                None if self.starts.is_busy() || self.deferred_removals.is_empty() => return,
+                None => self.dirty.append(&mut self.deferred_removals),
+            }
         }
     }
 
@@ -143,7 +144,11 @@ impl Agent {
             // The engine does little at once: removals would slow the starts of the same rollout.
             Call::Remove { .. } if task.is_over() && self.starts.is_busy() => {
                 let latest = *task.removal_due.get_or_insert(now + REMOVAL_WAIT);
-                if now < latest { Err(Some(latest.min(now + LOOK_AGAIN))) } else { Ok(()) }
+                if now >= latest {
+                    return Ok(());
+                }
+                self.deferred_removals.insert(id);
+                Err(Some(latest))
             }
             Call::Start { .. } => {
                 self.has_lease(id, now)?;
