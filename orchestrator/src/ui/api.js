@@ -17,7 +17,11 @@ export class Refusal extends Error {
   }
 }
 
+/// The page is about to be loaded anew, and would be refused whatever it still asked for.
+let isLoggedOut = false;
+
 async function send(method, path, { body, signal } = {}) {
+  if (isLoggedOut) return new Promise(() => {});
   const headers = {};
   if (key.get()) headers["orch-key"] = key.get();
   // It happens once, although a browser may send it again.
@@ -35,6 +39,14 @@ async function send(method, path, { body, signal } = {}) {
 export async function ask(method, path, body) {
   const answer = await send(method, path, { body, signal: AbortSignal.timeout(10_000) });
   return answer.status === 204 || !answer.headers.get("content-type") ? null : answer.json();
+}
+
+/// Ends the login. This page sends nothing afterwards.
+export async function logOut() {
+  const ended = ask("DELETE", "/v1/session");
+  isLoggedOut = true;
+  await ended.catch(() => null);
+  key.forget();
 }
 
 /// The lines of an answer that may never end; `signal` ends it.

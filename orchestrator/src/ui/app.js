@@ -1,8 +1,9 @@
 // Which page is shown, and when it is drawn anew: after each event of the cluster.
 
 import { say } from "./actions.js";
-import { ask, key, lines } from "./api.js";
+import { ask, key, lines, logOut } from "./api.js";
 import { audit } from "./audit.js";
+import { crons } from "./crons.js";
 import { h, show } from "./dom.js";
 import { login } from "./login.js";
 import { tend } from "./logs.js";
@@ -123,9 +124,8 @@ async function enter() {
 }
 
 async function leave() {
-  await ask("DELETE", "/v1/session").catch(() => null);
-  key.forget();
-  location.hash = "#/";
+  await logOut();
+  history.replaceState(null, "", "/");
   location.reload();
 }
 
