@@ -238,7 +238,8 @@ impl Store {
             Command::RollbackService { id, to, .. } => {
                 Some((Verb::Rollback, present(id), self.way_back(*id, *to)?))
             }
-            Command::SetCron { spec, .. } if !spec.suspended => {
+            // A suspended one too: it can be run by hand.
+            Command::SetCron { spec, .. } => {
                 let present = self.cron_by_name(&spec.name).map(|cron| &*cron.spec.job);
                 let new = named(&spec.job, &spec.name);
                 Some((Verb::Schedule, present, Cow::Owned(new)))
@@ -289,8 +290,8 @@ impl Store {
         Some(Cow::Owned(ServiceSpec { mode, ports, ..(*service.release(number)?.spec).clone() }))
     }
 
-    /// What runs or is scheduled, and would be refused if it came today under these policies, each as `kind name`; with `asks_owners` as if
-    /// a team brought it that may name only what is its own.
+    /// Services and crons that would be refused if they came today under these policies, each as `kind name`; with `asks_owners` as if
+    /// a team brought them that may name only what is its own.
     pub fn out_of_policy(&self, policies: &[Policy], asks_owners: bool) -> Vec<(String, Refusal)> {
         let own_ports = self.own_ports();
         let site = host::Site { policies, own_ports: &own_ports, is_admin: false, asks_owners };
@@ -307,7 +308,7 @@ impl Store {
             // It is the cron's, which is told of by itself.
             cron.is_none().then(|| verdict(format!("service {}", service.spec.name), &service.spec))?
         });
-        let crons = self.crons.values().filter(|cron| !cron.spec.suspended).filter_map(|cron| {
+        let crons = self.crons.values().filter_map(|cron| {
             verdict(format!("cron {}", cron.spec.name), &named(&cron.spec.job, &cron.spec.name))
         });
         services.chain(crons).collect()

@@ -13,7 +13,11 @@ use super::{
     places::{clean, is_public, protected, remote, system},
     ports::OwnPorts,
 };
-use crate::{container::MountSource, deployer::beyond_image, service::ServiceSpec};
+use crate::{
+    container::MountSource,
+    deployer::beyond_image,
+    service::{Mode, ServiceSpec},
+};
 
 /// Letters of a secret's name that advice proposes.
 const MAX_NAME: usize = 60;
@@ -38,7 +42,13 @@ pub fn judge(verb: Verb, present: Option<&ServiceSpec>, new: &ServiceSpec, site:
         Verb::Create | Verb::Update | Verb::Rollback | Verb::Schedule => findings(new, site),
     };
     // A pipeline cannot put it right, and whoever goes back has no time to.
-    let stays = |old: &&ServiceSpec| verb == Verb::Rollback || beyond_image(old, new).is_empty();
+    let stays = |old: &&ServiceSpec| {
+        let is_scaled = matches!((old.mode, new.mode), (Mode::Replicated(_), Mode::Replicated(_)));
+        let mode = if is_scaled { old.mode } else { new.mode };
+        // A cron's job has no name of its own.
+        let new = ServiceSpec { name: old.name.clone(), mode, ..new.clone() };
+        verb == Verb::Rollback || beyond_image(old, &new).is_empty()
+    };
     if let Some(old) = present.filter(stays) {
         let known = findings(old, site);
         found.retain(|breach| !known.iter().any(|known| known.message == breach.message));
@@ -264,6 +274,8 @@ mod tests {
         assert_eq!(on_change(Verb::Update, &image), 0);
         let scaled = ServiceSpec { mode: Mode::Replicated(9), ..old.clone() };
         assert_eq!((on_change(Verb::Scale, &scaled), on_change(Verb::Run, &old)), (0, 0));
+        assert_eq!(on_change(Verb::Update, &scaled), 0);
+        assert_eq!(on_change(Verb::Update, &ServiceSpec { mode: Mode::Global, ..old.clone() }), 2);
         let mut changed = old.clone();
         changed.template.container.env.insert("A".into(), "B".into());
         assert_eq!((on_change(Verb::Update, &changed), on_change(Verb::Rollback, &changed)), (2, 0));

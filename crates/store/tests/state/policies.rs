@@ -111,6 +111,27 @@ fn a_person_returns_only_to_what_is_allowed_today_and_a_failed_release_returns_a
 }
 
 #[test]
+fn a_suspended_cron_takes_the_same_grants_and_an_old_one_is_listed_and_resumed() {
+    let mut world = World::new();
+    let mut job = spec("", "job:1", 1);
+    job.job = Some(JobPolicy::default());
+    let source = MountSource::Bind("/home/ann".into());
+    job.template.container.mounts =
+        vec![Mount { source, target: "/data".into(), read_only: false, cache: false, shared: false }];
+    let declare = |suspended| {
+        let (name, schedule, job) = ("sync".into(), "@daily".into(), Arc::new(job.clone()));
+        let spec = CronSpec { name, schedule, job, suspended, ..CronSpec::default() };
+        Command::SetCron { id: CronId(5), spec: Arc::new(spec), next: None }
+    };
+    let may = |world: &World, suspended| world.store.may_propose(&Identity::Anonymous, &declare(suspended));
+    assert_eq!(refusal(may(&world, true).unwrap_err()).breaches[0].rule, "grants.binds");
+    // As 0.2 took it.
+    world.done(declare(true));
+    assert_eq!(world.store.out_of_policy(&[], false)[0].0, "cron sync");
+    assert_eq!((may(&world, false), may(&world, true)), (Ok(()), Ok(())));
+}
+
+#[test]
 fn a_cron_is_judged_when_it_is_set_and_at_each_of_its_times_by_its_own_name() {
     let mut world = World::new();
     let mut job = spec("", "job:1", 1);
