@@ -27,6 +27,7 @@ use crate::{
     Action, Manager, SpaceState,
     audit::Asked,
     issue::{Issue, Subject},
+    proposal::Purpose,
     query::Ask,
 };
 
@@ -334,7 +335,7 @@ impl Manager {
     }
 
     /// Which roles the groups of somebody have here.
-    fn admitted(&self, method: &str, set: ClusterTime, proven: Proven) -> Result<Admitted, ApiError> {
+    fn admitted(&mut self, method: &str, set: ClusterTime, proven: Proven) -> Result<Admitted, ApiError> {
         let Proven { user, subject, groups, .. } = proven;
         let name = user_name(method, &user).map_err(|why| {
             ApiError::new(ErrorCode::Denied, format!("login method \"{method}\" names you by {why}"))
@@ -347,6 +348,12 @@ impl Manager {
             ApiError::new(ErrorCode::Conflict, message)
         })?;
         if roles.is_empty() {
+            // The roles of an earlier login end too. A disabled user has none, and stays disabled.
+            let is_it = |origin: &UserOrigin| origin.method == method && origin.subject == subject;
+            let known = self.store.users().iter().find(|user| user.origin.as_ref().is_some_and(is_it));
+            if let Some(id) = known.filter(|user| !user.disabled).map(|user| user.id) {
+                self.propose_own(Command::RemoveUser { id }, Purpose::Nobody);
+            }
             let message = format!(
                 "{name} is known there, but none of its groups has a role in this cluster: ask an admin of the cluster"
             );
@@ -406,7 +413,8 @@ impl Manager {
             by: by.clone(),
             set: *set,
             users: users(&spec.name),
-            said: said(&spec.name),
+            // What was seen of an earlier declaration says nothing of this one.
+            said: said(&spec.name).filter(|said| said.at >= *set),
         };
         self.store.login_methods().iter().map(view).collect()
     }

@@ -75,6 +75,13 @@ impl Store {
     pub fn resolve_user(&self, reference: &str) -> Result<&User, Rejection> {
         let id = reference.parse::<UserId>().ok();
         let named = self.users().iter().find(|user| user.spec.name == reference);
+        // Logins write a directory's names in lower case.
+        let lower = || {
+            self.users()
+                .iter()
+                .find(|user| user.origin.is_some() && user.spec.name == reference.to_lowercase())
+        };
+        let named = named.or_else(lower);
         named.or_else(|| self.user(id?)).ok_or_else(|| missing("user", reference))
     }
 

@@ -42,6 +42,8 @@ pub(super) enum SessionError {
     Malformed,
     #[error("it sends more than {MAX_MESSAGE} bytes or {MAX_MESSAGES} messages at once")]
     TooMuch,
+    #[error("the base {0} does not exist there, or may not be seen")]
+    NoBase(String),
     #[error(transparent)]
     Filter(#[from] NoFilter),
     #[error("it answers {what} with {code:?}{}{said}", if .said.is_empty() { "" } else { ": " })]
@@ -107,7 +109,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
         }
     }
 
-    /// Searches, for at most so many entries; a base that is not there has none.
+    /// Searches, for at most so many entries. A base that is not there is an error, unless it
+    /// is itself the entry that is asked for.
     pub(super) async fn search(
         &mut self,
         (base, scope): (&str, LdapSearchScope),
@@ -115,6 +118,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
         attribute: &str,
         most: i32,
     ) -> Result<Vec<Entry>, SessionError> {
+        let is_one_entry = scope == LdapSearchScope::Base;
         let request = LdapSearchRequest {
             base: base.to_owned(),
             scope,
@@ -136,7 +140,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Session<S> {
                 LdapOp::SearchResultDone(result) => {
                     return match result.code {
                         LdapResultCode::Success => Ok(entries),
-                        LdapResultCode::NoSuchObject => Ok(Vec::new()),
+                        LdapResultCode::NoSuchObject if is_one_entry => Ok(Vec::new()),
+                        LdapResultCode::NoSuchObject => Err(SessionError::NoBase(base.to_owned())),
                         _ => Err(refused("the search", result)),
                     };
                 }
@@ -229,7 +234,8 @@ mod tests {
     async fn a_search_finds_entries_and_goes_where_nobody_sends_it() {
         let wanted = Entry { name: "uid=a".into(), values: vec!["cn=g".into()] };
         assert_eq!(against(found()).await.expect("found"), [wanted]);
-        assert_eq!(against(message(1, done(LdapResultCode::NoSuchObject))).await.expect("none"), []);
+        let no_base = against(message(1, done(LdapResultCode::NoSuchObject))).await;
+        assert!(no_base.is_err_and(|error| error.to_string().contains("the base dc=x does not exist")));
         let refused = against(message(1, done(LdapResultCode::SizeLimitExceeded))).await;
         assert!(refused.is_err_and(|error| error.to_string().contains("with SizeLimitExceeded: no")));
     }

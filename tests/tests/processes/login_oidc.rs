@@ -114,6 +114,9 @@ fn a_code_that_is_typed_in_elsewhere_lets_a_person_in_and_tokens_that_are_wrong_
         person
     };
     let eve = site.nobody("eve");
+    // Somebody else who may choose a name at the issuer.
+    let (code, said) = site.by_code(&eve, &with("sub", json!("8")));
+    assert!(code != 0 && said.contains("somebody else"), "{said}");
     for (name, value, words) in [
         ("aud", json!("another"), "audience"),
         ("aud", json!(["orch", "another"]), "audience"),
@@ -128,9 +131,7 @@ fn a_code_that_is_typed_in_elsewhere_lets_a_person_in_and_tokens_that_are_wrong_
         let (code, said) = site.by_code(&eve, &with(name, value));
         assert!(code == DENIED && said.contains(words), "{name}: {code} {said}");
     }
-    // Somebody else who may choose a name at the issuer.
-    let (code, said) = site.by_code(&eve, &with("sub", json!("8")));
-    assert!(code != 0 && said.contains("somebody else"), "{said}");
+    assert_eq!(own.say(&["service", "ls"]).code, DENIED, "her login without a role ended the one before");
     site.issuer.forge(true);
     let (code, said) = site.by_code(&eve, &ann(&["ops"]));
     assert!(code == DENIED && said.contains("signature"), "{said}");

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use manager_core::{LoginAnswer, LoginQuestion, LoginRefusal, Proven};
 use model::{
+    access::UserChange,
     identity::Identity,
     login::{Directory, LogInRequest, LoginMethodSpec, Password, People, Proof, Provider, Search},
     request::{ErrorCode, Request, Response},
@@ -88,6 +89,20 @@ fn whoever_proves_oneself_is_a_user_with_the_roles_of_its_groups_and_a_certifica
     assert_eq!(log_in(&mut world, "ann", ""), Err(ErrorCode::Invalid));
     assert_eq!(log_in(&mut world, "a)(uid=*", "x"), Err(ErrorCode::Invalid));
     assert_eq!(world.store(ONE).users().len(), 2);
+}
+
+#[test]
+fn a_login_without_any_role_ends_the_roles_of_the_one_before_and_nobodys_being_disabled() {
+    let mut world = world();
+    log_in(&mut world, "root", "toor").expect("let in");
+    log_in(&mut world, "ann", "nna").expect("let in");
+    let change = UserChange { disabled: Some(true), ..UserChange::default() };
+    world.admin(Request::UpdateUser { user: "ldap:Ann".into(), change });
+    world.directory = Some(|question| directory(question).map(|it| Proven { groups: Vec::new(), ..it }));
+    assert_eq!(log_in(&mut world, "ann", "nna"), Err(ErrorCode::Denied));
+    assert_eq!(log_in(&mut world, "root", "toor"), Err(ErrorCode::Denied));
+    world.until("root is no admin any more", |world| roles(world, "ldap:root").is_empty());
+    assert!(world.store(ONE).resolve_user("ldap:ann").is_ok_and(|ann| ann.disabled));
 }
 
 #[test]
