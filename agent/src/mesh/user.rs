@@ -88,7 +88,12 @@ pub fn enter(agent: &Path, asked: Option<&str>) -> Result<Home> {
 /// Where the process that serves an agent's directory has its files.
 pub fn current(agent: &Path) -> PathBuf {
     let home = agent.join(TRAFFIC);
-    if home.join(SOCKETS[0]).exists() { home } else { agent.to_owned() }
+    // Sockets outlast their processes, and after a way back to 0.2 there is one in both places.
+    let made = |directory: &Path| {
+        let socket = fs::symlink_metadata(directory.join(SOCKETS[0])).ok()?;
+        socket.modified().ok().filter(|_| !socket.is_symlink())
+    };
+    if made(&home).is_some() && made(&home) >= made(agent) { home } else { agent.to_owned() }
 }
 
 /// Lets an agent of an older version find the process too.

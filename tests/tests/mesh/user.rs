@@ -56,6 +56,23 @@ fn user_without_root_takes_over_from_root_and_no_request_fails() {
 }
 
 #[test]
+fn process_of_an_older_version_hands_over_also_after_a_way_back() {
+    let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+    let _backend = Backend::start(1, target);
+    let wanted = config(http(port, target), &[1]);
+    mesh.serve(&wanted);
+    // It has its sockets in the agent's directory, and those of the version after it are left.
+    for name in ["mesh.sock", "mesh.handover"] {
+        let (theirs, left) = (mesh.dir.path().join(name), mesh.dir.path().join("traffic").join(name));
+        fs::rename(&left, theirs).unwrap();
+        fs::File::create(left).unwrap().set_modified(std::time::UNIX_EPOCH).unwrap();
+    }
+    let _old = mesh.start_again();
+    mesh.serve(&wanted);
+    assert_eq!(get(port, "/").status, 200);
+}
+
+#[test]
 fn service_with_more_powers_than_ours_keeps_its_port() {
     if !can_run("service_with_more_powers_than_ours_keeps_its_port", &[Need::Root]) {
         return;
