@@ -109,6 +109,7 @@ impl ConfigApplier {
         problems.extend(self.http.certificates.reconcile(&table, &self.authority()));
         problems.extend(self.ports.reconcile(&table));
         problems.extend(self.hear_nodes().err());
+        problems.extend(self.proxy.peers.problem(&table));
         problems.extend(self.names.reconcile(&table));
         problems.extend(self.redirected().reconcile(&self.proxy, &table).err());
         self.problems.send_if_modified(|known| {

@@ -193,6 +193,20 @@ fn another_node_than_the_expected_one_is_not_trusted_with_a_request() {
 }
 
 #[test]
+fn a_node_that_cannot_be_reached_is_a_problem_until_it_can() {
+    let authority = Authority::found();
+    let (mut here, mut there) = (Mesh::start(&authority, 1), Mesh::start(&authority, 2));
+    let (wanted, address) = (config(http(free_port(), free_port()), &[1]), somewhere());
+    let afar = from_afar(wanted.clone(), Some(address.clone()));
+    here.serve(&afar);
+    here.process.wait_for_line("no connection with", LIMIT).unwrap();
+    let problems = here.configure(&afar);
+    assert!(problems.len() == 1 && problems[0].contains(&address), "{problems:?}");
+    there.serve(&MeshConfig { listen: Some(address), ..at_home(wanted, None) });
+    wait::until_true("the problem to end", LIMIT, || here.configure(&afar).is_empty()).unwrap();
+}
+
+#[test]
 fn who_says_nothing_to_the_other_nodes_port_is_cut_off() {
     let mut there = Mesh::alone();
     let address = somewhere();

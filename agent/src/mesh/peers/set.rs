@@ -4,11 +4,14 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     net::SocketAddr,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
-use mesh::{balance::Failure, peer_stream::Header};
-use model::id::{NodeId, TaskId};
+use mesh::{Table, balance::Failure, peer_stream::Header};
+use model::{
+    id::{NodeId, TaskId},
+    route::PeerRoute,
+};
 use tokio::{sync::Notify, time::timeout};
 
 use super::{conn::PeerConn, stream::PeerStream};
@@ -19,6 +22,12 @@ const OPEN: Duration = Duration::from_millis(700);
 /// A connection that is being made for a node that has just got a replica is waited for; one that is not there by then is being
 /// tried in vain, and another replica is faster.
 const CONNECT: Duration = Duration::from_millis(300);
+/// So long without a connection is a problem. Managers notice sooner that a server is down.
+const MISSING: Duration = Duration::from_secs(15);
+/// The same for a node that only dials out: a workstation that is off is down after 30 s.
+const MISSING_OUTBOUND: Duration = Duration::from_secs(45);
+/// Nodes in the text of that problem.
+const MAX_NAMED: usize = 3;
 
 /// All connections with other nodes.
 #[derive(Debug, Default)]
@@ -28,9 +37,41 @@ pub struct Peers {
     pub(super) changed: Notify,
     /// A connection came.
     linked: Notify,
+    /// Since when there is no connection with each node that has replicas for this one.
+    missing: Mutex<BTreeMap<NodeId, Instant>>,
 }
 
 impl Peers {
+    /// Names the nodes whose replicas this one has not been able to reach for a while. To be asked
+    /// every few seconds.
+    pub fn problem(&self, table: &Table) -> Option<String> {
+        // Two that only dial out never reach each other.
+        let can_meet = |peer: &&PeerRoute| peer.mesh.is_some() || !table.outbound;
+        let mut peers: Vec<&PeerRoute> = table.peers.values().filter(can_meet).collect();
+        peers.retain(|peer| !self.lock().contains_key(&peer.node));
+        if !peers.is_empty() {
+            let destinations = table.destinations();
+            peers.retain(|peer| destinations.contains(&peer.node));
+        }
+        let mut missing = self.missing.lock().unwrap_or_else(PoisonError::into_inner);
+        let since = |node| (node, missing.get(&node).copied().unwrap_or_else(Instant::now));
+        *missing = peers.iter().map(|peer| since(peer.node)).collect();
+        let named = peers.iter().filter_map(|peer| match (&peer.mesh, missing[&peer.node].elapsed()) {
+            (Some(address), lasts) if lasts > MISSING => Some(format!("{} at {address}", peer.name)),
+            (None, lasts) if lasts > MISSING_OUTBOUND => {
+                Some(format!("{}, which dials this node", peer.name))
+            }
+            _ => None,
+        });
+        let named: Vec<String> = named.take(MAX_NAMED).collect();
+        (!named.is_empty()).then(|| {
+            format!(
+                "no connection with {}: does a firewall block the port between nodes?",
+                named.join(" and ")
+            )
+        })
+    }
+
     /// Opens a stream to a task on its node.
     ///
     /// # Errors
