@@ -182,9 +182,7 @@ impl Manager {
                 Command::RemoveNode { id: self.store.resolve_node(&node)?.id, force }
             }
             Request::CreateNetwork(spec) => self.network(spec)?,
-            Request::RemoveNetwork(network) => {
-                Command::RemoveNetwork { id: self.store.resolve_network(&network)?.id }
-            }
+            Request::RemoveNetwork(network) => self.remove_network(&network)?,
             Request::Put { object, expected, .. } => {
                 self.same_versions(&format!("a change of {}", object.kind().plural()))?;
                 self.may_plan(identity, &object)?;
@@ -504,6 +502,19 @@ impl Manager {
             ApiError::new(ErrorCode::Exhausted, message)
         })?;
         Ok(Command::CreateNetwork { id: NetworkId(self.next_id()), base, spec })
+    }
+
+    /// Its services are asked for when the entry is applied; its crons here, as 0.2 did not.
+    fn remove_network(&self, reference: &str) -> Result<Command, ApiError> {
+        let network = self.store.resolve_network(reference)?;
+        let name = &network.spec.name;
+        if let Some(cron) =
+            self.store.crons().find(|cron| cron.spec.job.template.container.networks.contains(name))
+        {
+            let message = format!("the jobs of cron \"{}\" are in network \"{name}\"", cron.spec.name);
+            return Err(ApiError::new(ErrorCode::Conflict, message));
+        }
+        Ok(Command::RemoveNetwork { id: network.id })
     }
 
     fn token(&mut self, role: JoinRole, ttl: Duration, uses: u32, node_spec: NodeSpec) -> Command {

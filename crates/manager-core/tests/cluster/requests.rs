@@ -7,11 +7,13 @@ use model::{
     cluster::ClusterSettings,
     command::Answer,
     container::{Mount, MountSource},
+    cron::CronSpec,
     identity::{Identity, JoinRole, Role},
+    job::JobPolicy,
     network::{AddressPool, NetworkSpec},
     node::Availability,
     request::{Consistency, ErrorCode, NodeChange, Request, Response},
-    service::{CanaryPolicy, Promotion, ReleaseNote, RolloutStep, ServiceSpec},
+    service::{CanaryPolicy, Promotion, ReleaseNote, RestartCondition, RolloutStep, ServiceSpec},
 };
 
 use crate::world::{CSR, ONE, World, admin, spec, told};
@@ -333,7 +335,26 @@ fn many_changes_share_one_write() {
 }
 
 #[test]
-fn a_pool_of_addresses_holds_the_networks_that_there_are() {
+fn network_of_a_cron_is_not_removed() {
+    let mut world = World::new(8);
+    world.admin(Request::CreateNetwork(NetworkSpec { name: "shop".into(), ..NetworkSpec::default() }));
+    let mut job = ServiceSpec { job: Some(JobPolicy::default()), ..ServiceSpec::default() };
+    job.template.restart.condition = RestartCondition::None;
+    job.template.container.image = "job:1".into();
+    job.template.container.networks = vec!["shop".into()];
+    let cron = CronSpec {
+        name: "sync".into(),
+        schedule: "12 4 * * *".into(),
+        job: job.into(),
+        ..CronSpec::default()
+    };
+    world.admin(Request::SetCron(cron.into()));
+    let refusal = world.insist(admin(), Request::RemoveNetwork("shop".into())).expect_err("it is used");
+    assert!(refusal.message.contains("cron \"sync\""), "{refusal}");
+}
+
+#[test]
+fn new_networks_come_out_of_the_pool_and_the_others_keep_their_addresses() {
     let mut world = World::new(8);
     let network =
         |name: &str| Request::CreateNetwork(NetworkSpec { name: name.into(), ..NetworkSpec::default() });

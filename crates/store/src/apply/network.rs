@@ -45,10 +45,15 @@ impl Writer<'_> {
         let network = self.store.networks.get(&id).cloned().ok_or_else(|| missing("network", id))?;
         let name = &network.spec.name;
         if let Some(user) = self.store.services().find(|service| uses(service, name)) {
-            return Err(Rejection::Conflict(format!(
-                "service \"{}\" is in network \"{name}\", or a rollback would bring it back there",
-                user.spec.name
-            )));
+            let (is_in, user) = (user.spec.template.container.networks.contains(name), &user.spec.name);
+            return Err(Rejection::Conflict(if is_in {
+                format!("service \"{user}\" is in network \"{name}\"")
+            } else {
+                format!(
+                    "service \"{user}\" has left network \"{name}\", but a rollback or tasks that are still \
+                     listed need it; further updates end that, such as: orchctl service update --force {user}"
+                )
+            }));
         }
         self.remove_network(id);
         self.unshare(&Resource::new(ResourceKind::Network, name));
