@@ -21,6 +21,7 @@ use crate::{
     mesh,
     network::{Networks, resolver},
     ours::Ours,
+    renew::Addresses,
     traffic,
 };
 
@@ -44,7 +45,7 @@ pub async fn leave(args: Leave) -> Result<()> {
         None => None,
     };
     traffic::end(directory.path(), identity.node).await?;
-    let networks = Networks::new(ours, directory.path());
+    let networks = Networks::new(ours, directory.path(), Addresses::default());
     let removed = match &engine {
         Some(engine) => networks.remove_all(engine).await,
         None => networks.remove_without_engine().await,

@@ -154,7 +154,7 @@ impl Daemon {
         let logins = Logins::new(config.docker_config.as_deref(), variable);
         let address = config.engine();
         let ours = Ours { cluster: identity.cluster, node: identity.node };
-        let networks = Networks::new(ours, directory.path());
+        let networks = Networks::new(ours, directory.path(), addresses.clone());
         let attempts = Attempts::new(directory.path());
         let own = [directory.path(), Path::new(address.strip_prefix("unix://").unwrap_or_default())];
         let (tls, reloader) = identity.tls()?;

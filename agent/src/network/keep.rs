@@ -1,19 +1,31 @@
 //! The node's networks in its kernel and its engine: made, mended and removed.
 
-use std::time::Duration;
+use std::{
+    net::{IpAddr, SocketAddr},
+    sync::PoisonError,
+    time::Duration,
+};
 
 use agent_core::event::{Event, Part};
-use model::{network::AddressPool, route::NetworkRoute};
+use futures_util::future::join_all;
+use model::{
+    network::{AddressPool, base_of},
+    route::NetworkRoute,
+};
 use tokio::{
+    net::lookup_host,
     sync::{mpsc, watch},
     time::timeout,
 };
 
-use super::{Networks, kernel, plan, rules};
+use super::{Networks, REMEDY, kernel, plan, rules};
 use crate::engine::Engine;
 
 /// An engine that is not there yet is no reason to wait.
 const ASK_ENGINE: Duration = Duration::from_secs(3);
+
+/// For a manager's name: a name server that is away holds no network back.
+const LOOKUP: Duration = Duration::from_secs(1);
 
 /// How often everything is looked at again: an admin's mistake lasts no longer.
 const MEND: Duration = Duration::from_secs(5);
@@ -50,21 +62,42 @@ impl Networks {
             return Ok(());
         }
         let mut made = self.0.made.lock().await;
+        let mut outcome = Ok(());
         for network in wanted {
-            self.make_one(engine, network)
-                .await
-                .map_err(|error| format!("network {}: {error}", network.name))?;
-            made.insert(network.network, network.clone());
+            match self.make_one(engine, network).await {
+                Ok(()) => drop(made.insert(network.network, network.clone())),
+                Err(error) => outcome = outcome.and(Err(format!("network {}: {error}", network.name))),
+            }
         }
-        rules::replace(self.0.ours.node, made.values()).await
+        if made.is_empty() {
+            return outcome;
+        }
+        outcome.and(rules::replace(self.0.ours.node, made.values()).await)
     }
 
     async fn make_one(&self, engine: &Engine, network: &NetworkRoute) -> Result<(), String> {
         let kernel = kernel::Kernel::open()?;
-        let bridge = kernel.bridge(&plan::bridge_name(network)).await?;
-        kernel.refuse_overlap(network, bridge).await?;
+        let name = plan::bridge_name(network);
+        let present = kernel::index(&name)?;
+        if present.is_none() {
+            self.refuse_managers(network).await?;
+        }
+        kernel.refuse_overlap(network, present).await?;
+        let bridge = kernel.bridge(&name).await?;
         engine.make_network(network, self.0.ours).await?;
         kernel.routes(network, bridge).await
+    }
+
+    /// A network with a manager's address would cut this node off, also from the news of its
+    /// removal. Managers avoid that where they know each other by addresses and not by names.
+    async fn refuse_managers(&self, network: &NetworkRoute) -> Result<(), String> {
+        let managers = self.0.managers.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let found = join_all(managers.iter().map(|manager| timeout(LOOKUP, lookup_host(manager)))).await;
+        let mut addresses = found.into_iter().flatten().flatten().flatten();
+        let is_in = |at: &SocketAddr| matches!(at.ip(), IpAddr::V4(ip) if base_of(ip) == network.base);
+        addresses.find(is_in).map_or(Ok(()), |manager| {
+            Err(format!("its addresses, {}, hold the manager at {manager}; {REMEDY}", plan::whole(network)))
+        })
     }
 
     /// Removes what nobody wants any more. What containers still use stays until they are gone; whether anything is left.
@@ -143,5 +176,32 @@ impl Networks {
             }
         }
         rules::remove(self.0.ours.node).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        path::Path,
+        sync::{Arc, Mutex},
+    };
+
+    use model::id::{ClusterId, NetworkId, NodeId};
+
+    use super::*;
+    use crate::ours::Ours;
+
+    #[tokio::test]
+    async fn network_that_holds_a_managers_address_is_not_made() {
+        let managers = Arc::new(Mutex::new(vec!["10.64.0.1:7420".into(), "10.128.0.10:7420".into()]));
+        let networks =
+            Networks::new(Ours { cluster: ClusterId(1), node: NodeId(1) }, Path::new(""), managers);
+        let at = |second| {
+            let (network, name, base) = (NetworkId(1), "shop".into(), [10, second, 0, 0].into());
+            NetworkRoute { network, name, base, number: 1, internal: false }
+        };
+        let refusal = networks.refuse_managers(&at(128)).await.unwrap_err();
+        assert!(refusal.contains("the manager at 10.128.0.10:7420"), "{refusal}");
+        assert_eq!(networks.refuse_managers(&at(129)).await, Ok(()));
     }
 }

@@ -13,7 +13,7 @@ use rustix::{
     net::{AddressFamily, SocketType, netdevice::name_to_index, socket},
 };
 
-use super::plan;
+use super::{REMEDY, plan};
 
 /// No link has this index.
 const NO_LINK: u32 = 0;
@@ -101,16 +101,16 @@ impl Kernel {
     }
 
     /// A network whose addresses this machine reaches elsewhere would cut that off.
-    pub async fn refuse_overlap(&self, network: &NetworkRoute, bridge: u32) -> Result<(), String> {
+    pub async fn refuse_overlap(&self, network: &NetworkRoute, bridge: Option<u32>) -> Result<(), String> {
         let all = RouteMessageBuilder::<Ipv4Addr>::new().build();
         let mut routes = self.handle.route().get(all).execute();
         while let Some(route) = routes.try_next().await.map_err(|error| format!("routes: {error}"))? {
-            if let Some((base, length)) = foreign(&route, bridge)
+            if let Some((base, length)) = foreign(&route, bridge.unwrap_or(NO_LINK))
                 && clashes(network.base, base, length, route.header.scope == RouteScope::Link)
             {
                 return Err(format!(
-                    "its addresses, {}, overlap {base}/{length}, which this machine reaches by another way; choose another \
-                     address pool for the cluster, or change that route",
+                    "its addresses, {}, overlap {base}/{length}, which this machine reaches by another way; change that \
+                     route, or {REMEDY}",
                     plan::whole(network)
                 ));
             }
@@ -125,7 +125,7 @@ pub fn lies_in(pool: &AddressPool, base: Ipv4Addr, length: u8, connected: bool) 
 }
 
 /// A link's index; `None` when there is no such link. By name alone: the kernel tells more of a link than the netlink library reads.
-fn index(name: &str) -> Result<Option<u32>, String> {
+pub fn index(name: &str) -> Result<Option<u32>, String> {
     let socket =
         socket(AddressFamily::INET, SocketType::DGRAM, None).map_err(|error| format!("a socket: {error}"))?;
     match name_to_index(&socket, name) {

@@ -25,7 +25,10 @@ use std::{
 use model::{id::NetworkId, route::NetworkRoute, runtime::Runtime};
 use tokio::sync::Mutex;
 
-use crate::ours::Ours;
+use crate::{ours::Ours, renew::Addresses};
+
+/// For a network whose addresses have another use.
+const REMEDY: &str = "choose others with `orchctl network pool set` and create the network anew";
 
 /// The node's networks. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -36,14 +39,15 @@ struct Inner {
     ours: Ours,
     /// The agent's.
     directory: PathBuf,
+    managers: Addresses,
     /// Made, or being made: one at a time.
     made: Mutex<BTreeMap<NetworkId, NetworkRoute>>,
 }
 
 impl Networks {
     /// None made yet.
-    pub fn new(ours: Ours, agent: &Path) -> Self {
-        Self(Arc::new(Inner { ours, directory: agent.to_owned(), made: Mutex::default() }))
+    pub fn new(ours: Ours, agent: &Path, managers: Addresses) -> Self {
+        Self(Arc::new(Inner { ours, directory: agent.to_owned(), managers, made: Mutex::default() }))
     }
 
     /// The file that a container in these networks gets as its `/etc/resolv.conf`.

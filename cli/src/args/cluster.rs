@@ -51,7 +51,7 @@ pub enum NetworkCommand {
 pub enum PoolCommand {
     /// Show it, and how much of it is taken
     Show,
-    /// Change it: new networks get their /16 out of it; those that there are have to lie in it
+    /// Change it: new networks get their /16 out of it; those that there are keep theirs
     Set {
         /// A prefix of private addresses, /8 to /16, such as 10.64.0.0/10
         #[arg(value_name = "ADDRESSES", value_parser = crate::value::pool)]

@@ -46,7 +46,8 @@ pub async fn run(session: &Session, command: NetworkCommand) -> Result<Code, Fai
         }
         NetworkCommand::Pool(PoolCommand::Show) => {
             let (settings, views) = (settings(&client).await?, views(&client, Request::ListNetworks).await?);
-            session.print(&settings.pool, || rows::pool(&settings.pool, views.len()));
+            let taken = views.iter().filter(|view| settings.pool.holds(view.network.base)).count();
+            session.print(&settings.pool, || rows::pool(&settings.pool, taken));
         }
         NetworkCommand::Pool(PoolCommand::Set { pool }) => {
             let settings = ClusterSettings { pool, ..settings(&client).await? };

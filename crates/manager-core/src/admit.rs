@@ -1,7 +1,11 @@
 //! From a request to a command: names become ids, ids are chosen, everything is validated. What cannot be right is
 //! refused here; what may change until the entry is applied is checked there again.
 
-use std::time::Duration;
+use std::{
+    collections::BTreeSet,
+    net::{Ipv4Addr, SocketAddrV4},
+    time::Duration,
+};
 
 use model::{
     backup::SealTo,
@@ -11,7 +15,7 @@ use model::{
     id::{DeployTokenId, MemberId, NetworkId, ServiceId, TokenId},
     identity::{Identity, JoinRole},
     item::ItemKind,
-    network::NetworkSpec,
+    network::{NetworkSpec, base_of},
     node::{Availability, Node, NodeSpec},
     reads,
     registry::DefaultRegistry,
@@ -428,8 +432,7 @@ impl Manager {
         Err(ApiError { problems, ..ApiError::new(ErrorCode::Conflict, message) })
     }
 
-    /// Networks keep their addresses, so a pool has to hold those that there are. A network that is made at the same moment keeps its own
-    /// all the same: the pool says only where the next ones come from.
+    /// Networks keep their addresses: the pool says only where the next ones come from.
     fn settings(&self, mut settings: ClusterSettings) -> Result<Command, ApiError> {
         if !settings.volume_homes.is_empty() {
             self.same_versions("the home of a volume")?;
@@ -461,24 +464,11 @@ impl Manager {
         if settings.approve_managers {
             self.same_versions("the approval of managers")?;
         }
-        let outside: Vec<String> = self
-            .store
-            .networks()
-            .filter(|network| !settings.pool.holds(network.base))
-            .map(|network| format!("\"{}\" has {}/16", network.spec.name, network.base))
-            .collect();
-        if outside.is_empty() {
-            return Ok(Command::SetSettings(settings));
-        }
-        let message = format!(
-            "pool.base: {} does not hold the networks that there are: {}; remove them first, or choose a pool around them",
-            settings.pool,
-            outside.join(", ")
-        );
-        Err(ApiError::new(ErrorCode::Conflict, message))
+        Ok(Command::SetSettings(settings))
     }
 
-    /// A new network gets the first /16 of the pool that no other has.
+    /// A new network gets the first /16 of the pool that no other has, and in which no manager
+    /// or node is: nodes would take its address for a container's.
     fn network(&mut self, spec: NetworkSpec) -> Result<Command, ApiError> {
         if spec.default {
             self.same_versions("the default network of a team")?;
@@ -493,7 +483,12 @@ impl Manager {
             self.same_versions("an internal network")?;
         }
         let pool = self.store.cluster().map(|cluster| cluster.settings.pool).unwrap_or_default();
-        let free = pool.bases().find(|base| self.store.networks().all(|network| network.base != *base));
+        let managers = self.store.members().map(|member| member.address.as_str());
+        let machines = managers.chain(self.store.nodes().filter_map(|node| node.facts.mesh.as_deref()));
+        let machines = machines.filter_map(|address| Some(*address.parse::<SocketAddrV4>().ok()?.ip()));
+        let taken = machines.chain(self.store.networks().map(|network| network.base));
+        let taken: BTreeSet<Ipv4Addr> = taken.map(base_of).collect();
+        let free = pool.bases().find(|base| !taken.contains(base));
         let base = free.ok_or_else(|| {
             let message = format!(
                 "all {} networks of the pool that begins at {} are taken; remove one, or enlarge the pool",

@@ -78,6 +78,11 @@ impl Network {
     }
 }
 
+/// The first address of the /16 that holds an address.
+pub fn base_of(address: Ipv4Addr) -> Ipv4Addr {
+    address & Ipv4Addr::new(255, 255, 0, 0)
+}
+
 /// Where the /16s of the networks come from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

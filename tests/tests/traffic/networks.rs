@@ -110,9 +110,6 @@ fn the_pool_can_be_changed_and_a_machine_that_joins_says_what_it_uses_of_it() {
     site.ok(&["network", "pool", "set", "10.192.0.0/12"]);
     site.ok(&["network", "create", "shop"]);
     assert!(site.ok(&["network", "ls"]).contains("10.192.0.0/16"));
-    let refused = site.cluster.ctl().say(&["network", "pool", "set", "10.64.0.0/12"]);
-    assert_eq!(refused.code, 5, "{}", refused.all());
-    assert!(refused.all().contains("pool.base") && refused.all().contains("\"shop\""), "{}", refused.all());
 
     let (host, node) = (site.host(0), site.cluster.node(0));
     let ip = |words: &str| {

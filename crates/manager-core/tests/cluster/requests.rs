@@ -364,22 +364,10 @@ fn new_networks_come_out_of_the_pool_and_the_others_keep_their_addresses() {
     };
     world.admin(network("shop"));
     let leader = world.leader().expect("a leader");
-    let handle = world.ask(leader, admin(), Some(50), pool(64, 64));
-    world.until("it is refused", |world| world.answer(handle).is_some());
-    let error = world.answer(handle).expect("answered").as_ref().expect_err("refused");
-    assert_eq!(error.code, ErrorCode::Conflict);
-    assert!(
-        error.message.contains("pool.base: 10.64.0.0/10")
-            && error.message.contains("\"shop\" has 10.128.0.0/16"),
-        "{error}"
-    );
-    // One that holds it is taken, and the next network comes out of it.
-    world.admin(pool(127, 2));
+    world.admin(pool(127, 1));
     world.admin(network("lab"));
     let base = |name: &str| world.store(leader).network_by_name(name).map(|network| network.base);
     assert_eq!((base("shop"), base("lab")), (Some([10, 128, 0, 0].into()), Some([10, 127, 0, 0].into())));
-    world.admin(Request::RemoveNetwork("shop".into()));
-    world.admin(pool(127, 1));
     // Whoever joins is told where addresses come from.
     let joined = world.join(JoinRole::Agent, "n", "");
     let told = match joined {
@@ -387,6 +375,12 @@ fn new_networks_come_out_of_the_pool_and_the_others_keep_their_addresses() {
         other => panic!("{other:?}"),
     };
     assert_eq!(told, Some(AddressPool { base: Ipv4Addr::new(10, 127, 0, 0), networks: 1 }));
+
+    world.admin(pool(64, 2));
+    world.join(JoinRole::Manager, "m4", "10.64.0.10:7420");
+    world.admin(network("office"));
+    let office = world.store(leader).network_by_name("office").expect("it is there");
+    assert_eq!(office.base, Ipv4Addr::new(10, 65, 0, 0), "a manager is in the first one");
 }
 
 #[test]
