@@ -9,21 +9,16 @@ use std::{
     fs, io,
     path::PathBuf,
     sync::Arc,
-    time::Duration,
 };
 
-use agent_core::event::Event;
-use model::{counted::MAX_DEVICES, node::Facts};
+use model::counted::MAX_DEVICES;
 use serde::{Deserialize, de::IgnoredAny};
-use tokio::sync::mpsc;
 
 /// Where specifications are, by their own specification; the later one wins.
 const DIRECTORIES: [&str; 2] = ["/etc/cdi", "/var/run/cdi"];
 /// Bytes of a file, and files of a directory; a machine with eight GPUs has one of 50 KiB.
 const MAX_FILE: u64 = 4 << 20;
 const MAX_FILES: usize = 64;
-/// A driver that is loaded, or a specification that is written anew, is noticed after this.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
 /// What vendors call all devices of a kind together.
 const ALL: &str = "all";
 
@@ -173,22 +168,6 @@ impl Devices {
             all.add(own);
         }
         Ok(all)
-    }
-
-    /// Tells the agent whenever there are other devices than `facts` has.
-    pub async fn watch(self, mut facts: Facts, events: mpsc::Sender<Event>) {
-        loop {
-            tokio::time::sleep(LOOK_EVERY).await;
-            let look = self.clone();
-            let Ok(devices) = tokio::task::spawn_blocking(move || look.list()).await else { continue };
-            if devices != facts.devices {
-                tracing::info!(?devices, "other devices than before");
-                facts.devices = devices;
-                if events.send(Event::Facts(facts.clone())).await.is_err() {
-                    return;
-                }
-            }
-        }
     }
 
     /// In the order in which later ones win.

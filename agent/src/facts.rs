@@ -3,41 +3,86 @@
 use std::{
     collections::BTreeMap,
     net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket},
+    time::Duration,
 };
 
+use agent_core::event::Event;
 use model::node::Facts;
+use tokio::sync::mpsc;
 
-use crate::config::Config;
+use crate::{cdi::Devices, config::Config};
 
 /// Where nodes reach each other's containers, unless the configuration says another port.
 const MESH_PORT: u16 = 7421;
 
-/// How this node's mesh is reached.
-pub struct Mesh {
-    /// Where it listens.
-    pub listen: Option<String>,
-    /// Where others dial it.
-    pub advertised: Option<String>,
+/// Between two looks at what may change while the agent runs.
+const LOOK_EVERY: Duration = Duration::from_secs(10);
+
+/// How this node's mesh is reached, as far as the configuration says.
+#[derive(Debug, Clone)]
+pub struct MeshAddress {
+    /// 0: it only dials out.
+    port: u16,
+    host: Option<String>,
+    listen: Option<IpAddr>,
+    managers: Vec<String>,
 }
 
-/// What the configuration says of the mesh, completed by what the machine is. Without an address that others could dial it only
-/// dials out.
-pub fn mesh(config: &Config, managers: &[String]) -> Mesh {
-    let port = config.mesh_port.unwrap_or(MESH_PORT);
-    let own =
-        || config.listen_address.or_else(|| managers.iter().find_map(|manager| address_towards(manager)));
-    let host = match &config.mesh_address {
-        _ if port == 0 => None,
-        Some(host) => Some(host.clone()),
-        None => own().map(|address| match address {
-            IpAddr::V4(address) => address.to_string(),
-            IpAddr::V6(address) => format!("[{address}]"),
-        }),
-    };
-    let listen = config.listen_address.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
-    Mesh {
-        listen: host.is_some().then(|| SocketAddr::from((listen, port)).to_string()),
-        advertised: host.map(|host| format!("{host}:{port}")),
+impl MeshAddress {
+    /// `managers`: without a configured address it has the one towards them.
+    pub fn new(config: &Config, managers: &[String]) -> Self {
+        Self {
+            port: config.mesh_port.unwrap_or(MESH_PORT),
+            host: config.mesh_address.clone(),
+            listen: config.listen_address,
+            managers: managers.to_vec(),
+        }
+    }
+
+    /// Where it listens.
+    pub fn listen(&self) -> Option<String> {
+        let address = self.listen.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
+        (self.port != 0).then(|| SocketAddr::from((address, self.port)).to_string())
+    }
+
+    /// Where others dial it; `None`: it only dials out. What was said `before` stays while the
+    /// machine has that address, or no other. May wait for a name server.
+    pub fn advertised(&self, before: Option<String>) -> Option<String> {
+        if self.port == 0 {
+            return None;
+        }
+        if let Some(host) = &self.host {
+            return Some(format!("{host}:{}", self.port));
+        }
+        let known = before.as_ref().and_then(|before| before.parse::<SocketAddr>().ok());
+        if known.is_some_and(|known| UdpSocket::bind((known.ip(), 0)).is_ok()) {
+            return before;
+        }
+        let own = self.listen.or_else(|| self.managers.iter().find_map(|manager| address_towards(manager)));
+        own.map(|address| SocketAddr::from((address, self.port)).to_string()).or(before)
+    }
+}
+
+/// Tells the agent whenever the machine has other devices or another address than `facts` says.
+pub async fn watch(
+    mut facts: Facts,
+    devices: Option<Devices>,
+    address: MeshAddress,
+    events: mpsc::Sender<Event>,
+) {
+    loop {
+        tokio::time::sleep(LOOK_EVERY).await;
+        let (devices, address, before) = (devices.clone(), address.clone(), facts.mesh.clone());
+        let look =
+            move || (devices.as_ref().map(Devices::list).unwrap_or_default(), address.advertised(before));
+        let Ok((devices, mesh)) = tokio::task::spawn_blocking(look).await else { continue };
+        if (&devices, &mesh) != (&facts.devices, &facts.mesh) {
+            tracing::info!(?devices, address = mesh, "other devices or another address than before");
+            facts = Facts { devices, mesh, ..facts };
+            if events.send(Event::Facts(facts.clone())).await.is_err() {
+                return;
+            }
+        }
     }
 }
 
@@ -65,5 +110,21 @@ pub fn read(hostname: Option<&str>, labels: BTreeMap<String, String>) -> Facts {
         signatures: true,
         standby: true,
         ..Facts::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn address_is_found_anew_when_the_machine_has_lost_it() {
+        let address = MeshAddress::new(&Config::default(), &["127.0.0.1:7420".into()]);
+        let after = |before: &str| address.advertised(Some(before.into())).unwrap();
+        assert_eq!(after("192.0.2.11:7421"), "127.0.0.1:7421");
+        assert_eq!(after("127.0.0.2:7421"), "127.0.0.2:7421");
+        let cut_off = MeshAddress::new(&Config::default(), &[]);
+        assert_eq!(cut_off.advertised(Some("192.0.2.11:7421".into())).unwrap(), "192.0.2.11:7421");
+        assert_eq!((cut_off.advertised(None), cut_off.listen().unwrap()), (None, "0.0.0.0:7421".into()));
     }
 }

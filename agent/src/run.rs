@@ -1,7 +1,7 @@
 //! The daemon: waits, feeds the core, carries out what it wants. No decision is made here.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     path::{Path, PathBuf},
     sync::{Arc, Mutex},
     time::Duration,
@@ -33,7 +33,7 @@ use crate::{
     engine::{self, Engine, Images, Logins, Parts},
     entropy,
     exec::Execs,
-    facts,
+    facts::{self, MeshAddress},
     files::Files,
     identity::Identity,
     kept::{self, keeper::Keeper},
@@ -127,14 +127,15 @@ impl Daemon {
         let mut labels: BTreeMap<_, _> = identity.labels.clone();
         labels.extend(config.labels.clone());
         let hostname = config.hostname.as_deref().or(identity.hostname.as_deref());
-        let reached = facts::mesh(config, &configured);
+        let mesh_address = MeshAddress::new(config, &configured);
         let files = Files::new(config.memory_dir.as_deref(), identity.node);
         let devices = Devices::new(&config.cdi_dirs);
+        // Those of an engine elsewhere are not this machine's.
+        let own_devices = config.engine().starts_with("unix://").then(|| devices.clone());
         let facts = Facts {
-            mesh: reached.advertised,
+            mesh: mesh_address.advertised(None),
             files: files.is_usable(),
-            // Those of an engine elsewhere are not this machine's.
-            devices: if config.engine().starts_with("unix://") { devices.list() } else { BTreeSet::new() },
+            devices: own_devices.as_ref().map(Devices::list).unwrap_or_default(),
             ..facts::read(hostname, labels)
         };
         let core = CoreConfig {
@@ -142,7 +143,7 @@ impl Daemon {
             node: identity.node,
             managers: configured,
             facts: facts.clone(),
-            mesh: reached.listen,
+            mesh: mesh_address.listen(),
             seed: entropy::number()?,
         };
         let routes = mesh::last_routes(directory.path());
@@ -168,7 +169,7 @@ impl Daemon {
             files: Some(files.clone()),
             docker_api: Some(docker_api.clone()),
             own: own.map(Path::to_owned).into(),
-            devices: devices.clone(),
+            devices,
             images: Some(Images::new(directory.path(), max_used)),
         };
         let engine = Engine::of_node(address, parts);
@@ -189,9 +190,7 @@ impl Daemon {
             keepers.spawn(collector.shipper(store, directory.path(), &facts.hostname)?.run());
         }
         keepers.spawn(engine::watch(engine.clone(), ours, kept.clone(), sender.clone()));
-        if address.starts_with("unix://") {
-            keepers.spawn(devices.watch(facts, sender.clone()));
-        }
+        keepers.spawn(facts::watch(facts, own_devices, mesh_address, sender.clone()));
         keepers.spawn(sharing::serve(engine.clone(), directory.path().to_owned()));
         let probes = Probes::default();
         if let Some(listener) = metrics {
