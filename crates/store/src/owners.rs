@@ -71,16 +71,19 @@ impl Store {
         }
     }
 
-    /// What was noted when it was declared; before that was done, whoever mounts it. What lies on some node and
+    /// What was noted when it was declared; before that was done, whoever mounts it, oldest first. What lies on some node and
     /// nobody declared is somebody's all the same.
     fn owners_of_volume(&self, name: &str) -> Vec<Owner<'_>> {
         if let Some(Volume { spec, .. }) = VolumeSpec::named(name, self) {
             return vec![Owner { name: &spec.service, labels: &spec.labels }];
         }
         let mounts = |service: &&Service| service.containers().any(|container| container.has_volume(name));
-        let services = self.services().filter(mounts).map(|service| Owner::of(&service.spec));
+        let services = self.services().filter(mounts).map(|it| (it.created, Owner::of(&it.spec)));
         let crons = self.crons().filter(|cron| cron.spec.job.template.container.has_volume(name));
-        let owners: Vec<Owner<'_>> = services.chain(crons.map(|cron| Owner::of_cron(&cron.spec))).collect();
+        let mut owners: Vec<_> =
+            services.chain(crons.map(|it| (it.created, Owner::of_cron(&it.spec)))).collect();
+        owners.sort_by_key(|(created, _)| *created);
+        let owners: Vec<Owner<'_>> = owners.into_iter().map(|(_, owner)| owner).collect();
         // Nodes make these of it, and nobody else may have their names beforehand.
         let origin =
             model::volume::origin_of(name).filter(|origin| VolumeSpec::named(origin, self).is_some());

@@ -5,6 +5,7 @@ use std::net::Ipv4Addr;
 use crate::common::World;
 use model::{
     command::{Command, Rejection},
+    container::{Mount, MountSource},
     id::{NetworkId, NodeId, ServiceId},
     network::NetworkSpec,
     route::{HttpPort, IngressPort},
@@ -69,6 +70,20 @@ fn a_network_goes_only_when_no_service_is_in_it_or_would_be_after_a_rollback() {
     world.done(Command::RemoveService { id: ServiceId(1) });
     world.done(Command::RemoveNetwork { id: NetworkId(1) });
     world.store.check().unwrap();
+}
+
+#[test]
+fn a_volume_of_two_services_of_before_is_the_older_ones() {
+    let mut world = World::new();
+    let mount = |spec: &mut ServiceSpec| {
+        let source = MountSource::Volume("data".into());
+        let mount = Mount { source, target: "/data".into(), read_only: true, cache: false, shared: false };
+        spec.template.container.mounts.push(mount);
+    };
+    world.done(create(2, "older", mount));
+    world.done(create(1, "newer", mount));
+    let newer = &world.store.service(ServiceId(1)).unwrap().spec;
+    assert_eq!(world.store.new_volumes(newer)[0].service, "older");
 }
 
 #[test]
