@@ -151,7 +151,7 @@ pub struct CreateLists {
     /// A config as a file, /NAME unless told otherwise: NAME[,target=PATH,uid=UID,gid=GID,mode=0444]
     #[arg(long, value_name = "CONFIG")]
     pub config: Vec<String>,
-    /// A network to be in: services of one network reach each other by name; host = the node's own, which needs a grant
+    /// A network to be in: services of one network reach each other by name; name=shop,alias=db gives it a further name there; host = the node's own, which needs a grant
     #[arg(long, value_name = "NETWORK")]
     pub network: Vec<String>,
     /// Publish a port: 8080:80 on every ingress node; 80 or published=8080,target=80,mode=host on the task's own node;

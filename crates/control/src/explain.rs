@@ -361,6 +361,20 @@ fn traffic(store: &Store, service: &Service) -> Vec<String> {
             lines.push(format!("traffic: slot {} takes none: {why}", slot_name(store, task.slot)));
         }
     }
+    for network in names {
+        for name in service.spec.names_in(network) {
+            let others = store.found_as(network, name).filter(|other| {
+                other.name != service.spec.name
+                    && other.template.container.networks.iter().any(|own| own == network)
+            });
+            lines.extend(others.map(|other| {
+                format!(
+                    "traffic: service {} is called \"{name}\" in network {network} too; only one of them is found by it",
+                    other.name
+                )
+            }));
+        }
+    }
     let ready = |node: &&Node| node.state == NodeState::Ready;
     if !route.ports.is_empty() && !store.nodes().filter(ready).any(routes::is_ingress) {
         lines

@@ -144,6 +144,11 @@ pub struct ServiceSpec {
 }
 
 impl ServiceSpec {
+    /// What it is called in one of its networks: its name, then its aliases there.
+    pub fn names_in(&self, network: &str) -> impl Iterator<Item = &String> {
+        std::iter::once(&self.name).chain(self.aliases.get(network).into_iter().flatten())
+    }
+
     /// The same with another version of a secret or config, wherever it mounts that.
     pub fn with_version(&self, kind: crate::item::ItemKind, name: &str, number: u64) -> Self {
         let mut spec = self.clone();

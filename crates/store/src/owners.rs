@@ -106,13 +106,11 @@ impl Store {
         services.map(|service| Owner::of(&service.spec)).collect()
     }
 
-    /// The services that are found by a name in a network.
+    /// The services that are found by a name in a network, which ignores case as DNS does.
     pub fn found_as<'a>(&'a self, network: &'a str, name: &'a str) -> impl Iterator<Item = &'a ServiceSpec> {
         let ids = self.network_by_name(network).into_iter().flat_map(|network| network.addresses.keys());
-        let is_called = move |spec: &&ServiceSpec| {
-            let aliases = spec.aliases.get(network);
-            spec.name == name || aliases.is_some_and(|aliases| aliases.iter().any(|alias| alias == name))
-        };
+        let is_called =
+            move |spec: &&ServiceSpec| spec.names_in(network).any(|own| own.eq_ignore_ascii_case(name));
         ids.filter_map(|id| self.service(*id)).map(|service| &*service.spec).filter(is_called)
     }
 

@@ -58,6 +58,9 @@ fn containers_reach_services_of_their_network_by_name_on_whatever_node() {
     flush.args(["flush", "ruleset"]);
     tests::command::run(&mut flush).expect("nft");
     told(&site, "near", &["get", "mariadb:8080", "/version"]);
+    site.ok(&["service", "update", "far", "--detach", "--network-add", "name=shop,alias=NEAR"]);
+    let why = site.ok(&["why", "near"]);
+    assert!(why.contains("service far is called \"near\" in network shop too"), "{why}");
     let refused = site.cluster.ctl().say(&["network", "rm", "shop"]);
     assert_eq!(refused.code, 5, "{}", refused.all());
 }
