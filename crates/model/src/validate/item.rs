@@ -2,6 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
+use x509_parser::public_key::PublicKey;
+
 use crate::{
     container::ContainerSpec,
     item::{FileMount, ItemKind, ItemSpec, MAX_VALUE},
@@ -70,7 +73,24 @@ pub fn validate_certificate(value: &Clear) -> Vec<Problem> {
     problems.ensure(blocks("PRIVATE KEY") == 1 && blocks("ENCRYPTED PRIVATE KEY") == 0, "value", || {
         "it has to hold one private key, PEM and not encrypted, beside the certificate".into()
     });
+    problems.ensure(is_own_key(value.reveal()) != Some(false), "value", || {
+        "its private key is not that of its first certificate".into()
+    });
     problems.0
+}
+
+/// Whether the key belongs to the first certificate; `None`: that is left to the nodes. Every form
+/// of a private RSA or EC key that they accept holds its public part as it is.
+fn is_own_key(pem: &[u8]) -> Option<bool> {
+    let (certificate, key) =
+        (CertificateDer::from_pem_slice(pem).ok()?, PrivateKeyDer::from_pem_slice(pem).ok()?);
+    let (_, certificate) = x509_parser::parse_x509_certificate(&certificate).ok()?;
+    let public = match certificate.public_key().parsed().ok()? {
+        PublicKey::RSA(public) => public.modulus,
+        PublicKey::EC(_) => &certificate.public_key().subject_public_key.data,
+        _ => return None,
+    };
+    Some(key.secret_der().windows(public.len().max(1)).any(|part| part == public))
 }
 
 /// What a container mounts of items.
@@ -134,5 +154,15 @@ mod tests {
         assert_eq!(wrong(&["CERTIFICATE", "ENCRYPTED PRIVATE KEY"]), 1);
         assert_eq!(wrong(&["CERTIFICATE", "PRIVATE KEY", "PRIVATE KEY"]), 1);
         assert_eq!(validate_certificate(&Clear::new(vec![0xff, 0])).len(), 2);
+    }
+
+    #[test]
+    fn a_certificate_with_another_ones_key_is_refused() {
+        let [one, other] =
+            [(); 2].map(|()| rcgen::generate_simple_self_signed(["a.example".into()]).unwrap());
+        let wrong =
+            |key: &rcgen::KeyPair| validate_certificate(&Clear::new(one.cert.pem() + &key.serialize_pem()));
+        assert_eq!(wrong(&one.signing_key), []);
+        assert!(wrong(&other.signing_key)[0].message.contains("not that of its first certificate"));
     }
 }
