@@ -113,8 +113,10 @@ impl Logs {
         frames: mpsc::Receiver<LogFrame>,
         pouring: impl Future<Output = ()>,
     ) {
-        let pushes =
-            ReceiverStream::new(frames).map(move |frame| LogPush { stream: number, frame: frame.to_bytes() });
+        // The manager learns from the first frame that the node answers, and a container may be silent.
+        let opening = tokio_stream::once(LogFrame::Data { stderr: false, bytes: Bytes::new() });
+        let frames = opening.chain(ReceiverStream::new(frames));
+        let pushes = frames.map(move |frame| LogPush { stream: number, frame: frame.to_bytes() });
         let mut client = AgentsClient::new(channel(&address, self.tls.clone()));
         let (pushed, ()) = tokio::join!(client.push_logs(pushes), pouring);
         if let Err(status) = pushed {

@@ -91,18 +91,22 @@ impl agents_server::Agents for Agents {
             return Err(self.context.turn_away_from(&request, Status::permission_denied(refused)));
         };
         let mut pieces = request.into_inner();
-        let mut sink = None;
-        while let Some(piece) = pieces.message().await? {
-            if sink.is_none() {
-                let found = self.context.streams.take(piece.stream, STREAM_PATIENCE).await;
-                sink = Some(found.ok_or_else(|| Status::not_found("nobody waits for this log stream"))?);
+        let Some(first) = pieces.message().await? else { return Ok(Response::new(LogsTaken {})) };
+        let sink = self.context.streams.take(first.stream, STREAM_PATIENCE).await;
+        let sink = sink.ok_or_else(|| Status::not_found("nobody waits for this log stream"))?;
+        let mut next = Some(first);
+        while let Some(piece) = next {
+            match LogFrame::from_bytes(&piece.frame).map_err(|e| Status::invalid_argument(e.to_string()))? {
+                // It only opens the stream.
+                LogFrame::Data { bytes, .. } if bytes.is_empty() => {}
+                frame => drop(sink.send(frame).await),
             }
-            let frame: LogFrame =
-                LogFrame::from_bytes(&piece.frame).map_err(|e| Status::invalid_argument(e.to_string()))?;
-            // The reader went away: ending the call tells the agent to stop.
-            if sink.as_ref().expect("set above").send(frame).await.is_err() {
-                break;
-            }
+            next = tokio::select! {
+                biased;
+                // The reader went away: ending the call tells the agent to stop.
+                () = sink.closed() => None,
+                piece = pieces.message() => piece?,
+            };
         }
         Ok(Response::new(LogsTaken {}))
     }

@@ -25,6 +25,15 @@ fn logs_come_from_every_replica_and_name_a_node_that_is_away() {
 }
 
 #[test]
+fn follower_of_a_silent_container_is_not_told_that_its_node_does_not_answer() {
+    let Some(site) = Site::with_shell("logs of a silent container", 1, 1) else { return };
+    site.ok(&["service", "create", "--name", "silent", "--quiet", SHELL, "sleep", "1000"]);
+    // Longer than a node has to open a stream.
+    let said = site.cluster.ctl().say(&["--timeout", "8s", "logs", "silent", "--follow"]);
+    assert!(!said.all().contains("end here"), "{said:?}");
+}
+
+#[test]
 fn logs_outlive_their_containers_and_nothing_is_missing_or_doubled() {
     let Some(site) = Site::with_shell("logs that outlive containers", 1, 1) else { return };
     let script = "echo \"$RELEASE: begins\"; echo \"$RELEASE: OutOfMemory\" >&2; exec sleep 1000";
