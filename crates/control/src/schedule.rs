@@ -14,17 +14,21 @@
 use cronexpr::{Crontab, FallbackTimezoneOption, MakeTimestamp, ParseOptions};
 use jiff::{
     Timestamp,
-    civil::DateTime,
+    civil::{Date, DateTime, date},
     tz::{AmbiguousOffset, Offset, TimeZone, TimeZoneDatabase},
 };
 use model::time::ClusterTime;
 
 /// Looks at so many readings for one that comes: most of a day of minutes may be left out or come twice.
 const MAX_READINGS: usize = 2_000;
+/// Years in which a reading is looked for, as the library does.
+const YEARS: usize = 4;
 
 /// A schedule in a time zone.
 pub struct Schedule {
     readings: Crontab,
+    /// The same days and times in March, if the schedule has a last day (`L`) in December.
+    december: Option<Crontab>,
     zone: TimeZone,
     /// Every hour that passes counts, whatever it is called.
     by_interval: bool,
@@ -38,25 +42,29 @@ impl Schedule {
     pub fn parse(schedule: &str, zone: &str) -> Result<Self, (&'static str, String)> {
         let wrong = |message: String| ("schedule", message);
         let fields: Vec<&str> = schedule.split_whitespace().collect();
-        let [_, hour, ..] = fields[..] else {
-            return Err(wrong(
-                "write five fields: minute hour day month weekday, such as \"12 4 * * *\"".into(),
-            ));
-        };
-        if fields.len() != 5 {
+        let [minute, hour, day, month, weekday] = fields[..] else {
             let count = fields.len();
-            return Err(wrong(format!("{count} fields; write five: minute hour day month weekday")));
-        }
+            let five = "write five: minute hour day month weekday, such as \"12 4 * * *\"";
+            return Err(wrong(format!("{count} fields; {five}")));
+        };
         let mut options = ParseOptions::default();
         options.fallback_timezone_option = FallbackTimezoneOption::UTC;
-        let readings = cronexpr::parse_crontab_with(&fields.join(" "), options)
-            .map_err(|error| wrong(error.to_string().replace('\n', " ")))?;
+        let parse = |fields: &[&str]| {
+            cronexpr::parse_crontab_with(&fields.join(" "), options)
+                .map_err(|error| wrong(error.to_string().replace('\n', " ")))
+        };
+        let readings = parse(&fields)?;
+        let has_last = day.contains('L') || weekday.contains('L');
+        let in_december =
+            parse(&["*", "*", "*", month, "*"])?.matches("2000-12-01T00:00:00Z").unwrap_or(false);
+        let december =
+            (has_last && in_december).then(|| parse(&[minute, hour, day, "3", weekday])).transpose()?;
         let by_interval = hour.starts_with('*');
         let zones = TimeZoneDatabase::bundled();
         let zone = zones.get(zone).map_err(|_| {
             ("zone", format!("there is no time zone \"{zone}\"; write a name such as Europe/Paris, or UTC"))
         })?;
-        Ok(Self { readings, zone, by_interval })
+        Ok(Self { readings, december, zone, by_interval })
     }
 
     /// The first time after this one; `None` when there is none in the next years.
@@ -118,10 +126,27 @@ impl Schedule {
 
     /// The next reading of a clock that the fields admit.
     fn reading_after(&self, reading: DateTime) -> Option<DateTime> {
-        let as_if = TimeZone::UTC.to_timestamp(reading).ok()?;
-        let next = self.readings.find_next(MakeTimestamp(as_if)).ok()?;
-        Some(next.datetime())
+        let mut years = (reading.year()..).take(YEARS);
+        let missed = years.find_map(|year| in_december(self.december.as_ref()?, year, reading));
+        find_next(&self.readings, reading).into_iter().chain(missed).min()
     }
+}
+
+fn find_next(crontab: &Crontab, after: DateTime) -> Option<DateTime> {
+    let as_if = TimeZone::UTC.to_timestamp(after).ok()?;
+    Some(crontab.find_next(MakeTimestamp(as_if)).ok()?.datetime())
+}
+
+/// The next reading in the December of a year. The library finds no last day there (see
+/// `findings/cronexpr-has-no-last-day-in-december.sh`), so it is asked about a March with the same
+/// days of the week.
+fn in_december(in_march: &Crontab, year: i16, after: DateTime) -> Option<DateTime> {
+    let december = Date::new(year, 12, 1).ok()?;
+    let march = (2001..).map(|year| date(year, 3, 1)).find(|march| march.weekday() == december.weekday())?;
+    let shift = march.duration_since(december);
+    let after = after.max(DateTime::from(december).checked_sub(SECOND).ok()?);
+    let next = find_next(in_march, after.checked_add(shift).ok()?)?;
+    (next.year() == march.year()).then(|| next.checked_sub(shift).ok())?
 }
 
 const SECOND: jiff::SignedDuration = jiff::SignedDuration::from_secs(1);
@@ -152,6 +177,15 @@ mod tests {
         check("12 4 * * *", "UTC", "2026-10-22T04:11:59.999999Z", &["2026-10-22T04:12:00Z"]);
         let weekdays = ["2026-11-20T17:45:00Z", "2026-11-23T07:00:00Z", "2026-11-23T07:15:00Z"];
         check("*/15 8-18 * * MON-FRI", "Europe/Paris", "2026-11-20T17:30:00Z", &weekdays);
+    }
+
+    #[test]
+    fn december_has_a_last_day_too() {
+        let ends = ["2026-11-30T05:00:00Z", "2026-12-31T05:00:00Z", "2027-01-31T05:00:00Z"];
+        check("0 6 L * *", "Europe/Paris", "2026-11-01T00:00:00Z", &ends);
+        let fridays = ["2026-12-25T06:00:00Z", "2026-12-25T18:00:00Z", "2027-12-31T06:00:00Z"];
+        check("0 6,18 * DEC 5L", "UTC", "2026-03-01T00:00:00Z", &fridays);
+        check("0 6 L 1-11 *", "UTC", "2026-12-01T00:00:00Z", &["2027-01-31T06:00:00Z"]);
     }
 
     #[test]
