@@ -98,8 +98,14 @@ fn run_sentence(cron: &Cron, run: &CronRun) -> String {
 
 /// A cron whose last run failed, or whose time passed without one.
 pub(crate) fn waiting_cron(cron: &Cron) -> Option<Waiting> {
-    let last = cron.runs.iter().rev().find(|run| run.state != RunState::Running)?;
-    if last.state != RunState::Failed {
+    // What is left out for an overlap was declared so, and the run before it has a deadline.
+    let counts = |run: &&CronRun| match run.state {
+        RunState::Complete | RunState::Failed => true,
+        RunState::Running => false,
+        RunState::Skipped => run.decided.since(run.due) > cron.spec.missed.patience(),
+    };
+    let last = cron.runs.iter().rev().find(counts)?;
+    if last.state == RunState::Complete {
         return None;
     }
     let what = format!("cron {}", cron.spec.name);
