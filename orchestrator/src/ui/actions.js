@@ -3,6 +3,7 @@
 import { ask, path } from "./api.js";
 import { h, show } from "./dom.js";
 
+/// `body` may be a function that makes it when the reader has agreed.
 export const act = (label, line, effect, method, where, body) => ({ label, line, effect, method, where, body });
 const service = (name, verb) => path("services", name, verb);
 
@@ -45,7 +46,7 @@ function confirm(action) {
   async function go(event) {
     event.preventDefault();
     try {
-      await ask(action.method, action.where, action.body);
+      await ask(action.method, action.where, typeof action.body === "function" ? await action.body() : action.body);
       close();
       say(`Done: ${action.line}`);
     } catch (error) {

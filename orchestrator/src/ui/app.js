@@ -18,7 +18,7 @@ import { volumes } from "./volumes.js";
 import { age, count, now, setClock } from "./words.js";
 
 /// A page has a `title`, may `load` what the overview lacks, and is drawn from all of it.
-const PAGES = { "": overview, services: service, releases: release, stacks: stack, nodes: node, volumes, users, audit, login };
+const PAGES = { "": overview, services: service, releases: release, stacks: stack, nodes: node, crons, volumes, users, audit, login };
 /// What no event tells of, such as freezes, is seen after so long; ages are told anew as well.
 const REFRESH = 15_000;
 /// The same where events are not for those who look.
@@ -33,10 +33,18 @@ const state = { me: null, overview: null, page: {}, newest: 0, lost: null };
 
 /// `#/services/ispyb` is the page `services` for `ispyb`.
 function place() {
-  const [name = "", ...rest] = location.hash.replace(/^#\/?/, "").split("/").map(decodeURIComponent);
-  const known = PAGES[name] ? name : "";
+  const [name = "", ...rest] = location.hash.replace(/^#\/?/, "").split("/").map(decoded);
+  const known = Object.hasOwn(PAGES, name) ? name : "";
   const mayLook = state.me?.identity || (state.me?.overview && known === "");
   return { name: mayLook ? known : "login", of: rest.join("/") };
+}
+
+function decoded(part) {
+  try {
+    return decodeURIComponent(part);
+  } catch {
+    return part;
+  }
 }
 
 const load = ({ name, of }) => Promise.all([ask("GET", "/v1/overview"), PAGES[name].load?.(of)]);
@@ -68,7 +76,7 @@ async function look() {
     }
     state.lost = null;
   } catch (error) {
-    if (error.status === 401) await arrive();
+    if (error.status === 401) await arrive().catch(() => (state.lost ??= now()));
     else if (error.status) state.page = { refusal: error.message };
     else state.lost ??= now();
   }
@@ -100,7 +108,7 @@ function bar() {
     me?.identity && seen && search(seen),
     seen && me && h("span.counts", {},
       `managers ${there(seen.managers, ({ reachable }) => reachable)} · nodes ${there(seen.nodes, ({ state }) => state === "ready")} · ${count(seen.services.filter(({ job }) => !job).length, "service")}`),
-    me?.identity && h("nav", {}, h("a", { href: "#/volumes" }, "Volumes"), h("a", { href: "#/users" }, "Users"), may("users") && h("a", { href: "#/audit" }, "Audit")),
+    me?.identity && h("nav", {}, h("a", { href: "#/crons" }, "Crons"), h("a", { href: "#/volumes" }, "Volumes"), h("a", { href: "#/users" }, "Users"), may("users") && h("a", { href: "#/audit" }, "Audit")),
     me?.identity && h("span.me", { title: me.roles.join(", ") }, me.identity),
     me?.ends && h("button", { type: "button", onclick: leave }, "Log out"),
     me && !me.identity && place().name !== "login" && h("a", { href: "#/login" }, "Log in"),
@@ -111,7 +119,13 @@ const may = (verb) => state.me.rights.some((right) => right.verb === verb && rig
 
 /// Who we are, or how we may become somebody.
 async function arrive() {
-  state.me = await ask("GET", "/v1/session");
+  state.me = await ask("GET", "/v1/session").catch((error) => {
+    if (error.status !== 401) throw error;
+    // Such as a user who was disabled: without the key we are nobody.
+    say(error.message);
+    key.forget();
+    return ask("GET", "/v1/session");
+  });
   if (!state.me.identity) key.forget();
 }
 

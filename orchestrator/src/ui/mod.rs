@@ -5,7 +5,7 @@
 //!
 //! Read in this order: `index.html`, `app.js` (which page is shown, and when it is drawn anew),
 //! `dom.js` (how), `api.js` (what managers are asked), `actions.js` (every button), then the pages:
-//! `overview.js`, `service.js`, `release.js`, `stack.js`, `node.js`, `volumes.js`, `users.js`, `audit.js`,
+//! `overview.js`, `service.js`, `release.js`, `stack.js`, `node.js`, `crons.js`, `volumes.js`, `users.js`, `audit.js`,
 //! `login.js`; and what several of them show:
 //! `traffic.js` (curves), `logs.js`.
 
@@ -42,7 +42,7 @@ macro_rules! files {
     };
 }
 
-static FILES: [File; 20] = files! {
+static FILES: [File; 21] = files! {
     "index.html" HTML,
     "style.css" CSS,
     "icon.svg" "image/svg+xml",
@@ -61,6 +61,7 @@ static FILES: [File; 20] = files! {
     "stack.js" SCRIPT,
     "users.js" SCRIPT,
     "volumes.js" SCRIPT,
+    "crons.js" SCRIPT,
     "traffic.js" SCRIPT,
     "login.js" SCRIPT,
 };

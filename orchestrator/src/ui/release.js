@@ -12,7 +12,8 @@ const parts = (of) => of.split("/");
 
 async function load(of) {
   const [name, number] = parts(of);
-  return { told: await ask("GET", path("services", name, "releases", number)) };
+  const [told, view] = await Promise.all([ask("GET", path("services", name, "releases", number)), ask("GET", path("services", name))]);
+  return { told, isCurrent: view.service.template === Number(number) };
 }
 
 /// Each value of a declaration with its path, such as `template.container.image`.
@@ -27,7 +28,7 @@ function changes(before, after) {
   return paths.sort().map((path) => h("tr", { key: path }, h("th", { scope: "row" }, path), h("td.text", {}, old.get(path) ?? "–"), h("td.text", {}, fresh.get(path) ?? "–")));
 }
 
-function draw({ of, seen, told }) {
+function draw({ of, seen, told, isCurrent }) {
   const [name, number] = parts(of);
   if (!told) return h("h1", {}, `${name}, release ${number}`);
   const { release, declaration, before } = told;
@@ -43,7 +44,7 @@ function draw({ of, seen, told }) {
   return [
     h("h1", {}, h("a", { href: `#/services/${encodeURIComponent(name)}` }, name), `, release ${number} `, image(declaration.template.container.image)),
     h("dl", {}, facts.filter(([, value]) => value).map(([term, value]) => h("div", {}, h("dt", {}, term), h("dd", {}, value)))),
-    row?.may.includes("rollback") && h("p.buttons", {}, button(returnTo(name, Number(number)))),
+    !isCurrent && row?.may.includes("rollback") && h("p.buttons", {}, button(returnTo(name, Number(number)))),
     h("section", { "aria-labelledby": "changes" },
       h("h2", { id: "changes" }, before ? "What it changed" : "What it declared"),
       rows.length ? table(["Field", "Before", "Since then"], rows) : h("p.none", {}, "Nothing: it replaced all replicas.")),

@@ -21,12 +21,13 @@ async function load(of) {
   return { view, why: why.sentences, traffic: seen };
 }
 
-function draw({ of, seen, view, why, traffic }) {
+function draw({ of, seen, me, view, why, traffic }) {
   const [name, span] = parts(of);
   const row = seen.services.find((row) => row.name === name);
   if (!view) return h("h1", {}, name);
   const { service } = view;
-  const may = row?.may ?? [];
+  // The overview has no job that has ended.
+  const may = row?.may ?? me.rights.map(({ verb }) => verb).filter((verb) => verb === "logs");
   const state = service.rollout?.state;
   const [first, ...others] = why;
   return [
@@ -41,7 +42,7 @@ function draw({ of, seen, view, why, traffic }) {
       service.releases?.length > 1 && may.includes("rollback") && button(rollBack(name)),
       may.includes("update") && button(restart(name)),
       may.includes("scale") && service.spec.mode.replicated !== undefined && scaling(name, service.spec.mode.replicated)),
-    replicas(name, row?.replicas ?? []),
+    row && replicas(name, row.replicas),
     !service.job && requestsOf(name, traffic, service.releases ?? [], span === "day"),
     releases(name, service, may),
     may.includes("logs") && h("section", { "aria-labelledby": "logs" }, h("h2", { id: "logs" }, "Logs"), logs("services", name, TAIL, `Logs of ${name}`)),
@@ -49,8 +50,11 @@ function draw({ of, seen, view, why, traffic }) {
 }
 
 function scaling(name, replicas) {
-  const field = h("input", { id: "replicas", type: "number", min: 0, max: 10000, value: replicas, "aria-label": "Replicas" });
-  const ready = () => button(scale(name, Number(document.getElementById("replicas").value))).click();
+  const field = h("input", { id: "replicas", type: "number", required: true, min: 0, max: 10000, value: replicas, "aria-label": "Replicas" });
+  const ready = () => {
+    const typed = document.getElementById("replicas");
+    if (typed.reportValidity()) button(scale(name, Number(typed.value))).click();
+  };
   return h("span.scale", {}, field, h("button", { type: "button", title: `orchctl scale ${name}=N`, onclick: ready }, "Scale"));
 }
 

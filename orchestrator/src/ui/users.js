@@ -8,9 +8,15 @@ import { age } from "./words.js";
 
 export const users = { title: "Users", load: async () => ({ people: (await ask("GET", "/v1/users")).items }), draw };
 
-const letIn = ({ name, roles, life }, disabled) =>
+/// The user as it is when the reader agrees: its roles may have changed since the page was drawn.
+async function declared(name, disabled) {
+  const { roles, life } = (await ask("GET", path("users", name))).spec;
+  return { roles, life, disabled };
+}
+
+const letIn = ({ name }, disabled) =>
   act(disabled ? "Disable" : "Enable", `orchctl user update ${name} --${disabled ? "disable" : "enable"}`,
-    disabled ? `Every request of ${name} is refused at once.` : `${name} may do again what the roles say.`, "PUT", path("users", name), { roles, life, disabled });
+    disabled ? `Every request of ${name} is refused at once.` : `${name} may do again what the roles say.`, "PUT", path("users", name), () => declared(name, disabled));
 
 function draw({ people = [], me }) {
   const mayChange = me.rights.some(({ verb, extent }) => verb === "users" && extent === "all");

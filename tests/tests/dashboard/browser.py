@@ -104,6 +104,8 @@ def tour(link, node, picture):
     page.says("listening", ".logs")
     field = page.browser.find_element(By.ID, "replicas")
     field.clear()
+    page.press("Scale", "main")
+    assert not page.browser.find_element(By.ID, "ask").get_attribute("open"), "an empty field is taken for 0"
     field.send_keys("2")
     page.do("Scale", "orchctl scale elog=2")
     page.wait("two replicas", lambda: len(page.browser.find_elements(By.CSS_SELECTOR, "[aria-labelledby=replicas] tbody tr")) == 2)
@@ -123,6 +125,11 @@ def tour(link, node, picture):
     page.go("#/stacks/mx", "mx")
     page.says("elog", "tbody")
     page.says("All of it serves", ".lead")
+    page.go("#/crons", "Crons")
+    page.says("12 4 * * *", "tbody")
+    page.press("complete", "tbody", "a")
+    page.says("nightly-", "main h1")
+    page.says("synced", ".logs")
     page.go("#/volumes", "Volumes")
     page.says("None.")
     page.go("#/users", "Users")
@@ -150,7 +157,7 @@ def tour(link, node, picture):
     page.end()
 
 
-def login(url, name, password):
+def login(url, name, password, ready):
     page = Page(url, "390,800")
     page.says("Log in", "main h1")
 
@@ -172,6 +179,9 @@ def login(url, name, password):
     assert not page.browser.find_elements(By.CSS_SELECTOR, "main button"), page.text()
     wide = page.browser.execute_script("return document.documentElement.scrollWidth - innerWidth")
     assert wide <= 0, f"{wide} pixels do not fit on a telephone"
+    open(ready, "w").close()
+    page.says("Log in", "main h1")
+    page.says("is disabled", "#said")
     # Browsers tell of each refusal themselves.
     page.end(expected=["the server responded with a status of 40"])
 

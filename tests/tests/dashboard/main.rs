@@ -45,6 +45,9 @@ fn busy() -> Cluster {
     create(&cluster, "ispyb", "3", MIMIC_CHECKED, &more);
     let context = cluster.dir().join("ann.toml").display().to_string();
     ctl.ok(&["user", "create", "ann", "--role", "viewer", "--out", &context]).expect("a person");
+    let cron =
+        ["cron", "set", "--name", "nightly", "--schedule", "12 4 * * *", MIMIC_1, "work", "0", "0", "synced"];
+    ctl.ok(&cron).and_then(|_| ctl.ok(&["cron", "run-now", "nightly"])).expect("a job that has ended");
     let beamline = cluster.node(4).name();
     ctl.ok(&["node", "update", beamline, "--label-add", "beamline=id23-1"]).expect("labelled");
     let freeze = [
@@ -138,7 +141,14 @@ fn people_log_in_with_their_password_and_see_no_button_that_is_not_theirs() {
         create(&cluster, name, "0", MIMIC_1, &["--detach"]);
     }
     let page = format!("https://{}/", cluster.address(0));
-    browse(&cluster, "login", &[&page, "ann", "ann-secret"]);
+    let ready = place.path().join("ready");
+    std::thread::scope(|scope| {
+        let browsing = scope
+            .spawn(|| browse(&cluster, "login", &[&page, "ann", "ann-secret", &ready.to_string_lossy()]));
+        let has_looked = || (ready.exists() || browsing.is_finished()).then_some(());
+        cluster.ask("ann to look around", 5 * PATIENCE, has_looked).expect("she did");
+        cluster.ctl().ok(&["user", "update", "ldap:ann", "--disable"]).expect("disabled");
+    });
 
     let manager = cluster.manager(0);
     manager.stop().expect("it ends");
