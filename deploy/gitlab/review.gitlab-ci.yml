@@ -1,5 +1,6 @@
 # A service of its own for each merge request, next to nothing else of the cluster's. Include it after orch.gitlab-ci.yml.
-# The name is the branch's, cut to what a service may be called; the port is chosen by the node.
+# It is named by the request's number, since a branch's name may be too long for a service; the port
+# is chosen by the node.
 #
 # No deploy token makes or removes services: this takes, as a variable of type File, ORCH_CONTEXT_FILE, an operator's contexts
 # file (orch-manager init writes one). Think twice before a merge request gets it; a cluster of its own is the better place.
@@ -25,7 +26,7 @@ orch:review:
   variables:
     ORCH_CONFIG: $ORCH_CONTEXT_FILE
     ORCH_TOKEN: ""
-    ORCH_REVIEW: $ORCH_SERVICE-$CI_COMMIT_REF_SLUG
+    ORCH_REVIEW: $ORCH_SERVICE-mr-$CI_MERGE_REQUEST_IID
   script:
     # The first time there is nothing to deploy to.
     - |
@@ -47,7 +48,7 @@ orch:review:stop:
   variables:
     ORCH_CONFIG: $ORCH_CONTEXT_FILE
     ORCH_TOKEN: ""
-    ORCH_REVIEW: $ORCH_SERVICE-$CI_COMMIT_REF_SLUG
+    ORCH_REVIEW: $ORCH_SERVICE-mr-$CI_MERGE_REQUEST_IID
   script:
     - orchctl service rm "$ORCH_REVIEW"
   rules:
