@@ -110,7 +110,7 @@ impl From<ApiError> for Failure {
     fn from(error: ApiError) -> Self {
         let mut message = error.message;
         match error.code {
-            ErrorCode::Unavailable | ErrorCode::NotLeader => {
+            ErrorCode::NotLeader => {
                 message.push_str("\nno manager can decide right now (no leader or no quorum); reads still work with --stale");
             }
             ErrorCode::Deadline => {
@@ -172,7 +172,9 @@ mod tests {
 
     #[test]
     fn without_a_quorum_the_message_points_to_stale_reads() {
-        let failure = Failure::from(ApiError::new(ErrorCode::Unavailable, "no leader"));
+        let failure = Failure::from(ApiError::new(ErrorCode::NotLeader, "no leader"));
         assert!(failure.to_string().contains("--stale"), "{failure}");
+        let other = Failure::from(ApiError::new(ErrorCode::Unavailable, "the issuer is away"));
+        assert_eq!(other.to_string(), "the issuer is away");
     }
 }

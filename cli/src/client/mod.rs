@@ -417,12 +417,7 @@ fn read_reply(reply: CallReply) -> Attempt {
         |error: codec::CodecError| Attempt::Refused(ApiError::new(ErrorCode::Internal, error.to_string()));
     match reply.outcome {
         Some(Outcome::Reply(bytes)) => Reply::from_bytes(&bytes).map_or_else(malformed, Attempt::Answered),
-        Some(Outcome::Error(bytes)) => ApiError::from_bytes(&bytes).map_or_else(malformed, |mut error| {
-            if error.message.starts_with(UNKNOWN_REQUEST) {
-                error.message =
-                    "the managers are older than this orchctl and do not know this request: upgrade them, or use the orchctl of their version"
-                        .to_owned();
-            }
+        Some(Outcome::Error(bytes)) => ApiError::from_bytes(&bytes).map_or_else(malformed, |error| {
             if matches!(error.code, ErrorCode::Unavailable | ErrorCode::NotLeader) {
                 Attempt::Busy(error)
             } else {
@@ -442,7 +437,14 @@ fn read_status(status: tonic::Status) -> Attempt {
         tonic::Code::ResourceExhausted | tonic::Code::OutOfRange => ErrorCode::Exhausted,
         _ => return Attempt::Failed(status),
     };
-    Attempt::Refused(ApiError::new(code, status.message()))
+    let message = match status.message() {
+        said if said.starts_with(UNKNOWN_REQUEST) => {
+            "the managers are older than this orchctl and do not know this request: upgrade them, or use the \
+             orchctl of their version"
+        }
+        said => said,
+    };
+    Attempt::Refused(ApiError::new(code, message))
 }
 
 /// The manager answered something that does not belong to the question.
@@ -477,8 +479,7 @@ mod tests {
     #[test]
     fn an_older_manager_that_does_not_know_a_request_is_said_to_be_older() {
         let said = format!("{UNKNOWN_REQUEST} `list`, expected one of `create-service`");
-        let error = ApiError::new(ErrorCode::Invalid, said);
-        let Attempt::Refused(error) = outcome_of(Some(Outcome::Error(codec::encode(&error)))) else {
+        let Attempt::Refused(error) = read_status(tonic::Status::invalid_argument(said)) else {
             panic!("no other manager knows it")
         };
         assert!(error.message.contains("older than this orchctl"), "{error}");

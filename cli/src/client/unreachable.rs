@@ -144,7 +144,7 @@ mod tests {
     #[test]
     fn while_a_manager_answers_without_a_leader_the_patience_is_the_deadline() {
         let mut attempts = Attempts::new("prod", 1, Duration::ZERO);
-        attempts.busy(ApiError::new(ErrorCode::Unavailable, "no leader is known"));
+        attempts.busy(ApiError::new(ErrorCode::NotLeader, "no leader is known"));
         assert!(attempts.round().is_ok());
         let failure = attempts.deadline(true);
         assert!(

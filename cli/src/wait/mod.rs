@@ -88,7 +88,12 @@ pub async fn bounded_by<T>(
             Code::DEADLINE,
             format!("not finished in time; {what} goes on (orchctl status and orchctl why NAME say what it waits for)"),
         )),
-        done = work => done,
+        done = work => done.map_err(|mut failure| {
+            if failure.api == Some(ErrorCode::Unauthenticated) {
+                failure.message = format!("{}\nno longer waiting; {what} goes on", failure.message);
+            }
+            failure
+        }),
     }
 }
 

@@ -233,7 +233,7 @@ impl Manager {
             None => ApiError::new(
                 ErrorCode::Unavailable,
                 "no manager leads at the moment: an election is under way, or a majority of the managers is not reachable. \
-                 Stale reads are answered all the same",
+                 Reads are answered all the same with --stale",
             ),
         }
     }

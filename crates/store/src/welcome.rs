@@ -71,15 +71,15 @@ impl Store {
             Identity::Deployer { .. } if planted::is(Bug::TokenOutlivesRemoval) => Ok(()),
             Identity::Deployer { id, name, job } => match self.deploy_token(*id).map(|token| token.expires) {
                 Some(expires) if expires > at => Ok(()),
-                Some(expires) if job.is_some() => Err(unwelcome(format!(
-                    "the session of deploy binding \"{name}\" ended at {expires}; ask again with a fresh ID token"
+                Some(_) if job.is_some() => Err(unwelcome(format!(
+                    "the session of deploy binding \"{name}\" has ended; ask again with a fresh ID token"
                 ))),
                 None if job.is_some() => Err(unwelcome(format!(
                     "the session of deploy binding \"{name}\" has ended: its time is over, or the binding or its issuer was \
                      removed or changed"
                 ))),
-                Some(expires) => Err(unwelcome(format!(
-                    "deploy token \"{name}\" expired at {expires}; ask an administrator for a new one"
+                Some(_) => Err(unwelcome(format!(
+                    "deploy token \"{name}\" has expired; ask an administrator for a new one"
                 ))),
                 None => Err(unwelcome(format!(
                     "deploy token \"{name}\" was removed; ask an administrator for a new one"

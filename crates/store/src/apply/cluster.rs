@@ -177,7 +177,8 @@ impl Writer<'_> {
     pub(super) fn usable_token(&self, id: TokenId, role: JoinRole) -> Result<Arc<Token>, Rejection> {
         let refuse = |why: String| Rejection::Token { id, role, why };
         let token = self.store.tokens.get(&id);
-        let token = token.ok_or_else(|| refuse("it is unknown or was revoked; ask for a new one".into()))?;
+        let token =
+            token.ok_or_else(|| refuse("it is used up, unknown or was revoked; ask for a new one".into()))?;
         if token.role != role {
             return Err(refuse(format!("it was made for joining as {}", token.role)));
         }

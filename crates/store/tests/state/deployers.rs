@@ -101,7 +101,7 @@ fn nothing_of_a_removed_or_expired_token_is_applied() {
     let mut expired = world();
     expired.now = expired.store.deploy_token(ID).expect("it").expires;
     let command = deploy(&expired, "reg.example/web:2");
-    unwelcome(&mut expired, command, "expired at");
+    unwelcome(&mut expired, command, "has expired");
 }
 
 #[test]

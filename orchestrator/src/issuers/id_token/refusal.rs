@@ -28,7 +28,9 @@ pub enum Refusal {
     #[error("the ID token does not name the key that it is signed with (kid)")]
     NoKey,
     /// A `kid` that the issuer does not publish.
-    #[error("the ID token is signed with key {0:?}, which the issuer does not publish")]
+    #[error(
+        "the ID token is signed with key {0:?}, which the issuer did not publish when it was last asked; it is asked once a minute at most"
+    )]
     UnknownKey(String),
     /// The signature is not that key's.
     #[error("the ID token's signature is not the issuer's")]
