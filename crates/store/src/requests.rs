@@ -32,21 +32,21 @@ impl RequestRing {
 
     /// Remembers a new request; gives back what the sum of hashes gains.
     pub fn record(&mut self, id: RequestId, outcome: Outcome) -> u64 {
-        let mut gain = object_hash(Table::Request, &(id, &outcome));
+        let mut gain = hash_of(id, &outcome);
         self.order.push_back(id);
         self.outcomes.insert(id, outcome);
         if self.order.len() > MAX_REQUESTS
             && let Some(oldest) = self.order.pop_front()
             && let Some(outcome) = self.outcomes.remove(&oldest)
         {
-            gain = gain.wrapping_sub(object_hash(Table::Request, &(oldest, &outcome)));
+            gain = gain.wrapping_sub(hash_of(oldest, &outcome));
         }
         gain
     }
 
     /// The sum of the hashes of all remembered requests.
     pub fn sum(&self) -> u64 {
-        self.outcomes.iter().fold(0, |sum, pair| sum.wrapping_add(object_hash(Table::Request, &pair)))
+        self.outcomes.iter().fold(0, |sum, (id, outcome)| sum.wrapping_add(hash_of(*id, outcome)))
     }
 
     /// Whether order and outcomes speak of the same requests, within the bound.
@@ -55,6 +55,12 @@ impl RequestRing {
             && self.order.len() <= MAX_REQUESTS
             && self.order.iter().all(|id| self.outcomes.contains_key(id))
     }
+}
+
+/// Of a refusal only that it was one. Its words change from version to version, and after an upgrade
+/// one manager has the old ones in its snapshot while another has applied the entry anew.
+fn hash_of(id: RequestId, outcome: &Outcome) -> u64 {
+    object_hash(Table::Request, &(id, outcome.as_ref().ok()))
 }
 
 impl Serialize for RequestRing {
@@ -68,5 +74,18 @@ impl<'de> Deserialize<'de> for RequestRing {
         let pairs = Vec::<(RequestId, Outcome)>::deserialize(deserializer)?;
         let order = pairs.iter().map(|(id, _)| *id).collect();
         Ok(Self { order, outcomes: pairs.into_iter().collect() })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn words_of_a_refusal_are_no_part_of_the_hash() {
+        let gain = |outcome| RequestRing::default().record(RequestId(1), outcome);
+        let refused = |words: &str| gain(Err(Rejection::Conflict(words.into())));
+        assert_eq!(refused("as 0.2 said it"), refused("as it is said now"));
+        assert_ne!(refused(""), gain(Ok(Answer::Done)));
     }
 }
