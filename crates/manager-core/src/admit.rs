@@ -91,7 +91,7 @@ impl Manager {
                 Err(refusal) => Err(refusal.into()),
                 Ok(()) => {
                     self.note_owners(&command);
-                    let purpose = Self::purpose_of(handle, &command);
+                    let purpose = self.purpose_of(handle, &command);
                     self.propose_for(&asked, command, purpose)
                 }
             },
@@ -132,7 +132,11 @@ impl Manager {
 
     /// What the policies say to a command, with what only the leader knows.
     fn admits(&self, identity: &Identity, command: &Command) -> Result<(), Rejection> {
-        let mut verdict = self.store.may_propose(identity, command);
+        let proposed = self.proposals.purposes().flat_map(|purpose| match purpose {
+            Purpose::Declare { counted, .. } => &counted[..],
+            _ => &[],
+        });
+        let mut verdict = self.store.may_propose(identity, command, proposed);
         if let Err(Rejection::Refused(refusal)) = &mut verdict {
             self.explain_signature(command, refusal);
         }
@@ -377,7 +381,7 @@ impl Manager {
         // What is on its way into the log is not among the services yet.
         let mounts = &new.template.container.mounts;
         for volume in mounts.iter().filter_map(Mount::exclusive_volume) {
-            let writes = |purpose: &Purpose| matches!(purpose, Purpose::Write { volumes, .. } if volumes.iter().any(|other| other == volume));
+            let writes = |purpose: &Purpose| matches!(purpose, Purpose::Declare { volumes, .. } if volumes.iter().any(|other| other == volume));
             if self.proposals.any(writes) {
                 let message =
                     format!("volume {volume} is being given to a service at this moment: ask again");

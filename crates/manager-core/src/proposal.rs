@@ -15,7 +15,7 @@ use model::{
     time::ClusterTime,
 };
 use proto::codec::Message as _;
-use store::Applied;
+use store::{Applied, Counted};
 
 use planted::Bug;
 
@@ -46,8 +46,9 @@ pub(crate) enum Purpose {
     Issue(Box<Issue>),
     /// A client that changes a user: until it is applied, what that user asks waits.
     ChangeUser { handle: u64, user: UserId },
-    /// A client whose declaration writes to these volumes: until it is applied, nobody sees its writers.
-    Write { handle: u64, volumes: Vec<String> },
+    /// A client whose declaration writes to these volumes or counts towards quotas: until it is
+    /// applied, the state shows neither.
+    Declare { handle: u64, volumes: Vec<String>, counted: Vec<Counted<'static>> },
     /// The control loop.
     Decide,
     /// An agent's registration.
@@ -88,7 +89,7 @@ impl Purpose {
                 | Self::Probe { .. }
                 | Self::Issue(_)
                 | Self::ChangeUser { .. }
-                | Self::Write { .. }
+                | Self::Declare { .. }
                 | Self::Transfer { .. }
                 | Self::Exec { .. }
                 | Self::Backup { .. }
@@ -128,8 +129,13 @@ impl Proposals {
 
     /// Whether something of this purpose waits, or is on its way into the log.
     pub(crate) fn any(&self, is: impl Fn(&Purpose) -> bool) -> bool {
-        self.flight.values().any(|flight| is(&flight.purpose))
-            || self.queue.iter().any(|queued| is(&queued.purpose))
+        self.purposes().any(is)
+    }
+
+    /// Of all that is not applied yet, oldest first.
+    pub(crate) fn purposes(&self) -> impl Iterator<Item = &Purpose> {
+        let queued = self.queue.iter().map(|queued| &queued.purpose);
+        self.flight.values().map(|flight| &flight.purpose).chain(queued)
     }
 
     /// Everything that waits, in order; nothing is left.
@@ -236,7 +242,7 @@ impl Manager {
             Purpose::Client { handle }
             | Purpose::Probe { handle, .. }
             | Purpose::ChangeUser { handle, .. }
-            | Purpose::Write { handle, .. }
+            | Purpose::Declare { handle, .. }
             | Purpose::Transfer { handle, .. }
             | Purpose::Exec { handle, .. }
             | Purpose::Backup { handle, .. } => {
@@ -263,7 +269,7 @@ impl Manager {
         match purpose {
             Purpose::Client { handle }
             | Purpose::ChangeUser { handle, .. }
-            | Purpose::Write { handle, .. } => {
+            | Purpose::Declare { handle, .. } => {
                 let result = applied.outcome.map_err(ApiError::from).map(|answer| changed(answer, index));
                 self.reply(handle, result);
             }

@@ -62,7 +62,7 @@ impl Manager {
     }
 
     /// What a client's change is proposed for: some keep others waiting until they are applied.
-    pub(crate) fn purpose_of(handle: u64, command: &Command) -> Purpose {
+    pub(crate) fn purpose_of(&self, handle: u64, command: &Command) -> Purpose {
         let writer = match command {
             Command::CreateService { spec, .. } | Command::UpdateService { spec, .. } => Some(&**spec),
             Command::SetCron { spec, .. } => Some(&*spec.job),
@@ -71,8 +71,9 @@ impl Manager {
         let mounts = writer.iter().flat_map(|spec| &spec.template.container.mounts);
         let volumes: Vec<String> =
             mounts.filter_map(|mount| Some(mount.exclusive_volume()?.to_owned())).collect();
-        if !volumes.is_empty() {
-            return Purpose::Write { handle, volumes };
+        let counted = self.store.counted_of(command);
+        if !volumes.is_empty() || !counted.is_empty() {
+            return Purpose::Declare { handle, volumes, counted };
         }
         match command {
             Command::UpdateUser { id, .. } | Command::RemoveUser { id } => {

@@ -3,7 +3,7 @@
 //!
 //! A new command has to be named here: what brings a declaration and is not judged would be a way around every policy.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, collections::BTreeMap};
 
 use model::{
     access::UserRole,
@@ -11,11 +11,26 @@ use model::{
     cron::Cron,
     id::ServiceId,
     identity::{Identity, Role},
+    job::JobStatus,
     policy::{Policy, Quota, Refusal, Verb, admit, docker_roles, host, ports::OwnPorts, quota, review},
     service::{Mode, Service, ServiceSpec, TemplateVersion},
 };
 
 use crate::Store;
+
+/// A declaration that counts towards quotas.
+#[derive(Debug, Clone)]
+pub struct Counted<'a> {
+    is_cron: bool,
+    spec: Cow<'a, ServiceSpec>,
+}
+
+impl Counted<'_> {
+    /// A cron and a service may have one name.
+    fn key(&self) -> (bool, &str) {
+        (self.is_cron, &self.spec.name)
+    }
+}
 
 impl Store {
     /// All policies, by name.
@@ -126,11 +141,17 @@ impl Store {
     }
 
     /// What a leader has against a command before it proposes it: what the policies say, and what is asked of new declarations alone.
+    /// `proposed`: what is on its way into the log, oldest first.
     ///
     /// # Errors
     /// What is against it.
-    pub fn may_propose(&self, actor: &Identity, command: &Command) -> Result<(), Rejection> {
-        let verdict = self.admits(actor, command).and_then(|()| self.has_quota(actor, command));
+    pub fn may_propose<'a>(
+        &self,
+        actor: &Identity,
+        command: &Command,
+        proposed: impl IntoIterator<Item = &'a Counted<'static>>,
+    ) -> Result<(), Rejection> {
+        let verdict = self.admits(actor, command).and_then(|()| self.has_quota(actor, command, proposed));
         let Some((verb, present, new)) = self.declaration(command) else { return verdict };
         let own_ports = self.own_ports();
         let site = self.site(actor, &own_ports);
@@ -171,53 +192,65 @@ impl Store {
     }
 
     /// What a command brings fits into what is left for all services of each policy.
-    fn has_quota(&self, actor: &Identity, command: &Command) -> Result<(), Rejection> {
-        if self.policies().iter().all(|policy| policy.spec.quota == Quota::default()) {
-            return Ok(());
+    fn has_quota<'a>(
+        &self,
+        actor: &Identity,
+        command: &Command,
+        proposed: impl IntoIterator<Item = &'a Counted<'static>>,
+    ) -> Result<(), Rejection> {
+        let brought = self.counted_of(command);
+        let Some(first) = brought.first() else { return Ok(()) };
+        let stored = self.counted_by_quotas();
+        let mut others: BTreeMap<_, _> = stored.iter().map(|it| (it.key(), &*it.spec)).collect();
+        for newer in proposed {
+            others.insert(newer.key(), &newer.spec);
         }
-        let scaled: Vec<(ServiceId, ServiceSpec)> = match command {
-            Command::ScaleServices(scales) => {
-                let known = scales.iter().filter_map(|(id, count)| Some((self.services.get(id)?, *count)));
-                let scaled = known.map(|(service, count)| {
-                    (service.id, ServiceSpec { mode: Mode::Replicated(count), ..(*service.spec).clone() })
-                });
-                scaled.collect()
-            }
-            _ => Vec::new(),
-        };
-        let declared = self.declaration(command);
-        let present = |id: &ServiceId| self.services.get(id).map(|service| &*service.spec);
-        let (verb, changes): (_, Vec<quota::Change<'_>>) = match &declared {
-            Some((verb, old, new)) => (*verb, vec![(*old, &**new)]),
-            None => (Verb::Scale, scaled.iter().map(|(id, new)| (present(id), new)).collect()),
-        };
-        let Some((_, first)) = changes.first() else { return Ok(()) };
-        let is_changed = |name: &str| changes.iter().any(|(_, new)| new.name == name);
-        let counted = self.counted_by_quotas();
-        let others: Vec<&ServiceSpec> =
-            counted.iter().map(|spec| &**spec).filter(|spec| !is_changed(&spec.name)).collect();
+        let changes: Vec<quota::Change<'_>> =
+            brought.iter().map(|it| (others.remove(&it.key()), &*it.spec)).collect();
+        let others: Vec<&ServiceSpec> = others.into_values().collect();
         let found = quota::judge(self.policies(), &changes, &others, self.nodes.len() as u64);
         if found.is_empty() {
             return Ok(());
         }
-        Err(Rejection::Refused(Box::new(Refusal::new(actor, verb, first, found))))
+        let verb = self.declaration(command).map_or(Verb::Scale, |(verb, ..)| verb);
+        Err(Rejection::Refused(Box::new(Refusal::new(actor, verb, &first.spec, found))))
     }
 
-    /// What quotas count. A cron stands for its jobs.
-    fn counted_by_quotas(&self) -> Vec<Cow<'_, ServiceSpec>> {
+    /// What quotas would count once a command is applied; nothing while there is no quota.
+    pub fn counted_of(&self, command: &Command) -> Vec<Counted<'static>> {
+        if self.policies().iter().all(|policy| policy.spec.quota == Quota::default()) {
+            return Vec::new();
+        }
+        let specs: Vec<ServiceSpec> = match command {
+            Command::ScaleServices(scales) => {
+                let known = scales.iter().filter_map(|(id, count)| Some((self.services.get(id)?, *count)));
+                known
+                    .map(|(it, count)| ServiceSpec { mode: Mode::Replicated(count), ..(*it.spec).clone() })
+                    .collect()
+            }
+            _ => self.declaration(command).map(|(.., new)| new.into_owned()).into_iter().collect(),
+        };
+        let is_cron = matches!(command, Command::SetCron { .. });
+        specs.into_iter().map(|spec| Counted { is_cron, spec: Cow::Owned(spec) }).collect()
+    }
+
+    /// What quotas count. A cron stands for its jobs for as long as it is there.
+    fn counted_by_quotas(&self) -> Vec<Counted<'_>> {
+        let has_cron = |job: &JobStatus| job.cron.is_some_and(|of| self.crons.contains_key(&of.cron));
         let is_left_out = |service: &Service| {
-            let job = service.job.as_ref();
-            service.removing || job.is_some_and(|job| job.is_over() || job.cron.is_some())
+            service.removing || service.job.as_ref().is_some_and(|job| job.is_over() || has_cron(job))
         };
         let services = self.services().filter(|service| !is_left_out(service));
-        let crons = self.crons.values().map(|cron| Cow::Owned(named(&cron.spec.job, &cron.spec.name)));
-        services.map(|service| Cow::Borrowed(&*service.spec)).chain(crons).collect()
+        let services =
+            services.map(|service| Counted { is_cron: false, spec: Cow::Borrowed(&*service.spec) });
+        let crons = self.crons.values().map(|cron| named(&cron.spec.job, &cron.spec.name));
+        services.chain(crons.map(|spec| Counted { is_cron: true, spec: Cow::Owned(spec) })).collect()
     }
 
     /// The quotas of these policies that what is there exceeds, if any.
     pub fn beyond_quotas(&self, policies: &[Policy]) -> Option<(String, Refusal)> {
         let counted = self.counted_by_quotas();
-        let all: Vec<quota::Change<'_>> = counted.iter().map(|spec| (None, &**spec)).collect();
+        let all: Vec<quota::Change<'_>> = counted.iter().map(|it| (None, &*it.spec)).collect();
         let breaches = quota::judge(policies, &all, &[], self.nodes.len() as u64);
         let what = "services together".to_owned();
         (!breaches.is_empty()).then(|| (what.clone(), Refusal { what, breaches }))

@@ -30,6 +30,7 @@ mod store;
 mod welcome;
 mod write;
 
+pub use admit::Counted;
 pub use apply::Applied;
 pub use audit::chain::MAX_AUDIT_BYTES;
 pub use check::Inconsistency;

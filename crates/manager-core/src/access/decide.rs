@@ -22,6 +22,9 @@ use store::{Access, Owner, Store};
 
 use super::need::Need;
 
+/// Grants go by name, to services and crons alike: a name of the one is not free for the other.
+const NAMESAKE: &str = "use the name of";
+
 /// Admins that a refusal names; more help nobody.
 const NAMED: usize = 3;
 
@@ -144,6 +147,9 @@ impl<'a> Person<'a> {
             Need::Load => self.must(self.is(&UserRole::Admin), || "load images on nodes".into(), "admin"),
             Need::Create(spec) => {
                 self.declares("create", None, Owner::of(spec))?;
+                if let Some(cron) = self.store.cron_by_name(&spec.name) {
+                    self.owns(NAMESAKE, Owner::of_cron(&cron.spec))?;
+                }
                 self.names(None, spec)
             }
             Need::Redeclare { service, spec } => self.on_service(service, |old| {
@@ -173,6 +179,9 @@ impl<'a> Person<'a> {
                 let old = old.map(|old| Owner::of_cron(&old.spec));
                 self.declares("declare", old, Owner::of_cron(spec))?;
                 let old = self.store.cron_by_name(&spec.name).map(|old| &*old.spec.job);
+                if let Some(service) = self.store.service_by_name(&spec.name).filter(|_| old.is_none()) {
+                    self.owns(NAMESAKE, Owner::of(&service.spec))?;
+                }
                 self.names(old, &spec.job)
             }
             Need::Cron(name) => match self.store.cron_by_name(name) {

@@ -37,6 +37,22 @@ fn of_team(name: &str, app: &str) -> ServiceSpec {
     spec
 }
 
+fn set_cron(name: &str, app: &str) -> Request {
+    let mut job = of_team("", app);
+    job.job = Some(JobPolicy::default());
+    job.template.restart.condition = RestartCondition::None;
+    let (name, schedule) = (name.into(), "1 1 1 1 *".into());
+    Request::SetCron(CronSpec { name, schedule, job: job.into(), ..Default::default() }.into())
+}
+
+/// Lets the services and crons whose names fit be so many.
+fn allow(world: &mut World, names: &str, services: u64) {
+    let mut policy = PolicySpec { name: "few".into(), ..PolicySpec::default() };
+    policy.services.names = vec![names.into()];
+    policy.quota = Quota { services, ..Quota::default() };
+    world.admin(Request::put(Object::Policy(Box::new(policy))));
+}
+
 fn with_volume(name: &str, app: &str) -> ServiceSpec {
     let mut spec = of_team(name, app);
     let source = MountSource::Volume("data".into());
@@ -69,18 +85,10 @@ fn a_quota_holds_on_every_way_a_declaration_comes() {
     let create = |name| Request::CreateService(of_team(name, "mx").into());
     world.insist(ann.clone(), create("web")).expect("the first");
     world.insist(ann.clone(), create("api")).expect("the second");
-    let mut job = of_team("nightly", "mx");
-    job.job = Some(JobPolicy::default());
-    job.template.restart.condition = RestartCondition::None;
-    let cron = CronSpec {
-        name: "nightly".into(),
-        schedule: "1 1 1 1 *".into(),
-        job: job.into(),
-        ..Default::default()
-    };
     for (what, request) in [
         ("quota.services", create("more")),
-        ("quota.services", Request::SetCron(cron.into())),
+        ("quota.services", set_cron("nightly", "mx")),
+        ("quota.services", set_cron("web", "mx")),
         ("quota.replicas", Request::ScaleServices(vec![("web".into(), 9)])),
     ] {
         let refusal = world.insist(ann.clone(), request).expect_err(what);
@@ -88,4 +96,36 @@ fn a_quota_holds_on_every_way_a_declaration_comes() {
         assert!(text.contains(what) && text.contains("ask ops"), "{text}");
     }
     world.insist(ann, Request::ScaleServices(vec![("web".into(), 0)])).expect("less is free");
+}
+
+#[test]
+fn a_quota_counts_what_is_on_its_way_into_the_log() {
+    let (mut world, [ann, _]) = world(93);
+    allow(&mut world, "*", 2);
+    let leader = world.leader().expect("a leader");
+    let asked = ["a", "b", "c"]
+        .map(|name| world.ask(leader, ann.clone(), None, Request::CreateService(of_team(name, "mx").into())));
+    world.until("all are answered", |world| asked.iter().all(|handle| world.answer(*handle).is_some()));
+    assert_eq!(world.store(leader).services().count(), 2);
+}
+
+#[test]
+fn a_cron_beyond_a_new_quota_can_be_suspended() {
+    let (mut world, _) = world(94);
+    world.admin(set_cron("mx-a", "mx"));
+    world.admin(set_cron("mx-b", "mx"));
+    allow(&mut world, "mx-*", 1);
+    world.admin(Request::SuspendCron { name: "mx-a".into(), suspended: true });
+}
+
+#[test]
+fn a_cron_does_not_get_the_name_of_another_teams_service_nor_the_other_way() {
+    let (mut world, [ann, mal]) = world(95);
+    let create = |name, app| Request::CreateService(of_team(name, app).into());
+    world.insist(ann.clone(), create("web", "mx")).expect("her service");
+    world.insist(ann.clone(), set_cron("sync", "mx")).expect("her cron");
+    for request in [set_cron("web", "mal"), create("sync", "mal")] {
+        assert_eq!(world.insist(mal.clone(), request).expect_err("hers").code, ErrorCode::Denied);
+    }
+    world.insist(ann, set_cron("web", "mx")).expect("both are hers");
 }

@@ -97,9 +97,9 @@ fn what_was_declared_before_goes_on_gets_images_and_is_listed() {
     };
     let mut image = publishing("mail", 25);
     image.template.container.image = "app:2".into();
-    assert_eq!(store.may_propose(&admin(), &update(image.clone())), Ok(()));
+    assert_eq!(store.may_propose(&admin(), &update(image.clone()), &[]), Ok(()));
     image.template.container.env.insert("A".into(), "B".into());
-    assert!(store.may_propose(&admin(), &update(image)).is_err());
+    assert!(store.may_propose(&admin(), &update(image), &[]).is_err());
     let Response::PolicyCheck(verdicts) =
         world.admin(Request::CheckPolicies { with: None, ownership: false })
     else {

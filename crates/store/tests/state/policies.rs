@@ -123,7 +123,8 @@ fn a_suspended_cron_takes_the_same_grants_and_an_old_one_is_listed_and_resumed()
         let spec = CronSpec { name, schedule, job, suspended, ..CronSpec::default() };
         Command::SetCron { id: CronId(5), spec: Arc::new(spec), next: None }
     };
-    let may = |world: &World, suspended| world.store.may_propose(&Identity::Anonymous, &declare(suspended));
+    let may =
+        |world: &World, suspended| world.store.may_propose(&Identity::Anonymous, &declare(suspended), &[]);
     assert_eq!(refusal(may(&world, true).unwrap_err()).breaches[0].rule, "grants.binds");
     // As 0.2 took it.
     world.done(declare(true));
