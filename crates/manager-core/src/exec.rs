@@ -81,11 +81,7 @@ impl Manager {
         let (Some(node), Some(service)) = (task.node, service) else {
             return Err(not_found("service or task", of));
         };
-        let mut spec = (*service.spec).clone();
-        if let Some(template) = service.template_of(task.template) {
-            spec.template = (**template).clone();
-        }
-        self.store.admits_exec(identity, &spec, exec.work.user())?;
+        self.store.admits_exec(identity, &service.spec_with(task.template), exec.work.user())?;
         if exec.despite_freeze.is_none() {
             let hint = "Whoever operates the cluster may say --despite-freeze REASON";
             self.not_frozen([node].into_iter(), hint)?;

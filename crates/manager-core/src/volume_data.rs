@@ -165,7 +165,7 @@ impl Manager {
                     Ok(())
                 }
                 Identity::Manager(_) => continue,
-                _ => self.may_run_hook(identity, service),
+                _ => self.may_run_hook(identity, &service.spec_with(task.template)),
             };
             match allowed {
                 Ok(()) => return Ok(task.id),

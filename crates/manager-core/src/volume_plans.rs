@@ -72,7 +72,7 @@ impl Manager {
             }
             if hook.is_some() || verify.is_some() {
                 let service = self.store.resolve_service(&spec.service)?;
-                self.may_run_hook(identity, service)?;
+                self.may_run_hook(identity, &service.spec)?;
             }
         }
         Ok(())
@@ -243,10 +243,10 @@ impl Manager {
     pub(crate) fn may_run_hook(
         &self,
         identity: &Identity,
-        service: &model::service::Service,
+        spec: &model::service::ServiceSpec,
     ) -> Result<(), ApiError> {
-        let request = Request::Exec { of: service.spec.name.clone(), exec: Box::default() };
+        let request = Request::Exec { of: spec.name.clone(), exec: Box::default() };
         self.authorize(identity, &request)?;
-        Ok(self.store.admits_exec(identity, &service.spec, None)?)
+        Ok(self.store.admits_exec(identity, spec, None)?)
     }
 }

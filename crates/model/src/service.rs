@@ -302,6 +302,12 @@ impl Service {
         self.templates.get(&version)
     }
 
+    /// Its declaration with that template, as a task of it runs; with the present one if that is gone.
+    pub fn spec_with(&self, version: TemplateVersion) -> ServiceSpec {
+        let template = self.template_of(version).map_or(&self.spec.template, |template| template);
+        ServiceSpec { template: template.clone(), ..(*self.spec).clone() }
+    }
+
     /// A kept release.
     pub fn release(&self, number: TemplateVersion) -> Option<&Arc<Release>> {
         self.releases.iter().find(|release| release.number == number)
