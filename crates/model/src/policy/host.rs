@@ -208,7 +208,7 @@ mod tests {
             ["/data/mx"],
             "another group is another user"
         );
-        let options = [("type", "nfs"), ("o", "rw,addr=nas.example"), ("device", ":/export/mx")];
+        let options = [("type", "nfs"), ("o", "rw,addr=nas.example"), ("device", "other.example:/export/mx")];
         let options = options.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
         let source = MountSource::Remote { name: "mx".into(), driver: "local".into(), options };
         let mut spec = binding(&["/"]);

@@ -126,14 +126,13 @@ pub fn remote(name: &str, driver: &str, options: &BTreeMap<String, String>) -> S
         _ if driver != "local" => (driver, name),
         // CIFS: //HOST/SHARE
         (Some(share), _) => share.split_once('/').unwrap_or((share, "")),
-        (None, Some(("", path))) => {
-            let mut flags = option("o").split(',');
-            (flags.find_map(|flag| flag.strip_prefix("addr=")).unwrap_or_default(), path)
-        }
         (None, Some(whole)) => whole,
         (None, None) => ("", device),
     };
-    format!("{server}:{}", clean(path))
+    // The kernel connects to the last address among the options, whatever the device says.
+    let mut flags = option("o").rsplit(',').filter(|_| driver == "local");
+    let address = flags.find_map(|flag| flag.strip_prefix("addr=").or(flag.strip_prefix("ip=")));
+    format!("{}:{}", address.unwrap_or(server), clean(path))
 }
 
 /// Whether a clean path is a clean place or lies in it.
