@@ -11,7 +11,7 @@
 //! It takes passwords over TLS only: a client that sends one in clear is refused by it, too.
 
 use std::fs;
-use std::net::{Ipv4Addr, TcpListener, TcpStream};
+use std::net::{Ipv4Addr, TcpStream};
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Duration;
@@ -50,7 +50,7 @@ impl Directory {
         crate::registry::certify(&dir, Ipv4Addr::LOCALHOST)?;
         let config = dir.join("slapd.conf");
         fs::write(&config, configuration(&dir))?;
-        let ports = free_ports()?;
+        let ports = [(); 2].map(|()| crate::port::free());
         let urls =
             format!("ldaps://127.0.0.1:{}/ ldap://127.0.0.1:{}/ {}", ports[0], ports[1], socket_url(&dir));
         let mut command = Command::new("/usr/sbin/slapd");
@@ -161,16 +161,6 @@ pub fn entry(name: &str) -> String {
 
 fn socket_url(dir: &Path) -> String {
     format!("ldapi://{}", dir.join("socket").display().to_string().replace('/', "%2F"))
-}
-
-fn free_ports() -> Result<[u16; 2]> {
-    // Both at once, or they could be the same.
-    let open = [(); 2].map(|()| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)));
-    let mut ports = [0; 2];
-    for (port, listener) in ports.iter_mut().zip(open) {
-        *port = listener?.local_addr()?.port();
-    }
-    Ok(ports)
 }
 
 fn configuration(dir: &Path) -> String {

@@ -44,6 +44,7 @@ pub mod meanwhile;
 pub mod mesh;
 pub mod names;
 pub mod pebble;
+pub mod port;
 pub mod process;
 pub mod proxy;
 pub mod python;

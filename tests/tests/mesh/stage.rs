@@ -1,6 +1,6 @@
 //! A mesh process with an agent's end of its control socket, and the words to configure it.
 
-use std::net::{Ipv4Addr, TcpListener};
+use std::net::Ipv4Addr;
 use std::process::Command;
 use std::time::Duration;
 
@@ -10,6 +10,7 @@ use model::route::{Endpoint, HttpPort, IngressPort, PeerRoute, RouteTable, Servi
 use tempfile::TempDir;
 use tests::binaries::Binaries;
 use tests::mesh::{self as mesh_lab, Agent};
+pub use tests::port::free as free_port;
 use tests::process::Process;
 use tests::require::Need;
 use tests::wait;
@@ -169,12 +170,6 @@ fn connect(dir: &TempDir, node: NodeId) -> Agent {
 /// Waits until something is so.
 pub fn wait_for(what: &str, condition: impl FnMut() -> bool) {
     wait::until_true(what, LIMIT, condition).unwrap();
-}
-
-/// A port that nobody uses at the moment.
-pub fn free_port() -> u16 {
-    // On every address, as it will be opened: connections that are just over hold ports of single ones.
-    TcpListener::bind("0.0.0.0:0").unwrap().local_addr().unwrap().port()
 }
 
 /// The address on loopback that stands for a task's container.

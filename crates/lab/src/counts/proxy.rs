@@ -44,7 +44,7 @@ pub fn count(agent: &Path, directory: &Path) -> Result<Cost> {
     let process = Process::spawn("mesh", directory, command)?;
     let replica = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?;
     // Free a moment ago, on every address.
-    let published = TcpListener::bind((Ipv4Addr::UNSPECIFIED, 0))?.local_addr()?.port();
+    let published = tests::port::free();
     let words = || process.log_text();
     let mut configured = Agent::connect(directory, LIMIT).with_context(words)?;
     let problems =
