@@ -114,7 +114,6 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
             facts.volumes.insert((*volume).into());
             if *verb == "lacks" {
                 facts.volumes.remove(*volume);
-                facts.signatures = true;
             }
             world.must(Command::NodeFacts { id, incarnation: node.incarnation, facts });
         }

@@ -112,10 +112,20 @@ pub struct Facts {
 }
 
 impl Facts {
-    /// Whether it is known to have no volume of this name. Agents tell of volumes since they verify
-    /// signatures.
+    /// Whether it is known to have no volume of this name. Agents of 0.2 tell of no volumes, and
+    /// know no standby.
     pub fn lacks_volume(&self, name: &str) -> bool {
-        self.signatures && self.engine_ok && self.volumes.len() < MAX_VOLUMES && !self.volumes.contains(name)
+        self.standby && self.engine_ok && self.volumes.len() < MAX_VOLUMES && !self.volumes.contains(name)
+    }
+
+    /// The same with `known`'s values in the fields that 0.2 does not have.
+    pub fn with_newer_fields_of(self, known: &Self) -> Self {
+        Self {
+            volumes: known.volumes.clone(),
+            devices: known.devices.clone(),
+            standby: known.standby,
+            ..self
+        }
     }
 
     /// An agent that has not reached its engine since it started knows of no volumes. Those that
