@@ -211,7 +211,8 @@ impl Manager {
             let key = issue.key.clone().filter(|_| notes);
             let command = match issue.subject.clone() {
                 Subject::NewNode { token, facts } => {
-                    Command::JoinNode { id: NodeId(self.next_id()), token, facts: *facts, serial, key }
+                    let facts = if notes { *facts } else { facts.with_newer_fields_of(&Facts::default()) };
+                    Command::JoinNode { id: NodeId(self.next_id()), token, facts, serial, key }
                 }
                 Subject::NewMember { token, name, address, fingerprint } => {
                     // An older manager would add another member.

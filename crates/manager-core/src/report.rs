@@ -7,7 +7,11 @@ use model::{
     session::{AgentMessage, ManagerMessage, TaskReport},
 };
 
-use crate::{Action, Manager, SpaceState, proposal::Purpose, session::State};
+use crate::{
+    Action, Manager, SpaceState,
+    proposal::Purpose,
+    session::{Session, State},
+};
 
 impl Manager {
     /// A message of a welcome agent.
@@ -75,20 +79,51 @@ impl Manager {
         }
     }
 
-    fn take_facts(&mut self, connection: u64, mut facts: Facts) {
+    fn take_facts(&mut self, connection: u64, facts: Facts) {
         if !model::validate::validate_facts(&facts).is_empty() {
             return;
         }
+        let Some(node) = self.sessions.by_connection.get(&connection).map(|session| session.node) else {
+            return;
+        };
+        let facts = self.facts_to_record(node, facts);
         let Some(session) = self.sessions.by_connection.get_mut(&connection) else { return };
-        if let Some(node) = self.store.node(session.node) {
-            facts.keep_volumes_of(&node.facts);
-        }
         session.facts = Some(facts);
         self.sessions.reporting.insert(connection);
     }
 
+    /// What of an agent's facts goes into the log now. A manager of 0.2 would drop the newer fields
+    /// and have another state than the others, so they wait until the last manager is upgraded.
+    pub(crate) fn facts_to_record(&mut self, node: NodeId, mut facts: Facts) -> Facts {
+        self.sessions.withheld.remove(&node);
+        let Some(known) = self.store.node(node).map(|node| &node.facts) else { return facts };
+        facts.keep_volumes_of(known);
+        if !facts.standby || known.standby || self.other_version().is_none() {
+            return facts;
+        }
+        self.sessions.withheld.insert(node, facts.clone());
+        facts.with_newer_fields_of(known)
+    }
+
+    fn take_withheld_facts(&mut self) {
+        if self.sessions.withheld.is_empty() || self.other_version().is_some() {
+            return;
+        }
+        for (node, facts) in std::mem::take(&mut self.sessions.withheld) {
+            match self.sessions.of_node(node) {
+                Some((connection, Session { state: State::Open(_), .. })) => {
+                    self.take_facts(connection, facts)
+                }
+                Some(_) => drop(self.sessions.withheld.insert(node, facts)),
+                // Its next greeting has them.
+                None => {}
+            }
+        }
+    }
+
     /// One entry per node is on its way at a time; what comes meanwhile is folded into the next.
     pub(crate) fn propose_reports(&mut self) {
+        self.take_withheld_facts();
         if self.sessions.reporting.is_empty() || self.space == SpaceState::Exhausted {
             return;
         }

@@ -160,6 +160,8 @@ pub(crate) struct Sessions {
     pub(crate) by_node: BTreeMap<NodeId, u64>,
     /// Connections with something to record.
     pub(crate) reporting: BTreeSet<u64>,
+    /// Facts that are recorded whole when all managers have one version.
+    pub(crate) withheld: BTreeMap<NodeId, Facts>,
     silent_until: BTreeSet<(Instant, u64)>,
     rivals: BTreeMap<NodeId, Rival>,
     doubles: BTreeMap<NodeId, Double>,
@@ -305,16 +307,15 @@ impl Manager {
         let Some(id) = self.sessions.by_connection.get(&connection).map(|session| session.node) else {
             return;
         };
-        let Some(node) = self.store.node(id) else {
+        if self.store.node(id).is_none() {
             let message =
                 format!("node {id} is not (or no longer) of this cluster; remove its data and join again");
             return self.reject(connection, message);
-        };
+        }
         let problems = model::validate::validate_facts(&hello.facts);
         if let Some(problem) = problems.first() {
             return self.reject(connection, format!("the facts of the node are not valid: {problem}"));
         }
-        hello.facts.keep_volumes_of(&node.facts);
         if let Some(older) = self.rival_of(id, connection, hello.run) {
             let until = self.now.mono + PONG_WITHIN;
             // One of the two is there.
@@ -329,6 +330,8 @@ impl Manager {
             }
             return self.act(Action::SendAgent { connection: older, message: ManagerMessage::Ping });
         }
+        hello.facts = self.facts_to_record(id, hello.facts);
+        let Some(node) = self.store.node(id) else { return };
         let incarnation = self.incarnation(node, &hello);
         let registered = node.state == NodeState::Ready && node.incarnation == incarnation;
         // A registration on its way may be that of the last connection, with older facts: these come after it.

@@ -16,7 +16,7 @@ use model::{
 
 use crate::{
     volume_plans,
-    world::{ONE, World, admin},
+    world::{ONE, TWO, World, admin},
 };
 
 /// A service `db` that runs with a volume `data`, and another node.
@@ -193,4 +193,25 @@ fn volume_is_not_moved_to_a_node_where_its_service_could_not_start() {
     world.admin(Request::UpdateNode { node: other.to_string(), change });
     let refused = world.insist(admin(), ask(Some(other))).expect_err("it would stay down");
     assert!(refused.message.starts_with("service db could not start on node"), "{refused:?}");
+}
+
+#[test]
+fn volumes_of_a_node_are_recorded_when_no_manager_is_older_any_more() {
+    let mut world = World::with_older_manager(319);
+    let node = world.join_node();
+    world.until("it is known", |world| world.store(ONE).node(node).is_some());
+    let facts = |world: &World| world.store(ONE).node(node).expect("joined").facts.clone();
+    let newer = Facts {
+        volumes: ["wiki".into()].into(),
+        standby: true,
+        kernel: "7".into(),
+        signatures: true,
+        engine_ok: true,
+        ..facts(&world)
+    };
+    world.say(node, AgentMessage::Facts(newer.clone()));
+    world.until("what all can read is recorded", |world| facts(world).kernel == "7");
+    assert!(facts(&world).volumes.is_empty() && !facts(&world).lacks_volume("wiki"));
+    world.restart_as(TWO, &world.config(ONE).version);
+    world.until("all is recorded", |world| facts(world) == newer);
 }

@@ -208,15 +208,20 @@ impl World {
     /// A cluster of three voters, the second of which was started anew with an older version.
     pub fn with_older_manager(seed: u64) -> Self {
         let mut world = Self::of_three(seed);
-        world.crash(TWO);
-        let older = Config { version: OLDER.into(), ..world.config(TWO) };
-        let recovered = world.hosts[&TWO].disk.recovered();
-        world.boot(older, recovered);
+        world.restart_as(TWO, OLDER);
         world.until("it has said so", |world| {
             let leader = world.leader().map(|id| world.store(id));
             leader.and_then(|store| store.member(TWO)).is_some_and(|member| member.version == OLDER)
         });
         world
+    }
+
+    /// Ends a manager, and starts another version of it.
+    pub fn restart_as(&mut self, member: MemberId, version: &str) {
+        self.crash(member);
+        let config = Config { version: version.into(), ..self.config(member) };
+        let recovered = self.hosts[&member].disk.recovered();
+        self.boot(config, recovered);
     }
 
     pub fn config(&self, member: MemberId) -> Config {

@@ -24,7 +24,7 @@ use crate::{
     problems::Problem,
     registry::ImageName,
     security::Security,
-    service::{Mode, ServiceSpec},
+    service::{Mode, ServiceSpec, UpdateOrder},
 };
 
 /// Breaches that are told at once; nobody reads more, and each is kept with the request that it refused.
@@ -188,7 +188,10 @@ fn running(spec: &ServiceSpec) -> Option<u32> {
 /// The most that run at a time while it is updated: what comes before the old one goes, and the hook.
 pub(super) fn at_most(spec: &ServiceSpec) -> Option<u64> {
     let replicas = running(spec)?;
-    let first = if spec.job.is_none() && spec.order().start_first {
+    // Also where a volume makes it stop first all the same: 0.2 counted so, and managers of two
+    // versions have to judge one entry alike.
+    let is_declared = spec.update.order == UpdateOrder::StartFirst && spec.template.container.lease.is_none();
+    let first = if spec.job.is_none() && (is_declared || spec.order().start_first) {
         spec.update.parallelism.min(replicas)
     } else {
         0
