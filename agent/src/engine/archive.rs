@@ -47,7 +47,9 @@ impl Engine {
         archive: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
     ) -> Result<(), String> {
         let failed = |error| sorted(Doing::Use, &error).message;
-        let options = UploadToContainerOptionsBuilder::new().path(directory).build();
+        // Else a file takes the place of a directory of its name, with all that is in it.
+        let options =
+            UploadToContainerOptionsBuilder::new().path(directory).no_overwrite_dir_non_dir("true").build();
         let client = self.client().await.map_err(failed)?;
         client.upload_to_container(container, Some(options), body_try_stream(archive)).await.map_err(failed)
     }

@@ -226,6 +226,8 @@ fn files_are_copied_both_ways_and_ports_are_reached() {
     std::os::unix::fs::symlink("old/a", path("conf/b")).expect("linked");
     site.ok(&["cp", &path("conf"), "box.1:/tmp"]);
     site.ok(&["cp", &path("conf/old/a"), "box.1:/tmp/named"]);
+    let over_a_file = site.cluster.ctl().say(&["cp", &path("conf"), "box.1:/tmp/named"]);
+    assert_ne!(over_a_file.code, 0, "a directory takes a file's place: {over_a_file:?}");
     let looks = "cat /tmp/conf/b /tmp/named; readlink /tmp/conf/b; stat -c %u /tmp/named";
     assert_eq!(site.ok(&["exec", "box.1", "--", "sh", "-c", looks]), "texttextold/a\n0");
     site.ok(&["cp", "box.1:/tmp/conf", &path("back")]);

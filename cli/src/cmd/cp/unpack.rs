@@ -20,6 +20,12 @@ pub fn unpack(archive: impl Read, path: &str, to: &Path) -> Result<(), Failure> 
     if to.is_dir() {
         return all(archive, to).map_err(|error| failed(&error));
     }
+    // The copy is renamed to its place, which would replace a device or a link instead of writing to it.
+    let resolved = fs::canonicalize(to);
+    let to = resolved.as_deref().unwrap_or(to);
+    if fs::symlink_metadata(to).is_ok_and(|found| !found.is_file()) {
+        return Err(failed(&"it is neither a directory nor a regular file"));
+    }
     let parent = to.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     // Beside the target, so that it gets its name in one step, and only when it is whole.
     let beside = Beside::new(parent).map_err(|error| failed(&error))?;
@@ -151,6 +157,19 @@ mod tests {
             unpack(&archive(&entries)[..], "/a", &target).unwrap_err();
             assert_eq!(fs::read_dir(&outside).unwrap().count(), 0, "{entries:?}");
         }
+    }
+
+    #[test]
+    fn a_link_is_written_through_and_a_special_file_is_left_alone() {
+        let here = tempfile::tempdir().unwrap();
+        let [real, link, socket] = ["real", "link", "socket"].map(|name| here.path().join(name));
+        let file = archive(&[(EntryType::Regular, "a", "new")]);
+        fs::write(&real, "old").unwrap();
+        std::os::unix::fs::symlink(&real, &link).unwrap();
+        unpack(&file[..], "/a", &link).unwrap();
+        assert!(link.is_symlink() && fs::read(&real).unwrap() == b"new");
+        let _listening = std::os::unix::net::UnixListener::bind(&socket).unwrap();
+        unpack(&file[..], "/a", &socket).unwrap_err();
     }
 
     #[test]
