@@ -29,7 +29,7 @@ pub enum Refusal {
     NoKey,
     /// A `kid` that the issuer does not publish.
     #[error(
-        "the ID token is signed with key {0:?}, which the issuer did not publish when it was last asked; it is asked once a minute at most"
+        "the ID token is signed with key {0:?}, which the issuer does not publish, or did not a minute ago"
     )]
     UnknownKey(String),
     /// The signature is not that key's.
