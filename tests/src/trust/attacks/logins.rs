@@ -87,7 +87,6 @@ fn forged(site: &Site<'_>, issuer: &Issuer, tally: &mut Tally) -> Result<()> {
         ("for another login", "nonce", json!("of-another-login"), "another login"),
         ("that expired", "exp", json!(1_000_000), "expired"),
         ("of long ago", "iat", json!(1_000_000), "issued"),
-        ("of nobody's group", "groups", json!(["Staff", "none"]), "none of its groups"),
         ("with a path for a name", "preferred_username", json!("ann/../admin"), "no name"),
         ("without a name", "preferred_username", Value::Null, "names nobody"),
         ("of somebody else with the same name", "sub", json!("8"), "somebody else"),
@@ -98,6 +97,8 @@ fn forged(site: &Site<'_>, issuer: &Issuer, tally: &mut Tally) -> Result<()> {
     }
     let pair = KeyAndCsr::generate()?;
     let claims = person(issuer, &pair, &[]);
+    // Not ann's: that would end her user.
+    let roleless = person(issuer, &pair, &[("sub", json!("9")), ("groups", json!(["Staff", "none"]))]);
     let header = |alg: &str| json!({ "alg": alg, "typ": "JWT", "kid": "one" });
     for (name, token, says) in [
         ("without a signature (alg none)", format!("{}.", unsigned(&header("none"), &claims)), "signed by"),
@@ -108,6 +109,7 @@ fn forged(site: &Site<'_>, issuer: &Issuer, tally: &mut Tally) -> Result<()> {
             "signature",
         ),
         ("signed with an unknown key", stranger.sign(&claims), "does not publish"),
+        ("of nobody's group", issuer.sign(&roleless), "none of its groups"),
         ("of a pipeline", issuer.sign(&issuer.claims()), "audience"),
     ] {
         plant(site, &token);
