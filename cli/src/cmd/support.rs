@@ -22,7 +22,8 @@ use crate::{
 };
 
 /// Fields whose texts are hidden wherever they stand, with all below them. Names of variables and labels stay.
-const HIDES: [&str; 14] = [
+const HIDES: [&str; 15] = [
+    model::validate::DOCKER_LABEL,
     "env",
     "args",
     "command",

@@ -10,6 +10,7 @@ use model::{
     release::Release,
     request::{Response, ServiceView},
     service::{Service, ServiceSpec, TaskTemplate},
+    validate::DOCKER_LABEL,
 };
 use store::Store;
 
@@ -61,7 +62,10 @@ fn conceal_cron(cron: &mut Cron) {
 
 fn conceal_spec(spec: &mut Arc<ServiceSpec>) {
     if !spec.template.container.env.is_empty() {
-        conceal(&mut Arc::make_mut(spec).template.container.env);
+        let spec = Arc::make_mut(spec);
+        conceal(&mut spec.template.container.env);
+        // Earlier builds kept the values there too.
+        spec.labels.remove(DOCKER_LABEL);
     }
 }
 

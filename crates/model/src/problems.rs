@@ -6,9 +6,13 @@ use serde::{Deserialize, Serialize};
 
 use crate::text::label_key;
 
-/// Labels of one object, and bytes of one label's value.
+/// Labels of one object.
 const MAX_LABELS: usize = 256;
-const MAX_LABEL_VALUE: usize = 4096;
+/// Bytes of one label's value.
+pub const MAX_LABEL_VALUE: usize = 4096;
+/// The label in which the Docker API notes how a client worded a service or a network. It says
+/// nothing about whose that is.
+pub const DOCKER_LABEL: &str = "orch.docker";
 /// Bytes of a short text that is reported, such as a version or a kernel's release.
 pub(crate) const MAX_FACT: usize = 256;
 /// Bytes of the certificates of a registry's or issuer's authorities: a chain or two.

@@ -25,7 +25,7 @@ pub(crate) mod service;
 mod signer;
 mod traffic;
 
-pub use crate::problems::Problem;
+pub use crate::problems::{DOCKER_LABEL, MAX_LABEL_VALUE, Problem};
 pub use cluster::{
     MAX_TOKEN_TTL, MAX_TOKEN_USES, validate_address, validate_facts, validate_node_change,
     validate_node_spec, validate_request, validate_settings, validate_token,

@@ -99,7 +99,7 @@ impl Store {
     /// One with labels belongs to those whose labels they are, any other to the services that are in it.
     fn owners_of_network(&self, name: &str) -> Vec<Owner<'_>> {
         let Some(network) = self.network_by_name(name) else { return Vec::new() };
-        if !network.spec.labels.is_empty() {
+        if network.spec.labels.keys().any(|key| key != model::validate::DOCKER_LABEL) {
             return vec![Owner::of_network(&network.spec)];
         }
         let services = network.addresses.keys().filter_map(|id| self.service(*id));

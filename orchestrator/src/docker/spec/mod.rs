@@ -45,9 +45,15 @@ impl Known {
 
 /// A declaration as clients get it.
 pub fn shown(spec: &ServiceSpec, known: &Known) -> Value {
-    let mut shown = show::spec(spec, known);
-    wording::put_back(&mut shown, &spec.labels);
-    shown
+    let plain = show::spec(spec, known);
+    if !spec.labels.contains_key(LABEL) {
+        return plain;
+    }
+    let mut worded = plain.clone();
+    wording::put_back(&mut worded, &spec.labels);
+    // Whoever may declare the service may write the label, so it counts only where it means the same.
+    let meaning = |shown| read::spec(shown, known, Some(spec), &Notes::default());
+    if meaning(&worded) == meaning(&plain) { worded } else { plain }
 }
 
 /// A new service, and what it does without.

@@ -3,10 +3,12 @@
 
 use std::collections::BTreeMap;
 
+pub use model::validate::DOCKER_LABEL as LABEL;
+use model::validate::MAX_LABEL_VALUE;
 use serde_json::{Map, Value};
 
-/// The label; a JSON object of paths, each with what is shown otherwise and what was given.
-pub const LABEL: &str = "orch.docker";
+/// Everybody reads labels, so of the environment only the order of its names is kept.
+const ENV: &str = "/TaskTemplate/ContainerSpec/Env";
 
 /// What is not kept: ids that a client may write as names, values that the client's own look-ups add, and the labels themselves.
 const NOT_KEPT: [&str; 6] = [
@@ -19,11 +21,22 @@ const NOT_KEPT: [&str; 6] = [
     "/EndpointSpec/Ports",
 ];
 
-/// Notes in `labels` what was `given` and is `shown` otherwise.
+/// Notes in `labels` what was `given` and is `shown` otherwise: a JSON object of paths, each with
+/// both values. What does not fit into a label is left out, the longest first.
 pub fn keep(given: &Value, shown: &Value, labels: &mut BTreeMap<String, String>) {
     let mut kept = Map::new();
     compare(given, Some(shown), String::new(), &mut kept);
     chosen_ports(given, shown, &mut kept);
+    let mut by_length: Vec<_> =
+        kept.iter().map(|(path, both)| (both.to_string().len(), path.clone())).collect();
+    by_length.sort();
+    let mut room = MAX_LABEL_VALUE - "{}".len();
+    for (length, path) in by_length {
+        match room.checked_sub(length + Value::from(&*path).to_string().len() + ":,".len()) {
+            Some(left) => room = left,
+            None => drop(kept.remove(&path)),
+        }
+    }
     if kept.is_empty() {
         labels.remove(LABEL);
     } else {
@@ -37,10 +50,32 @@ pub fn put_back(shown: &mut Value, labels: &BTreeMap<String, String>) {
     for (path, both) in kept.into_iter().flatten() {
         let Value::Array(both) = both else { continue };
         let [now, given] = &both[..] else { continue };
-        if shown.pointer(&path).unwrap_or(&Value::Null) == now {
-            put(shown, &path, given.clone());
+        let present = shown.pointer(&path).unwrap_or(&Value::Null);
+        let given =
+            if path == ENV { in_order(present, given) } else { (present == now).then(|| given.clone()) };
+        if let Some(given) = given {
+            put(shown, &path, given);
         }
     }
+}
+
+/// `NAME=` for each `NAME=VALUE`; a name alone stays so.
+fn names(env: &Value) -> Value {
+    let entries = env.as_array().into_iter().flatten().filter_map(Value::as_str);
+    entries.map(|entry| entry.split_inclusive('=').next().unwrap_or_default()).collect()
+}
+
+/// The environment in the order of its [`names`]; `None` when it has others by now.
+fn in_order(env: &Value, order: &Value) -> Option<Value> {
+    let (env, order) = (env.as_array()?, order.as_array()?);
+    let entry = |name: &Value| match name.as_str()? {
+        start if start.ends_with('=') => {
+            env.iter().find(|entry| entry.as_str().is_some_and(|entry| entry.starts_with(start))).cloned()
+        }
+        _ => Some(name.clone()),
+    };
+    let ordered: Vec<Value> = order.iter().map(entry).collect::<Option<_>>()?;
+    env.iter().all(|entry| ordered.contains(entry)).then_some(Value::Array(ordered))
 }
 
 fn compare(given: &Value, shown: Option<&Value>, path: String, kept: &mut Map<String, Value>) {
@@ -48,6 +83,7 @@ fn compare(given: &Value, shown: Option<&Value>, path: String, kept: &mut Map<St
         return;
     }
     match (given, shown) {
+        _ if path == ENV => drop(kept.insert(path, Value::Array(vec![Value::Null, names(given)]))),
         (Value::Object(given), Some(Value::Object(shown))) => {
             for (key, value) in given {
                 let known = shown.iter().find(|(known, _)| known.eq_ignore_ascii_case(key));
