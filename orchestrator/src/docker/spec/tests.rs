@@ -5,6 +5,7 @@ use std::time::Duration;
 use model::{
     container::{Mount, MountSource},
     id::{Generation, NetworkId},
+    item::FileMount,
     network::NetworkSpec,
     probe::Probes,
     route::{HttpPort, IngressPort},
@@ -277,4 +278,59 @@ fn routes_of_one_port_stay_when_a_client_that_takes_them_for_one_adds_another_po
     let (spec, _) = change(&present, &given, &known).expect("valid");
     present.ports.push(IngressPort { published: 95, target: 8080, http: None, proxy_protocol: false });
     assert_eq!(spec.ports, present.ports);
+}
+
+#[test]
+fn no_label_holds_a_value_of_the_environment_or_grows_beyond_its_limit() {
+    let known = known();
+    let declared = |env: &[String]| {
+        let given = json!({ "Name": "a", "TaskTemplate": { "ContainerSpec": { "Image": "a", "Env": env } } });
+        create(&given, &known).expect("valid").0
+    };
+    let env = |spec: &ServiceSpec| shown(spec, &known)["TaskTemplate"]["ContainerSpec"]["Env"].take();
+    let given = ["USER=ann", "PASSWORD=hunter2", "UNSET"].map(str::to_owned);
+    let mut spec = declared(&given);
+    assert!(!spec.labels[LABEL].contains("hunter2"), "{:?}", spec.labels);
+    assert_eq!(env(&spec), json!(given));
+    spec.template.container.env.insert("MORE".into(), "1".into());
+    assert_eq!(env(&spec), json!(["MORE=1", "PASSWORD=hunter2", "USER=ann"]));
+    let many: Vec<String> = (0..300).rev().map(|number| format!("SOME_LONG_NAME_{number}=1")).collect();
+    assert_eq!(model::validate::validate_service(&declared(&many)), []);
+}
+
+#[test]
+fn a_label_that_says_something_else_than_the_declaration_is_not_believed() {
+    let (mut present, known) = (ours(), known());
+    let honest = shown(&present, &known);
+    let label = json!({ "/TaskTemplate/ContainerSpec/Image": ["web:1", "other:1"] });
+    present.labels.insert(LABEL.into(), label.to_string());
+    assert_eq!(shown(&present, &known), honest);
+}
+
+#[test]
+fn what_docker_has_no_word_for_stays_with_its_own_mount_secret_and_section() {
+    let (mut present, known) = (ours(), known());
+    let container = &mut present.template.container;
+    let volume = |name: &str, target: &str, shared| {
+        let source = MountSource::Volume(name.into());
+        Mount { source, target: target.into(), read_only: false, cache: false, shared }
+    };
+    container.mounts.push(volume("db", "/db", false));
+    let (name, target) = ("old".into(), Some("pw".into()));
+    container.secrets = vec![FileMount { name, version: Some(7), target, uid: None, gid: None, mode: None }];
+    (container.security.pid_host, container.runtime.shm_size) = (true, 1 << 30);
+
+    let mut given = shown(&present, &known);
+    let theirs = &mut given["TaskTemplate"]["ContainerSpec"];
+    theirs["Mounts"][0] = json!({ "Type": "volume", "Source": "files", "Target": "/files" });
+    theirs["Mounts"][1]["Target"] = json!("/var/db");
+    theirs["Secrets"][0]["SecretName"] = json!("new");
+    (theirs["CapabilityDrop"], theirs["Groups"]) = (json!(["CAP_NET_RAW"]), json!(["10"]));
+    let (spec, _) = change(&present, &given, &known).expect("valid");
+
+    let container = &spec.template.container;
+    assert_eq!(container.mounts, [volume("files", "/files", true), volume("db", "/var/db", false)]);
+    assert_eq!((&*container.secrets[0].name, container.secrets[0].version), ("new", None));
+    assert!(container.security.pid_host && container.security.cap_drop.len() == 1);
+    assert_eq!((container.runtime.shm_size, container.runtime.groups.len()), (1 << 30, 1));
 }
