@@ -34,6 +34,7 @@ use axum::{
     routing::{any, get, post},
 };
 use model::{
+    cron::Cron,
     hash::Fnv,
     id::ServiceId,
     item::ItemKind,
@@ -221,7 +222,14 @@ async fn remove(
     // Of one with earlier releases it is not known here what those use.
     wait_out(caller, |service| uses(&service.spec) || service.rollout.is_some()).await?;
     let rows = services::rows(caller).await?;
-    if !rows.iter().any(|row| uses(&row.service.spec)) {
+    let crons: Vec<Cron> = caller.look(Question::ListCrons).await?.try_into()?;
+    // Nothing is forgotten for a removal that is refused anyway.
+    let preview = caller.ask(Question::Preview(Box::new(question.clone()))).await;
+    let is_refused =
+        preview.is_err_and(|error| matches!(error.code, ErrorCode::Denied | ErrorCode::NotFound));
+    let mut declared =
+        rows.iter().map(|row| &row.service.spec).chain(crons.iter().map(|cron| &cron.spec.job));
+    if !is_refused && !declared.any(|spec| uses(spec)) {
         for row in rows.iter().filter(|row| row.service.rollout.is_some()) {
             settle(caller, row.service.id, &uses).await?;
         }
