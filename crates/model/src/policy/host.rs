@@ -99,11 +99,12 @@ impl Judge<'_> {
     fn directories(&mut self, of_site: bool) {
         for (position, mount) in self.new.template.container.mounts.iter().enumerate() {
             let path = match &mount.source {
+                MountSource::Bind(source) if protected(&clean(source), mount.read_only).is_some() => continue,
                 MountSource::Bind(source) => clean(source),
                 MountSource::Remote { name, driver, options } => remote(name, driver, options),
                 MountSource::Volume(_) | MountSource::Tmpfs(_) | MountSource::DockerApi => continue,
             };
-            if protected(&path, mount.read_only).is_some() || self.grants_bind(&path, mount.read_only) {
+            if self.grants_bind(&path, mount.read_only) {
                 continue;
             }
             let message = match system(&path, mount.read_only) {
@@ -216,6 +217,18 @@ mod tests {
         assert_eq!(asked(&spec, &[]), ["nas.example:/export/mx"]);
         assert_eq!(asked(&spec, &[granting("nas.example:/export")]), [""; 0]);
         assert_eq!(asked(&spec, &[granting("other.example:/export")]).len(), 1);
+        let mut of = |name: &str, driver: &str, flags: &str, granted: &str| {
+            let options =
+                [("o", flags), ("device", ":/export")].map(|(key, value)| (key.into(), value.into()));
+            let source =
+                MountSource::Remote { name: name.into(), driver: driver.into(), options: options.into() };
+            spec.template.container.mounts[0].source = source;
+            asked(&spec, &[granting(granted)]).len()
+        };
+        assert_eq!(of("docker.sock", "plugin", "", "/data"), 1, "no directory of the node");
+        assert_eq!(of("mx", "local", "addr=/data/mx", "/data"), 1, "a server is no directory");
+        assert_eq!(of("mx", "local", "addr=other,ip=nas", "nas:/export"), 1, "which one is it?");
+        assert_eq!(of("mx", "maker/plugin", "", "maker/plugin:/mx"), 0);
     }
 
     #[test]

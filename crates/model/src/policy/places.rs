@@ -6,7 +6,7 @@
 //! symbolic links. What [`protected`] lists is a part of how entries are applied, so that it stays as it is: managers of two versions would
 //! judge one entry differently. [`system`] is asked before an entry is proposed, and never again.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The kernel's own files, the machine's secrets, the engines, ourselves.
 const PLACES: [&str; 23] = [
@@ -112,7 +112,7 @@ pub fn clean(path: &str) -> String {
 /// The same of a directory of a node, or of a server (`HOST:/PATH`).
 pub fn clean_place(place: &str) -> String {
     match place.split_once(":/") {
-        Some((server, path)) if !server.contains('/') => format!("{server}:{}", clean(path)),
+        Some((server, path)) if !server.starts_with('/') => format!("{server}:{}", clean(path)),
         _ => clean(place),
     }
 }
@@ -120,19 +120,24 @@ pub fn clean_place(place: &str) -> String {
 /// What a volume that lies on a server is called where directories are: `HOST:/PATH`, or `DRIVER:/NAME` of a driver that is not the
 /// engine's own.
 pub fn remote(name: &str, driver: &str, options: &BTreeMap<String, String>) -> String {
+    if driver != "local" {
+        return format!("{}:{}", driver.trim_start_matches('/'), clean(name));
+    }
     let option = |key: &str| options.get(key).map(String::as_str).unwrap_or_default();
     let device = option("device");
     let (server, path) = match (device.strip_prefix("//"), device.split_once(':')) {
-        _ if driver != "local" => (driver, name),
         // CIFS: //HOST/SHARE
         (Some(share), _) => share.split_once('/').unwrap_or((share, "")),
         (None, Some(whole)) => whole,
         (None, None) => ("", device),
     };
-    // The kernel connects to the last address among the options, whatever the device says.
-    let mut flags = option("o").rsplit(',').filter(|_| driver == "local");
-    let address = flags.find_map(|flag| flag.strip_prefix("addr=").or(flag.strip_prefix("ip=")));
-    format!("{}:{}", address.unwrap_or(server), clean(path))
+    // The kernel connects to an address among the options, whatever the device says. Of several,
+    // file systems choose differently: no grant for one of them fits then.
+    let flags = option("o").split(',');
+    let named: BTreeSet<&str> =
+        flags.filter_map(|it| it.strip_prefix("addr=").or(it.strip_prefix("ip="))).collect();
+    let server = if named.is_empty() { server.to_owned() } else { Vec::from_iter(named).join("+") };
+    format!("{}:{}", server.replace('/', "%2F"), clean(path))
 }
 
 /// Whether a clean path is a clean place or lies in it.

@@ -60,7 +60,8 @@ pub fn validate_policy(spec: &PolicySpec) -> Vec<Problem> {
         if user.is_some_and(str::is_empty) {
             return Err("write the user's name or number after user=".into());
         }
-        let server = path.split_once(":/").filter(|(server, _)| !server.is_empty() && !server.contains('/'));
+        let server =
+            path.split_once(":/").filter(|(server, _)| !server.is_empty() && !server.starts_with('/'));
         server.map_or_else(|| text::absolute_path(path), |_| Ok(()))
     });
     items(&mut problems, "grants.node_labels", node_labels, node_label);
