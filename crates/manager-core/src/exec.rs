@@ -11,6 +11,7 @@ use model::{
     id::{NodeId, TaskId},
     identity::Identity,
     request::{ApiError, ErrorCode, ExecEnd, ExecPlace, Request, Response},
+    service::ServiceSpec,
     session::ManagerMessage,
     task::{DesiredState, Task, TaskState},
 };
@@ -81,7 +82,9 @@ impl Manager {
         let (Some(node), Some(service)) = (task.node, service) else {
             return Err(not_found("service or task", of));
         };
-        self.store.admits_exec(identity, &service.spec_with(task.template), exec.work.user())?;
+        let name = self.store.declared_name(service).to_owned();
+        let spec = ServiceSpec { name, ..ServiceSpec::clone(&service.spec_with(task.template)) };
+        self.store.admits_exec(identity, &spec, exec.work.user())?;
         if exec.despite_freeze.is_none() {
             let hint = "Whoever operates the cluster may say --despite-freeze REASON";
             self.not_frozen([node].into_iter(), hint)?;

@@ -3,13 +3,18 @@
 use model::{
     command::Rejection,
     id::{NodeId, ServiceId, TaskId},
+    identity::Identity,
     probe::pattern,
     request::{ApiError, ErrorCode, LogSource, Response},
     service::Slot,
     session::{LogOptions, LogSearch, ManagerMessage},
 };
 
-use crate::{Action, Manager, views::MAX_LOG_STREAMS};
+use crate::{
+    Action, Manager,
+    access::{Person, roles},
+    views::MAX_LOG_STREAMS,
+};
 
 /// The version of the agents' conversation that knows searches.
 const SINCE: u32 = 10;
@@ -18,6 +23,7 @@ impl Manager {
     /// Has the agents search and says which of them cannot.
     pub(crate) fn plan_search(
         &mut self,
+        identity: &Identity,
         of: &str,
         search: &LogSearch,
         options: &LogOptions,
@@ -31,7 +37,11 @@ impl Manager {
         }
         let only = search.node.take().map(|node| Ok(self.store.resolve_node(&node)?.id));
         let only: Option<NodeId> = only.transpose().map_err(|error: Rejection| ApiError::from(error))?;
-        let asked = |node: &&model::node::Node| only.is_none_or(|only| node.id == only);
+        let person = Person { store: &self.store, identity, roles: &roles(&self.store, identity)? };
+        let asked = |node: &&model::node::Node| {
+            only.is_none_or(|only| node.id == only)
+                && self.store.service(service).is_some_and(|service| person.searches(service, node))
+        };
         let nodes: Vec<(NodeId, String)> =
             self.store.nodes().filter(asked).map(|node| (node.id, node.facts.hostname.clone())).collect();
         if nodes.len() > MAX_LOG_STREAMS {

@@ -322,7 +322,7 @@ impl Manager {
             }
             Request::Logs { .. } | Request::Stats { .. } => {
                 let result = match &request {
-                    Request::Logs { of, options } => self.plan_logs(of, options),
+                    Request::Logs { of, options } => self.plan_logs(&identity, of, options),
                     Request::Stats { of, follow } => self.plan_stats(of.as_deref(), *follow),
                     _ => return,
                 };

@@ -39,7 +39,7 @@ impl Manager {
     pub(crate) fn unsigned_image(&self, request: &Request) -> Option<String> {
         let (spec, old) = self.declares(request)?;
         let policies = self.store.policies();
-        let signers = signers(old.map(|old| &*old.spec), &spec, policies);
+        let signers = self.signers(old, &spec);
         let Proof { image, signatures } = present(&spec, old, policies);
         let asked = !is_signed(&image, &signatures, &signers) && ImageName::parse(&image).is_some();
         asked.then_some(image)
@@ -95,7 +95,7 @@ impl Manager {
 
     fn proof(&self, spec: &ServiceSpec, old: Option<&Service>) -> Proof {
         let policies = self.store.policies();
-        let signers = signers(old.map(|old| &*old.spec), spec, policies);
+        let signers = self.signers(old, spec);
         let mut proof = present(spec, old, policies);
         if !is_signed(&proof.image, &proof.signatures, &signers)
             && let Some(Ok((digest, found))) = self.finding(&proof.image)
@@ -133,7 +133,14 @@ impl Manager {
             Command::SetCron { spec, .. } => (known_as(&spec.job, &spec.name), None),
             _ => return Vec::new(),
         };
-        signers(old.map(|old| &*old.spec), &spec, self.store.policies())
+        self.signers(old, &spec)
+    }
+
+    /// The same of a declaration in place of a service, or else of the cron of its name.
+    fn signers(&self, old: Option<&Service>, spec: &ServiceSpec) -> Vec<&Require> {
+        let cron = self.store.cron_by_name(&spec.name).filter(|_| spec.job.is_some());
+        let old = old.map(|old| old.spec.clone()).or(cron.map(|cron| known_as(&cron.spec.job, &spec.name)));
+        signers(old.as_deref(), spec, self.store.policies())
     }
 
     fn why_unsigned(&self, command: &Command) -> String {

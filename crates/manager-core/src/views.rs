@@ -9,6 +9,7 @@ use model::{
     cluster::Member,
     command::Rejection,
     id::{MemberId, NodeId, ServiceId, TaskId},
+    identity::Identity,
     network::Network,
     node::NodeState,
     request::{
@@ -239,9 +240,14 @@ impl Manager {
     }
 
     /// Opens a stream at each agent concerned and says which.
-    pub(crate) fn plan_logs(&mut self, of: &str, options: &LogOptions) -> Result<Response, ApiError> {
+    pub(crate) fn plan_logs(
+        &mut self,
+        identity: &Identity,
+        of: &str,
+        options: &LogOptions,
+    ) -> Result<Response, ApiError> {
         if let Some(search) = &options.search {
-            return self.plan_search(of, search, options);
+            return self.plan_search(identity, of, search, options);
         }
         let tasks = self.tasks_with_logs(of)?;
         if tasks.len() > MAX_LOG_STREAMS {

@@ -151,7 +151,10 @@ impl Store {
         command: &Command,
         proposed: impl IntoIterator<Item = &'a Counted<'static>>,
     ) -> Result<(), Rejection> {
-        let verdict = self.admits(actor, command).and_then(|()| self.has_quota(actor, command, proposed));
+        let verdict = self
+            .admits(actor, command)
+            .and_then(|()| self.admits_relabelled(actor, command))
+            .and_then(|()| self.has_quota(actor, command, proposed));
         let Some((verb, present, new)) = self.declaration(command) else { return verdict };
         let own_ports = self.own_ports();
         let site = self.site(actor, &own_ports);
@@ -165,6 +168,17 @@ impl Store {
             Err(other) => Err(other),
             Ok(()) => Err(Rejection::Refused(Box::new(Refusal::new(actor, verb, &new, found)))),
         }
+    }
+
+    /// A cron whose labels change is judged by the policies about its old labels too, as a service
+    /// is. Not when the entry is applied: 0.2 did not ask this.
+    fn admits_relabelled(&self, actor: &Identity, command: &Command) -> Result<(), Rejection> {
+        let Command::SetCron { spec, .. } = command else { return Ok(()) };
+        let relabelled = self.cron_by_name(&spec.name).filter(|old| old.spec.job.labels != spec.job.labels);
+        let Some(old) = relabelled.map(|old| named(&old.spec.job, &spec.name)) else { return Ok(()) };
+        let verdict =
+            admit(actor, Verb::Schedule, Some(&old), &named(&spec.job, &spec.name), self.policies());
+        verdict.map_err(|refusal| Rejection::Refused(Box::new(refusal)))
     }
 
     /// Whether the policies let somebody run a command in a container of this declaration, as this user if one is named.
@@ -351,11 +365,13 @@ impl Store {
 impl Store {
     /// What a service's containers may do at the managers' Docker API: nothing without a grant.
     pub fn docker_roles(&self, service: &Service) -> Vec<UserRole> {
+        docker_roles(self.policies(), &named(&service.spec, self.declared_name(service)))
+    }
+
+    /// The name by which policies and teams know a service: that of its cron, if one made it.
+    pub fn declared_name<'a>(&'a self, service: &'a Service) -> &'a str {
         let cron = service.job.as_ref().and_then(|job| self.crons.get(&job.cron?.cron));
-        match cron {
-            Some(cron) => docker_roles(self.policies(), &named(&service.spec, &cron.spec.name)),
-            None => docker_roles(self.policies(), &service.spec),
-        }
+        cron.map_or(&service.spec.name, |cron| &cron.spec.name)
     }
 }
 

@@ -191,7 +191,14 @@ impl<'a> Person<'a> {
             Need::Node { node, change } => self.node(node, change),
             Need::Put(object) => self.object(object.kind(), object.name(), &self.store.may_put(object)),
             Need::Delete { kind, name } => self.object(kind, name, &self.store.may_delete(kind, name)),
-            Need::CreateNetwork(spec) => self.declares("create", None, Owner::of_network(spec)),
+            Need::CreateNetwork(spec) => {
+                self.declares("create", None, Owner::of_network(spec))?;
+                // It takes in every new service with its labels, whatever that is called.
+                let own = |scope: &Scope| matches!(scope, Scope::Label(label) if label.is_in(&spec.labels));
+                let allowed = !spec.default || self.operates() || self.scopes().any(own);
+                let doing = || format!("make \"{}\" the default network of other teams' services", spec.name);
+                self.must(allowed, doing, "operator, or the team of one of its labels")
+            }
             Need::Network(reference) => match self.store.resolve_network(reference) {
                 Ok(network) => self.owns("remove network", Owner::of_network(&network.spec)),
                 Err(_) => self.must(self.operates(), || "change networks".into(), "operator"),
@@ -267,9 +274,7 @@ impl<'a> Person<'a> {
     where
         'a: 's,
     {
-        let run = service.job.as_ref().and_then(|job| job.cron.as_ref());
-        let name = run.and_then(|run| self.store.cron(run.cron)).map(|cron| cron.spec.name.as_str());
-        Owner { name: name.unwrap_or(&service.spec.name), labels: &service.spec.labels }
+        Owner { name: self.store.declared_name(service), labels: &service.spec.labels }
     }
 
     fn on_service(
@@ -357,9 +362,10 @@ impl<'a> Person<'a> {
             set_labels,
             remove_labels,
             resources,
-            despite_freeze: _,
+            despite_freeze,
             if_room: _,
         } = change;
+        self.overrides(despite_freeze.is_some())?;
         let only_availability =
             class.is_none() && set_labels.is_empty() && remove_labels.is_empty() && resources.is_empty();
         if !only_availability {
@@ -404,6 +410,13 @@ impl<'a> Person<'a> {
                 self.must(self.operates() || own, doing, "operator, or the team that it belongs to")
             }
         }
+    }
+
+    /// Whether somebody who may ask for a service's logs gets what a node keeps of them: the staff
+    /// of a beamline gets that of its own nodes.
+    pub(crate) fn searches(&self, service: &Service, node: &Node) -> bool {
+        let reads_all = self.is(&UserRole::Viewer) || self.may_change(service);
+        reads_all || self.beamlines().next().is_none() || self.watches(node)
     }
 
     fn logs(&self, of: &str) -> Result<(), ApiError> {

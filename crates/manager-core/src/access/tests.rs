@@ -85,6 +85,7 @@ remove shop                     yy----y----!
 remove nothing                  yy-yy-y----!
 drain n1                        yy---yy----!
 drain n2                        yy----y----!
+drain n1 despite freeze         yy----y----!
 label n1                        y-----y----!
 remove node n1                  y-----y----!
 create token                    y-----y----!
@@ -440,6 +441,8 @@ fn rows() -> Vec<(&'static str, Request)> {
         |service: &str, note| Request::Deploy { service: service.into(), image: "app:3".into(), note };
     let back = |note| Request::ReturnTo { service: "ispyb".into(), release: Some(TemplateVersion(1)), note };
     let label = NodeChange { set_labels: vec![("line".into(), "id23".into())], ..NodeChange::default() };
+    let (availability, despite_freeze) = (Some(Availability::Drain), Some("it burns".into()));
+    let urgent = NodeChange { availability, despite_freeze, ..NodeChange::default() };
     let join = JoinRequest {
         listens: false,
         key: None,
@@ -486,6 +489,7 @@ fn rows() -> Vec<(&'static str, Request)> {
         ("remove nothing", Request::RemoveService("nothing".into())),
         ("drain n1", drain("n1")),
         ("drain n2", drain("n2")),
+        ("drain n1 despite freeze", Request::UpdateNode { node: "n1".into(), change: urgent }),
         ("label n1", Request::UpdateNode { node: "n1".into(), change: label }),
         ("remove node n1", Request::RemoveNode { node: "n1".into(), force: false }),
         (

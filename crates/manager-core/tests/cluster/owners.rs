@@ -9,26 +9,29 @@ use model::{
     cron::CronSpec,
     identity::Identity,
     job::JobPolicy,
+    network::NetworkSpec,
     policy::{PolicySpec, Quota},
-    request::{ErrorCode, Request},
+    request::{ErrorCode, Request, Response},
     service::{RestartCondition, ServiceSpec},
+    session::{LogOptions, LogSearch},
 };
 
-use crate::world::{ONE, World, spec, told};
+use crate::world::{ONE, World, admin, spec, told};
 
 /// A world that asks owners, with a user of each team.
 fn world(seed: u64) -> (World, [Identity; 2]) {
     let mut world = World::new(seed);
     let settings = world.store(ONE).cluster().expect("founded").settings.clone();
     world.admin(Request::SetSettings(ClusterSettings { ownership: Ownership::On, ..settings }));
-    let mut user = |name: &str, team: &str| {
-        let roles: Vec<UserRole> = vec![team.parse().expect("a role")];
-        let life = Duration::from_secs(3600);
-        world.admin(Request::CreateUser(UserSpec { name: name.into(), roles, life }));
-        world.store(ONE).resolve_user(name).expect("created").identity()
-    };
-    let users = [user("ann", "team:app=mx"), user("mal", "team:app=mal")];
+    let users = [user(&mut world, "ann", "team:app=mx"), user(&mut world, "mal", "team:app=mal")];
     (world, users)
+}
+
+fn user(world: &mut World, name: &str, role: &str) -> Identity {
+    let roles: Vec<UserRole> = vec![role.parse().expect("a role")];
+    let life = Duration::from_secs(3600);
+    world.admin(Request::CreateUser(UserSpec { name: name.into(), roles, life }));
+    world.store(ONE).resolve_user(name).expect("created").identity()
 }
 
 fn of_team(name: &str, app: &str) -> ServiceSpec {
@@ -128,4 +131,45 @@ fn a_cron_does_not_get_the_name_of_another_teams_service_nor_the_other_way() {
         assert_eq!(world.insist(mal.clone(), request).expect_err("hers").code, ErrorCode::Denied);
     }
     world.insist(ann, set_cron("web", "mx")).expect("both are hers");
+}
+
+#[test]
+fn a_default_network_takes_a_label_of_the_team_that_makes_it() {
+    let (mut world, [ann, _]) = world(96);
+    let network = |name: &str, key: &str, value: &str| {
+        let labels = [(key.to_owned(), value.to_owned())].into();
+        Request::CreateNetwork(NetworkSpec { name: name.into(), labels, internal: false, default: true })
+    };
+    let bob = user(&mut world, "bob", "team:shop");
+    let refusal = world.insist(bob, network("shop", "env", "prod")).expect_err("not its label");
+    assert_eq!(refusal.code, ErrorCode::Denied);
+    world.insist(ann, network("mx", "app", "mx")).expect("its own label");
+}
+
+#[test]
+fn a_cron_does_not_leave_a_policy_by_a_change_of_labels() {
+    let (mut world, _) = world(97);
+    world.admin(set_cron("nightly", "mx"));
+    let mut policy = PolicySpec { name: "mx".into(), ..PolicySpec::default() };
+    policy.services.labels.insert("app".into(), "mx".into());
+    policy.require.digest = true;
+    world.admin(Request::put(Object::Policy(Box::new(policy))));
+    let refusal = world.insist(admin(), set_cron("nightly", "free")).expect_err("judged as it was");
+    assert!(told(&refusal).contains("require.digest"), "{refusal}");
+}
+
+#[test]
+fn the_staff_of_a_beamline_searches_logs_on_its_own_nodes_only() {
+    let (mut world, [ann, _]) = world(98);
+    world.join_node();
+    let idle = ServiceSpec { labels: of_team("web", "mx").labels, ..spec("web", 0) };
+    world.admin(Request::CreateService(idle.into()));
+    let joe = user(&mut world, "joe", "beamline:beamline=id23");
+    let options = LogOptions { search: Some(LogSearch::default()), ..LogOptions::default() };
+    let search = Request::Logs { of: "web".into(), options };
+    let asked = [ann, joe].map(|who| match world.insist(who, search.clone()) {
+        Ok(Response::LogPlan(nodes)) => nodes.len(),
+        other => panic!("{other:?}"),
+    });
+    assert_eq!(asked, [1, 0]);
 }
