@@ -81,7 +81,7 @@ fn start(cli: Cli) -> Result<()> {
     // One thread: the work is waiting, and an idle agent is to be small.
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().build().context("the runtime")?;
-    match cli.command {
+    let done = match cli.command {
         Command::Join(join) => runtime.block_on(join::join(join)),
         Command::Run(run) => runtime.block_on(run::run(run)),
         Command::Leave(leave) => runtime.block_on(leave::leave(leave)),
@@ -91,5 +91,8 @@ fn start(cli: Cli) -> Result<()> {
             println!("orch-agent {}", env!("CARGO_PKG_VERSION"));
             Ok(())
         }
-    }
+    };
+    // A thread that waits for a file server which is away would keep the process for as long.
+    runtime.shutdown_timeout(std::time::Duration::from_secs(5));
+    done
 }

@@ -21,6 +21,18 @@ use super::{
 const DIRECTORY: u32 = 1 << 31;
 
 impl Engine {
+    /// Makes ready for copies from and to a container that has started.
+    ///
+    /// # Errors
+    /// The engine cannot be asked, or a place of the container is not there any more; in words.
+    pub async fn prepare_copies(&self, container: &str) -> Result<(), String> {
+        let Some(holds) = self.0.holds.clone() else { return Ok(()) };
+        let view = self.look(container).await.map_err(|error| error.message)?;
+        let name = super::calls::held_for(view.map(|view| view.labels));
+        let places = format!("a mount of {name}");
+        super::places::within(places, super::places::PATIENCE, move || holds.hold_again(&name)).await?
+    }
+
     /// What lies at a path, in pieces of an archive.
     ///
     /// # Errors

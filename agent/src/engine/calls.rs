@@ -164,7 +164,7 @@ impl Engine {
                 // One that may be there all the same still gets its places.
                 if let Some(labels) = labels_of(&request).filter(|_| !error.kind.is_uncertain()) {
                     self.withdraw_docker_api(&held_for(Some(labels)));
-                    self.release(labels).await;
+                    self.release(labels, Holds::forget).await;
                 }
                 return Err(error);
             }
@@ -203,29 +203,32 @@ impl Engine {
 
     /// The request with the places of this machine that its container is to get, held for it until it has started.
     async fn with_places(&self, request: &ContainerRequest) -> Result<ContainerRequest, EngineError> {
-        if !request.spec.mounts.iter().any(|mount| matches!(mount.source, MountSource::Bind(_))) {
+        let source = |mount: &model::container::Mount| match &mount.source {
+            MountSource::Bind(source) => Some(source.clone()),
+            _ => None,
+        };
+        let binds: Vec<String> = request.spec.mounts.iter().filter_map(source).collect();
+        if binds.is_empty() {
             return Ok(request.clone());
         }
         let (engine, request) = (self.clone(), request.clone());
-        let look = tokio::task::spawn_blocking(move || {
+        let look = places::within(binds.join(" or "), places::PATIENCE, move || {
             let own: Vec<String> = engine.own_places().into_iter().chain(places::of_managers()).collect();
             let container = held_for(labels_of(&request));
             if let Some(holds) = &engine.0.holds {
                 // What an earlier try left.
-                holds.release(&container);
+                holds.forget(&container);
             }
             places::resolved(&request, &container, &own, engine.0.holds.as_ref())
         });
-        look.await.map_err(|error| EngineError {
-            kind: EngineErrorKind::Other,
-            message: format!("looking at its mounts: {error}"),
-        })?
+        look.await.map_err(|message| EngineError { kind: EngineErrorKind::Other, message })?
     }
 
-    /// Lets go of the places that were held for a container.
-    async fn release(&self, labels: Labels) {
+    /// Lets go of the places that were held for a container, by [`Holds::release`] or
+    /// [`Holds::forget`].
+    async fn release(&self, labels: Labels, how: fn(&Holds, &str)) {
         let Some(holds) = self.0.holds.clone() else { return };
-        let release = tokio::task::spawn_blocking(move || holds.release(&held_for(Some(labels))));
+        let release = tokio::task::spawn_blocking(move || how(&holds, &held_for(Some(labels))));
         if let Err(error) = release.await {
             tracing::error!(%error, "places of a container are still held");
         }
@@ -274,7 +277,7 @@ impl Engine {
         }
         let outcome = self.inspect(container).await;
         if let Ok(OpOutcome::Container(view)) = &outcome {
-            self.release(view.labels).await;
+            self.release(view.labels, Holds::release).await;
         }
         outcome
     }
@@ -313,7 +316,7 @@ impl Engine {
         client.remove_container(container, Some(options)).await.map_err(using)?;
         if let Some(view) = held {
             self.withdraw_docker_api(&held_for(Some(view.labels)));
-            self.release(view.labels).await;
+            self.release(view.labels, Holds::forget).await;
         }
         Ok(OpOutcome::Done)
     }

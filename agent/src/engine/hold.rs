@@ -17,16 +17,20 @@ use std::{
     },
     path::{Path, PathBuf},
     process::Command,
+    sync::Mutex,
 };
 
 use rustix::{
     fs::{FileType, Mode, OFlags, fstat, open, stat},
-    mount::{UnmountFlags, mount_bind_recursive, unmount},
+    mount::{MountPropagationFlags, UnmountFlags, mount_bind_recursive, mount_change, unmount},
     net::sockopt::socket_peercred,
     process::geteuid,
 };
 
 use crate::files::Files;
+
+/// Ends the name of the directory that says what was held for a container, a file for each place.
+const NOTES: &str = ".places";
 
 /// A file or directory that is kept open, so that its path may come to mean something else.
 #[derive(Debug)]
@@ -52,6 +56,12 @@ impl Place {
         let opened = open(path, OFlags::PATH | OFlags::CLOEXEC, Mode::empty())?;
         let path = fs::read_link(handle(&opened))?;
         Ok(Self { opened, path })
+    }
+
+    /// What and where it is, as one text.
+    fn note(&self) -> io::Result<String> {
+        let Inode { device, number } = self.inode()?;
+        Ok(format!("{device}:{number} {}", self.path.display()))
     }
 
     fn inode(&self) -> io::Result<Inode> {
@@ -94,15 +104,63 @@ impl Holds {
             return Ok(place.path.clone());
         }
         let at = self.files.held()?.join(container).join(number.to_string());
-        let held = prepare(&at, place).and_then(|()| self.mount(&at, place)).and_then(|()| {
-            // It is seen here if it was mounted for everybody.
-            if inode(&at)? == place.inode()? {
-                Ok(())
-            } else {
-                Err(io::Error::other("what was mounted is not there"))
-            }
-        });
+        let notes = self.files.held()?.join(format!("{container}{NOTES}"));
+        let noted = fs::create_dir_all(&notes)
+            .and_then(|()| fs::write(notes.join(number.to_string()), place.note()?));
+        let held =
+            noted.and_then(|()| prepare(&at, place)).and_then(|()| self.mount(&at, place)).and_then(|()| {
+                // It is seen here if it was mounted for everybody.
+                if inode(&at)? == place.inode()? {
+                    Ok(())
+                } else {
+                    Err(io::Error::other("what was mounted is not there"))
+                }
+            });
         held.map(|()| at).map_err(|error| format!("{} cannot be held: {error}", place.path.display()))
+    }
+
+    /// Holds again what was held for a container, until that is [forgotten](Self::forget): the
+    /// engine mounts all of its places once more whenever files are copied. Blocks.
+    ///
+    /// # Errors
+    /// One is not what it was, or cannot be mounted; in words.
+    pub fn hold_again(&self, container: &str) -> Result<(), String> {
+        static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+        let Ok(held) = self.files.held() else { return Ok(()) };
+        for entry in fs::read_dir(held.join(format!("{container}{NOTES}"))).into_iter().flatten().flatten() {
+            let note = fs::read_to_string(entry.path()).map_err(|error| error.to_string())?;
+            let number = entry.file_name().to_str().and_then(|number| number.parse::<usize>().ok());
+            let (Some(number), Some((_, path))) = (number, note.split_once(' ')) else { continue };
+            let place =
+                Place::open(Path::new(path)).ok().filter(|place| place.note().is_ok_and(|now| now == note));
+            let place = place.ok_or_else(|| format!("{path} is another one than the container has"))?;
+            let wanted = place.inode().ok();
+            let _turn = ONE_AT_A_TIME.lock();
+            if inode(&held.join(container).join(number.to_string())).ok() != wanted {
+                let at = held.join(container).join(number.to_string());
+                let mounted = prepare(&at, &place).and_then(|()| self.mount(&at, &place));
+                mounted.map_err(|error| format!("{path} cannot be held: {error}"))?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Lets go of what was held for a container that is gone, and of the notes about it.
+    pub fn forget(&self, container: &str) {
+        self.release(container);
+        if let Ok(held) = self.files.held() {
+            // Nothing is ever mounted there. There is none where nothing was held.
+            let _ = fs::remove_dir_all(held.join(format!("{container}{NOTES}")));
+        }
+    }
+
+    /// [Forgets](Self::forget) all containers.
+    pub fn forget_all(&self) {
+        let Ok(held) = self.files.held() else { return };
+        for entry in fs::read_dir(&held).into_iter().flatten().flatten() {
+            self.forget(entry.file_name().to_string_lossy().trim_end_matches(NOTES));
+        }
+        let _ = fs::remove_dir(held);
     }
 
     /// Lets go of what was held for a container. Harmless when there is nothing.
@@ -124,7 +182,7 @@ impl Holds {
         self.files.held().is_ok_and(|held| path.starts_with(held)) && !path.exists()
     }
 
-    /// Whether anything is held.
+    /// Whether anything is held, or noted.
     pub fn has_any(&self) -> bool {
         let entries = self.files.held().ok().and_then(|held| fs::read_dir(held).ok());
         entries.is_some_and(|mut entries| entries.next().is_some())
@@ -132,7 +190,7 @@ impl Holds {
 
     fn mount(&self, at: &Path, place: &Place) -> io::Result<()> {
         if self.is_seen_by_engine() {
-            return Ok(mount_bind_recursive(handle(&place.opened), at)?);
+            return bind(place, at);
         }
         let Inode { device, number } = place.inode()?;
         let path = place.path.to_str().ok_or_else(|| io::Error::other("its path is no text"))?;
@@ -184,15 +242,27 @@ pub fn step(source: Option<&Path>, wanted: Option<&str>, at: &Path) -> io::Resul
     if wanted != Some(&format!("{device}:{number}")) {
         return Err(io::Error::other(format!("{} is another one by now", source.display())));
     }
-    Ok(mount_bind_recursive(handle(&place.opened), at)?)
+    bind(&place, at)
+}
+
+fn bind(place: &Place, at: &Path) -> io::Result<()> {
+    mount_bind_recursive(handle(&place.opened), at)?;
+    Ok(stop_propagation(at)?)
+}
+
+/// A bind of a shared mount, as all are under systemd, is its peer: what is unmounted below the one
+/// is unmounted below the other too, such as the machine's NFS below a directory that was held.
+fn stop_propagation(at: &Path) -> rustix::io::Result<()> {
+    mount_change(at, MountPropagationFlags::DOWNSTREAM | MountPropagationFlags::REC)
 }
 
 /// Never looks below what is mounted: that is somebody's data.
 fn release(at: &Path) -> io::Result<()> {
     for entry in fs::read_dir(at)?.flatten() {
         let held = entry.path();
-        // One that was never mounted is as good.
-        let _ = unmount(&held, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW);
+        // Again, for what an earlier version held. One that was never mounted is as good.
+        let _ = stop_propagation(&held)
+            .and_then(|()| unmount(&held, UnmountFlags::DETACH | UnmountFlags::NOFOLLOW));
         if fs::remove_file(&held).is_err() {
             fs::remove_dir(&held)?;
         }
@@ -249,9 +319,39 @@ mod tests {
         assert_eq!(fs::read_to_string(beside).unwrap(), "good");
         assert!(holds.has_any());
         holds.release("task.1");
-        holds.release("task.1");
+        holds.forget("task.1");
         assert!(!holds.has_any() && !at.exists());
         assert_eq!(fs::read_to_string(data.path().join("moved/file")).unwrap(), "good", "the data is there");
+    }
+
+    #[test]
+    fn what_is_mounted_below_a_place_stays_when_that_is_released_and_it_can_be_held_again() {
+        if !geteuid().is_root() {
+            eprintln!("not run as root: nothing is mounted");
+            return;
+        }
+        let data = tempfile::tempdir().unwrap();
+        let [top, below, nas] = ["top", "top/below", "nas"].map(|name| data.path().join(name));
+        [&below, &nas].into_iter().for_each(|directory| fs::create_dir_all(directory).unwrap());
+        fs::write(nas.join("file"), "").unwrap();
+        mount_bind_recursive(&top, &top).unwrap();
+        mount_change(&top, MountPropagationFlags::SHARED).unwrap();
+        mount_bind_recursive(&nas, &below).unwrap();
+        let ((_memory, holds, _engine), place) = (holds(), Place::open(&top).unwrap());
+        let at = holds.hold("task.1", 0, &place).unwrap();
+        holds.release("task.1");
+        let stays = below.join("file").exists();
+        let again = [(); 2].map(|()| holds.hold_again("task.1"));
+        let is_held = at.join("below/file").exists();
+        holds.release("task.1");
+        unmount(&top, UnmountFlags::DETACH).unwrap();
+        assert!(stays, "the machine has lost a file system");
+        assert!(is_held && !at.exists(), "{again:?}");
+        fs::rename(&top, data.path().join("old")).unwrap();
+        fs::create_dir(&top).unwrap();
+        assert!(holds.hold_again("task.1").unwrap_err().contains("another one"));
+        holds.forget_all();
+        assert!(!holds.has_any());
     }
 
     #[test]

@@ -4,7 +4,13 @@
 //! name; and when it leads to what is the agent's, the engine's or a manager's own, wherever that lies. What was looked at is [held](super::hold)
 //! until the container has it, so that a link which is changed meanwhile leads nowhere else.
 
-use std::{io::ErrorKind, path::Path, sync::Arc};
+use std::{
+    collections::BTreeSet,
+    io::ErrorKind,
+    path::Path,
+    sync::{Arc, Mutex, PoisonError},
+    time::Duration,
+};
 
 use agent_core::engine::{ContainerRequest, EngineError, EngineErrorKind};
 use model::{
@@ -24,6 +30,37 @@ struct Found<'a> {
     /// Where it leads, clean.
     path: String,
     read_only: bool,
+}
+
+/// How long places may take to be opened and held; an automounter needs seconds.
+pub(super) const PATIENCE: Duration = Duration::from_secs(30);
+
+/// Does what blocks on `places`, for `limit` at most. A file server that is away holds the thread
+/// until it is back, so nothing more is tried on the same places until then.
+///
+/// # Errors
+/// They do not answer; in words.
+pub(super) async fn within<T: Send + 'static>(
+    places: String,
+    limit: Duration,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, String> {
+    static STUCK: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+    let stuck = || STUCK.lock().unwrap_or_else(PoisonError::into_inner);
+    let silent = format!("{places} does not answer; is its file server away?");
+    if stuck().contains(&places) {
+        return Err(silent);
+    }
+    let mut work = tokio::task::spawn_blocking(work);
+    if let Ok(done) = tokio::time::timeout(limit, &mut work).await {
+        return done.map_err(|error| format!("looking at {places}: {error}"));
+    }
+    stuck().insert(places.clone());
+    tokio::spawn(async move {
+        drop(work.await);
+        stuck().remove(&places);
+    });
+    Err(silent)
 }
 
 /// The request with every bind's held path in place of the declared one. Blocks. `own`: what no service gets. `container`: names what is held.
@@ -130,6 +167,18 @@ mod tests {
     use model::container::Mount;
 
     use super::*;
+
+    #[tokio::test]
+    async fn places_that_do_not_answer_hold_one_thread() {
+        let (back, away) = std::sync::mpsc::channel::<()>();
+        let look = |limit| within("/nas".into(), limit, || ());
+        assert!(within("/nas".into(), Duration::ZERO, move || away.recv()).await.is_err());
+        assert!(look(PATIENCE).await.unwrap_err().contains("/nas does not answer"));
+        drop(back);
+        while look(PATIENCE).await.is_err() {
+            tokio::task::yield_now().await;
+        }
+    }
 
     #[test]
     fn mount_of_what_is_not_there_is_refused_before_the_engine_is_asked() {

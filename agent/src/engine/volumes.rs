@@ -176,17 +176,14 @@ impl Engine {
 /// It is not, or does not answer; in words.
 pub async fn is_mounted(place: &str) -> Result<(), String> {
     let path = PathBuf::from(place);
-    // A server that is away can hold whoever looks for ever.
-    let look = tokio::task::spawn_blocking(move || {
+    let look = super::places::within(place.to_owned(), LOOKS_WITHIN, move || {
         let device = |path: &Path| std::fs::metadata(path).map(|found| found.dev());
         Ok::<_, io::Error>(device(&path)? != device(path.parent().unwrap_or(&path))?)
     });
-    match tokio::time::timeout(LOOKS_WITHIN, look).await {
-        Ok(Ok(Ok(true))) => Ok(()),
-        Ok(Ok(Ok(false))) => Err(format!("nothing is mounted on {place}")),
-        Ok(Ok(Err(error))) => Err(format!("{place}: {error}")),
-        Ok(Err(error)) => Err(error.to_string()),
-        Err(_) => Err(format!("{place} does not answer within {} s", LOOKS_WITHIN.as_secs())),
+    match look.await? {
+        Ok(true) => Ok(()),
+        Ok(false) => Err(format!("nothing is mounted on {place}")),
+        Err(error) => Err(format!("{place}: {error}")),
     }
 }
 

@@ -110,6 +110,11 @@ fn spec_reaches_the_engine_as_it_was_written() {
     assert!(inspect("{{range .Config.Env}}{{.}} {{end}}").contains("A=1"));
     let mounts = inspect("{{range .Mounts}}{{.Type}}:{{.Destination}}:{{.RW}} {{end}}");
     assert!(mounts.contains("bind:/data:false") && mounts.contains("volume:/state:true"), "{mounts}");
+    // The engine mounts every bind again for a copy.
+    std::fs::write(data.join("dump"), "heap").expect("a file");
+    let copy = data.with_file_name("copy");
+    site.ok(&["cp", "full.1:/data/dump", &copy.display().to_string()]);
+    assert_eq!(std::fs::read_to_string(copy).expect("the copy"), "heap");
     let address = site.host().address();
     let answer = site.host().get((address, 8088), "/version").expect("the published port answers");
     assert!(answer.body.contains("version"), "{answer:?}");
