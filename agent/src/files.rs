@@ -157,8 +157,9 @@ impl Files {
         let ports = table.services.iter_mut().flat_map(|route| &mut route.ports);
         for tls in ports.filter_map(|port| port.http.as_mut()?.tls.as_mut()) {
             let Some(secret) = tls.secret() else { continue };
-            let paths = || self.homes().map(|home| home.join(CERTIFICATES).join(secret));
-            let path = paths().find(|path| path.exists()).or_else(|| paths().next()).unwrap_or_default();
+            let within = |home: PathBuf| home.join(CERTIFICATES).join(secret);
+            let usual = || self.places.first().map(|place| within(place.join(self.node.to_string())));
+            let path = self.homes().map(within).find(|path| path.exists()).or_else(usual).unwrap_or_default();
             let path = path.to_string_lossy().into_owned();
             (tls.certificate, tls.key) = (path.clone(), path);
         }
@@ -202,8 +203,10 @@ impl Files {
         self.homes().try_for_each(|home| remove(&home))
     }
 
+    /// Those that are there and this agent's own: every user may make one in shared memory.
     fn homes(&self) -> impl Iterator<Item = PathBuf> {
-        self.places.iter().map(|place| place.join(self.node.to_string()))
+        let own = self.places.iter().filter(|place| is_own(place));
+        own.map(|place| place.join(self.node.to_string())).filter(|home| is_own(home))
     }
 
     /// The directory to write in: on a tmpfs, ours, and for nobody else.
@@ -235,13 +238,16 @@ fn prepare(place: &Path, name: &str) -> io::Result<PathBuf> {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
             _ => {}
         }
-        let found = fs::symlink_metadata(directory)?;
-        if !found.is_dir() || found.uid() != geteuid().as_raw() {
+        if !is_own(directory) {
             return Err(io::Error::other("is not a directory of this agent's user"));
         }
     }
     fs::set_permissions(&home, Permissions::from_mode(0o700))?;
     if in_memory(&home)? { Ok(home) } else { Err(io::Error::other("not on a tmpfs")) }
+}
+
+fn is_own(directory: &Path) -> bool {
+    fs::symlink_metadata(directory).is_ok_and(|found| found.is_dir() && found.uid() == geteuid().as_raw())
 }
 
 fn in_memory(path: &Path) -> io::Result<bool> {
@@ -295,6 +301,18 @@ mod tests {
             [0, 1000].map(in_shared_memory),
             ["/dev/shm/orch-agent", "/dev/shm/orch-agent-1000"].map(PathBuf::from)
         );
+    }
+
+    #[test]
+    fn only_directories_of_the_agents_own_are_read_and_wiped() {
+        let [place, other] = [(); 2].map(|()| tempfile::tempdir_in("/dev/shm").unwrap());
+        Files::new(Some(other.path()), NODE).keep(TASK, &[file(0, "one", 0o400)]).unwrap();
+        let [home, others] = [&place, &other].map(|it| it.path().join(NODE.to_string()));
+        std::os::unix::fs::symlink(&others, home).unwrap();
+        let files = Files::new(Some(place.path()), NODE);
+        assert_eq!((files.kept(), files.path(TASK, 0)), ([].into(), None));
+        files.wipe(TASK).unwrap();
+        assert!(others.join(TASK.to_string()).exists());
     }
 
     #[test]
