@@ -302,6 +302,12 @@ impl Engine {
             options = options.t(i32::try_from(create::whole_seconds(grace)).unwrap_or(i32::MAX));
         }
         client.stop_container(container, Some(options.build())).await.map_err(using)?;
+        if let Some(images) = &self.0.images
+            && let Ok(found) = client.inspect_container(container, None).await
+        {
+            // What ran until now is the way back, not a release that failed in between.
+            found.config.and_then(|config| config.image).inspect(|image| images.used(image));
+        }
         self.inspect(container).await
     }
 

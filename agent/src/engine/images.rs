@@ -68,13 +68,15 @@ impl Images {
         self.save();
     }
 
-    /// A container is made of it.
+    /// A container is made of it, or was stopped.
     pub fn used(&self, image: &str) {
         let mut wanted = self.wanted();
         let now = after_all(&wanted);
-        if let Some(when) = wanted.get_mut(image) {
-            *when = now;
-            // Written with the next image that is fetched: until then the order hardly matters.
+        let is_last = |when: &u64| wanted.values().all(|other| other <= when);
+        if wanted.get(image).is_some_and(|when| !is_last(when)) {
+            wanted.insert(image.to_owned(), now);
+            drop(wanted);
+            self.save();
         }
     }
 
