@@ -129,6 +129,10 @@ fn log_config(spec: &ContainerSpec) -> HostConfigLogConfig {
         _ => HashMap::new(),
     };
     options.extend(driver.into_iter().flat_map(|driver| driver.options.clone()));
+    if name == "local" && options.get("max-file").is_some_and(|files| files == "1") {
+        // It compresses rotated files unless it is told not to, and refuses to start without any.
+        options.entry("compress".to_owned()).or_insert_with(|| "false".to_owned());
+    }
     HostConfigLogConfig { typ: Some(name.to_owned()), config: Some(options) }
 }
 
