@@ -398,9 +398,12 @@ async fn end(
         (Some(made), _) if status.success() => Ok(made),
         (Some(made), said) => {
             let why = restic.why(&said);
+            // Else it would be the one that is restored, and take the place of a whole one.
+            let unmarked = restic.unverified(&made.snapshot).await.err();
+            let unmarked =
+                unmarked.map(|why| format!("; and it could not be marked so: {why}")).unwrap_or_default();
             Err(Cut::Over(format!(
-                "snapshot {} is not whole: some files could not be read: {why}",
-                made.snapshot
+                "the snapshot is not whole: some files could not be read: {why}{unmarked}"
             )))
         }
         (None, said) => Err(Cut::Over(restic.why(&said))),

@@ -166,6 +166,14 @@ impl Restic {
         Ok(found.ok_or("the snapshot is gone")?.id)
     }
 
+    /// Has a snapshot count as one whose verification failed.
+    ///
+    /// # Errors
+    /// The repository cannot be written.
+    pub async fn unverified(&self, snapshot: &str) -> Result<(), String> {
+        self.ask(&["tag", "--add", UNVERIFIED, snapshot]).await.map(drop)
+    }
+
     /// Forgets snapshots whose verification failed, but for the newest one: somebody may want to
     /// see why.
     ///
