@@ -51,7 +51,11 @@ pub async fn leave(args: Leave) -> Result<()> {
         None => networks.remove_without_engine().await,
     };
     removed.map_err(|error| anyhow!(error))?;
-    Files::new(config.memory_dir.as_deref(), ours.node).wipe_all().context("the secrets of containers")?;
+    let files = Files::new(config.memory_dir.as_deref(), ours.node);
+    if let Some(socket) = config.engine().strip_prefix("unix://") {
+        crate::engine::hold::Holds::new(files.clone(), socket.as_ref()).forget_all();
+    }
+    files.wipe_all().context("the secrets of containers")?;
     forget(&directory)?;
     println!("this machine is no longer node {} of cluster {}", ours.node, ours.cluster);
     match count {

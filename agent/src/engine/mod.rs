@@ -64,6 +64,7 @@ use crate::{
     network::Networks,
 };
 use hold::Holds;
+pub use networks::ISOLATED;
 
 /// Where an engine usually listens.
 pub const DEFAULT_ADDRESS: &str = "unix:///var/run/docker.sock";

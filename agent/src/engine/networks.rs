@@ -22,7 +22,7 @@ use crate::{
 
 /// Where containers are that are in none of the cluster's networks: they reach the world, and not each other. On the engine's default
 /// bridge whoever runs beside them reaches all their ports.
-const ISOLATED: &str = "orch-isolated";
+pub const ISOLATED: &str = "orch-isolated";
 /// Held while that one is looked for and made: Docker 20.10 makes two of one name when it is asked twice at once, and then no container can
 /// use either.
 static ISOLATING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());

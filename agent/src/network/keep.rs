@@ -160,7 +160,18 @@ impl Networks {
     /// # Errors
     /// What could not be removed, in words.
     pub async fn remove_all(&self, engine: &Engine) -> Result<(), String> {
-        self.tidy(engine, &[]).await.map(drop)
+        // Other nodes of the same engine may have containers in it.
+        engine.remove_network(crate::engine::ISOLATED).await;
+        if !self.tidy(engine, &[]).await? {
+            return Ok(());
+        }
+        // Their routes keep this machine from those addresses.
+        let left: Vec<String> =
+            engine.networks(self.0.ours).await?.into_iter().map(|(name, _)| name).collect();
+        Err(format!(
+            "network {} is still in use: disconnect its containers, and repeat this",
+            left.join(", ")
+        ))
     }
 
     /// The same where the engine is gone, which would name the bridges: those that only a node's networks have.

@@ -135,7 +135,8 @@ pub fn index(name: &str) -> Result<Option<u32>, String> {
     }
 }
 
-/// A route of the main table that does not lead to our own bridge.
+/// A route that does not lead to our own bridge. Those of other tables than the main one, as VPNs
+/// have them, count only until the bridge is there: they must not stop a network that works.
 fn foreign(route: &RouteMessage, bridge: u32) -> Option<(Ipv4Addr, u8)> {
     let mut base = None;
     for attribute in &route.attributes {
@@ -146,7 +147,8 @@ fn foreign(route: &RouteMessage, bridge: u32) -> Option<(Ipv4Addr, u8)> {
         }
     }
     let main = route.header.table == RouteHeader::RT_TABLE_MAIN;
-    base.filter(|_| main).map(|base| (base, route.header.destination_prefix_length))
+    let counts = main || (bridge == NO_LINK && route.header.kind == RouteType::Unicast);
+    base.filter(|_| counts).map(|base| (base, route.header.destination_prefix_length))
 }
 
 /// A wide route by a gateway, such as a company's 10.0.0.0/8, is no clash: a more special one goes before it.
