@@ -96,10 +96,19 @@ async fn accept(proxy: Arc<ProxyState>, listener: TcpListener) {
 async fn serve(proxy: Arc<ProxyState>, socket: TcpStream, asker: SocketAddr) {
     let Some(meant) = meant_for(&socket) else { return };
     let IpAddr::V4(source) = asker.ip() else { return };
-    if socket::tune(&socket).is_ok() {
-        let find = |table: &Table| Some((table.at_address(*meant.ip(), source)?, meant.port()));
-        tcp::carry(&proxy, find, socket, asker, &[]).await;
+    if socket::tune(&socket).is_err() {
+        return;
     }
+    let own = proxy.table.load().calls_itself(*meant.ip(), source).cloned();
+    if let Some(own) = own {
+        if let Ok(backend) = super::dial::open_local(&proxy, own.task, own.address.into(), meant.port()).await
+        {
+            tcp::join(socket, backend, &[]).await;
+        }
+        return;
+    }
+    let find = |table: &Table| Some((table.at_address(*meant.ip(), source)?, meant.port()));
+    tcp::carry(&proxy, find, socket, asker, &[]).await;
 }
 
 /// Where a connection was going before it was redirected.

@@ -38,11 +38,16 @@ pub async fn serve(
 pub async fn carry(
     proxy: &Arc<ProxyState>,
     find: impl Fn(&Table) -> Option<(Arc<Service>, u16)>,
-    mut socket: TcpStream,
+    socket: TcpStream,
     client: SocketAddr,
     head: &[u8],
 ) {
-    let Some((mut backend, _ticket)) = reach(proxy, find, client).await else { return };
+    let Some((backend, _ticket)) = reach(proxy, find, client).await else { return };
+    join(socket, backend, head).await;
+}
+
+/// Carries a connection to a backend, which gets `head` first.
+pub async fn join(mut socket: TcpStream, mut backend: Backend, head: &[u8]) {
     if backend.transport.write_all(head).await.is_ok() {
         tokio::select! {
             // A broken connection is its two ends' business: both see it closed.

@@ -357,7 +357,7 @@ impl Agent {
         };
         let reached = |(id, task): (&TaskId, &Task)| {
             let (_, container) = task.current().filter(|(_, container)| container.phase == Phase::Running)?;
-            Some(LocalTask { task: *id, address: container.addresses.first()?.1 })
+            Some(LocalTask { task: *id, service: task.service, address: container.addresses.first()?.1 })
         };
         self.tasks.iter().filter(stays).filter_map(reached).collect()
     }

@@ -24,6 +24,9 @@ pub const MAX_FRAME: usize = 64 << 20;
 pub struct LocalTask {
     /// Which.
     pub task: TaskId,
+    /// Whose; 0 from an agent that does not say.
+    #[serde(default)]
+    pub service: ServiceId,
     /// Its container's address, reachable from this host.
     pub address: Ipv4Addr,
 }

@@ -12,7 +12,11 @@ use model::{
     route::{Endpoint, HttpPort, IngressPort, NetworkRoute, PeerRoute, PortTls, RouteVersion, ServiceRoute},
 };
 
-use crate::{access::AccessRules, control::MeshConfig, http};
+use crate::{
+    access::AccessRules,
+    control::{LocalTask, MeshConfig},
+    http,
+};
 
 /// Where authorities look for who has a host (RFC 8555, section 8.3).
 const CHALLENGED: u16 = 80;
@@ -51,7 +55,7 @@ pub struct Table {
     pub slow_starts: BTreeMap<TaskId, Duration>,
     /// What authorities that issue certificates look for, by token.
     challenges: BTreeMap<String, String>,
-    locals: BTreeMap<TaskId, Ipv4Addr>,
+    locals: BTreeMap<TaskId, LocalTask>,
     /// All addresses of a container that has several, by each of them.
     members: BTreeMap<Ipv4Addr, Vec<Ipv4Addr>>,
     /// Who is asked for names outside the cluster, by the address of a container that has its own.
@@ -174,7 +178,7 @@ impl Table {
             removed: config.table.removed.iter().copied().collect(),
             listen: config.listen.clone(),
             outbound: config.table.outbound || config.listen.is_none(),
-            locals: config.locals.iter().map(|local| (local.task, local.address)).collect(),
+            locals: config.locals.iter().map(|local| (local.task, local.clone())).collect(),
             networks: config.table.networks.iter().map(Network::new).collect(),
             members: config
                 .members
@@ -213,7 +217,7 @@ impl Table {
     /// How a replica is reached; `None` when its container should run here and does not.
     pub fn reach(&self, replica: &Replica, own: NodeId) -> Option<Reach> {
         match self.locals.get(&replica.task) {
-            Some(address) => Some(Reach::Local(*address)),
+            Some(local) => Some(Reach::Local(local.address)),
             None => (replica.node != own).then_some(Reach::Remote(replica.node)),
         }
     }
@@ -232,7 +236,7 @@ impl Table {
 
     /// The address of one of this node's containers.
     pub fn local(&self, task: TaskId) -> Option<Ipv4Addr> {
-        self.locals.get(&task).copied()
+        self.locals.get(&task).map(|local| local.address)
     }
 
     /// Whether the container with this address is in a network, by this or another address of it.
@@ -248,6 +252,16 @@ impl Table {
             self.virtuals.get(&address).or_else(|| self.containers.get(&address)).cloned()?;
         let network = self.networks.iter().find(|known| known.route.network == network)?;
         self.is_member(source, &network.route).then_some(service)
+    }
+
+    /// The task at `source`, if it calls its own service while no replica of that takes traffic. It
+    /// reaches itself then: a health check such as `pg_isready -h db` could never succeed
+    /// otherwise.
+    pub fn calls_itself(&self, address: Ipv4Addr, source: Ipv4Addr) -> Option<&LocalTask> {
+        let (_, service) = self.virtuals.get(&address).filter(|(_, service)| service.endpoints.is_empty())?;
+        let is_source =
+            |own: Ipv4Addr| own == source || self.members.get(&source).is_some_and(|all| all.contains(&own));
+        self.locals.values().find(|local| local.service == service.id && is_source(local.address))
     }
 
     /// Nodes to which traffic of this one may go.

@@ -15,7 +15,7 @@ use tests::wait;
 
 use super::backend::Backend;
 use super::namespace::Namespace;
-use super::stage::{Authority, LIMIT, Mesh, config, tcp};
+use super::stage::{Authority, LIMIT, Mesh, address_of, config, tcp};
 
 const NETWORK: NetworkId = NetworkId(5);
 /// What a container of this node would have.
@@ -181,6 +181,17 @@ fn a_service_is_reached_by_its_own_address_from_its_network_only() {
     assert_eq!(said(HERE, (Ipv4Addr::new(10, 20, 255, 9), 9_000)), "", "nobody has that address");
     assert_eq!(said(Ipv4Addr::new(10, 21, 1, 9), (SERVICE, 9_000)), "", "another network");
     assert_eq!(said(HERE, (GATEWAY.parse().unwrap(), 7_422)), "", "the listener itself");
+
+    // While no replica takes traffic, one that calls its service reaches itself, and nobody else
+    // does.
+    let mut starting = networked(9_000);
+    starting.table.services[0].endpoints.clear();
+    starting.members = vec![vec![address_of(2), HERE]];
+    mesh.serve(&starting);
+    assert_eq!(said(HERE, (SERVICE, 9_000)), "task 2");
+    starting.locals[1].service = model::id::ServiceId(9);
+    mesh.serve(&starting);
+    assert_eq!(said(HERE, (SERVICE, 9_000)), "");
 }
 
 /// What is answered to a request from one address to another; nothing when it is closed.

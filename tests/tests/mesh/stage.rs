@@ -189,7 +189,11 @@ pub fn config(port: IngressPort, tasks: &[u64]) -> MeshConfig {
         endpoints: tasks.iter().map(endpoint).collect(),
     };
     let table = RouteTable { ingress: true, services: vec![service], ..RouteTable::default() };
-    let locals = tasks.iter().map(|task| LocalTask { task: TaskId(*task), address: address_of(*task) });
+    let locals = tasks.iter().map(|task| LocalTask {
+        task: TaskId(*task),
+        service: ServiceId(1),
+        address: address_of(*task),
+    });
     MeshConfig { table, locals: locals.collect(), ..MeshConfig::default() }
 }
 

@@ -21,7 +21,8 @@ fn compile(services: Vec<ServiceRoute>) -> (Table, Vec<String>) {
         internal: false,
     };
     let table = RouteTable { ingress: true, services, networks: vec![network], ..RouteTable::default() };
-    let locals = vec![LocalTask { task: TaskId(1), address: Ipv4Addr::new(10, 20, 1, 2) }];
+    let locals =
+        vec![LocalTask { task: TaskId(1), service: ServiceId(1), address: Ipv4Addr::new(10, 20, 1, 2) }];
     // Of one container, which is in another network as well.
     let members = vec![vec![Ipv4Addr::new(10, 21, 1, 8), Ipv4Addr::new(10, 20, 1, 8)]];
     Table::compile(&MeshConfig { table, locals, members, ..MeshConfig::default() }, &seal)
