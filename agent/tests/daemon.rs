@@ -128,6 +128,7 @@ fn assignment(task: u64) -> Assignment {
         desired: DesiredState::Running,
         container: Arc::new(container),
         restart: RestartPolicy::default(),
+        is_replica: false,
         pin: None,
         ids: Vec::new(),
         registry: DefaultRegistry::default(),

@@ -72,6 +72,7 @@ fn request(task: u64, spec: ContainerSpec) -> ContainerRequest {
         desired: DesiredState::Running,
         container: spec.clone(),
         restart: RestartPolicy::default(),
+        is_replica: false,
         pin: None,
         ids: Vec::new(),
         devices: Vec::new(),

@@ -1,6 +1,10 @@
 //! A container as the engine describes it, as a [`ContainerView`].
 
-use std::{collections::HashMap, net::Ipv4Addr, time::Duration};
+use std::{
+    collections::{BTreeSet, HashMap},
+    net::Ipv4Addr,
+    time::Duration,
+};
 
 use agent_core::{
     engine::{ContainerStatus, ContainerView, MAX_CHECK_OUTPUT},
@@ -8,7 +12,7 @@ use agent_core::{
 };
 use bollard::models::{
     ContainerInspectResponse, ContainerState, ContainerStateStatusEnum as Status, EndpointSettings,
-    HealthStatusEnum, PortMap,
+    HealthStatusEnum, MountPoint, PortMap,
 };
 use model::{
     container::Protocol,
@@ -29,6 +33,7 @@ pub(super) fn view(inspected: ContainerInspectResponse, now: OffsetDateTime) -> 
         image: inspected.image.unwrap_or_default(),
         ports: bound(&ports),
         addresses: addresses(settings.networks.unwrap_or_default()),
+        anonymous_volumes: anonymous_volumes(inspected.mounts.unwrap_or_default()),
         cause: None,
     })
 }
@@ -111,6 +116,14 @@ fn addresses(networks: HashMap<String, EndpointSettings>) -> Vec<(String, Ipv4Ad
     addresses
 }
 
+/// The places of the first few volumes that the engine has named, with 64 hexadecimal digits.
+fn anonymous_volumes(mounts: Vec<MountPoint>) -> Box<str> {
+    let is_anonymous = |name: &String| name.len() == 64 && name.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let anonymous = mounts.into_iter().filter(|mount| mount.name.as_ref().is_some_and(is_anonymous));
+    let places: BTreeSet<String> = anonymous.filter_map(|mount| line(&mount.destination?)).collect();
+    places.into_iter().take(3).collect::<Vec<_>>().join(", ").into()
+}
+
 /// The engine lists a port once per address family.
 fn bound(ports: &PortMap) -> Vec<BoundPort> {
     let mut bound: Vec<BoundPort> = ports
@@ -131,6 +144,18 @@ fn bound(ports: &PortMap) -> Vec<BoundPort> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_volumes_that_the_engine_has_named_go_with_their_container() {
+        let mount = |name: Option<String>, place: &str| MountPoint {
+            name,
+            destination: Some(place.into()),
+            ..MountPoint::default()
+        };
+        let mounts =
+            vec![mount(Some("db".into()), "/db"), mount(Some("0a".repeat(32)), "/own"), mount(None, "/bind")];
+        assert_eq!(&*anonymous_volumes(mounts), "/own");
+    }
 
     #[test]
     fn a_failed_check_is_told_by_its_last_line_and_never_by_a_page() {

@@ -38,7 +38,7 @@ const CLEARING: Duration = Duration::from_secs(1);
 /// Ends that are waited for together; the events keep their order.
 const SETTLING: usize = 64;
 /// The only events asked for: health checks alone would otherwise send six for each check.
-const ACTIONS: [&str; 6] = ["create", "start", "die", "oom", "health_status", "destroy"];
+const ACTIONS: [&str; 7] = ["create", "start", "kill", "die", "oom", "health_status", "destroy"];
 
 /// Keeps the agent informed until it goes away: `EngineUp`, `EngineListed`, changes, `EngineDown`, and all over again.
 pub async fn watch(engine: Engine, ours: Ours, kept: Keeper, events: mpsc::Sender<Event>) {
@@ -251,6 +251,7 @@ fn change(message: EventMessage) -> Option<ContainerChange> {
     let change = match message.action?.as_str() {
         "create" => Change::Created,
         "start" => Change::Started,
+        "kill" => Change::Signalled,
         "oom" => Change::OutOfMemory,
         "destroy" => Change::Destroyed,
         "die" => {

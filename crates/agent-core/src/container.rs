@@ -28,6 +28,8 @@ pub(crate) struct Container {
     /// What the health check said when it failed.
     pub check: String,
     pub out_of_memory: bool,
+    /// The engine has sent it a signal.
+    pub signalled: bool,
     /// What its log names as the cause of its end, or of why it is not well.
     pub cause: Option<Cause>,
     /// Its log was searched for that since it was last well.
@@ -54,6 +56,8 @@ pub(crate) struct Container {
     pub ports: Vec<BoundPort>,
     /// By the engine's names of its networks.
     pub addresses: Vec<(String, Ipv4Addr)>,
+    /// Where it has volumes that its image asked for and that go with it, as a list in words.
+    pub anonymous_volumes: Box<str>,
 }
 
 impl Container {
@@ -65,6 +69,7 @@ impl Container {
             health: Health::None,
             check: String::new(),
             out_of_memory: false,
+            signalled: false,
             cause: None,
             examined: false,
             overtaken: false,
@@ -79,6 +84,7 @@ impl Container {
             image: String::new(),
             ports: Vec::new(),
             addresses: Vec::new(),
+            anonymous_volumes: Box::default(),
         }
     }
 }

@@ -78,6 +78,11 @@ impl Agent {
             Change::Died { code } => task.event_died(&id, code, context),
             Change::Destroyed => task.gone(&id, context),
             Change::OutOfMemory => task.event_out_of_memory(&id),
+            Change::Signalled => {
+                if let Some(container) = task.containers.get_mut(&id) {
+                    container.signalled = true;
+                }
+            }
             Change::Cause(cause) => {
                 if let Some(container) = task.containers.get_mut(&id) {
                     container.cause = Some(cause);
@@ -104,7 +109,11 @@ impl Agent {
             Change::Destroyed => {
                 self.unknown_containers.remove(&id);
             }
-            Change::OutOfMemory | Change::Cause(_) | Change::Died { .. } | Change::Health(_) => {}
+            Change::Signalled
+            | Change::OutOfMemory
+            | Change::Cause(_)
+            | Change::Died { .. }
+            | Change::Health(_) => {}
         }
     }
 

@@ -152,6 +152,8 @@ pub struct ContainerView {
     pub ports: Vec<BoundPort>,
     /// Its addresses by the engine's names of its networks; empty while it does not run.
     pub addresses: Vec<(String, Ipv4Addr)>,
+    /// Where it has volumes that its image asked for and that go with it, as a list in words.
+    pub anonymous_volumes: Box<str>,
     /// What its log names as the cause, where it ended or was looked at.
     pub cause: Option<Box<Cause>>,
 }
@@ -209,6 +211,8 @@ pub enum Change {
     Created,
     /// Its process started.
     Started,
+    /// The engine sent it a signal: somebody stops it, or the engine itself goes down.
+    Signalled,
     /// The kernel killed one of its processes for memory; `Died` follows when it was the main one.
     OutOfMemory,
     /// Its log names a cause; `Died` follows.

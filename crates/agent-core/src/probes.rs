@@ -78,6 +78,8 @@ struct Track {
     verdict: Option<bool>,
     /// It succeeded at some time.
     succeeded: bool,
+    /// It still failed when the time for a start was over.
+    overdue: bool,
     /// What it said when it failed as often as it may.
     because: String,
 }
@@ -113,6 +115,7 @@ impl Probing {
                 wrong: 0,
                 verdict: None,
                 succeeded: false,
+                overdue: false,
                 because: String::new(),
             })
         });
@@ -188,7 +191,8 @@ impl Container {
     }
 
     fn judged(&self) -> (Health, String) {
-        if self.health == Health::Unhealthy {
+        // Until then the deadline of its start counts, not the few failures that the engine allows.
+        if self.health == Health::Unhealthy && self.has_started() {
             return (Health::Unhealthy, unfit_because(&self.check));
         }
         let Some(probing) = &self.probing else { return (self.health, String::new()) };
@@ -210,7 +214,7 @@ impl Container {
             Some((track, Some(false))) if planted::is(Bug::UnreadyRestarted) => {
                 return (Health::Unhealthy, said("readiness", &track.because));
             }
-            Some((track, Some(false))) if track.succeeded || self.adopted => {
+            Some((track, Some(false))) if track.succeeded || track.overdue || self.adopted => {
                 return (Health::Unready, said("readiness", &track.because));
             }
             Some((track, _)) => return (Health::Starting, said("readiness", &track.because)),
@@ -338,8 +342,14 @@ impl Agent {
         let Some(spec) = task.assignment.as_ref().map(|assignment| assignment.container.clone()) else {
             return;
         };
-        let probing = task.containers.get_mut(&container).and_then(|container| container.probing.as_mut());
-        let (Some(probing), Some(probe)) = (probing, of_kind(&spec.probes, kind)) else { return };
+        let Some(container) = task.containers.get_mut(&container) else { return };
+        // The engine's verdict is from the time of the start, and changes only with its next check.
+        let is_early = kind == Kind::Startup && container.health == Health::Unhealthy;
+        let answer =
+            answer.and_then(|()| if is_early { Err(unfit_because(&container.check)) } else { Ok(()) });
+        let (Some(probing), Some(probe)) = (&mut container.probing, of_kind(&spec.probes, kind)) else {
+            return;
+        };
         let (deadline, limit) = (probing.deadline, probing.limit);
         let Some(track) = probing.tracks.iter_mut().find(|track| track.kind == kind) else { return };
         track.under_way = false;
@@ -349,7 +359,11 @@ impl Agent {
             // The agent itself stood still: it was not the container that did not answer.
             Err(_) if waited > probe.timeout() * 2 + STANDSTILL => {}
             Err(last) if kind == Kind::Startup && asked >= deadline => track.gave_up(limit, &last),
-            Err(said) => track.failed(probe, said),
+            Err(said) => {
+                // A database may be recovering, for hours; only a start-up probe could tell.
+                track.overdue = asked >= deadline && (spec.probes.startup.is_some() || !spec.writes_data());
+                track.failed(probe, said);
+            }
         }
         track.schedule(probe, now);
         self.dirty.insert(id);

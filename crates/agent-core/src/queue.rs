@@ -3,7 +3,7 @@
 //! An engine serialises starts, so more than a few at once only makes each slower. Without turns, one service with many
 //! replicas, or one that dies and starts for ever, would make everybody else wait.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use model::id::{ServiceId, TaskId};
 
@@ -11,7 +11,8 @@ use model::id::{ServiceId, TaskId};
 #[derive(Debug)]
 pub(crate) struct FairQueue {
     limit: usize,
-    holders: BTreeMap<TaskId, bool>,
+    /// With the key of the queue that each came from.
+    holders: BTreeMap<TaskId, (bool, ServiceId)>,
     /// By (failing, service). A task is in at most one of the queues.
     waiting: BTreeMap<(bool, ServiceId), VecDeque<TaskId>>,
     last: Option<ServiceId>,
@@ -35,7 +36,7 @@ impl FairQueue {
 
     /// Whether a task that does not fail holds a slot.
     pub(crate) fn is_busy(&self) -> bool {
-        self.holders.values().any(|failing| !failing)
+        self.holders.values().any(|(failing, _)| !failing)
     }
 
     /// Lines a task up, unless it waits already or holds a slot. `failing`: its last attempts ended in a row.
@@ -60,19 +61,37 @@ impl FairQueue {
         if self.holders.len() >= self.limit {
             return None;
         }
-        let key = self.turn(false).or_else(|| self.turn_of_failing())?;
+        self.grant_to(self.turn(false).or_else(|| self.turn_of_failing())?)
+    }
+
+    /// As [`grant`](Self::grant), for slots that are held for minutes: a service that has none gets
+    /// one beyond the limit while fewer services than that hold them all.
+    pub(crate) fn grant_each_service(&mut self) -> Option<TaskId> {
+        self.grant().or_else(|| {
+            let holding: BTreeSet<ServiceId> = self.holders.values().map(|(_, service)| *service).collect();
+            let key = self.waiting.keys().find(|(failing, service)| !failing && !holding.contains(service));
+            self.grant_to(*key.filter(|_| holding.len() < self.limit)?)
+        })
+    }
+
+    /// The tasks that wait.
+    pub(crate) fn waiting(&self) -> impl Iterator<Item = TaskId> {
+        self.waiting.values().flatten().copied()
+    }
+
+    fn grant_to(&mut self, key: (bool, ServiceId)) -> Option<TaskId> {
         let queue = self.waiting.get_mut(&key).expect("turn() names a queue that is there");
         let task = queue.pop_front().expect("an empty queue is removed at once");
         if queue.is_empty() {
             self.waiting.remove(&key);
         }
         self.last = Some(key.1);
-        self.holders.insert(task, key.0);
+        self.holders.insert(task, key);
         Some(task)
     }
 
     fn turn_of_failing(&self) -> Option<(bool, ServiceId)> {
-        let taken = self.holders.values().any(|failing| *failing);
+        let taken = self.holders.values().any(|(failing, _)| *failing);
         if taken { None } else { self.turn(true) }
     }
 

@@ -296,6 +296,7 @@ impl Task {
                     container.check.clone_from(check);
                     container.ports.clone_from(&view.ports);
                     container.addresses.clone_from(&view.addresses);
+                    container.anonymous_volumes.clone_from(&view.anonymous_volumes);
                 }
             }
             ContainerStatus::Ended { exit, ran } => {
@@ -309,6 +310,7 @@ impl Task {
     pub(crate) fn looked(&mut self, view: &ContainerView, context: &mut Context<'_>) {
         if matches!(view.status, ContainerStatus::Running { .. })
             && let Some(container) = self.containers.get_mut(&view.id)
+            && container.phase == Phase::Ended
         {
             container.phase = Phase::Created;
             container.probing = None;
@@ -387,13 +389,18 @@ impl Task {
         let stable = if container.has_started() { ran } else { Duration::ZERO };
         let unhealthy = unfit.then(|| format!("unhealthy: {}", container.fitness().1));
         let named = container.cause.clone();
+        // A database ends with 0 when its machine is shut down, and has not completed anything.
+        let is_unfinished =
+            |own: &Assignment| own.is_replica && own.restart.condition == RestartCondition::OnFailure;
+        let interrupted =
+            (away || container.signalled) && self.assignment.as_ref().is_some_and(is_unfinished);
         container.phase = Phase::Ended;
         container.ports.clear();
         if attempt != self.attempt || self.leaving || self.observed.state.is_terminal() {
             return;
         }
         let killed = named.as_ref().is_some_and(|cause| cause.killed);
-        let failed = unfit || exit.oom || exit.code != 0 || killed;
+        let failed = unfit || exit.oom || exit.code != 0 || killed || interrupted;
         let unleased = (exit.code == 137 || !away) && self.lacks_lease(context.now);
         let message = match unleased {
             true => "no manager renewed its lease".to_owned(),
@@ -509,7 +516,7 @@ impl Task {
             return;
         }
         let (id, (health, why), image) = (id.clone(), container.fitness(), container.image.clone());
-        let ports = container.ports.clone();
+        let (ports, unkept) = (container.ports.clone(), container.anonymous_volumes.clone());
         let addresses = self
             .assignment
             .as_ref()
@@ -527,6 +534,12 @@ impl Task {
         let observed = &mut self.observed;
         if !why.is_empty() || !matches!(observed.health, Health::None | Health::Healthy) {
             observed.message = why;
+        }
+        // Not in place of why the last attempt ended.
+        if !unkept.is_empty() && matches!(health, Health::None | Health::Healthy) && observed.exit.is_none() {
+            observed.message = format!(
+                "{unkept}: the image's VOLUME begins empty after each restart; mount one to keep its data"
+            );
         }
         observed.attempt = self.attempt;
         observed.container = id;

@@ -38,14 +38,23 @@ impl Agent {
                 self.evaluate(task, now);
             }
             let granted = if self.engine.is_ready() {
-                self.warmups.grant().or_else(|| self.starts.grant()).or_else(|| self.pulls.grant())
+                self.warmups
+                    .grant_each_service()
+                    .or_else(|| self.starts.grant())
+                    .or_else(|| self.pulls.grant())
             } else {
                 None
             };
             match granted {
                 Some(task) => drop(self.dirty.insert(task)),
-                None if self.starts.is_busy() || self.deferred_removals.is_empty() => return,
+                None if self.starts.is_busy() || self.deferred_removals.is_empty() => break,
                 None => self.dirty.append(&mut self.deferred_removals),
+            }
+        }
+        for id in self.warmups.waiting() {
+            if let Some(task) = self.tasks.get_mut(&id).filter(|task| task.observed.message.is_empty()) {
+                task.observed.message = "waits until others with a start-up probe have started here".into();
+                self.reports.note(id, &task.observed, now);
             }
         }
     }

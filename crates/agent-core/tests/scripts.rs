@@ -152,9 +152,10 @@ fn command(world: &mut World, words: &[&str]) {
             world.deliver_events();
         }
         // Of a container that has ended, as the event stream of a busy engine tells it.
-        "memory" => {
+        "memory" | "signal" => {
+            use agent_core::engine::Change;
             let labels = world.engine.containers[words[1]].labels;
-            let change = agent_core::engine::Change::OutOfMemory;
+            let change = if words[0] == "memory" { Change::OutOfMemory } else { Change::Signalled };
             world.feed(Event::EngineChanged(agent_core::engine::ContainerChange {
                 id: words[1].into(),
                 labels,
@@ -219,6 +220,7 @@ fn want(world: &mut World, task: u64, options: &[&str]) {
                 let (source, target) = (MountSource::Volume(name.into()), "/data".into());
                 spec.mounts.push(Mount { source, target, read_only: false, cache: false, shared: false });
             }
+            ("replica", _) => wanted.is_replica = true,
             ("stopped", _) => wanted.desired = DesiredState::Stopped,
             ("pull", "never") => spec.pull = PullPolicy::Never,
             ("pull", _) => spec.pull = PullPolicy::Always,

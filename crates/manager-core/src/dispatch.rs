@@ -220,6 +220,7 @@ impl Manager {
             desired: task.desired,
             container,
             restart,
+            is_replica: service.job.is_none() && task.slot != Slot::HOOK,
             pin,
             ids: Vec::new(),
             registry: self.store.default_registry(),

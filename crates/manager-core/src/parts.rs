@@ -95,6 +95,7 @@ mod tests {
             desired: DesiredState::Running,
             container: Arc::new(spec),
             restart: RestartPolicy::default(),
+            is_replica: false,
             pin: Some(ImagePin::Digest("d".repeat(200))),
             ids: vec!["i".repeat(71); MAX_IDS],
             registry: DefaultRegistry::default(),

@@ -68,6 +68,10 @@ pub struct Assignment {
     pub container: Arc<ContainerSpec>,
     /// What happens when it ends.
     pub restart: RestartPolicy,
+    /// It is a service's replica, no job and no hook: an end that it did not choose completes
+    /// nothing.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_replica: bool,
     /// What the image's tag means.
     pub pin: Option<ImagePin>,
     /// Under which ids other nodes run the image, if no registry has it: engines with another image
@@ -621,6 +625,7 @@ mod tests {
             desired,
             container: Arc::default(),
             restart: RestartPolicy::default(),
+            is_replica: false,
             pin: None,
             ids: Vec::new(),
             registry: DefaultRegistry::default(),

@@ -175,6 +175,7 @@ fn view(container: &Container, now: Instant) -> ContainerView {
         image: "sha256:1".into(),
         ports: Vec::new(),
         addresses: vec![("bridge".to_owned(), std::net::Ipv4Addr::new(172, 17, 0, 2))],
+        anonymous_volumes: Box::default(),
         cause: container.cause.clone().map(Box::new),
     }
 }

@@ -367,6 +367,7 @@ pub fn assignment(task: u64) -> Assignment {
         desired: DesiredState::Running,
         container: Arc::new(ContainerSpec { image: "app:1".into(), ..Default::default() }),
         restart: RestartPolicy::default(),
+        is_replica: false,
         pin: None,
         ids: Vec::new(),
         registry: DefaultRegistry::default(),

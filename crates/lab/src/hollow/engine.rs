@@ -154,6 +154,7 @@ impl Engine {
             image: image_id(),
             ports: Vec::new(),
             addresses: Vec::new(),
+            anonymous_volumes: Box::default(),
             cause: None,
         }))
     }

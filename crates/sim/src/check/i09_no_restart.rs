@@ -154,6 +154,7 @@ pub(crate) fn note_health(told: &mut BTreeMap<String, Health>, event: &Input) {
             }
             Change::Created
             | Change::Started
+            | Change::Signalled
             | Change::OutOfMemory
             | Change::Cause(_)
             | Change::Died { .. } => {}

@@ -45,6 +45,7 @@ pub(crate) struct Begun {
 
 /// What follows from a call's effect.
 #[derive(Debug, Clone)]
+#[expect(clippy::large_enum_variant, reason = "short-lived, and boxing would cost an allocation an event")]
 pub(crate) enum Effect {
     Answer(Result<OpOutcome, EngineError>),
     /// Look again then.

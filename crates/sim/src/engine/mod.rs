@@ -235,6 +235,7 @@ impl Container {
             image: self.image.clone(),
             ports,
             addresses: if self.is_live() { vec![("bridge".to_owned(), self.address)] } else { Vec::new() },
+            anonymous_volumes: Box::default(),
             cause: None,
         })
     }
