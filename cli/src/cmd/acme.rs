@@ -27,7 +27,10 @@ pub async fn run(session: &Session, command: AcmeCommand) -> Result<Code, Failur
             session.print(&spec, || format!("{}; ports with tls=auto have certificates of it", spec.name));
         }
         AcmeCommand::Ls(flags) => {
-            let views: Vec<AcmeView> = client.ask(Request::List(ObjectKind::AcmeAuthority)).await?;
+            let mut views: Vec<AcmeView> = client.ask(Request::List(ObjectKind::AcmeAuthority)).await?;
+            if !session.global.json && !flags.quiet {
+                views = views.into_iter().flat_map(by_certificate).collect();
+            }
             session.list(&flags, &views, |view| view.authority.spec.name.clone(), || table(&views))?;
         }
         AcmeCommand::Rm(Names { names }) => {
@@ -42,7 +45,14 @@ fn spec(set: AcmeSet) -> Result<AcmeSpec, Failure> {
     Ok(AcmeSpec { name, directory, email, authority: certificates(ca.as_ref())?, key_id, key, hosts })
 }
 
-/// One row for each certificate, and for an authority that was asked for none.
+/// A view for each certificate, or one for an authority that was asked for none.
+fn by_certificate(view: AcmeView) -> Vec<AcmeView> {
+    let alone =
+        |one: &Certificate| AcmeView { authority: view.authority.clone(), certificates: vec![one.clone()] };
+    if view.certificates.is_empty() { vec![view] } else { view.certificates.iter().map(alone).collect() }
+}
+
+/// One row for each view, with its first certificate.
 fn table(views: &[AcmeView]) -> Table {
     let mut table = Table::new(["NAME", "DIRECTORY", "CERTIFICATE FOR", "ENDS", "PROBLEM"]);
     for AcmeView { authority, certificates } in views {
@@ -52,7 +62,7 @@ fn table(views: &[AcmeView]) -> Table {
         if certificates.is_empty() {
             table.row(row(String::new(), String::new(), String::new()));
         }
-        for Certificate { hosts, ends, problem, .. } in certificates {
+        if let Some(Certificate { hosts, ends, problem, .. }) = certificates.first() {
             let hosts = hosts.iter().cloned().collect::<Vec<_>>().join(", ");
             let ends = if *ends == ClusterTime(0) { "not issued yet".into() } else { date(*ends) };
             table.row(row(hosts, ends, problem.clone()));

@@ -4,7 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
     acme::{Acme, Certificate, authority_for},
+    item::ItemKind,
     request::Waiting,
+    route::IngressPort,
     service::Service,
     time::ClusterTime,
 };
@@ -38,6 +40,18 @@ pub fn due(store: &Store) -> Vec<Due<'_>> {
         Some(Due { secret, hosts, authority, at })
     });
     due.collect()
+}
+
+/// The secret that a port presents while its `own` one is not there: that of the certificate which
+/// covers most of its hosts. A port has another secret when its first host changes.
+pub(crate) fn meanwhile(store: &Store, port: &IngressPort, own: &str) -> Option<String> {
+    let hosts = &port.http.as_ref().filter(|_| store.item(ItemKind::Secret, own).is_none())?.hosts;
+    let issued =
+        store.certificates().iter().filter(|known| store.item(ItemKind::Secret, &known.secret).is_some());
+    let covering =
+        issued.map(|known| (hosts.iter().filter(|host| known.hosts.contains(*host)).count(), known));
+    let best = covering.filter(|(count, _)| *count > 0).max_by_key(|(count, known)| (*count, known.ends));
+    best.map(|(_, known)| known.secret.clone())
 }
 
 /// Whoever changes what an order failed for is not kept waiting.

@@ -14,7 +14,7 @@ use model::{
 };
 use store::Store;
 
-use crate::failover;
+use crate::{certificates, failover};
 
 /// How a service is reached; `None` when nothing but its own node reaches it. Linear in the number of its tasks.
 pub fn service_route(store: &Store, service: &Service) -> Option<ServiceRoute> {
@@ -55,7 +55,7 @@ fn aliases_of(store: &Store, service: &Service) -> Vec<(NetworkId, String)> {
 /// The port with the version of its certificate beside it, so that the nodes hear of a new one.
 fn with_version(store: &Store, port: &IngressPort) -> IngressPort {
     let mut port = port.clone();
-    let ordered = port.ordered();
+    let ordered = port.ordered().map(|own| certificates::meanwhile(store, &port, &own).unwrap_or(own));
     if let Some(tls) = port.http.as_mut().and_then(|http| http.tls.as_mut()) {
         tls.secret = ordered.unwrap_or_else(|| std::mem::take(&mut tls.secret));
         let item = tls.secret().and_then(|name| store.item(ItemKind::Secret, name));

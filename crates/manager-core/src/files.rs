@@ -56,7 +56,9 @@ impl Manager {
     /// What another node serves, or nobody any more, a node hears nothing about.
     pub(crate) fn on_certificate_wish(&mut self, connection: u64, node: NodeId, secret: String) {
         let answers = self.store.node(node).is_some_and(is_ingress);
-        if !answers || self.store.certified_by(&secret).next().is_none() {
+        // One that the managers ordered may stand in for the next one of a port.
+        let is_ordered = self.store.certificate(&secret).is_some();
+        if !answers || (!is_ordered && self.store.certified_by(&secret).next().is_none()) {
             return;
         }
         let Some(item) = self.store.item(ItemKind::Secret, &secret) else { return };

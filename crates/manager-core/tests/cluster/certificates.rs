@@ -125,3 +125,28 @@ fn leader_that_dies_during_an_order_leaves_it_to_the_next_one_after_a_pause() {
     world.until("the certificate", |world| presented(world, node) == Some(1));
     assert_eq!(world.orders.len(), 2);
 }
+
+#[test]
+fn port_that_loses_its_first_host_presents_its_certificate_until_the_next_one_is_there() {
+    let mut world = World::new(94);
+    let node = world.join_node();
+    world.issue = Some(issues);
+    authority(&mut world, "it@site.example");
+    let with = |hosts: &[&str]| {
+        let Request::CreateService(mut spec) = web() else { panic!("a service") };
+        let http = std::sync::Arc::make_mut(&mut spec).ports[0].http.as_mut().expect("HTTP");
+        http.hosts = hosts.iter().map(ToString::to_string).collect();
+        spec
+    };
+    world.admin(Request::CreateService(with(&[HOST, "www.site.example"])));
+    world.until("the certificate", |world| presented(world, node) == Some(1));
+    world.issue = Some(refuses);
+    let expected = world.store(crate::world::ONE).resolve_service("web").expect("declared").generation;
+    world.admin(Request::UpdateService {
+        service: "web".into(),
+        expected,
+        spec: with(&["www.site.example"]),
+    });
+    world.run_for(Duration::from_secs(5));
+    assert_eq!((presented(&world, node), world.orders.len()), (Some(1), 2));
+}

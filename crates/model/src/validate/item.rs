@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use ring::signature::{Ed25519KeyPair, KeyPair as _};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
-use x509_parser::public_key::PublicKey;
+use x509_parser::{public_key::PublicKey, x509::X509Version};
 
 use crate::{
     container::ContainerSpec,
@@ -73,24 +74,37 @@ pub fn validate_certificate(value: &Clear) -> Vec<Problem> {
     problems.ensure(blocks("PRIVATE KEY") == 1 && blocks("ENCRYPTED PRIVATE KEY") == 0, "value", || {
         "it has to hold one private key, PEM and not encrypted, beside the certificate".into()
     });
-    problems.ensure(is_own_key(value.reveal()) != Some(false), "value", || {
-        "its private key is not that of its first certificate".into()
-    });
+    if let Some(why) = unusable(value.reveal()) {
+        problems.add("value", why);
+    }
     problems.0
 }
 
-/// Whether the key belongs to the first certificate; `None`: that is left to the nodes. Every form
-/// of a private RSA or EC key that they accept holds its public part as it is.
-fn is_own_key(pem: &[u8]) -> Option<bool> {
+/// Why nodes could not present the first certificate with the key; `None` also where that is left
+/// to them. Every form of a private RSA or EC key that they accept holds its public part as it is.
+fn unusable(pem: &[u8]) -> Option<&'static str> {
     let (certificate, key) =
         (CertificateDer::from_pem_slice(pem).ok()?, PrivateKeyDer::from_pem_slice(pem).ok()?);
     let (_, certificate) = x509_parser::parse_x509_certificate(&certificate).ok()?;
-    let public = match certificate.public_key().parsed().ok()? {
-        PublicKey::RSA(public) => public.modulus,
-        PublicKey::EC(_) => &certificate.public_key().subject_public_key.data,
-        _ => return None,
+    if certificate.version() != X509Version::V3 {
+        return Some(
+            "its certificate is of X.509 version 1, without names of hosts; have one of version 3 issued",
+        );
+    }
+    let (key, point) = (key.secret_der(), &*certificate.public_key().subject_public_key.data);
+    let holds = |public: &[u8]| key.windows(public.len().max(1)).any(|part| part == public);
+    let is_own = match certificate.public_key().parsed().ok()? {
+        PublicKey::RSA(public) if (2048..=4096).contains(&public.key_size()) => holds(public.modulus),
+        // Uncompressed points of P-256 and P-384.
+        PublicKey::EC(_) if matches!(point.len(), 65 | 97) => holds(point),
+        PublicKey::RSA(_) | PublicKey::EC(_) => {
+            return Some(
+                "nodes cannot sign with its key: take RSA of 2048 to 4096 bits, P-256, P-384 or Ed25519",
+            );
+        }
+        _ => Ed25519KeyPair::from_pkcs8_maybe_unchecked(key).ok()?.public_key().as_ref() == point,
     };
-    Some(key.secret_der().windows(public.len().max(1)).any(|part| part == public))
+    (!is_own).then_some("its private key is not that of its first certificate, or lacks its public part")
 }
 
 /// What a container mounts of items.
@@ -158,11 +172,14 @@ mod tests {
 
     #[test]
     fn a_certificate_with_another_ones_key_is_refused() {
-        let [one, other] =
-            [(); 2].map(|()| rcgen::generate_simple_self_signed(["a.example".into()]).unwrap());
-        let wrong =
-            |key: &rcgen::KeyPair| validate_certificate(&Clear::new(one.cert.pem() + &key.serialize_pem()));
-        assert_eq!(wrong(&one.signing_key), []);
-        assert!(wrong(&other.signing_key)[0].message.contains("not that of its first certificate"));
+        for kind in [&rcgen::PKCS_ECDSA_P256_SHA256, &rcgen::PKCS_ECDSA_P384_SHA384, &rcgen::PKCS_ED25519] {
+            let [own, other] = [(); 2].map(|()| rcgen::KeyPair::generate_for(kind).unwrap());
+            let certificate = rcgen::CertificateParams::default().self_signed(&own).unwrap().pem();
+            let wrong = |key: &rcgen::KeyPair| {
+                validate_certificate(&Clear::new(certificate.clone() + &key.serialize_pem()))
+            };
+            assert_eq!(wrong(&own), []);
+            assert!(wrong(&other)[0].message.contains("not that of its first certificate"));
+        }
     }
 }
