@@ -30,8 +30,10 @@ use crate::{
     words::{node_name, slot_name, times, with_cause},
 };
 
-/// Waiting things listed at most; more are counted in one line.
+/// Beyond so many lines a service has one for its replicas; the others are counted in one line.
 const MAX_WAITING: usize = 100;
+/// Lines at most. Alerts take what has no line for well.
+const MAX_SUBJECTS: usize = 2_000;
 
 /// Sentences about a service, job, cron, task or node, the most telling first; empty when nothing of that name exists.
 pub fn explain(store: &Store, reference: &str) -> Vec<String> {
@@ -82,9 +84,16 @@ pub fn waiting(store: &Store) -> Vec<Waiting> {
     let volumes = || store.cluster().into_iter().flat_map(|cluster| &**cluster.volumes);
     list.extend(volumes().filter_map(|volume| volume_backup::late(store, volume)));
     list.extend(volumes().filter_map(|volume| failover::happened(store, volume)));
-    let more = list.len().saturating_sub(MAX_WAITING);
+    let (all, mut kept, mut subjects) = (list.len(), 0, BTreeSet::new());
+    list.retain(|waiting| {
+        let subject = waiting.what.split(" slot ").next().unwrap_or_default();
+        let most = if subjects.insert(subject.to_owned()) { MAX_SUBJECTS } else { MAX_WAITING };
+        let stays = kept < most;
+        kept += usize::from(stays);
+        stays
+    });
+    let more = all - list.len();
     if more > 0 {
-        list.truncate(MAX_WAITING);
         let what = format!("{more} more");
         list.push(Waiting { what, why: "see `orchctl ps`".into(), since: store.time() });
     }
@@ -462,6 +471,9 @@ fn holds_rollout(store: &Store, service: &Service) -> String {
     let frozen = frozen.find_map(|task| frozen_sentence(store, task.node?));
     if let Some(why) = frozen.filter(|_| !goes_on(service)) {
         return format!("; waits for {why}");
+    }
+    if let Some(needed) = needs::missing(store, service) {
+        return format!("; waits for {needed}");
     }
     let unfit = store
         .tasks_of_service(service.id)

@@ -39,7 +39,11 @@ pub(crate) fn of(store: &Store, service: &Service, template: &TaskTemplate, slot
     let open = Home::Open { avoid: Vec::new() };
     let (Slot::Replica(_), Some(volume)) = (slot, volumes(template).next()) else { return open };
     if slot == Slot::HOOK {
-        return open;
+        // Elsewhere it would migrate an empty volume.
+        return service
+            .slots()
+            .next()
+            .map_or(open, |first| of(store, service, template, Slot::Replica(first)));
     }
     let named = |volume: &str| volume.to_owned();
     if let Some((volume, node)) = declared(store, template) {
@@ -57,6 +61,9 @@ pub(crate) fn of(store: &Store, service: &Service, template: &TaskTemplate, slot
     // Replicas beside it have volumes of the same name, which are theirs.
     let others = store.replicas_of_service(service.id).filter(|task| task.slot != slot);
     let beside: BTreeSet<NodeId> = others.filter_map(|task| task.node).collect();
+    // A new one may stand before the one that has data.
+    let exists = |name: &&str| store.nodes().any(|node| node.facts.volumes.contains(*name));
+    let volume = volumes(template).filter(|_| last.is_none()).find(exists).unwrap_or(volume);
     let has = |node: &&Node| !beside.contains(&node.id) && node.facts.volumes.contains(volume);
     let nodes: Vec<NodeId> = store.nodes().filter(has).map(|node| node.id).collect();
     if let Some(node) = last {

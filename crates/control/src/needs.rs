@@ -7,7 +7,7 @@ use model::{
     external::address_of,
     job::JobState,
     service::{Service, ServiceSpec},
-    task::Task,
+    task::{Task, TaskState},
     time::ClusterTime,
 };
 use store::Store;
@@ -47,12 +47,13 @@ pub(crate) fn complete_since(store: &Store, service: &Service) -> Option<Cluster
     service.spec.needs.iter().map(there).collect::<Option<Vec<_>>>()?.into_iter().max()
 }
 
-/// Since when a service does its work: some replica is healthy, or the job is complete.
+/// Since when a service does its work: some replica is healthy or has completed, or the job has.
 fn since(store: &Store, needed: &Service) -> Option<ClusterTime> {
     if let Some(job) = &needed.job {
         return job.ended.filter(|_| job.state == JobState::Complete);
     }
-    let healthy = |task: &&Task| task.is_active() && is_healthy(store, task);
+    let is_done = |task: &Task| task.observed.state == TaskState::Completed && store.is_current(task);
+    let healthy = |task: &&Task| (task.is_active() && is_healthy(store, task)) || is_done(task);
     let tasks = store.replicas_of_service(needed.id).filter(healthy);
     tasks.map(|task| task.healthy_since.unwrap_or(task.since)).min()
 }

@@ -13,7 +13,7 @@ use std::time::Duration;
 use model::{
     container::ContainerSpec,
     service::{Service, Slot},
-    task::Task,
+    task::{Health, Task, TaskState},
     time::ClusterTime,
 };
 
@@ -43,6 +43,35 @@ fn since(task: &Task) -> ClusterTime {
     task.unfit_since.unwrap_or(task.since)
 }
 
+/// Replaces those that began before what they need was back, and have not become ready since: after
+/// a power cut nodes start their containers without asking. A start-up probe has its own deadline.
+pub(crate) fn restart_early(pass: &mut Pass<'_>, service: &Service) {
+    let Some(back) = needs::complete_since(pass.store, service) else { return };
+    let container = &service.spec.template.container;
+    let probes = &container.probes;
+    let is_judged = probes.readiness.is_some() && probes.startup.is_none() && !container.writes_data();
+    let due = back + probes.restart_after.unwrap_or(SOON);
+    if !is_judged || container.restart_unready().is_none() || slots::is_under_way(service) {
+        return;
+    }
+    let store = pass.store;
+    let starts = |task: &&Task| {
+        (task.observed.state, task.observed.health) == (TaskState::Running, Health::Starting)
+            && task.is_active()
+            && !is_on_lost_node(store, task)
+    };
+    for task in store.replicas_of_service(service.id).filter(starts).filter(|task| task.since < back) {
+        if due > pass.now {
+            pass.wake(due, Key::Service(service.id));
+        } else if !pass.is_full() && !pass.has_acted(service.id, task.slot) {
+            pass.stop(
+                task,
+                format!("it started before what it needs, and is not ready{}", words::with_cause(task)),
+            );
+        }
+    }
+}
+
 /// Replaces one that has been unready for long enough. Whether there are any whose turn may come: then every change of the service counts.
 pub(crate) fn restart(pass: &mut Pass<'_>, service: &Service) -> bool {
     // Mostly none is, and then the others need no look.
@@ -63,8 +92,15 @@ pub(crate) fn restart(pass: &mut Pass<'_>, service: &Service) -> bool {
     if needs::missing(pass.store, service).is_some() {
         return true;
     }
-    // One that is on its way up may be the one that does better.
-    if unready.len() + healthy.len() < slots::wanted(pass, service, 0).len() {
+    // One that is on its way up may be the one that does better; not one that has no node, or a
+    // lost one.
+    let is_changing = |task: &Task| {
+        let is_judged = is_unready(pass, task) || (task.is_active() && is_healthy(pass.store, task));
+        task.may_have_container() && !task.stands_by() && !is_judged && !is_on_lost_node(pass.store, task)
+    };
+    if pass.store.replicas_of_service(service.id).any(is_changing)
+        || slots::wanted(pass, service, 0).into_iter().any(|slot| pass.has_acted(service.id, slot))
+    {
         return true;
     }
     let chosen = match healthy.len() {

@@ -524,3 +524,18 @@ fn difference(world: &World, id: Option<ServiceId>) -> u32 {
     }
     loads.values().max().copied().unwrap_or(0) - loads.values().min().copied().unwrap_or(0)
 }
+
+#[test]
+fn many_replicas_that_wait_hide_no_other_service() {
+    let mut world = World::new();
+    for (name, replicas) in [("many", 150), ("one", 1)] {
+        let mut spec =
+            ServiceSpec { name: name.into(), mode: Mode::Replicated(replicas), ..ServiceSpec::default() };
+        spec.template.container.image = "web:1".into();
+        world.create(spec);
+    }
+    world.settle();
+    let waiting = control::waiting(&world.store);
+    let last: Vec<&str> = waiting[99..].iter().map(|waiting| &*waiting.what).collect();
+    assert_eq!(last, ["service many slot 100", "service one slot 1", "50 more"]);
+}

@@ -318,6 +318,9 @@ fn add_node(world: &mut World, name: &str, options: &[&str], at: &str) {
             ("device", name) => {
                 facts.devices.insert(name.into());
             }
+            ("volume", name) => {
+                facts.volumes.insert(name.into());
+            }
             ("resource", counted) => spec.resources.extend([pair(counted, at)]),
             (key, value) => {
                 spec.labels.insert(key.into(), value.into());
@@ -379,6 +382,10 @@ fn set(spec: &mut ServiceSpec, option: &str, at: &str) {
             let (name, deployed) = value.split_once('/').expect(at);
             spec.labels.insert(NAMESPACE.into(), name.into());
             spec.labels.insert(DEPLOYED.into(), deployed.into());
+        }
+        "readiness" => {
+            let check = model::probe::Check::Tcp(80);
+            spec.template.container.probes.readiness = Some(model::probe::Probe::of(check));
         }
         "needs" => spec.needs = value.split(',').map(Into::into).collect(),
         "standby" => spec.update.standby = duration(value, at),

@@ -41,7 +41,13 @@ impl Default for Hook {
 impl Hook {
     /// The container of the hook, made from that of the release's replicas.
     pub fn container(&self, replica: &ContainerSpec) -> ContainerSpec {
+        let mut resources = replica.resources;
+        if replica.volumes().next().is_some() {
+            // It has to run beside the replica that has the volume, whatever room is left there.
+            (resources.cpu_reserve_millis, resources.memory_reserve) = (0, 0);
+        }
         ContainerSpec {
+            resources,
             command: self.command.clone(),
             args: Vec::new(),
             ports: Vec::new(),

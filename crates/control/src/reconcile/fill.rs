@@ -1,7 +1,7 @@
 //! What cannot wait in one slot: an empty one is filled, a task on a lost node is replaced, a surplus slot is cleared.
 
 use model::{
-    service::{Mode, Service, Slot},
+    service::{Mode, RolloutState, Service, Slot},
     task::{DesiredState, Task},
 };
 
@@ -78,7 +78,12 @@ fn fill_empty(pass: &mut Pass<'_>, service: &Service, slot: Slot, tasks: &SlotTa
     }
     // The old container must be gone first: it may hold the port, the volume, the name.
     if tasks.stopping.is_none() {
-        let version = version_for(pass, service, slot, tasks.newest);
+        // The replica that ran last may be older than the successor for which a rollout is paused.
+        let is_paused = service.rollout.as_ref().is_some_and(|it| it.state == RolloutState::Paused);
+        let ended = is_paused.then(|| pass.store.tasks_of_slot(service.id, slot));
+        let last =
+            ended.and_then(|ended| ended.max_by_key(|task| (task.since, task.created))).or(tasks.newest);
+        let version = version_for(pass, service, slot, last);
         pass.create(Fill { service, slot, version, previous: tasks.newest, alongside: None });
     }
     false

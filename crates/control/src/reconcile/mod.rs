@@ -63,6 +63,7 @@ pub(crate) fn service(pass: &mut Pass<'_>, id: ServiceId, resume: u32) -> Option
         }
         moves |= fill::slot(pass, service, slot);
     }
+    unready::restart_early(pass, service);
     moves |= unready::restart(pass, service);
     if !moves && !slots::is_under_way(service) {
         pass.soft.moving.remove(&id);

@@ -45,7 +45,7 @@ use model::{
 use planted::Bug;
 
 use crate::{
-    enforce,
+    enforce, needs,
     pass::{Fill, Key, Pass},
     reconcile::{
         global,
@@ -194,6 +194,9 @@ fn spend(pass: &mut Pass<'_>, service: &Service, standings: &[Standing<'_>], del
             replace(pass, service, standing, true);
         } else if !standing.healthy {
             replace(pass, service, standing, false);
+        } else if !standing.leaves && needs::missing(pass.store, service).is_some() {
+            // Its successor could not start.
+            continue;
         } else if unhealthy < most || unbounded {
             unhealthy += 1;
             replace(pass, service, standing, false);
@@ -206,7 +209,8 @@ fn spend(pass: &mut Pass<'_>, service: &Service, standings: &[Standing<'_>], del
 
 fn replace(pass: &mut Pass<'_>, service: &Service, standing: &Standing<'_>, start_first: bool) {
     let slot = standing.slot;
-    let version = slots::version_for(pass, service, slot, standing.newest);
+    // Not the newest: that may be the failed successor of a rollout that is paused.
+    let version = slots::version_for(pass, service, slot, standing.goes.or(standing.newest));
     let fill = |alongside| Fill { service, slot, version, previous: standing.newest, alongside };
     let Some(old) = standing.goes else {
         // The slot is kept by a task that ended for good: nothing to stop.
