@@ -4,10 +4,13 @@
 //! task may still have a container. Tasks on a node that is down are not waited for, because nobody can say when it
 //! returns; the cluster ends them when it does.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Instant,
+};
 
 use model::{
-    id::NodeId,
+    id::{NodeId, TaskId},
     node::NodeState,
     request::ServiceView,
     service::{Mode, Promotion, ReleaseResult, Rollout, RolloutState, Service, Slot, TemplateVersion},
@@ -72,6 +75,23 @@ pub struct Judgement {
     pub verdict: Verdict,
     /// The slots and whatever else is still there.
     pub lines: Vec<Line>,
+}
+
+/// Replicas that have ended since their service was changed: each with its attempt, and since when
+/// that is seen. One that only crashes is running most of the time.
+#[derive(Debug, Default)]
+pub struct Restarted(BTreeMap<(TaskId, u32), Instant>);
+
+impl Restarted {
+    /// Whether all of them have been running again for the service's monitor time.
+    pub fn is_steady(&mut self, view: &ServiceView, now: Instant) -> bool {
+        let Service { updated, spec, .. } = &view.service;
+        let is_new = |task: &&Task| task.is_active() && task.created >= *updated;
+        let again = view.tasks.iter().filter(is_new).filter(|task| task.observed.restarts > 0);
+        let running = again.filter(|task| task.observed.state == TaskState::Running);
+        let since = running.map(|task| *self.0.entry((task.id, task.observed.attempt)).or_insert(now));
+        since.max().is_none_or(|since| now >= since + spec.update.monitor)
+    }
 }
 
 /// How far one slot has come.

@@ -109,6 +109,7 @@ pub async fn services(
 ) -> Result<Vec<ServiceView>, Failure> {
     let ids: BTreeSet<ServiceId> = targets.iter().map(|target| target.id).collect();
     let mut nodes = Nodes::new();
+    let mut restarted = converge::Restarted::default();
     until(
         client,
         index,
@@ -126,6 +127,9 @@ pub async fn services(
                     target.expected.global_tasks = wanted_tasks(client, &view).await?;
                 }
                 let Judgement { verdict, lines: more } = converge::judge(&view, &target.expected, &nodes);
+                let is_steady = restarted.is_steady(&view, Instant::now());
+                let verdict =
+                    if verdict == Verdict::Converged && !is_steady { Verdict::Working } else { verdict };
                 lines.extend(more);
                 verdicts.push((target.name.clone(), verdict));
                 views.push(view);

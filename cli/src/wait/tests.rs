@@ -14,7 +14,7 @@ use model::{
     time::ClusterTime,
 };
 
-use super::converge::{Expected, Judgement, Nodes, Verdict, judge, moved};
+use super::converge::{Expected, Judgement, Nodes, Restarted, Verdict, judge, moved};
 
 fn service(replicas: u32) -> Service {
     let spec =
@@ -292,4 +292,17 @@ fn canaries_that_awaited_a_person_before_hold_no_other_change_up() {
         |tasks| judged(service.clone(), tasks, &Expected { before: before.clone(), ..Expected::default() });
     assert_eq!(after(vec![running(1, 1)]).verdict, Verdict::Working);
     assert_eq!(after(vec![running(1, 1), task(2, 2, 1, TaskState::Running)]).verdict, Verdict::Converged);
+}
+
+#[test]
+fn a_new_replica_that_has_crashed_has_to_run_for_the_monitor_time() {
+    let (began, mut restarted) = (std::time::Instant::now(), Restarted::default());
+    let mut is_steady = |attempt: u32, seconds| {
+        let mut task = running(1, 1);
+        (task.observed.attempt, task.observed.restarts) = (attempt, attempt - 1);
+        let view = ServiceView { service: service(1), tasks: vec![task], nodes: Vec::new(), wanted: None };
+        restarted.is_steady(&view, began + std::time::Duration::from_secs(seconds))
+    };
+    let seen = [(1, 0), (2, 0), (3, 4), (3, 8), (3, 9)].map(|(attempt, seconds)| is_steady(attempt, seconds));
+    assert_eq!(seen, [true, false, false, false, true]);
 }

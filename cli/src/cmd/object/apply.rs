@@ -61,8 +61,13 @@ pub async fn apply(session: &Session, apply: Apply) -> Result<Code, Failure> {
             Ok(told) if apply.dry_run => told.change.as_str(),
             Ok(told) if told.change == "unchanged" => {
                 if apply.wait && kind.kind == "service" {
-                    let before = wait::view(&client, document.name.clone()).await?.0.service.rollout;
-                    if before.as_ref().is_some_and(|rollout| rollout.state.is_open()) {
+                    // A command that is repeated has arrived no more than the first.
+                    let (view, _) = wait::view(&client, document.name.clone()).await?;
+                    let healthy = wait::converge::moved(&view).1;
+                    let lacks =
+                        view.service.job.is_none() && view.wanted.is_some_and(|all| healthy < all as usize);
+                    let before = view.service.rollout;
+                    if lacks || before.as_ref().is_some_and(|rollout| rollout.state.is_open()) {
                         awaited.push((document.name.clone(), Expected::again(before)));
                     }
                 }
