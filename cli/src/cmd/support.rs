@@ -22,7 +22,8 @@ use crate::{
 };
 
 /// Fields whose texts are hidden wherever they stand, with all below them. Names of variables and labels stay.
-const HIDES: [&str; 15] = [
+const HIDES: [&str; 16] = [
+    model::stack::DIGEST,
     model::validate::DOCKER_LABEL,
     "env",
     "args",

@@ -295,7 +295,7 @@ fn convert(mut tree: Section<'_>, mut known: Known) -> Stack {
         .collect();
     let service::Said { complete, mut crons, links } = said;
     links.iter().for_each(|link| name_as(link, &mut specs));
-    share_volumes(&mut specs);
+    share_volumes(&mut specs, &known.stack, notes);
     let files =
         files.into_iter().filter_map(|file| file.map_err(|file| file.note(&specs, notes)).ok()).collect();
     take_jobs(&mut crons, &mut specs, notes);
@@ -305,14 +305,14 @@ fn convert(mut tree: Section<'_>, mut known: Known) -> Stack {
         spec.template.restart = RestartPolicy::retries(3);
         spec.ports.clear();
     }
-    let uses_default =
-        specs.iter().any(|spec| spec.template.container.networks.contains(&known.scoped(DEFAULT)));
+    let all = || specs.iter().chain(crons.iter().map(|cron| &*cron.job));
+    let uses_default = all().any(|spec| spec.template.container.networks.contains(&known.scoped(DEFAULT)));
     if uses_default && !known.networks.contains_key(DEFAULT) {
         networks.push(NetworkSpec { name: known.scoped(DEFAULT), ..NetworkSpec::default() });
     }
     // Whose the services are, the rest is too.
-    let mut labels = specs.first().map(|spec| spec.labels.clone()).unwrap_or_default();
-    labels.retain(|key, value| specs.iter().all(|spec| spec.labels.get(key) == Some(value)));
+    let mut labels = all().next().map(|spec| spec.labels.clone()).unwrap_or_default();
+    labels.retain(|key, value| all().all(|spec| spec.labels.get(key) == Some(value)));
     labels.insert(NAMESPACE.to_owned(), known.stack.clone());
     for network in &mut networks {
         network.labels = labels.clone().into_iter().chain(std::mem::take(&mut network.labels)).collect();
@@ -466,7 +466,7 @@ fn name_as([from, to, alias]: &[String; 3], specs: &mut [ServiceSpec]) {
 }
 
 /// Volumes that several containers write to in Compose's world are declared so.
-fn share_volumes(specs: &mut [ServiceSpec]) {
+fn share_volumes(specs: &mut [ServiceSpec], stack: &str, notes: &Notes) {
     let mut writers: BTreeMap<String, u32> = BTreeMap::new();
     for spec in specs.iter() {
         let replicas = match spec.mode {
@@ -478,9 +478,22 @@ fn share_volumes(specs: &mut [ServiceSpec]) {
             *writers.entry(volume.to_owned()).or_default() += replicas;
         }
     }
+    for (volume, count) in writers.iter().filter(|(_, count)| **count > 1) {
+        let name = volume.strip_prefix(stack).and_then(|rest| rest.strip_prefix('_')).unwrap_or(volume);
+        let how = format!(
+            "{count} containers may write to it at once, so nothing keeps a second database off it; \
+             add :ro where it is only read"
+        );
+        notes.remark(&format!("volumes.{name}"), Verdict::Mapped(how));
+    }
     for mount in specs.iter_mut().flat_map(|spec| &mut spec.template.container.mounts) {
         mount.shared |= mount.exclusive_volume().is_some_and(|volume| writers[volume] > 1);
     }
+}
+
+/// What the cron of a service with a schedule is called: names of crons are those of hosts.
+pub fn cron_name(service: &str) -> String {
+    service.to_ascii_lowercase().replace(['_', '.'], "-")
 }
 
 /// What has a schedule is no service: its declaration is that of a cron's jobs.

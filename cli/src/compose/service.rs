@@ -485,6 +485,10 @@ fn file(
 fn networks(name: &str, section: &mut Section<'_>, spec: &mut ServiceSpec, known: &Known) {
     let (path, notes) = (section.at("networks"), section.notes);
     let container = &mut spec.template.container;
+    if container.hostname.as_ref().is_some_and(|own| own != name) {
+        let how = "the container's own name; others find it by that only if it is among its aliases too";
+        notes.remark(&section.at("hostname"), Verdict::Mapped(how.into()));
+    }
     let mut also = vec![name.to_owned()];
     also.extend(
         section
@@ -716,14 +720,13 @@ fn own_flags(flags: Value, spec: &ServiceSpec) -> Result<ServiceSpec, String> {
     problems.finish(changed).map_err(|problems| crate::exit::Failure::from(problems).to_string())
 }
 
-/// With a schedule it has the flags of `cron set`. Names of crons are those of hosts.
+/// With a schedule it has the flags of `cron set`.
 fn scheduled(flags: Value, spec: &ServiceSpec) -> Result<CronSpec, String> {
     let set: CronSet = parsed(flags)?;
     let mut base = ServiceSpec { ports: Vec::new(), ..spec.clone() };
     base.template.restart = RestartPolicy::retries(0);
     let cron = spec::job::cron(&set, base).map_err(|failure| failure.to_string())?;
-    let name = spec.name.to_ascii_lowercase().replace(['_', '.'], "-");
-    Ok(CronSpec { name, ..cron })
+    Ok(CronSpec { name: super::cron_name(&spec.name), ..cron })
 }
 
 fn parsed<T: Args>(flags: Value) -> Result<T, String> {

@@ -64,8 +64,8 @@ fn conceal_spec(spec: &mut Arc<ServiceSpec>) {
     if !spec.template.container.env.is_empty() {
         let spec = Arc::make_mut(spec);
         conceal(&mut spec.template.container.env);
-        // Earlier builds kept the values there too.
-        spec.labels.remove(DOCKER_LABEL);
+        // Earlier builds kept the values in the one, and guesses can be tested against the other.
+        spec.labels.retain(|key, _| key != DOCKER_LABEL && key != model::stack::DIGEST);
     }
 }
 

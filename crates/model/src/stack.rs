@@ -6,6 +6,8 @@ use crate::service::ServiceSpec;
 pub const NAMESPACE: &str = "com.docker.stack.namespace";
 /// The deployment that changed a service last: its time, in seconds since 1970.
 pub const DEPLOYED: &str = "orch.stack.deployed";
+/// A hash of what a service was when the stack was deployed; tells what somebody changed since.
+pub const DIGEST: &str = "orch.stack.digest";
 
 /// One deployment of one stack.
 pub type Deployment<'a> = (&'a str, &'a str);

@@ -290,3 +290,35 @@ fn new_value_in_a_stack_comes_and_goes_with_the_release_of_its_deployment() {
     assert!(refused.code != 0 && refused.err.contains("deploy the files of before"), "{refused:?}");
     has(1, 2);
 }
+
+#[test]
+fn a_stack_is_pruned_of_what_can_go_and_takes_no_cron_of_another() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let (ctl, file) = (cluster.ctl(), cluster.dir().join("compose.yaml"));
+    let deploy = |name: &str, text: &str, more: &[&str]| {
+        std::fs::write(&file, text.replace("IDLE", "image: 'orch/mimic:1', deploy: { replicas: 0 }"))
+            .expect("written");
+        ctl.say(&[&["stack", "deploy", "--prune", "-c", file.to_str().expect("text"), name], more].concat())
+    };
+    let cron = "{ image: 'orch/mimic:1', x-orch: { schedule: '0 3 * * *' }, profiles: [backup] }";
+    let first = format!(
+        "services: {{ web: {{ IDLE, configs: [conf] }}, old: {{ IDLE, ports: ['8080:80'] }}, db-dump: {cron} }}\n\
+         configs: {{ conf: {{ content: one }} }}"
+    );
+    let said = deploy("app", &first, &["--profile", "backup"]);
+    assert_eq!(said.code, 0, "{said:?}");
+    // A service has another name, a kept release mounts the config, and the cron's profile is not
+    // asked for.
+    let second =
+        format!("services: {{ web: {{ IDLE }}, new: {{ IDLE, ports: ['8080:80'] }}, db-dump: {cron} }}");
+    let said = deploy("app", &second, &[]);
+    assert!(said.code == 0 && said.err.contains("config app_conf stays"), "{said:?}");
+    let left = ctl.ok(&["stack", "services", "app"]).expect("a list");
+    assert!(left.contains("app_new") && left.contains("app-db-dump") && !left.contains("app_old"), "{left}");
+
+    let alone = format!("services: {{ dump: {cron} }}");
+    let said = deploy("app-db", &alone, &["--profile", "backup"]);
+    assert!(said.code == 2 && said.err.contains("not of this stack"), "{said:?}");
+    let said = deploy("other", &alone, &["--profile", "backup"]);
+    assert_eq!(said.code, 0, "a cron alone has its network: {said:?}");
+}

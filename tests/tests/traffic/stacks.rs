@@ -91,6 +91,8 @@ fn a_stack_is_deployed_changed_broken_taken_back_and_removed() {
     .unwrap_or_else(|error| panic!("{error:#}: {}\n{said}", images()));
     site.whole("lab_web", 2);
     site.whole("lab_db", 1);
+    let crons = site.ok(&["cron", "inspect", "lab-nightly"]);
+    assert!(crons.contains(MIMIC_2), "the cron is as it was: {crons}");
 
     // The same, and its client does not wait for it.
     let (code, said) = stack(&site, &broken, &["deploy", "--detach", "lab"]);

@@ -6,10 +6,11 @@ use std::{
 };
 
 use model::{
+    container::{ContainerSpec, Mount},
     id::ServiceId,
     item::ItemSpec,
     job::JobState,
-    request::{ErrorCode, Request},
+    request::{ErrorCode, Preview, Request},
     sealed::Clear,
     service::{RolloutState, Service, ServiceSpec},
 };
@@ -45,9 +46,30 @@ pub(super) async fn run(
     let mut index = prepare(&client, stack, now).await?;
     // Only now it is known which values are new.
     let present = present(&client, &stack.name).await?;
-    let plan = Plan::new(stack, &present, now);
+    let mut plan = Plan::new(stack, &present, now);
     let mut targets = Vec::new();
     let mut changed = Vec::new();
+    // Crons come last, where nothing is taken back for them.
+    for (cron, _) in &plan.crons {
+        let _: Preview =
+            client.ask(Request::Preview(Box::new(Request::SetCron(cron.clone().into())))).await?;
+    }
+    // A service that gets another name has to leave its volume, its ports and its room first.
+    let creates = plan.services.iter().any(|service| service.change == Change::Create);
+    let is_in_the_way = |old: &&Service| {
+        let ContainerSpec { resources, counted, .. } = &old.spec.template.container;
+        let reserves =
+            resources.cpu_reserve_millis > 0 || resources.memory_reserve > 0 || !counted.is_empty();
+        (creates && reserves) || stack.services.iter().any(|new| competes(&old.spec, new))
+    };
+    for old in present.services.iter().filter(|_| prune).filter(is_in_the_way) {
+        let Some(name) = plan.surplus.services.extract_if(.., |name| *name == old.spec.name).next() else {
+            continue;
+        };
+        remove_services(&client, std::slice::from_ref(&name)).await?;
+        changed.push((old.id, Undo::Restore(old.spec.clone())));
+        output::note(format!("service {name} is not declared any more and was removed"));
+    }
     for service in &plan.services {
         let known = present.service(&service.name);
         if service.change == Change::Same {
@@ -87,24 +109,49 @@ pub(super) async fn run(
             return Err(go_back(session, &client, stack, &changed, flags, failure).await);
         }
     }
+    let is_same = targets.is_empty();
+    if !is_same && let Err(failure) = scale::finish(session, &client, targets, index, flags).await {
+        return Err(go_back(session, &client, stack, &changed, flags, failure).await);
+    }
+    // Only now: a release that is taken back needs what it had, and its crons as they were.
     for (cron, _) in &plan.crons {
-        index = index.max(client.change(Request::SetCron(cron.clone().into())).await?.1);
+        client.change(Request::SetCron(cron.clone().into())).await?;
     }
     if prune {
-        self::prune(&client, &plan.surplus).await?;
+        remove_services(&client, &plan.surplus.services).await?;
+        let removed = plan.surplus.services.iter().map(|name| format!("service {name}"));
+        removed.for_each(|what| output::note(format!("{what} is not declared any more and was removed")));
+        for (what, request) in removals(&plan.surplus) {
+            match client.change(request).await {
+                Ok(_) => output::note(format!("{what} is not declared any more and was removed")),
+                // Such as by a release that is kept for a rollback.
+                Err(held) if held.api == Some(ErrorCode::Conflict) => {
+                    output::warn(format!("{what} stays: {held}"))
+                }
+                Err(failure) => return Err(failure),
+            }
+        }
+    } else {
+        let surplus = plan.surplus.names();
+        surplus.for_each(|what| output::note(format!("{what} is not declared any more; --prune removes it")));
     }
-    let fate = if prune { " and was removed" } else { "; --prune removes it" };
-    plan.surplus.names().for_each(|what| output::note(format!("{what} is not declared any more{fate}")));
-    if targets.is_empty() {
+    if is_same {
         session.print(&serde_json::json!({ "stack": stack.name, "changed": [] }), || {
             format!("stack {} is as declared", stack.name)
         });
-        return Ok(Code::DONE);
     }
-    match scale::finish(session, &client, targets, index, flags).await {
-        Err(failure) => Err(go_back(session, &client, stack, &changed, flags, failure).await),
-        done => done,
-    }
+    Ok(Code::DONE)
+}
+
+/// Whether two services cannot be there at once, for a volume with one writer or a published port.
+fn competes(one: &ServiceSpec, other: &ServiceSpec) -> bool {
+    let [own, others] = [one, other].map(|spec| &spec.template.container);
+    let is_others = |volume| others.mounts.iter().any(|mount| mount.exclusive_volume() == Some(volume));
+    own.mounts.iter().filter_map(Mount::exclusive_volume).any(is_others)
+        || one.ports.iter().any(|port| other.ports.iter().any(|other| port.clashes(other)))
+        || own.ports.iter().any(|port| {
+            port.published != 0 && others.ports.iter().any(|other| other.published == port.published)
+        })
 }
 
 /// Waits for a job, which is the last of the targets, and for those of them that it needs.
@@ -170,6 +217,14 @@ async fn go_back(
 async fn prepare(client: &Client, stack: &Stack, now: u64) -> Result<u64, Failure> {
     let present = present(client, &stack.name).await?;
     present.keeps_networks(stack)?;
+    for other in crate::cmd::cron::crons(client).await? {
+        let name = &other.spec.name;
+        if !is_of(&stack.name, &other.spec.job.labels) && stack.crons.iter().any(|own| own.name == *name) {
+            let message =
+                format!("there is a cron {name} that is not of this stack: give the service another name");
+            return Err(Failure::invalid(message));
+        }
+    }
     let plan = Plan::new(stack, &present, now);
     let mut index = 0;
     for network in plan.networks {
@@ -253,8 +308,11 @@ async fn send(
 /// go back, and since when.
 async fn take_back(client: &Client, changed: &[(ServiceId, Undo)]) -> (Vec<Target>, u64) {
     let (mut back, mut index) = (Vec::new(), 0);
+    let restores = changed.iter().any(|(_, undo)| matches!(undo, Undo::Restore(_)));
     for (id, undo) in changed.iter().rev() {
         let undone = match undo {
+            // It keeps its ports until it is gone.
+            Undo::Remove if restores => remove_services(client, &[id.to_string()]).await,
             Undo::Remove => client.change(Request::RemoveService(id.to_string())).await.map(drop),
             Undo::RollBack => roll_back(client, *id).await.map(|(target, at)| {
                 back.push(target);
@@ -322,7 +380,7 @@ pub(super) async fn rollback(session: &Session, stack: &str, flags: &WaitFlags) 
     // A job has no releases.
     rows.retain(|row| row.service.job.is_none());
     let last = rows.iter().filter_map(|row| stamp(&row.service.spec)).max();
-    let (mut targets, mut index) = (Vec::new(), 0);
+    let (mut targets, mut index, mut refused) = (Vec::new(), 0, Vec::new());
     for row in rows.iter().filter(|row| last.is_some() && stamp(&row.service.spec) == last) {
         let (view, _) = crate::wait::view(&client, row.service.id.to_string()).await?;
         // What went back already would return to the deployment that failed.
@@ -348,6 +406,7 @@ pub(super) async fn rollback(session: &Session, stack: &str, flags: &WaitFlags) 
             }
             Err(failure) => {
                 output::warn(format!("service {} stays as it is: {failure}", row.service.spec.name));
+                refused.push(&*row.service.spec.name);
             }
         }
     }
@@ -356,7 +415,11 @@ pub(super) async fn rollback(session: &Session, stack: &str, flags: &WaitFlags) 
             "stack \"{stack}\" has nothing to go back to; `orchctl service history` lists the releases of a service"
         )));
     }
-    scale::finish(session, &client, targets, index, flags).await
+    let code = scale::finish(session, &client, targets, index, flags).await?;
+    if !refused.is_empty() {
+        return Err(Failure::error(format!("stack {stack} went back without {}", refused.join(", "))));
+    }
+    Ok(code)
 }
 
 /// `stack rm`
@@ -374,25 +437,24 @@ pub(super) async fn remove(session: &Session, stacks: &[String]) -> Result<Code,
             networks: own.collect(),
             items: items.map(|item| (item.spec.kind, item.spec.name.clone())).collect(),
         };
-        prune(&client, &all).await?;
+        remove_services(&client, &all.services).await?;
+        for (_, request) in removals(&all) {
+            client.change(request).await?;
+        }
     }
     session.print(stacks, || stacks.join("\n"));
     Ok(Code::DONE)
 }
 
-/// Removes what is not declared any more, services first, since they hold the rest.
-async fn prune(client: &Client, surplus: &Surplus) -> Result<(), Failure> {
-    remove_services(client, &surplus.services).await?;
-    for name in &surplus.crons {
-        client.change(Request::RemoveCron(name.clone())).await?;
-    }
-    for (kind, name) in &surplus.items {
-        client.change(Request::RemoveItem { kind: *kind, name: name.clone() }).await?;
-    }
-    for name in &surplus.networks {
-        client.change(Request::RemoveNetwork(name.clone())).await?;
-    }
-    Ok(())
+/// What removes all but the services, which go before since they hold the rest; each with its name.
+fn removals(surplus: &Surplus) -> impl Iterator<Item = (String, Request)> {
+    let crons = surplus.crons.iter().map(|name| (format!("cron {name}"), Request::RemoveCron(name.clone())));
+    let items = surplus.items.iter().cloned();
+    let items = items.map(|(kind, name)| (format!("{kind} {name}"), Request::RemoveItem { kind, name }));
+    let networks = surplus.networks.iter();
+    crons
+        .chain(items)
+        .chain(networks.map(|name| (format!("network {name}"), Request::RemoveNetwork(name.clone()))))
 }
 
 async fn remove_services(client: &Client, names: &[String]) -> Result<(), Failure> {

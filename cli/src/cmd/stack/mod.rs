@@ -24,7 +24,7 @@ use crate::{
     output::{self, rows, table::Table},
     spec::file,
 };
-use plan::{Change, DIGEST, Field, Plan, Present, is_of};
+use plan::{Change, Field, Plan, Present, is_of};
 
 /// Runs a command about stacks.
 ///
@@ -328,7 +328,12 @@ async fn drift(session: &Session, stack: &str) -> Result<Code, Failure> {
     for row in services(&client, stack).await? {
         let (view, _) = crate::wait::view(&client, row.service.id.to_string()).await?;
         let service = view.service;
-        let Some(deployed) = service.spec.labels.get(DIGEST) else { continue };
+        if service.spec.template.container.env.values().any(|value| value == model::container::HIDDEN) {
+            let name = &service.spec.name;
+            let message = format!("service {name} can be compared only by those who may see its environment");
+            return Err(Failure::new(Code::DENIED, message));
+        }
+        let Some(deployed) = service.spec.labels.get(model::stack::DIGEST) else { continue };
         if plan::digest(&service.spec) == *deployed {
             continue;
         }

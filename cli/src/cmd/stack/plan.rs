@@ -10,19 +10,16 @@ use model::{
     network::NetworkSpec,
     request::ItemView,
     service::{Service, ServiceSpec},
-    stack::DEPLOYED,
+    stack::{DEPLOYED, DIGEST},
 };
 use serde::Serialize;
 use serde_json::Value;
 
 use crate::{
-    compose::{NAMESPACE, Stack, StackFile},
+    compose::{NAMESPACE, Stack, StackFile, cron_name},
     exit::Failure,
     spec::file,
 };
-
-/// What a service was when the stack was deployed; tells what somebody changed since.
-pub const DIGEST: &str = "orch.stack.digest";
 
 /// What of a stack is in the cluster.
 #[derive(Debug, Default)]
@@ -208,6 +205,7 @@ fn surplus(stack: &Stack, present: &Present) -> Surplus {
             .crons
             .iter()
             .filter(|cron| !stack.crons.iter().any(|wanted| wanted.name == cron.name))
+            .filter(|cron| !stack.left_out.iter().any(|name| cron_name(name) == cron.name))
             .map(|cron| cron.name.clone())
             .collect(),
         networks: own.filter(|name| !networks.contains(name.as_str())).cloned().collect(),

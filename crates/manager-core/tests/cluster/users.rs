@@ -201,6 +201,9 @@ fn with_password(name: &str, force: u64) -> ServiceSpec {
     let mut spec = spec(name, 1);
     spec.template.force = force;
     spec.template.container.env = [("DB_PASSWORD".into(), "hunter2".into())].into();
+    for label in [model::stack::DIGEST, model::validate::DOCKER_LABEL] {
+        spec.labels.insert(label.into(), "made of hunter2".into());
+    }
     spec
 }
 
