@@ -51,6 +51,7 @@ pub async fn run(session: &Session, stats: Stats) -> Result<Code, Failure> {
             output::warn(format!("nothing from {}: {why}", source.node));
         }
     }
+    let mut is_cut = false;
     let mut open = stream.plan.iter().filter(|source| source.missing.is_none()).count();
     if open == 0 && !stream.plan.is_empty() {
         return Err(Failure::error("no node can be asked now"));
@@ -81,9 +82,13 @@ pub async fn run(session: &Session, stats: Stats) -> Result<Code, Failure> {
                 open -= 1;
                 if let Some(why) = why {
                     output::warn(format!("nothing more from {node}: {why}"));
+                    is_cut = true;
                 }
             }
         }
+    }
+    if follow && is_cut {
+        return Err(Failure::error("no node sends more"));
     }
     if !follow {
         print(session, &shown, false);

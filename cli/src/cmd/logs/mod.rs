@@ -58,7 +58,10 @@ pub async fn run(session: &Session, logs: Logs) -> Result<Code, Failure> {
     let printing = async {
         match subject {
             Some(subject) => follow::follow(&client, subject, options, Some(stream), printer).await,
-            None => once(stream, printer, is_filtered, client.deadline().filter(|_| !logs.follow)).await,
+            None => {
+                once(stream, printer, (is_filtered, logs.follow), client.deadline().filter(|_| !logs.follow))
+                    .await
+            }
         }
     };
     let over = async {
@@ -114,11 +117,12 @@ fn name_missing(plan: &[LogSource]) -> Result<(), Failure> {
 async fn once(
     mut stream: LogStream,
     mut printer: Printer,
-    is_filtered: bool,
+    (is_filtered, is_followed): (bool, bool),
     deadline: Option<Instant>,
 ) -> Result<Code, Failure> {
     printer.add(&stream.plan);
     let mut open: BTreeSet<usize> = (0..stream.plan.len()).collect();
+    let mut is_cut = false;
     let broken = loop {
         let next = match deadline {
             Some(deadline) => tokio::time::timeout_at(deadline.into(), stream.next()).await,
@@ -144,6 +148,7 @@ async fn once(
                     open.remove(&item.source);
                     if let (Some(why), Some(source)) = (why, stream.plan.get(item.source)) {
                         name_end(source, &why);
+                        is_cut = true;
                     }
                 }
             },
@@ -153,6 +158,7 @@ async fn once(
     };
     (0..stream.plan.len()).for_each(|source| printer.end(source));
     match broken {
+        None if is_cut && is_followed => Err(Failure::error("no node sends more")),
         None => Ok(Code::DONE),
         Some(why) => Err(Failure::error(format!("the connection broke: {why}"))),
     }
