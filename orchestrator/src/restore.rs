@@ -54,7 +54,10 @@ pub struct RestoreArgs {
 pub async fn restore(args: &RestoreArgs) -> Result<()> {
     let address = with_port(&args.address);
     let root = &args.dir;
-    if fs::read_dir(root).is_ok_and(|mut entries| entries.next().is_some()) {
+    // A new file system has that directory.
+    let is_data =
+        |entry: std::io::Result<fs::DirEntry>| !entry.is_ok_and(|entry| entry.file_name() == "lost+found");
+    if fs::read_dir(root).is_ok_and(|mut entries| entries.any(is_data)) {
         bail!("{} is not empty: a backup is restored into an empty directory (--dir)", root.display());
     }
     let Backup { view, keyring: ring, state } = open(&args.file, args.identity.as_deref())?;

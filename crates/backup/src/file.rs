@@ -30,8 +30,13 @@ impl NewFile {
     /// Begins a file beside `path`.
     ///
     /// # Errors
-    /// The directory cannot be written.
+    /// The directory cannot be written, or there is a device, a pipe or a directory of that name.
     pub fn create(path: &Path) -> io::Result<Self> {
+        let is_special = fs::metadata(path).is_ok_and(|old| !old.is_file());
+        // /dev/stdout leads to a file when that is where the output goes.
+        if is_special || (path.starts_with("/dev") && path.is_symlink()) {
+            return Err(io::Error::other("it is no regular file; - means standard output"));
+        }
         let name = path.file_name().ok_or_else(|| io::Error::other("a file needs a name"))?;
         let temporary = path.with_file_name(format!(".{}.new", name.to_string_lossy()));
         let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
@@ -65,6 +70,14 @@ mod tests {
     use std::os::unix::fs::PermissionsExt as _;
 
     use super::*;
+
+    #[test]
+    fn what_is_no_regular_file_is_not_replaced() {
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join("socket");
+        let _listener = std::os::unix::net::UnixListener::bind(&path).unwrap();
+        assert!(NewFile::create(&path).is_err());
+    }
 
     #[test]
     fn a_file_that_is_not_kept_leaves_the_old_one() {

@@ -39,7 +39,7 @@ fn backup_is_refused_where_it_would_do_harm_and_else_makes_the_same_cluster_agai
     back_up(&cluster, &file);
     let audit = ctl.ok(&["audit", "ls"]).expect("the audit");
     assert!(audit.contains("back up") && audit.contains("sealed to a passphrase"), "{audit}");
-    let short = ctl.say_to(&["backup", "--password-stdin", "/dev/null"], "short");
+    let short = ctl.say_to(&["backup", "--password-stdin", &file.to_string_lossy()], "short");
     assert!(short.code == 2 && short.err.contains("12"), "{short:?}");
     let inspect = ["backup", "inspect", "--password-stdin", "--json", &file.to_string_lossy()];
     let shown = ctl.say_to(&inspect, PASSPHRASE);
