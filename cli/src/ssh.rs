@@ -23,7 +23,9 @@ const LINES_SHOWN: usize = 12;
 /// What `ssh` ends with when it has not brought a command to the host.
 const NOT_DELIVERED: i32 = 255;
 /// How `ssh` says that there is nobody, as opposed to somebody who refuses.
-const SILENCE: [&str; 5] = [
+const SILENCE: [&str; 6] = [
+    // Names that DHCP or mDNS give go with their hosts.
+    "Could not resolve hostname",
     "Connection timed out",
     "Operation timed out",
     "No route to host",

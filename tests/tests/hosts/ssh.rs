@@ -88,6 +88,10 @@ fn hosts_become_nodes_get_a_new_version_and_are_clean_afterwards() -> Result<()>
     // A version that does not run is taken back on the first host, and no other one gets it.
     let before = site.versions(&new)?;
     std::fs::write(new.join("orch-agent"), BROKEN.replace("VERSION", &version(2))).expect("a program");
+    // Also where an interrupted run has put it in place already.
+    let interrupted =
+        "cd /usr/bin && mv orch-agent orch-agent.before && cat > orch-agent && chmod +x orch-agent";
+    site.sh(&nodes[0], interrupted, &[], &BROKEN.replace("VERSION", &version(2)))?;
     let said = site.say(&new, &["upgrade", "--parallel", "1"])?;
     assert_eq!(said.code, 1, "{}", said.all());
     assert!(said.out.contains("it is broken"), "{}", said.all());
@@ -113,13 +117,29 @@ fn hosts_become_nodes_get_a_new_version_and_are_clean_afterwards() -> Result<()>
     let said = site.ok(&new, &["node", "maintain", "h2"])?;
     assert!(said.contains("h2: rebooted"), "{said}");
 
+    // A patch that stops the agent is no success, though the managers wait for its return.
+    let stops = ["node", "maintain", "h3", "--patience", "3s", "--run", "systemctl stop orch-agent"];
+    site.ok(&new, &["node", "drain", "h3"])?;
+    let said = site.say(&new, &stops)?;
+    assert!(said.code == 1 && said.out.contains("did not come back well"), "{}", said.all());
+    site.ok(&new, &["node", "install", "h3"])?;
+    let said = site.ok(&new, &["node", "maintain", "h3", "--run", "true"])?;
+    assert!(said.contains("stays so until: orchctl node activate h3"), "{said}");
+    // A host that is not the node of its name is not touched.
+    let swap = r#"sed -i "s/$1/$2/" /var/lib/orch-agent/identity.json"#;
+    let id = site.json(&new, &["node", "inspect", "h3"])?["node"]["id"].as_str().expect("an id").to_owned();
+    site.sh(&nodes[1], swap, &[&id, "another-node"], "")?;
+    let said = site.say(&new, &["node", "maintain", "h3", "--run", "true"])?;
+    assert!(said.code == 1 && said.out.contains("is not that node"), "{}", said.all());
+    site.sh(&nodes[1], swap, &["another-node", &id], "")?;
+
     site.ok(&new, &["node", "uninstall", "h3"])?;
     let packages = package(&old);
     let said = site.ok(&old, &["node", "install", "--packages", &packages, "h3"])?;
     assert!(said.contains("h3: is node h3"), "{said}");
     site.ok(&new, &["node", "uninstall", "h3"])?;
     assert_eq!(site.json(&new, &["node", "ls"])?.as_array().map(Vec::len), Some(1));
-    let places = "/usr/bin /usr/lib/systemd /usr/lib/sysusers.d /etc /var/lib /run";
+    let places = "/usr/bin /usr/lib/systemd /usr/lib/sysusers.d /etc /var/lib /var/cache /run";
     let left = format!("find {places} -maxdepth 4 -name 'orch-agent*'; getent passwd orch-traffic || true");
     assert_eq!(site.sh(&nodes[1], &left, &[], "")?, "");
     assert!(site.lab().host(2).engine().lines(&["ps", "--all", "--quiet"]).expect("an engine").is_empty());

@@ -78,8 +78,11 @@ async fn one(
             )),
             _ => failure,
         })?;
-        let text = format!("is node {} already, with version {version}", node.node.facts.hostname);
-        if node.node.state != NodeState::Ready {
+        let mut text = format!("is node {} already, with version {version}", node.node.facts.hostname);
+        if !flags.label.is_empty() {
+            text.push_str("; its labels and class stay as they are, orchctl node update changes them");
+        }
+        if node.node.state != NodeState::Ready || host.run(programs::AGENT_RUNS, &[]).await.is_err() {
             start(client, board, &host, name).await?;
         }
         return Ok(Report::new(name, Outcome::Unchanged, text));

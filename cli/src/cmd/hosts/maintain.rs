@@ -4,16 +4,21 @@
 //! host's name and what is left to do; the same command goes on from there.
 
 use std::{
-    cell::Cell,
+    cell::{Cell, RefCell},
     collections::{BTreeMap, BTreeSet},
 };
 
 use model::{
+    id::NodeId,
     node::{Availability, NodeClass, NodeState},
     request::{MemberStatus, NodeChange, NodeView, Request, ServiceRow},
 };
 
-use super::{Board, Outcome, Report, Session, destination, frozen, may_restart, nodes, seen_within};
+use super::{
+    Board, Outcome, Report, Session, destination, frozen, may_restart, nodes,
+    programs::{AGENT_RUNS, Daemon, Facts},
+    seen_within,
+};
 use crate::{
     args::Maintain,
     client::Client,
@@ -52,12 +57,13 @@ struct Machine {
 pub async fn maintain(session: &Session, client: &Client, flags: &Maintain) -> Result<Code, Failure> {
     client.wait_longer();
     let hosts = chosen(machines(client).await?, flags)?;
-    let all = Maintenance { client, flags, board: Board::new(session), stopped: Cell::new(false) };
+    let (stopped, done) = Default::default();
+    let all = Maintenance { client, flags, board: Board::new(session), stopped, done };
     let reports = all.board.each(&hosts, 1, async |host| all.host(host).await).await?;
     Ok(all.board.conclude(session, &reports, &[Outcome::Failed, Outcome::NotBegun]))
 }
 
-/// By name: a manager's host is the node of its name.
+/// By name: a manager's host is the node of its name, until the host says [otherwise](identify).
 async fn machines(client: &Client) -> Result<BTreeMap<String, Machine>, Failure> {
     let mut machines: BTreeMap<String, Machine> = BTreeMap::new();
     for view in nodes(client).await? {
@@ -69,6 +75,23 @@ async fn machines(client: &Client) -> Result<BTreeMap<String, Machine>, Failure>
         machines.entry(name).or_default().manager = Some(status);
     }
     Ok(machines)
+}
+
+/// The node and the manager that a host says it is. Nodes choose their own names, and a node and a
+/// manager of one host may have different ones.
+async fn identify(client: &Client, host: &Host, named: &Machine) -> Result<Machine, Failure> {
+    let facts = Facts::of(host, Daemon::Agent).await?;
+    let is_node = |view: &NodeView| facts.node == Some(view.node.id.to_string());
+    let is_manager = |status: &MemberStatus| facts.member == Some(status.member.id.to_string());
+    let other = |kind| Err(Failure::error(format!("ssh's {} is not that {kind}", host.destination())));
+    if !named.node.as_ref().is_none_or(is_node) {
+        return other("node");
+    }
+    if !named.manager.as_ref().is_none_or(is_manager) {
+        return other("manager");
+    }
+    let node = nodes(client).await?.into_iter().find(is_node);
+    Ok(Machine { node, manager: manager::members(client).await?.into_iter().find(is_manager) })
 }
 
 /// In the order in which they are taken: plain nodes, managers, and the leader last.
@@ -93,6 +116,8 @@ struct Maintenance<'a> {
     board: Board,
     /// A host did not come back well: nothing else is begun.
     stopped: Cell<bool>,
+    /// Nodes that had their turn, and under which name.
+    done: RefCell<BTreeMap<NodeId, String>>,
 }
 
 impl Maintenance<'_> {
@@ -120,14 +145,22 @@ impl Maintenance<'_> {
         if is_off {
             return Err(Failure::error("it is down already: mend it first"));
         }
-        if let Some(view) = &machine.node
-            && let Some(report) = frozen(&freeze::views(self.client).await?, view)
-        {
+        let freezes = freeze::views(self.client).await?;
+        let left_alone = |machine: &Machine| frozen(&freezes, machine.node.as_ref()?);
+        if let Some(report) = left_alone(&machine) {
             return Ok(report);
         }
         self.board.say(name, "connecting");
         let address = machine.manager.as_ref().map_or(name, |status| super::host_of(&status.member.address));
         let host = Host::connect(&destination(self.flags.user.as_deref(), address)).await?;
+        let machine = identify(self.client, &host, &machine).await?;
+        if let Some(report) = left_alone(&machine) {
+            return Ok(Report { host: name.to_owned(), ..report });
+        }
+        let node = machine.node.as_ref().map(|view| &view.node);
+        if let Some(other) = node.and_then(|node| self.done.borrow_mut().insert(node.id, name.to_owned())) {
+            return Ok(Report::new(name, Outcome::Unchanged, format!("is the host of {other}")));
+        }
         let has_work = self.flags.run.is_some() || self.flags.reboot;
         if !has_work && !needs_reboot(&host).await? {
             return Ok(Report::new(name, Outcome::Unchanged, "needs no reboot"));
@@ -137,20 +170,21 @@ impl Maintenance<'_> {
         }
         let well = self.services(true).await?;
         // A paused node has replicas, too; one that somebody drained stays so.
-        let found = node.map(|node| node.spec.availability).filter(|found| *found != Availability::Drain);
-        let drained = match found {
-            Some(_) => Some(self.set(name, Availability::Drain).await?),
+        let takes_tasks = node.filter(|node| node.spec.availability != Availability::Drain);
+        let drained = match takes_tasks {
+            Some(node) => Some((node.id, self.set(node.id, Availability::Drain).await?)),
             None => None,
         };
-        let unfinished = |failure: Failure| match found {
-            Some(_) => Failure::error(format!(
-                "{failure}\nit takes no tasks now; once it is well: orchctl node activate {name}"
-            )),
+        let activate = node.map(|node| format!("orchctl node activate {}", node.facts.hostname));
+        let unfinished = |failure: Failure| match &activate {
+            Some(activate) => {
+                Failure::error(format!("{failure}\nit takes no tasks now; once it is well: {activate}"))
+            }
             None => failure,
         };
         let rebooted = self.treat(name, &host, &machine, drained).await.map_err(unfinished)?;
-        if let Some(found) = found {
-            self.set(name, found).await.map_err(unfinished)?;
+        if let Some(node) = takes_tasks {
+            self.set(node.id, node.spec.availability).await.map_err(unfinished)?;
         }
         self.until(name, "every service is as well as before", async || {
             Ok(self.services(false).await?.is_disjoint(&well).then_some(()))
@@ -161,31 +195,39 @@ impl Maintenance<'_> {
             (true, false) => "patched; it needs no reboot",
             (false, _) => "rebooted",
         };
-        Ok(Report::new(name, Outcome::Maintained, words))
+        // Also by an earlier run that did not come to its end.
+        let stays = activate.filter(|_| takes_tasks.is_none());
+        let stays = stays.map(|activate| format!("; it was drained and stays so until: {activate}"));
+        Ok(Report::new(name, Outcome::Maintained, words.to_owned() + &stays.unwrap_or_default()))
     }
 
-    /// Patches and reboots a host once it is empty; `drained` is the index of the change that
-    /// empties it. Returns whether it was rebooted.
+    /// Patches and reboots a host once it is empty; `drained` is its node and the index of the
+    /// change that empties it. Returns whether it was rebooted.
     async fn treat(
         &self,
         name: &str,
         host: &Host,
         machine: &Machine,
-        drained: Option<u64>,
+        drained: Option<(NodeId, u64)>,
     ) -> Result<bool, Failure> {
-        if let Some(index) = drained {
+        if let Some((node, index)) = drained {
             self.board.say(name, "waiting until it is empty");
-            let view = get_node(self.client, name.to_owned()).await?;
             let mut silent = Progress::new(true);
-            let emptied = wait::drained(self.client, view.node.id, index, &mut silent);
+            let emptied = wait::drained(self.client, node, index, &mut silent);
             wait::bounded_by(self.client, Some(self.flags.patience), "the drain", emptied).await?;
         }
         if let Some(command) = &self.flags.run {
             self.board.say(name, format!("running {command}"));
-            host.run(command, &[]).await?;
+            // Of a failure the last lines are shown, whichever way they came.
+            host.run(&format!("exec >&2\n{command}"), &[]).await?;
         }
         let reboots = self.flags.reboot || needs_reboot(host).await?;
+        let mut reached = 0;
         if reboots {
+            // Again: the drain and the patch may have taken long.
+            if let Some(manager) = &machine.manager {
+                reached = may_restart(self.client, manager.member.id).await?;
+            }
             let before = host.run(BOOT_ID, &[]).await?;
             host.run(REBOOT, &[]).await?;
             // Nobody answers for a while, or somebody who is on the way out.
@@ -196,28 +238,34 @@ impl Maintenance<'_> {
             .await?;
         }
         self.until(name, "the managers see it ready", async || {
-            let now = machines(self.client).await?.remove(name).unwrap_or_default();
-            let node = now.node.map(|view| view.node);
-            let node = node.is_some_and(|node| {
-                node.state == NodeState::Ready && node.facts.engine_ok && node.facts.problems.is_empty()
-            });
-            let manager = now.manager.is_some_and(|status| status.reachable);
-            let is_back = (node || machine.node.is_none()) && (manager || machine.manager.is_none());
-            Ok(is_back.then_some(()))
+            if let Some(view) = &machine.node {
+                // An agent that was stopped in order counts as ready for a while.
+                host.run(AGENT_RUNS, &[]).await?;
+                let node = get_node(self.client, view.node.id.to_string()).await?.node;
+                if node.state != NodeState::Ready || !node.facts.engine_ok || !node.facts.problems.is_empty()
+                {
+                    return Ok(None);
+                }
+            }
+            let Some(manager) = &machine.manager else { return Ok(Some(())) };
+            let is_back = |now: &MemberStatus| {
+                now.member.id == manager.member.id && now.reachable && (now.leader || now.matched >= reached)
+            };
+            Ok(manager::members(self.client).await?.iter().any(is_back).then_some(()))
         })
         .await?;
         Ok(reboots)
     }
 
     /// Returns the index of the change.
-    async fn set(&self, name: &str, availability: Availability) -> Result<u64, Failure> {
+    async fn set(&self, node: NodeId, availability: Availability) -> Result<u64, Failure> {
         let drains = availability == Availability::Drain;
         let change = NodeChange {
             availability: Some(availability),
             if_room: drains && !self.flags.force,
             ..NodeChange::default()
         };
-        let (_, index) = self.client.change(Request::UpdateNode { node: name.to_owned(), change }).await?;
+        let (_, index) = self.client.change(Request::UpdateNode { node: node.to_string(), change }).await?;
         Ok(index)
     }
 

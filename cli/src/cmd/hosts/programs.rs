@@ -123,6 +123,9 @@ journalctl --unit "$1" --lines 8 --output cat --no-pager >&2
 exit 1
 "#;
 
+/// Ends with 0 while the agent runs.
+pub const AGENT_RUNS: &str = "systemctl is-active --quiet orch-agent";
+
 /// Where a package lies until it is installed.
 const PACKAGE: &str = "/var/tmp/orch-package";
 

@@ -20,9 +20,9 @@ use crate::{
 
 /// Its containers, its networks and its identity go; without an identity there is nothing to leave.
 const LEAVE: &str = r#"
-set -eu
-systemctl disable --quiet --now orch-agent
-orch-agent leave >&2
+exec >&2
+if command -v dockerd >/dev/null || [ -S /var/run/docker.sock ]; then exec orch-agent leave; fi
+orch-agent leave || orch-agent leave --without-engine
 "#;
 
 /// What packages and `node install` put there, and what the agent made.
@@ -30,10 +30,16 @@ const REMOVE: &str = r#"
 set -eu
 exec >&2
 systemctl disable --quiet --now orch-agent 2>/dev/null || true
+if cut -d' ' -f2 /proc/self/mounts | grep -E '^/(var/lib|var/cache|run)/orch-agent/'; then
+  echo "is mounted below a directory of the agent, and would be emptied with it: unmount it first"
+  exit 1
+fi
 if dpkg -s orch-agent >/dev/null 2>&1; then DEBIAN_FRONTEND=noninteractive dpkg --purge orch-agent; fi
 if rpm -q orch-agent >/dev/null 2>&1; then rpm --erase orch-agent; fi
 rm -f /usr/bin/orch-agent /usr/lib/sysusers.d/orch-agent.conf /etc/systemd/system/orch-agent.service
-rm -rf /var/lib/orch-agent /run/orch-agent /etc/systemd/system/orch-agent.service.d
+for own in /var/lib/orch-agent /var/cache/orch-agent /run/orch-agent /etc/systemd/system/orch-agent.service.d; do
+  rm -rf "$own" || mountpoint -q "$own"
+done
 if getent passwd orch-traffic >/dev/null; then userdel orch-traffic; fi
 systemctl daemon-reload
 systemctl reset-failed orch-agent 2>/dev/null || true
@@ -58,6 +64,10 @@ async fn one(client: &Client, board: &Board, flags: &NodeUninstall, name: &str) 
     let host = Host::connect(name).await?;
     let facts = Facts::of(&host, Daemon::Agent).await?;
     if facts.node.is_none() && facts.version.is_none() {
+        if facts.systemd {
+            // What an interrupted removal left.
+            host.run(REMOVE, &[]).await?;
+        }
         return Ok(Report::new(name, Outcome::Unchanged, "is no node, and has nothing of the agent"));
     }
     if let Some(id) = &facts.node {
@@ -65,17 +75,20 @@ async fn one(client: &Client, board: &Board, flags: &NodeUninstall, name: &str) 
         // A node that these managers do not know may run another cluster's replicas.
         if facts.cluster != Some(status.cluster.to_string()) {
             return Err(Failure::error(format!(
-                "it is a node of another cluster, {}: use that one's context",
+                "it is a node of another cluster, {}: use that one's context, or if that cluster is gone run \
+                 there: systemctl stop orch-agent; orch-agent leave",
                 facts.cluster.as_deref().unwrap_or("unknown")
             )));
         }
         board.say(name, "moving its replicas elsewhere");
         let is_known = drain(client, flags, id).await?;
         board.say(name, "leaving the cluster");
-        host.run(LEAVE, &[]).await?;
+        host.run("systemctl disable --quiet --now orch-agent", &[]).await?;
         if is_known {
             client.change(Request::RemoveNode { node: id.clone(), force: true }).await?;
         }
+        // Last: the identity tells another run which node is to be removed.
+        host.run(LEAVE, &[]).await?;
     }
     board.say(name, "removing the agent");
     host.run(REMOVE, &[]).await?;

@@ -25,6 +25,9 @@ use crate::{
     ssh::{Error, Host},
 };
 
+/// Ends with 0 while the agent tells systemd that it speaks with a manager.
+const IN_SESSION: &str = "systemctl show --property StatusText --value orch-agent | grep -q '^in session'";
+
 /// What all steps need.
 struct Upgrade<'a> {
     client: &'a Client,
@@ -84,8 +87,14 @@ fn is_newer(has: &str, new: &Version) -> bool {
     Version::parse(has).is_ok_and(|has| has > *new)
 }
 
+/// Daemons tell the version of their sources, without the `+site1` of a package.
 fn has(text: &str, version: &Version) -> bool {
-    Version::parse(text).is_ok_and(|has| has == *version)
+    Version::parse(text).is_ok_and(|has| has.cmp_precedence(version).is_eq())
+}
+
+/// Whether there is nothing to do; of a site's own build nobody can tell.
+fn is_done(text: &str, version: &Version) -> bool {
+    version.build.is_empty() && has(text, version)
 }
 
 impl Upgrade<'_> {
@@ -106,7 +115,7 @@ impl Upgrade<'_> {
         if self.stopped.get() {
             return Report::new(&name, Outcome::NotBegun, "not begun");
         }
-        if has(&member.version, to) {
+        if is_done(&member.version, to) {
             return Report::new(&name, Outcome::Unchanged, format!("has version {to}"));
         }
         let work = async {
@@ -124,22 +133,14 @@ impl Upgrade<'_> {
                     now.reachable && has(&now.member.version, to) && (now.leader || now.matched >= reached)
                 }))
             };
-            self.step(&name, &host, Daemon::Manager, &facts, back).await
+            self.step(&name, &host, Daemon::Manager, (&facts, &member.version), back).await
         };
         self.judge(&name, work.await, to)
     }
 
     /// Servers one after the other, then workstations; what is frozen or off is left for another time.
     async fn nodes(&self, nodes: Vec<NodeView>, to: &Version, parallel: u16) -> Result<Vec<Report>, Failure> {
-        // Only managers of the new version are sure to understand the question.
-        let freezes = if self.stopped.get() { Vec::new() } else { freeze::views(self.client).await? };
-        let step = async |view: &NodeView| {
-            // Looked at anew for each: a window may have opened since the upgrade began.
-            match frozen(&freezes, view) {
-                Some(report) if !has(&view.node.facts.agent, to) => report,
-                _ => self.node(view, to).await,
-            }
-        };
+        let step = async |view: &NodeView| self.node(view, to).await;
         let (servers, workstations): (Vec<_>, Vec<_>) =
             nodes.into_iter().partition(|view| view.node.spec.class == NodeClass::Server);
         let mut reports = self.board.each(&servers, 1, &step).await?;
@@ -149,7 +150,7 @@ impl Upgrade<'_> {
 
     async fn node(&self, view: &NodeView, to: &Version) -> Report {
         let name = &view.node.facts.hostname;
-        if has(&view.node.facts.agent, to) {
+        if is_done(&view.node.facts.agent, to) {
             return Report::new(name, Outcome::Unchanged, format!("has version {to}"));
         }
         if self.stopped.get() {
@@ -157,10 +158,17 @@ impl Upgrade<'_> {
         }
         let id = view.node.id.to_string();
         let work = async {
+            // Anew for each: a freeze may have begun since the upgrade did.
+            if let Some(report) = frozen(&freeze::views(self.client).await?, view) {
+                return Ok(Some(report));
+            }
             self.board.say(name, "connecting");
             let host = match Host::connect(&destination(self.user, name)).await {
                 Ok(host) => host,
-                Err(Error::Off(_)) if view.node.state != NodeState::Ready => return Ok(None),
+                Err(Error::Off(_)) if view.node.state != NodeState::Ready => {
+                    let message = "is off: run orchctl upgrade again when it is on";
+                    return Ok(Some(Report::new(name, Outcome::Off, message)));
+                }
                 Err(error) => return Err(error.into()),
             };
             let facts = Facts::of(&host, Daemon::Agent).await?;
@@ -168,28 +176,36 @@ impl Upgrade<'_> {
                 return Err(Failure::error(format!("ssh's {} is not that node", host.destination())));
             }
             let back = async || {
+                // The managers cannot tell a site's build from the agent before.
+                if !to.build.is_empty() {
+                    host.run(IN_SESSION, &[]).await?;
+                }
                 let node = get_node(self.client, id.clone()).await?.node;
                 Ok((node.state == NodeState::Ready && has(&node.facts.agent, to)).then_some(()))
             };
-            self.step(name, &host, Daemon::Agent, &facts, back).await.map(Some)
+            self.step(name, &host, Daemon::Agent, (&facts, &view.node.facts.agent), back).await.map(|()| None)
         };
         match work.await {
-            Ok(None) => Report::new(name, Outcome::Off, "is off: run orchctl upgrade again when it is on"),
-            Ok(Some(())) => self.judge(name, Ok(()), to),
-            Err(failure) => self.judge(name, Err(failure), to),
+            Ok(Some(left_alone)) => left_alone,
+            done => self.judge(name, done.map(drop), to),
         }
     }
 
     /// The new program in place of the old one; back again when `back` sees nothing.
+    /// `worked`: the version that the managers saw last.
     async fn step<T>(
         &self,
         name: &str,
         host: &Host,
         daemon: Daemon,
-        facts: &Facts,
+        (facts, worked): (&Facts, &str),
         back: impl AsyncFnMut() -> Result<Option<T>, Failure>,
     ) -> Result<(), Failure> {
         let work = async {
+            // An interrupted upgrade left a program that never worked: that is no way back.
+            if facts.version.as_deref() != Some(worked) {
+                programs::go_back(host, daemon).await?;
+            }
             self.board.say(name, "installing");
             self.programs.put(host, daemon, facts).await?;
             self.board.say(name, "restarting");
@@ -227,6 +243,8 @@ mod tests {
     fn only_an_older_version_is_a_way_back() {
         let new = Version::new(0, 10, 0);
         assert!(is_newer("0.11.0", &new) && is_newer("1.0.0-rc1", &new));
+        let own = Version::parse("0.10.0+site1").unwrap();
+        assert!(has("0.10.0", &own) && !is_done("0.10.0", &own) && is_done("0.10.0", &new));
         assert!(!is_newer("0.9.9", &new) && !is_newer("0.10.0", &new) && !is_newer("", &new));
     }
 }

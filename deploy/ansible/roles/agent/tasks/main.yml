@@ -14,9 +14,16 @@
 
 - name: Install the package
   when: orch_copied is changed
-  ansible.builtin.command:
-    argv: "{{ (['dpkg', '--install'] if orch_package is search('deb$') else ['rpm', '--upgrade']) + [orch_copied.dest] }}"
-  notify: Restart the agent
+  block:
+    - name: Run the package manager
+      ansible.builtin.command:
+        argv: "{{ (['dpkg', '--install'] if orch_package is search('deb$') else ['rpm', '--upgrade']) + [orch_copied.dest] }}"
+      notify: Restart the agent
+  rescue:
+    - name: Forget the copy, so that the next run tries again
+      ansible.builtin.file: { path: "{{ orch_copied.dest }}", state: absent }
+    - name: Fail
+      ansible.builtin.fail: { msg: "{{ ansible_failed_result.stderr | default('the package was not installed') }}" }
 
 - name: Make the user that carries traffic
   ansible.builtin.command: systemd-sysusers /usr/lib/sysusers.d/orch-agent.conf
