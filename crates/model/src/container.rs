@@ -359,7 +359,8 @@ pub struct Healthcheck {
     pub start_period: Duration,
     /// Failures in a row until unhealthy; 0 = the engine's default (3).
     pub retries: u32,
-    /// Between two checks during `start_period`; zero = `interval`. Engines before Docker 25 take that too.
+    /// Between two checks during `start_period`; zero = the engine's default (5 s). Engines before
+    /// Docker 25 take `interval`.
     #[serde(skip_serializing_if = "Duration::is_zero")]
     pub start_interval: Duration,
 }

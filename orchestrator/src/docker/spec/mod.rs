@@ -51,7 +51,8 @@ pub fn shown(spec: &ServiceSpec, known: &Known) -> Value {
     }
     let mut worded = plain.clone();
     wording::put_back(&mut worded, &spec.labels);
-    // Whoever may declare the service may write the label, so it counts only where it means the same.
+    // Whoever may declare the service may write the label, so it counts only where it means the
+    // same.
     let meaning = |shown| read::spec(shown, known, Some(spec), &Notes::default());
     if meaning(&worded) == meaning(&plain) { worded } else { plain }
 }
