@@ -32,15 +32,20 @@ fn write(from: &Path, to: Option<&Path>, sink: impl Write) -> Result<(), Problem
         let path = path.to_owned();
         move |error| (path, error)
     };
-    // `.` has no name of its own, and a link that is named means what it leads to.
+    // `..` has no name of its own, and a link that is named means what it leads to.
     let whole = from.canonicalize().map_err(at(from))?;
     let name = to.and_then(Path::file_name).or(from.file_name()).or(whole.file_name());
-    let name = name.map_or_else(|| PathBuf::from("."), PathBuf::from);
+    // Of `DIR/.` a directory that exists gets what is inside, and keeps its own owner and mode.
+    let is_inside =
+        to.is_none() && from.to_string_lossy().trim_end_matches('/').rsplit('/').next() == Some(".");
+    let name = name.filter(|_| !is_inside).map(PathBuf::from).unwrap_or_default();
     let mut archive = Builder::new(sink);
     let mut left = vec![(whole, name)];
     while let Some((path, name)) = left.pop() {
         let about = fs::symlink_metadata(&path).map_err(at(&path))?;
-        one(&mut archive, &path, &name, &about).map_err(at(&path))?;
+        if !name.as_os_str().is_empty() {
+            one(&mut archive, &path, &name, &about).map_err(at(&path))?;
+        }
         if about.is_dir() {
             for entry in fs::read_dir(&path).map_err(at(&path))? {
                 let entry = entry.map_err(at(&path))?;
@@ -86,9 +91,12 @@ mod tests {
         fs::create_dir_all(log.join("old")).unwrap();
         fs::write(log.join("old/a"), "text").unwrap();
         std::os::unix::fs::symlink("old/a", log.join("b")).unwrap();
-        for (to, top) in [(None, "log"), (Some(Path::new("/srv/new")), "new")] {
+        let (inside, new) = (log.join("."), Some(Path::new("/srv/new")));
+        for (from, to, top) in
+            [(&log, None, "log"), (&log, new, "new"), (&inside, None, ""), (&inside, new, "new")]
+        {
             let mut archive = Vec::new();
-            write(&log, to, &mut archive).unwrap();
+            write(from, to, &mut archive).unwrap();
             let mut archive = Archive::new(&archive[..]);
             let mut names: Vec<String> = Vec::new();
             for entry in archive.entries().unwrap() {
@@ -99,7 +107,8 @@ mod tests {
             }
             names.sort();
             let expected = ["", "/b old/a", "/old", "/old/a"].map(|rest| format!("{top}{rest}"));
-            assert_eq!(names, expected);
+            let expected = expected.iter().map(|name| name.trim_start_matches('/'));
+            assert_eq!(names, expected.filter(|name| !name.is_empty()).collect::<Vec<_>>());
         }
     }
 }
