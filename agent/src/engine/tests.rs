@@ -282,6 +282,19 @@ fn a_spec_reaches_the_engine_whole_with_what_is_always_set() {
 }
 
 #[test]
+fn the_local_log_driver_starts_with_one_file() {
+    run("a log of one file", async || {
+        let mut spec = mimic();
+        spec.log.max_files = 1;
+        spec.runtime.log_driver =
+            Some(model::runtime::LogDriver { name: "local".into(), options: [].into() });
+        let engine = engine();
+        let container = create(&engine, 51, spec).await;
+        view(&engine, EngineCall::Start { container }).await;
+    });
+}
+
+#[test]
 fn logs_of_old_and_new_containers_come_in_order_and_end() {
     run("logs", async || {
         let engine = engine();
