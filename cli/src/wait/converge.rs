@@ -11,7 +11,6 @@ use std::{
 
 use model::{
     id::{NodeId, TaskId},
-    node::NodeState,
     request::ServiceView,
     service::{Mode, Promotion, ReleaseResult, Rollout, RolloutState, Service, Slot, TemplateVersion},
     task::{DesiredState, Task, TaskState},
@@ -22,8 +21,8 @@ use crate::output::{event, progress::Line, rows};
 /// Failed tasks that are named: a few are enough to see the cause.
 const FAILURES_TOLD: usize = 3;
 
-/// Names and states of nodes.
-pub type Nodes = BTreeMap<NodeId, (String, NodeState)>;
+/// Names of nodes, and whether each is away: down, or without its engine for good.
+pub type Nodes = BTreeMap<NodeId, (String, bool)>;
 
 /// What is waited for.
 #[derive(Debug, Clone, Default)]
@@ -326,7 +325,7 @@ pub fn node_name(node: NodeId, nodes: &Nodes) -> String {
 }
 
 fn is_away(task: &Task, nodes: &Nodes) -> bool {
-    task.node.and_then(|node| nodes.get(&node)).is_some_and(|(_, state)| *state == NodeState::Down)
+    task.node.and_then(|node| nodes.get(&node)).is_some_and(|(_, is_away)| *is_away)
 }
 
 /// The rollout's message and what its failed tasks said.

@@ -446,7 +446,9 @@ async fn wanted_tasks(client: &Client, view: &ServiceView) -> Result<u32, Failur
 /// a task is to go.
 async fn refresh_nodes(client: &Client, nodes: &mut Nodes, view: &ServiceView) -> Result<(), Failure> {
     if view.wanted.is_some() {
-        nodes.extend(view.nodes.iter().map(|node| (node.id, (node.name.clone(), node.state))));
+        for node in &view.nodes {
+            nodes.insert(node.id, (node.name.clone(), node.state == NodeState::Down || node.engine_lost));
+        }
         return Ok(());
     }
     let known = view.tasks.iter().filter_map(|task| task.node).all(|node| nodes.contains_key(&node));
@@ -473,5 +475,8 @@ pub async fn service_names(client: &Client) -> Result<BTreeMap<ServiceId, String
 /// Those of the call.
 pub async fn nodes(client: &Client) -> Result<Nodes, Failure> {
     let views: Vec<NodeView> = client.ask(Request::ListNodes).await?;
-    Ok(views.into_iter().map(|v| (v.node.id, (v.node.facts.hostname, v.node.state))).collect())
+    Ok(views
+        .into_iter()
+        .map(|v| (v.node.id, (v.node.facts.hostname, v.node.state == NodeState::Down)))
+        .collect())
 }

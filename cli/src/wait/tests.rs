@@ -86,7 +86,7 @@ fn rollout(state: RolloutState) -> Rollout {
 }
 
 fn nodes(state: NodeState) -> Nodes {
-    Nodes::from([(NodeId(1), ("h1".to_owned(), state))])
+    Nodes::from([(NodeId(1), ("h1".to_owned(), state == NodeState::Down))])
 }
 
 fn judged(service: Service, tasks: Vec<Task>, expected: &Expected) -> Judgement {

@@ -238,7 +238,7 @@ impl Agent {
         let task = self.timers.first().map(|(at, _)| *at);
         let certificate = self.certificates.deadline();
         let leases = self.leases.deadline();
-        let deadlines = [self.session.deadline(), leases, task, report, certificate, self.engine.ping_at()];
+        let deadlines = [self.session.deadline(), leases, task, report, certificate, self.engine.deadline()];
         deadlines.into_iter().flatten().min()
     }
 
@@ -284,6 +284,9 @@ impl Agent {
         self.follow_certificates(now);
         self.ask_for_leases(now);
         self.configure_mesh();
+        if self.engine.judge(now) {
+            self.refresh_facts();
+        }
         self.tell_facts();
         self.tell_reports(now);
         self.tell_status();

@@ -11,6 +11,8 @@ use crate::event::EngineFacts;
 
 /// An engine that was silent for so long is asked whether it lives.
 const PING_AFTER: Duration = Duration::from_secs(5);
+/// See [`Facts::engine_lost`].
+const LOST_AFTER: Duration = Duration::from_secs(60);
 
 /// How far we are with the engine.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -32,6 +34,9 @@ pub(crate) struct EngineHealth {
     /// It answers calls in time.
     prompt: bool,
     ping_at: Option<Instant>,
+    /// While it does not answer: from when it counts as lost.
+    lost_at: Option<Instant>,
+    lost: bool,
 }
 
 impl Default for EngineHealth {
@@ -42,6 +47,8 @@ impl Default for EngineHealth {
             answered: None,
             prompt: true,
             ping_at: None,
+            lost_at: None,
+            lost: false,
         }
     }
 }
@@ -75,6 +82,22 @@ impl EngineHealth {
         std::mem::replace(&mut self.prompt, false)
     }
 
+    fn answers(&self) -> bool {
+        self.prompt && !matches!(self.reach, Reach::Down(_))
+    }
+
+    /// Notes whether it counts as lost now. True when that is news.
+    pub(crate) fn judge(&mut self, now: Instant) -> bool {
+        self.lost_at = (!self.answers()).then(|| self.lost_at.unwrap_or(now + LOST_AFTER));
+        let lost = self.lost_at.is_some_and(|at| at <= now);
+        std::mem::replace(&mut self.lost, lost) != lost
+    }
+
+    /// When to ask whether it lives, or to [judge](Self::judge) it again.
+    pub(crate) fn deadline(&self) -> Option<Instant> {
+        self.ping_at().into_iter().chain(self.lost_at.filter(|_| !self.lost)).min()
+    }
+
     /// Whether tasks may be worked on.
     pub(crate) fn is_ready(&self) -> bool {
         self.reach == Reach::Ready
@@ -103,7 +126,8 @@ impl EngineHealth {
             cpu_millis: self.facts.cpu_millis,
             memory: self.facts.memory,
             volumes: self.facts.volumes.clone(),
-            engine_ok: self.prompt && !matches!(self.reach, Reach::Down(_)),
+            engine_ok: self.answers(),
+            engine_lost: self.lost,
             ..facts
         }
     }

@@ -14,7 +14,7 @@ use crate::{
     lease,
     pass::{Key, Pass},
     plan::MAX_DECISIONS,
-    reconcile::slot::{SlotTasks, node_of},
+    reconcile::slot::{SlotTasks, is_left_behind, node_of},
 };
 
 /// Ended tasks kept per slot: enough to see why a slot moved, bounded under a crash loop.
@@ -56,6 +56,8 @@ pub(crate) fn removed_service(pass: &mut Pass<'_>, service: &Service) -> bool {
         } else if node_of(pass.store, task).is_none_or(|node| node.state == NodeState::Down) {
             // Nobody answers for it; on its return the node's agent removes what it is not assigned.
             pass.lose(task, "the service was removed while its node was down");
+        } else if is_left_behind(pass.store, task) {
+            pass.lose(task, "the service was removed while its node's engine did not answer");
         }
     }
     if tasks == 0 {

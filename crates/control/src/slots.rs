@@ -66,12 +66,13 @@ pub(crate) fn read<'a>(pass: &Pass<'a>, service: &Service, slot: Slot) -> SlotTa
     tasks
 }
 
-/// Whether `new` was made for `old`, whose node is lost or has not been back for long enough.
+/// Whether `new` was made for `old`, whose node or engine is lost or has not been back for long
+/// enough.
 fn is_replaced(pass: &Pass<'_>, service: &Service, tasks: &SlotTasks<'_>, old: &Task, new: &Task) -> bool {
     let is_unconfirmed = node_of(pass.store, old).is_some_and(|node| {
         let is_just_back =
             node.since >= new.created && pass.now < confirmed(service, tasks, node, (old, new));
-        node.state == NodeState::Down || is_just_back
+        node.state == NodeState::Down || !node.facts.engine_ok || is_just_back
     });
     is_unconfirmed
         && service.spec.order().start_first

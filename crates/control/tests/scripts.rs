@@ -104,7 +104,8 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
         ["engine", name, state] => {
             let id = node(world, name);
             let node = world.store.node(id).expect(at).clone();
-            let facts = model::node::Facts { engine_ok: *state == "on", ..node.facts };
+            let (engine_ok, engine_lost) = (*state == "on", *state == "lost");
+            let facts = model::node::Facts { engine_ok, engine_lost, ..node.facts };
             world.must(Command::NodeFacts { id, incarnation: node.incarnation, facts });
         }
         [verb @ ("has" | "lacks"), name, volume] => {

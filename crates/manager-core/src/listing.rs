@@ -140,6 +140,7 @@ impl Listing {
             id: node.id,
             name: node.facts.hostname.clone(),
             state: node.state,
+            engine_lost: node.facts.engine_lost,
             frozen: self.store.freeze_of(node.id, now).is_some(),
         });
         ServiceView {

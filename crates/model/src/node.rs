@@ -87,6 +87,9 @@ pub struct Facts {
     pub agent: String,
     /// Whether the engine answered lately.
     pub engine_ok: bool,
+    /// The engine has not answered for a minute: longer than its restart or upgrade takes.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub engine_lost: bool,
     /// Where other nodes dial its mesh, `host:port`; `None`: it only dials out.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mesh: Option<String>,
@@ -124,6 +127,7 @@ impl Facts {
             volumes: known.volumes.clone(),
             devices: known.devices.clone(),
             standby: known.standby,
+            engine_lost: known.engine_lost,
             ..self
         }
     }

@@ -101,3 +101,29 @@ fn update_to_a_version_that_does_not_start_pauses_and_no_replica_was_lost() {
     site.ok(&["service", "rollback", "web"]);
     site.cluster.wait_healthy("web", 3, PATIENCE).expect("whole again");
 }
+
+/// Not among the tests of the engine, which every version runs: it waits for a minute.
+#[test]
+fn replica_comes_back_elsewhere_when_its_node_loses_the_engine() {
+    if !tests::require::can_run("nodes: a lost engine", &tests::require::LAB) {
+        return;
+    }
+    let cluster = super::Cluster::start(super::Plan::lab(1, 2)).expect("a manager and two nodes");
+    cluster.load_mimic().expect("the mimic's images");
+    let site = Site { cluster };
+    site.create("web", 2, &[]);
+    let [lost, other] = [0, 1].map(|number| site.cluster.node(number).engine());
+    let runs = |engine| {
+        let all = tests::cluster::containers::on(engine, "web").expect("a list");
+        all.iter().filter(|container| container.running).count()
+    };
+    assert_eq!(runs(lost), 1);
+    site.host().engine().kill().expect("killed");
+    tests::wait::until_true("both replicas on the other node", 2 * PATIENCE, || runs(other) == 2)
+        .expect("moved");
+    // What nobody can stop holds up no release, and is not started again.
+    site.ok(&["service", "update", "--timeout", "90s", "--env-add", "RELEASE=2", "web"]);
+    site.host().engine().start().expect("started");
+    site.cluster.wait_one_per_slot("web", 2, PATIENCE).expect("one for each slot");
+    assert_eq!(runs(lost), 0);
+}

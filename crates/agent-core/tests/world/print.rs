@@ -62,6 +62,7 @@ fn message_of(message: &AgentMessage) -> Option<String> {
             .map(|r| format!("{} {}", r.task.0, state(&r.observed)))
             .collect::<Vec<_>>()
             .join("\n    "),
+        AgentMessage::Facts(facts) if facts.engine_lost => "facts, engine lost".to_owned(),
         AgentMessage::Facts(facts) => format!("facts, engine ok {}", facts.engine_ok),
         AgentMessage::Pong => "here".to_owned(),
         AgentMessage::NeedFullSet => "need full set".to_owned(),

@@ -89,7 +89,8 @@ fn fill_empty(pass: &mut Pass<'_>, service: &Service, slot: Slot, tasks: &SlotTa
     false
 }
 
-/// An active task that needs attention at once: it has no node yet, or its node is lost.
+/// An active task that needs attention at once: it has no node yet, or its node or its engine is
+/// lost.
 pub(super) fn keep(pass: &mut Pass<'_>, service: &Service, tasks: &SlotTasks<'_>, task: &Task) {
     let Some(id) = task.node else {
         if !wants_to_move(pass, service, task) {
@@ -101,14 +102,16 @@ pub(super) fn keep(pass: &mut Pass<'_>, service: &Service, tasks: &SlotTasks<'_>
         pass.lose(task, "its node is not in the cluster any more");
         return;
     };
-    if !is_on_lost_node(pass.store, task) || service.spec.mode == Mode::Global {
+    let is_lost = is_on_lost_node(pass.store, task);
+    let lacks_engine = lost::has_lost_engine(service, tasks, node) && !pass.has_acted(service.id, task.slot);
+    if service.spec.mode == Mode::Global || !(is_lost || lacks_engine) {
         return;
     }
     let reason = lost::reason(node);
     // Of two on lost nodes the older one is kept, to go on or to be replaced as soon as it is alone.
     let is_first = tasks.active.first().is_some_and(|first| first.id == task.id);
-    let heard = tasks.active.iter().any(|other| !is_on_lost_node(pass.store, other));
-    if heard || !is_first {
+    let heard = is_lost && tasks.active.iter().any(|other| !is_on_lost_node(pass.store, other));
+    if heard || !is_first || tasks.replaced.is_some() {
         pass.stop(task, reason);
     } else if tasks.active.len() == 1 && !tasks.stopping.is_some_and(|old| has_engine(pass.store, old)) {
         // An engine that does not answer holds an old container for as long as it likes: nobody waits for it.

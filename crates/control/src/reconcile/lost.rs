@@ -7,6 +7,9 @@
 //! the others who decide about the slot see the replacement alone ([`SlotTasks::replaced`]).
 //!
 //! Only where two containers of a slot may live side by side, as in a start-first update.
+//!
+//! Such replicas are replaced in the same way when their node's engine [stays
+//! away](has_lost_engine).
 
 use model::{
     node::{Node, NodeState},
@@ -19,6 +22,15 @@ use crate::{
     pass::{Key, Pass},
     slots::confirmed,
 };
+
+/// Whether the only active task of a slot is to be replaced because its node has lost its engine.
+/// Its container may still run and nobody can end it, so never where only one may run at a time.
+pub(super) fn has_lost_engine(service: &Service, tasks: &SlotTasks<'_>, node: &Node) -> bool {
+    node.facts.engine_lost
+        && tasks.active.len() == 1
+        && service.job.is_none()
+        && service.spec.order().start_first
+}
 
 /// Whether a task on a lost node stays wanted beside the replacement that it is about to get.
 pub(super) fn stays(pass: &Pass<'_>, service: &Service, tasks: &SlotTasks<'_>, task: &Task) -> bool {
@@ -35,15 +47,16 @@ pub(super) fn look(pass: &mut Pass<'_>, service: &Service, tasks: &SlotTasks<'_>
     let Some(node) = node_of(pass.store, old) else { return };
     if is_healthy(pass.store, new) || !old.observed.is_healthy() {
         pass.stop_beside(old, Some(new), reason(node));
-    } else if node.state != NodeState::Down {
+    } else if node.state != NodeState::Down && node.facts.engine_ok {
         pass.wake(confirmed(service, tasks, node, (old, new)), Key::Slot(old.service, old.slot));
     }
 }
 
-/// Why a task is stopped whose node was lost.
+/// Why a task is stopped whose node or engine was lost.
 pub(super) fn reason(node: &Node) -> String {
     match node.state {
         NodeState::Down => format!("node {} is down: {}", node.facts.hostname, node.message),
+        _ if !node.facts.engine_ok => format!("the engine of node {} does not answer", node.facts.hostname),
         _ => format!("replaced while node {} was down", node.facts.hostname),
     }
 }

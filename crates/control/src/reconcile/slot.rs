@@ -74,10 +74,12 @@ pub(crate) fn is_on_lost_node(store: &Store, task: &Task) -> bool {
     task.node.is_some() && node_of(store, task).is_none_or(|node| node.state == NodeState::Down)
 }
 
-/// Whether its node was drained while the engine there does not answer. Where two containers may
-/// live side by side, the next one does not wait for an end that nobody can bring about.
-fn is_left_behind(store: &Store, task: &Task) -> bool {
-    let is_given_up = |node: &Node| node.spec.availability == Availability::Drain && !node.facts.engine_ok;
+/// Whether the engine of its node is lost, or does not answer during a drain. Where two containers
+/// may live side by side, the next one does not wait for an end that nobody can bring about.
+pub(crate) fn is_left_behind(store: &Store, task: &Task) -> bool {
+    let is_given_up = |node: &Node| {
+        node.facts.engine_lost || (node.spec.availability == Availability::Drain && !node.facts.engine_ok)
+    };
     node_of(store, task).is_some_and(is_given_up)
         && store.service(task.service).is_some_and(|service| service.spec.order().start_first)
 }

@@ -124,6 +124,9 @@ pub struct TaskNode {
     pub state: NodeState,
     /// A window of a freeze is open for it.
     pub frozen: bool,
+    /// Its engine has not answered for a minute, so that nothing can be stopped there.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub engine_lost: bool,
 }
 
 /// A node with its tasks.

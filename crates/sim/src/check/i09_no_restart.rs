@@ -67,6 +67,9 @@ impl World {
             let Some(old) = before.task(task.id).filter(|old| old.desired == DesiredState::Running) else {
                 continue;
             };
+            if task.node.and_then(|node| before.node(node)).is_some_and(|node| node.facts.engine_lost) {
+                self.checks.count("tasks stopped on a lost engine");
+            }
             let recent = self.checks.recent.iter().map(|(_, state)| state);
             if recent.chain([before, store]).any(|state| has_reason(old, state)) {
                 continue;
@@ -172,7 +175,9 @@ fn has_reason(task: &Task, state: &Store) -> bool {
     let bad_node = task.node.is_some_and(|node| {
         state.node(node).is_none_or(|node| {
             let admits = service.spec.template.placement.constraints.iter().all(|c| c.admits(node));
-            node.state != NodeState::Ready || node.spec.availability != Availability::Active || !admits
+            let lacks_engine = node.facts.engine_lost && service.spec.order().start_first;
+            let is_active = node.spec.availability == Availability::Active;
+            node.state != NodeState::Ready || !is_active || !admits || lacks_engine
         })
     });
     let ended = task.observed.state.is_terminal() || task.observed.state == TaskState::Pending;

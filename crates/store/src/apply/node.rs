@@ -188,6 +188,9 @@ impl Writer<'_> {
             let message = match (old.facts.engine_ok, facts.engine_ok) {
                 (true, false) => "its engine does not answer",
                 (false, true) => "its engine answers",
+                _ if facts.engine_lost && !old.facts.engine_lost => {
+                    "its engine has not answered for a minute"
+                }
                 _ => "reported other facts",
             };
             self.change_node(node, message);
