@@ -82,6 +82,9 @@ fn end(pass: &Pass<'_>, service: &Service, task: &Task) -> Result<Option<Cluster
     if !is_healthy(pass.store, task) {
         return Err("it stood by and is not healthy any more".into());
     }
+    if node_of(pass.store, task).is_some_and(|node| node.facts.engine_lost) {
+        return Err("it stood by, and may have ended with its node's engine".into());
+    }
     let contents = |version| service.template_of(version);
     let own = contents(task.template);
     if own != rollout.from.and_then(contents) && !pass.store.is_current(task) {

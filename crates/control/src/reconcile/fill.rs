@@ -103,8 +103,7 @@ pub(super) fn keep(pass: &mut Pass<'_>, service: &Service, tasks: &SlotTasks<'_>
         return;
     };
     let is_lost = is_on_lost_node(pass.store, task);
-    let lacks_engine = lost::has_lost_engine(service, tasks, node) && !pass.has_acted(service.id, task.slot);
-    if service.spec.mode == Mode::Global || !(is_lost || lacks_engine) {
+    if service.spec.mode == Mode::Global || !(is_lost || lost::has_lost_engine(pass, service, tasks, node)) {
         return;
     }
     let reason = lost::reason(node);
@@ -115,8 +114,7 @@ pub(super) fn keep(pass: &mut Pass<'_>, service: &Service, tasks: &SlotTasks<'_>
         pass.stop(task, reason);
     } else if tasks.active.len() == 1 && !tasks.stopping.is_some_and(|old| has_engine(pass.store, old)) {
         // An engine that does not answer holds an old container for as long as it likes: nobody waits for it.
-        let wanted = tasks.newest.filter(|newest| newest.desired == DesiredState::Running);
-        let version = version_for(pass, service, task.slot, wanted.or(Some(task)));
+        let version = version_for(pass, service, task.slot, Some(task));
         let alongside = lost::stays(pass, service, tasks, task).then_some(task.id);
         let fill = Fill { service, slot: task.slot, version, previous: None, alongside };
         pass.replace_if_possible(task, fill, reason);

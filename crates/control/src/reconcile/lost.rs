@@ -11,34 +11,54 @@
 //! Such replicas are replaced in the same way when their node's engine [stays
 //! away](has_lost_engine).
 
+use std::time::Duration;
+
 use model::{
     node::{Node, NodeState},
     service::Service,
     task::{DesiredState, Task},
 };
 
-use super::slot::{SlotTasks, is_healthy, node_of};
+use super::slot::{SlotTasks, is_healthy, is_on_lost_node, node_of};
 use crate::{
     pass::{Key, Pass},
     slots::confirmed,
 };
 
-/// Whether the only active task of a slot is to be replaced because its node has lost its engine.
-/// Its container may still run and nobody can end it, so never where only one may run at a time.
-pub(super) fn has_lost_engine(service: &Service, tasks: &SlotTasks<'_>, node: &Node) -> bool {
-    node.facts.engine_lost
-        && tasks.active.len() == 1
-        && service.job.is_none()
-        && service.spec.order().start_first
+/// Between two replacements of a task on a lost engine, when the first has failed.
+const RETRY_AFTER: Duration = Duration::from_secs(60);
+
+/// Whether the only active task of a slot is to be replaced now because its node has lost its
+/// engine. Its container may still run and serve, and nobody can end it. So never where only one
+/// may run at a time, and not where an update decides what comes next.
+pub(super) fn has_lost_engine(
+    pass: &mut Pass<'_>,
+    service: &Service,
+    tasks: &SlotTasks<'_>,
+    node: &Node,
+) -> bool {
+    let (true, [task]) = (node.facts.engine_lost, &tasks.active[..]) else { return false };
+    let may_double = service.job.is_none() && service.spec.order().start_first && pass.store.is_current(task);
+    if !may_double || task.moves || pass.has_acted(service.id, task.slot) {
+        return false;
+    }
+    let retry = failed_successor(tasks, task).map(|failed| failed.since + RETRY_AFTER);
+    let Some(at) = retry.filter(|at| *at > pass.now) else { return true };
+    pass.wake(at, Key::Slot(service.id, task.slot));
+    false
+}
+
+fn failed_successor<'a>(tasks: &SlotTasks<'a>, task: &Task) -> Option<&'a Task> {
+    tasks.newest.filter(|newest| newest.id != task.id && newest.desired == DesiredState::Running)
 }
 
 /// Whether a task on a lost node stays wanted beside the replacement that it is about to get.
 pub(super) fn stays(pass: &Pass<'_>, service: &Service, tasks: &SlotTasks<'_>, task: &Task) -> bool {
     // After a replacement that failed, the next ones need the pauses between tries of an empty
-    // slot.
-    let has_failed = |newest: &Task| newest.id != task.id && newest.desired == DesiredState::Running;
+    // slot. One that may be serving has had a pause of its own.
+    let needs_pause = failed_successor(tasks, task).is_some() && is_on_lost_node(pass.store, task);
     let is_wanted = task.observed.is_healthy() && !task.moves && pass.store.is_current(task);
-    is_wanted && service.spec.order().start_first && !tasks.newest.is_some_and(has_failed)
+    is_wanted && service.spec.order().start_first && !needs_pause
 }
 
 /// Ends the replaced task of a slot when it is of no use any more.
