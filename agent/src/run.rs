@@ -8,7 +8,7 @@ use std::{
 };
 
 use agent_core::{
-    agent::{Agent, Config as CoreConfig},
+    agent::{Agent, Config as CoreConfig, ENGINE_PATIENCE},
     event::Event,
     stored::Stored,
 };
@@ -145,6 +145,7 @@ impl Daemon {
             facts: facts.clone(),
             mesh: mesh_address.listen(),
             seed: entropy::number()?,
+            engine_patience: ENGINE_PATIENCE,
         };
         let routes = mesh::last_routes(directory.path());
         let certificates = files.kept_certificates();

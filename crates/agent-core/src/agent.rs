@@ -47,6 +47,9 @@ const MAX_PULLS: usize = 3;
 /// moved them, and then starting them would double them. Without a manager they start all the same.
 const FIRST_WORD: Duration = Duration::from_millis(2_500);
 
+/// The usual [`Config::engine_patience`]: longer than a restart or an upgrade of the engine takes.
+pub const ENGINE_PATIENCE: std::time::Duration = std::time::Duration::from_secs(60);
+
 /// What an agent is, for its whole life.
 #[derive(Debug, Clone)]
 pub struct Config {
@@ -62,6 +65,8 @@ pub struct Config {
     pub mesh: Option<String>,
     /// All of its random choices follow from this.
     pub seed: u64,
+    /// An engine that has not answered for so long is [lost](Facts::engine_lost).
+    pub engine_patience: std::time::Duration,
 }
 
 /// Whose call to the engine it is.
@@ -142,7 +147,7 @@ impl Agent {
             run: config.seed.max(1),
             facts: EngineHealth::without_engine(config.facts),
             told_facts: Facts::default(),
-            engine: EngineHealth::default(),
+            engine: EngineHealth::new(config.engine_patience),
             session: Session::new(stored.managers, config.managers, session_rng, now),
             assignments: Assignments::new(config.cluster, config.node, stored.fence, stored.assignments),
             dirty: tasks.keys().copied().collect(),

@@ -11,8 +11,6 @@ use crate::event::EngineFacts;
 
 /// An engine that was silent for so long is asked whether it lives.
 const PING_AFTER: Duration = Duration::from_secs(5);
-/// See [`Facts::engine_lost`].
-const LOST_AFTER: Duration = Duration::from_secs(60);
 
 /// How far we are with the engine.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -37,10 +35,11 @@ pub(crate) struct EngineHealth {
     /// While it does not answer: from when it counts as lost.
     lost_at: Option<Instant>,
     lost: bool,
+    patience: Duration,
 }
 
-impl Default for EngineHealth {
-    fn default() -> Self {
+impl EngineHealth {
+    pub(crate) fn new(patience: Duration) -> Self {
         Self {
             reach: Reach::Down("not reached yet".to_owned()),
             facts: EngineFacts::default(),
@@ -49,11 +48,10 @@ impl Default for EngineHealth {
             ping_at: None,
             lost_at: None,
             lost: false,
+            patience,
         }
     }
-}
 
-impl EngineHealth {
     pub(crate) fn up(&mut self, facts: EngineFacts, now: Instant) {
         self.facts = facts;
         self.reach = Reach::Up;
@@ -88,7 +86,7 @@ impl EngineHealth {
 
     /// Notes whether it counts as lost now. True when that is news.
     pub(crate) fn judge(&mut self, now: Instant) -> bool {
-        self.lost_at = (!self.answers()).then(|| self.lost_at.unwrap_or(now + LOST_AFTER));
+        self.lost_at = (!self.answers()).then(|| self.lost_at.unwrap_or(now + self.patience));
         let lost = self.lost_at.is_some_and(|at| at <= now);
         std::mem::replace(&mut self.lost, lost) != lost
     }
@@ -148,7 +146,7 @@ impl EngineHealth {
 
     /// The machine's facts before anything is known of the engine.
     pub(crate) fn without_engine(facts: Facts) -> Facts {
-        Self::default().complete(facts)
+        Self::new(Duration::ZERO).complete(facts)
     }
 
     pub(crate) fn status(&self) -> String {

@@ -97,7 +97,9 @@ impl NodeHost {
             devices: crate::workload::DEVICES.map(str::to_owned).into(),
             ..Facts::default()
         };
-        let config = Config { cluster, node: self.node, managers, facts, mesh: None, seed };
+        // Short enough for many faults of engines to outlast it.
+        let engine_patience = std::time::Duration::from_secs(2);
+        let config = Config { cluster, node: self.node, managers, facts, mesh: None, seed, engine_patience };
         let routes = self.router.stored.as_ref().map(|config| config.table.clone());
         let core = Agent::new(
             config,

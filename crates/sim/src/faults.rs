@@ -270,10 +270,6 @@ impl World {
         // Beyond a lease and the time after which others take over.
         let is_long = self.knobs.databases && loses_node && rng.permille(700);
         let lasts = if is_long { rng.millis(10_000, 60_000) } else { rng.millis(200, 6_000) };
-        // In a storm that is long enough, every tenth engine stays away until it is given up.
-        let is_engine = matches!(fault, Fault::RestartEngine(_) | Fault::HangEngine(_));
-        let stays_away = is_engine && self.knobs.fault_secs > 90 && lasts < 800 * MS;
-        let lasts = if stays_away { lasts + 80 * SEC } else { lasts };
         let number = match fault {
             Fault::CrashManagerMidStep(_) => rng.range(0, 12),
             Fault::CrashAgent(_) => u64::from(rng.permille(500)),

@@ -9,7 +9,7 @@ use std::{collections::BTreeMap, collections::VecDeque, sync::Arc, time::Duratio
 
 use agent_core::{
     action::Action,
-    agent::{Agent, Config},
+    agent::{Agent, Config, ENGINE_PATIENCE},
     engine::{EngineCall, EngineError, EngineErrorKind, OpOutcome},
     event::{EngineFacts, Event},
     probes::ProbeRequest,
@@ -336,7 +336,19 @@ impl World {
 fn agent(seed: u64, stored: Stored, now: Instant) -> Agent {
     let facts = Facts { hostname: "host".into(), ..Default::default() };
     let managers = vec!["m1:1".to_owned()];
-    Agent::new(Config { cluster: CLUSTER, node: NODE, managers, facts, mesh: None, seed }, stored, now)
+    Agent::new(
+        Config {
+            cluster: CLUSTER,
+            node: NODE,
+            managers,
+            facts,
+            mesh: None,
+            seed,
+            engine_patience: ENGINE_PATIENCE,
+        },
+        stored,
+        now,
+    )
 }
 
 fn apply(ledger: &mut Stored, write: StoreWrite) {

@@ -2,7 +2,7 @@
 
 use model::{
     service::{Mode, RolloutState, Service, Slot},
-    task::{DesiredState, Task},
+    task::Task,
 };
 
 use super::{

@@ -10,7 +10,7 @@ mod engine;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
-use agent_core::agent::Config;
+use agent_core::agent::{Config, ENGINE_PATIENCE};
 use anyhow::{Context, Result, bail, ensure};
 use futures_util::{StreamExt, TryStreamExt, stream};
 use model::{
@@ -118,7 +118,15 @@ impl Fleet {
         let credentials = Credentials::from_pem(&certificate, &authority, &pair.key_pem())?;
         let tls = ClientTls::mutual(&authority, CertReloader::new(credentials))?;
         let managers = self.managers.clone();
-        let config = Config { cluster, node, managers, facts, mesh: None, seed: number as u64 };
+        let config = Config {
+            cluster,
+            node,
+            managers,
+            facts,
+            mesh: None,
+            seed: number as u64,
+            engine_patience: ENGINE_PATIENCE,
+        };
         Ok(Agent::new(config, tls, self.tally.clone()))
     }
 }
