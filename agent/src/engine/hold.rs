@@ -134,10 +134,9 @@ impl Holds {
             let place =
                 Place::open(Path::new(path)).ok().filter(|place| place.note().is_ok_and(|now| now == note));
             let place = place.ok_or_else(|| format!("{path} is another one than the container has"))?;
-            let wanted = place.inode().ok();
+            let at = held.join(container).join(number.to_string());
             let _turn = ONE_AT_A_TIME.lock();
-            if inode(&held.join(container).join(number.to_string())).ok() != wanted {
-                let at = held.join(container).join(number.to_string());
+            if inode(&at).ok() != place.inode().ok() {
                 let mounted = prepare(&at, &place).and_then(|()| self.mount(&at, &place));
                 mounted.map_err(|error| format!("{path} cannot be held: {error}"))?;
             }

@@ -56,17 +56,13 @@ fn by_certificate(view: AcmeView) -> Vec<AcmeView> {
 fn table(views: &[AcmeView]) -> Table {
     let mut table = Table::new(["NAME", "DIRECTORY", "CERTIFICATE FOR", "ENDS", "PROBLEM"]);
     for AcmeView { authority, certificates } in views {
-        let row = |hosts, ends, problem| {
-            [authority.spec.name.clone(), authority.spec.directory.clone(), hosts, ends, problem]
-        };
-        if certificates.is_empty() {
-            table.row(row(String::new(), String::new(), String::new()));
-        }
-        if let Some(Certificate { hosts, ends, problem, .. }) = certificates.first() {
-            let hosts = hosts.iter().cloned().collect::<Vec<_>>().join(", ");
-            let ends = if *ends == ClusterTime(0) { "not issued yet".into() } else { date(*ends) };
-            table.row(row(hosts, ends, problem.clone()));
-        }
+        let [hosts, ends, problem] = certificates.first().map(cells).unwrap_or_default();
+        table.row([authority.spec.name.clone(), authority.spec.directory.clone(), hosts, ends, problem]);
     }
     table
+}
+
+fn cells(Certificate { hosts, ends, problem, .. }: &Certificate) -> [String; 3] {
+    let ends = if *ends == ClusterTime(0) { "not issued yet".into() } else { date(*ends) };
+    [hosts.iter().cloned().collect::<Vec<_>>().join(", "), ends, problem.clone()]
 }
