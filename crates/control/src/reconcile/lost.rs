@@ -8,8 +8,8 @@
 //!
 //! Only where two containers of a slot may live side by side, as in a start-first update.
 //!
-//! Such replicas are replaced in the same way when their node's engine [stays
-//! away](has_lost_engine).
+//! Such replicas are also replaced when their node has [lost its engine](has_lost_engine). An
+//! engine's return needs no confirmation.
 
 use std::time::Duration;
 
