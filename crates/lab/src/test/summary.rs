@@ -7,6 +7,9 @@ use super::lane::{Outcome, Timing};
 
 /// Commands that took less are not worth a line.
 const LONG: Duration = Duration::from_secs(15);
+/// Lines that say why a lane failed, at most, and characters of each.
+const CAUSES: usize = 6;
+const CAUSE_LENGTH: usize = 400;
 
 /// A lane at its end.
 pub struct Ended {
@@ -23,13 +26,22 @@ pub struct Counts {
     passed: u64,
     failed: u64,
     not_run: Vec<String>,
+    /// Missed limits, errors and panics. Many CI systems keep only the end of a log.
+    causes: Vec<String>,
 }
 
 impl Counts {
     /// Adds up the closing lines of all test programs in a lane's output.
     pub fn of(output: &str) -> Counts {
         let mut counts = Counts::default();
+        let mut after_panic = false;
         for line in output.lines() {
+            let is_panic = line.contains(" panicked at ");
+            let is_error = line.starts_with("error: ") || line.starts_with("Error: ");
+            if is_panic || after_panic || is_error || line.ends_with("MISSED") {
+                counts.causes.push(line.chars().take(CAUSE_LENGTH).collect());
+            }
+            after_panic = is_panic;
             if let Some(result) = line.strip_prefix("test result: ") {
                 let words: Vec<&str> =
                     result.split([' ', ';', '.']).filter(|word| !word.is_empty()).collect();
@@ -74,7 +86,13 @@ pub fn table(lanes: &[Ended], compiled: Duration, whole: Duration) -> String {
         lane.counts.not_run.iter().for_each(|what| line(&mut text, what));
         match &lane.outcome {
             Outcome::Passed => {}
-            Outcome::Failed(what) => line(&mut text, &format!("FAILED {}: {what}", lane.name)),
+            Outcome::Failed(what) => {
+                line(&mut text, &format!("FAILED {}: {what}", lane.name));
+                let causes = &lane.counts.causes;
+                for cause in &causes[causes.len().saturating_sub(CAUSES)..] {
+                    line(&mut text, &format!("  {cause}"));
+                }
+            }
             Outcome::NotRun(why) => line(&mut text, &format!("NOT RUN {}: {why}", lane.name)),
         }
     }
@@ -119,5 +137,18 @@ mod tests {
         assert!(text.contains("FAILED unit: cargo test\n"), "{text}");
         assert!(text.contains("NOT RUN dev: needs root\n"), "{text}");
         assert!(text.ends_with("NOT RUN hosts: needs root\n20 passed, 3 failed\n"), "{text}");
+    }
+
+    #[test]
+    fn the_end_says_why_a_lane_failed() {
+        let output = "port 1.0 s\ndisk 9.0 s; MISSED\nthread 'a' panicked at a.rs:1:\nno leader\nnote: more";
+        let lanes = [
+            ended("unit", Outcome::Passed, "error: as a test expects"),
+            ended("faults", Outcome::Failed("lab".to_owned()), output),
+        ];
+        let text = table(&lanes, Duration::ZERO, Duration::ZERO);
+        let end =
+            "\n\nFAILED faults: lab\n  disk 9.0 s; MISSED\n  thread 'a' panicked at a.rs:1:\n  no leader\n";
+        assert!(text.ends_with(&format!("{end}1 passed, 1 failed\n")), "{text}");
     }
 }
