@@ -19,7 +19,6 @@ use bollard::{
 };
 use futures_util::TryStreamExt;
 use model::{
-    container::MountSource,
     registry::{DefaultRegistry, ImageName, tells_registry, where_from},
     service::ImagePin,
     session::ImageSource,
@@ -77,7 +76,7 @@ impl Engine {
                 self.diagnose(&container, &diagnosis, attempt).await
             }
             EngineCall::Inspect { container } => within(SHORT, self.examine(&container)).await,
-            EngineCall::FindImage { images } => within(SHORT, self.find(&images)).await,
+            EngineCall::FindImage { images, binds } => within(SHORT, self.find(&images, binds)).await,
             EngineCall::ResolveImage { image, registry, current } => {
                 self.resolve(&image, &registry, current).await.map(OpOutcome::Resolved)
             }
@@ -122,7 +121,11 @@ impl Engine {
         Ok(OpOutcome::Done)
     }
 
-    async fn find(&self, images: &[String]) -> Outcome {
+    async fn find(&self, images: &[String], binds: Vec<String>) -> Outcome {
+        if !binds.is_empty() {
+            let look = places::within(binds.join(" or "), places::PATIENCE, move || places::exist(&binds));
+            look.await.map_err(|message| EngineError { kind: EngineErrorKind::Other, message })??;
+        }
         let client = self.client().await.map_err(using)?;
         for image in images {
             match client.inspect_image(image).await {
@@ -203,11 +206,7 @@ impl Engine {
 
     /// The request with the places of this machine that its container is to get, held for it until it has started.
     async fn with_places(&self, request: &ContainerRequest) -> Result<ContainerRequest, EngineError> {
-        let source = |mount: &model::container::Mount| match &mount.source {
-            MountSource::Bind(source) => Some(source.clone()),
-            _ => None,
-        };
-        let binds: Vec<String> = request.spec.mounts.iter().filter_map(source).collect();
+        let binds: Vec<&str> = request.spec.binds().collect();
         if binds.is_empty() {
             return Ok(request.clone());
         }

@@ -16,6 +16,7 @@ use agent_core::engine::{ContainerRequest, EngineError, EngineErrorKind};
 use model::{
     container::{ContainerSpec, MountSource},
     policy::places::{clean, is_under, protected, system},
+    session::BIND_MISSING,
 };
 
 use super::hold::{Holds, Place};
@@ -74,23 +75,7 @@ pub(super) fn resolved(
     let mut spec: ContainerSpec = (*request.spec).clone();
     for (number, mount) in spec.mounts.iter_mut().enumerate() {
         let MountSource::Bind(source) = &mut mount.source else { continue };
-        let place = match Place::open(Path::new(source)) {
-            Ok(place) => place,
-            // This process may see less of the system than the engine does. No service changes paths there.
-            Err(error)
-                if error.kind() == ErrorKind::NotFound && protected(&clean(source), true).is_some() =>
-            {
-                continue;
-            }
-            // Some engines would make an empty directory of it, and the service run without its data.
-            Err(error) if error.kind() == ErrorKind::NotFound => {
-                let message = format!("bind source path does not exist on this node: {source}");
-                return Err(EngineError { kind: EngineErrorKind::MountMissing, message });
-            }
-            Err(error) => {
-                return Err(invalid(format!("cannot look where the mount {source} leads: {error}")));
-            }
-        };
+        let Some(place) = open(source)? else { continue };
         let found = Found {
             declared: source,
             expected: expected(source),
@@ -106,6 +91,28 @@ pub(super) fn resolved(
     }
     request.spec = Arc::new(spec);
     Ok(request)
+}
+
+/// Whether this node has all these paths. Blocks.
+pub(super) fn exist(binds: &[String]) -> Result<(), EngineError> {
+    binds.iter().try_for_each(|source| open(source).map(drop))
+}
+
+/// `None`: it is left to the engine.
+fn open(source: &str) -> Result<Option<Place>, EngineError> {
+    match Place::open(Path::new(source)) {
+        Ok(place) => Ok(Some(place)),
+        // This process may see less of the system than the engine does. No service changes paths there.
+        Err(error) if error.kind() == ErrorKind::NotFound && protected(&clean(source), true).is_some() => {
+            Ok(None)
+        }
+        // Some engines would make an empty directory of it, and the service run without its data.
+        Err(error) if error.kind() == ErrorKind::NotFound => {
+            let message = format!("{BIND_MISSING} on this node: {source}");
+            Err(EngineError { kind: EngineErrorKind::MountMissing, message })
+        }
+        Err(error) => Err(invalid(format!("cannot look where the mount {source} leads: {error}"))),
+    }
 }
 
 fn judge(found: &Found<'_>, own: &[String]) -> Result<(), EngineError> {

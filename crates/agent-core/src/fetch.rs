@@ -1,8 +1,8 @@
 //! Images that managers want here before a task needs them.
 //!
-//! A look says whether the image is there; if not it is pulled, in turn with the tasks' pulls. A
-//! refusal that another try will not change is told and ends it; everything else is told too, and
-//! tried for as long as the managers want it.
+//! A look says whether the image and the paths to mount are there; an image that is not is pulled,
+//! in turn with the tasks' pulls. A refusal that another try will not change is told and ends it;
+//! everything else is told too, and tried for as long as the managers want it.
 
 use std::{borrow::Cow, collections::BTreeMap};
 
@@ -49,7 +49,7 @@ pub(crate) struct Fetching {
 
 impl Fetching {
     fn new(wish: FetchWish) -> Self {
-        let missing = Image::wished(&wish).is_always_pulled();
+        let missing = Image::wished(&wish).is_always_pulled() && wish.binds.is_empty();
         Self {
             wish,
             missing,
@@ -136,7 +136,8 @@ impl Agent {
         let wanted = Image::wished(&fetching.wish);
         if !fetching.missing {
             let images = wanted.names().into_iter().map(Cow::into_owned).collect();
-            return self.call_for(name, EngineCall::FindImage { images });
+            let binds = fetching.wish.binds.clone();
+            return self.call_for(name, EngineCall::FindImage { images, binds });
         }
         let Some(image) = wanted.pullable().map(Cow::into_owned) else {
             let why = format!("it is not on this node, and {}", wanted.why_not());
@@ -178,11 +179,14 @@ impl Agent {
         fetching.op = None;
         let looked = !fetching.missing;
         match outcome {
-            Ok(OpOutcome::Found(false)) => fetching.missing = true,
+            Ok(OpOutcome::Found(found)) if !found || Image::wished(&fetching.wish).is_always_pulled() => {
+                fetching.missing = true;
+            }
             Ok(_) => return self.fetched(name, Ok(())),
             Err(error) => {
                 fetching.failures += 1;
-                let lasting = !looked && fetching.lasts(&error);
+                let lasting =
+                    error.kind == EngineErrorKind::MountMissing || (!looked && fetching.lasts(&error));
                 fetching.retry_at = Some(now + prepare::pull_pause(fetching.failures));
                 if lasting {
                     return self.fetched(name, Err(error.message));

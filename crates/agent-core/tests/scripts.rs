@@ -88,9 +88,14 @@ fn command(world: &mut World, words: &[&str]) {
                 host => DefaultRegistry::Host(host.into()),
             };
         }
-        "fetch" | "look-for" => {
+        "fetch" | "look-for" | "fetch-always" => {
             let registry = world.registry.clone();
-            let pull = if words[0] == "fetch" { PullPolicy::Missing } else { PullPolicy::Never };
+            let pull = match words[0] {
+                "fetch" => PullPolicy::Missing,
+                "look-for" => PullPolicy::Never,
+                _ => PullPolicy::Always,
+            };
+            let (binds, words): (Vec<&str>, Vec<&str>) = words.iter().partition(|word| word.starts_with('/'));
             let wish = |pair: &[&str]| FetchWish {
                 fetch: TaskId(pair[0].parse().unwrap()),
                 service: model::id::ServiceId(1),
@@ -99,6 +104,7 @@ fn command(world: &mut World, words: &[&str]) {
                 pin: None,
                 ids: Vec::new(),
                 registry: registry.clone(),
+                binds: binds.iter().map(ToString::to_string).collect(),
             };
             world.say(ManagerMessage::Fetch(words[1..].chunks(2).map(wish).collect()));
         }

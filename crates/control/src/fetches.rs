@@ -27,6 +27,15 @@ pub struct Fetch {
     pub node: NodeId,
 }
 
+impl Fetch {
+    /// The paths that a node must have before a replica is stopped for this template. None where a
+    /// pre-deploy hook may still create them.
+    pub fn binds(service: &Service, template: TemplateVersion) -> BTreeSet<&str> {
+        let template = service.template_of(template).filter(|_| service.spec.update.pre_deploy.is_none());
+        template.into_iter().flat_map(|template| template.container.binds()).collect()
+    }
+}
+
 /// What is wanted and what is known of it.
 #[derive(Debug, Default)]
 pub struct Fetches {

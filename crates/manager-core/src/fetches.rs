@@ -92,7 +92,9 @@ impl Manager {
         let (image, pull) = (container.image.clone(), container.pull);
         let registry = self.store.default_registry();
         let ids = self.other_ids((fetch.service, fetch.template), fetch.node);
-        Some(FetchWish { fetch: name, service: fetch.service, image, pull, pin, ids, registry })
+        let binds = Fetch::binds(self.store.service(fetch.service)?, fetch.template);
+        let binds = binds.into_iter().map(str::to_owned).collect();
+        Some(FetchWish { fetch: name, service: fetch.service, image, pull, pin, ids, registry, binds })
     }
 
     pub(crate) fn on_fetched(&mut self, node: NodeId, fetch: TaskId, outcome: Result<(), String>) {

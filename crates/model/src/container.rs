@@ -150,6 +150,14 @@ impl ContainerSpec {
         })
     }
 
+    /// The paths of its node that it mounts.
+    pub fn binds(&self) -> impl Iterator<Item = &str> {
+        self.mounts.iter().filter_map(|mount| match &mount.source {
+            MountSource::Bind(path) => Some(path.as_str()),
+            _ => None,
+        })
+    }
+
     /// Whether it mounts a volume of this name.
     pub fn has_volume(&self, name: &str) -> bool {
         self.volume_names().any(|own| own == name)

@@ -490,6 +490,9 @@ pub enum FileAnswer {
     Never(String),
 }
 
+/// Begins what an agent says of a bind mount whose path it lacks.
+pub const BIND_MISSING: &str = "bind source path does not exist";
+
 /// An image that a node is to have before a task that needs it comes.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FetchWish {
@@ -509,6 +512,9 @@ pub struct FetchWish {
     /// Where it is from if its name tells no registry.
     #[serde(default)]
     pub registry: DefaultRegistry,
+    /// Paths that the task will mount: the fetch fails if the node lacks one. Older agents ignore them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub binds: Vec<String>,
 }
 
 /// What the container of a task uses, as its engine counts it.

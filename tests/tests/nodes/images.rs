@@ -301,6 +301,23 @@ fn stop_first_update_has_the_image_before_it_stops_anything() {
 }
 
 #[test]
+fn stop_first_update_with_a_mistyped_path_stops_nothing() {
+    let Some(place) = Place::start("mistyped", &registry::Plan::default()) else { return };
+    place.declare_plain();
+    place.create(1, &["--update-order", "stop-first", "--update-monitor", "100ms"]);
+    let running = || -> Vec<String> {
+        let all = place.cluster.containers("web").into_iter().filter(|container| container.running);
+        all.map(|container| container.id).collect()
+    };
+    let before = running();
+    let mount = "type=bind,src=/nowhere/at/all,dst=/data,ro";
+    let failed = place.say(&["service", "update", "web", "--mount-add", mount]);
+    assert_eq!(failed.code, 3, "{}", failed.all());
+    assert!(failed.err.contains("/nowhere/at/all; create it"), "{}", failed.all());
+    assert_eq!(running(), before, "no replica was touched");
+}
+
+#[test]
 fn authority_of_ones_own_is_believed_by_the_managers_where_it_was_named() {
     let plan = registry::Plan { place: registry::Place::Host(0), tls: true, ..registry::Plan::default() };
     let Some(place) = Place::start("authority", &plan) else { return };

@@ -58,7 +58,7 @@ impl Engine {
                 self.missing.retain(|missing| missing != image);
                 Ok(OpOutcome::Done)
             }
-            EngineCall::FindImage { images } => {
+            EngineCall::FindImage { images, .. } => {
                 Ok(OpOutcome::Found(!images.iter().any(|image| self.missing.contains(image))))
             }
             EngineCall::Create(request) => self.create(request),

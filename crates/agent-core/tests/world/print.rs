@@ -107,7 +107,9 @@ fn call_of(call: &EngineCall) -> String {
         EngineCall::Remove { container, .. } => format!("remove {container}"),
         EngineCall::Diagnose { container, .. } => format!("diagnose {container}"),
         EngineCall::Inspect { container } => format!("inspect {}", short(container)),
-        EngineCall::FindImage { images } => format!("find {}", images.join(" or ")),
+        EngineCall::FindImage { images, binds } => {
+            [&[format!("find {}", images.join(" or "))], &binds[..]].concat().join(" and ")
+        }
         EngineCall::ResolveImage { image, .. } => format!("resolve {image}"),
     }
 }

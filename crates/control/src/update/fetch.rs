@@ -8,6 +8,9 @@
 //! is stopped for an image that may never come. The successor then starts on the node that fetched,
 //! if there is room.
 //!
+//! With the image a node looks for the paths that the successor will mount, so that a mistyped one
+//! fails the release in the same way.
+//!
 //! Not here: start-first, whose successors fetch while the old ones serve; replicas that do not
 //! run, or leave their node: to wait would not help them.
 
@@ -20,6 +23,7 @@ use model::{
     id::NodeId,
     node::NodeState,
     service::{FailureAction, Rollout, RolloutState, Service, TemplateVersion},
+    session::BIND_MISSING,
     task::{Task, TaskState},
     time::ClusterTime,
 };
@@ -60,7 +64,12 @@ pub(super) fn judge(pass: &mut Pass<'_>, service: &Service, standings: &mut [Sta
         if let Some((node, why)) = refused {
             let name = words::node_name(pass.store, node);
             let image = &service.spec.template.container.image;
-            standing.failure = Some(format!("node {name} cannot fetch {image}: {why}"));
+            standing.failure = Some(match why.starts_with(BIND_MISSING) {
+                true => {
+                    format!("node {name}: {why}; create it, or constrain the service to nodes that have it")
+                }
+                false => format!("node {name} cannot fetch {image}: {why}"),
+            });
             if service.spec.update.failure_action == FailureAction::Continue {
                 standing.give_up();
             }
@@ -87,7 +96,8 @@ fn wanted(pass: &Pass<'_>, service: &Service, standing: &Standing<'_>) -> Option
         let name = service.template_of(template).map(|template| &template.container.image);
         (name, service.pins.get(&template))
     };
-    let same = image(old.template) == image(rollout.target);
+    let same = image(old.template) == image(rollout.target)
+        && Fetch::binds(service, rollout.target).is_subset(&Fetch::binds(service, old.template));
     let needed = !same && !service.spec.order().start_first;
     let (template, begun) = (rollout.target, rollout.begun());
     needed.then_some(Fetch { service: service.id, template, begun, node })

@@ -114,7 +114,7 @@ impl Engine {
             EngineCall::Diagnose { container, .. } => self.inspect(container, now).map(|_| OpOutcome::Done),
             EngineCall::Inspect { container } => self.inspect(container, now),
             EngineCall::ResolveImage { image, .. } => self.resolve(image),
-            EngineCall::FindImage { images } => {
+            EngineCall::FindImage { images, .. } => {
                 Ok(OpOutcome::Found(images.iter().any(|image| self.known_image(image))))
             }
         };
