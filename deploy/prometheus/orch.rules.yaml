@@ -3,11 +3,11 @@ groups:
   - name: orch
     rules:
       - alert: OrchNoLeader
-        expr: max(orch_has_leader) == 0
+        expr: max(orch_has_leader) == 0 or absent(orch_has_leader)
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: No manager leads. What runs goes on, and nothing can be changed.
+          summary: No manager leads, or none can be scraped. What runs goes on, and nothing can be changed.
           runbook: docs/monitoring.md#orchnoleader
       - alert: OrchManagerDown
         expr: min by (manager) (orch_manager_up) == 0

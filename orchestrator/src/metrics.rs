@@ -76,22 +76,17 @@ pub async fn scrape(caller: Caller) -> Response {
 
 async fn text(caller: &Caller) -> Result<String, ApiError> {
     let mut registry = Registry::with_prefix("orch");
-    if let Answer::Status(status) = caller.look(Question::GetStatus).await? {
-        cluster(&mut registry, &status);
-    }
-    if let Answer::Services(rows) = caller.look(Question::ListServices).await? {
-        services(&mut registry, &rows);
-    }
-    if let Answer::Tasks(rows) = caller.look(Question::ListTasks(TaskFilter::default())).await? {
-        tasks(&mut registry, &rows);
-    }
-    if let Answer::Nodes(views) = caller.look(Question::ListNodes).await? {
-        nodes(&mut registry, &views);
-    }
-    if let Answer::Volumes(volumes) = caller.look(Question::List(ObjectKind::Volume)).await? {
-        backups(&mut registry, &volumes);
-    }
     let context = &caller.control().context;
+    let status: ClusterStatus = caller.see(Question::GetStatus, false).await?.response.try_into()?;
+    cluster(&mut registry, &status);
+    // The others do not hear from each other.
+    if context.shared.standing.borrow().is_leader {
+        managers(&mut registry, &status);
+    }
+    // What a manager knew when it was cut off would hide what the others say.
+    if status.leader.is_some() {
+        state(&mut registry, caller).await?;
+    }
     context.metrics.register(&mut registry);
     single(
         &mut registry,
@@ -107,6 +102,22 @@ async fn text(caller: &Caller) -> Result<String, ApiError> {
     let ends = ends.and_then(|ends| i64::try_from(ends).ok()).unwrap_or_default();
     single(&mut registry, "authority_expiry_timestamp_seconds", "When the cluster's authority ends", ends);
     metrics::text(&registry).map_err(|error| ApiError::new(ErrorCode::Internal, error.to_string()))
+}
+
+async fn state(registry: &mut Registry, caller: &Caller) -> Result<(), ApiError> {
+    if let Answer::Services(rows) = caller.look(Question::ListServices).await? {
+        services(registry, &rows);
+    }
+    if let Answer::Tasks(rows) = caller.look(Question::ListTasks(TaskFilter::default())).await? {
+        tasks(registry, &rows);
+    }
+    if let Answer::Nodes(views) = caller.look(Question::ListNodes).await? {
+        nodes(registry, &views);
+    }
+    if let Answer::Volumes(volumes) = caller.look(Question::List(ObjectKind::Volume)).await? {
+        backups(registry, &volumes);
+    }
+    Ok(())
 }
 
 fn cluster(registry: &mut Registry, status: &ClusterStatus) {
@@ -131,6 +142,9 @@ fn cluster(registry: &mut Registry, status: &ClusterStatus) {
         "Things that wait, as orchctl status lists them",
         number(status.waiting.len() as u64),
     );
+}
+
+fn managers(registry: &mut Registry, status: &ClusterStatus) {
     let up = gauge(registry, "manager_up", "Whether the leader hears from a manager", None);
     let leads = gauge(registry, "manager_leads", "Whether a manager leads", None);
     let behind =

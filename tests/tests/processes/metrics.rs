@@ -4,6 +4,7 @@ use std::fs;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::time::Duration;
 
 use anyhow::Result;
 use tests::binaries::workspace;
@@ -24,10 +25,21 @@ fn programs() -> Result<PathBuf> {
     Ok(programs)
 }
 
-/// Beside the cluster's only manager, whose address no other test has.
-fn beside(cluster: &Cluster, number: u16) -> SocketAddr {
-    let manager: SocketAddr = cluster.address(0).parse().expect("an address");
+/// Beside a manager, whose address no other test has.
+fn beside(cluster: &Cluster, index: usize, number: u16) -> SocketAddr {
+    let manager: SocketAddr = cluster.address(index).parse().expect("an address");
     SocketAddr::new(manager.ip(), manager.port() + number)
+}
+
+/// Restarts a manager with metrics; where they are.
+fn with_metrics(cluster: &Cluster, index: usize) -> SocketAddr {
+    let (address, manager) = (beside(cluster, index, 8), cluster.manager(index));
+    manager.stop().expect("stopped");
+    let config = manager.dir().join("manager.toml");
+    let before = fs::read_to_string(&config).unwrap_or_default();
+    fs::write(&config, format!("metrics = \"{address}\"\n{before}")).expect("written");
+    manager.start().expect("started");
+    address
 }
 
 /// A Prometheus that reads one address every second; ends with the test.
@@ -88,18 +100,14 @@ fn prometheus_reads_the_metrics_and_its_rules_name_only_what_is_there() {
     check.expect("rules that Prometheus loads");
 
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
-    let (address, manager) = (beside(&cluster, 1), cluster.manager(0));
-    manager.stop().expect("stopped");
-    let config = manager.dir().join("manager.toml");
-    let before = fs::read_to_string(&config).unwrap_or_default();
-    fs::write(&config, format!("metrics = \"{address}\"\n{before}")).expect("written");
-    manager.start().expect("started");
+    let address = with_metrics(&cluster, 0);
     let create =
         ["service", "create", "--name", "web", "--replicas", "2", "--detach", "registry.example/web:1"];
     cluster.ctl().ok(&create).expect("a service that waits for a node");
 
     let directory = tempfile::tempdir().expect("a directory");
-    let prometheus = Prometheus::start(&programs, directory.path(), [beside(&cluster, 2), address], &rules);
+    let prometheus =
+        Prometheus::start(&programs, directory.path(), [beside(&cluster, 0, 2), address], &rules);
     assert_eq!(prometheus.value("orch_service_replicas_wanted"), "2");
     assert_eq!(prometheus.value("orch_service_replicas_ready"), "0", "what is 0 is there");
     assert_eq!(prometheus.value("orch_has_leader"), "1");
@@ -119,4 +127,31 @@ fn prometheus_reads_the_metrics_and_its_rules_name_only_what_is_there() {
             assert!(text.contains(&format!("# TYPE {family} ")), "a rule names {name}\n{text}");
         }
     }
+}
+
+#[test]
+fn no_healthy_manager_is_said_to_be_down_and_the_last_one_says_that_nobody_leads() {
+    let cluster = Cluster::start(Plan::loopback(3)).expect("three managers");
+    let addresses = [0, 1, 2].map(|index| with_metrics(&cluster, index));
+    let scrape = |index: usize| {
+        let answer = http::send("GET", addresses[index], "/metrics", &[], PATIENCE).ok()?;
+        Some(answer.body)
+    };
+    let all_up = || {
+        let all: String = (0..3).filter_map(scrape).collect();
+        let up: Vec<&str> = all.lines().filter(|line| line.starts_with("orch_manager_up{")).collect();
+        all.matches("\norch_has_leader 1\n").count() == 3
+            && !up.is_empty()
+            && up.iter().all(|line| line.ends_with(" 1"))
+    };
+    // Followers have heard from each other in the last election.
+    let steadily = || wait::steadily("all are up", Duration::from_secs(1), all_up).is_ok();
+    wait::until_true("all managers to be up for all who say so", PATIENCE, steadily).expect("they are");
+
+    for index in [1, 2] {
+        cluster.manager(index).stop().expect("stopped");
+    }
+    let alone = || scrape(0).filter(|text| text.contains("\norch_has_leader 0\n"));
+    let text = wait::until("a scrape without a leader", PATIENCE, alone).expect("it answers");
+    assert!(!text.contains("orch_service_"), "{text}");
 }
