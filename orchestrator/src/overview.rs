@@ -141,7 +141,11 @@ impl Seen {
         let is_service = matches!(kind, "service" | "job");
         let row = self.rows.iter().find(|row| is_service && row.service.spec.name == name);
         let moves = |waiting: &Waiting| waiting.what.starts_with("rollout of ");
-        if row.is_some_and(|row| !needs_person(&row.service)) && reasons.iter().all(|reason| moves(reason)) {
+        // A JVM fails its probes for minutes, in each release. If it never passes, the release fails.
+        let is_released = row.is_some_and(|row| row.service.is_rolling() && row.healthy > 0);
+        let is_routine =
+            |waiting: &&Waiting| moves(waiting) || (is_released && self.is_starting(name, waiting));
+        if row.is_some_and(|row| !needs_person(&row.service)) && reasons.iter().all(is_routine) {
             return None;
         }
         // People switch workstations off.
@@ -173,6 +177,20 @@ impl Seen {
             reasons: reasons.iter().copied().cloned().collect(),
             frozen: self.is_frozen(kind, name),
         })
+    }
+
+    /// Whether all that a slot waits for is the first success of a replica's probes.
+    fn is_starting(&self, service: &str, waiting: &Waiting) -> bool {
+        let starts = |row: &TaskRow| {
+            let observed = &row.task.observed;
+            let is_first = (observed.state, observed.health, observed.restarts)
+                == (TaskState::Running, Health::Starting, 0);
+            row.service == service
+                && is_first
+                && !observed.message.is_empty()
+                && waiting.why.ends_with(&observed.message)
+        };
+        self.tasks.iter().any(starts)
     }
 
     fn is_down(&self, name: &str, class: NodeClass) -> bool {

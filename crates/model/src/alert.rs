@@ -9,6 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     declared::{Declaration, Declared, Unit},
+    overview::Level,
     problems::{MAX_AUTHORITY, Problems},
     text,
     time::ClusterTime,
@@ -185,8 +186,28 @@ pub struct Told {
     pub name: String,
     /// It was told that nobody serves.
     pub down: bool,
+    /// It was told that there are fewer replicas, nodes or managers than wanted.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub degraded: bool,
     /// Since when something is wrong.
     pub since: ClusterTime,
+}
+
+impl Told {
+    /// How bad the receiver takes it to be.
+    pub fn level(&self) -> Level {
+        match (self.down, self.degraded) {
+            (true, _) => Level::Down,
+            (false, true) => Level::Degraded,
+            (false, false) => Level::Waits,
+        }
+    }
+
+    /// The same at another level.
+    #[must_use]
+    pub fn at(self, level: Level) -> Self {
+        Self { down: level == Level::Down, degraded: level == Level::Degraded, ..self }
+    }
 }
 
 /// An alert and what it has told.

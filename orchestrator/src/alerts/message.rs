@@ -50,6 +50,9 @@ struct Cause {
     name: String,
     summary: String,
     since: ClusterTime,
+    /// When its newest reason began: a second outage is other news, whatever else has lasted since the first.
+    #[serde(skip)]
+    latest: ClusterTime,
     release: Option<Author>,
     logs: Vec<String>,
 }
@@ -80,6 +83,7 @@ impl Message {
                 name,
                 summary: printable(&summary).into_owned(),
                 since,
+                latest: problem.reasons.iter().map(|reason| reason.since).max().unwrap_or(since),
                 release,
                 logs,
             });
@@ -120,9 +124,8 @@ impl Message {
         }
         parts.extend((!over.is_empty()).then(|| over.join("\n")));
         self.text = parts.join("\n\n");
-        let new =
-            self.new.iter().map(|cause| (&cause.kind, &cause.name, cause.since, cause.level == Level::Down));
-        let ended = self.over.iter().map(|told| (&told.kind, &told.name, told.since, false));
+        let new = self.new.iter().map(|cause| (&cause.kind, &cause.name, cause.latest, cause.level));
+        let ended = self.over.iter().map(|told| (&told.kind, &told.name, told.since));
         let told = format!("{:?} {:?} {:?}", self.alert, new.collect::<Vec<_>>(), ended.collect::<Vec<_>>());
         let digest = ring::digest::digest(&ring::digest::SHA256, told.as_bytes());
         self.id = digest.as_ref()[..16].iter().map(|byte| format!("{byte:02x}")).collect();
@@ -209,11 +212,17 @@ mod tests {
             name: "ispyb".into(),
             summary: "0 of 2 replicas serve; slot 1 ends again and again".into(),
             since: ClusterTime(60_000_000),
+            latest: ClusterTime(60_000_000),
             release: Some(release),
             logs: vec!["OutOfMemoryError".into()],
         };
-        let over =
-            Told { kind: "node".into(), name: "n1".into(), down: false, since: ClusterTime(60_000_000) };
+        let over = Told {
+            kind: "node".into(),
+            name: "n1".into(),
+            down: false,
+            degraded: false,
+            since: ClusterTime(60_000_000),
+        };
         let news = || Message { new: vec![], over: vec![over.clone()], ..Message::default() };
         let message = Message { new: vec![cause], ..news() }.written(ClusterTime(660_000_000));
         assert_eq!(message.summary, "ispyb: 0 of 2 replicas serve; slot 1 ends again and again (and 1 more)");

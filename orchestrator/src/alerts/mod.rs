@@ -33,7 +33,7 @@ use crate::{
     overview,
 };
 use message::Message;
-use news::Well;
+use news::History;
 
 /// Between two looks.
 const TICK: Duration = Duration::from_secs(2);
@@ -48,7 +48,7 @@ const LOOK_AGAIN: Duration = Duration::from_millis(50);
 /// What this leader remembers of one receiver.
 #[derive(Default)]
 struct Desk {
-    well: Well,
+    history: History,
     pause: Option<(Duration, Instant)>,
 }
 
@@ -86,7 +86,11 @@ async fn look(
     }
     for view in views {
         let desk = desks.entry(view.alert.spec.name.clone()).or_default();
-        let Some(news) = news::news(&view, &seen.problems, seen.time, &mut desk.well) else { continue };
+        let Some(news) = news::news(&view, &seen.problems, seen.time, &mut desk.history) else { continue };
+        if news.new.is_empty() && news.over.is_empty() {
+            note(control, caller, AlertView { told: news.told, ..view }).await;
+            continue;
+        }
         if desk.pause.is_some_and(|(_, until)| until > Instant::now()) {
             continue;
         }

@@ -1,6 +1,6 @@
 //! Decides what a receiver is to hear now, from what is wrong and what it has heard.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use model::{
     alert::{AlertView, MAX_TOLD, Told},
@@ -8,13 +8,65 @@ use model::{
     time::ClusterTime,
 };
 
-/// Since when what was told is well, as far as this leader has seen.
-pub type Well = BTreeMap<(String, String), ClusterTime>;
+/// The worst first.
+const LEVELS: [Level; 3] = [Level::Down, Level::Degraded, Level::Waits];
+/// A problem that is back so soon has not ended: a replica that crashes runs for moments.
+const GAP: Duration = Duration::from_secs(10);
 
-/// What goes into one message.
+/// How long things have been wrong or well, as this leader has seen it. A problem's own `since`
+/// does not say that: it is the start of the last attempt, or the day on which the node came up.
+#[derive(Default)]
+pub struct History {
+    has_looked: bool,
+    /// By kind, name and level: when it was at least so bad.
+    spans: BTreeMap<(String, String, Level), Span>,
+}
+
+struct Span {
+    began: ClusterTime,
+    ended: Option<ClusterTime>,
+}
+
+impl History {
+    fn look(&mut self, problems: &[Problem], told: &[Told], now: ClusterTime) {
+        let mut before = std::mem::take(&mut self.spans);
+        let is_recent = |span: &Span| span.ended.is_none_or(|ended| now.since(ended) <= GAP);
+        let from = |worst: Level| LEVELS.into_iter().filter(move |level| *level >= worst);
+        for problem in problems {
+            for key in from(problem.level).map(|level| (problem.kind.clone(), problem.name.clone(), level)) {
+                // A new leader has only the problem's own word.
+                let first = if self.has_looked { now } else { problem.since };
+                let began = before.remove(&key).filter(is_recent).map_or(first, |span| span.began);
+                self.spans.insert(key, Span { began, ended: None });
+            }
+        }
+        for told in told {
+            for key in from(told.level()).map(|level| (told.kind.clone(), told.name.clone(), level)) {
+                let known = before.remove(&key).unwrap_or(Span { began: now, ended: None });
+                self.spans.entry(key).or_insert(known.end(now));
+            }
+        }
+        self.spans.extend(
+            before.into_iter().filter(|(_, span)| is_recent(span)).map(|(key, span)| (key, span.end(now))),
+        );
+        self.has_looked = true;
+    }
+
+    fn span(&self, kind: &str, name: &str, level: Level) -> Option<&Span> {
+        self.spans.get(&(kind.to_owned(), name.to_owned(), level))
+    }
+}
+
+impl Span {
+    fn end(self, now: ClusterTime) -> Self {
+        Self { ended: self.ended.or(Some(now)), ..self }
+    }
+}
+
+/// What goes into one message. Nothing is sent when only `told` has changed.
 #[derive(Debug, PartialEq)]
 pub struct News<'a> {
-    /// What is wrong and was not told, the worst first.
+    /// What is wrong and was not told, or is worse than was told; the worst first.
     pub new: Vec<&'a Problem>,
     /// So many more there are, which is all that is said of them.
     pub more: usize,
@@ -30,57 +82,55 @@ pub fn news<'a>(
     view: &AlertView,
     problems: &'a [Problem],
     now: ClusterTime,
-    well: &mut Well,
+    history: &mut History,
 ) -> Option<News<'a>> {
     let spec = &view.alert.spec;
+    history.look(problems, &view.told, now);
     let is = |told: &Told, problem: &Problem| told.kind == problem.kind && told.name == problem.name;
-    let is_down = |problem: &Problem| problem.level == Level::Down;
-    let is_told = |problem: &Problem| {
-        view.told.iter().any(|told| is(told, problem) && (told.down || !is_down(problem)))
+    // For how long it has been worse than the receiver knows.
+    let lasts = |problem: &'a Problem| {
+        let known = view.told.iter().find(|told| is(told, problem)).map(Told::level);
+        let worse = LEVELS.into_iter().rfind(|level| known.is_none_or(|known| *level < known))?;
+        let span = history.span(&problem.kind, &problem.name, worse).filter(|span| span.ended.is_none())?;
+        Some((problem, now.since(span.began)))
     };
     // Through a receiver that hears nothing nobody hears so.
     let is_own = |problem: &Problem| problem.kind == "alert" && problem.name == spec.name;
-    let untold: Vec<&Problem> = problems
-        .iter()
-        .filter(|problem| spec.is_about(&problem.name) && !problem.frozen && !is_told(problem))
-        .filter(|problem| !is_own(problem))
-        .collect();
-    let lasts = |problem: &Problem| now.since(problem.since);
+    let is_about = |problem: &&Problem| spec.is_about(&problem.name) && !problem.frozen && !is_own(problem);
+    let mut untold: Vec<(&Problem, Duration)> = problems.iter().filter(is_about).filter_map(lasts).collect();
+    let is_due = untold.iter().any(|(_, lasts)| *lasts >= spec.after);
+    untold.retain(|(_, lasts)| is_due && *lasts >= spec.after / 2);
+    let mut new: Vec<&Problem> = untold.into_iter().map(|(problem, _)| problem).collect();
 
-    let key = |told: &Told| (told.kind.clone(), told.name.clone());
-    let is_over = |told: &Told| !problems.iter().any(|problem| is(told, problem));
-    well.retain(|known, _| view.told.iter().any(|told| key(told) == *known && is_over(told)));
-    let over: Vec<Told> = view.told.iter().filter(|told| is_over(told)).cloned().collect();
-    let over: Vec<Told> = over
-        .into_iter()
-        .filter(|told| now.since(*well.entry(key(told)).or_insert(now)) >= spec.after)
-        .collect();
-
-    let is_due = untold.iter().any(|problem| lasts(problem) >= spec.after);
-    if !is_due && over.is_empty() {
-        return None;
+    let (mut told, mut over) = (Vec::new(), Vec::new());
+    for known in view.told.iter().filter(|told| !new.iter().any(|problem| is(told, problem))) {
+        let still_counts = |level: &Level| {
+            let span = history.span(&known.kind, &known.name, *level).filter(|_| *level >= known.level());
+            span.is_some_and(|span| span.ended.is_none_or(|ended| now.since(ended) < spec.after))
+        };
+        match LEVELS.into_iter().find(still_counts) {
+            Some(level) => told.push(known.clone().at(level)),
+            None => over.push(known.clone()),
+        }
     }
-    let mut new: Vec<&Problem> =
-        untold.into_iter().filter(|problem| is_due && lasts(problem) >= spec.after / 2).collect();
-    let stays = |told: &&Told| !over.contains(told) && !new.iter().any(|problem| is(told, problem));
-    let mut told: Vec<Told> = view.told.iter().filter(stays).cloned().collect();
-    let room = MAX_TOLD.saturating_sub(told.len());
-    let more = new.len().saturating_sub(room);
-    new.truncate(room);
-    told.extend(new.iter().map(|problem| Told {
-        kind: problem.kind.clone(),
-        name: problem.name.clone(),
-        down: is_down(problem),
-        since: problem.since,
+    told.extend(new.iter().map(|problem| {
+        let Problem { kind, name, since, level, .. } = *problem;
+        Told { kind: kind.clone(), name: name.clone(), down: false, degraded: false, since: *since }
+            .at(*level)
     }));
-    // What finds no room would be due for ever.
-    (!new.is_empty() || !over.is_empty()).then_some(News { new, more, over, told })
+    // An outage takes the place of something minor. What finds no room would be due for ever.
+    if told.len() > MAX_TOLD {
+        told.sort_by_key(Told::level);
+        told.truncate(MAX_TOLD);
+    }
+    let due = new.len();
+    new.retain(|problem| told.iter().any(|told| is(told, problem)));
+    let is_same = told.len() == view.told.len() && told.iter().all(|told| view.told.contains(told));
+    (!is_same).then_some(News { more: due - new.len(), new, over, told })
 }
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use model::{
         alert::{Alert, AlertSpec},
         id::Generation,
@@ -116,8 +166,8 @@ mod tests {
     }
 
     /// What is told at a time, as `+new -over`; and it is remembered.
-    fn tell(view: &mut AlertView, problems: &[Problem], now: u64, well: &mut Well) -> String {
-        let Some(news) = news(view, problems, at(now), well) else { return String::new() };
+    fn tell(view: &mut AlertView, problems: &[Problem], now: u64, history: &mut History) -> String {
+        let Some(news) = news(view, problems, at(now), history) else { return String::new() };
         let new = news.new.iter().map(|problem| format!("+{}", problem.name));
         let over = news.over.iter().map(|told| format!("-{}", told.name));
         let text = new.chain(over).collect::<Vec<_>>().join(" ");
@@ -127,53 +177,93 @@ mod tests {
 
     #[test]
     fn what_lasts_is_told_once_with_what_fails_beside_it_and_again_when_it_is_over() {
-        let (mut view, mut well) = (view(&[]), Well::new());
+        let (mut view, mut history) = (view(&[]), History::default());
         let both = [problem("web", Level::Degraded, 100), problem("db", Level::Degraded, 110)];
-        assert_eq!(tell(&mut view, &both, 129, &mut well), "");
-        assert_eq!(tell(&mut view, &both, 130, &mut well), "+web +db");
-        assert_eq!(tell(&mut view, &both, 500, &mut well), "");
-        assert_eq!(tell(&mut view, &both[..1], 600, &mut well), "", "it may come back");
-        assert_eq!(tell(&mut view, &both, 620, &mut well), "");
-        assert_eq!(tell(&mut view, &both[..1], 640, &mut well), "");
-        assert_eq!(tell(&mut view, &both[..1], 669, &mut well), "");
-        assert_eq!(tell(&mut view, &both[..1], 670, &mut well), "-db");
+        assert_eq!(tell(&mut view, &both, 129, &mut history), "");
+        assert_eq!(tell(&mut view, &both, 130, &mut history), "+web +db");
+        assert_eq!(tell(&mut view, &both, 500, &mut history), "");
+        assert_eq!(tell(&mut view, &both[..1], 600, &mut history), "", "it may come back");
+        assert_eq!(tell(&mut view, &both, 620, &mut history), "");
+        assert_eq!(tell(&mut view, &both[..1], 640, &mut history), "");
+        assert_eq!(tell(&mut view, &both[..1], 669, &mut history), "");
+        assert_eq!(tell(&mut view, &both[..1], 670, &mut history), "-db");
         let worse = [problem("web", Level::Down, 100)];
-        assert_eq!(tell(&mut view, &worse, 671, &mut well), "+web", "nobody serves any more");
-        assert_eq!(tell(&mut view, &both[..1], 672, &mut well), "");
+        assert_eq!(tell(&mut view, &worse, 671, &mut history), "");
+        assert_eq!(tell(&mut view, &worse, 701, &mut history), "+web", "nobody serves any more");
+        assert_eq!(tell(&mut view, &both[..1], 702, &mut history), "");
+    }
+
+    /// When something is told of web, which is at these levels for 20 s each; its `since` is far off.
+    fn told_of(levels: &[Option<Level>], since: impl Fn(u64) -> u64) -> Vec<(u64, String)> {
+        let (mut view, mut history) = (view(&[]), History::default());
+        tell(&mut view, &[], 998, &mut history);
+        let looks = (0..levels.len() * 20).step_by(2).map(|second| {
+            let now = 1_000 + second as u64;
+            let problems = Vec::from_iter(levels[second / 20].map(|level| problem("web", level, since(now))));
+            (now - 1_000, tell(&mut view, &problems, now, &mut history))
+        });
+        looks.filter(|(_, text)| !text.is_empty()).collect()
+    }
+
+    #[test]
+    fn how_long_something_lasts_is_what_the_leader_saw() {
+        let down = Some(Level::Down);
+        assert_eq!(told_of(&[down, None, down, None], |_| 0), [], "it is dated weeks back");
+        assert_eq!(told_of(&[down, down], |now| now), [(30, "+web".into())], "each attempt has a new date");
+    }
+
+    #[test]
+    fn something_minor_that_stays_hides_no_outage() {
+        for worse in [Level::Degraded, Level::Down] {
+            let [minor, worse] = [Level::Waits, worse].map(Some);
+            let told = told_of(&[minor, minor, worse, worse, minor, minor, worse, worse], |_| 0);
+            assert_eq!(told, [30, 70, 150].map(|second| (second, "+web".into())));
+        }
+    }
+
+    #[test]
+    fn many_minor_causes_hide_no_outage() {
+        let (mut view, mut history) = (view(&[]), History::default());
+        let mut all: Vec<Problem> = (0..100).map(|n| problem(&format!("s{n}"), Level::Waits, 0)).collect();
+        tell(&mut view, &all, 60, &mut history);
+        all.insert(0, problem("ispyb", Level::Down, 70));
+        assert_eq!(tell(&mut view, &all, 70, &mut history), "");
+        assert_eq!(tell(&mut view, &all, 100, &mut history), "+ispyb");
+        assert_eq!(news(&view, &all, at(200), &mut history), None);
     }
 
     #[test]
     fn a_new_leader_tells_nothing_twice_and_forgets_no_end() {
-        let (mut view, mut well) = (view(&[]), Well::new());
+        let (mut view, mut history) = (view(&[]), History::default());
         let web = [problem("web", Level::Down, 0)];
-        assert_eq!(tell(&mut view, &web, 60, &mut well), "+web");
-        let mut well = Well::new();
-        assert_eq!(tell(&mut view, &web, 61, &mut well), "");
-        assert_eq!(tell(&mut view, &[], 62, &mut well), "");
-        assert_eq!(tell(&mut view, &[], 92, &mut well), "-web");
+        assert_eq!(tell(&mut view, &web, 60, &mut history), "+web");
+        let mut history = History::default();
+        assert_eq!(tell(&mut view, &web, 61, &mut history), "");
+        assert_eq!(tell(&mut view, &[], 62, &mut history), "");
+        assert_eq!(tell(&mut view, &[], 92, &mut history), "-web");
     }
 
     #[test]
     fn a_freeze_and_what_an_alert_is_not_about_are_left_out() {
-        let (mut view, mut well) = (view(&["mx-*"]), Well::new());
+        let (mut view, mut history) = (view(&["mx-*"]), History::default());
         let mut frozen = problem("mx-db", Level::Down, 0);
         frozen.frozen = true;
         let mut problems = [frozen, problem("web", Level::Down, 0)];
-        assert_eq!(tell(&mut view, &problems, 1_000, &mut well), "");
+        assert_eq!(tell(&mut view, &problems, 1_000, &mut history), "");
         problems[0].frozen = false;
-        assert_eq!(tell(&mut view, &problems, 1_001, &mut well), "+mx-db");
+        assert_eq!(tell(&mut view, &problems, 1_001, &mut history), "+mx-db");
         problems[0].frozen = true;
-        assert_eq!(tell(&mut view, &problems, 2_000, &mut well), "", "a freeze is no end");
+        assert_eq!(tell(&mut view, &problems, 2_000, &mut history), "", "a freeze is no end");
     }
 
     #[test]
     fn a_thousand_causes_are_one_message_and_a_number() {
-        let (mut view, mut well) = (view(&[]), Well::new());
+        let (mut view, mut history) = (view(&[]), History::default());
         let all: Vec<Problem> =
             (0..1_000).map(|number| problem(&format!("s{number}"), Level::Down, 0)).collect();
-        let told = news(&view, &all, at(60), &mut well).expect("due");
+        let told = news(&view, &all, at(60), &mut history).expect("due");
         assert_eq!((told.new.len(), told.more, told.told.len()), (MAX_TOLD, 1_000 - MAX_TOLD, MAX_TOLD));
         view.told = told.told;
-        assert_eq!(tell(&mut view, &all, 62, &mut well), "");
+        assert_eq!(tell(&mut view, &all, 62, &mut history), "");
     }
 }

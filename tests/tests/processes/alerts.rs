@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 use tests::cluster::{Cluster, PATIENCE, Plan};
+use tests::image::MIMIC_1;
 use tests::issuer::Issuer;
 
 #[test]
@@ -35,6 +36,19 @@ fn a_plug_in_says_in_a_line_and_an_exit_code_whether_somebody_is_needed() {
     cluster.ask("another manager to speak for the rest", PATIENCE, answers).expect("it does");
     (1..3).for_each(|manager| cluster.manager(manager).kill().expect("killed"));
     assert_eq!(check(&[]).0, 2, "silence is no good sign");
+}
+
+#[test]
+fn replica_that_starts_slowly_in_a_release_needs_nobody() {
+    let cluster = Cluster::start(Plan::preview(1, 1)).expect("a manager and a node");
+    let ctl = cluster.ctl();
+    ctl.ok(&["service", "create", "--name", "web", MIMIC_1]).expect("created");
+    let never = "tcp:9,interval=200ms";
+    ctl.ok(&["service", "update", "web", "--probe-startup", never, "--detach"]).expect("updated");
+    let starts = || Some(ctl.say(&["why", "web"]).out).filter(|why| why.contains("has not started yet"));
+    cluster.ask("the successor's probe to fail", PATIENCE, starts).expect("it does");
+    let said = ctl.say(&["check", "web"]);
+    assert_eq!(said.code, 0, "{said:?}");
 }
 
 #[test]

@@ -95,6 +95,7 @@ mod tests {
                 kind: "service".into(),
                 name: (*name).into(),
                 down: false,
+                degraded: false,
                 since: ClusterTime(1),
             };
             let told = names.iter().map(one).collect();
