@@ -169,16 +169,25 @@ async fn nodes(client: &Client) -> Result<Vec<NodeView>, Failure> {
 
 /// Hands the lead over and makes sure that a majority stays while this manager is away; how far its log has to reach afterwards.
 async fn may_restart(client: &Client, id: MemberId) -> Result<u64, Failure> {
-    let members = manager::members(client).await?;
-    let voters = members.iter().filter(|status| status.voter).count();
-    let others = members.iter().filter(|status| status.voter && status.reachable && status.member.id != id);
-    let others = others.count();
-    // Two managers decide nothing while one of them restarts, and there is no way around it.
-    if others < (voters / 2 + 1).min(voters.saturating_sub(1)) {
-        return Err(Failure::error(format!(
-            "while it restarts {others} of {voters} managers would be left, too few to decide: mend the others first (orchctl status)"
-        )));
-    }
+    // A manager counts as unreachable after a few missed heartbeats, as any busy machine has them.
+    let until = tokio::time::Instant::now() + Duration::from_secs(5);
+    let (members, voters) = loop {
+        let members = manager::members(client).await?;
+        let voters = members.iter().filter(|status| status.voter).count();
+        let others =
+            members.iter().filter(|status| status.voter && status.reachable && status.member.id != id);
+        let others = others.count();
+        // Two managers decide nothing while one of them restarts, and there is no way around it.
+        if others >= (voters / 2 + 1).min(voters.saturating_sub(1)) {
+            break (members, voters);
+        }
+        if tokio::time::Instant::now() >= until {
+            return Err(Failure::error(format!(
+                "while it restarts {others} of {voters} managers would be left, too few to decide: mend the others first (orchctl status)"
+            )));
+        }
+        tokio::time::sleep(LOOK_AGAIN).await;
+    };
     if voters > 1 {
         let other = seen(async || {
             let members = manager::members(client).await?;
