@@ -17,6 +17,10 @@ pub struct Choice {
     /// With programs that are not optimised, as the test suite has them
     #[arg(long)]
     pub debug: bool,
+    /// Repeat an event that only took too long, until it has had so many tries: a busy machine can
+    /// make anything slow, and nothing fast. Not every scenario's events can be repeated
+    #[arg(long, default_value_t = 1)]
+    tries: u32,
 }
 
 /// Something that happens to a stage.
@@ -92,10 +96,23 @@ pub fn play<S>(
     ensure!(!chosen.is_empty(), "no such event; there are\n  {}", names());
     let mut missed = 0;
     for event in chosen {
-        let cost = live_through(event).context(event.name)?;
-        missed += usize::from(!tell(event, &cost)?);
+        for left in (0..choice.tries.max(1)).rev() {
+            let cost = live_through(event).context(event.name)?;
+            if tell(event, &cost)? {
+                break;
+            }
+            if left == 0 || !was_only_slow(event, &cost) {
+                missed += 1;
+                break;
+            }
+        }
     }
     Ok(missed)
+}
+
+fn was_only_slow<S>(event: &Event<S>, cost: &Cost) -> bool {
+    let is_wrong = |figure: &Figure| figure.missed && figure.took.is_zero();
+    event.lost.is_none_or(|limit| cost.count <= limit) && !cost.figures.iter().any(is_wrong)
 }
 
 /// Prints what an event cost; whether that is no more than it may.
@@ -117,4 +134,34 @@ fn tell<S>(event: &Event<S>, cost: &Cost) -> Result<bool> {
 fn load() -> Result<String> {
     let text = std::fs::read_to_string("/proc/loadavg")?;
     Ok(text.split(' ').next().unwrap_or_default().to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::RefCell;
+
+    use super::*;
+
+    /// Of an event whose tries lose so much and have these figures.
+    fn missed(tries: Vec<(usize, Figure)>) -> usize {
+        let event = Event { name: "it", short: true, lost: Some(0), act: |(): &()| Ok(Vec::new()) };
+        let choice = Choice { only: Vec::new(), short: true, debug: true, tries: 2 };
+        let tries = RefCell::new(tries.into_iter());
+        let next = |_: &Event<()>| {
+            let (count, figure) = tries.borrow_mut().next().context("a try too many")?;
+            Ok(Cost { sent: String::new(), lost: Vec::new(), count, figures: vec![figure] })
+        };
+        play(&[event], &choice, next).unwrap()
+    }
+
+    #[test]
+    fn only_what_took_too_long_is_tried_again() {
+        let took =
+            |seconds| Figure::new("after", Duration::from_secs(seconds)).within(Duration::from_secs(5));
+        assert_eq!(missed(vec![(0, took(1))]), 0);
+        assert_eq!(missed(vec![(0, took(9)), (0, took(1))]), 0);
+        assert_eq!(missed(vec![(0, took(9)), (0, took(9))]), 1);
+        assert_eq!(missed(vec![(1, took(9))]), 1, "something was lost");
+        assert_eq!(missed(vec![(0, Figure::wrong("two primaries".into()))]), 1);
+    }
 }

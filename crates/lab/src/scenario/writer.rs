@@ -25,6 +25,8 @@ pub struct Write {
 pub struct Writer {
     stop: Arc<AtomicBool>,
     writes: Arc<Mutex<Vec<Write>>>,
+    /// Held while a write is under way.
+    turn: Arc<Mutex<()>>,
     thread: Option<JoinHandle<()>>,
 }
 
@@ -36,21 +38,31 @@ impl Writer {
     ) -> Writer {
         let (stop, writes) = (Arc::<AtomicBool>::default(), Arc::<Mutex<Vec<Write>>>::default());
         let place = cluster.lab().switch().namespace().to_owned();
-        let (stopped, written) = (stop.clone(), writes.clone());
+        let turn = Arc::<Mutex<()>>::default();
+        let (stopped, written, own_turn) = (stop.clone(), writes.clone(), turn.clone());
         let thread = std::thread::spawn(move || {
             namespace::enter(&place).expect("the writer's namespace");
             for number in 0.. {
                 if stopped.load(Ordering::Relaxed) {
                     return;
                 }
+                let turn = own_turn.lock();
                 let sent = Instant::now();
                 let answer = write(number).map_err(|error| format!("{error:#}"));
+                drop(turn);
                 let done = Write { sent, ended: Instant::now(), answer };
                 written.lock().unwrap_or_else(PoisonError::into_inner).push(done);
-                std::thread::sleep(EVERY.saturating_sub(sent.elapsed()));
+                // Never without a pause, in which somebody else may take the turn.
+                std::thread::sleep(EVERY.saturating_sub(sent.elapsed()).max(Duration::from_millis(5)));
             }
         });
-        Writer { stop, writes, thread: Some(thread) }
+        Writer { stop, writes, turn, thread: Some(thread) }
+    }
+
+    /// Does something while no write is under way.
+    pub fn between<T>(&self, work: impl FnOnce() -> T) -> T {
+        let _turn = self.turn.lock();
+        work()
     }
 
     /// All writes whose fate is known.

@@ -24,11 +24,11 @@ const SOAK: [&str; 7] = ["scenario", "soak", "--debug", "--hours", "0.015", "--a
 /// What a Java application with a database has to live through without help, on two nodes.
 const JAVA: [&str; 4] = ["scenario", "java", "--debug", "--short"];
 /// A disk that hangs and a node that falls silent, while clients write and ask.
-const HALF_DEAD: [&str; 4] = ["scenario", "half-dead", "--debug", "--short"];
+const HALF_DEAD: [&str; 5] = ["scenario", "half-dead", "--debug", "--short", "--tries=3"];
 /// What the dashboard says of faults that sites have.
-const FAULTS: [&str; 4] = ["scenario", "faults", "--debug", "--short"];
+const FAULTS: [&str; 5] = ["scenario", "faults", "--debug", "--short", "--tries=3"];
 /// Twelve services from one Compose file.
-const STACKS: [&str; 4] = ["scenario", "stacks", "--debug", "--short"];
+const STACKS: [&str; 5] = ["scenario", "stacks", "--debug", "--short", "--tries=3"];
 /// A MariaDB is restored, moved, and fails over to its secondary.
 const DATA: [&str; 4] = ["scenario", "data", "--debug", "--short"];
 /// From the real programs of the previous release to these.

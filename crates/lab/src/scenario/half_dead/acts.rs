@@ -68,7 +68,9 @@ pub fn clock(stage: &Stage) -> Result<Vec<Figure>> {
 /// Somebody follows the logs of the service: the silent node is to be named, and its replica's successor read.
 pub fn silent(stage: &Stage) -> Result<Vec<Figure>> {
     let ((node, host), cluster) = (stage.victim(), &stage.cluster);
-    let lost = cluster.tasks(SERVICE)?.into_iter().find(|task| task.node == node.name());
+    // An earlier try has taken its replica away.
+    cluster.ctl().ok(&["rebalance"])?;
+    let lost = cluster.tasks(SERVICE)?.into_iter().find(|task| task.node == node.name() && task.is_active());
     let lost = lost.context("a replica on every node")?;
     let follow = cluster.ctl().command(&["logs", "--follow", "--tail", "0", SERVICE]);
     let reader = Process::spawn("reader", &cluster.lab().logs(), follow)?;

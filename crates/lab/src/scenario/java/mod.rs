@@ -165,9 +165,10 @@ impl Stage {
         let (node, _) = self.cluster.locate(&victim)?;
         let processes = node.engine().lines(&["top", &victim.id, "-o", "pid,comm"])?;
         let jvm = processes.iter().find_map(|line| line.trim().strip_suffix(" java")).context("a JVM")?;
-        // Right after an answer: nobody can repeat a write that is under way when the JVM dies.
+        // Between two writes: nobody can repeat a write that is under way when the JVM dies.
         let began = self.beamline.accepted(Instant::now(), PATIENCE)?.0;
-        command::run(node.agent().seat().command("kill").args([&format!("-{signal}"), jvm.trim()]))?;
+        let mut kill = node.agent().seat().command("kill");
+        self.beamline.between(|| command::run(kill.args([&format!("-{signal}"), jvm.trim()])))?;
         self.healthy_without(&victim)?;
         Ok(vec![Figure::new("all healthy after", began.elapsed())])
     }

@@ -137,8 +137,11 @@ impl Soak<'_> {
             let (starts, changes) = (joined(starts), joined(changes));
             anyhow::Ok((samples?, starts?, changes?))
         })?;
+        let took = begun.elapsed();
+        // On a busy machine a node is down for moments; one that stays away is named below.
+        drop(self.cluster.ask("all nodes", PATIENCE, || missing(client).ok().filter(Vec::is_empty)));
         Ok(Outcome {
-            took: begun.elapsed(),
+            took,
             samples,
             starts,
             changes,
