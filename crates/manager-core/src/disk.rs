@@ -162,12 +162,15 @@ impl Disks {
     fn trouble(&self, now: Instant) -> Option<(DiskTrouble, Instant)> {
         let hangs = self.outstanding().filter(|_| self.lag(now) >= HANGS);
         let recent = now.since(self.returned) < REMEMBERED;
-        let slow = self.slow_since.filter(|since| recent && now.since(*since) >= SLOW_FOR);
+        // Time without writes says nothing of a disk.
+        let known = if self.lag(now) >= SLOW { now } else { self.returned };
+        let slow = self.slow_since.filter(|since| recent && known.since(*since) >= SLOW_FOR);
         let full = self.full_since.filter(|since| now.since(*since) >= FULL_FOR);
         let hangs = hangs.map(|(since, _)| (DiskTrouble::Hangs, since));
+        // Whatever fills a disk also makes it slow, and only a full one refuses changes.
         hangs
-            .or(slow.map(|since| (DiskTrouble::Slow, since)))
             .or(full.map(|since| (DiskTrouble::Full, since)))
+            .or(slow.map(|since| (DiskTrouble::Slow, since)))
     }
 
     /// Whether changes may have to wait for the own disk.
@@ -273,16 +276,17 @@ impl Manager {
             DiskTrouble::Slow => disks.lag(now).max(disks.took),
             DiskTrouble::Full => Duration::MAX,
         };
-        let fit = self.could_lead();
+        let fit = self.could_lead(trouble);
         let answered = disks.asked.iter().flat_map(|asked| &asked.answered);
         let better = answered.filter(|(id, took)| fit.contains(id) && took.saturating_mul(BETTER) <= own);
         better.min_by_key(|(id, took)| (**took, **id)).map(|(id, _)| *id)
     }
 
-    /// Other voters that are there and have not said that their disk is in trouble.
-    fn could_lead(&self) -> BTreeSet<MemberId> {
+    /// Other voters that are there and whose disks are better off than one with the `own` trouble.
+    fn could_lead(&self, own: DiskTrouble) -> BTreeSet<MemberId> {
         let voters = &self.node.membership().voters;
-        let works = |id: &MemberId| self.disks.trouble_of(*id, self.now.mono).is_none();
+        let is_less = |(other, _)| other == DiskTrouble::Slow && own != DiskTrouble::Slow;
+        let works = |id: &MemberId| self.disks.trouble_of(*id, self.now.mono).is_none_or(is_less);
         let fit = |id: &MemberId| *id != self.config.member && voters.contains(id) && works(id);
         self.alive().into_iter().filter(fit).collect()
     }
@@ -302,7 +306,7 @@ impl Manager {
     /// Whether another manager is about to take the lead because this one's disk is full.
     pub(crate) fn leaves_full_disk(&self) -> bool {
         let soon = self.disks.full_since.is_some_and(|since| self.now.mono.since(since) < 4 * FULL_FOR);
-        soon && !self.could_lead().is_empty()
+        soon && !self.could_lead(DiskTrouble::Full).is_empty()
     }
 
     /// Managers whose disks do not serve, for the status.
@@ -348,6 +352,23 @@ mod tests {
             reset_log: false,
             must_sync: true,
         }
+    }
+
+    #[test]
+    fn one_slow_write_makes_no_slow_disk() {
+        let mut disks = Disks::default();
+        disks.given(&step(1, 10), at(1_000));
+        disks.persisted(1, at(1_400));
+        assert_eq!(disks.trouble(at(5_000)), None);
+    }
+
+    #[test]
+    fn disk_that_is_full_and_slow_is_said_to_be_full() {
+        let mut disks = Disks::default();
+        disks.space(SpaceState::Low, at(1_000));
+        disks.given(&step(1, 10), at(1_000));
+        disks.persisted(1, at(4_500));
+        assert_eq!(disks.trouble(at(5_000)), Some((DiskTrouble::Full, at(1_000))));
     }
 
     #[test]

@@ -155,6 +155,27 @@ fn disk_that_is_slow_for_a_moment_changes_nothing_and_one_that_stays_slow_leads_
 }
 
 #[test]
+fn leader_whose_disk_hangs_hands_over_to_a_slow_one() {
+    let mut world = World::of_three(6);
+    let old = leader(&world);
+    for other in others(&world, old) {
+        world.slow.insert(other, Duration::from_millis(400));
+    }
+    // So that their disks are known to be slow.
+    for number in 0..10 {
+        world.create(&format!("s{number}"), 0);
+        world.run_for(SECOND / 10);
+    }
+    for other in others(&world, old) {
+        let name = format!("manager {}", world.store(old).member(other).expect("known").name);
+        assert!(waiting(&mut world, &name).is_some_and(|why| why.contains("very slow")));
+    }
+    world.hung.insert(old);
+    world.run_for(8 * SECOND);
+    assert_ne!(leader(&world), old);
+}
+
+#[test]
 fn leader_whose_disk_is_full_hands_over_and_the_change_is_made_elsewhere() {
     let mut world = World::of_three(7);
     let old = leader(&world);
