@@ -98,7 +98,7 @@ impl Keeper {
         loop {
             let heard = changes.borrow_and_update().clone();
             if let Some(authority) = &heard.authority {
-                self.follow(authority);
+                self.follow(authority).await;
             }
             let is_young = replaced.is_some_and(|at| at.elapsed() < BETWEEN_OUTDATED);
             let by_proof = heard.disowned || (heard.outdated && !is_young);
@@ -107,7 +107,7 @@ impl Keeper {
                 Ok(pause) if !pause.is_zero() && !hurry => {
                     pause.min(if heard.outdated { BETWEEN_OUTDATED } else { LOOK_AGAIN })
                 }
-                Ok(_) => match self.refresh(by_proof).await.and_then(|fresh| self.adopt(fresh)) {
+                Ok(_) => match self.renew(by_proof).await {
                     Ok(()) => {
                         self.news.done();
                         replaced = Some(Instant::now());
@@ -137,18 +137,23 @@ impl Keeper {
     }
 
     /// Trusts this bundle from now on, and presents it beside the certificate.
-    fn follow(&mut self, authority: &str) {
+    async fn follow(&mut self, authority: &str) {
         if self.identity.authority == *authority {
             return;
         }
         let mut identity = self.identity.clone();
         authority.clone_into(&mut identity.authority);
-        match self.adopt(identity) {
+        match self.adopt(identity).await {
             Ok(()) => tracing::info!("the cluster's authority changed"),
             Err(error) => {
                 tracing::error!(error = %format!("{error:#}"), "the authority's new bundle cannot be taken up");
             }
         }
+    }
+
+    async fn renew(&mut self, by_proof: bool) -> Result<()> {
+        let fresh = self.refresh(by_proof).await?;
+        self.adopt(fresh).await
     }
 
     /// The identity with a fresh certificate: over a fresh key while the old one counts, by proof of the old key otherwise.
@@ -157,33 +162,38 @@ impl Keeper {
         if by_proof || ended(&self.identity).is_some() {
             return reenrol(&self.identity, &managers).await;
         }
-        let pair = self.next_pair()?;
+        let pair = self.next_pair().await?;
         let request = Request::RenewCertificate { csr: pair.csr_pem.clone(), key: None };
         let (certificate, authority) = ask_for(&managers, &self.tls, &request).await?;
         Ok(self.identity.renewed(certificate, authority, pair.key_pem()))
     }
 
     /// A fresh key, on the disk before anybody hears of it; that of the last try, if its answer never came.
-    fn next_pair(&mut self) -> Result<KeyAndCsr> {
+    async fn next_pair(&mut self) -> Result<KeyAndCsr> {
         if let Some(key) = &self.identity.next_key {
             return Ok(KeyAndCsr::for_key(PrivateKey::from_pem(key)?)?);
         }
         let pair = KeyAndCsr::generate()?;
         let mut identity = self.identity.clone();
         identity.next_key = Some(pair.key_pem());
-        identity.save(&self.directory)?;
-        self.identity = identity;
+        self.identity = self.save(identity).await?;
         Ok(pair)
     }
 
     /// The old identity stays in use until the new one is on the disk.
-    fn adopt(&mut self, fresh: Identity) -> Result<()> {
+    async fn adopt(&mut self, fresh: Identity) -> Result<()> {
         let credentials = fresh.credentials()?;
-        fresh.save(&self.directory)?;
+        let fresh = self.save(fresh).await?;
         self.tls.trust(&fresh.authority)?;
         self.reloader.swap(credentials);
         self.identity = fresh;
         Ok(())
+    }
+
+    /// On a thread of its own: syncs of a busy disk must not hold up the heartbeats.
+    async fn save(&self, identity: Identity) -> Result<Identity> {
+        let directory = self.directory.clone();
+        tokio::task::spawn_blocking(move || identity.save(&directory).map(|()| identity)).await?
     }
 }
 

@@ -116,7 +116,7 @@ impl Engine {
             }
         }
         if let Some(images) = self.0.images.as_ref().filter(|_| !was_here) {
-            images.fetched(image);
+            images.fetched(image).await;
         }
         Ok(OpOutcome::Done)
     }
@@ -160,7 +160,9 @@ impl Engine {
         self.hand_over(&client, &request.devices, &mut body).await?;
         let created = match client.create_container(Some(options), body).await.map_err(creating) {
             Ok(created) => {
-                self.0.images.as_ref().inspect(|images| images.used(&request.image));
+                if let Some(images) = &self.0.images {
+                    images.used(&request.image).await;
+                }
                 created
             }
             Err(error) => {
@@ -303,9 +305,10 @@ impl Engine {
         client.stop_container(container, Some(options.build())).await.map_err(using)?;
         if let Some(images) = &self.0.images
             && let Ok(found) = client.inspect_container(container, None).await
+            && let Some(image) = found.config.and_then(|config| config.image)
         {
             // What ran until now is the way back, not a release that failed in between.
-            found.config.and_then(|config| config.image).inspect(|image| images.used(image));
+            images.used(&image).await;
         }
         self.inspect(container).await
     }

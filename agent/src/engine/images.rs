@@ -9,7 +9,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fs, io,
     path::{Path, PathBuf},
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{SystemTime, UNIX_EPOCH},
 };
 
@@ -36,7 +36,7 @@ pub struct Images {
     max_used: u8,
     /// By reference: when a container was last made of it, or it was fetched, in seconds since 1970. No two are
     /// the same: releases may follow each other within a second.
-    wanted: Mutex<BTreeMap<String, u64>>,
+    wanted: Arc<Mutex<BTreeMap<String, u64>>>,
 }
 
 impl Images {
@@ -46,7 +46,7 @@ impl Images {
         let file = directory.join(FILE);
         // Whatever is not known to be ours stays.
         let known = fs::read(&file).ok().and_then(|text| serde_json::from_slice(&text).ok());
-        Self { file, max_used, wanted: Mutex::new(known.unwrap_or_default()) }
+        Self { file, max_used, wanted: Arc::new(Mutex::new(known.unwrap_or_default())) }
     }
 
     /// The agent's directory.
@@ -60,23 +60,20 @@ impl Images {
     }
 
     /// An image that was not here was fetched.
-    pub fn fetched(&self, image: &str) {
-        let mut wanted = self.wanted();
-        let when = after_all(&wanted);
-        wanted.insert(image.to_owned(), when);
-        drop(wanted);
-        self.save();
+    pub async fn fetched(&self, image: &str) {
+        let when = after_all(&self.wanted());
+        self.wanted().insert(image.to_owned(), when);
+        self.save().await;
     }
 
     /// A container is made of it, or was stopped.
-    pub fn used(&self, image: &str) {
-        let mut wanted = self.wanted();
-        let now = after_all(&wanted);
-        let is_last = |when: &u64| wanted.values().all(|other| other <= when);
-        if wanted.get(image).is_some_and(|when| !is_last(when)) {
-            wanted.insert(image.to_owned(), now);
-            drop(wanted);
-            self.save();
+    pub async fn used(&self, image: &str) {
+        let is_older = {
+            let wanted = self.wanted();
+            wanted.get(image).is_some_and(|when| wanted.values().any(|other| other > when))
+        };
+        if is_older {
+            self.fetched(image).await;
         }
     }
 
@@ -85,22 +82,28 @@ impl Images {
         unneeded(&self.wanted(), in_use)
     }
 
-    fn forget(&self, image: &str) {
+    async fn forget(&self, image: &str) {
         self.wanted().remove(image);
-        self.save();
+        self.save().await;
     }
 
     fn wanted(&self) -> MutexGuard<'_, BTreeMap<String, u64>> {
         self.wanted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn save(&self) {
-        let written = serde_json::to_vec(&*self.wanted()).map_err(io::Error::from).and_then(|text| {
-            let fresh = self.file.with_extension("new");
+    /// On a thread of its own: a pull has just saturated the disk, and heartbeats must go on.
+    async fn save(&self) {
+        let (file, wanted) = (self.file.clone(), self.wanted.clone());
+        let written = tokio::task::spawn_blocking(move || {
+            // Whoever writes last has read last.
+            static WRITING: Mutex<()> = Mutex::new(());
+            let _one_at_a_time = WRITING.lock();
+            let text = serde_json::to_vec(&*wanted.lock().unwrap_or_else(PoisonError::into_inner))?;
+            let fresh = file.with_extension("new");
             fs::write(&fresh, text)?;
-            fs::rename(&fresh, &self.file)
+            fs::rename(&fresh, &file)
         });
-        if let Err(error) = written {
+        if let Err(error) = written.await.unwrap_or_else(|error| Err(io::Error::from(error))) {
             tracing::warn!(%error, "which images were fetched is not noted: they will stay");
         }
     }
@@ -138,7 +141,9 @@ impl Engine {
                 }
                 Ok(_) => {}
                 // Somebody else removed it.
-                Err(DockerError::DockerResponseServerError { status_code: 404, .. }) => images.forget(&image),
+                Err(DockerError::DockerResponseServerError { status_code: 404, .. }) => {
+                    images.forget(&image).await
+                }
                 Err(error) => return Err(error),
             }
         }
@@ -151,7 +156,7 @@ impl Engine {
                 Err(error) => return Err(error),
             }
             tracing::info!(image, "removed an image that no service needs");
-            images.forget(&image);
+            images.forget(&image).await;
             if !is_above(root, images.max_used.saturating_sub(ROOM)) {
                 break;
             }
@@ -220,24 +225,24 @@ mod tests {
         assert_eq!(unneeded(&wanted, &["r/web:2".to_owned()].into()), ["r/web:1", "r/web:3"]);
     }
 
-    #[test]
-    fn releases_of_one_second_keep_their_order() {
+    #[tokio::test]
+    async fn releases_of_one_second_keep_their_order() {
         let place = tempfile::tempdir().unwrap();
         let images = Images::new(place.path(), MAX_USED);
         for image in ["r/web:3", "r/web:2", "r/web:1", "r/web:4"] {
-            images.fetched(image);
+            images.fetched(image).await;
         }
-        images.used("r/web:3");
+        images.used("r/web:3").await;
         assert_eq!(images.unneeded(&BTreeSet::new()), ["r/web:2", "r/web:1"]);
     }
 
-    #[test]
-    fn another_agent_knows_what_was_fetched() {
+    #[tokio::test]
+    async fn another_agent_knows_what_was_fetched() {
         let place = tempfile::tempdir().unwrap();
-        Images::new(place.path(), MAX_USED).fetched("r/web:1");
+        Images::new(place.path(), MAX_USED).fetched("r/web:1").await;
         let images = Images::new(place.path(), MAX_USED);
         assert!(images.wanted().contains_key("r/web:1"));
-        images.forget("r/web:1");
+        images.forget("r/web:1").await;
         assert!(Images::new(place.path(), MAX_USED).wanted().is_empty());
     }
 }

@@ -53,12 +53,12 @@ pub async fn load(
     let expected = upload.digest.to_lowercase();
     let (digest, part) = blocking(move || (part.digest(), part)).await?;
     if digest.map_err(unkept)? != expected {
-        part.remove();
+        blocking(move || part.remove()).await?;
         return Err(Cut::Over("what came is not what was sent: send it again".into()));
     }
     let archive = tokio::fs::File::open(&part.path).await.map_err(unkept)?;
     let loaded = engine.load(ReaderStream::with_capacity(archive, PIECE)).await;
-    part.remove();
+    blocking(move || part.remove()).await?;
     let names = loaded.map_err(Cut::Over)?.join("\n");
     to.send(Frame::Data { stderr: false, bytes: names.into() }).await?;
     Ok(0)
@@ -123,7 +123,8 @@ impl Part {
         Ok(context.finish().as_ref().iter().map(|byte| format!("{byte:02x}")).collect())
     }
 
-    fn remove(&self) {
+    /// Blocks while gigabytes are freed, which happens when the file is closed.
+    fn remove(self) {
         if let Err(error) = fs::remove_file(&self.path) {
             tracing::warn!(%error, path = %self.path.display(), "an archive of images stays for a day");
         }

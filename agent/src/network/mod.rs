@@ -55,8 +55,13 @@ impl Networks {
     /// # Errors
     /// It cannot be written.
     pub async fn resolver(&self, networks: &[NetworkRoute], runtime: &Runtime) -> io::Result<PathBuf> {
-        // One at a time: several containers may need the same file.
-        let _made = self.0.made.lock().await;
-        resolver::file(&self.0.directory, networks, runtime)
+        let (own, networks, runtime) = (self.clone(), networks.to_vec(), runtime.clone());
+        // On a thread of its own: a busy disk must not hold up the heartbeats.
+        let written = tokio::task::spawn_blocking(move || {
+            // One at a time: several containers may need the same file.
+            let _made = own.0.made.blocking_lock();
+            resolver::file(&own.0.directory, &networks, &runtime)
+        });
+        written.await?
     }
 }
