@@ -4,11 +4,15 @@
 //! one. Of times that came while nobody decided only the last can still run, and only if it is not too late: however long the managers
 //! were away, one cron makes one job when they are back.
 
+use std::time::Duration;
+
 use model::{
     command::Decision,
     cron::{Cron, CronStep, MAX_BESIDE, Overlap, RunState},
     id::{CronId, ServiceId},
     job::{JobState, JobStatus},
+    service::Service,
+    task::Task,
     time::ClusterTime,
 };
 use planted::Bug;
@@ -17,6 +21,9 @@ use crate::{
     pass::{Key, Pass},
     schedule::Schedule,
 };
+
+/// For how long a run waits for the one before to be stopped; well within the minute that it may be late.
+const MAKES_WAY: Duration = Duration::from_secs(30);
 
 /// Looks at a cron.
 pub(crate) fn look(pass: &mut Pass<'_>, id: CronId) {
@@ -32,9 +39,24 @@ pub(crate) fn look(pass: &mut Pass<'_>, id: CronId) {
     if due > pass.now {
         return pass.wake(due, Key::Cron(id));
     }
+    if is_making_way(pass, cron, due) {
+        return pass.wake(pass.now + Duration::from_secs(1), Key::Cron(id));
+    }
     let (due, next, step) = decide(pass, cron, due);
     let expected = cron.generation;
     pass.decisions.push(Decision::RunCron { cron: id, expected, due, next, step });
+}
+
+/// Whether the run before is being ended by its deadline just now. With the default, a nightly run
+/// that hangs has it moments after the next one is due, and must not cost that night too.
+fn is_making_way(pass: &Pass<'_>, cron: &Cron, due: ClusterTime) -> bool {
+    let ends = |job: &&Service| {
+        let is_near = |job: &JobStatus| job.deadline < due + MAKES_WAY && due < job.deadline + MAKES_WAY;
+        job.job.as_ref().is_some_and(is_near)
+    };
+    let runs = |job: &Service| pass.store.tasks_of_service(job.id).any(Task::may_have_container);
+    let jobs = cron.runs.iter().filter_map(|run| pass.store.service(run.job.as_ref()?.0));
+    cron.spec.overlap == Overlap::Forbid && pass.now < due + MAKES_WAY && jobs.filter(ends).any(runs)
 }
 
 fn decide(

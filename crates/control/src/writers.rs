@@ -39,13 +39,17 @@ pub fn two_writers(
         }
         let is_other = |other: &&Service| old.is_none_or(|old| old.id != other.id) && !is_over(other);
         let meets = |other: &&Service| writes(&other.spec, volume) && share_a_node(store, &other.spec, new);
+        let service =
+            store.services().filter(is_other).find(meets).map(|other| ("service", &other.spec.name));
+        // Jobs may be timed so that they never meet; a service is always there.
+        let mut crons = store.crons().filter(|_| new.job.is_none()).map(|cron| &cron.spec);
+        let mut cron = || crons.find(|cron| writes(&cron.job, volume) && share_a_node(store, &cron.job, new));
         if !before(|_| true)
-            && let Some(other) = store.services().filter(is_other).find(meets)
+            && let Some((kind, name)) = service.or_else(|| Some(("cron", &cron()?.name)))
         {
             let message = format!(
-                "service {} writes to volume {volume} already; add \"ro\" to the --mount to read only, \"shared\" if both can write at \
-                 once, or use another volume",
-                other.spec.name
+                "{kind} {name} writes to volume {volume} already; add \"ro\" to the --mount to read only, \"shared\" if both can write at \
+                 once, or use another volume"
             );
             problems.push(Problem { path, message });
         }

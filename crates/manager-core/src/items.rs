@@ -57,6 +57,19 @@ impl Manager {
             let number = newest.number + 1;
             self.sealed_version(&spec, number, value)?
         };
+        // Nobody watches a cron's next run fail.
+        for cron in self.store.crons().filter(|_| !same) {
+            let container = &cron.spec.job.template.container;
+            let mounts = |kind, name| container.mounts_item(kind, name).next().is_some();
+            let mut lacked = version.names.iter().filter(|secret| !mounts(ItemKind::Secret, secret));
+            if let Some(secret) = lacked.next().filter(|_| mounts(kind, &name)) {
+                let cron = &cron.spec.name;
+                let message = format!(
+                    "cron {cron} mounts {kind} {name} but not secret {secret}, which is in it now: mount that first"
+                );
+                return Err(ApiError::new(ErrorCode::Conflict, message));
+            }
+        }
         except.retain(|name| self.store.service_by_name(name).is_some());
         Ok(Command::UpdateItem { kind, name, version, except })
     }

@@ -53,7 +53,7 @@ pub(crate) fn job(pass: &mut Pass<'_>, service: &Service, policy: &JobPolicy, st
         return clear(pass, service, policy, status);
     }
     let slots = slots(pass, service);
-    if let Some((state, message)) = end(pass, &slots, policy, status) {
+    if let Some((state, message)) = end(pass, service, &slots, policy, status) {
         let (service, expected) = (service.id, service.generation);
         pass.decisions.push(Decision::EndJob { service, expected, state, message });
         return false;
@@ -91,11 +91,12 @@ pub(crate) fn job(pass: &mut Pass<'_>, service: &Service, policy: &JobPolicy, st
     false
 }
 
-/// The slots that must complete, as they are: those of the nodes that take one now, and those that have completed.
+/// The slots that must complete, as they are: those of the nodes that take one now, and those that have ended.
 fn slots<'a>(pass: &Pass<'a>, service: &Service) -> Vec<(Slot, SlotTasks<'a>)> {
     let mut slots = wanted(pass, service, 0);
     // A node that left, or takes no task any more, has done what it did.
-    let done = pass.store.tasks_of_service(service.id).filter(|task| is_done(task)).map(|task| task.slot);
+    let has_ended = |task: &&Task| is_done(task) || has_failed(task);
+    let done = pass.store.tasks_of_service(service.id).filter(has_ended).map(|task| task.slot);
     slots.extend(done);
     slots.sort_unstable();
     slots.dedup();
@@ -105,6 +106,7 @@ fn slots<'a>(pass: &Pass<'a>, service: &Service) -> Vec<(Slot, SlotTasks<'a>)> {
 /// How a job that is not over yet has come to its end.
 fn end(
     pass: &Pass<'_>,
+    service: &Service,
     slots: &[(Slot, SlotTasks<'_>)],
     policy: &JobPolicy,
     status: &JobStatus,
@@ -113,7 +115,7 @@ fn end(
         return Some((JobState::Complete, String::new()));
     }
     for (slot, tasks) in slots {
-        if let Some(why) = failed(pass, tasks, policy) {
+        if let Some(why) = failed(pass, service, tasks, policy) {
             return Some((JobState::Failed, format!("slot {} {why}", words::slot_name(pass.store, *slot))));
         }
     }
@@ -128,9 +130,9 @@ fn end(
 }
 
 /// Why a slot will not complete.
-fn failed(pass: &Pass<'_>, tasks: &SlotTasks<'_>, policy: &JobPolicy) -> Option<String> {
+fn failed(pass: &Pass<'_>, service: &Service, tasks: &SlotTasks<'_>, policy: &JobPolicy) -> Option<String> {
     let newest = tasks.newest.filter(|_| !completed(tasks))?;
-    if newest.desired == DesiredState::Running && newest.observed.state == TaskState::Failed {
+    if has_failed(newest) {
         return Some(format!("failed{}", words::with_cause(newest)));
     }
     if newest.observed.state == TaskState::Rejected && restart::failures(newest) >= MAX_REJECTIONS {
@@ -145,11 +147,20 @@ fn failed(pass: &Pass<'_>, tasks: &SlotTasks<'_>, policy: &JobPolicy) -> Option<
         let node = newest.node.map(|node| words::node_name(pass.store, node)).unwrap_or_default();
         return Some(format!("was on node {node}, which is lost"));
     }
-    None
+    // Elsewhere it would begin again.
+    let has_begun = newest.is_active()
+        && (newest.observed.state == TaskState::Running || !newest.observed.container.is_empty())
+        && !is_on_lost_node(pass.store, newest);
+    let leaves = enforce::must_leave(pass.store, service, newest);
+    leaves.filter(|_| has_begun && policy.on_lost == OnLost::Fail).map(|why| format!("was stopped: {why}"))
 }
 
 fn is_done(task: &Task) -> bool {
     task.observed.state == TaskState::Completed
+}
+
+fn has_failed(task: &Task) -> bool {
+    task.desired == DesiredState::Running && task.observed.state == TaskState::Failed
 }
 
 fn completed(tasks: &SlotTasks<'_>) -> bool {

@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use model::{
     cron::{CronSpec, RunState},
+    item::{FileMount, ItemKind, ItemSpec},
     job::JobPolicy,
     request::{ErrorCode, Request},
+    sealed::Clear,
     service::{RestartPolicy, ServiceSpec},
     time::ClusterTime,
 };
@@ -89,4 +91,38 @@ fn jobs_and_crons_wait_until_every_manager_can_read_them() {
     }
     world.insist(admin(), Request::CreateService(spec("web", 1).into())).expect("a service");
     assert!(world.running().any(|(id, _)| id == ONE));
+}
+
+#[test]
+fn a_config_that_would_break_a_crons_next_run_is_refused() {
+    let mut world = World::new(24);
+    for (kind, name) in [(ItemKind::Secret, "key"), (ItemKind::Config, "conf")] {
+        let spec =
+            ItemSpec { kind, name: name.into(), labels: [].into(), template: kind == ItemKind::Config };
+        world.admin(Request::CreateItem { spec, value: Clear::new("plain") });
+    }
+    let mut job = job("any");
+    job.template.container.configs = vec![FileMount { name: "conf".into(), ..FileMount::default() }];
+    let (name, schedule) = ("dump".into(), "0 3 * * *".into());
+    world.admin(Request::SetCron(CronSpec { name, schedule, job: job.into(), ..CronSpec::default() }.into()));
+    let update = Request::UpdateItem {
+        kind: ItemKind::Config,
+        name: "conf".into(),
+        value: Clear::new("{{ secret \"key\" }}"),
+        same: false,
+        except: Vec::new(),
+    };
+    let refused = world.insist(admin(), update).expect_err("refused");
+    assert!(refused.message.contains("cron dump mounts config conf but not secret key"), "{refused}");
+}
+
+#[test]
+fn a_run_is_not_missed_after_the_clock_was_set_forward() {
+    let mut world = World::new(25);
+    let now = world.now.wall.0 / 60_000_000 + 30;
+    world.admin(cron(&format!("{} * * * *", now % 60), "UTC"));
+    world.now.wall.0 += 300_000_000;
+    world.run_for(Duration::from_secs(31 * 60));
+    let runs = &world.store(ONE).cron_by_name("sync").expect("the cron").runs;
+    assert_eq!(runs.iter().map(|run| run.state).collect::<Vec<_>>(), [RunState::Running]);
 }
