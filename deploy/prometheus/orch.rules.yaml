@@ -51,14 +51,13 @@ groups:
           summary: Only {{ $value }} replicas of service {{ $labels.service }} are healthy.
           runbook: docs/monitoring.md#orchservicedegraded
       - alert: OrchCrashLoop
-        expr: max by (service, slot) (orch_task_crash_loop) == 1
-        for: 2m
+        expr: max by (service, slot) (increase(orch_task_restarts_total[15m])) >= 5
         labels: { severity: warning }
         annotations:
           summary: Replica {{ $labels.service }}.{{ $labels.slot }} ends again and again.
           runbook: docs/monitoring.md#orchcrashloop
       - alert: OrchOutOfMemory
-        expr: max by (service, slot) (orch_task_out_of_memory) == 1
+        expr: max by (service, slot) (orch_task_out_of_memory == 1 and increase(orch_task_restarts_total[15m]) > 0)
         labels: { severity: warning }
         annotations:
           summary: Replica {{ $labels.service }}.{{ $labels.slot }} was killed for memory.
@@ -77,7 +76,8 @@ groups:
           summary: The cluster's certificate authority ends within 90 days.
           runbook: docs/monitoring.md#orchauthorityexpires
       - alert: OrchBackupOld
-        expr: max(orch_backup_timestamp_seconds) > 0 and time() - max(orch_backup_timestamp_seconds) > 2 * 86400
+        expr: max(orch_backup_scheduled) == 1 and time() - max(orch_backup_timestamp_seconds) > 2 * 86400
+        for: 15m
         labels: { severity: warning }
         annotations:
           summary: The managers have written no backup of their state for two days.

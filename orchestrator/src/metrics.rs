@@ -3,7 +3,7 @@
 //! What comes from the state is written anew for each scrape; only what happens is counted meanwhile ([`crate::api::metrics`]). A value that is 0 is
 //! there, so that a rule can tell it from a cluster that does not answer.
 
-use std::sync::atomic::Ordering;
+use std::{collections::BTreeSet, sync::atomic::Ordering};
 
 use axum::response::{IntoResponse, Response};
 use http::header::CONTENT_TYPE;
@@ -94,6 +94,13 @@ async fn text(caller: &Caller) -> Result<String, ApiError> {
         "When this manager last wrote a backup by itself, or found one; 0: never",
         number(context.newest_backup.load(Ordering::Relaxed)),
     );
+    let is_scheduled = context.has_backups.load(Ordering::Relaxed);
+    single(
+        &mut registry,
+        "backup_scheduled",
+        "Whether this manager writes backups when it leads",
+        is_scheduled.into(),
+    );
     let news = context.shared.authority.borrow().clone();
     let ends = news.and_then(|news| {
         let all = CaCertificate::all_from_pem(&news.bundle).ok()?;
@@ -105,13 +112,18 @@ async fn text(caller: &Caller) -> Result<String, ApiError> {
 }
 
 async fn state(registry: &mut Registry, caller: &Caller) -> Result<(), ApiError> {
-    if let Answer::Services(rows) = caller.look(Question::ListServices).await? {
-        services(registry, &rows);
+    let mut rows: Vec<ServiceRow> = caller.look(Question::ListServices).await?.try_into()?;
+    // Nobody misses a job's replica while its image is pulled, and each run of a cron has a new name.
+    rows.retain(|row| row.service.job.is_none());
+    services(registry, &rows);
+    if let Answer::Tasks(mut all) = caller.look(Question::ListTasks(TaskFilter::default())).await? {
+        let services: BTreeSet<_> = rows.iter().map(|row| row.service.id).collect();
+        all.retain(|row| services.contains(&row.task.service));
+        tasks(registry, &all);
     }
-    if let Answer::Tasks(rows) = caller.look(Question::ListTasks(TaskFilter::default())).await? {
-        tasks(registry, &rows);
-    }
-    if let Answer::Nodes(views) = caller.look(Question::ListNodes).await? {
+    if let Answer::Nodes(mut views) = caller.look(Question::ListNodes).await? {
+        // Of a host that was set up anew, the node that joined last counts.
+        views.sort_by_key(|view| view.node.joined);
         nodes(registry, &views);
     }
     if let Answer::Volumes(volumes) = caller.look(Question::List(ObjectKind::Volume)).await? {
@@ -179,8 +191,7 @@ fn services(registry: &mut Registry, rows: &[ServiceRow]) {
         "1 for the state that a service's newest release is in",
         None,
     );
-    // A job that is over wants nothing.
-    for row in rows.iter().filter(|row| row.service.job.as_ref().is_none_or(|job| !job.is_over())) {
+    for row in rows {
         let service = row.service.spec.name.clone();
         let labels = OfService { service: service.clone() };
         wanted.get_or_create(&labels).set(row.wanted.into());

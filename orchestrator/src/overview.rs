@@ -106,8 +106,10 @@ impl Seen {
         // Jobs that are over are history.
         services.retain(|row| !row.job || !row.replicas.is_empty());
         services.sort_by(|one, other| one.name.cmp(&other.name));
-        let mut places: Vec<Place> = nodes.iter().map(|view| place(view, &self.frozen, rights)).collect();
-        places.sort_by(|one, other| one.name.cmp(&other.name));
+        let mut sorted: Vec<&NodeView> = nodes.iter().collect();
+        // Of a host that was set up anew, the node that joined last is meant.
+        sorted.sort_by_key(|view| (&view.node.facts.hostname, Reverse(view.node.joined)));
+        let places = sorted.into_iter().map(|view| place(view, &self.frozen, rights)).collect();
         let (problems, cut_off) = (self.problems(), status.leader.is_none());
         let worst = problems.first().map(|problem| problem.level);
         Overview {

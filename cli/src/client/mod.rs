@@ -394,7 +394,13 @@ impl Client {
         &self.managers[self.preferred.get()]
     }
 
-    fn rotate(&self) {
+    /// How many managers it may ask.
+    pub fn manager_count(&self) -> usize {
+        self.managers.len()
+    }
+
+    /// Asks the next manager first from now on.
+    pub fn rotate(&self) {
         self.preferred.set((self.preferred.get() + 1) % self.managers.len());
     }
 }

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use super::Session;
 use crate::{
     args::Check,
+    client::Client,
     exit::{Code, Failure},
 };
 
@@ -86,7 +87,7 @@ struct Node {
 /// None: whatever happens is said in the line.
 pub async fn run(session: &Session, check: &Check) -> Result<Code, Failure> {
     let limit = session.global.timeout.unwrap_or(LIMIT);
-    let asked = tokio::time::timeout(limit, look(session, &check.of)).await;
+    let asked = tokio::time::timeout(limit, look(session, &check.of, limit)).await;
     let report = asked.unwrap_or_else(|_elapsed| {
         let message = format!("no manager answers within {} s", limit.as_secs());
         Err(Failure::new(Code::DEADLINE, message))
@@ -96,12 +97,29 @@ pub async fn run(session: &Session, check: &Check) -> Result<Code, Failure> {
     Ok(Code(report.state as u8))
 }
 
-async fn look(session: &Session, of: &[String]) -> Result<Report, Failure> {
+async fn overview(client: &Client) -> Result<Overview, Failure> {
+    let (_, seen) = client.rest(Method::GET, "/v1/overview", None).await?;
+    serde_json::from_value(seen).map_err(|error| Failure::invalid(format!("/v1/overview: {error}")))
+}
+
+/// What a manager says that knows a leader: the one that was asked may be cut off alone.
+async fn of_others(client: &Client) -> Option<Overview> {
+    for _ in 1..client.manager_count() {
+        client.rotate();
+        if let Some(seen) = overview(client).await.ok().filter(|seen| !seen.cut_off) {
+            return Some(seen);
+        }
+    }
+    None
+}
+
+async fn look(session: &Session, of: &[String], limit: Duration) -> Result<Report, Failure> {
     // Who has no context has made a mistake here, and says nothing of the cluster.
     let client = session.client().map_err(|failure| Failure { code: Code::INVALID, ..failure })?;
-    let (_, seen) = client.rest(Method::GET, "/v1/overview", None).await?;
-    let seen: Overview =
-        serde_json::from_value(seen).map_err(|error| Failure::invalid(format!("/v1/overview: {error}")))?;
+    let mut seen = overview(&client).await?;
+    if seen.cut_off {
+        seen = tokio::time::timeout(limit / 2, of_others(&client)).await.ok().flatten().unwrap_or(seen);
+    }
     match of {
         [] => Ok(seen.all()),
         [service] => seen.one("service", service),

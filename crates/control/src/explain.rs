@@ -259,13 +259,25 @@ fn fails(store: &Store, service: &Service, task: &Task, serves: bool) -> Option<
         return None;
     }
     if task.observed.state == TaskState::Failed {
-        let occupant = SlotTasks::read(store, service.id, task.slot).occupant();
-        let is_given_up = occupant.is_some_and(|occupant| occupant.id == task.id);
-        return is_given_up.then(|| format!("has failed and is not restarted{}", with_cause(task)));
+        return is_given_up(store, service, task)
+            .then(|| format!("has failed and is not restarted{}", with_cause(task)));
     }
     let has_ended = task.observed.restarts > 0 || task.observed.state == TaskState::Restarting;
     let cause = last_end(task).map_or_else(|| with_cause(task), |end| format!(": {end}"));
     (task.is_active() && has_ended && !serves).then(|| format!("is being restarted{cause}"))
+}
+
+/// Whether a replica has failed for good and keeps a slot that its service still wants.
+pub fn is_given_up(store: &Store, service: &Service, task: &Task) -> bool {
+    let is_wanted = || match task.slot {
+        Slot::Node(id) => {
+            store.node(id).is_some_and(|node| global::wants(&service.spec.template, node, true))
+        }
+        Slot::Replica(_) => true,
+    };
+    let keeps =
+        || SlotTasks::read(store, service.id, task.slot).occupant().is_some_and(|kept| kept.id == task.id);
+    task.observed.state == TaskState::Failed && service.job.is_none() && is_wanted() && keeps()
 }
 
 /// Why a replica on a lost node is not replaced yet.

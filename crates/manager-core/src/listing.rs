@@ -159,7 +159,8 @@ impl Listing {
             let is_heard = lost.is_none();
             // Being off is normal for a workstation: a global service lacks nothing there.
             let is_off = service.spec.mode == Mode::Global && lost == Some(&NodeClass::Workstation);
-            active += u32::from(task.is_active() && !is_off);
+            active +=
+                u32::from((task.is_active() || control::is_given_up(&self.store, service, task)) && !is_off);
             healthy += u32::from(is_heard && task.is_active() && task.observed.is_healthy());
             running += u32::from(is_heard && !task.stands_by() && task.observed.state == TaskState::Running);
             completed += u32::from(task.observed.state == TaskState::Completed);

@@ -17,7 +17,7 @@ use std::{
     net::IpAddr,
     sync::{
         Arc,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Instant,
 };
@@ -74,6 +74,8 @@ pub struct Context {
     pub open_overview: bool,
     /// When the newest backup was made by itself, in seconds of Unix time; 0: never.
     pub newest_backup: Arc<AtomicU64>,
+    /// Whether it has a schedule for them.
+    pub has_backups: Arc<AtomicBool>,
     /// The log index of the newest change that this manager has acknowledged to anybody.
     pub acknowledged: Arc<AtomicU64>,
     numbers: Arc<AtomicU64>,
@@ -104,6 +106,7 @@ impl Context {
             rounds: Rounds::default(),
             open_overview: false,
             newest_backup: Arc::default(),
+            has_backups: Arc::default(),
             acknowledged: Arc::default(),
             numbers,
         }

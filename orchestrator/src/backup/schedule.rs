@@ -76,6 +76,7 @@ impl Schedule {
 
 /// Writes backups for as long as it is polled, whenever this manager leads.
 pub async fn run(control: Arc<Control>, cluster: ClusterId, schedule: Schedule) {
+    control.context.has_backups.store(true, Ordering::Relaxed);
     let caller = Caller::manager(control.clone());
     let mut standing = control.context.shared.standing.clone();
     while standing.wait_for(|standing| standing.is_leader).await.is_ok() {

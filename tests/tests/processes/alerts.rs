@@ -2,7 +2,7 @@
 
 use serde_json::Value;
 use tests::cluster::{Cluster, PATIENCE, Plan};
-use tests::image::MIMIC_1;
+use tests::image::{MIMIC_1, MIMIC_FAILING};
 use tests::issuer::Issuer;
 
 #[test]
@@ -49,6 +49,21 @@ fn replica_that_starts_slowly_in_a_release_needs_nobody() {
     cluster.ask("the successor's probe to fail", PATIENCE, starts).expect("it does");
     let said = ctl.say(&["check", "web"]);
     assert_eq!(said.code, 0, "{said:?}");
+}
+
+#[test]
+fn global_service_that_was_given_up_everywhere_is_down() {
+    let cluster = Cluster::start(Plan::preview(1, 1)).expect("a manager and a node");
+    let ctl = cluster.ctl();
+    let create = ["service", "create", "--name", "scan", "--mode", "global", "--restart-condition", "none"];
+    ctl.ok(&[&create[..], &["--detach", MIMIC_FAILING]].concat()).expect("created");
+    let has_failed = || Some(ctl.say(&["check", "scan"])).filter(|said| said.out.contains("has failed"));
+    let said = cluster.ask("its replica to fail", PATIENCE, has_failed).expect("it does");
+    assert!(said.code == 2 && said.out.contains("0 of 1 replicas"), "{said:?}");
+
+    ctl.ok(&["node", "drain", cluster.node(0).name()]).expect("drained");
+    let is_unwanted = || ctl.say(&["check", "scan"]).out.contains("replicas=0;;;0;0").then_some(());
+    cluster.ask("no replica to be wanted there", PATIENCE, is_unwanted).expect("none is");
 }
 
 #[test]

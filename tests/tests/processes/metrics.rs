@@ -98,12 +98,19 @@ fn prometheus_reads_the_metrics_and_its_rules_name_only_what_is_there() {
     let rules = workspace().join("deploy/prometheus/orch.rules.yaml");
     let check = run(Command::new(programs.join("promtool")).args(["check", "rules"]).arg(&rules));
     check.expect("rules that Prometheus loads");
+    let cases = workspace().join("tests/tests/processes/rules.yaml");
+    run(Command::new(programs.join("promtool")).args(["test", "rules"]).arg(cases)).expect("they fire");
 
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
     let address = with_metrics(&cluster, 0);
     let create =
         ["service", "create", "--name", "web", "--replicas", "2", "--detach", "registry.example/web:1"];
     cluster.ctl().ok(&create).expect("a service that waits for a node");
+
+    cluster
+        .ctl()
+        .ok(&["job", "create", "--name", "dump", "--detach", "registry.example/web:1"])
+        .expect("a job");
 
     let directory = tempfile::tempdir().expect("a directory");
     let prometheus =
@@ -114,6 +121,7 @@ fn prometheus_reads_the_metrics_and_its_rules_name_only_what_is_there() {
     assert_ne!(prometheus.value("orch_answers_bytes_total"), "0", "orchctl had answers");
 
     let text = http::send("GET", address, "/metrics", &[], PATIENCE).expect("metrics").body;
+    assert!(!text.contains("dump"), "a job is no service that is down\n{text}");
     let rules = fs::read_to_string(rules).expect("rules");
     // The others are of the metrics of nodes, which the lane of traffic has.
     let (rules, _) = rules.split_once("name: orch-nodes").expect("two groups");
@@ -123,7 +131,7 @@ fn prometheus_reads_the_metrics_and_its_rules_name_only_what_is_there() {
         // There is no node and no volume here, and so nothing is said of them.
         let is_said = |name: &str| !["orch_node_", "orch_volume_"].iter().any(|of| name.starts_with(of));
         if name.starts_with("orch_") && is_said(name) {
-            let family = name.trim_end_matches("_bucket");
+            let family = name.trim_end_matches("_bucket").trim_end_matches("_total");
             assert!(text.contains(&format!("# TYPE {family} ")), "a rule names {name}\n{text}");
         }
     }

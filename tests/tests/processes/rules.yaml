@@ -1,0 +1,34 @@
+# For `promtool test rules`: when the rules of deploy/prometheus fire, and when they end.
+rule_files: [../../../deploy/prometheus/orch.rules.yaml]
+evaluation_interval: 1m
+tests:
+  - name: a JVM that dies after 20 s each time is seen running by most scrapes
+    interval: 1m
+    input_series:
+      - { series: 'orch_task_restarts_total{service="web",slot="1"}', values: 0+1x20 20+0x30 }
+      - { series: 'orch_task_crash_loop{service="web",slot="1"}', values: 0+0x50 }
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="OrchCrashLoop",alertstate="firing"})
+        eval_time: 10m
+        exp_samples: [{ value: 1 }]
+      - { expr: 'ALERTS{alertname="OrchCrashLoop"}', eval_time: 45m }
+  - name: one kill for memory is told, and not for ever
+    interval: 1m
+    input_series:
+      - { series: 'orch_task_restarts_total{service="web",slot="1"}', values: 0+0x5 1+0x40 }
+      - { series: 'orch_task_out_of_memory{service="web",slot="1"}', values: 0+0x5 1+0x40 }
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="OrchOutOfMemory",alertstate="firing"})
+        eval_time: 8m
+        exp_samples: [{ value: 1 }]
+      - { expr: 'ALERTS{alertname="OrchOutOfMemory"}', eval_time: 40m }
+  - name: backups that never worked, and managers of which none answers
+    interval: 1m
+    input_series:
+      - { series: orch_backup_scheduled, values: 1+0x30 }
+      # The test's time begins at 0.
+      - { series: orch_backup_timestamp_seconds, values: -200000+0x30 }
+    promql_expr_test:
+      - expr: count(ALERTS{alertname=~"OrchBackupOld|OrchNoLeader",alertstate="firing"})
+        eval_time: 20m
+        exp_samples: [{ value: 2 }]
