@@ -92,8 +92,7 @@ impl Manager {
         let (image, pull) = (container.image.clone(), container.pull);
         let registry = self.store.default_registry();
         let ids = self.other_ids((fetch.service, fetch.template), fetch.node);
-        let binds = Fetch::binds(self.store.service(fetch.service)?, fetch.template);
-        let binds = binds.into_iter().map(str::to_owned).collect();
+        let binds = fetch.binds(&self.store).into_iter().map(str::to_owned).collect();
         Some(FetchWish { fetch: name, service: fetch.service, image, pull, pin, ids, registry, binds })
     }
 

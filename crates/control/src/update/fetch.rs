@@ -96,11 +96,9 @@ fn wanted(pass: &Pass<'_>, service: &Service, standing: &Standing<'_>) -> Option
         let name = service.template_of(template).map(|template| &template.container.image);
         (name, service.pins.get(&template))
     };
-    let same = image(old.template) == image(rollout.target)
-        && Fetch::binds(service, rollout.target).is_subset(&Fetch::binds(service, old.template));
-    let needed = !same && !service.spec.order().start_first;
-    let (template, begun) = (rollout.target, rollout.begun());
-    needed.then_some(Fetch { service: service.id, template, begun, node })
+    let fetch = Fetch { service: service.id, template: rollout.target, begun: rollout.begun(), node };
+    let is_new = || image(old.template) != image(rollout.target) || !fetch.binds(pass.store).is_empty();
+    (!service.spec.order().start_first && is_new()).then_some(fetch)
 }
 
 /// Replacements may begin, but for what is being fetched.

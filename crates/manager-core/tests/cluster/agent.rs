@@ -179,6 +179,11 @@ impl Agent {
             }
             ManagerMessage::Fetch(wishes) => {
                 let says = |wish: FetchWish| match &self.fetched {
+                    // It has no paths.
+                    _ if !wish.binds.is_empty() => AgentMessage::Fetched {
+                        fetch: wish.fetch,
+                        outcome: Err(model::session::BIND_MISSING.into()),
+                    },
                     Some(outcome) => AgentMessage::Fetched { fetch: wish.fetch, outcome: outcome.clone() },
                     None => AgentMessage::FetchDelayed { fetch: wish.fetch, why: "no route to host".into() },
                 };

@@ -6,10 +6,11 @@ use std::time::Duration;
 use manager_core::{RegistryAnswer, RegistryQuestion, RegistryRequest, RegistryResponse};
 use model::{
     cluster::{ClusterSettings, Object},
+    container::{Mount, MountSource},
     id::NodeId,
     registry::{DefaultRegistry, RegistrySpec},
     request::{ApiError, ErrorCode, Request, Response},
-    service::{ImagePin, ReleaseNote, RolloutState, Service, UpdateOrder},
+    service::{ImagePin, ReleaseNote, RolloutState, Service, ServiceSpec, UpdateOrder},
 };
 
 use crate::world::{ONE, World, admin, spec};
@@ -192,4 +193,29 @@ fn release_whose_image_never_comes_fails_with_the_reason_and_stops_nothing() {
         world.run_for(Duration::from_secs(60));
         assert_eq!(agent(&mut world, node).states, before, "what ran goes on");
     }
+}
+
+#[test]
+fn new_path_is_looked_for_only_where_the_replica_is_to_stay() {
+    let (mut world, _) = site(DefaultRegistry::Disabled, "reg.example");
+    create(&mut world, TAG);
+    let other = world.join_node();
+    let update = |world: &mut World, spec: ServiceSpec| {
+        let expected = web(world).generation;
+        world.admin(Request::UpdateService { service: "web".into(), expected, spec: spec.into() });
+    };
+    let mut spec = (*web(&world).spec).clone();
+    let (source, target) = (MountSource::Bind("/data".into()), "/data".into());
+    spec.template.container.mounts =
+        vec![Mount { source, target, read_only: true, cache: false, shared: false }];
+    update(&mut world, spec.clone());
+    world.until("the release fails", |world| {
+        web(world).rollout.as_ref().is_some_and(|rollout| rollout.message.contains("constrain the service"))
+    });
+    spec.template.placement.constraints = vec![format!("node.id=={other}").parse().expect("a constraint")];
+    update(&mut world, spec);
+    settled(&mut world);
+    // What a replica mounts already is not asked for again.
+    deploy(&mut world, "reg.example/app:2").expect("accepted");
+    settled(&mut world);
 }
