@@ -7,6 +7,7 @@
 use model::{
     container::{Mount, MountSource},
     service::{Mode, Service, ServiceSpec, UpdateOrder},
+    stack::NAMESPACE,
     validate::Problem,
 };
 use store::Store;
@@ -42,7 +43,10 @@ pub fn two_writers(
         let service =
             store.services().filter(is_other).find(meets).map(|other| ("service", &other.spec.name));
         // Jobs may be timed so that they never meet; a service is always there.
-        let mut crons = store.crons().filter(|_| new.job.is_none()).map(|cron| &cron.spec);
+        let crons = store.crons().filter(|_| new.job.is_none()).map(|cron| &cron.spec);
+        // A stack changes its crons last, and its file was judged as a whole.
+        let stack = new.labels.get(NAMESPACE);
+        let mut crons = crons.filter(|cron| stack.is_none() || cron.job.labels.get(NAMESPACE) != stack);
         let mut cron = || crons.find(|cron| writes(&cron.job, volume) && share_a_node(store, &cron.job, new));
         if !before(|_| true)
             && let Some((kind, name)) = service.or_else(|| Some(("cron", &cron()?.name)))
