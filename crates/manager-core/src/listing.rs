@@ -133,7 +133,8 @@ impl Listing {
 
     fn service_view(&self, service: &Service) -> ServiceView {
         let tasks: Vec<Task> = self.store.tasks_of_service(service.id).cloned().collect();
-        let active = self.store.replicas_of_service(service.id).filter(|task| task.is_active()).count();
+        let counts = |task: &&Task| task.is_active() || control::is_given_up(&self.store, service, task);
+        let active = self.store.replicas_of_service(service.id).filter(counts).count();
         let nodes: BTreeSet<_> = tasks.iter().filter_map(|task| task.node).collect();
         let now = self.store.time();
         let nodes = nodes.into_iter().filter_map(|id| self.store.node(id)).map(|node| TaskNode {

@@ -98,7 +98,9 @@ pub fn news<'a>(
     let is_own = |problem: &Problem| problem.kind == "alert" && problem.name == spec.name;
     let is_about = |problem: &&Problem| spec.is_about(&problem.name) && !problem.frozen && !is_own(problem);
     let mut untold: Vec<(&Problem, Duration)> = problems.iter().filter(is_about).filter_map(lasts).collect();
-    let is_due = untold.iter().any(|(_, lasts)| *lasts >= spec.after);
+    let finds_room =
+        |problem: &Problem| view.told.iter().filter(|told| told.level() <= problem.level).count() < MAX_TOLD;
+    let is_due = untold.iter().any(|(problem, lasts)| *lasts >= spec.after && finds_room(problem));
     untold.retain(|(_, lasts)| is_due && *lasts >= spec.after / 2);
     let mut new: Vec<&Problem> = untold.into_iter().map(|(problem, _)| problem).collect();
 
@@ -228,6 +230,7 @@ mod tests {
         tell(&mut view, &all, 60, &mut history);
         all.insert(0, problem("ispyb", Level::Down, 70));
         assert_eq!(tell(&mut view, &all, 70, &mut history), "");
+        assert_eq!(tell(&mut view, &all, 90, &mut history), "");
         assert_eq!(tell(&mut view, &all, 100, &mut history), "+ispyb");
         assert_eq!(news(&view, &all, at(200), &mut history), None);
     }
