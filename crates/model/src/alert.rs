@@ -9,7 +9,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     declared::{Declaration, Declared, Unit},
-    overview::Level,
     problems::{MAX_AUTHORITY, Problems},
     text,
     time::ClusterTime,
@@ -175,6 +174,19 @@ pub fn is_https(url: &str) -> bool {
 
 /// An alert as the cluster keeps it.
 pub type Alert = Declared<AlertSpec>;
+
+/// How bad something is, the worst first.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "OverviewLevel"))]
+#[serde(rename_all = "kebab-case")]
+pub enum Level {
+    /// A service that nobody serves.
+    Down,
+    /// Fewer replicas, nodes or managers than wanted.
+    Degraded,
+    /// Something waits, and everything serves.
+    Waits,
+}
 
 /// Something that was told and is not over, as far as the receiver knows.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -3,6 +3,7 @@
 
 use serde::{Deserialize, Serialize};
 
+pub use crate::alert::Level;
 use crate::{
     access::Verb,
     node::{Availability, NodeClass, NodeState},
@@ -38,19 +39,6 @@ pub struct Overview {
     pub services: Vec<Row>,
     /// Nodes by name.
     pub nodes: Vec<Place>,
-}
-
-/// How bad something is, the worst first.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(rename = "OverviewLevel"))]
-#[serde(rename_all = "kebab-case")]
-pub enum Level {
-    /// A service that nobody serves.
-    Down,
-    /// Fewer replicas, nodes or managers than wanted.
-    Degraded,
-    /// Something waits, and everything serves.
-    Waits,
 }
 
 /// A manager.
