@@ -113,7 +113,8 @@ async fn text(caller: &Caller) -> Result<String, ApiError> {
 
 async fn state(registry: &mut Registry, caller: &Caller) -> Result<(), ApiError> {
     let mut rows: Vec<ServiceRow> = caller.look(Question::ListServices).await?.try_into()?;
-    // Nobody misses a job's replica while its image is pulled, and each run of a cron has a new name.
+    // Nobody misses a job's replica while its image is pulled, and each run of a cron has a new
+    // name.
     rows.retain(|row| row.service.job.is_none());
     services(registry, &rows);
     if let Answer::Tasks(mut all) = caller.look(Question::ListTasks(TaskFilter::default())).await? {

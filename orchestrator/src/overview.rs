@@ -143,7 +143,8 @@ impl Seen {
         let is_service = matches!(kind, "service" | "job");
         let row = self.rows.iter().find(|row| is_service && row.service.spec.name == name);
         let moves = |waiting: &Waiting| waiting.what.starts_with("rollout of ");
-        // A JVM fails its probes for minutes, in each release. If it never passes, the release fails.
+        // A JVM fails its probes for minutes, in each release. If it never passes, the release
+        // fails.
         let is_released = row.is_some_and(|row| row.service.is_rolling() && row.healthy > 0);
         let is_routine =
             |waiting: &&Waiting| moves(waiting) || (is_released && self.is_starting(name, waiting));

@@ -102,7 +102,8 @@ pub(super) fn exist(binds: &[String]) -> Result<(), EngineError> {
 fn open(source: &str) -> Result<Option<Place>, EngineError> {
     match Place::open(Path::new(source)) {
         Ok(place) => Ok(Some(place)),
-        // This process may see less of the system than the engine does. No service changes paths there.
+        // This process may see less of the system than the engine does. No service changes paths
+        // there.
         Err(error) if error.kind() == ErrorKind::NotFound && protected(&clean(source), true).is_some() => {
             Ok(None)
         }

@@ -22,7 +22,8 @@ use crate::{
     schedule::Schedule,
 };
 
-/// For how long a run waits for the one before to be stopped; well within the minute that it may be late.
+/// For how long a run waits for the one before to be stopped; well within the minute that it may be
+/// late.
 const MAKES_WAY: Duration = Duration::from_secs(30);
 
 /// Looks at a cron.

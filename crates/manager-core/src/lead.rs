@@ -324,8 +324,9 @@ impl Manager {
     }
 }
 
-/// How long until a cluster time; a little longer, so that it has come when the timer fires. A minute at
-/// most: cluster time runs faster than the timer while it catches up with a clock that was set forward.
+/// How long until a cluster time; a little longer, so that it has come when the timer fires. A
+/// minute at most: cluster time runs faster than the timer while it catches up with a clock that
+/// was set forward.
 fn until(now: ClusterTime, at: ClusterTime) -> Duration {
     at.since(now).min(Duration::from_secs(60)) + Duration::from_millis(1)
 }

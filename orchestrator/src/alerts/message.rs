@@ -50,7 +50,8 @@ struct Cause {
     name: String,
     summary: String,
     since: ClusterTime,
-    /// When its newest reason began: a second outage is other news, whatever else has lasted since the first.
+    /// When its newest reason began: a second outage is other news, whatever else has lasted since
+    /// the first.
     #[serde(skip)]
     latest: ClusterTime,
     release: Option<Author>,

@@ -195,7 +195,8 @@ mod tests {
         assert_eq!(tell(&mut view, &both[..1], 702, &mut history), "");
     }
 
-    /// When something is told of web, which is at these levels for 20 s each; its `since` is far off.
+    /// When something is told of web, which is at these levels for 20 s each; its `since` is far
+    /// off.
     fn told_of(levels: &[Option<Level>], since: impl Fn(u64) -> u64) -> Vec<(u64, String)> {
         let (mut view, mut history) = (view(&[]), History::default());
         tell(&mut view, &[], 998, &mut history);

@@ -91,7 +91,8 @@ pub(crate) fn job(pass: &mut Pass<'_>, service: &Service, policy: &JobPolicy, st
     false
 }
 
-/// The slots that must complete, as they are: those of the nodes that take one now, and those that have ended.
+/// The slots that must complete, as they are: those of the nodes that take one now, and those that
+/// have ended.
 fn slots<'a>(pass: &Pass<'a>, service: &Service) -> Vec<(Slot, SlotTasks<'a>)> {
     let mut slots = wanted(pass, service, 0);
     // A node that left, or takes no task any more, has done what it did.
