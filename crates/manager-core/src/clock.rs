@@ -20,10 +20,12 @@ pub(crate) struct Stamps {
 impl Stamps {
     /// When the lead begins; `newest` is the newest stamp applied.
     pub(crate) fn begin(self, newest: ClusterTime, now: Now) -> Self {
-        if self.heard {
-            return Self { last: newest.max(self.last), ..self };
+        if self.heard && newest <= self.last {
+            return self;
         }
-        Self { last: newest.max(ClusterTime(now.wall.0)), at: now.mono, heard: true }
+        // `newest` was not heard when it was given out: the time since `at` is in it already.
+        let own = if self.heard { self.peek(now) } else { ClusterTime(now.wall.0) };
+        Self { last: newest.max(own), at: now.mono, heard: true }
     }
 
     /// Another leader's stamp, just given out.

@@ -62,8 +62,9 @@ pub struct Manager {
     pub(crate) ticker: Ticker,
     /// The snapshot that is being installed, decoded.
     pub(crate) incoming: Option<(u64, Store)>,
-    /// The last entry that lay on the disk at the start: it says nothing of when it was stamped.
-    read_back: u64,
+    /// The last entry that lay on the disk at the start, or came while catching up: its stamp says
+    /// nothing of the time now.
+    pub(crate) old_until: u64,
     /// The term of the last entry applied: this member serves when it is its own.
     applied_term: u64,
     pub(crate) stamps: Stamps,
@@ -145,7 +146,7 @@ impl Manager {
             seed: config.rng_seed,
         };
         let applied_term = start.snapshot.term;
-        let read_back = recovered.entries.last().map_or(0, |entry| entry.index);
+        let old_until = recovered.entries.last().map_or(0, |entry| entry.index);
         let founded = founding.then(|| (start.snapshot.clone(), start.snapshot_bytes.clone()));
         let node = Node::new(config.member, settings, start)?;
         let mut manager = Self {
@@ -157,7 +158,7 @@ impl Manager {
             store,
             space: SpaceState::Enough,
             incoming: None,
-            read_back,
+            old_until,
             applied_term,
             proposals: Proposals::default(),
             queries: Queries::default(),
@@ -423,7 +424,7 @@ impl Manager {
         if planted::is(Bug::AppliedSavedEarly) && self.store.applied() == self.node.snapshot_index().max(2) {
             return;
         }
-        if index > self.read_back && self.lead.is_none() {
+        if index > self.old_until && self.lead.is_none() {
             self.stamps.hear(entry.at, self.now);
         }
         let applied = self.store.apply(index, &entry);

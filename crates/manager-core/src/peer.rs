@@ -80,7 +80,13 @@ impl Manager {
     }
 
     fn on_raft(&mut self, from: MemberId, message: consensus::Message) {
-        let outcome = match self.node.step(from, message) {
+        let had = self.node.last_index();
+        let stepped = self.node.step(from, message);
+        // What comes committed already was missed, nobody knows how long ago.
+        if self.node.committed() > had {
+            self.old_until = self.old_until.max(self.node.committed());
+        }
+        let outcome = match stepped {
             Ok(None) => return,
             Ok(Some(snapshot)) => match records::decode_state(&snapshot.bytes) {
                 Ok(state) => {

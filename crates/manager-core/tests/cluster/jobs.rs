@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use manager_core::Knobs;
 use model::{
-    cron::{CronSpec, RunState},
+    container::{Mount, MountSource},
+    cron::{CronSpec, Overlap, RunState},
     item::{FileMount, ItemKind, ItemSpec},
     job::JobPolicy,
     request::{ErrorCode, Request},
@@ -125,4 +127,39 @@ fn a_run_is_not_missed_after_the_clock_was_set_forward() {
     world.run_for(Duration::from_secs(31 * 60));
     let runs = &world.store(ONE).cron_by_name("sync").expect("the cron").runs;
     assert_eq!(runs.iter().map(|run| run.state).collect::<Vec<_>>(), [RunState::Running]);
+}
+
+/// A manager is away while `changes` are made and for some quiet time, comes back, and is elected
+/// before anything else is written. How far its stamps are then from the wall clock.
+fn clock_error_after_absence(is_restarted: bool, changes: u32) -> Duration {
+    let knobs = Knobs { snapshot_entries: 30, keep_entries: 5, ..Knobs::default() };
+    let mut world = World::of_three_with(26, knobs);
+    let leader = world.leader().expect("a leader");
+    let away = *world.hosts.keys().find(|id| **id != leader).expect("a follower");
+    match is_restarted {
+        true => world.crash(away),
+        false => drop(world.cut.insert(away)),
+    }
+    world.run_for(Duration::from_secs(20));
+    for number in 0..changes {
+        world.create(&format!("s{number}"), 0);
+    }
+    world.run_for(Duration::from_secs(20));
+    match is_restarted {
+        true => world.restart(away),
+        false => world.cut.clear(),
+    }
+    world.run_for(Duration::from_secs(3));
+    world.admin(Request::TransferLeader { to: Some(away) });
+    world.until("it leads", |world| world.leader() == Some(away));
+    world.create("last", 0);
+    Duration::from_micros(world.store(away).time().0.abs_diff(world.now.wall.0))
+}
+
+#[test]
+fn a_manager_that_catches_up_and_then_leads_has_the_right_time() {
+    for (is_restarted, changes) in [(true, 1), (false, 1), (true, 60), (false, 60)] {
+        let error = clock_error_after_absence(is_restarted, changes);
+        assert!(error < Duration::from_secs(2), "{error:?}: restarted {is_restarted}, {changes} changes");
+    }
 }
