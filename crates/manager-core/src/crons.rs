@@ -5,7 +5,8 @@ use std::sync::Arc;
 use control::schedule::Schedule;
 use model::{
     command::Command,
-    cron::{Cron, CronSpec},
+    container::Mount,
+    cron::{Cron, CronSpec, Overlap},
     id::{CronId, ServiceId},
     request::ApiError,
     time::ClusterTime,
@@ -19,6 +20,7 @@ impl Manager {
         self.same_versions("a cron")?;
         let old = self.store.cron_by_name(&spec.name).map(|cron| &*cron.spec.job);
         self.has_one_writer(None, old, &spec.job)?;
+        runs_have_one_writer(self.store.cron_by_name(&spec.name), &spec)?;
         let job = self.signed(self.pinned(self.in_a_network(spec.job.clone(), old))?, &spec.name, None)?;
         let spec = if job == spec.job { spec } else { Arc::new(CronSpec { job, ..(*spec).clone() }) };
         let next = self.next_time(&spec)?;
@@ -55,4 +57,20 @@ impl Manager {
         };
         Ok(Some(next).filter(|_| !spec.suspended))
     }
+}
+
+/// # Errors
+/// Two runs would write to one volume at once. What the `old` cron did so goes on.
+fn runs_have_one_writer(old: Option<&Cron>, new: &CronSpec) -> Result<(), ApiError> {
+    fn volumes(cron: &CronSpec) -> impl Iterator<Item = &str> {
+        let mounts = cron.job.template.container.mounts.iter();
+        mounts.filter(|_| cron.overlap != Overlap::Forbid).filter_map(Mount::exclusive_volume)
+    }
+    let is_new = |volume: &&str| old.is_none_or(|old| volumes(&old.spec).all(|other| other != *volume));
+    let Some(volume) = volumes(new).find(is_new) else { return Ok(()) };
+    let message = format!(
+        "two runs would write to volume {volume} at once; write forbid, or add \"shared\" to the --mount if \
+         the program can do that"
+    );
+    Err(vec![Problem { path: "overlap".to_owned(), message }].into())
 }

@@ -163,3 +163,22 @@ fn a_manager_that_catches_up_and_then_leads_has_the_right_time() {
         assert!(error < Duration::from_secs(2), "{error:?}: restarted {is_restarted}, {changes} changes");
     }
 }
+
+#[test]
+fn runs_that_may_overlap_do_not_write_to_one_volume() {
+    let mut world = World::new(27);
+    let declared = |overlap, shared| {
+        let (source, target) = (MountSource::Volume("index".into()), "/index".into());
+        let mut job = job("any");
+        job.template.container.mounts =
+            vec![Mount { source, target, read_only: false, cache: false, shared }];
+        let (name, schedule) = ("index".into(), "0 3 * * *".into());
+        Request::SetCron(CronSpec { name, schedule, overlap, job: job.into(), ..CronSpec::default() }.into())
+    };
+    world.admin(declared(Overlap::Forbid, false));
+    for overlap in [Overlap::Allow, Overlap::Replace] {
+        let refused = world.insist(admin(), declared(overlap, false)).expect_err("two writers");
+        assert_eq!(refused.problems[0].path, "overlap");
+        world.admin(declared(overlap, true));
+    }
+}
