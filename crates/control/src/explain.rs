@@ -2,7 +2,7 @@
 //!
 //! Everything is read from the store, so that any manager explains alike, and what is said is what was decided.
 
-use std::collections::BTreeSet;
+use std::{collections::BTreeSet, ops::Range, time::Duration};
 
 use model::{
     alert::Delivery,
@@ -34,6 +34,11 @@ use crate::{
 const MAX_WAITING: usize = 100;
 /// Lines at most. Alerts take what has no line for well.
 const MAX_SUBJECTS: usize = 2_000;
+/// Containers that end after so long look well most of the time. Shorter runs are a crash loop to
+/// their agent.
+const SHORT_RUN: Range<Duration> = Duration::from_secs(10)..Duration::from_secs(600);
+/// So many short runs in a row need a person.
+const SHORT_RUNS: usize = 3;
 
 /// Sentences about a service, job, cron, task or node, the most telling first; empty when nothing of that name exists.
 pub fn explain(store: &Store, reference: &str) -> Vec<String> {
@@ -130,7 +135,8 @@ fn waiting_service(store: &Store, service: &Service) -> Vec<Waiting> {
         let lost = node_of(store, task).filter(|node| node.state == NodeState::Down);
         let since = lost.map_or(task.unfit_since.unwrap_or(task.since), |node| node.since);
         let why = task_waits(store, service, task).or_else(|| fails(store, service, task, serves));
-        why.map(|why| Waiting { what, why, since })
+        let (why, since) = why.map(|why| (why, since)).or_else(|| ends_often(store, task))?;
+        Some(Waiting { what, why, since })
     });
     list.extend(stuck);
     list.extend(global_without_nodes(store, service));
@@ -265,6 +271,20 @@ fn fails(store: &Store, service: &Service, task: &Task, serves: bool) -> Option<
     let has_ended = task.observed.restarts > 0 || task.observed.state == TaskState::Restarting;
     let cause = last_end(task).map_or_else(|| with_cause(task), |end| format!(": {end}"));
     (task.is_active() && has_ended && !serves).then(|| format!("is being restarted{cause}"))
+}
+
+/// That a replica runs now, but its last containers did not run for long; and since about when.
+/// It is over when the present one has run for longer.
+fn ends_often(store: &Store, task: &Task) -> Option<(String, ClusterTime)> {
+    let last = task.observed.attempts.last_chunk::<SHORT_RUNS>().filter(|_| task.is_active())?;
+    let is_young = store.time().since(task.since) < SHORT_RUN.end;
+    if !is_young || !last.iter().all(|attempt| SHORT_RUN.contains(&attempt.ran)) {
+        return None;
+    }
+    let ran: Duration = last.iter().map(|attempt| attempt.ran).sum();
+    let cause = last_end(task).map(|end| format!(": {end}")).unwrap_or_default();
+    let since = ClusterTime(task.since.0.saturating_sub(ran.as_secs() * 1_000_000));
+    Some((format!("has ended {SHORT_RUNS} times within {} s{cause}", ran.as_secs()), since))
 }
 
 /// Whether a replica has failed for good and keeps a slot that its service still wants.

@@ -225,11 +225,13 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
         }
         ["report", task, state, ..] => report(world, task, state, line, at),
         // Its container ended so, and the next one runs.
-        ["restarted", task, ..] => {
+        ["restarted", task, rest @ ..] => {
+            let ran = if let ["after", time, ..] = rest { Some(duration(time, at)) } else { None };
             let task = TaskId(task.strip_prefix('t').and_then(|id| id.parse().ok()).expect(at));
             let message = line.split_once('"').expect(at).1.trim_end_matches('"').to_owned();
             world.report(task, |observed| {
                 observed.restarts += 1;
+                observed.attempts.extend(ran.map(|ran| model::task::Attempt { ran, ..Default::default() }));
                 observed.exit = Some(Box::new(Exit { message, ..Exit::default() }));
             });
         }
