@@ -48,6 +48,8 @@ const REBOOT: &str = "(sleep 1; systemctl reboot) >/dev/null 2>&1 </dev/null &";
 struct Machine {
     node: Option<NodeView>,
     manager: Option<MemberStatus>,
+    /// Another node has the same name.
+    has_namesake: bool,
 }
 
 /// `node maintain`
@@ -68,7 +70,8 @@ async fn machines(client: &Client) -> Result<BTreeMap<String, Machine>, Failure>
     let mut machines: BTreeMap<String, Machine> = BTreeMap::new();
     for view in nodes(client).await? {
         let name = view.node.facts.hostname.clone();
-        machines.entry(name).or_default().node = Some(view);
+        let machine = machines.entry(name).or_default();
+        machine.has_namesake = machine.node.replace(view).is_some();
     }
     for status in manager::members(client).await? {
         let name = status.member.name.clone();
@@ -91,7 +94,8 @@ async fn identify(client: &Client, host: &Host, named: &Machine) -> Result<Machi
         return other("manager");
     }
     let node = nodes(client).await?.into_iter().find(is_node);
-    Ok(Machine { node, manager: manager::members(client).await?.into_iter().find(is_manager) })
+    let manager = manager::members(client).await?.into_iter().find(is_manager);
+    Ok(Machine { node, manager, has_namesake: false })
 }
 
 /// In the order in which they are taken: plain nodes, managers, and the leader last.
@@ -101,9 +105,14 @@ fn chosen(machines: BTreeMap<String, Machine>, flags: &Maintain) -> Result<Vec<S
             format!("there is no node or manager \"{unknown}\": orchctl node ls and manager ls show all");
         return Err(Failure::invalid(message));
     }
+    let is_chosen = |name: &String| flags.all || flags.hosts.contains(name);
+    if let Some((name, _)) = machines.iter().find(|(name, machine)| machine.has_namesake && is_chosen(name)) {
+        let message = format!("several nodes are called {name}, and ssh reaches one: see orchctl why {name}");
+        return Err(Failure::invalid(message));
+    }
     let mut chosen: Vec<_> = machines
         .into_iter()
-        .filter(|(name, _)| flags.all || flags.hosts.contains(name))
+        .filter(|(name, _)| is_chosen(name))
         .map(|(name, machine)| (machine.manager.map(|status| status.leader), name))
         .collect();
     chosen.sort();
