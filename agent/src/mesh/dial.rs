@@ -29,7 +29,7 @@ use super::{
 };
 
 /// A container on this host answers within a millisecond or not at all: one that was killed does not even refuse.
-const CONNECT: Duration = Duration::from_millis(300);
+pub const CONNECT: Duration = Duration::from_millis(300);
 
 /// A connection to a replica.
 #[derive(Debug)]

@@ -98,11 +98,13 @@ struct Health {
     probing: bool,
     /// Since when it has been asked whether it answers at all; `None` once it has.
     asked: Option<Instant>,
+    /// Since when it has taken no connection.
+    unreachable: Option<Instant>,
 }
 
 impl Balancer {
     /// Chooses one of `endpoints` that is not among `tried`; `preferred` (a sticky client's)
-    /// whenever it is not excluded and has not been silent for [`HANGS_SURELY`].
+    /// unless its answers break, or it has been silent or unreachable for [`HANGS_SURELY`].
     pub fn choose(
         &self,
         endpoints: &mut dyn Iterator<Item = TaskId>,
@@ -112,6 +114,8 @@ impl Balancer {
         random: u64,
     ) -> Option<TaskId> {
         let (mut good, mut silent, mut probe, mut least_bad) = (Vec::new(), Vec::new(), None, None);
+        let is_just_away =
+            |health: &Health| health.unreachable.is_some_and(|at| now.since(at) < HANGS_SURELY);
         for task in endpoints.filter(|task| !tried.contains(task)) {
             let health = self.replicas.get(&task);
             let in_flight = health.map_or(0, |health| health.in_flight);
@@ -119,6 +123,7 @@ impl Balancer {
             let is_kept = preferred == Some(task) && silence.is_none_or(|silence| silence < HANGS_SURELY);
             match health.and_then(|health| health.until.map(|until| (until, health.probing))) {
                 None if is_kept => return Some(task),
+                Some(_) if is_kept && health.is_some_and(is_just_away) => return Some(task),
                 None if silence.is_some() => silent.push((task, in_flight)),
                 None => good.push((task, in_flight)),
                 Some((until, probing)) => {
@@ -180,7 +185,7 @@ impl Balancer {
     pub fn succeed(&mut self, task: TaskId) {
         let health = self.replicas.entry(task).or_default();
         (health.strikes, health.ejections, health.until, health.probing) = (0, 0, None, false);
-        health.asked = None;
+        (health.asked, health.unreachable) = (None, None);
     }
 
     /// A request has waited long for the replica's answer: it is to be asked whether it answers at all, unless it is already.
@@ -242,6 +247,7 @@ impl Balancer {
         if matches!(failure, Failure::Late | Failure::Hung) {
             return;
         }
+        health.unreachable = (failure == Failure::Unreachable).then(|| health.unreachable.unwrap_or(now));
         let is_out = health.until.is_some_and(|until| until > now);
         health.strikes += 1;
         let enough = match failure {
@@ -336,6 +342,17 @@ mod tests {
 
     fn choose(balancer: &Balancer, tried: &[TaskId], now: Instant, seed: u64) -> Option<TaskId> {
         balancer.choose(&mut TASKS.into_iter(), tried, None, now, random(seed))
+    }
+
+    #[test]
+    fn a_sticky_client_stays_with_a_replica_that_is_unreachable_for_a_moment() {
+        let mut balancer = Balancer::default();
+        let own = Some(TaskId(2));
+        for (millis, stays) in [(0, true), (1_500, true), (5_000, false)] {
+            balancer.fail(TaskId(2), Failure::Unreachable, at(millis));
+            assert_eq!(balancer.choose(&mut TASKS.into_iter(), &[], own, at(millis), 7) == own, stays);
+            assert_ne!(choose(&balancer, &[], at(millis), 7), own);
+        }
     }
 
     #[test]
@@ -466,7 +483,7 @@ mod tests {
             balancer.choose(&mut TASKS.into_iter(), &[], Some(TaskId(1)), at(0), random(seed)).unwrap()
         };
         assert!((0..20).all(|seed| sticky(&balancer, seed) == TaskId(1)));
-        balancer.fail(TaskId(1), Failure::Unreachable, at(0));
+        (0..STRIKES).for_each(|_| balancer.fail(TaskId(1), Failure::Broken, at(0)));
         assert!((0..20).all(|seed| sticky(&balancer, seed) != TaskId(1)));
     }
 

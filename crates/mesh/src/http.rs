@@ -107,9 +107,12 @@ pub fn cookie<'a>(header: &'a str, name: &str) -> Option<&'a str> {
 }
 
 /// The Set-Cookie that keeps a client with its replica until it closes its browser.
+///
+/// It proves nothing, and has to come with the POST by which a single sign-on returns from another
+/// site. Browsers take `SameSite=None` only with `Secure`.
 pub fn set_cookie(name: &str, value: &str, path: &str, secure: bool) -> String {
-    let secure = if secure { "; Secure" } else { "" };
-    format!("{name}={value}; Path={path}; HttpOnly; SameSite=Lax{secure}")
+    let secure = if secure { "; Secure; SameSite=None" } else { "" };
+    format!("{name}={value}; Path={path}; HttpOnly{secure}")
 }
 
 #[cfg(test)]

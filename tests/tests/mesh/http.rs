@@ -6,7 +6,8 @@ use std::net::{TcpListener, TcpStream};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use model::id::ServiceId;
+use mesh::control::AgentFrame;
+use model::id::{ServiceId, TaskId};
 use model::route::HttpPort;
 use tests::wait;
 
@@ -77,18 +78,59 @@ fn a_sticky_client_moves_when_its_replica_is_gone_and_the_cookie_says_nothing() 
     mesh.serve(&both);
     let first = get(port, "/session");
     let ours = first.head.lines().find(|line| line.contains("orch_")).expect("a cookie");
-    assert!(ours.ends_with("; Path=/; HttpOnly; SameSite=Lax"), "{ours}");
+    assert!(ours.ends_with("; Path=/; HttpOnly"), "{ours}");
     assert!(first.head.contains("JSESSIONID=1.a"), "{}", first.head);
     let cookie = first.cookie().unwrap();
     let headers = format!("Cookie: {cookie}\r\n");
     let on = Client::connect(port).unwrap().ask("GET", "/", &headers, "").unwrap().body;
     let task: u64 = on.strip_prefix("task ").unwrap().parse().unwrap();
     let value = cookie.split_once('=').unwrap().1;
-    assert!(!value.contains(&model::id::TaskId(task).to_string()) && value.len() == 18, "{value}");
+    assert!(!value.contains(&TaskId(task).to_string()) && value.len() == 18, "{value}");
     mesh.serve(&super::stage::withdrawn(&both, task));
     let moved = Client::connect(port).unwrap().ask("GET", "/", &headers, "").unwrap();
     assert_ne!(moved.body, on);
     assert!(moved.cookie().is_some_and(|fresh| fresh != cookie));
+}
+
+#[test]
+fn requests_of_one_page_move_to_one_replica_and_clients_to_all() {
+    let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+    let _backends = two(target);
+    mesh.serve(&config(sticky(port, target), &[1, 2]));
+    let cookie = get(port, "/").cookie().unwrap();
+    let name = cookie.split_once('=').unwrap().0;
+    let mut all = BTreeSet::new();
+    for session in 0..20 {
+        let headers = format!("Cookie: JSESSIONID={session}; {name}=gone\r\n");
+        let ask = |_| Client::connect(port).unwrap().ask("GET", "/", &headers, "").unwrap().body;
+        let replicas: BTreeSet<String> = (0..6).map(ask).collect();
+        assert_eq!(replicas.len(), 1, "{replicas:?}");
+        all.extend(replicas);
+    }
+    assert_eq!(all.len(), 2);
+}
+
+#[test]
+fn a_sticky_client_waits_for_a_replica_whose_queue_is_full() {
+    let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+    let (own, _other) = (Backend::start(1, target), Backend::start(2, target));
+    mesh.serve(&config(sticky(port, target), &[1]));
+    let cookie = get(port, "/").cookie().unwrap();
+    mesh.serve(&config(sticky(port, target), &[1, 2]));
+    drop(own);
+    let listener = TcpListener::bind((address_of(1), target)).unwrap();
+    rustix::net::listen(&listener, 0).unwrap();
+    let _queued = TcpStream::connect((address_of(1), target)).unwrap();
+    let mut client = Client::connect(port).unwrap();
+    client.send(format!("GET / HTTP/1.1\r\nHost: a\r\nCookie: {cookie}\r\n\r\n").as_bytes()).unwrap();
+    thread::spawn(move || {
+        // The pause: longer than one connect may take.
+        thread::sleep(Duration::from_millis(700));
+        let mut reader = BufReader::new(listener.incoming().nth(1).unwrap().unwrap());
+        super::backend::read(&mut reader).unwrap();
+        reader.get_ref().write_all(b"HTTP/1.1 200 OK\r\nContent-Length: 3\r\n\r\nown").unwrap();
+    });
+    assert_eq!(client.receive().unwrap().body, "own");
 }
 
 #[test]

@@ -35,6 +35,7 @@ use super::{
 };
 use crate::mesh::{
     access::{self, Note},
+    dial::CONNECT,
     proxy::Ticket,
 };
 
@@ -197,7 +198,8 @@ impl Exchange<'_> {
         let repeatable = self.asked.idempotent && client.upload.is_none();
         let only_reads = matches!(self.asked.request.method(), "GET" | "HEAD" | "OPTIONS");
         let patience = if only_reads && named.is_none() { HANGS } else { HANGS_SURELY };
-        let mut tries = Tries::new(proxy, service, named.map(|replica| replica.task));
+        let preferred = named.or_else(|| cookie.and_then(|_| self.successor()));
+        let mut tries = Tries::new(proxy, service, preferred.map(|replica| replica.task));
         let mut now = self.asked.began;
         if let Some(upload) = &mut client.upload {
             upload.is_stream = self.route.settings.backend == Backend::H2c && self.asked.request.is_grpc();
@@ -209,7 +211,8 @@ impl Exchange<'_> {
             let conn = match pooled {
                 Some(conn) => Ok(conn),
                 None => {
-                    let dialled = self.dial(replica).await;
+                    let has_session = named.is_some_and(|named| named.task == replica.task);
+                    let dialled = self.dial(replica, has_session).await;
                     now = Instant::now();
                     dialled
                 }
@@ -266,9 +269,27 @@ impl Exchange<'_> {
         }
     }
 
-    async fn dial(&self, replica: &Replica) -> Result<ReplicaConn, Failure> {
-        let (proxy, port) = (&self.arrival.proxy, self.route.target);
-        let opened = proxy.open(self.table, replica, port, self.arrival.client).await?;
+    /// The next replica of a sticky client whose own is gone.
+    fn successor(&self) -> Option<&Replica> {
+        self.route.service.successor(self.asked.request.cookies(), self.asked.client.ip())
+    }
+
+    /// A replica that has the client's session is waited for while it neither takes nor refuses
+    /// connections, as when its queue is full in a pause of the JVM.
+    async fn dial(&self, replica: &Replica, has_session: bool) -> Result<ReplicaConn, Failure> {
+        let (proxy, port, settings) = (&self.arrival.proxy, self.route.target, &self.route.settings);
+        // Half of the request's time stays for another replica.
+        let until = self.asked.began + HANGS_SURELY.min(settings.try_timeout).min(settings.timeout / 2);
+        let opened = loop {
+            let silent_from = Instant::now() + CONNECT;
+            match proxy.open(self.table, replica, port, self.arrival.client).await {
+                Err(Failure::Unreachable)
+                    if has_session
+                        && (silent_from..until).contains(&Instant::now())
+                        && proxy.welcomes(replica.task) => {}
+                opened => break opened?,
+            }
+        };
         match self.route.settings.backend {
             Backend::Http1 => Ok(ReplicaConn::new(opened)),
             Backend::H2c => {
