@@ -20,6 +20,7 @@ use tokio::{
     net::TcpStream,
     time::timeout,
 };
+use tokio_util::either::Either;
 
 use super::{
     gate::ConnPermit,
@@ -56,10 +57,10 @@ impl ConnGuard {
     }
 
     /// Waits until the connection has to end, whatever it carries. With another node's task that is for that node to say.
-    pub async fn cut(&self) {
+    pub fn cut(&self) -> impl Future<Output = ()> + use<> {
         match self {
-            Self::Local(permit) => permit.cut().await,
-            Self::Remote(_) => std::future::pending().await,
+            Self::Local(permit) => Either::Left(permit.cut()),
+            Self::Remote(_) => Either::Right(std::future::pending()),
         }
     }
 }

@@ -33,8 +33,8 @@ pub struct ConnPermit {
 
 impl ConnPermit {
     /// Waits until the connection has to end, whatever it carries.
-    pub async fn cut(&self) {
-        self.cut.cancelled().await;
+    pub fn cut(&self) -> impl Future<Output = ()> + use<> {
+        self.cut.clone().cancelled_owned()
     }
 }
 

@@ -134,6 +134,20 @@ fn a_sticky_client_waits_for_a_replica_whose_queue_is_full() {
 }
 
 #[test]
+fn a_stream_of_events_ends_when_its_replica_stands_by() {
+    let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+    let answer = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n";
+    answer_early(target, answer, |mut reader| drop(reader.read_line(&mut String::new())));
+    mesh.serve(&config(http(port, target), &[1]));
+    let mut client = Client::connect(port).unwrap();
+    client.send(b"GET /events HTTP/1.1\r\nHost: a\r\n\r\n").unwrap();
+    assert_eq!(client.receive_head().unwrap().status, 200);
+    mesh.serve(&config(http(port, target), &[2]));
+    mesh.send(&AgentFrame::Drain { task: TaskId(1), cut_after: Some(Duration::from_millis(200)) });
+    assert!(client.is_closed(LIMIT));
+}
+
+#[test]
 fn without_a_replica_the_answer_is_503_at_once() {
     let (mut mesh, port) = (Mesh::alone(), free_port());
     mesh.serve(&config(http(port, free_port()), &[]));

@@ -1,7 +1,7 @@
 //! A connection to a replica, one request at a time.
 
 use std::{
-    future::poll_fn,
+    future::{pending, poll_fn},
     io,
     pin::Pin,
     task::{Context, Poll, Waker, ready},
@@ -89,6 +89,11 @@ impl ReplicaConn {
             Either::Right(exchange) => exchange.is_over(),
             Either::Left(_) => true,
         }
+    }
+
+    /// Waits until its replica has to lose its clients. Shared connections are cut as a whole.
+    pub fn cut(&self) -> impl Future<Output = ()> + use<> {
+        self.guard.as_ref().map_or(Either::Right(pending()), |guard| Either::Left(guard.cut()))
     }
 
     /// When it was last used.

@@ -36,7 +36,8 @@ struct Pump<'a> {
 /// Returns the replica's connection, and whether nothing came after the body.
 ///
 /// # Errors
-/// Either side broke off: the client sees that its answer is not whole when its connection closes.
+/// Either side broke off, or the replica has to go: the client sees that its answer is not whole
+/// when its connection closes.
 pub async fn pump<S>(
     client: &mut Client<'_, S>,
     mut conn: ReplicaConn,
@@ -48,7 +49,12 @@ where
     S: AsyncRead + AsyncWrite + Unpin,
 {
     let mut pump = Pump { rest, note, out, written: 0, is_whole: true, stands: None };
-    poll_fn(|cx| pump.poll(cx, client, &mut conn)).await?;
+    let cut = conn.cut();
+    tokio::select! {
+        biased;
+        passed = poll_fn(|cx| pump.poll(cx, client, &mut conn)) => passed?,
+        () = cut => return Err(io::ErrorKind::ConnectionAborted.into()),
+    }
     Ok((conn, pump.is_whole))
 }
 
