@@ -148,6 +148,32 @@ fn a_stream_of_events_ends_when_its_replica_stands_by() {
 }
 
 #[test]
+fn the_answer_to_a_long_upload_has_the_ports_timeout() {
+    let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+    let _backend = Backend::start(1, target);
+    let mut published = http(port, target);
+    published.http = Some(HttpPort { timeout: Duration::from_millis(500), ..HttpPort::default() });
+    mesh.serve(&config(published, &[1]));
+    let answer = Client::connect(port).unwrap().ask("POST", "/never", "", &"x".repeat(100_000));
+    assert_eq!(answer.unwrap().status, 504);
+}
+
+#[test]
+fn a_client_that_reads_only_after_its_upload_gets_an_early_answer() {
+    let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+    answer_early(target, "HTTP/1.1 401 Unauthorized\r\nContent-Length: 0\r\n\r\n", drop);
+    mesh.serve(&config(http(port, target), &[1]));
+    let mut client = Client::connect(port).unwrap();
+    client.send(b"POST / HTTP/1.1\r\nHost: h\r\nContent-Length: 3500000\r\n\r\n").unwrap();
+    // A slow line.
+    for _ in 0..35 {
+        client.send(&[b'x'; 100_000]).expect("not reset");
+        thread::sleep(Duration::from_millis(100));
+    }
+    assert_eq!(client.receive().unwrap().status, 401);
+}
+
+#[test]
 fn without_a_replica_the_answer_is_503_at_once() {
     let (mut mesh, port) = (Mesh::alone(), free_port());
     mesh.serve(&config(http(port, free_port()), &[]));

@@ -23,7 +23,7 @@ use mesh::{
     table::Port,
 };
 use tokio::{
-    io::{AsyncRead, AsyncWrite, AsyncWriteExt, ReadBuf},
+    io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt, ReadBuf},
     time::{Instant, timeout},
 };
 
@@ -45,6 +45,8 @@ const PREFACE: &[u8] = b"PRI ";
 const CONTINUE: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";
 /// How long a client that still sends has time to read why nobody listens.
 pub(super) const LINGER: Duration = Duration::from_secs(2);
+/// The same for one whose upload goes on: browsers read an answer only when they have sent all.
+const LINGER_IN_UPLOAD: Duration = Duration::from_secs(30);
 
 /// A client's connection between its bytes and its requests.
 pub struct Client<'a, S> {
@@ -405,7 +407,11 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Client<'a, S> {
         if is_unread {
             // A socket that is closed before all was read resets the connection, and the client
             // loses its answer.
-            drop(timeout(LINGER, tokio::io::copy(&mut self.stream, &mut tokio::io::sink())).await);
+            let longest = if self.is_unfinished() { LINGER_IN_UPLOAD } else { LINGER };
+            let mut unread = vec![0; 8 * 1024];
+            let read =
+                async { while let Ok(Ok(1..)) = timeout(LINGER, self.stream.read(&mut unread)).await {} };
+            drop(timeout(longest, read).await);
         }
     }
 

@@ -137,7 +137,7 @@ impl ReplicaConn {
     {
         let (bytes, mut sending, mut read) = (&asked.request.bytes[..], Sending::default(), Vec::new());
         if let Some(upload) = &mut client.upload {
-            upload.offer();
+            upload.offer(wait.timeout());
         }
         let mut begun: Begun = poll_fn(|cx| {
             match self.poll_send(cx, bytes, &mut sending) {

@@ -35,6 +35,8 @@ pub struct Upload {
     waited: Duration,
     /// Since when nothing moves, and who should do something.
     stands: Option<(Instant, Turn)>,
+    /// For how long the replica may take none of it.
+    replica_idle: Duration,
     /// The client waits for a word before it sends any of it.
     expects: bool,
     /// It is a stream of gRPC messages, which come when there is something to say.
@@ -72,6 +74,7 @@ impl Upload {
             has_begun: false,
             waited: Duration::ZERO,
             stands: None,
+            replica_idle: BODY_IDLE,
             expects,
             is_stream: false,
             end: End::Open,
@@ -83,8 +86,10 @@ impl Upload {
         self.has_begun
     }
 
-    /// Offers it to a replica. One that took nothing of it may have hung up.
-    pub fn offer(&mut self) {
+    /// Offers it to a replica, which may work on what it has for as long as its answer may take.
+    /// One that took nothing of it may have hung up.
+    pub fn offer(&mut self, timeout: Duration) {
+        self.replica_idle = timeout.max(BODY_IDLE);
         (self.end, self.stands) = (End::Open, Some((Instant::now(), Turn::Replica)));
     }
 
@@ -104,7 +109,7 @@ impl Upload {
         let patience = match turn {
             _ if self.is_stream => ANSWER_IDLE,
             Turn::Client => BODY_IDLE.min(body_time(self.came).saturating_sub(self.waited)),
-            Turn::Replica => BODY_IDLE,
+            Turn::Replica => self.replica_idle,
         };
         Some((since + patience, turn))
     }
@@ -194,6 +199,14 @@ mod tests {
     use mesh::http1::{Framing, body::Form};
 
     use super::*;
+
+    #[test]
+    fn a_replica_may_stop_reading_for_as_long_as_its_answer_may_take() {
+        let mut upload = Upload::new(Body::new(Framing::Chunked, Form::Plain), false);
+        upload.offer(10 * BODY_IDLE);
+        let (since, _) = upload.stands.unwrap();
+        assert_eq!(upload.until(), Some((since + 10 * BODY_IDLE, Turn::Replica)));
+    }
 
     #[test]
     fn a_stream_of_messages_may_be_slower_than_an_upload() {

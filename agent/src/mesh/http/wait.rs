@@ -54,7 +54,12 @@ impl<'a> Wait<'a> {
     /// The request has only now been sent in full: the replica has the time of one try from here.
     pub fn begin_again(&mut self) {
         self.began = Instant::now();
-        (self.look, self.until) = (self.began + SLOW, self.began + self.route.settings.try_timeout);
+        (self.look, self.until) = (self.began + SLOW, self.began + self.timeout());
+    }
+
+    /// How long the replica may take.
+    pub fn timeout(&self) -> Duration {
+        self.route.settings.try_timeout.min(self.route.settings.timeout)
     }
 
     /// When to look next.
