@@ -106,7 +106,7 @@ impl Ports {
 
     fn listen(&self, port: u16) -> Result<Listening> {
         let (listener, held) = self.proxy.sockets.listen_for_clients(self.address, port)?;
-        socket::tune(&listener)?;
+        socket::tune_listener(&listener)?;
         let stop = CancellationToken::new();
         let listening = Listening(stop.clone());
         let shared = Shared {

@@ -10,6 +10,10 @@ const NODE: Duration = Duration::from_secs(4);
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(10);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
 const KEEPALIVE_PROBES: u32 = 3;
+/// A client may be out of reach for a minute, as between two access points or while its VPN
+/// reconnects.
+const CLIENT_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
+const CLIENT_KEEPALIVE_PROBES: u32 = 7;
 
 /// For the side towards other nodes, which always read: an end that takes nothing is noticed.
 pub fn tune_node(socket: impl AsFd) -> io::Result<()> {
@@ -18,9 +22,15 @@ pub fn tune_node(socket: impl AsFd) -> io::Result<()> {
     Ok(sockopt::set_tcp_user_timeout(&socket, millis)?)
 }
 
-/// For clients and containers: what is written leaves at once. They may read nothing for as long as
-/// they like, as a database does during a long statement; a container that is gone is noticed by
-/// its agent. What is set on a listening socket holds for all that it accepts.
+/// For a published port. What is set on a listening socket holds for all that it accepts.
+pub fn tune_listener(socket: impl AsFd) -> io::Result<()> {
+    tune(&socket)?;
+    sockopt::set_tcp_keepintvl(&socket, CLIENT_KEEPALIVE_INTERVAL)?;
+    Ok(sockopt::set_tcp_keepcnt(&socket, CLIENT_KEEPALIVE_PROBES)?)
+}
+
+/// For containers: what is written leaves at once. They may read nothing for as long as they like,
+/// as a database does during a long statement; one that is gone is noticed by its agent.
 pub fn tune(socket: impl AsFd) -> io::Result<()> {
     sockopt::set_tcp_nodelay(&socket, true)?;
     sockopt::set_socket_keepalive(&socket, true)?;
