@@ -24,6 +24,8 @@ const REPLACED: [&str; 3] = ["command", "entrypoint", "test"];
 const MAPPINGS: [&str; 5] = ["environment", "labels", "extra_hosts", "sysctls", "annotations"];
 /// Lists of names that are mappings as well, with more about each.
 const NAMES: [&str; 2] = ["depends_on", "networks"];
+/// Mappings whose keys people choose: a service may be called `dns`.
+const BY_NAME: [&str; 6] = ["services", "volumes", "networks", "secrets", "configs", "depends_on"];
 /// Lists of which one value may stand alone.
 const LISTS: [&str; 6] = ["dns", "dns_opt", "dns_search", "env_file", "label_file", "tmpfs"];
 
@@ -114,6 +116,8 @@ fn document(
         theirs.extend(variables.clone());
         for path in &paths {
             let mut included = one(path, project, &theirs, notes, depth + 1)?;
+            // It does not name the project that includes it.
+            included.as_object_mut().map(|tree| tree.remove("name"));
             for service in mappings(included.get_mut("services")) {
                 service.entry(VARIABLES).or_insert_with(|| serde_json::json!(theirs));
             }
@@ -132,6 +136,11 @@ fn document(
     for kind in ["configs", "secrets"] {
         for source in mappings(tree.get_mut(kind)) {
             absolute(source.get_mut("file"), directory);
+        }
+    }
+    for options in mappings(tree.get_mut("volumes")).filter_map(|volume| volume.get_mut("driver_opts")) {
+        if options.get("o").and_then(scalar).is_some_and(|flags| flags.contains("bind")) {
+            absolute(options.get_mut("device"), directory);
         }
     }
     Ok(merge("", whole, Value::Object(tree)))
@@ -252,12 +261,16 @@ fn extend(
             extend(base, known, directory, variables, notes, depth + 1)?
         }
         Some(file) => {
-            let tree = one(&directory.join(file), None, variables, notes, depth + 1)
-                .map_err(|error| error.message)?;
-            let services = tree.get("services").and_then(Value::as_object);
-            services
-                .and_then(|services| services.get(&name).cloned())
-                .ok_or(format!("there is no service {name}"))?
+            // This service alone: others there may extend one of the file that asks.
+            let file = directory.join(file);
+            let trees = parse(&file, variables, notes).map_err(|error| error.message)?;
+            let (directory, mut found) = (file.parent().unwrap_or(directory), None);
+            for known in trees.iter().filter_map(|tree| tree.get("services")?.as_object()) {
+                let Some(base) = known.get(&name) else { continue };
+                let base = extend(base.clone(), known, directory, variables, notes, depth + 1)?;
+                found = Some(merge("", found.unwrap_or_else(|| Map::new().into()), base));
+            }
+            found.ok_or(format!("there is no service {name}"))?
         }
     };
     Ok(merge("", found, Value::Object(service)))
@@ -344,7 +357,8 @@ fn absolute(path: Option<&mut Value>, directory: &Path) {
     }
 }
 
-fn resolved(path: &str, directory: &Path) -> String {
+/// A path from the root, without `.` and `..`.
+pub fn resolved(path: &str, directory: &Path) -> String {
     let home = std::env::var("HOME").unwrap_or_default();
     let path = path.strip_prefix('~').map_or_else(|| path.to_owned(), |rest| format!("{home}{rest}"));
     let joined = directory.join(path);
@@ -381,6 +395,7 @@ fn merge(key: &str, base: Value, over: Value) -> Value {
         (Value::Object(mut base), Value::Object(over)) => {
             // A variable without a value is one of the environment, whatever it was before.
             let has_values = MAPPINGS.contains(&key);
+            let has_names = BY_NAME.contains(&key);
             for (key, value) in over {
                 if let Some(key) = key.strip_suffix(RESET) {
                     base.remove(key);
@@ -391,7 +406,7 @@ fn merge(key: &str, base: Value, over: Value) -> Value {
                     continue;
                 }
                 let merged = match base.remove(&key) {
-                    Some(known) if !has_values => merge(&key, known, value),
+                    Some(known) if !has_values => merge(if has_names { "" } else { &key }, known, value),
                     _ => value,
                 };
                 base.insert(key, merged);

@@ -165,10 +165,6 @@ pub fn check(options: &Options) -> Result<(Stack, Vec<Problem>), Failure> {
     let notes = Notes::default();
     let mut variables = variables(options, &notes)?;
     let given = variables.get(PROJECT).cloned();
-    let directory = directory_name(options.files.first());
-    if let (None, Some(name)) = (&given, &directory) {
-        variables.insert(PROJECT.to_owned(), name.clone());
-    }
     let mut files = options.files.clone();
     if files.is_empty() {
         files = match variables.get("COMPOSE_FILE") {
@@ -178,6 +174,10 @@ pub fn check(options: &Options) -> Result<(Stack, Vec<Problem>), Failure> {
     }
     if files.is_empty() {
         return Err(Failure::invalid("there is no compose.yaml here; name the file with -c"));
+    }
+    let directory = directory_name(&files[0]);
+    if let (None, Some(name)) = (&given, &directory) {
+        variables.insert(PROJECT.to_owned(), name.clone());
     }
     let mut profiles = options.profiles.clone();
     if profiles.is_empty() {
@@ -235,10 +235,9 @@ fn env_file(
     Ok(problems.finish(pairs)?)
 }
 
-fn directory_name(file: Option<&PathBuf>) -> Option<String> {
-    let directory = file.and_then(|file| file.parent()).filter(|path| !path.as_os_str().is_empty());
-    let directory = std::path::absolute(directory.unwrap_or(Path::new("."))).ok()?;
-    let name = directory.file_name()?.to_string_lossy().to_lowercase();
+fn directory_name(file: &Path) -> Option<String> {
+    let directory = load::resolved(".", file.parent()?);
+    let name = Path::new(&directory).file_name()?.to_string_lossy().to_lowercase();
     Some(name.chars().filter(|letter| letter.is_ascii_alphanumeric() || "-_".contains(*letter)).collect())
 }
 
@@ -386,7 +385,11 @@ fn named(name: &str, section: &mut Section<'_>, known: &Known) -> (String, bool)
     let own_name = section.text("name");
     let (is_external, old_name) = match section.take("external") {
         Some(Value::Object(old)) => (true, old.get("name").and_then(section::scalar)),
-        other => (other.as_ref().and_then(section::scalar).as_deref() == Some("true"), None),
+        None | Some(Value::Null) => (false, None),
+        Some(other) => {
+            let text = section::scalar(&other).unwrap_or_else(|| other.to_string());
+            (section.notes.check(&section.at("external"), section::truth(&text)).unwrap_or_default(), None)
+        }
     };
     let other_name = || if is_external { name.to_owned() } else { known.scoped(name) };
     (own_name.or(old_name).unwrap_or_else(other_name), is_external)

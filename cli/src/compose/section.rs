@@ -129,14 +129,7 @@ impl<'n> Section<'n> {
 
     /// A truth.
     pub fn flag(&mut self, key: &str) -> Option<bool> {
-        match self.text(key)?.as_str() {
-            "true" | "yes" | "on" => Some(true),
-            "false" | "no" | "off" => Some(false),
-            other => {
-                self.notes.problem(&self.at(key), format!("\"{other}\" is neither true nor false"));
-                None
-            }
-        }
+        self.read(key, truth)
     }
 
     /// A value that is read from its text.
@@ -258,5 +251,17 @@ pub fn scalar(value: &Value) -> Option<String> {
         Value::Number(number) => Some(number.to_string()),
         Value::Bool(truth) => Some(truth.to_string()),
         Value::Null | Value::Array(_) | Value::Object(_) => None,
+    }
+}
+
+/// Reads true or false, in the words that Compose takes.
+///
+/// # Errors
+/// It is neither.
+pub fn truth(text: &str) -> Result<bool, String> {
+    match &*text.to_ascii_lowercase() {
+        "true" | "yes" | "on" => Ok(true),
+        "false" | "no" | "off" => Ok(false),
+        _ => Err(format!("\"{text}\" is neither true nor false")),
     }
 }

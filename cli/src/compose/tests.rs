@@ -522,6 +522,55 @@ fn what_is_empty_or_unused_stops_nothing_and_what_is_lost_is_said() {
     assert!(needed.unwrap_err().to_string().contains("cannot read"));
 }
 
+#[test]
+fn a_project_has_the_name_of_its_directory_however_that_is_reached() {
+    let directory = tempfile::tempdir().unwrap();
+    let shop = directory.path().join("shop");
+    std::fs::create_dir_all(shop.join("sub")).unwrap();
+    std::fs::write(shop.join("c.yaml"), "include: [sub/c.yaml]\n").unwrap();
+    std::fs::write(shop.join("sub/c.yaml"), "name: other\nservices: { web: { image: 'web:1' } }\n").unwrap();
+    let by_variable = [("COMPOSE_FILE".to_owned(), shop.join("c.yaml").display().to_string())].into();
+    for options in [
+        Options { files: vec![shop.join("c.yaml")], ..Options::default() },
+        Options { files: vec![shop.join("sub/../c.yaml")], ..Options::default() },
+        Options { variables: by_variable, ..Options::default() },
+    ] {
+        assert_eq!(read(&options).unwrap().name, "shop");
+    }
+}
+
+#[test]
+fn a_service_may_extend_one_of_its_own_file_by_that_files_name() {
+    let extends = |name| format!("{{ extends: {{ file: compose.yaml, service: {name} }} }}");
+    let stack = one(&format!("services: {{ a: {{ image: 'web:1' }}, b: {} }}", extends("a")));
+    assert_eq!(service(&stack, "lab_b").template.container.image, "web:1");
+    let circle = stack_of(&format!("services: {{ a: {}, b: {} }}", extends("b"), extends("a")));
+    assert!(circle.unwrap_err().to_string().contains("in a circle"));
+}
+
+#[test]
+fn a_service_may_have_the_name_of_a_key() {
+    let base = "services: { dns: { image: 'dns:1' }, web: { image: 'web:1', depends_on: { dns: {} } } }";
+    let over =
+        "services: { dns: { environment: { A: b } }, web: { depends_on: { dns: { required: true } } } }";
+    let stack = stack(&["a.yaml", "b.yaml"], &[("a.yaml", base), ("b.yaml", over)]).unwrap();
+    assert_eq!(env_of(&stack, "lab_dns"), "A=b");
+}
+
+#[test]
+fn a_volume_is_the_one_that_the_file_means() {
+    let source = |declared: &str| {
+        let text = format!(
+            "services: {{ db: {{ image: 'db:1', volumes: ['data:/d'] }} }}\nvolumes: {{ data: {declared} }}"
+        );
+        stack_of(&text).map(|stack| stack.services[0].template.container.mounts[0].source.clone())
+    };
+    assert_eq!(source("{ external: yes }").unwrap(), MountSource::Volume("data".into()));
+    assert!(source("{ external: perhaps }").is_err());
+    let bound = source("{ driver_opts: { type: none, o: bind, device: ./data } }").unwrap();
+    assert!(matches!(&bound, MountSource::Bind(path) if path.starts_with('/')), "{bound:?}");
+}
+
 fn stack_of(text: &str) -> Result<Stack, Failure> {
     stack(&["compose.yaml"], &[("compose.yaml", text)])
 }
