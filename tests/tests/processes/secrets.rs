@@ -322,3 +322,19 @@ fn a_stack_is_pruned_of_what_can_go_and_takes_no_cron_of_another() {
     let said = deploy("other", &alone, &["--profile", "backup"]);
     assert_eq!(said.code, 0, "a cron alone has its network: {said:?}");
 }
+
+#[test]
+fn a_renamed_service_leaves_its_directory_before_its_successor_comes() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let (ctl, file) = (cluster.ctl(), cluster.dir().join("compose.yaml"));
+    for name in ["db", "postgres"] {
+        let service = "{ image: 'orch/mimic:1', deploy: { replicas: 0 }, volumes: ['/srv/pg:/data'] }";
+        std::fs::write(&file, format!("services: {{ {name}: {service} }}")).expect("written");
+        ctl.ok(&["stack", "deploy", "--prune", "-c", file.to_str().expect("text"), "app"]).expect("deployed");
+    }
+    let audit = ctl.ok(&["audit", "ls"]).expect("the audit");
+    let place =
+        |words: [&str; 2]| audit.lines().position(|line| words.iter().all(|word| line.contains(word)));
+    let (removed, created) = (place(["remove", "service"]), place(["create", "app_postgres"]));
+    assert!(removed.is_some() && removed < created, "{audit}");
+}

@@ -6,7 +6,7 @@ use std::{
 };
 
 use model::{
-    container::{ContainerSpec, Mount},
+    container::{ContainerSpec, Mount, MountSource},
     id::ServiceId,
     item::ItemSpec,
     job::JobState,
@@ -55,12 +55,13 @@ pub(super) async fn run(
             client.ask(Request::Preview(Box::new(Request::SetCron(cron.clone().into())))).await?;
     }
     // A service that gets another name has to leave its volume, its ports and its room first.
-    let creates = plan.services.iter().any(|service| service.change == Change::Create);
+    let created = || plan.services.iter().filter(|service| service.change == Change::Create);
     let is_in_the_way = |old: &&Service| {
         let ContainerSpec { resources, counted, .. } = &old.spec.template.container;
         let reserves =
             resources.cpu_reserve_millis > 0 || resources.memory_reserve > 0 || !counted.is_empty();
-        (creates && reserves) || stack.services.iter().any(|new| competes(&old.spec, new))
+        created().any(|new| reserves || shares_data(&old.spec, &new.spec))
+            || stack.services.iter().any(|new| competes(&old.spec, new))
     };
     for old in present.services.iter().filter(|_| prune).filter(is_in_the_way) {
         let Some(name) = plan.surplus.services.extract_if(.., |name| *name == old.spec.name).next() else {
@@ -152,6 +153,15 @@ fn competes(one: &ServiceSpec, other: &ServiceSpec) -> bool {
         || own.ports.iter().any(|port| {
             port.published != 0 && others.ports.iter().any(|other| other.published == port.published)
         })
+}
+
+/// Whether both write to one volume or directory, which the managers allow.
+fn shares_data(one: &ServiceSpec, other: &ServiceSpec) -> bool {
+    let [own, others] = [one, other].map(|spec| &spec.template.container.mounts);
+    let writes = |mount: &&Mount| {
+        !mount.read_only && !matches!(mount.source, MountSource::Tmpfs(_) | MountSource::DockerApi)
+    };
+    own.iter().filter(writes).any(|own| others.iter().filter(writes).any(|other| other.source == own.source))
 }
 
 /// Waits for a job, which is the last of the targets, and for those of them that it needs.
