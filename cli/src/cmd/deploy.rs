@@ -165,7 +165,7 @@ async fn stay(
 }
 
 /// Whether a name means the same for ever: a digest or an engine's id.
-fn is_exact(image: &str) -> bool {
+pub(super) fn is_exact(image: &str) -> bool {
     ImageName::parse(image).is_none_or(|name| name.is_digest())
 }
 

@@ -131,6 +131,36 @@ fn moved_tag_splits_no_service_and_a_registry_that_is_down_stops_nobody() {
 }
 
 #[test]
+fn stack_is_released_when_its_tag_has_moved_and_only_then() {
+    let Some(place) = Place::start("moved tag of a stack", &registry::Plan::default()) else { return };
+    place.declare_plain();
+    let (file, image) = (place.cluster.dir().join("compose.yaml"), place.registry.image("mx/web:prod"));
+    let web = format!("{{ image: '{image}', deploy: {{ update_config: {{ monitor: 100ms }} }} }}");
+    std::fs::write(&file, format!("services: {{ web: {web} }}")).expect("written");
+    let stack = |verb| place.say(&["stack", verb, "-c", file.to_str().expect("text"), "app"]).all();
+    let running = || {
+        place.cluster.wait_one_per_slot("app_web", 1, PATIENCE).expect("one replica");
+        let image = place.cluster.nodes().iter().find_map(|node| {
+            let all = tests::cluster::containers::on(node.engine(), "app_web").expect("an engine");
+            node.engine().inspect(&all.iter().find(|it| it.running)?.id, "{{.Image}}").ok()
+        });
+        image.expect("its image")
+    };
+    stack("deploy");
+    let first = running();
+    assert!(stack("deploy").contains("is as declared"));
+    place.move_tag();
+    let said = stack("diff");
+    assert!(said.contains(&format!("tag {image}")), "{said}");
+    let said = stack("deploy");
+    assert_ne!(running(), first, "{said}");
+    assert!(stack("deploy").contains("is as declared"));
+    place.ok(&["stack", "drift", "app"]);
+    place.ok(&["stack", "rollback", "app"]);
+    assert_eq!(running(), first);
+}
+
+#[test]
 fn tag_is_not_said_to_run_already_while_its_registry_is_away() {
     let Some(place) = Place::start("tag without registry", &registry::Plan::default()) else { return };
     place.create(1, &[]);

@@ -324,6 +324,25 @@ fn a_stack_is_pruned_of_what_can_go_and_takes_no_cron_of_another() {
 }
 
 #[test]
+fn a_stack_changes_no_config_of_another() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let (ctl, file) = (cluster.ctl(), cluster.dir().join("compose.yaml"));
+    let deploy = |name: &str, value: &str| {
+        let web = "{ image: 'orch/mimic:1', deploy: { replicas: 0 }, configs: [conf] }";
+        let text =
+            format!("services: {{ web: {web} }}\nconfigs: {{ conf: {{ name: site, content: {value} }} }}");
+        std::fs::write(&file, text).expect("written");
+        ctl.say(&["stack", "deploy", "-c", file.to_str().expect("text"), name])
+    };
+    assert_eq!((deploy("first", "one").code, deploy("second", "one").code), (0, 0));
+    let said = deploy("second", "two");
+    assert!(said.code == 2 && said.err.contains("not of this stack"), "{said:?}");
+    // There is no node that could say what the tag means.
+    let said = deploy("first", "two");
+    assert!(said.code == 0 && said.err.contains("is not updated for its tag"), "{said:?}");
+}
+
+#[test]
 fn a_renamed_service_leaves_its_directory_before_its_successor_comes() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
     let (ctl, file) = (cluster.ctl(), cluster.dir().join("compose.yaml"));

@@ -16,8 +16,8 @@ use model::{
 };
 
 use super::{
-    plan::{Change, Plan, ServicePlan, Surplus, is_of, stamp},
-    present, services,
+    plan::{Change, Plan, Present, ServicePlan, Surplus, is_of, stamp},
+    present, present_with_tags, services,
 };
 use crate::{
     args::{Logs, WaitFlags},
@@ -45,7 +45,7 @@ pub(super) async fn run(
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
     let mut index = prepare(&client, stack, now).await?;
     // Only now it is known which values are new.
-    let present = present(&client, &stack.name).await?;
+    let present = present_with_tags(&client, stack).await?;
     let mut plan = Plan::new(stack, &present, now);
     let mut targets = Vec::new();
     let mut changed = Vec::new();
@@ -246,18 +246,30 @@ async fn prepare(client: &Client, stack: &Stack, now: u64) -> Result<u64, Failur
             let value = Clear::new(file.value.clone());
             Request::CreateItem { spec: ItemSpec { kind, name, labels, template: false }, value }
         } else {
-            new_value(stack, file)
+            new_value(stack, &present, file)
         };
-        index = client.change(request).await?.1;
+        index = match client.change(request).await {
+            Err(refusal)
+                if refusal.api == Some(ErrorCode::Invalid) && present.is_foreign(&stack.name, file) =>
+            {
+                let StackFile { kind, name, .. } = file;
+                return Err(Failure::invalid(format!(
+                    "there is a {kind} {name} with another value that is not of this stack: give yours another \
+                     name, or write external: true"
+                )));
+            }
+            changed => changed?.1,
+        };
     }
     Ok(index)
 }
 
-/// The request that gives a secret or config its value in the files.
-pub(super) fn new_value(stack: &Stack, file: &StackFile) -> Request {
+/// The request that gives a secret or config its value in the files. One that is not the stack's
+/// has to have that value already.
+pub(super) fn new_value(stack: &Stack, present: &Present, file: &StackFile) -> Request {
     let (kind, name, value) = (file.kind, file.name.clone(), Clear::new(file.value.clone()));
     let except = stack.services.iter().map(|spec| spec.name.clone()).collect();
-    Request::UpdateItem { kind, name, value, same: false, except }
+    Request::UpdateItem { kind, name, value, same: present.is_foreign(&stack.name, file), except }
 }
 
 /// How the change of one service is taken back.

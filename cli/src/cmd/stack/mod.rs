@@ -6,16 +6,17 @@
 mod deploy;
 pub mod plan;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
+use futures_util::future::join_all;
 use model::{
     cron::Cron,
     item::ItemKind,
-    request::{ItemView, NetworkView, Preview, PreviewedTask, Request, ServiceRow, TaskFilter},
+    request::{ErrorCode, ItemView, NetworkView, Preview, PreviewedTask, Request, ServiceRow, TaskFilter},
     service::{Service, ServiceSpec},
 };
 
-use super::{Session, ps, service};
+use super::{Session, deploy::is_exact, ps, service};
 use crate::{
     args::{ComposeFiles, ListFlags, StackCommand},
     client::Client,
@@ -154,7 +155,7 @@ async fn present(client: &Client, stack: &str) -> Result<Present, Failure> {
         rows.iter().filter(|row| !is_settled(row)).map(|row| row.service.spec.name.clone()).collect();
     let services = rows.into_iter().map(|row| row.service).collect();
     let crons = crons(client, stack).await?.into_iter().map(|cron| (*cron.spec).clone()).collect();
-    Ok(Present { services, unsettled, networks, items, crons })
+    Ok(Present { services, unsettled, outdated: BTreeSet::new(), networks, items, crons })
 }
 
 fn is_settled(row: &ServiceRow) -> bool {
@@ -214,9 +215,40 @@ async fn list(session: &Session, flags: &ListFlags) -> Result<Code, Failure> {
     Ok(Code::DONE)
 }
 
+/// As [`present`], with the services whose tag means another image by now. One of which nobody can
+/// say that keeps its image, with a warning.
+async fn present_with_tags(client: &Client, stack: &Stack) -> Result<Present, Failure> {
+    let present = present(client, &stack.name).await?;
+    let questions = stack.services.iter().filter(|spec| spec.job.is_none()).filter_map(|spec| {
+        let (known, image) = (present.service(&spec.name)?, spec.template.container.image.clone());
+        // A release that has only just begun gets what its tag means now.
+        let is_pinned = !known.is_rolling() || known.pins.contains_key(&known.template);
+        let is_kept = known.job.is_none() && known.spec.template.container.has_image(&image);
+        (is_pinned && is_kept && !is_exact(&image)).then(|| {
+            let deploy = Request::Deploy { service: known.id.to_string(), image, note: Box::default() };
+            async { (&spec.name, client.ask::<Preview>(Request::Preview(Box::new(deploy))).await) }
+        })
+    });
+    let mut outdated = BTreeSet::new();
+    for (name, answer) in join_all(questions).await {
+        let is_outdated = match answer {
+            Ok(preview) => preview.changes == Some(true),
+            // Only another image can conflict with a release or a freeze.
+            Err(refusal) if refusal.api == Some(ErrorCode::Conflict) => true,
+            Err(refusal) if refusal.api.is_some() => {
+                output::warn(format!("service {name} is not updated for its tag: {refusal}"));
+                false
+            }
+            Err(failure) => return Err(failure),
+        };
+        outdated.extend(is_outdated.then(|| name.clone()));
+    }
+    Ok(Present { outdated, ..present })
+}
+
 async fn diff(session: &Session, stack: &Stack, exit_code: bool) -> Result<Code, Failure> {
     let client = session.client()?;
-    let present = present(&client, &stack.name).await?;
+    let present = present_with_tags(&client, stack).await?;
     present.keeps_networks(stack)?;
     let plan = Plan::new(stack, &present, 0);
     let mut effects: BTreeMap<String, Result<Preview, String>> = BTreeMap::new();
@@ -237,7 +269,10 @@ async fn diff(session: &Session, stack: &Stack, exit_code: bool) -> Result<Code,
     let mut values = Vec::new();
     for (file, _) in plan.files.iter().filter(|(_, is_new)| !is_new) {
         let what = format!("{} {}", file.kind, file.name);
-        match client.ask::<Preview>(Request::Preview(Box::new(deploy::new_value(stack, file)))).await {
+        match client
+            .ask::<Preview>(Request::Preview(Box::new(deploy::new_value(stack, &present, file))))
+            .await
+        {
             Ok(preview) => values.extend((preview.changes == Some(true)).then_some(what)),
             Err(refusal) if refusal.api.is_some() => {
                 output::note(format!("{what} is not compared: {refusal}"))

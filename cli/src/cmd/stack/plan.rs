@@ -28,6 +28,8 @@ pub struct Present {
     pub services: Vec<Service>,
     /// The names of those that lack replicas, or whose release or work is not done.
     pub unsettled: BTreeSet<String>,
+    /// The names of those whose tag means another image by now.
+    pub outdated: BTreeSet<String>,
     /// All networks.
     pub networks: Vec<NetworkSpec>,
     /// All secrets and configs.
@@ -129,6 +131,12 @@ impl Present {
         self.services.iter().find(|service| service.spec.name == name)
     }
 
+    /// Whether a secret or config of this name is there, and not the stack's.
+    pub fn is_foreign(&self, stack: &str, file: &StackFile) -> bool {
+        let is_it = |item: &&ItemView| (item.spec.kind, &item.spec.name) == (file.kind, &file.name);
+        self.items.iter().find(is_it).is_some_and(|item| !is_of(stack, &item.spec.labels))
+    }
+
     /// The names of a stack's networks.
     pub fn networks_of<'a>(&'a self, stack: &'a str) -> impl Iterator<Item = &'a String> {
         self.networks.iter().filter(move |network| is_of(stack, &network.labels)).map(|network| &network.name)
@@ -169,8 +177,16 @@ impl Plan {
                 present.items.iter().find(|item| (item.spec.kind, &item.spec.name) == (kind, &file.name))?;
             Some(item.versions.last()?.number)
         };
+        // A migration runs again with the application whose image it has.
+        let is_outdated = |spec: &ServiceSpec| {
+            let mut outdated = stack.services.iter().filter(|other| present.outdated.contains(&other.name));
+            let image = &spec.template.container.image;
+            let has_its_image = |other: &ServiceSpec| other.template.container.image == *image;
+            present.outdated.contains(&spec.name) || (spec.job.is_some() && outdated.any(has_its_image))
+        };
+        let services = stack.services.iter();
         let services =
-            stack.services.iter().map(|spec| service(spec, present.service(&spec.name), newest, now));
+            services.map(|spec| service(spec, present.service(&spec.name), is_outdated(spec), newest, now));
         Self {
             networks: stack.networks.iter().filter(is_new).cloned().collect(),
             files: stack.files.iter().map(|file| (file.clone(), !known(file))).collect(),
@@ -217,6 +233,7 @@ fn surplus(stack: &Stack, present: &Present) -> Surplus {
 fn service(
     wanted: &ServiceSpec,
     present: Option<&Service>,
+    is_outdated: bool,
     newest: impl Fn(ItemKind, &str) -> Option<u64>,
     now: u64,
 ) -> ServicePlan {
@@ -237,6 +254,13 @@ fn service(
     };
     let mut spec = on_top(wanted, &present.spec);
     let mut fields = differences(&present.spec, &spec);
+    if is_outdated {
+        let (container, image) = (&mut spec.template.container, &wanted.template.container.image);
+        (container.image, container.signatures) = (image.clone(), Default::default());
+        spec.template.force += 1;
+        let (before, after) = (Some("an earlier image".into()), Some("what it is now".into()));
+        fields.push(Field { path: format!("tag {image}"), before, after });
+    }
     if present.job.as_ref().is_some_and(|job| job.state == JobState::Failed) {
         fields.push(Field {
             path: "state".into(),

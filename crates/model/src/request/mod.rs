@@ -527,6 +527,7 @@ impl Request {
             self,
             Self::CreateService(_)
                 | Self::UpdateService { .. }
+                | Self::Deploy { .. }
                 | Self::RemoveService(_)
                 | Self::UpdateNode { .. }
                 | Self::RemoveNode { .. }
