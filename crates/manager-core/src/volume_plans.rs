@@ -19,7 +19,7 @@ use model::{
     session::ManagerMessage,
     time::Instant,
     validate::Problem,
-    volume::{BackupPlan, DataTask, DataWork, Volume, VolumeSpec},
+    volume::{BackupPlan, DataTask, DataWork, Volume, VolumeMove, VolumeSpec},
 };
 
 use crate::{Action, Manager, exec::Opening, proposal::Purpose};
@@ -222,6 +222,21 @@ impl Manager {
         if suspended != spec.backup_suspended && home.map_or(suspended, |home| home == node) {
             let volume = end.task.clone();
             self.propose_own(Command::SuspendBackups { volume, suspended }, Purpose::Nobody);
+        }
+    }
+
+    /// Suspends the schedules of volumes that their home has `lost`, with its disk or by hand: its
+    /// engine makes empty ones, whose snapshots would take the place of the good ones.
+    pub(crate) fn suspend_backups_of(&mut self, node: NodeId, lost: Vec<String>) {
+        let work = DataWork { task: DataTask::Backup, ..DataWork::default() };
+        for volume in lost {
+            let Some(spec) = self.volume(&volume).map(|volume| &volume.spec) else { continue };
+            let is_replaced = spec.outdated || spec.moving.as_deref().is_some_and(VolumeMove::is_under_way);
+            let is_planned = spec.scheduled().is_some() && !spec.backup_suspended;
+            let is_home = self.node_with(&volume, &work).is_ok_and(|home| home == node);
+            if is_planned && is_home && !is_replaced && self.other_version().is_none() {
+                self.propose_own(Command::SuspendBackups { volume, suspended: true }, Purpose::Nobody);
+            }
         }
     }
 

@@ -7,8 +7,10 @@ use model::{
     container::{Mount, MountSource},
     identity::Identity,
     item::{ItemKind, ItemSpec},
+    node::Facts,
     request::{ErrorCode, ExecEnd, Request, Response},
     sealed::Clear,
+    session::AgentMessage,
     task::TaskState,
     volume::{BackupPlan, Volume, VolumeSpec},
 };
@@ -167,4 +169,20 @@ fn schedule_is_suspended_at_a_new_home_until_the_volume_is_restored_there() {
     let end = ExecEnd { volume: true, node: Some(other), done: true, outcome: "exit code 0".into(), ..end };
     world.insist(Identity::Manager(ONE), Request::NoteExec(Box::new(end))).expect("noted");
     world.until("it is suspended again", |world| volume(world).spec.backup_suspended);
+}
+
+#[test]
+fn schedule_is_suspended_when_the_home_has_lost_the_volume() {
+    let mut world = world(308);
+    let home = world.store(ONE).nodes().next().expect("a node").id;
+    let other = world.join_node();
+    for (node, is_suspended) in [(other, false), (home, true)] {
+        for volumes in [["data".to_owned()].into(), [].into()] {
+            let known = world.store(ONE).node(node).expect("joined").facts.clone();
+            let facts = Facts { engine: "28".into(), engine_ok: true, standby: true, volumes, ..known };
+            world.say(node, AgentMessage::Facts(facts));
+            world.run_for(Duration::from_secs(2));
+        }
+        assert_eq!(volume(&world).spec.backup_suspended, is_suspended);
+    }
 }
