@@ -72,10 +72,17 @@ impl Manager {
             }
             None => return Err(conflict(format!("node \"{node}\" is not connected"))),
         }
-        // What a lost node took with it is healed in beam time too.
         let moving = self.volume(volume).and_then(|volume| volume.spec.moving.as_deref());
-        let heals = matches!(identity, Identity::Manager(_))
-            && moving.is_some_and(|moving| moving.is_under_way() && moving.failover.is_some());
+        let moving = moving.filter(|moving| moving.is_under_way());
+        let is_own = matches!(identity, Identity::Manager(_));
+        if let Some(moving) = moving.filter(|_| !is_own && !work.task.is_read()) {
+            let to = self.node_name(moving.to);
+            return Err(conflict(format!(
+                "volume {volume} is on its way to node {to}: ask when it is there"
+            )));
+        }
+        // What a lost node took with it is healed in beam time too.
+        let heals = is_own && moving.is_some_and(|moving| moving.failover.is_some());
         if exec.despite_freeze.is_none() && !work.task.is_read() && !heals {
             let hint = "Whoever operates the cluster may say --despite-freeze REASON";
             self.not_frozen(std::iter::once(on), hint)?;

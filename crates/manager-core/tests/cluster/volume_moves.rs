@@ -4,6 +4,7 @@
 use model::{
     cluster::Object,
     container::{Mount, MountSource},
+    exec::{Exec, Work},
     id::NodeId,
     identity::Identity,
     node::{Availability, Facts},
@@ -11,7 +12,7 @@ use model::{
     service::Mode,
     session::AgentMessage,
     task::{DesiredState, Task, TaskState},
-    volume::{MoveStep, Snapshot, VolumeMove, VolumeSpec},
+    volume::{DataTask, DataWork, MoveStep, Snapshot, VolumeMove, VolumeSpec},
 };
 
 use crate::{
@@ -214,4 +215,15 @@ fn volumes_of_a_node_are_recorded_when_no_manager_is_older_any_more() {
     assert!(facts(&world).volumes.is_empty() && !facts(&world).lacks_volume("wiki"));
     world.restart_as(TWO, &world.config(ONE).version);
     world.until("all is recorded", |world| facts(world) == newer);
+}
+
+#[test]
+fn volume_is_not_restored_on_its_way() {
+    let (mut world, other) = world(319);
+    world.admin(ask(Some(other)));
+    let task = DataTask::Restore { snapshot: "latest".into(), replace: true };
+    let exec =
+        Exec { work: Work::Data(Box::new(DataWork { task, ..DataWork::default() })), ..Exec::default() };
+    let refused = world.insist(admin(), Request::Exec { of: "data".into(), exec: Box::new(exec) });
+    assert!(refused.expect_err("it would be the old copy").message.contains("is on its way"));
 }
