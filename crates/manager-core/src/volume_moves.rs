@@ -213,8 +213,15 @@ impl Manager {
         if since > self.now.mono {
             return;
         }
+        // A backup that forgets old snapshots has the repository to itself, and may take hours. It
+        // stays due.
+        let reads_backups = moving.step == MoveStep::Choose || used(&moving).is_some();
         if lead.volume_plans.ended(volume) {
             self.act(Action::EndData { volume: volume.to_owned() });
+        } else if reads_backups && let Some(other) = lead.volume_plans.end_any() {
+            // Time for its program to give the repository back.
+            step.since = self.now.mono + AGAIN;
+            return self.act(Action::EndData { volume: other });
         }
         if let Some(why) = self.ends_early(&moving) {
             return self.step_is_over(volume, moving, Some(why));
@@ -256,11 +263,6 @@ impl Manager {
     }
 
     fn begin_step(&mut self, volume: &str, moving: &VolumeMove) -> Result<(), ApiError> {
-        // A backup that forgets old snapshots has the repository to itself.
-        let reads_backups = moving.step == MoveStep::Choose || used(moving).is_some();
-        if reads_backups && self.lead.as_ref().is_some_and(|lead| lead.volume_plans.is_busy()) {
-            return Ok(());
-        }
         let work = self.work_of(volume, moving)?;
         let stream = self.attend(volume, work, false)?;
         if let Some(step) = self.lead.as_mut().and_then(|lead| lead.volume_moves.steps.get_mut(volume)) {

@@ -42,9 +42,9 @@ pub(crate) struct VolumePlans {
 }
 
 impl VolumePlans {
-    /// Whether a backup is being made.
-    pub(crate) fn is_busy(&self) -> bool {
-        self.running.is_some()
+    /// Forgets the backup that is being made; the name of its volume.
+    pub(crate) fn end_any(&mut self) -> Option<String> {
+        self.running.take().map(|(name, ..)| name)
     }
 
     /// Forgets the backup of a volume; whether one was being made.

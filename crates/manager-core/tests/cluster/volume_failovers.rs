@@ -253,3 +253,20 @@ fn failover_goes_on_once_the_secondary_is_stopped_whatever_fails_or_is_declared(
     work(&mut world, "fail over", true);
     runs_on(&mut world, "db", other);
 }
+
+#[test]
+fn failover_does_not_wait_for_the_backup_of_another_volume() {
+    let (mut world, own, other) = world(330, None);
+    let backup = Some(BackupPlan { schedule: "* * * * *".into(), ..BackupPlan::default() });
+    let uploads =
+        VolumeSpec { name: "uploads".into(), service: "db".into(), backup, ..VolumeSpec::default() };
+    let mut settings = world.store(ONE).cluster().expect("founded").settings.clone();
+    settings.volume_homes.insert("uploads".into(), other);
+    world.admin(Request::SetSettings(settings));
+    world.admin(Request::put(Object::Volume(uploads)));
+    world.run_for(Duration::from_secs(75));
+    assert_eq!(world.volume_backups, ["uploads"]);
+    lose(&mut world, own);
+    world.run_for(AFTER);
+    world.until("it begins", |world| world.volume_work.iter().any(|work| work.verb == "list snapshots of"));
+}
