@@ -424,7 +424,7 @@ async fn feed(
     let writing = async {
         if tokio::io::copy(&mut stdout, input).await.is_err() {
             // It has ended, and its exit code says how.
-            return Ok(());
+            return Ok(false);
         }
         let status = process.wait().await.map_err(|error| error.to_string())?;
         if !status.success() {
@@ -433,9 +433,12 @@ async fn feed(
             return Err(format!("it has read a part only: {}", restic.why(&said)));
         }
         let _ = input.shutdown().await;
-        Ok(())
+        Ok(true)
     };
-    tokio::try_join!(writing, listen(engine, id, output)).map(|((), said)| said)
+    match tokio::try_join!(writing, listen(engine, id, output))? {
+        (true, said) => Ok(said),
+        (false, _) => Err("it ended without reading all of the dump".to_owned()),
+    }
 }
 
 /// Waits for a program's end. Returns the end of what it wrote.

@@ -163,6 +163,12 @@ impl Site {
         // The newest one has files, which no hook reads; the good one before it is a dump.
         self.ok(&["volume", "restore", "rows", "--hook", "cat > /dev/null", "--confirm", "rows"]);
 
+        // More than the buffers between them hold.
+        set(&["--hook", "head -c 30000000 /dev/zero", "--verify", "true"]);
+        let failed = ctl.say(&["volume", "backup", "rows"]);
+        assert!(failed.code != 0 && failed.err.contains("without reading all of the dump"), "{failed:?}");
+        set(&["--no-hook"]);
+
         // An agent that dies in the middle of it removes the rest when it is back.
         set(&["--verify", "sleep 1000"]);
         let mut backup = ctl.command(&["volume", "backup", "rows"]).spawn().expect("orchctl");
