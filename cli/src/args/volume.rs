@@ -46,7 +46,7 @@ pub enum VolumeCommand {
     },
     /// Make a snapshot of a volume's data in the repository
     #[command(after_help = "Examples:\n  orchctl volume backup uploads\n  \
-                      orchctl volume backup ispyb-db --hook 'exec mariadb-dump --single-transaction --all-databases'")]
+                      orchctl volume backup ispyb-db --hook 'exec mariadb-dump --single-transaction -A -R -E --flush-privileges'")]
     Backup(VolumeBackup),
     /// List the snapshots of a volume
     Snapshots {
@@ -62,7 +62,7 @@ pub enum VolumeCommand {
     Restore(VolumeRestore),
     /// Say when a volume is backed up, and how
     #[command(after_help = "Examples:\n  orchctl volume set uploads --backup '0 2 * * *' --keep 14\n  \
-                      orchctl volume set ispyb-db --hook 'exec mariadb-dump --single-transaction --all-databases'")]
+                      orchctl volume set ispyb-db --hook 'exec mariadb-dump --single-transaction -A -R -E --flush-privileges'")]
     Set(VolumeSet),
     /// Move a volume's data to another node, with the services that use it: they stop meanwhile
     Move {

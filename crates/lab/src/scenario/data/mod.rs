@@ -66,7 +66,7 @@ const MARIADB: Database = Database {
     ask_remote: r#"exec mariadb --no-defaults -u root -h "$1" --skip-column-names app --execute "$0""#,
     fill: "insert into stored select cast(seq as signed) - 2000000, \
         concat(random_bytes(1000), random_bytes(1000), random_bytes(1000)) from seq_1_to_1600000",
-    hook: r#"exec mariadb-dump --single-transaction --all-databases -p"$(cat /run/secrets/db-password)""#,
+    hook: r#"exec mariadb-dump --single-transaction -A --routines --events --flush-privileges -p"$(cat /run/secrets/db-password)""#,
     read: r#"exec mariadb -p"$(cat /run/secrets/db-password)""#,
     verify: r#"export MYSQL_PWD="$(cat /run/secrets/db-password)"
   until mariadb-admin -h 127.0.0.1 ping; do sleep 1; done >&2
