@@ -148,7 +148,9 @@ impl Track {
     }
 
     fn failed(&mut self, probe: &Probe, said: String) {
-        (self.right, self.wrong) = (0, self.wrong.saturating_add(1));
+        // A warm-up that began anew after each slow answer might never end.
+        let right = if self.kind == Kind::WarmUp { self.right } else { 0 };
+        (self.right, self.wrong) = (right, self.wrong.saturating_add(1));
         // A later failure says the same in other words, and every change of it costs a commit.
         if self.wrong == probe.failures() {
             self.because = bounded(said);

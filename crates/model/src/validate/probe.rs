@@ -36,6 +36,9 @@ pub(super) fn probes(problems: &mut Problems, path: &str, probes: &Probes) {
     if let Some(declared) = &probes.diagnosis {
         diagnosis(problems, &format!("{path}.diagnosis"), declared);
     }
+    problems.ensure(probes.warm_up.is_none() || probes.startup.is_some(), format!("{path}.warm_up"), || {
+        "without a start-up probe it would be over before the program listens: declare startup".into()
+    });
     problems.ensure(
         probes.start_deadline.is_zero() || probes.startup.is_some(),
         format!("{path}.start_deadline"),
