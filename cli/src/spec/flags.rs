@@ -219,7 +219,8 @@ fn health(flags: &SpecFlags, container: &mut ContainerSpec, problems: &mut Probl
         || flags.health_interval.is_some()
         || flags.health_timeout.is_some()
         || flags.health_retries.is_some()
-        || flags.health_start_period.is_some();
+        || flags.health_start_period.is_some()
+        || flags.health_start_interval.is_some();
     if !said {
         return;
     }

@@ -309,6 +309,13 @@ fn an_update_changes_what_it_names_and_nothing_else() {
 }
 
 #[test]
+fn the_start_interval_of_a_check_is_changed_alone() {
+    let (spec, _) =
+        updated(&created(&["--name", "web", "web:1"]).unwrap(), &["--health-start-interval", "2s"]).unwrap();
+    assert_eq!(spec.template.container.healthcheck.unwrap().start_interval.as_secs(), 2);
+}
+
+#[test]
 fn removing_what_is_not_there_is_a_warning() {
     let spec = created(&["--name", "ispyb", "a"]).unwrap();
     let (after, warnings) = updated(&spec, &["--env-rm", "X", "--mount-rm", "/x"]).unwrap();
