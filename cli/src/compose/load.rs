@@ -139,7 +139,11 @@ fn document(
         }
     }
     for options in mappings(tree.get_mut("volumes")).filter_map(|volume| volume.get_mut("driver_opts")) {
-        if options.get("o").and_then(scalar).is_some_and(|flags| flags.contains("bind")) {
+        if options
+            .get("o")
+            .and_then(scalar)
+            .is_some_and(|flags| flags.split(',').any(|flag| matches!(flag, "bind" | "rbind")))
+        {
             absolute(options.get_mut("device"), directory);
         }
     }

@@ -571,6 +571,26 @@ fn a_volume_is_the_one_that_the_file_means() {
     assert!(matches!(&bound, MountSource::Bind(path) if path.starts_with('/')), "{bound:?}");
 }
 
+#[test]
+fn options_of_a_volume_are_read_one_by_one() {
+    let mount = |options: &str| {
+        let db = "{ image: 'db:1', volumes: ['data:/d'] }";
+        let stack =
+            one(&format!("services: {{ db: {db} }}\nvolumes: {{ data: {{ driver_opts: {options} }} }}"));
+        stack.services[0].template.container.mounts[0].clone()
+    };
+    assert!(mount("{ type: none, o: 'bind,ro', device: /srv/b }").read_only);
+    let share = mount("{ type: cifs, o: 'username=ldapbind', device: //nas/share }");
+    assert!(matches!(share.source, MountSource::Remote { .. }), "{share:?}");
+}
+
+#[test]
+fn services_whose_names_end_alike_have_volumes_of_their_own() {
+    let stack = one("services: { api.v1: &it { image: 'web:1', volumes: [/data] }, web.v1: *it }");
+    let source = |at: usize| &stack.services[at].template.container.mounts[0].source;
+    assert_ne!(source(0), source(1));
+}
+
 fn stack_of(text: &str) -> Result<Stack, Failure> {
     stack(&["compose.yaml"], &[("compose.yaml", text)])
 }

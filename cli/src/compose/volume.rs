@@ -10,16 +10,8 @@ use super::{
     section::{Section, Verdict, scalar},
 };
 
-/// What a declared volume is.
-#[derive(Debug, Clone)]
-pub(super) enum Source {
-    /// A volume of the node that has the replica.
-    Own(String),
-    /// One on a shared file system, or of another driver.
-    Remote { name: String, driver: String, options: BTreeMap<String, String> },
-    /// A directory of the node, which the engine's driver would have mounted.
-    Directory(String),
-}
+/// What a declared volume is, and whether nobody may write to it.
+pub(super) type Source = (MountSource, bool);
 
 /// A volume of the top level.
 pub(super) fn declared(name: &str, mut section: Section<'_>, known: &Known) -> Source {
@@ -34,14 +26,7 @@ pub(super) fn declared(name: &str, mut section: Section<'_>, known: &Known) -> S
     let options: BTreeMap<String, String> = section.labels("driver_opts").into_iter().collect();
     section.ignore(&[("labels", "volumes get the cluster's labels")]);
     section.finish();
-    let flags = options.get("o").map(String::as_str).unwrap_or_default();
-    match options.get("device") {
-        Some(device) if driver == "local" && flags.split(',').any(|flag| flag.contains("bind")) => {
-            Source::Directory(device.clone())
-        }
-        _ if driver == "local" && options.is_empty() => Source::Own(name),
-        _ => Source::Remote { name, driver, options },
-    }
+    MountSource::of_driver(name, driver, options)
 }
 
 /// What a service mounts, by one entry of `volumes`.
@@ -87,11 +72,11 @@ pub(super) fn entry(value: Value, service: &Section<'_>, position: usize, known:
     }
     section.ignore(&[("consistency", "it is for Docker Desktop"), ("image", "images cannot be mounted")]);
     section.finish();
-    let source = match (kind.as_str(), source) {
-        ("tmpfs", _) => MountSource::Tmpfs(Tmpfs { size, mode, ..Tmpfs::default() }),
-        ("bind", Some(source)) => bind(source, &path, service),
+    let (source, is_read_only) = match (kind.as_str(), source) {
+        ("tmpfs", _) => (MountSource::Tmpfs(Tmpfs { size, mode, ..Tmpfs::default() }), false),
+        ("bind", Some(source)) => (bind(source, &path, service), false),
         ("volume", Some(source)) => named(&source, &path, service, known)?,
-        ("volume", None) => unnamed(&target, &path, service, known),
+        ("volume", None) => (unnamed(&target, &path, service, known), false),
         ("bind", None) => {
             notes.problem(&format!("{path}.source"), "a bind needs the directory of the node that it mounts");
             return None;
@@ -102,7 +87,7 @@ pub(super) fn entry(value: Value, service: &Section<'_>, position: usize, known:
             return None;
         }
     };
-    Some(Mount { source, target, read_only, cache: false, shared: false })
+    Some(Mount { source, target, read_only: read_only || is_read_only, cache: false, shared: false })
 }
 
 fn short(text: &str, path: &str, service: &Section<'_>, known: &Known) -> Option<Mount> {
@@ -125,12 +110,12 @@ fn short(text: &str, path: &str, service: &Section<'_>, known: &Known) -> Option
         };
         service.notes.remark(path, Verdict::Ignored(text));
     }
-    let source = match source {
-        None => unnamed(target, path, service, known),
-        Some(source) if source.starts_with('/') => bind(source.to_owned(), path, service),
+    let (source, is_read_only) = match source {
+        None => (unnamed(target, path, service, known), false),
+        Some(source) if source.starts_with('/') => (bind(source.to_owned(), path, service), false),
         Some(source) => named(source, path, service, known)?,
     };
-    let read_only = options.split(',').any(|option| option == "ro");
+    let read_only = is_read_only || options.split(',').any(|option| option == "ro");
     Some(Mount { source, target: target.to_owned(), read_only, cache: false, shared: false })
 }
 
@@ -144,21 +129,17 @@ pub(super) fn bind(source: String, path: &str, service: &Section<'_>) -> MountSo
     source
 }
 
-fn named(source: &str, path: &str, service: &Section<'_>, known: &Known) -> Option<MountSource> {
-    let Some(volume) = known.volumes.get(source) else {
+fn named(source: &str, path: &str, service: &Section<'_>, known: &Known) -> Option<Source> {
+    let volume = known.volumes.get(source).cloned();
+    if volume.is_none() {
         service.notes.problem(path, format!("there is no volume {source} below volumes:"));
-        return None;
-    };
-    Some(match volume.clone() {
-        Source::Own(name) => MountSource::Volume(name),
-        Source::Remote { name, driver, options } => MountSource::Remote { name, driver, options },
-        Source::Directory(directory) => MountSource::Bind(directory),
-    })
+    }
+    volume
 }
 
 /// A volume that nobody named is named after its place, so that the next container finds it.
 fn unnamed(target: &str, path: &str, service: &Section<'_>, known: &Known) -> MountSource {
-    let short = service.path.rsplit('.').next().unwrap_or_default();
+    let short = service.path.strip_prefix("services.").unwrap_or(&service.path);
     let place: String =
         target.chars().map(|letter| if letter.is_ascii_alphanumeric() { letter } else { '-' }).collect();
     let name = known.scoped(&format!("{short}{place}"));

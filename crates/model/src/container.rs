@@ -271,6 +271,18 @@ impl MountSource {
     pub fn bind_of_swarm(path: String) -> Self {
         if path == Self::DOCKER_SOCKET { Self::DockerApi } else { Self::Bind(path) }
     }
+
+    /// What a volume of an engine's driver is here, and whether its options make it read-only.
+    pub fn of_driver(name: String, driver: String, options: BTreeMap<String, String>) -> (Self, bool) {
+        let has = |flag| options.get("o").is_some_and(|flags| flags.split(',').any(|own| own == flag));
+        match options.get("device") {
+            Some(device) if driver == "local" && (has("bind") || has("rbind")) => {
+                (Self::Bind(device.clone()), has("ro"))
+            }
+            _ if driver == "local" && options.is_empty() => (Self::Volume(name), false),
+            _ => (Self::Remote { name, driver, options }, false),
+        }
+    }
 }
 
 /// One mount.

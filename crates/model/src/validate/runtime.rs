@@ -107,7 +107,8 @@ pub(super) fn remote_volume(problems: &mut Problems, path: &str, source: &MountS
         )
     });
     let flags = options.get("o").map(String::as_str).unwrap_or_default();
-    let is_local = flags.split(',').any(|flag| flag.contains("bind") || flag.starts_with("cred"));
+    let mut names = flags.split(',').map(|flag| flag.split('=').next().unwrap_or_default());
+    let is_local = names.any(|name| name.contains("bind") || name.starts_with("cred"));
     problems.ensure(!is_local, format!("{path}.options.o"), || {
         "bind and credentials name files of the node; write user= and password= for CIFS".into()
     });

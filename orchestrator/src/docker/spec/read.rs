@@ -317,13 +317,13 @@ fn mount(given: &Fields<'_>, service: &str) -> Option<Mount> {
     let notes = given.notes;
     let kind = given.text("Type").unwrap_or_else(|| "volume".into());
     let target = given.text("Target").unwrap_or_default();
-    let source = match (kind.as_str(), given.text("Source")) {
+    let (source, is_read_only) = match (kind.as_str(), given.text("Source")) {
         ("tmpfs", _) => {
             let options = given.section("TmpfsOptions");
             let (size, mode) = (options.number("SizeBytes"), options.count("Mode"));
-            MountSource::Tmpfs(Tmpfs { size, mode, ..Tmpfs::default() })
+            (MountSource::Tmpfs(Tmpfs { size, mode, ..Tmpfs::default() }), false)
         }
-        ("bind", Some(source)) => bind(given, source),
+        ("bind", Some(source)) => (bind(given, source), false),
         ("volume", source) => {
             volume(given, source.unwrap_or_else(|| unnamed(service, &target, notes)), &target)
         }
@@ -338,7 +338,7 @@ fn mount(given: &Fields<'_>, service: &str) -> Option<Mount> {
         }
     };
     let shared = matches!(source, MountSource::Volume(_));
-    Some(Mount { source, target, read_only: given.flag("ReadOnly"), cache: false, shared })
+    Some(Mount { source, target, read_only: given.flag("ReadOnly") || is_read_only, cache: false, shared })
 }
 
 fn bind(given: &Fields<'_>, source: String) -> MountSource {
@@ -362,7 +362,8 @@ fn unnamed(service: &str, target: &str, notes: &Notes) -> String {
     name
 }
 
-fn volume(given: &Fields<'_>, name: String, target: &str) -> MountSource {
+/// With whether its options make it read-only.
+fn volume(given: &Fields<'_>, name: String, target: &str) -> (MountSource, bool) {
     let options = given.section("VolumeOptions");
     if options.flag("NoCopy") {
         given
@@ -375,14 +376,7 @@ fn volume(given: &Fields<'_>, name: String, target: &str) -> MountSource {
     }
     let driver = options.section("DriverConfig");
     let (kind, settings) = (driver.text("Name").unwrap_or_else(|| "local".into()), driver.map("Options"));
-    let flags = settings.get("o").map(String::as_str).unwrap_or_default();
-    match settings.get("device") {
-        Some(device) if kind == "local" && flags.split(',').any(|flag| flag.contains("bind")) => {
-            MountSource::Bind(device.clone())
-        }
-        _ if kind == "local" && settings.is_empty() => MountSource::Volume(name),
-        _ => MountSource::Remote { name, driver: kind, options: settings },
-    }
+    MountSource::of_driver(name, kind, settings)
 }
 
 fn file(given: &Fields<'_>, name: &str) -> Option<FileMount> {
