@@ -178,7 +178,11 @@ fn deploy(mut section: Section<'_>, spec: &mut ServiceSpec) {
         "global" => spec.mode = Mode::Global,
         "replicated-job" | "global-job" => {
             spec.job = Some(model::job::JobPolicy::default());
-            spec.template.restart = RestartPolicy::retries(3);
+            let said = &spec.template.restart;
+            spec.template.restart = RestartPolicy::retries(match said.condition {
+                RestartCondition::None => 0,
+                _ => said.max_attempts.unwrap_or(3),
+            });
             if mode == "global-job" {
                 spec.mode = Mode::Global;
             }
@@ -739,13 +743,17 @@ fn parsed<T: Args>(flags: Value) -> Result<T, String> {
             .find(|argument| argument.get_long() == Some(name))
             .is_some_and(|argument| !argument.get_action().takes_values());
         let values = match value {
-            Value::Array(values) => values.iter().filter_map(scalar).collect(),
-            value => Vec::from_iter(scalar(value)),
+            Value::Array(values) => &values[..],
+            value => std::slice::from_ref(value),
         };
-        match (is_plain, &values[..]) {
-            (true, [truth]) if truth == "true" => words.push(format!("--{name}")),
-            (true, _) => {}
-            (false, _) => words.extend(values.iter().map(|value| format!("--{name}={value}"))),
+        for value in values.iter().filter(|value| !value.is_null()) {
+            let text =
+                scalar(value).ok_or(format!("{name}: write the text that --{name} takes, no mapping"))?;
+            if !is_plain {
+                words.push(format!("--{name}={text}"));
+            } else if super::section::truth(&text).map_err(|why| format!("{name}: {why}"))? {
+                words.push(format!("--{name}"));
+            }
         }
     }
     let one_line = |error: clap::Error| {

@@ -591,6 +591,23 @@ fn services_whose_names_end_alike_have_volumes_of_their_own() {
     assert_ne!(source(0), source(1));
 }
 
+#[test]
+fn a_job_runs_as_often_as_its_restart_says() {
+    for (restart, retries) in [("no", 0), ("on-failure:1", 1), ("always", 3)] {
+        let job = format!("{{ image: 'job:1', restart: '{restart}', deploy: {{ mode: replicated-job }} }}");
+        let stack = one(&format!("services: {{ job: {job} }}"));
+        assert_eq!(stack.services[0].template.restart, model::service::RestartPolicy::retries(retries));
+    }
+}
+
+#[test]
+fn a_mapping_in_place_of_a_flags_text_is_refused() {
+    for flags in ["{ probe-readiness: { http: 8080 } }", "{ env: [{ A: b }] }", "{ nonsense: { a: b } }"] {
+        let refused = stack_of(&format!("services: {{ web: {{ image: 'web:1', x-orch: {flags} }} }}"));
+        assert!(refused.unwrap_err().to_string().contains("no mapping"), "{flags}");
+    }
+}
+
 fn stack_of(text: &str) -> Result<Stack, Failure> {
     stack(&["compose.yaml"], &[("compose.yaml", text)])
 }
