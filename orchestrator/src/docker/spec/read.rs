@@ -264,7 +264,11 @@ fn runtime(given: &Fields<'_>) -> Runtime {
     for line in given.texts("Hosts") {
         let mut words = line.split_whitespace();
         let address = words.next().unwrap_or_default().to_owned();
-        hosts.extend(words.map(|name| (name.to_owned(), address.clone())));
+        for name in words {
+            if hosts.insert(name.to_owned(), address.clone()).is_some_and(|before| before != address) {
+                notes.warn(format!("host {name} has one address here, the last one: {address}"));
+            }
+        }
     }
     let adjust = given.get("OomScoreAdj").and_then(Value::as_i64).unwrap_or_default();
     if adjust < 0 {
@@ -350,6 +354,11 @@ fn bind(given: &Fields<'_>, source: String) -> MountSource {
             given.notes.problem(&options.path("Propagation"), format!("\"{other}\": {instead}"));
         }
     }
+    if options.flag("NonRecursive") {
+        given
+            .notes
+            .warn(format!("{source}: what is mounted below it is seen too, in spite of bind-recursive"));
+    }
     MountSource::bind_of_swarm(source)
 }
 
@@ -430,7 +439,12 @@ fn ports(given: &Fields<'_>, spec: &mut ServiceSpec, (known, present): (&Known, 
     if !["vip", "dnsrr"].contains(&mode.as_str()) {
         given.notes.problem(&given.path("Mode"), format!("\"{mode}\" is none; write vip or dnsrr"));
     }
-    for port in given.sections("Ports") {
+    if mode == "dnsrr" {
+        given.notes.warn("the service's name has one address, as in the mode vip, not one for each replica");
+    }
+    let ports = given.sections("Ports");
+    let named: Vec<u64> = ports.iter().map(|port| port.number("PublishedPort")).collect();
+    for port in ports {
         let number = |name: &str| {
             let number = u16::try_from(port.number(name)).map_err(|_| "it is at most 65535");
             port.notes.check(&port.path(name), number).unwrap_or_default()
@@ -446,7 +460,8 @@ fn ports(given: &Fields<'_>, spec: &mut ServiceSpec, (known, present): (&Known, 
         };
         let on_host = port.text("PublishMode").as_deref() == Some("host");
         if protocol == Protocol::Tcp && !on_host {
-            let published = if published > 0 { published } else { free_port(target, spec, known, present) };
+            let published =
+                if published > 0 { published } else { free_port(target, spec, &named, known, present) };
             spec.ports.push(IngressPort { published, target, http: None, proxy_protocol: false });
             continue;
         }
@@ -460,12 +475,22 @@ fn ports(given: &Fields<'_>, spec: &mut ServiceSpec, (known, present): (&Known, 
 }
 
 /// A port that nobody publishes; the one that the service has for this target already, if it was chosen so.
-fn free_port(target: u16, spec: &ServiceSpec, known: &Known, present: Option<&ServiceSpec>) -> u16 {
+/// `named`: those that the declaration asks for by number.
+fn free_port(
+    target: u16,
+    spec: &ServiceSpec,
+    named: &[u64],
+    known: &Known,
+    present: Option<&ServiceSpec>,
+) -> u16 {
     let own = present.into_iter().flat_map(|present| &present.ports);
-    let chosen = own.filter(|port| port.target == target && FREE_PORTS.contains(&port.published));
+    let chosen = own.clone().filter(|port| port.target == target && FREE_PORTS.contains(&port.published));
     let chosen = chosen.map(|port| port.published);
     let is_free = |port: &u16| {
-        !known.taken.contains(port) && spec.ports.iter().all(|published| published.published != *port)
+        let is_taken = known.taken.contains(port) || named.contains(&u64::from(*port));
+        !is_taken && spec.ports.iter().all(|published| published.published != *port)
     };
-    chosen.chain(FREE_PORTS).find(is_free).unwrap_or(0)
+    // Those of other targets are still to be read, or had clients until now.
+    let unused = FREE_PORTS.filter(|number| own.clone().all(|port| port.published != *number));
+    chosen.chain(unused).find(is_free).unwrap_or(0)
 }

@@ -233,7 +233,7 @@ fn what_cannot_be_had_is_refused_by_its_field_and_the_rest_is_told() {
         ]
     );
     let (_, warnings) = create(&everything(), &known()).expect("valid");
-    assert_eq!(warnings.len(), 2, "the role, and how a rollback goes: {warnings:?}");
+    assert_eq!(warnings.len(), 3, "the role, how a rollback goes, and dnsrr: {warnings:?}");
 }
 
 #[test]
@@ -333,4 +333,19 @@ fn what_docker_has_no_word_for_stays_with_its_own_mount_secret_and_section() {
     assert_eq!((&*container.secrets[0].name, container.secrets[0].version), ("new", None));
     assert!(container.security.pid_host && container.security.cap_drop.len() == 1);
     assert_eq!((container.runtime.shm_size, container.runtime.groups.len()), (1 << 30, 1));
+}
+
+#[test]
+fn a_port_that_is_added_in_front_leaves_the_others_their_numbers() {
+    let declared = |ports: Value| {
+        let template = json!({ "ContainerSpec": { "Image": "web:1" } });
+        json!({ "Name": "web", "TaskTemplate": template, "EndpointSpec": { "Ports": ports } })
+    };
+    let (before, _) = create(&declared(json!([{ "TargetPort": 80 }])), &known()).expect("read");
+    let ports =
+        json!([{ "TargetPort": 443 }, { "TargetPort": 80 }, { "TargetPort": 22, "PublishedPort": 30_002 }]);
+    let (after, _) = change(&before, &declared(ports), &known()).expect("read");
+    let mut ports: Vec<_> = after.ports.iter().map(|port| (port.published, port.target)).collect();
+    ports.sort_unstable();
+    assert_eq!(ports, [(30_001, 80), (30_002, 22), (30_003, 443)]);
 }
