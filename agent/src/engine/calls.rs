@@ -19,7 +19,7 @@ use bollard::{
 };
 use futures_util::TryStreamExt;
 use model::{
-    registry::{DefaultRegistry, ImageName, tells_registry, where_from},
+    registry::{DefaultRegistry, ImageName, where_from},
     service::ImagePin,
     session::ImageSource,
 };
@@ -399,7 +399,7 @@ impl Engine {
         let known = match local.zip(id) {
             Some((local, id)) => match registry.knows(&local, &id).await {
                 Ok(Some(known)) => Some(known),
-                Err(refusal) if current && tells_registry(image) => return Err(refused(refusal)),
+                Err(refusal) if current => return Err(refused(refusal)),
                 Ok(None) | Err(_) => return Ok(ImagePin::LocalId(id)),
             },
             None => None,

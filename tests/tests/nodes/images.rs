@@ -135,8 +135,9 @@ fn stack_is_released_when_its_tag_has_moved_and_only_then() {
     let Some(place) = Place::start("moved tag of a stack", &registry::Plan::default()) else { return };
     place.declare_plain();
     let (file, image) = (place.cluster.dir().join("compose.yaml"), place.registry.image("mx/web:prod"));
+    let idle = format!("{{ image: '{image}', deploy: {{ replicas: 0 }} }}");
     let web = format!("{{ image: '{image}', deploy: {{ update_config: {{ monitor: 100ms }} }} }}");
-    std::fs::write(&file, format!("services: {{ web: {web} }}")).expect("written");
+    std::fs::write(&file, format!("services: {{ web: {web}, idle: {idle} }}")).expect("written");
     let stack = |verb| place.say(&["stack", verb, "-c", file.to_str().expect("text"), "app"]).all();
     let running = || {
         place.cluster.wait_one_per_slot("app_web", 1, PATIENCE).expect("one replica");

@@ -337,9 +337,7 @@ fn a_stack_changes_no_config_of_another() {
     assert_eq!((deploy("first", "one").code, deploy("second", "one").code), (0, 0));
     let said = deploy("second", "two");
     assert!(said.code == 2 && said.err.contains("not of this stack"), "{said:?}");
-    // There is no node that could say what the tag means.
-    let said = deploy("first", "two");
-    assert!(said.code == 0 && said.err.contains("is not updated for its tag"), "{said:?}");
+    assert_eq!(deploy("first", "two").code, 0);
 }
 
 #[test]

@@ -12,7 +12,7 @@ use model::{
     job::JobState,
     request::{ErrorCode, Preview, Request},
     sealed::Clear,
-    service::{RolloutState, Service, ServiceSpec},
+    service::{ImagePin, RolloutState, Service, ServiceSpec},
 };
 
 use super::{
@@ -289,7 +289,17 @@ impl Undo {
         match known {
             None => Self::Remove,
             Some(Service { job: Some(job), .. }) if job.state == JobState::Failed => Self::Keep,
-            Some(known) if service.change == Change::Again => Self::Restore(known.spec.clone()),
+            Some(known) if service.change == Change::Again => {
+                let mut spec = known.spec.clone();
+                let is_for_its_tag = spec.template.force != service.spec.template.force;
+                // By its tag it would be the one that has failed.
+                if let Some(ImagePin::Digest(image) | ImagePin::LocalId(image)) =
+                    known.pins.get(&known.template).filter(|_| is_for_its_tag)
+                {
+                    Arc::make_mut(&mut spec).template.container.image.clone_from(image);
+                }
+                Self::Restore(spec)
+            }
             Some(known) if known.spec.template == service.spec.template => Self::Declare(known.spec.clone()),
             Some(_) => Self::RollBack,
         }

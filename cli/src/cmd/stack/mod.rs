@@ -221,8 +221,9 @@ async fn present_with_tags(client: &Client, stack: &Stack) -> Result<Present, Fa
     let present = present(client, &stack.name).await?;
     let questions = stack.services.iter().filter(|spec| spec.job.is_none()).filter_map(|spec| {
         let (known, image) = (present.service(&spec.name)?, spec.template.container.image.clone());
-        // A release that has only just begun gets what its tag means now.
-        let is_pinned = !known.is_rolling() || known.pins.contains_key(&known.template);
+        // What has never had a replica of this release gets what its tag means then.
+        let is_signed = !known.spec.template.container.signatures.is_empty();
+        let is_pinned = is_signed || known.pins.contains_key(&known.template);
         let is_kept = known.job.is_none() && known.spec.template.container.has_image(&image);
         (is_pinned && is_kept && !is_exact(&image)).then(|| {
             let deploy = Request::Deploy { service: known.id.to_string(), image, note: Box::default() };
@@ -234,7 +235,7 @@ async fn present_with_tags(client: &Client, stack: &Stack) -> Result<Present, Fa
         let is_outdated = match answer {
             Ok(preview) => preview.changes == Some(true),
             // Only another image can conflict with a release or a freeze.
-            Err(refusal) if refusal.api == Some(ErrorCode::Conflict) => true,
+            Err(refusal) if matches!(refusal.api, Some(ErrorCode::Conflict | ErrorCode::Frozen)) => true,
             Err(refusal) if refusal.api.is_some() => {
                 output::warn(format!("service {name} is not updated for its tag: {refusal}"));
                 false
