@@ -31,7 +31,7 @@ use model::{
     item::ItemKind,
     job::JobPolicy,
     network::NetworkSpec,
-    service::{RestartPolicy, ServiceSpec},
+    service::ServiceSpec,
     validate::{Problem, validate_cron, validate_network, validate_service},
 };
 use serde_json::Value;
@@ -301,7 +301,7 @@ fn convert(mut tree: Section<'_>, mut known: Known) -> Stack {
     for spec in specs.iter_mut().filter(|spec| complete.contains(&spec.name)) {
         // Others wait for its end, so that it has one.
         spec.job.get_or_insert_with(JobPolicy::default);
-        spec.template.restart = RestartPolicy::retries(3);
+        spec.template.restart = service::restart_of_job(&spec.template.restart);
         spec.ports.clear();
     }
     let all = || specs.iter().chain(crons.iter().map(|cron| &*cron.job));

@@ -148,6 +148,14 @@ fn restart(section: &mut Section<'_>, restart: &mut RestartPolicy) {
     }
 }
 
+/// How often a job is tried again, by what its file `said`; three times where that is no number.
+pub(super) fn restart_of_job(said: &RestartPolicy) -> RestartPolicy {
+    RestartPolicy::retries(match said.condition {
+        RestartCondition::None => 0,
+        _ => said.max_attempts.unwrap_or(3),
+    })
+}
+
 /// What older files say of resources beside the image.
 fn resources(section: &mut Section<'_>, spec: &mut ServiceSpec) {
     if let Some(count) = section.count("scale") {
@@ -178,11 +186,7 @@ fn deploy(mut section: Section<'_>, spec: &mut ServiceSpec) {
         "global" => spec.mode = Mode::Global,
         "replicated-job" | "global-job" => {
             spec.job = Some(model::job::JobPolicy::default());
-            let said = &spec.template.restart;
-            spec.template.restart = RestartPolicy::retries(match said.condition {
-                RestartCondition::None => 0,
-                _ => said.max_attempts.unwrap_or(3),
-            });
+            spec.template.restart = restart_of_job(&spec.template.restart);
             if mode == "global-job" {
                 spec.mode = Mode::Global;
             }

@@ -597,6 +597,10 @@ fn a_job_runs_as_often_as_its_restart_says() {
         let job = format!("{{ image: 'job:1', restart: '{restart}', deploy: {{ mode: replicated-job }} }}");
         let stack = one(&format!("services: {{ job: {job} }}"));
         assert_eq!(stack.services[0].template.restart, model::service::RestartPolicy::retries(retries));
+        let web = "{ image: 'web:1', depends_on: { job: { condition: service_completed_successfully } } }";
+        let awaited =
+            one(&format!("services: {{ web: {web}, job: {{ image: 'job:1', restart: '{restart}' }} }}"));
+        assert_eq!(service(&awaited, "lab_job").template.restart, stack.services[0].template.restart);
     }
 }
 
