@@ -10,7 +10,7 @@ use std::{
 use arc_swap::ArcSwap;
 use mesh::{
     Table,
-    balance::{Balancer, Failure},
+    balance::{Balancer, Draw, Failure},
     table::{Replica, Service},
 };
 use model::id::{NodeId, ServiceId, TaskId};
@@ -142,11 +142,13 @@ impl ProxyState {
         service: &'a Service,
         tried: &[TaskId],
         preferred: Option<TaskId>,
+        draw: Option<Draw>,
     ) -> Option<(&'a Replica, Ticket)> {
         let now = self.clock.now();
         let mut tasks = service.endpoints.iter().map(|replica| replica.task);
+        let draw = draw.unwrap_or_else(|| Draw::Random(self.random.next()));
         let mut balancer = self.balancer();
-        let task = balancer.choose(&mut tasks, tried, preferred, now, self.random.next())?;
+        let task = balancer.choose(&mut tasks, tried, preferred, now, draw)?;
         balancer.begin(task, now);
         let ticket = Ticket { proxy: self.clone(), service: service.id, task, began: now };
         drop(balancer);

@@ -67,7 +67,7 @@ async fn reach(
     while tried.len() < MAX_TRIES {
         let table = proxy.table.load_full();
         let (service, port) = find(&table)?;
-        let (replica, ticket) = proxy.choose(&service, &tried, None)?;
+        let (replica, ticket) = proxy.choose(&service, &tried, None, None)?;
         match proxy.open(&table, replica, port, client).await {
             Ok(backend) => {
                 ticket.succeed();

@@ -17,6 +17,7 @@ use std::{
 };
 
 use model::{
+    hash::Fnv,
     id::{ServiceId, TaskId},
     time::Instant,
     traffic::WAITS_MS,
@@ -62,6 +63,32 @@ pub enum Failure {
     Late,
     /// The replica hangs, and another one can answer the request.
     Hung,
+}
+
+/// What decides between replicas that are equally fit.
+#[derive(Debug, Clone, Copy)]
+pub enum Draw {
+    /// A random number, and what they have under way.
+    Random(u64),
+    /// This number alone, so that requests with the same one get the same replica.
+    Fixed(u64),
+}
+
+impl Draw {
+    /// For a sticky client that needs another replica. The requests of one page come at once, with
+    /// the same Cookie header: their answers must not name different replicas.
+    pub fn of_session(cookies: &str) -> Self {
+        let mut hash = Fnv::new();
+        hash.write(cookies.as_bytes());
+        // The last bytes have hardly reached the high bits, by which a replica is drawn.
+        Self::Fixed(hash.finish().wrapping_mul(0x9e37_79b9_7f4a_7c15))
+    }
+}
+
+impl From<u64> for Draw {
+    fn from(random: u64) -> Self {
+        Self::Random(random)
+    }
 }
 
 /// What this node knows of every replica.
@@ -111,14 +138,18 @@ impl Balancer {
         tried: &[TaskId],
         preferred: Option<TaskId>,
         now: Instant,
-        random: u64,
+        draw: impl Into<Draw>,
     ) -> Option<TaskId> {
+        let (random, weighs) = match draw.into() {
+            Draw::Random(random) => (random, true),
+            Draw::Fixed(number) => (number, false),
+        };
         let (mut good, mut silent, mut probe, mut least_bad) = (Vec::new(), Vec::new(), None, None);
         let is_just_away =
             |health: &Health| health.unreachable.is_some_and(|at| now.since(at) < HANGS_SURELY);
         for task in endpoints.filter(|task| !tried.contains(task)) {
             let health = self.replicas.get(&task);
-            let in_flight = health.map_or(0, |health| health.in_flight);
+            let in_flight = health.filter(|_| weighs).map_or(0, |health| health.in_flight);
             let silence = health.and_then(|health| health.asked).map(|since| now.since(since));
             let is_kept = preferred == Some(task) && silence.is_none_or(|silence| silence < HANGS_SURELY);
             match health.and_then(|health| health.until.map(|until| (until, health.probing))) {

@@ -369,16 +369,6 @@ impl Service {
         self.endpoints.iter().find(is)
     }
 
-    /// The replica for a client whose cookie names none any more. The requests of one page come at
-    /// once, with the same Cookie header: they all get the same replica, on every node.
-    pub fn successor(&self, cookies: &str, client: std::net::IpAddr) -> Option<&Replica> {
-        let mut hash = model::hash::Fnv::new();
-        hash.write(format!("{client} {cookies}").as_bytes());
-        // The low bits of FNV depend on the low bits of its input alone.
-        let number = (hash.finish() >> 32).checked_rem(self.endpoints.len() as u64)?;
-        self.endpoints.get(number as usize)
-    }
-
     /// The replica of a task.
     pub fn replica(&self, task: TaskId) -> Option<&Replica> {
         self.endpoints.iter().find(|replica| replica.task == task)

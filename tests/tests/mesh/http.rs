@@ -95,13 +95,15 @@ fn a_sticky_client_moves_when_its_replica_is_gone_and_the_cookie_says_nothing() 
 #[test]
 fn requests_of_one_page_move_to_one_replica_and_clients_to_all() {
     let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
-    let _backends = two(target);
-    mesh.serve(&config(sticky(port, target), &[1, 2]));
+    let (_backends, own) = (two(target), Backend::start(3, target));
+    mesh.serve(&config(sticky(port, target), &[3]));
     let cookie = get(port, "/").cookie().unwrap();
-    let name = cookie.split_once('=').unwrap().0;
+    own.kill();
     let mut all = BTreeSet::new();
-    for session in 0..20 {
-        let headers = format!("Cookie: JSESSIONID={session}; {name}=gone\r\n");
+    for session in 0..30 {
+        // While the routes still name it, and afterwards.
+        mesh.serve(&config(sticky(port, target), if session < 15 { &[1, 2, 3] } else { &[1, 2] }));
+        let headers = format!("Cookie: JSESSIONID={session}; {cookie}\r\n");
         let ask = |_| Client::connect(port).unwrap().ask("GET", "/", &headers, "").unwrap().body;
         let replicas: BTreeSet<String> = (0..6).map(ask).collect();
         assert_eq!(replicas.len(), 1, "{replicas:?}");

@@ -198,8 +198,8 @@ impl Exchange<'_> {
         let repeatable = self.asked.idempotent && client.upload.is_none();
         let only_reads = matches!(self.asked.request.method(), "GET" | "HEAD" | "OPTIONS");
         let patience = if only_reads && named.is_none() { HANGS } else { HANGS_SURELY };
-        let preferred = named.or_else(|| cookie.and_then(|_| self.successor()));
-        let mut tries = Tries::new(proxy, service, preferred.map(|replica| replica.task));
+        let session = cookie.map(|_| self.asked.request.cookies());
+        let mut tries = Tries::new(proxy, service, named.map(|replica| replica.task), session);
         let mut now = self.asked.began;
         if let Some(upload) = &mut client.upload {
             upload.is_stream = self.route.settings.backend == Backend::H2c && self.asked.request.is_grpc();
@@ -267,11 +267,6 @@ impl Exchange<'_> {
             Backend::Http1 => pools.http1().take(ticket.task(), port, since(self.asked.began, repeatable)),
             Backend::H2c => pools.http2.take(ticket.task(), port).map(|conn| self.over_http2(conn)),
         }
-    }
-
-    /// The next replica of a sticky client whose own is gone.
-    fn successor(&self) -> Option<&Replica> {
-        self.route.service.successor(self.asked.request.cookies(), self.asked.client.ip())
     }
 
     /// A replica that has the client's session is waited for while it neither takes nor refuses

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use mesh::{
-    balance::Failure,
+    balance::{Draw, Failure},
     retry::{self, Attempt, Body},
     table::{Replica, Service},
 };
@@ -19,6 +19,8 @@ pub struct Tries<'a> {
     tried: Vec<TaskId>,
     count: usize,
     preferred: Option<TaskId>,
+    /// The Cookie header of a sticky client that has had a replica.
+    session: Option<&'a str>,
     /// The next one goes over a connection that was not used before.
     pub only_new: bool,
     /// Why the last one failed.
@@ -42,13 +44,19 @@ pub struct Failed {
 
 impl<'a> Tries<'a> {
     /// None so far; `preferred` is whom a sticky client was with.
-    pub fn new(proxy: &'a Arc<ProxyState>, service: &'a Service, preferred: Option<TaskId>) -> Self {
+    pub fn new(
+        proxy: &'a Arc<ProxyState>,
+        service: &'a Service,
+        preferred: Option<TaskId>,
+        session: Option<&'a str>,
+    ) -> Self {
         Self {
             proxy,
             service,
             tried: Vec::new(),
             count: 0,
             preferred,
+            session,
             only_new: false,
             failed: Failure::Unreachable,
         }
@@ -61,7 +69,12 @@ impl<'a> Tries<'a> {
 
     /// Whom to ask next; `None` when all were asked.
     pub fn next(&mut self) -> Option<(&'a Replica, Ticket)> {
-        let chosen = self.proxy.choose(self.service, &self.tried, self.preferred)?;
+        let chosen = self.proxy.choose(
+            self.service,
+            &self.tried,
+            self.preferred,
+            self.session.map(Draw::of_session),
+        )?;
         self.count += 1;
         Some(chosen)
     }
