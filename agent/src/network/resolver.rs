@@ -57,7 +57,9 @@ fn text(gateways: &[String], host: &str, runtime: &Runtime) -> String {
     let kept = host.lines().map(str::trim).filter(is_kept).map(str::to_owned);
     let kept = kept.chain(own.map(|(key, words)| format!("{key} {words}")));
     let servers = gateways.iter().take(MOST).map(|gateway| format!("nameserver {gateway}"));
-    let lines: Vec<String> = servers.chain(kept).chain(["options ndots:0".to_owned()]).collect();
+    let has_ndots = runtime.dns_options.iter().any(|option| option.starts_with("ndots:"));
+    let ndots = (!has_ndots).then(|| "options ndots:0".to_owned());
+    let lines: Vec<String> = servers.chain(kept).chain(ndots).collect();
     lines.join("\n") + "\n"
 }
 
@@ -82,6 +84,8 @@ mod tests {
             text(&["10.128.3.1".to_owned()], host, &own),
             "nameserver 10.128.3.1\noptions edns0\nsearch app.example\noptions ndots:0\n"
         );
+        let own = Runtime { dns_options: vec!["ndots:1".into()], ..Runtime::default() };
+        assert_eq!(text(&[], "", &own), "options ndots:1\n");
         let four: Vec<String> = (1..5).map(|number| format!("10.128.{number}.1")).collect();
         assert_eq!(text(&four, "", &Runtime::default()).matches("nameserver").count(), 3);
     }

@@ -7,10 +7,11 @@ use std::{
     time::Duration,
 };
 
+use futures_util::{StreamExt, stream::FuturesUnordered};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpStream, UdpSocket},
-    time::timeout,
+    time::{Instant, timeout_at},
 };
 
 use super::PORT;
@@ -18,7 +19,9 @@ use super::PORT;
 /// One resolver may take this long until the next is asked.
 const EACH: Duration = Duration::from_millis(900);
 /// All of them together: shorter than the asker's own patience.
-const ALL: Duration = Duration::from_secs(2);
+const ALL: Duration = Duration::from_secs(4);
+/// Response codes that say something of the resolver, not of the name: SERVFAIL, NOTIMP, REFUSED.
+const FAILURES: [u8; 3] = [2, 4, 5];
 /// The header's first two bytes.
 const NUMBER: usize = 2;
 /// In the header's third byte: it is an answer.
@@ -30,24 +33,34 @@ const LONGEST_DATAGRAM: usize = 4096;
 pub async fn ask(resolvers: Vec<IpAddr>, question: &[u8], by_tcp: bool, number: u16) -> Option<Vec<u8>> {
     let mut asked = question.to_vec();
     asked.get_mut(..NUMBER)?.copy_from_slice(&number.to_be_bytes());
-    let all = async {
-        for resolver in resolvers {
-            let address = SocketAddr::from((resolver, PORT));
-            let answered = async {
-                if by_tcp { by_stream(address, &asked).await } else { by_datagram(address, &asked).await }
-            };
-            match timeout(EACH, answered).await {
-                Ok(Ok(mut answer)) => {
-                    answer[..NUMBER].copy_from_slice(&question[..NUMBER]);
-                    return Some(answer);
-                }
-                Ok(Err(error)) => tracing::debug!(%resolver, %error, "no answer"),
-                Err(_late) => tracing::debug!(%resolver, "no answer in time"),
-            }
-        }
-        None
+    let resolvers = resolvers.into_iter().map(|resolver| SocketAddr::from((resolver, PORT)));
+    let mut answer = ask_in_turn(resolvers, &asked, by_tcp).await?;
+    answer[..NUMBER].copy_from_slice(&question[..NUMBER]);
+    Some(answer)
+}
+
+/// The next one is asked when one is slow or fails; the answer of a slow one still counts.
+async fn ask_in_turn(
+    mut resolvers: impl Iterator<Item = SocketAddr>,
+    question: &[u8],
+    by_tcp: bool,
+) -> Option<Vec<u8>> {
+    let one = |address| async move {
+        let answer =
+            if by_tcp { by_stream(address, question).await } else { by_datagram(address, question).await };
+        answer.inspect_err(|error| tracing::debug!(%address, %error, "no answer")).ok()
     };
-    timeout(ALL, all).await.ok().flatten()
+    let (mut asking, mut failure, until) = (FuturesUnordered::new(), None, Instant::now() + ALL);
+    while Instant::now() < until {
+        asking.extend(resolvers.next().map(one));
+        match timeout_at(until.min(Instant::now() + EACH), asking.next()).await {
+            Ok(None) => break,
+            Ok(Some(Some(answer))) if FAILURES.contains(&(answer[3] & 0x0f)) => failure = Some(answer),
+            Ok(Some(Some(answer))) => return Some(answer),
+            Ok(Some(None)) | Err(_) => {}
+        }
+    }
+    failure
 }
 
 async fn by_datagram(resolver: SocketAddr, question: &[u8]) -> io::Result<Vec<u8>> {
@@ -81,4 +94,37 @@ async fn by_stream(resolver: SocketAddr, question: &[u8]) -> io::Result<Vec<u8>>
 
 fn is_answer(answer: &[u8], question: &[u8]) -> bool {
     answer.len() >= HEADER && answer[..NUMBER] == question[..NUMBER] && answer[2] & IS_ANSWER != 0
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A resolver that answers once, with this code, after so long.
+    async fn resolver(code: u8, after: Duration) -> SocketAddr {
+        let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+        let address = socket.local_addr().unwrap();
+        tokio::spawn(async move {
+            let mut bytes = [0; HEADER];
+            let (_, asker) = socket.recv_from(&mut bytes).await.unwrap();
+            (bytes[2], bytes[3]) = (IS_ANSWER, code);
+            tokio::time::sleep(after).await;
+            socket.send_to(&bytes, asker).await.unwrap();
+        });
+        address
+    }
+
+    #[tokio::test]
+    async fn a_slow_answer_counts_and_a_failure_only_when_nobody_does_better() {
+        let now = Duration::ZERO;
+        let cases = [
+            (vec![resolver(0, EACH * 5 / 4).await], 0),
+            (vec![resolver(2, now).await, resolver(3, now).await], 3),
+            (vec![resolver(5, now).await], 5),
+        ];
+        for (resolvers, code) in cases {
+            let answer = ask_in_turn(resolvers.into_iter(), &[0; HEADER], false).await;
+            assert_eq!(answer.map(|answer| answer[3]), Some(code));
+        }
+    }
 }
