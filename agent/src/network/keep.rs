@@ -103,15 +103,17 @@ impl Networks {
     /// Removes what nobody wants any more. What containers still use stays until they are gone; whether anything is left.
     async fn tidy(&self, engine: &Engine, wanted: &[NetworkRoute]) -> Result<bool, String> {
         let mut made = self.0.made.lock().await;
-        let names: Vec<String> = wanted.iter().map(plan::engine_name).collect();
+        // One that was removed and declared again has the same name, and another bridge.
+        let names = |network: &NetworkRoute| (plan::engine_name(network), plan::bridge_name(network));
+        let wanted: Vec<(String, String)> = wanted.iter().map(names).collect();
         let mut left = false;
-        for (name, bridge) in engine.networks(self.0.ours).await? {
-            if names.contains(&name) || !engine.remove_network(&name).await {
+        for found in engine.networks(self.0.ours).await? {
+            if wanted.contains(&found) || !engine.remove_network(&found.0).await {
                 left = true;
                 continue;
             }
-            kernel::Kernel::open()?.remove_bridge(&bridge).await?;
-            made.retain(|_, network| plan::engine_name(network) != name);
+            kernel::Kernel::open()?.remove_bridge(&found.1).await?;
+            made.retain(|_, network| names(network) != found);
         }
         if made.is_empty() {
             rules::remove(self.0.ours.node).await?;
@@ -131,10 +133,9 @@ impl Networks {
         loop {
             let networks = wanted.borrow_and_update().clone();
             if busy || !networks.is_empty() {
-                let mended = match self.make(&engine, &networks).await {
-                    Ok(()) => self.tidy(&engine, &networks).await,
-                    Err(error) => Err(error),
-                };
+                let made = self.make(&engine, &networks).await;
+                // What is left of before may be what stands in the way.
+                let mended = made.and(self.tidy(&engine, &networks).await);
                 busy = mended != Ok(false);
                 let outcome = mended.map(drop);
                 if outcome != last {
