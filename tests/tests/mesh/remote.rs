@@ -1,5 +1,6 @@
 //! The leg between two nodes.
 
+use std::io::{ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::time::{Duration, Instant};
 
@@ -36,6 +37,24 @@ fn wait_until_served(port: u16) {
     let served = || Client::connect(port).and_then(|mut client| client.ask("GET", "/", "", "")).ok();
     wait::until_true("an answer from afar", LIMIT, || served().is_some_and(|answer| answer.status == 200))
         .unwrap();
+}
+
+#[test]
+fn a_client_that_only_writes_learns_that_a_task_on_another_node_has_closed() {
+    let authority = Authority::found();
+    let (mut here, mut there) = (Mesh::start(&authority, 1), Mesh::start(&authority, 2));
+    let (port, target, address) = (free_port(), free_port(), somewhere());
+    let _backend = Backend::start(1, target);
+    let wanted = config(tcp(port, target), &[1]);
+    there.serve(&MeshConfig { listen: Some(address.clone()), ..at_home(wanted.clone(), None) });
+    here.serve(&MeshConfig { listen: Some(somewhere()), ..from_afar(wanted, Some(address)) });
+    wait_until_served(port);
+    let mut client = TcpStream::connect(("127.0.0.1", port)).unwrap();
+    client.write_all(b"GET /break HTTP/1.1\r\n\r\n").unwrap();
+    assert_eq!(client.read(&mut [0]).unwrap(), 0);
+    client.set_write_timeout(Some(LIMIT)).unwrap();
+    let failed = std::iter::repeat_with(|| client.write_all(&[0; 1 << 16])).find_map(Result::err).unwrap();
+    assert_ne!(failed.kind(), ErrorKind::WouldBlock, "it waits for ever");
 }
 
 #[test]
