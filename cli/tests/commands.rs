@@ -36,6 +36,19 @@ fn context_file(dir: &Path, name: &str, managers: &str) -> String {
 }
 
 #[test]
+fn output_that_cannot_be_written_is_no_success() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let code = |out: std::process::Stdio| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_orchctl"));
+        command.args(["context", "ls"]).env("ORCH_CONFIG", dir.path().join("config.toml"));
+        command.stdout(out).output().expect("orchctl starts").status.code()
+    };
+    let full = std::fs::File::create("/dev/full").expect("a device");
+    let (_, closed) = std::io::pipe().expect("a pipe");
+    assert_eq!([code(full.into()), code(closed.into())], [Some(1), Some(141)]);
+}
+
+#[test]
 fn a_wrong_command_line_exits_2_and_help_exits_0() {
     let dir = tempfile::tempdir().expect("a directory");
     let config = dir.path().join("config.toml");

@@ -31,7 +31,11 @@ use std::{
 
 use model::printable::printable;
 
-/// Prints a line of the result. A reader that has gone away, such as `head`, ends the process quietly.
+/// What shells report of a program that SIGPIPE has ended.
+const READER_IS_GONE: i32 = 141;
+
+/// Prints a line of the result. A reader that has gone away, such as `head`, ends the process
+/// quietly, but not as a success: the command may be half done.
 pub fn print(text: impl AsRef<str>) {
     raw(&[printable(text.as_ref()).as_bytes(), b"\n"].concat());
 }
@@ -40,9 +44,13 @@ pub fn print(text: impl AsRef<str>) {
 pub fn raw(bytes: &[u8]) {
     let mut out = io::stdout().lock();
     let shown = for_terminal(bytes, out.is_terminal());
-    let written = out.write_all(&shown).and_then(|()| out.flush());
-    if written.is_err() {
-        std::process::exit(0);
+    match out.write_all(&shown).and_then(|()| out.flush()) {
+        Ok(()) => {}
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => std::process::exit(READER_IS_GONE),
+        Err(error) => {
+            note(format!("error: the output cannot be written: {error}"));
+            std::process::exit(1);
+        }
     }
 }
 
