@@ -154,7 +154,19 @@ async fn stay(
     flags: &WaitFlags,
 ) -> Result<Code, Failure> {
     match present(service, image) {
-        Present::Already | Present::Other => Ok(finished(session, flags, service, "already")),
+        Present::Already | Present::Other => {
+            let (view, index) = wait::view(client, service.id.to_string()).await?;
+            if flags.detach || view.wanted.is_none_or(|all| moved(&view).1 >= all as usize) {
+                return Ok(finished(session, flags, service, "already"));
+            }
+            // A deployment that is repeated has arrived no more than the first.
+            output::note(format!(
+                "{}: it has this image, and not all replicas are healthy",
+                service.spec.name
+            ));
+            let before = service.rollout.clone().filter(|rollout| !rollout.has_gone_past_failures());
+            follow(session, client, (service, service.template), (before, false), index, flags).await
+        }
         Present::Stopped(why) => Err(stopped(service, &why)),
         Present::Coming => {
             let (name, number) = (&service.spec.name, service.template.0);

@@ -259,6 +259,8 @@ fn standing(task: &Task, service: &Service, old: Option<Standing>) -> Standing {
     match task.observed.state {
         TaskState::Completed => Standing::Done,
         TaskState::Failed => Standing::Failed,
+        // Its rollout has counted it as failed, and is over.
+        TaskState::CrashLoop if old == Some(Standing::Failed) => Standing::Failed,
         _ if task.observed.is_healthy() => Standing::Done,
         _ => Standing::Working,
     }

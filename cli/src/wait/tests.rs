@@ -275,6 +275,14 @@ fn replica_that_a_finished_rollout_has_skipped_is_not_waited_for() {
 }
 
 #[test]
+fn crash_loop_that_a_finished_rollout_has_counted_is_not_waited_for() {
+    let done = Rollout { message: "1 failed".into(), ..rollout(RolloutState::Done) };
+    let service = Service { rollout: Some(done), ..service(1) };
+    let judgement = judged(service, vec![task(1, 1, 2, TaskState::CrashLoop)], &Expected::default());
+    assert!(matches!(judgement.verdict, Verdict::Failed(_)), "{judgement:?}");
+}
+
+#[test]
 fn the_same_declaration_again_has_not_arrived_while_its_rollout_is_paused() {
     let service = Service { rollout: Some(rollout(RolloutState::Paused)), ..service(1) };
     let expected = Expected::again(service.rollout.clone());
