@@ -48,6 +48,7 @@ fn filled(word: &str) -> String {
         ("$ORCH_COMPOSE", "--compose-file=compose.yaml"),
         ("$ORCH_REVIEW", "ispyb-branch"),
         ("$ORCH_IMAGE", digest.as_str()),
+        ("$ORCH_PORT", "8080"),
         ("$ORCH_TIMEOUT", "30m"),
         ("$ORCH_WAIT_BUSY", "10m"),
         ("$ORCH_RELEASE", "7"),

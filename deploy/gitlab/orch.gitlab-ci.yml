@@ -24,6 +24,8 @@ variables:
   ORCH_TIMEOUT: 30m
   # How long to wait for a deployment of somebody else.
   ORCH_WAIT_BUSY: 10m
+  # "true", for the project or for one pipeline, deploys with a canary.
+  ORCH_CANARY: "false"
 
 .orch:
   image: $CI_REGISTRY_IMAGE/orchctl:latest
@@ -59,17 +61,17 @@ orch:deploy:
   script:
     - orchctl deploy "$ORCH_SERVICE" --image "$ORCH_IMAGE" --job "$CI_JOB_URL" --wait --wait-busy "$ORCH_WAIT_BUSY" --timeout "$ORCH_TIMEOUT"
   rules:
+    - if: $ORCH_CANARY == "true"
+      when: never
     - if: $CI_COMMIT_BRANCH == $CI_DEFAULT_BRANCH && $CI_COMMIT_REF_PROTECTED == "true"
 
-# A first replica, watched for ten minutes, before the others follow by themselves.
+# In place of orch:deploy: a first replica, watched for ten minutes, before the others follow by themselves.
 orch:canary:
   extends: orch:deploy
   script:
-    - orchctl deploy "$ORCH_SERVICE" --image "$ORCH_IMAGE" --job "$CI_JOB_URL" --canary 1 --soak 10m --wait --timeout "$ORCH_TIMEOUT"
+    - orchctl deploy "$ORCH_SERVICE" --image "$ORCH_IMAGE" --job "$CI_JOB_URL" --canary 1 --soak 10m --wait --wait-busy "$ORCH_WAIT_BUSY" --timeout "$ORCH_TIMEOUT"
   rules:
-    - if: $CI_COMMIT_BRANCH == $CI_DEFAULT_BRANCH && $CI_COMMIT_REF_PROTECTED == "true"
-      when: manual
-      allow_failure: true
+    - if: $CI_COMMIT_BRANCH == $CI_DEFAULT_BRANCH && $CI_COMMIT_REF_PROTECTED == "true" && $ORCH_CANARY == "true"
 
 # By hand, at any time, also while orch:deploy runs or after it failed. The last release that was
 # done before comes back, from the images on the nodes; where it is back already, nothing happens.

@@ -5,6 +5,10 @@
 # No deploy token makes or removes services: this takes, as a variable of type File, ORCH_CONTEXT_FILE, an operator's contexts
 # file (orch-manager init writes one). Think twice before a merge request gets it; a cluster of its own is the better place.
 
+variables:
+  # Where the application listens in its container.
+  ORCH_PORT: "8080"
+
 # A merge request's pipeline has an image too, and its branch no second one.
 orch:build:
   rules:
@@ -32,9 +36,9 @@ orch:review:
     - |
       orchctl deploy "$ORCH_REVIEW" --image "$ORCH_IMAGE" --job "$CI_JOB_URL" --wait --timeout "$ORCH_TIMEOUT" || {
         test $? -eq 1 || exit
-        orchctl service create --name "$ORCH_REVIEW" --label review="$CI_COMMIT_REF_SLUG" --replicas 1 "$ORCH_IMAGE"
+        orchctl service create --name "$ORCH_REVIEW" --label review="$CI_COMMIT_REF_SLUG" --publish "$ORCH_PORT" --replicas 1 "$ORCH_IMAGE"
       }
-    - orchctl service endpoints "$ORCH_REVIEW"
+    - orchctl service ps "$ORCH_REVIEW"
   rules:
     - if: $CI_PIPELINE_SOURCE == "merge_request_event"
 

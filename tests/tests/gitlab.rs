@@ -100,7 +100,9 @@ fn pipeline(config: &Config, cause: &Cause) -> String {
 #[test]
 fn each_pipeline_has_the_jobs_that_are_for_it() {
     let releases = include(&["orch.gitlab-ci.yml"]);
-    let of_main = "orch:build orch:canary? orch:deploy orch:rollback?";
+    let of_main = "orch:build orch:deploy orch:rollback?";
+    let with_canary = [MAIN, &[("ORCH_CANARY", "true")]].concat();
+    assert_eq!(pipeline(&releases, &with_canary), "orch:build orch:canary orch:rollback?");
     for (cause, jobs) in [(MAIN, of_main), (BRANCH, "orch:build"), (MERGE_REQUEST, ""), (TAG, "orch:build")] {
         assert_eq!(pipeline(&releases, cause), jobs, "{cause:?}");
     }

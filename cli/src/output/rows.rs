@@ -514,7 +514,16 @@ fn service_note(service: &Service) -> &'static str {
 fn task_note(row: &TaskRow) -> String {
     let pending = row.task.pending.as_deref().filter(|_| row.task.node.is_none());
     let why = why(&row.task.observed, pending);
-    if why.is_empty() && is_hearsay(row) { "its node is down".into() } else { why }
+    if why.is_empty() && is_hearsay(row) {
+        return "its node is down".into();
+    }
+    // Nothing else says which ports a node has chosen.
+    let bound = row.task.observed.ports.iter().filter(|_| row.task.observed.state == TaskState::Running);
+    let mut notes: Vec<String> =
+        bound.map(|port| format!("port {}:{}", port.published, port.target)).collect();
+    notes.dedup();
+    notes.extend(Some(why).filter(|why| !why.is_empty()));
+    notes.join(", ")
 }
 
 fn engine(node: &Node) -> String {

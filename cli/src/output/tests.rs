@@ -73,6 +73,11 @@ fn tasks_show_where_they_are_and_why_they_are_not_well() {
                 health,
                 restarts: 2,
                 exit: note.1.map(Box::new),
+                ports: vec![model::task::BoundPort {
+                    target: 80,
+                    published: 32_768,
+                    protocol: model::container::Protocol::Tcp,
+                }],
                 ..Observed::default()
             },
             created: NOW,
@@ -100,7 +105,7 @@ fn tasks_show_where_they_are_and_why_they_are_not_well() {
         ),
         "
 ID             TASK     NODE  STATE                  SINCE  RESTARTS  IMAGE      NOTE
-0000000000001  ispyb.1  h1    running (healthy)      3m     2         ispyb:1.2
+0000000000001  ispyb.1  h1    running (healthy)      3m     2         ispyb:1.2  port 32768:80
 0000000000002  ispyb.2  h2    crash-loop             3m     2         ispyb:1.2  killed for memory (exit code 137)
 0000000000003  ispyb.3  -     pending                3m     2         ispyb:1.2  no node has 4 GiB left
 0000000000004  ispyb.4  h3    was running (healthy)  3m     2         ispyb:1.2  its node is down
