@@ -16,7 +16,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures_util::{StreamExt as _, future::join_all};
+use futures_util::{FutureExt as _, StreamExt as _, future::join_all};
 use logs::{Batch, Limits, Resumed, Source, Stamp, Store, Writer};
 use tokio::{
     sync::{mpsc, oneshot, watch},
@@ -115,10 +115,9 @@ async fn follow_output(engine: &Engine, store: Store, source: Source, container:
     let (mut writer, last) = resumed.map_err(|error| error.to_string())?;
     let mut lines = Joined { resumed: Resumed::after(last), ..Joined::default() };
     let pieces = engine.growing_log(container, lines.resumed.since()).await?;
-    let mut pieces = std::pin::pin!(pieces.ready_chunks(PIECES));
+    let mut pieces = std::pin::pin!(pieces.ready_chunks(PIECES).peekable());
     let mut broken = None;
     while let Some(chunk) = pieces.next().await {
-        let is_full = chunk.len() == PIECES;
         for piece in chunk {
             match piece {
                 Ok((stderr, bytes)) => lines.take(stderr, &bytes),
@@ -126,7 +125,8 @@ async fn follow_output(engine: &Engine, store: Store, source: Source, container:
             }
         }
         writer = write(writer, &mut lines.batch, container).await;
-        if !is_full {
+        // No pause within a backlog, in however small parts the engine sends it.
+        if pieces.as_mut().peek().now_or_never().is_none() {
             sleep(GATHER).await;
         }
     }
