@@ -44,6 +44,13 @@ pub async fn run(session: &Session, command: ImportCommand) -> Result<Code, Fail
     let ImportCommand::Swarm { from, stack, start, dry_run } = command;
     let swarm = Swarm::read(&from).await?;
     let import = Import { swarm, client: session.client()?, stacks: stack, start, dry_run };
+    let is_there =
+        |stack: &&String| import.swarm.services.iter().any(|it| it["Spec"]["Labels"][NAMESPACE] == **stack);
+    if let Some(stack) = import.stacks.iter().find(|stack| !is_there(stack)) {
+        return Err(Failure::invalid(format!(
+            "--stack {stack}: the Swarm has none of that name (docker stack ls)"
+        )));
+    }
     let mut steps = import.networks().await?;
     steps.extend(import.items().await?);
     steps.extend(import.labels().await?);
@@ -138,6 +145,14 @@ impl Import {
             || labels[NAMESPACE].as_str().is_some_and(|stack| self.stacks.iter().any(|one| one == stack))
     }
 
+    /// Whether a service that is to come names this id in a `list` of its template, as its `key`.
+    fn is_used(&self, list: &str, key: &str, id: &Value) -> bool {
+        let specs = self.swarm.services.iter().map(|service| &service["Spec"]);
+        let lists = specs.filter(|spec| self.is_wanted(&spec["Labels"]));
+        let mut named = lists.filter_map(|spec| spec["TaskTemplate"].pointer(list)?.as_array()).flatten();
+        named.any(|entry| entry.get(key) == Some(id))
+    }
+
     /// Hands a declaration to a manager, if there is none of that name.
     async fn create(
         &self,
@@ -167,7 +182,9 @@ impl Import {
         let mut steps = Vec::new();
         for network in &self.swarm.networks {
             let is_own = network["Driver"] == "overlay" && network["Ingress"] != true;
-            if is_own && self.is_wanted(&network["Labels"]) {
+            if is_own
+                && (self.is_wanted(&network["Labels"]) || self.is_used("/Networks", "Target", &network["Id"]))
+            {
                 let [name, labels, internal] = ["Name", "Labels", "Internal"].map(|key| &network[key]);
                 let declared =
                     json!({ "Name": name, "Driver": "overlay", "Labels": labels, "Internal": internal });
@@ -184,7 +201,14 @@ impl Import {
         {
             let there: Vec<ItemView> = self.client.ask(Request::ListItems(kind)).await?;
             let there: Vec<String> = there.into_iter().map(|item| item.spec.name).collect();
-            for item in all.iter().filter(|item| self.is_wanted(&item["Spec"]["Labels"])) {
+            let (list, key) = match kind {
+                ItemKind::Config => ("/ContainerSpec/Configs", "ConfigID"),
+                ItemKind::Secret => ("/ContainerSpec/Secrets", "SecretID"),
+            };
+            let comes = |item: &&Value| {
+                self.is_wanted(&item["Spec"]["Labels"]) || self.is_used(list, key, &item["ID"])
+            };
+            for item in all.iter().filter(comes) {
                 let name = text(item, "/Spec/Name");
                 if kind == ItemKind::Config || there.contains(&name) {
                     let kind = if kind == ItemKind::Config { "config" } else { "secret" };
@@ -230,8 +254,8 @@ impl Import {
 
     /// Services, and how many replicas those had that are made without.
     async fn services(&self) -> Result<(Vec<Step>, Vec<String>), Failure> {
-        let there: Vec<ServiceRow> = self.client.ask(Request::ListServices).await?;
-        let there: Vec<String> = there.into_iter().map(|row| row.service.spec.name.clone()).collect();
+        let rows: Vec<ServiceRow> = self.client.ask(Request::ListServices).await?;
+        let there: Vec<String> = rows.iter().map(|row| row.service.spec.name.clone()).collect();
         let (mut steps, mut replicas) = (Vec::new(), Vec::new());
         for service in self.swarm.services.iter().filter(|service| self.is_wanted(&service["Spec"]["Labels"]))
         {
@@ -248,6 +272,12 @@ impl Import {
                     .into_iter()
                     .for_each(|container| container.retain(|key, _| key != "Secrets" && key != "Configs"));
             }
+            let count = spec.pointer("/Mode/Replicated/Replicas").map(|count| format!("{name}={count}"));
+            // An import before this one may have made it.
+            let waits = rows
+                .iter()
+                .find(|row| row.service.spec.name == name)
+                .map_or(!self.start, |row| row.wanted == 0);
             if !self.start && !there.contains(&name) {
                 let Some(count) = spec.pointer_mut("/Mode/Replicated/Replicas") else {
                     let remarks =
@@ -255,10 +285,11 @@ impl Import {
                     steps.push(Step { kind: "service", name, what: "missing", remarks });
                     continue;
                 };
-                replicas.push(format!("{name}={count}"));
                 *count = json!(0);
             }
-            steps.push(self.create("service", &there, name, &spec).await?);
+            let step = self.create("service", &there, name, &spec).await?;
+            replicas.extend(count.filter(|_| waits && step.what != "refused"));
+            steps.push(step);
         }
         Ok((steps, replicas))
     }

@@ -10,6 +10,7 @@ mod damage;
 mod deploy_tokens;
 mod faults;
 mod id_tokens;
+mod import;
 mod input;
 mod lifecycle;
 mod login;

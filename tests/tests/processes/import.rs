@@ -1,0 +1,56 @@
+//! `import swarm`, from a socket that answers as a Swarm's manager does.
+
+use std::io::{BufRead, BufReader, Write};
+use std::os::unix::net::UnixListener;
+
+use serde_json::{Value, json};
+use tests::cluster::{Cluster, Plan};
+
+/// Stack `shop`, with a network and a secret that are not its own.
+fn list(path: &str) -> Value {
+    let service = |name: &str, template: Value| {
+        let (labels, mode) =
+            (json!({ "com.docker.stack.namespace": "shop" }), json!({ "Replicated": { "Replicas": 2 } }));
+        json!({ "Spec": { "Name": name, "Labels": labels, "Mode": mode, "TaskTemplate": template } })
+    };
+    let secret = json!({ "SecretID": "s1", "SecretName": "pw", "File": { "Name": "pw" } });
+    match path {
+        "/services" => json!([
+            service(
+                "shop_web",
+                json!({ "ContainerSpec": { "Image": "web:1" }, "Networks": [{ "Target": "n1" }] })
+            ),
+            service("shop_db", json!({ "ContainerSpec": { "Image": "db:1", "Secrets": [secret] } })),
+        ]),
+        "/networks" => json!([{ "Id": "n1", "Name": "proxy", "Driver": "overlay", "Labels": {} }]),
+        "/secrets" => json!([{ "ID": "s1", "Spec": { "Name": "pw" } }]),
+        _ => json!([]),
+    }
+}
+
+#[test]
+fn a_stack_comes_with_what_it_uses_and_is_told_how_to_start() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let (ctl, socket, value) = (cluster.ctl(), cluster.dir().join("swarm.sock"), cluster.dir().join("pw"));
+    let listener = UnixListener::bind(&socket).expect("a socket");
+    std::thread::spawn(move || {
+        let mut open = Vec::new();
+        for mut stream in listener.incoming().flatten() {
+            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+            let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+            let body = list(head[0].split(' ').nth(1).expect("a path")).to_string();
+            write!(stream, "HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len()).expect("sent");
+            open.push(stream);
+        }
+    });
+    let from = format!("unix://{}", socket.display());
+    let import = |stack| ctl.say(&["import", "swarm", "--from", &from, "--stack", stack]);
+    assert_eq!(import("shpo").code, 2);
+    let first = import("shop");
+    assert!(first.code == 1 && first.out.contains("orchctl secret create pw"), "{first:?}");
+    assert!(first.err.ends_with("orchctl scale shop_web=2"), "{first:?}");
+    std::fs::write(&value, "x").expect("written");
+    ctl.ok(&["secret", "create", "pw", value.to_str().expect("text")]).expect("made");
+    let second = import("shop");
+    assert!(second.code == 0 && second.err.contains("orchctl scale shop_web=2 shop_db=2"), "{second:?}");
+}
