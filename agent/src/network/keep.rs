@@ -115,7 +115,8 @@ impl Networks {
             kernel::Kernel::open()?.remove_bridge(&found.1).await?;
             made.retain(|_, network| names(network) != found);
         }
-        if made.is_empty() {
+        // After a restart nothing counts as made while something stands in the way, and is in use.
+        if made.is_empty() && wanted.is_empty() {
             rules::remove(self.0.ours.node).await?;
         }
         Ok(left)
