@@ -13,6 +13,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    net::IpAddr,
     time::Duration,
 };
 
@@ -77,8 +78,13 @@ pub enum Draw {
 impl Draw {
     /// For a sticky client that needs another replica. The requests of one page come at once, with
     /// the same Cookie header: their answers must not name different replicas.
-    pub fn of_session(cookies: &str) -> Self {
+    pub fn of_session(cookies: &str, client: IpAddr) -> Self {
         let mut hash = Fnv::new();
+        // Clients that have no cookie but ours differ in nothing else.
+        match client {
+            IpAddr::V4(address) => hash.write(&address.octets()),
+            IpAddr::V6(address) => hash.write(&address.octets()),
+        }
         hash.write(cookies.as_bytes());
         // The last bytes have hardly reached the high bits, by which a replica is drawn.
         Self::Fixed(hash.finish().wrapping_mul(0x9e37_79b9_7f4a_7c15))
@@ -384,6 +390,13 @@ mod tests {
             assert_eq!(balancer.choose(&mut TASKS.into_iter(), &[], own, at(millis), 7) == own, stays);
             assert_ne!(choose(&balancer, &[], at(millis), 7), own);
         }
+    }
+
+    #[test]
+    fn clients_with_the_same_cookie_move_to_all_replicas() {
+        let draw = |host| Draw::of_session("orch_1=gone", [192, 0, 2, host].into());
+        let choose = |host| Balancer::default().choose(&mut TASKS.into_iter(), &[], None, at(0), draw(host));
+        assert_eq!((1..30).filter_map(choose).collect::<BTreeSet<_>>().len(), TASKS.len());
     }
 
     #[test]

@@ -9,7 +9,7 @@ use std::{cell::RefCell, time::Duration};
 
 use mesh::{
     Table,
-    balance::{Failure, HANGS, HANGS_SURELY},
+    balance::{Draw, Failure, HANGS, HANGS_SURELY},
     http as rules,
     retry::Body,
     table::{HttpRoute, Port, Replica},
@@ -198,8 +198,8 @@ impl Exchange<'_> {
         let repeatable = self.asked.idempotent && client.upload.is_none();
         let only_reads = matches!(self.asked.request.method(), "GET" | "HEAD" | "OPTIONS");
         let patience = if only_reads && named.is_none() { HANGS } else { HANGS_SURELY };
-        let session = cookie.map(|_| self.asked.request.cookies());
-        let mut tries = Tries::new(proxy, service, named.map(|replica| replica.task), session);
+        let draw = cookie.map(|_| Draw::of_session(self.asked.request.cookies(), self.asked.client.ip()));
+        let mut tries = Tries::new(proxy, service, named.map(|replica| replica.task), draw);
         let mut now = self.asked.began;
         if let Some(upload) = &mut client.upload {
             upload.is_stream = self.route.settings.backend == Backend::H2c && self.asked.request.is_grpc();

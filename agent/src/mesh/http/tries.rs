@@ -19,8 +19,8 @@ pub struct Tries<'a> {
     tried: Vec<TaskId>,
     count: usize,
     preferred: Option<TaskId>,
-    /// The Cookie header of a sticky client that has had a replica.
-    session: Option<&'a str>,
+    /// That of a sticky client that has had a replica.
+    draw: Option<Draw>,
     /// The next one goes over a connection that was not used before.
     pub only_new: bool,
     /// Why the last one failed.
@@ -48,7 +48,7 @@ impl<'a> Tries<'a> {
         proxy: &'a Arc<ProxyState>,
         service: &'a Service,
         preferred: Option<TaskId>,
-        session: Option<&'a str>,
+        draw: Option<Draw>,
     ) -> Self {
         Self {
             proxy,
@@ -56,7 +56,7 @@ impl<'a> Tries<'a> {
             tried: Vec::new(),
             count: 0,
             preferred,
-            session,
+            draw,
             only_new: false,
             failed: Failure::Unreachable,
         }
@@ -69,12 +69,7 @@ impl<'a> Tries<'a> {
 
     /// Whom to ask next; `None` when all were asked.
     pub fn next(&mut self) -> Option<(&'a Replica, Ticket)> {
-        let chosen = self.proxy.choose(
-            self.service,
-            &self.tried,
-            self.preferred,
-            self.session.map(Draw::of_session),
-        )?;
+        let chosen = self.proxy.choose(self.service, &self.tried, self.preferred, self.draw)?;
         self.count += 1;
         Some(chosen)
     }
