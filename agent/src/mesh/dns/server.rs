@@ -24,7 +24,7 @@ use tokio_util::sync::CancellationToken;
 use super::{forward, message::Question, resolvers::Resolvers};
 use crate::mesh::{ports, proxy::ProxyState};
 
-/// Questions of a network that are answered at a time; what comes beyond is dropped, and the asker asks again.
+/// Questions of a network that are forwarded at a time; what comes beyond is dropped, and the asker asks again.
 const QUESTIONS: usize = 512;
 /// Of these from one container: it leaves places to the others.
 const QUESTIONS_OF_ONE: usize = 64;
@@ -84,6 +84,12 @@ async fn receive(server: Arc<Server>, socket: Arc<UdpSocket>) {
     let mut bytes = vec![0; LONGEST_QUESTION];
     loop {
         let Ok((length, asker)) = socket.recv_from(&mut bytes).await else { continue };
+        // The cluster's names need no place: a silent resolver may have all of them taken.
+        let question = Question::read(&bytes[..length]);
+        if let Some(answer) = question.and_then(|question| server.own_answer(&question, asker.ip(), false)) {
+            drop(socket.send_to(&answer, asker).await);
+            continue;
+        }
         let Some(own) = server.askers.take(&asker.ip(), QUESTIONS_OF_ONE) else { continue };
         let Ok(place) = server.questions.clone().try_acquire_owned() else { continue };
         let (server, socket, question) = (server.clone(), socket.clone(), bytes[..length].to_vec());
@@ -129,19 +135,25 @@ impl Server {
     /// The answer to a question; `None` when it was none.
     async fn answer(&self, bytes: &[u8], asker: IpAddr, by_tcp: bool) -> Option<Vec<u8>> {
         let question = Question::read(bytes)?;
+        if let Some(answer) = self.own_answer(&question, asker, by_tcp) {
+            return Some(answer);
+        }
+        let number = self.proxy.random.next() as u16;
+        let forwarded = forward::ask(self.resolvers_of(asker), bytes, by_tcp, number).await;
+        forwarded.or_else(|| question.failure())
+    }
+
+    /// `None`: the question is for a resolver.
+    fn own_answer(&self, question: &Question, asker: IpAddr, by_tcp: bool) -> Option<Vec<u8>> {
         let reply = match (asker.to_canonical(), question.kind()) {
-            (IpAddr::V4(asker), kind) => self.decide(asker, &question, kind),
+            (IpAddr::V4(asker), kind) => self.decide(asker, question, kind),
             (IpAddr::V6(_), _) => Reply::Refused,
         };
-        match question.answer(&reply) {
-            Some(answer) if by_tcp || answer.len() <= question.longest_datagram() => Some(answer),
-            Some(answer) => truncated(answer),
-            None => {
-                let number = self.proxy.random.next() as u16;
-                let forwarded = forward::ask(self.resolvers_of(asker), bytes, by_tcp, number).await;
-                forwarded.or_else(|| question.failure())
-            }
+        let answer = question.answer(&reply)?;
+        if by_tcp || answer.len() <= question.longest_datagram() {
+            return Some(answer);
         }
+        truncated(answer).or_else(|| question.failure())
     }
 
     fn resolvers_of(&self, asker: IpAddr) -> Vec<IpAddr> {
