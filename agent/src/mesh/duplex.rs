@@ -15,7 +15,7 @@ use std::{
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::TcpStream,
-    time::{Sleep, sleep},
+    time::sleep,
 };
 
 use super::{dial::Transport, splice};
@@ -24,7 +24,7 @@ use super::{dial::Transport, splice};
 const BULK: u64 = 256 * 1024;
 /// A replica on another node that has ended its half and then takes nothing for so long has closed
 /// the connection: yamux sends no reset after the end of a half.
-const STALLED: Duration = Duration::from_secs(10);
+const STALLED: Duration = Duration::from_secs(30);
 const SCRATCH: usize = 64 * 1024;
 
 thread_local! {
@@ -56,7 +56,7 @@ enum State {
 pub async fn join_socket(client: &mut TcpStream, backend: &mut Transport) -> io::Result<()> {
     let (mut there, mut back) = (Half::default(), Half::default());
     let is_socket = matches!(backend, Transport::Socket(_));
-    let mut stalled: Option<((u64, usize), Pin<Box<Sleep>>)> = None;
+    let mut stalled = None;
     let is_over = std::future::poll_fn(|cx| {
         let forth = there.poll(cx, client, backend)?;
         let aback = back.poll(cx, backend, client)?;
