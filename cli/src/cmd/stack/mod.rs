@@ -13,7 +13,7 @@ use model::{
     cron::Cron,
     item::ItemKind,
     request::{ErrorCode, ItemView, NetworkView, Preview, PreviewedTask, Request, ServiceRow, TaskFilter},
-    service::{Service, ServiceSpec},
+    service::{RolloutState, Service, ServiceSpec},
 };
 
 use super::{Session, deploy::is_exact, ps, service};
@@ -224,8 +224,10 @@ async fn present_with_tags(client: &Client, stack: &Stack) -> Result<Present, Fa
         // What has never had a replica of this release gets what its tag means then.
         let is_signed = !known.spec.template.container.signatures.is_empty();
         let is_pinned = is_signed || known.pins.contains_key(&known.template);
+        // It may have lacked an image that is there by now.
+        let is_paused = known.rollout.as_ref().is_some_and(|rollout| rollout.state == RolloutState::Paused);
         let is_kept = known.job.is_none() && known.spec.template.container.has_image(&image);
-        (is_pinned && is_kept && !is_exact(&image)).then(|| {
+        ((is_pinned || is_paused) && is_kept && !is_exact(&image)).then(|| {
             let deploy = Request::Deploy { service: known.id.to_string(), image, note: Box::default() };
             async { (&spec.name, client.ask::<Preview>(Request::Preview(Box::new(deploy))).await) }
         })
