@@ -156,15 +156,18 @@ async fn stay(
     match present(service, image) {
         Present::Already | Present::Other => {
             let (view, index) = wait::view(client, service.id.to_string()).await?;
-            if flags.detach || view.wanted.is_none_or(|all| moved(&view).1 >= all as usize) {
+            // One that only crashes is running most of the time.
+            let has_failed = service.rollout.as_ref().is_some_and(Rollout::has_gone_past_failures);
+            let is_whole = view.wanted.is_none_or(|all| moved(&view).1 >= all as usize);
+            if flags.detach || (is_whole && !has_failed) {
                 return Ok(finished(session, flags, service, "already"));
             }
             // A deployment that is repeated has arrived no more than the first.
             output::note(format!(
-                "{}: it has this image, and not all replicas are healthy",
+                "{}: it has this image, and its replicas are waited for",
                 service.spec.name
             ));
-            let before = service.rollout.clone().filter(|rollout| !rollout.has_gone_past_failures());
+            let before = service.rollout.clone().filter(|_| !has_failed);
             follow(session, client, (service, service.template), (before, false), index, flags).await
         }
         Present::Stopped(why) => Err(stopped(service, &why)),
