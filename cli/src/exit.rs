@@ -1,7 +1,7 @@
 //! How a command fails: one type that carries the message, every problem, and the exit code that scripts branch on.
 //!
 //! 0 done, 1 error, 2 invalid, 3 rolled back or paused, 4 denied, 5 busy or conflict, 6 frozen, 7 deadline,
-//! 130 interrupted.
+//! 130 interrupted, 141 nobody reads the output.
 
 use std::{fmt, io};
 

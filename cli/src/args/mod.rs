@@ -77,7 +77,7 @@ pub use volume::{VolumeBackup, VolumeCommand, VolumeCreate, VolumeRestore, Volum
 #[command(name = "orchctl", version, propagate_version = true, max_term_width = 110)]
 #[command(
     after_help = "Exit codes: 0 done, 1 error, 2 invalid, 3 rolled back or paused, 4 denied, 5 busy or conflict, \
-                        6 frozen, 7 deadline, 130 interrupted."
+                        6 frozen, 7 deadline, 130 interrupted, 141 nobody reads the output."
 )]
 pub struct Cli {
     /// What every command takes.
