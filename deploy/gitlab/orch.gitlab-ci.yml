@@ -65,7 +65,7 @@ orch:deploy:
       when: never
     - if: $CI_COMMIT_BRANCH == $CI_DEFAULT_BRANCH && $CI_COMMIT_REF_PROTECTED == "true"
 
-# In place of orch:deploy: a first replica, watched for ten minutes, before the others follow by themselves.
+# In place of orch:deploy: a first replica, watched for ten minutes, before the others follow.
 orch:canary:
   extends: orch:deploy
   script:

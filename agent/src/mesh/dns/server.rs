@@ -24,7 +24,8 @@ use tokio_util::sync::CancellationToken;
 use super::{forward, message::Question, resolvers::Resolvers};
 use crate::mesh::{ports, proxy::ProxyState};
 
-/// Questions of a network that are forwarded at a time; what comes beyond is dropped, and the asker asks again.
+/// Questions of a network that are forwarded at a time; what comes beyond is dropped, and the
+/// asker asks again.
 const QUESTIONS: usize = 512;
 /// Of these from one container: it leaves places to the others.
 const QUESTIONS_OF_ONE: usize = 64;
