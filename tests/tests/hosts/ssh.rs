@@ -58,8 +58,9 @@ fn hosts_become_nodes_get_a_new_version_and_are_clean_afterwards() -> Result<()>
         host.engine().load(&image::mimic_archive().expect("an image")).expect("loaded");
     }
 
-    // One that cannot be reached stops nobody.
-    let install = ["node", "install", "--class", "workstation", "h2", "nobody.invalid", "h3"];
+    // One that cannot be reached stops nobody. h3 joins first: upgrades go by name all the same.
+    let install = "node install --class workstation --parallel 1 h3 nobody.invalid h2";
+    let install: Vec<_> = install.split(' ').collect();
     let said = site.say(&old, &install)?;
     assert_eq!(said.code, 1, "{}", said.all());
     assert!(said.out.contains("h2: is node h2") && said.out.contains("h3: is node h3"), "{}", said.all());
@@ -96,7 +97,7 @@ fn hosts_become_nodes_get_a_new_version_and_are_clean_afterwards() -> Result<()>
     assert_eq!(said.code, 1, "{}", said.all());
     assert!(said.out.contains("it is broken"), "{}", said.all());
     assert!(said.out.contains("the program of before runs again"), "{}", said.all());
-    assert_eq!(said.out.matches("not begun").count(), 1, "{}", said.all());
+    assert!(said.out.contains("h3: not begun"), "{}", said.all());
     assert_eq!(site.versions(&new)?, before);
     assert_eq!(site.containers(nodes)?, containers, "no container was touched");
 

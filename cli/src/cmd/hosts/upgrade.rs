@@ -48,7 +48,9 @@ pub async fn upgrade(session: &Session, flags: &args::Upgrade) -> Result<Code, F
     let programs = Programs::new(flags.flags.packages.as_deref())?;
     let (new_manager, new_agent) = (programs.version(Daemon::Manager)?, programs.version(Daemon::Agent)?);
     let members = manager::members(&client).await?;
-    let nodes = nodes(&client).await?;
+    let mut nodes = nodes(&client).await?;
+    // The managers list them as they joined, which an admin cannot foresee.
+    nodes.sort_by(|one, other| one.node.facts.hostname.cmp(&other.node.facts.hostname));
     refuse_downgrade(&members, &nodes, (&new_manager, &new_agent))?;
 
     let upgrade = Upgrade {
