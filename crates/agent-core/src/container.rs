@@ -48,6 +48,8 @@ pub(crate) struct Container {
     pub told_standby: Option<bool>,
     /// It ran already when this agent first saw it.
     pub adopted: bool,
+    /// It was adopted, and may have had clients before.
+    pub was_ready: bool,
     /// Its probes; `None` until they begin.
     pub probing: Option<Probing>,
     /// Stops that failed.
@@ -79,6 +81,7 @@ impl Container {
             remedied: None,
             told_standby: Some(false),
             adopted: false,
+            was_ready: false,
             probing: None,
             stop_failures: 0,
             image: String::new(),

@@ -98,11 +98,11 @@ pub(crate) struct Probing {
 impl Probing {
     /// `missed`: attempts before it that failed in a row. Each gives this one more time: containers that start together miss their
     /// deadline together, and would do so for ever.
-    /// `adopted`: it was found running, and has had clients.
-    fn new(probes: &Probes, missed: u32, adopted: bool, now: Instant) -> Self {
+    /// `was_ready`: it was found running, and has had clients.
+    fn new(probes: &Probes, missed: u32, was_ready: bool, now: Instant) -> Self {
         let limit = probes.start_deadline() * (1 + missed.min(MOST_EXTENSIONS));
         let kinds = [Kind::Startup, Kind::WarmUp, Kind::Readiness, Kind::Liveness];
-        let kinds = kinds.into_iter().filter(|kind| !(adopted && *kind == Kind::WarmUp));
+        let kinds = kinds.into_iter().filter(|kind| !(was_ready && *kind == Kind::WarmUp));
         let declared = kinds.filter_map(|kind| {
             let probe = of_kind(probes, kind)?;
             // A process that has just started is seldom past all use.
@@ -216,7 +216,7 @@ impl Container {
             Some((track, Some(false))) if planted::is(Bug::UnreadyRestarted) => {
                 return (Health::Unhealthy, said("readiness", &track.because));
             }
-            Some((track, Some(false))) if track.succeeded || track.overdue || self.adopted => {
+            Some((track, Some(false))) if track.succeeded || track.overdue || self.was_ready => {
                 return (Health::Unready, said("readiness", &track.because));
             }
             Some((track, _)) => return (Health::Starting, said("readiness", &track.because)),
@@ -232,7 +232,7 @@ impl Container {
     /// Whether its start-up probe has succeeded, as far as anybody knows: one that an agent found running may have begun long ago.
     pub(crate) fn has_started(&self) -> bool {
         let startup = self.probing.as_ref().and_then(|probing| probing.track(Kind::Startup));
-        self.adopted || startup.is_none_or(|track| track.verdict == Some(true))
+        self.was_ready || startup.is_none_or(|track| track.verdict == Some(true))
     }
 }
 
@@ -306,9 +306,9 @@ impl Agent {
             return;
         };
         let address = container.addresses.first().map(|(_, address)| *address);
-        let adopted = container.adopted;
+        let was_ready = container.was_ready;
         let probing =
-            container.probing.get_or_insert_with(|| Probing::new(&spec.probes, missed, adopted, now));
+            container.probing.get_or_insert_with(|| Probing::new(&spec.probes, missed, was_ready, now));
         let mut wake = Vec::new();
         let gated: Vec<bool> = probing.tracks.iter().map(|track| probing.is_gated(track.kind)).collect();
         for (track, gated) in probing.tracks.iter_mut().zip(gated) {

@@ -100,6 +100,8 @@ pub(crate) struct Task {
     pub unsaved: bool,
     /// The agent took it up again after a restart: the present attempt may have been begun, and told, before.
     pub resumed: bool,
+    /// See [`TaskRecord::starting`].
+    pub starting: String,
     /// The wait before its container is stopped.
     pub drain: Drain,
     /// The end of its lease, as far as this life of the agent knows; see [`crate::lease`].
@@ -129,7 +131,11 @@ impl Task {
         }
         task.assignment = Some(assignment);
         task.prepare = Prepare::again(&record.observed.image);
-        task.observed = record.observed;
+        (task.observed, task.starting) = (record.observed, record.starting);
+        // Whether it still runs only the engine can tell.
+        if task.observed.state == TaskState::Running {
+            (task.observed.state, task.observed.health) = (TaskState::Assigned, Health::None);
+        }
         task
     }
 
@@ -157,6 +163,7 @@ impl Task {
             removal_due: None,
             unsaved: false,
             resumed: false,
+            starting: String::new(),
             drain: Drain::NotBegun,
             leased_until: None,
         }
@@ -168,6 +175,7 @@ impl Task {
             observed: self.observed.clone(),
             failures: self.history.failures,
             restarts: self.history.restarts.iter().map(|at| now.since(*at)).collect(),
+            starting: self.starting.clone(),
         }
     }
 
@@ -280,6 +288,7 @@ impl Task {
         let container = self.containers.entry(view.id.clone()).or_insert_with(|| Container::new(attempt));
         if is_new && matches!(view.status, ContainerStatus::Running { .. }) {
             (container.adopted, container.told_standby) = (true, None);
+            container.was_ready = self.starting != view.id;
         }
         container.doubted = false;
         container.image.clone_from(&view.image);
@@ -531,6 +540,7 @@ impl Task {
         if health == Health::Healthy {
             self.is_well();
         }
+        self.note_start(&id, health);
         let observed = &mut self.observed;
         if !why.is_empty() || !matches!(observed.health, Health::None | Health::Healthy) {
             observed.message = why;
@@ -548,6 +558,16 @@ impl Task {
             observed.image = image.into();
         }
         (observed.ports, observed.addresses) = (ports, addresses);
+    }
+
+    /// Stores when a container with data begins to start, and when that is over.
+    fn note_start(&mut self, container: &str, health: Health) {
+        let has_data = || self.spec().is_some_and(|spec| !spec.probes.is_empty() && spec.writes_data());
+        let is_first = self.containers.get(container).is_some_and(|container| !container.was_ready);
+        let starting = if health == Health::Starting && is_first && has_data() { container } else { "" };
+        if self.starting != starting {
+            (self.starting, self.unsaved) = (starting.to_owned(), true);
+        }
     }
 
     /// What its log named before has been survived.
