@@ -14,6 +14,7 @@ use model::{
     service::ServiceSpec,
     session::ManagerMessage,
     task::{DesiredState, Task, TaskState},
+    volume::DataTask,
 };
 
 use crate::{
@@ -32,11 +33,25 @@ pub(crate) const SINCE: u32 = 9;
 /// The same of images that people send.
 const LOADS_SINCE: u32 = 12;
 
-/// Commands that run, each with whose it is.
+/// Commands that run.
 #[derive(Default)]
-pub(crate) struct Execs(ByHandle<String>);
+pub(crate) struct Execs(ByHandle<Running>);
+
+struct Running {
+    whose: String,
+    /// The volume that it restores.
+    restores: Option<String>,
+}
 
 impl Execs {
+    /// # Errors
+    /// Somebody restores this volume.
+    pub(crate) fn not_restoring(&self, volume: &str) -> Result<(), ApiError> {
+        let restores = |running: &&Running| running.restores.as_deref() == Some(volume);
+        let Some(Running { whose, .. }) = self.0.values().find(restores) else { return Ok(()) };
+        Err(ApiError::new(ErrorCode::Conflict, format!("volume {volume} is being restored by {whose}")))
+    }
+
     pub(crate) fn remove(&mut self, handle: u64) {
         self.0.remove(&handle);
     }
@@ -63,7 +78,7 @@ impl Manager {
         exec: Box<Exec>,
     ) -> Result<Opening, ApiError> {
         let own = holder(identity);
-        if self.execs.0.values().filter(|whose| **whose == own).count() >= MAX_OF_ONE {
+        if self.execs.0.values().filter(|running| running.whose == own).count() >= MAX_OF_ONE {
             let message = format!("{own} runs {MAX_OF_ONE} commands already, the most there may be at once");
             return Err(ApiError::new(ErrorCode::Exhausted, message));
         }
@@ -233,9 +248,12 @@ impl Manager {
             Err(error) => return self.reply(handle, Err(error)),
         };
         let (stream, task): (u64, TaskId) = (self.next_id(), place.task);
+        let is_restore =
+            matches!(&exec.work, Work::Data(work) if matches!(work.task, DataTask::Restore { .. }));
+        let restores = is_restore.then(|| place.label.clone());
         self.act(Action::SendAgent { connection, message: ManagerMessage::OpenExec { stream, task, exec } });
         self.queries.lift_deadline(handle);
-        self.execs.0.insert(handle, holder(&identity));
+        self.execs.0.insert(handle, Running { whose: holder(&identity), restores });
         self.stream(handle, Response::Exec(Box::new(ExecPlace { stream, ..place })), false);
     }
 }

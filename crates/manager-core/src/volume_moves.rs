@@ -113,6 +113,7 @@ impl Manager {
                 return Err(conflict(format!("volume {volume} has no data yet: its secondary begins anew")));
             }
             (Some(to), None) => {
+                self.execs.not_restoring(&volume)?;
                 let to = self.store.resolve_node(to)?.id;
                 let work = DataWork { task: DataTask::Backup, ..DataWork::default() };
                 let from = self.node_with(&volume, &work)?;
@@ -263,6 +264,8 @@ impl Manager {
     }
 
     fn begin_step(&mut self, volume: &str, moving: &VolumeMove) -> Result<(), ApiError> {
+        // A restore and the move may have been admitted before either was in the log.
+        self.execs.not_restoring(volume)?;
         let work = self.work_of(volume, moving)?;
         let stream = self.attend(volume, work, false)?;
         if let Some(step) = self.lead.as_mut().and_then(|lead| lead.volume_moves.steps.get_mut(volume)) {

@@ -227,3 +227,15 @@ fn volume_is_not_restored_on_its_way() {
     let refused = world.insist(admin(), Request::Exec { of: "data".into(), exec: Box::new(exec) });
     assert!(refused.expect_err("it would be the old copy").message.contains("is on its way"));
 }
+
+#[test]
+fn volume_is_not_moved_while_it_is_restored() {
+    let (mut world, other) = world(332);
+    let task = DataTask::Restore { snapshot: "latest".into(), replace: true };
+    let exec =
+        Exec { work: Work::Data(Box::new(DataWork { task, ..DataWork::default() })), ..Exec::default() };
+    world.ask(ONE, admin(), Some(9_001), Request::Exec { of: "data".into(), exec: Box::new(exec) });
+    world.run_for(std::time::Duration::from_secs(1));
+    let refused = world.insist(admin(), ask(Some(other))).expect_err("half of it would be copied");
+    assert!(refused.message.contains("is being restored"), "{refused:?}");
+}
