@@ -9,22 +9,17 @@ use std::{
     io,
     pin::Pin,
     task::{Context, Poll, ready},
-    time::Duration,
 };
 
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::TcpStream,
-    time::sleep,
 };
 
 use super::{dial::Transport, splice};
 
 /// Uploads and archives are longer than this, pages and queries are not.
 const BULK: u64 = 256 * 1024;
-/// A replica on another node that has ended its half and then takes nothing for so long has closed
-/// the connection: yamux sends no reset after the end of a half.
-const STALLED: Duration = Duration::from_secs(30);
 const SCRATCH: usize = 64 * 1024;
 
 thread_local! {
@@ -56,18 +51,11 @@ enum State {
 pub async fn join_socket(client: &mut TcpStream, backend: &mut Transport) -> io::Result<()> {
     let (mut there, mut back) = (Half::default(), Half::default());
     let is_socket = matches!(backend, Transport::Socket(_));
-    let mut stalled = None;
     let is_over = std::future::poll_fn(|cx| {
         let forth = there.poll(cx, client, backend)?;
         let aback = back.poll(cx, backend, client)?;
         if forth.is_ready() && aback.is_ready() {
             return Poll::Ready(io::Result::Ok(true));
-        }
-        if !is_socket && aback.is_ready() && !there.kept.is_empty() {
-            let at = (there.moved, there.written);
-            stalled.take_if(|(before, _)| *before != at);
-            ready!(stalled.get_or_insert_with(|| (at, Box::pin(sleep(STALLED)))).1.as_mut().poll(cx));
-            return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         }
         let is_bulk = there.moved.max(back.moved) >= BULK && there.is_clear() && back.is_clear();
         if is_socket && is_bulk { Poll::Ready(Ok(false)) } else { Poll::Pending }

@@ -5,8 +5,8 @@
 //! | bytes | what |
 //! |---|---|
 //! | 0 | version of this format |
-//! | 1 | what is wanted: a task, or that no more streams are opened on this connection |
-//! | 2-9 | task |
+//! | 1 | what is wanted: a task, no more streams on this connection, or the reset of a stream |
+//! | 2-9 | task; of a reset, bytes 2-5 are the stream |
 //! | 10-11 | the container's port |
 //! | 12-27 | the client's address (IPv4 mapped into IPv6) |
 //! | 28-29 | the client's port |
@@ -23,6 +23,7 @@ pub const ALPN: &[u8] = b"mesh/1";
 const VERSION: u8 = 1;
 const OPEN: u8 = 0;
 const RETIRE: u8 = 1;
+const RESET: u8 = 2;
 
 /// What a stream is for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,6 +39,12 @@ pub enum Header {
     },
     /// The sender's process is about to end: open further streams on another connection.
     Retire,
+    /// Nobody reads this stream of the same connection any more. yamux says so itself only while
+    /// both halves are open.
+    Reset {
+        /// Its id in yamux.
+        stream: u32,
+    },
 }
 
 /// What the task's node says to it.
@@ -60,6 +67,10 @@ impl Header {
         bytes[0] = VERSION;
         match self {
             Self::Retire => bytes[1] = RETIRE,
+            Self::Reset { stream } => {
+                bytes[1] = RESET;
+                bytes[2..6].copy_from_slice(&stream.to_be_bytes());
+            }
             Self::Open { task, port, client } => {
                 bytes[1] = OPEN;
                 bytes[2..10].copy_from_slice(&task.0.to_be_bytes());
@@ -79,6 +90,9 @@ impl Header {
         let short = |at: usize| u16::from_be_bytes([bytes[at], bytes[at + 1]]);
         match bytes[1] {
             RETIRE => Some(Self::Retire),
+            RESET => {
+                Some(Self::Reset { stream: u32::from_be_bytes([bytes[2], bytes[3], bytes[4], bytes[5]]) })
+            }
             OPEN => {
                 let address: [u8; 16] = bytes[12..28].try_into().expect("sixteen bytes");
                 let ip = Ipv6Addr::from(address).to_canonical();
@@ -133,7 +147,9 @@ mod tests {
             let header = Header::Open { task: TaskId(77), port: 8080, client: client.parse().unwrap() };
             assert_eq!(Header::decode(&header.encode()), Some(header));
         }
-        assert_eq!(Header::decode(&Header::Retire.encode()), Some(Header::Retire));
+        for header in [Header::Retire, Header::Reset { stream: 70_001 }] {
+            assert_eq!(Header::decode(&header.encode()), Some(header));
+        }
     }
 
     #[test]

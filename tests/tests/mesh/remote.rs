@@ -1,7 +1,7 @@
 //! The leg between two nodes.
 
 use std::io::{ErrorKind, Read, Write};
-use std::net::TcpStream;
+use std::net::{TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
 use mesh::control::MeshConfig;
@@ -10,7 +10,7 @@ use tests::wait;
 
 use super::backend::Backend;
 use super::client::{Client, Load, get};
-use super::stage::{Authority, LIMIT, Mesh, config, free_port, http, peer, tcp};
+use super::stage::{Authority, LIMIT, Mesh, address_of, config, free_port, http, peer, tcp};
 
 /// Where a node of a test is dialled.
 fn somewhere() -> String {
@@ -54,6 +54,27 @@ fn a_client_that_only_writes_learns_that_a_task_on_another_node_has_closed() {
     assert_eq!(client.read(&mut [0]).unwrap(), 0);
     client.set_write_timeout(Some(LIMIT)).unwrap();
     let failed = std::iter::repeat_with(|| client.write_all(&[0; 1 << 16])).find_map(Result::err).unwrap();
+    assert_ne!(failed.kind(), ErrorKind::WouldBlock, "it waits for ever");
+}
+
+#[test]
+fn a_task_that_only_writes_learns_that_a_client_on_another_node_has_closed() {
+    let authority = Authority::found();
+    let (mut here, mut there) = (Mesh::start(&authority, 1), Mesh::start(&authority, 2));
+    let (port, target, address) = (free_port(), free_port(), somewhere());
+    let backend = Backend::start(1, target);
+    let wanted = config(tcp(port, target), &[1]);
+    there.serve(&MeshConfig { listen: Some(address.clone()), ..at_home(wanted.clone(), None) });
+    here.serve(&MeshConfig { listen: Some(somewhere()), ..from_afar(wanted, Some(address)) });
+    wait_until_served(port);
+    drop(backend);
+    let listener = TcpListener::bind((address_of(1), target)).unwrap();
+    let client = TcpStream::connect(("127.0.0.1", port)).unwrap();
+    let (mut task, _) = listener.accept().unwrap();
+    drop(client);
+    assert_eq!(task.read(&mut [0]).unwrap(), 0);
+    task.set_write_timeout(Some(LIMIT)).unwrap();
+    let failed = std::iter::repeat_with(|| task.write_all(&[0; 1 << 16])).find_map(Result::err).unwrap();
     assert_ne!(failed.kind(), ErrorKind::WouldBlock, "it waits for ever");
 }
 

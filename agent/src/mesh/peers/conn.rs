@@ -27,7 +27,7 @@ use tokio_util::{
 };
 use yamux::{Config, Connection, Mode, Stream};
 
-use super::stream::{Counted, PeerStream};
+use super::stream::{Counted, PeerStream, Resets};
 use crate::mesh::socket;
 
 /// Streams that we open on one connection; another replica is tried beyond. As many may come from the other end.
@@ -53,6 +53,7 @@ pub struct PeerConn {
     pub node: NodeId,
     /// We made it.
     pub dialled: bool,
+    pub(super) resets: Resets,
     orders: mpsc::Sender<Order>,
     streams: Arc<AtomicUsize>,
     retired: AtomicBool,
@@ -63,8 +64,8 @@ impl PeerConn {
     /// A connection after its handshake, and what it is asked to open.
     pub(super) fn new(node: NodeId, dialled: bool) -> (Arc<Self>, mpsc::Receiver<Order>) {
         let (orders, queue) = mpsc::channel(QUEUE);
-        let (streams, retired, cut) = Default::default();
-        (Arc::new(Self { node, dialled, orders, streams, retired, cut }), queue)
+        let (resets, streams, retired, cut) = Default::default();
+        (Arc::new(Self { node, dialled, resets, orders, streams, retired, cut }), queue)
     }
 
     /// Moves the connection's bytes, opens what is asked for and hands `serve` what the other end
@@ -100,12 +101,12 @@ impl PeerConn {
     ///
     /// # Errors
     /// The other node does not open it, or is gone.
-    pub async fn open(&self, header: Header) -> Result<PeerStream, Failure> {
+    pub async fn open(self: &Arc<Self>, header: Header) -> Result<PeerStream, Failure> {
         let counted = Counted::new(self.streams.clone());
         let (order, stream) = oneshot::channel();
         self.orders.send(order).await.map_err(|_| Failure::Unreachable)?;
         let stream = stream.await.map_err(|_| Failure::Unreachable)?;
-        let mut stream = PeerStream::new(stream, counted);
+        let mut stream = PeerStream::new(stream, self.clone(), Some(counted));
         let answered = async {
             stream.write_all(&header.encode()).await?;
             stream.flush().await?;

@@ -13,10 +13,9 @@ use tokio::{
     time::timeout,
 };
 use tokio_rustls::TlsStream;
-use tokio_util::compat::{Compat, FuturesAsyncReadCompatExt};
 use yamux::Stream;
 
-use super::conn::PeerConn;
+use super::{conn::PeerConn, stream::PeerStream};
 use crate::mesh::{
     dial::{self, Backend},
     duplex,
@@ -43,7 +42,7 @@ pub async fn run(proxy: Arc<ProxyState>, stream: TlsStream<TcpStream>, node: Nod
 
 /// Serves a stream.
 async fn serve(proxy: Arc<ProxyState>, conn: Arc<PeerConn>, stream: Stream) {
-    let mut stream = stream.compat();
+    let mut stream = PeerStream::new(stream, conn.clone(), None);
     let mut bytes = [0; HEADER];
     let Ok(Ok(_)) = timeout(HEAD, stream.read_exact(&mut bytes)).await else { return };
     match Header::decode(&bytes) {
@@ -56,12 +55,16 @@ async fn serve(proxy: Arc<ProxyState>, conn: Arc<PeerConn>, stream: Stream) {
             proxy.peers.look_again();
             drop(answer(&mut stream, Answer::Open).await);
         }
+        Some(Header::Reset { stream: which }) => {
+            conn.resets.tell(which);
+            drop(answer(&mut stream, Answer::Open).await);
+        }
         // Of a newer mesh: it will try another way.
         None => drop(answer(&mut stream, Answer::Unreachable).await),
     }
 }
 
-async fn carry(proxy: &ProxyState, task: TaskId, port: u16, stream: &mut Compat<Stream>) {
+async fn carry(proxy: &ProxyState, task: TaskId, port: u16, stream: &mut PeerStream) {
     match open(proxy, task, port).await {
         Ok(mut backend) => {
             if answer(stream, Answer::Open).await.is_ok() {
@@ -86,7 +89,7 @@ async fn open(proxy: &ProxyState, task: TaskId, port: u16) -> Result<Backend, An
     })
 }
 
-async fn answer(stream: &mut Compat<Stream>, answer: Answer) -> std::io::Result<()> {
+async fn answer(stream: &mut PeerStream, answer: Answer) -> std::io::Result<()> {
     stream.write_u8(answer.encode()).await?;
     stream.flush().await
 }
