@@ -6,14 +6,14 @@
 use std::{
     collections::BTreeMap,
     io,
-    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4},
     os::fd::OwnedFd,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
 use serde::{Deserialize, Serialize};
 use socket2::{Domain, Protocol, SockAddr, Socket, Type};
-use tokio::net::{TcpListener, UdpSocket};
+use tokio::net::TcpListener;
 
 /// The kernel holds this many connections that are not yet accepted: a burst after a link came back.
 const BACKLOG: i32 = 4_096;
@@ -26,6 +26,13 @@ pub enum Kind {
     Stream,
     /// Datagrams.
     Datagram,
+}
+
+/// Whether this machine must have a socket's address already.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Address {
+    Present,
+    MayCome,
 }
 
 /// A socket's identity.
@@ -53,7 +60,7 @@ impl Sockets {
     /// # Errors
     /// The port is taken or not allowed.
     pub fn listen_for_clients(&self, address: Option<IpAddr>, port: u16) -> io::Result<(Socket, Held)> {
-        let listen = |address: IpAddr| self.open((Kind::Stream, (address, port).into()));
+        let listen = |address: IpAddr| self.open((Kind::Stream, (address, port).into()), Address::Present);
         match address.map_or_else(|| listen(Ipv6Addr::UNSPECIFIED.into()), listen) {
             Err(error) if address.is_none() && is_without_ipv6(&error) => {
                 listen(Ipv4Addr::UNSPECIFIED.into())
@@ -65,7 +72,7 @@ impl Sockets {
     /// Whether a port could be listened on. Nobody is kept from it by the question: a socket that is bound and does not listen gives way to
     /// one that does.
     pub fn is_free(address: Option<IpAddr>, port: u16) -> bool {
-        let free = |address: IpAddr| bound((Kind::Stream, (address, port).into()));
+        let free = |address: IpAddr| bound((Kind::Stream, (address, port).into()), Address::Present);
         match address.map_or_else(|| free(Ipv6Addr::UNSPECIFIED.into()), free) {
             Err(error) if address.is_none() && is_without_ipv6(&error) => {
                 free(Ipv4Addr::UNSPECIFIED.into()).is_ok()
@@ -79,17 +86,16 @@ impl Sockets {
     /// # Errors
     /// It is taken, not allowed, or not of this machine.
     pub fn listen(&self, address: SocketAddr) -> io::Result<(TcpListener, Held)> {
-        let (socket, held) = self.open((Kind::Stream, address))?;
+        let (socket, held) = self.open((Kind::Stream, address), Address::Present)?;
         Ok((TcpListener::from_std(socket.into())?, held))
     }
 
-    /// Receives datagrams at an address.
+    /// A socket at the gateway of a network, whose bridge may be made later.
     ///
     /// # Errors
-    /// It is taken, not allowed, or not of this machine.
-    pub fn receive(&self, address: SocketAddr) -> io::Result<(UdpSocket, Held)> {
-        let (socket, held) = self.open((Kind::Datagram, address))?;
-        Ok((UdpSocket::from_std(socket.into())?, held))
+    /// The port is taken or not allowed.
+    pub fn at_gateway(&self, kind: Kind, address: SocketAddrV4) -> io::Result<(Socket, Held)> {
+        self.open((kind, address.into()), Address::MayCome)
     }
 
     /// Takes over what another process had.
@@ -110,9 +116,9 @@ impl Sockets {
         self.lock().open.iter().map(|(key, (_, socket))| Ok((*key, socket.try_clone()?))).collect()
     }
 
-    fn open(&self, key: Key) -> io::Result<(Socket, Held)> {
+    fn open(&self, key: Key, address: Address) -> io::Result<(Socket, Held)> {
         let inherited = self.lock().inherited.remove(&key);
-        let socket = inherited.map_or_else(|| make(key), |socket| Ok(Socket::from(socket)))?;
+        let socket = inherited.map_or_else(|| make(key, address), |socket| Ok(Socket::from(socket)))?;
         let copy = OwnedFd::from(socket.try_clone()?);
         let mut state = self.lock();
         state.made += 1;
@@ -135,15 +141,15 @@ impl Drop for Held {
     }
 }
 
-fn make(key: Key) -> io::Result<Socket> {
-    let socket = bound(key)?;
+fn make(key: Key, address: Address) -> io::Result<Socket> {
+    let socket = bound(key, address)?;
     if key.0 == Kind::Stream {
         socket.listen(BACKLOG)?;
     }
     Ok(socket)
 }
 
-fn bound((kind, address): Key) -> io::Result<Socket> {
+fn bound((kind, address): Key, wanted: Address) -> io::Result<Socket> {
     let (kind, protocol) = match kind {
         Kind::Stream => (Type::STREAM, Protocol::TCP),
         Kind::Datagram => (Type::DGRAM, Protocol::UDP),
@@ -155,6 +161,9 @@ fn bound((kind, address): Key) -> io::Result<Socket> {
     socket.set_nonblocking(true)?;
     if kind == Type::STREAM {
         socket.set_reuse_address(true)?;
+    }
+    if wanted == Address::MayCome {
+        socket.set_freebind_v4(true)?;
     }
     socket.bind(&SockAddr::from(address))?;
     Ok(socket)

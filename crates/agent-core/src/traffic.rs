@@ -338,12 +338,12 @@ impl Agent {
         addresses.collect()
     }
 
-    /// The addresses of each container that is in several networks.
+    /// The addresses of each running container.
     fn members(&self) -> Vec<Vec<Ipv4Addr>> {
         let containers = self.tasks.values().flat_map(|task| task.containers.values());
         let running = containers.filter(|container| container.phase == Phase::Running);
         let addresses = running.map(|container| container.addresses.iter().map(|(_, own)| *own).collect());
-        addresses.filter(|own: &Vec<_>| own.len() > 1).collect()
+        addresses.filter(|own: &Vec<_>| !own.is_empty()).collect()
     }
 
     /// This node's tasks that nobody wants stopped and whose containers run, each with the address at which this host reaches it. One that is to

@@ -40,7 +40,7 @@ pub struct MeshConfig {
     pub locals: Vec<LocalTask>,
     /// Where this node's mesh listens for other nodes, `address:port`; `None`: it only dials out.
     pub listen: Option<String>,
-    /// The addresses of each container of this node that is in several networks: it finds the names of all of them.
+    /// The addresses of each running container of this node: it finds the names of all its networks.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub members: Vec<Vec<Ipv4Addr>>,
     /// Addresses of containers of this node that bring name servers of their own, with those.

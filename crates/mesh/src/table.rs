@@ -56,7 +56,7 @@ pub struct Table {
     /// What authorities that issue certificates look for, by token.
     challenges: BTreeMap<String, String>,
     locals: BTreeMap<TaskId, LocalTask>,
-    /// All addresses of a container that has several, by each of them.
+    /// All addresses of a running container, by each of them.
     members: BTreeMap<Ipv4Addr, Vec<Ipv4Addr>>,
     /// Who is asked for names outside the cluster, by the address of a container that has its own.
     resolvers: BTreeMap<Ipv4Addr, Vec<IpAddr>>,
@@ -237,6 +237,11 @@ impl Table {
     /// The address of one of this node's containers.
     pub fn local(&self, task: TaskId) -> Option<Ipv4Addr> {
         self.locals.get(&task).map(|local| local.address)
+    }
+
+    /// Whether a container of one of this node's tasks runs with this address.
+    pub fn has_container(&self, address: Ipv4Addr) -> bool {
+        self.members.contains_key(&address)
     }
 
     /// Whether the container with this address is in a network, by this or another address of it.

@@ -154,10 +154,32 @@ fn a_network_whose_bridge_comes_later_is_served_when_it_does() {
     }
     let namespace = Namespace::enter();
     let mut mesh = Mesh::alone();
-    let problems = mesh.configure(&networked(9_000));
-    assert!(problems.len() == 1 && problems[0].contains("network back"), "{problems:?}");
+    assert_eq!(mesh.configure(&networked(9_000)), [""; 0]);
     namespace.address("10.20.1.1/24");
-    wait::until_true("the names", LIMIT, || TcpStream::connect((GATEWAY, 53)).is_ok()).unwrap();
+    namespace.address("10.20.1.9/32");
+    assert_eq!(addresses(&ask("ispyb.", RecordType::A)), [SERVICE], "its first container asks at once");
+}
+
+#[test]
+fn a_container_that_asks_before_its_agent_has_seen_it_finds_the_names_of_all_its_networks() {
+    if !can_run("a_container_that_asks_before_its_agent_has_seen_it", &[Need::Root, Need::Network]) {
+        return;
+    }
+    let (namespace, mut mesh) = stage();
+    namespace.address("10.21.1.1/24");
+    let mut wanted = networked(9_000);
+    let (network, name, base) = (NetworkId(6), "front".into(), Ipv4Addr::new(10, 21, 0, 0));
+    wanted.table.networks.push(NetworkRoute { network, name, base, number: 1, internal: false });
+    mesh.serve(&wanted);
+    let in_front = Ipv4Addr::new(10, 21, 1, 9);
+    let socket = UdpSocket::bind((in_front, 0)).unwrap();
+    socket.set_read_timeout(Some(LIMIT)).unwrap();
+    socket.send_to(&question("ispyb.", RecordType::A), ("10.21.1.1", 53)).unwrap();
+    mesh.serve(&wanted);
+    mesh.serve(&MeshConfig { members: vec![vec![in_front, HERE]], ..wanted });
+    let mut bytes = [0; 2048];
+    let length = socket.recv(&mut bytes).unwrap();
+    assert_eq!(addresses(&Message::from_vec(&bytes[..length]).unwrap()), [SERVICE]);
 }
 
 #[test]

@@ -2,7 +2,8 @@
 //!
 //! Containers ask it because the engine tells them to (`--dns`). What a name means is decided in [`mesh::names`]; what is not ours
 //! goes to the host's resolvers, and their answer comes back as it is. Every question is answered within two seconds, if only by
-//! "cannot say": a client that hears nothing waits five for its next try.
+//! "cannot say": a client that hears nothing waits five for its next try. The first question of a container that the agent has not
+//! seen running yet may take one more.
 //!
 //! Reading order: `server` (sockets), `message` (questions and our answers), `forward` and `resolvers` (the others').
 
@@ -13,7 +14,7 @@ mod server;
 
 use std::{
     collections::BTreeMap,
-    net::{Ipv4Addr, SocketAddr},
+    net::{Ipv4Addr, SocketAddrV4},
     path::Path,
     sync::{Arc, Mutex, PoisonError},
 };
@@ -44,8 +45,7 @@ impl Names {
         Self { proxy, resolvers, running: Mutex::default() }
     }
 
-    /// Answers on the gateways of the table's networks, and says where that cannot be done: an address that is not there yet
-    /// comes when the network's bridge does.
+    /// Answers on the gateways of the table's networks, and says where that cannot be done.
     pub fn reconcile(&self, table: &Table) -> Vec<String> {
         let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
         let is_wanted = |id: &NetworkId, gateway: Ipv4Addr| {
@@ -63,7 +63,7 @@ impl Names {
             if running.contains_key(&id) {
                 continue;
             }
-            match server::start(&self.proxy, &self.resolvers, id, SocketAddr::from((gateway, PORT))) {
+            match server::start(&self.proxy, &self.resolvers, id, SocketAddrV4::new(gateway, PORT)) {
                 Ok(stop) => drop(running.insert(id, (gateway, stop))),
                 Err(error) => {
                     let name = &network.route.name;

@@ -1,9 +1,10 @@
 //! One network's sockets.
 
 use std::{
+    collections::BTreeMap,
     io,
-    net::{IpAddr, Ipv4Addr, SocketAddr},
-    sync::Arc,
+    net::{IpAddr, Ipv4Addr, SocketAddrV4},
+    sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
@@ -17,12 +18,12 @@ use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream, UdpSocket},
     sync::Semaphore,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 use tokio_util::sync::CancellationToken;
 
 use super::{forward, message::Question, resolvers::Resolvers};
-use crate::mesh::{ports, proxy::ProxyState};
+use crate::mesh::{ports, proxy::ProxyState, sockets::Kind};
 
 /// Questions of a network that are forwarded at a time; what comes beyond is dropped, and the
 /// asker asks again.
@@ -33,6 +34,8 @@ const QUESTIONS_OF_ONE: usize = 64;
 const STREAMS: usize = 64;
 /// A connection that asks nothing for this long is closed.
 const IDLE: Duration = Duration::from_secs(10);
+/// How long the agent may take to tell of a container that has started.
+const NEW_CONTAINER: Duration = Duration::from_secs(1);
 const LONGEST_QUESTION: usize = 4096;
 /// When the process is out of descriptors, accepting again at once would only burn a core.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -45,20 +48,25 @@ struct Server {
     questions: Arc<Semaphore>,
     askers: KeyedSemaphore<IpAddr>,
     streams: Admission,
+    /// Until when questions wait, by the addresses of this node that the agent has not told of.
+    /// Containers that are not ours stay here, and so wait only once.
+    unknown: Mutex<BTreeMap<Ipv4Addr, Instant>>,
 }
 
 /// Begins to answer at an address; until the token is cancelled.
 ///
 /// # Errors
-/// The address is not there, or taken.
+/// The port is taken.
 pub fn start(
     proxy: &Arc<ProxyState>,
     resolvers: &Arc<Resolvers>,
     network: NetworkId,
-    address: SocketAddr,
+    address: SocketAddrV4,
 ) -> io::Result<CancellationToken> {
-    let (datagrams, held) = proxy.sockets.receive(address)?;
-    let (listener, also_held) = proxy.sockets.listen(address)?;
+    let (datagrams, held) = proxy.sockets.at_gateway(Kind::Datagram, address)?;
+    let (listener, also_held) = proxy.sockets.at_gateway(Kind::Stream, address)?;
+    let (datagrams, listener) =
+        (UdpSocket::from_std(datagrams.into())?, TcpListener::from_std(listener.into())?);
     let server = Arc::new(Server {
         proxy: proxy.clone(),
         resolvers: resolvers.clone(),
@@ -66,6 +74,7 @@ pub fn start(
         questions: Arc::new(Semaphore::new(QUESTIONS)),
         askers: KeyedSemaphore::default(),
         streams: Admission::new(STREAMS),
+        unknown: Mutex::default(),
     });
     let stop = CancellationToken::new();
     let (stopped, other) = (stop.clone(), server.clone());
@@ -86,7 +95,7 @@ async fn receive(server: Arc<Server>, socket: Arc<UdpSocket>) {
     loop {
         let Ok((length, asker)) = socket.recv_from(&mut bytes).await else { continue };
         // The cluster's names need no place: a silent resolver may have all of them taken.
-        let question = Question::read(&bytes[..length]);
+        let question = Question::read(&bytes[..length]).filter(|_| server.waits_until(asker.ip()).is_none());
         if let Some(answer) = question.and_then(|question| server.own_answer(&question, asker.ip(), false)) {
             drop(socket.send_to(&answer, asker).await);
             continue;
@@ -136,12 +145,33 @@ impl Server {
     /// The answer to a question; `None` when it was none.
     async fn answer(&self, bytes: &[u8], asker: IpAddr, by_tcp: bool) -> Option<Vec<u8>> {
         let question = Question::read(bytes)?;
+        let mut table = self.proxy.table.load_full();
+        while let Some(until) = self.waits_until(asker)
+            && let Some(newer) = self.proxy.newer(&table, until).await
+        {
+            table = newer;
+        }
         if let Some(answer) = self.own_answer(&question, asker, by_tcp) {
             return Some(answer);
         }
         let number = self.proxy.random.next() as u16;
         let forwarded = forward::ask(self.resolvers_of(asker), bytes, by_tcp, number).await;
         forwarded.or_else(|| question.failure())
+    }
+
+    /// A container runs before its agent has its addresses, and the answer depends on them: on its
+    /// other networks, and on name servers of its own.
+    fn waits_until(&self, asker: IpAddr) -> Option<Instant> {
+        let IpAddr::V4(asker) = asker.to_canonical() else { return None };
+        let table = self.proxy.table.load();
+        let network = table.networks.iter().find(|network| network.route.network == self.network)?;
+        let mut unknown = self.unknown.lock().unwrap_or_else(PoisonError::into_inner);
+        if table.has_container(asker) || !network.route.is_local(asker) {
+            unknown.remove(&asker);
+            return None;
+        }
+        let now = Instant::now();
+        Some(*unknown.entry(asker).or_insert(now + NEW_CONTAINER)).filter(|until| *until > now)
     }
 
     /// `None`: the question is for a resolver.
