@@ -7,7 +7,7 @@ use model::{
     id::Generation,
     network::Network,
     request::{ApiError, ErrorCode, Request, Response, ServiceRow, ServiceView},
-    service::{Mode, Rollout, RolloutState, Service},
+    service::{Mode, Rollout, RolloutState, Service, ServiceSpec},
 };
 use serde_json::{Value, json};
 
@@ -116,8 +116,15 @@ pub async fn update(caller: Caller, Path(id): Path<String>, params: Params, body
             if spec == *service.spec {
                 return Ok(Json(json!({ "Warnings": said(warnings) })));
             }
+            let is_same_else = ServiceSpec { mode: service.spec.mode, ..spec.clone() } == *service.spec;
             let expected: Generation = service.generation;
-            (Request::UpdateService { service: reference, expected, spec: spec.into() }, warnings)
+            match spec.mode {
+                // Docker has no call for scaling, which policies judge more mildly than a declaration.
+                Mode::Replicated(count) if is_same_else => {
+                    (Request::ScaleServices(vec![(reference, count)]), warnings)
+                }
+                _ => (Request::UpdateService { service: reference, expected, spec: spec.into() }, warnings),
+            }
         };
         match caller.ask(request).await {
             Ok(_) => return Ok(Json(json!({ "Warnings": said(warnings) }))),

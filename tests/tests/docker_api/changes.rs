@@ -115,6 +115,12 @@ fn roles_and_policies_hold_for_docker_too() {
     let Some(site) = Site::start("roles", 1, &[]) else { return };
     let power = site.say(0, &[&CREATE[..], &["web", "--cap-add", "NET_ADMIN", MIMIC_1]].concat());
     assert!(power.err.contains("needs a grant"), "{power:?}");
+    // What is beyond a new cap can be scaled towards it.
+    site.docker(0, &[&CREATE[..], &["old", "--replicas", "3", MIMIC_1]].concat());
+    site.cluster.ctl().ok(&["policy", "set", "few", "--max-replicas", "1"]).expect("a cap");
+    site.docker(0, &["service", "scale", "--detach", "old=2"]);
+    assert_ne!(site.say(0, &["service", "scale", "--detach", "old=3"]).code, 0);
+    site.docker(0, &["service", "rm", "old"]);
     let file = site.cluster.dir().join("ann.toml");
     let context = file.display().to_string();
     site.cluster
