@@ -286,6 +286,7 @@ pub async fn drained(
     until(client, index, of_node, async || {
         let (view, index) = client.ask_at::<NodeView>(Request::GetNode(node.to_string())).await?;
         let tasks: Vec<_> = view.tasks.iter().filter(|task| task.may_have_container()).collect();
+        let waits = if view.node.facts.engine_ok { "" } else { "; the engine of its node does not answer" };
         let lines: Vec<Line> = tasks
             .iter()
             .map(|task| Line {
@@ -293,7 +294,7 @@ pub async fn drained(
                     Some(service) => output::event::task_name(service, task.slot),
                     None => task.id.to_string(),
                 },
-                text: output::rows::state(&task.observed, task.desired),
+                text: output::rows::state(&task.observed, task.desired) + waits,
                 done: false,
             })
             .collect();

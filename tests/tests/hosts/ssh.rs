@@ -122,7 +122,7 @@ fn hosts_become_nodes_get_a_new_version_and_are_clean_afterwards() -> Result<()>
     let stops = ["node", "maintain", "h3", "--patience", "3s", "--run", "systemctl stop orch-agent"];
     site.ok(&new, &["node", "drain", "h3"])?;
     let said = site.say(&new, &stops)?;
-    assert!(said.code == 1 && said.out.contains("did not come back well"), "{}", said.all());
+    assert!(said.code == 1 && said.out.contains("its agent does not run"), "{}", said.all());
     site.ok(&new, &["node", "install", "h3"])?;
     let said = site.ok(&new, &["node", "maintain", "h3", "--run", "true"])?;
     assert!(said.contains("stays so until: orchctl node activate h3"), "{said}");

@@ -56,6 +56,19 @@ fn frozen_engine_is_reported_and_nothing_is_replaced() {
     site.stays("web", &before);
 }
 
+#[test]
+fn drain_says_that_it_waits_for_the_engine() {
+    let Some(site) = Site::with_web("engine drain", 1, &[]) else { return };
+    let name = site.node().name();
+    site.host().engine().kill().expect("killed");
+    let is_known =
+        || site.cluster.ctl().say(&["why", name]).out.contains("engine does not answer").then_some(());
+    site.cluster.ask("the managers to know", PATIENCE, is_known).expect("they do");
+    let said = site.cluster.ctl().say(&["node", "drain", name, "--force", "--timeout", "2s"]);
+    assert!(said.all().contains("the engine of its node does not answer"), "{}", said.all());
+    site.host().engine().start().expect("started");
+}
+
 impl Site {
     fn only_one_of(&self, service: &str) -> tests::cluster::containers::Container {
         self.running(service).into_iter().next().expect("a running container")

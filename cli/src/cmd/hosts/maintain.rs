@@ -249,11 +249,21 @@ impl Maintenance<'_> {
         self.until(name, "the managers see it ready", async || {
             if let Some(view) = &machine.node {
                 // An agent that was stopped in order counts as ready for a while.
-                host.run(AGENT_RUNS, &[]).await?;
+                match host.run(AGENT_RUNS, &[]).await {
+                    Err(Error::Failed(_)) => {
+                        return Err(Failure::error(
+                            "its agent does not run: see journalctl -u orch-agent there",
+                        ));
+                    }
+                    other => other?,
+                };
                 let node = get_node(self.client, view.node.id.to_string()).await?.node;
-                if node.state != NodeState::Ready || !node.facts.engine_ok || !node.facts.problems.is_empty()
-                {
+                if node.state != NodeState::Ready {
                     return Ok(None);
+                } else if !node.facts.engine_ok {
+                    return Err(Failure::error("its engine does not answer"));
+                } else if !node.facts.problems.is_empty() {
+                    return Err(Failure::error(node.facts.problems.join("; ")));
                 }
             }
             let Some(manager) = &machine.manager else { return Ok(Some(())) };
@@ -286,17 +296,24 @@ impl Maintenance<'_> {
         Ok(rows.iter().filter(fits).map(|row| row.service.spec.name.clone()).collect())
     }
 
+    /// Looks again after an error too; the last one is told when the time is over.
     async fn until(
         &self,
         name: &str,
         what: &str,
-        look: impl AsyncFnMut() -> Result<Option<()>, Failure>,
+        mut look: impl AsyncFnMut() -> Result<Option<()>, Failure>,
     ) -> Result<(), Failure> {
         self.board.say(name, format!("waiting until {what}"));
         let seconds = self.flags.patience.as_secs();
-        let seen = seen_within(self.flags.patience, look).await;
+        let mut why = String::new();
+        let noted = async || {
+            let found = look().await;
+            why = found.as_ref().err().map(|failure| format!("; {failure}")).unwrap_or_default();
+            found
+        };
+        let seen = seen_within(self.flags.patience, noted).await;
         seen.ok_or_else(|| {
-            Failure::error(format!("it did not come back well: waited {seconds} s until {what}"))
+            Failure::error(format!("it did not come back well: waited {seconds} s until {what}{why}"))
         })
     }
 }
