@@ -120,7 +120,7 @@ impl Engine {
     ) -> Result<impl Stream<Item = Result<(bool, Bytes), String>> + Send + use<>, String> {
         let failed = |error| sorted(Doing::Use, &error).message;
         let seconds = since.map_or(0, |since| i32::try_from(since.unix_seconds()).unwrap_or(i32::MAX));
-        let options = LogOptions { follow: true, timestamps: true, ..LogOptions::default() };
+        let options = LogOptions { follow: true, ..LogOptions::default() };
         let mut query = query(&options, None);
         query.since = seconds;
         let pieces = self.client().await.map_err(failed)?.logs(container, Some(query));
@@ -137,7 +137,32 @@ impl Engine {
         frames: &Sender<LogFrame>,
     ) -> Result<(), DockerError> {
         let since = options.since.map(before_now);
-        let output = self.client().await?.logs(container, Some(query(options, since)));
+        let mut read = ReadPosition::default();
+        let first = query(options, since);
+        self.pour_pieces(container, first, (options.timestamps, since), frames, |stamp| read.note(stamp))
+            .await?;
+        // Docker 20.10 ends a follower when the container stops, however far behind it is.
+        let is_placed = read.last.is_some() || (options.tail.is_none() && !read.has_read);
+        if options.follow && is_placed && !frames.is_closed() {
+            let whole = LogOptions { follow: false, tail: None, ..options.clone() };
+            let rest = query(&whole, read.last.or(since));
+            let shown = (options.timestamps, since);
+            // The container may be removed by now: its stream has ended well all the same.
+            drop(self.pour_pieces(container, rest, shown, frames, |stamp| read.is_past(stamp)).await);
+        }
+        Ok(())
+    }
+
+    /// Pours the pieces that `is_new` accepts by their stamps.
+    async fn pour_pieces(
+        &self,
+        container: &str,
+        query: LogsOptions,
+        (timestamps, since): (bool, Option<OffsetDateTime>),
+        frames: &Sender<LogFrame>,
+        mut is_new: impl FnMut(Option<OffsetDateTime>) -> bool,
+    ) -> Result<(), DockerError> {
+        let output = self.client().await?.logs(container, Some(query));
         let mut output = output.ready_chunks(PIECES);
         let mut gathered = Gathered::new(frames);
         while let Some(pieces) = output.next().await {
@@ -149,22 +174,16 @@ impl Engine {
                         return Err(error);
                     }
                 };
-                let (stderr, mut bytes): (bool, Bytes) = match piece {
+                let (stderr, bytes): (bool, Bytes) = match piece {
                     LogOutput::StdErr { message } => (true, message),
                     LogOutput::StdOut { message }
                     | LogOutput::StdIn { message }
                     | LogOutput::Console { message } => (false, message),
                 };
-                if let Some(since) = since {
-                    let (stamp, text) = stamped(&bytes);
-                    if stamp.is_some_and(|stamp| stamp < since) {
-                        continue;
-                    }
-                    if !options.timestamps {
-                        bytes = bytes.slice_ref(text);
-                    }
+                let (stamp, text) = stamped(&bytes);
+                if is_new(stamp) && stamp.zip(since).is_none_or(|(stamp, since)| stamp >= since) {
+                    gathered.add(stderr, if timestamps { &bytes } else { text }).await;
                 }
-                gathered.add(stderr, &bytes).await;
             }
             gathered.send().await;
             if frames.is_closed() {
@@ -172,6 +191,44 @@ impl Engine {
             }
         }
         Ok(())
+    }
+}
+
+/// How far a log was read. Stamps repeat in the parts of a long line, and those of standard output
+/// and standard error are not quite in order.
+#[derive(Default)]
+struct ReadPosition {
+    has_read: bool,
+    /// The stamp of the last piece; `None` once a second reading has passed it.
+    last: Option<OffsetDateTime>,
+    /// Pieces that had this stamp.
+    repeats: usize,
+    newest: Option<OffsetDateTime>,
+}
+
+impl ReadPosition {
+    /// A piece of the first reading; all of them are new.
+    fn note(&mut self, stamp: Option<OffsetDateTime>) -> bool {
+        self.has_read = true;
+        if stamp.is_some() {
+            self.repeats = if stamp == self.last { self.repeats + 1 } else { 1 };
+            (self.last, self.newest) = (stamp, self.newest.max(stamp));
+        }
+        true
+    }
+
+    /// Whether a piece of the second reading comes after those of the first.
+    fn is_past(&mut self, stamp: Option<OffsetDateTime>) -> bool {
+        // The last piece may have been rotated away.
+        if self.last.is_none() || stamp > self.newest {
+            self.last = None;
+            return true;
+        }
+        if stamp == self.last {
+            self.repeats -= 1;
+            self.last = self.last.filter(|_| self.repeats > 0);
+        }
+        false
     }
 }
 
@@ -233,7 +290,7 @@ fn query(options: &LogOptions, since: Option<OffsetDateTime>) -> LogsOptions {
         .stdout(true)
         .stderr(true)
         .follow(options.follow)
-        .timestamps(options.timestamps || since.is_some())
+        .timestamps(true)
         .tail(&tail);
     if let Some(since) = since {
         query = query.since(i32::try_from(since.unix_timestamp()).unwrap_or(i32::MAX));

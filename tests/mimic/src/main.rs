@@ -32,6 +32,7 @@ const USAGE: &str = "usage: mimic [serve]
        mimic get HOST:PORT PATH  print the answer's body, exit 0 when it is 200
        mimic resolve NAME      print the name's addresses, one a line
        mimic work MS CODE [WORD…]  print the words, work for so long, complain if the code is not 0, end with it
+       mimic lines COUNT       print so many numbered lines of 100 bytes
        mimic alone FILE        serve with a lock on the file, and add a line to it: for how many ms another one had the lock
        mimic images            print the images that there are of it, with what they set, as JSON
        mimic engine --socket PATH --dir DIR [--name NAME]
@@ -62,6 +63,13 @@ fn run(words: &[&str]) -> ExitCode {
         ["get", address, path] => check::print(address, path),
         ["resolve", name] => check::resolve(name),
         ["work", time, code, said @ ..] => work(time, code, said),
+        ["lines", count] => count.parse::<u32>().map_or_else(
+            |_| usage(),
+            |count| {
+                (0..count).for_each(|number| println!("{number:099}"));
+                ExitCode::SUCCESS
+            },
+        ),
         ["alone", file] => match lock(file) {
             Ok(_held) => serve(),
             Err(error) => {

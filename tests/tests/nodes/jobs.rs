@@ -1,6 +1,8 @@
 //! Jobs, crons and one-off runs, as somebody types them, and what the engine ran for it.
 
+use std::io::{BufRead, BufReader};
 use std::process::Stdio;
+use std::thread::sleep;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use rustix::process::{Pid, Signal, kill_process};
@@ -110,6 +112,18 @@ fn job_that_fails_says_why_after_its_retries_and_one_that_is_late_is_stopped() {
     assert_eq!(said.code, 0, "{}", said.all());
     let waited = site.say(&["job", "wait", "nowhere"]);
     assert!(waited.code == 1 && waited.err.contains("orch/none:1"), "{}", waited.all());
+}
+
+#[test]
+fn run_gives_a_slow_reader_every_line() {
+    let Some(site) = Site::with_web("slow reader", 1, &[]) else { return };
+    let mut run = site.cluster.ctl().command(&["run", MIMIC_1, "lines", "60000"]);
+    let mut run = run.stdout(Stdio::piped()).spawn().expect("orchctl starts");
+    let lines = BufReader::new(run.stdout.take().expect("piped")).lines().enumerate();
+    // 15 s for all of them, as a pager or a slow link would take.
+    let read = lines.filter(|(number, _)| number % 400 == 0).map(|_| sleep(Duration::from_millis(100)));
+    assert_eq!(read.count(), 150);
+    assert!(run.wait().expect("it ends").success());
 }
 
 #[test]

@@ -23,13 +23,13 @@ use super::{Kept, Printer, Style, name_end};
 use crate::{
     client::{Client, LogItem, LogStream, WatchItem},
     exit::{Code, Failure},
-    wait,
+    output, wait,
 };
 
 /// Between two attempts to reach a source that broke; its node may be away for hours.
 const RETRY: Duration = Duration::from_secs(2);
 
-/// For the last lines of a container that has ended.
+/// How long the next of the last lines of a container that has ended may take.
 const LAST_LINES: Duration = Duration::from_secs(10);
 
 /// One stream's next frame, and the stream.
@@ -214,11 +214,14 @@ impl<'a> Follower<'a> {
         for task in late {
             self.reopen(task).await?;
         }
-        let end = tokio::time::Instant::now() + LAST_LINES;
         while !self.open.is_empty()
-            && let Ok(Some((first, stream, item))) = tokio::time::timeout_at(end, self.streams.next()).await
+            && let Ok(Some((first, stream, item))) =
+                tokio::time::timeout(LAST_LINES, self.streams.next()).await
         {
             self.frame(first, stream, item);
+        }
+        for task in self.open.union(&self.broken) {
+            output::warn(format!("the last lines of task {task} may be missing: orchctl logs {task}"));
         }
         Ok(())
     }
