@@ -39,43 +39,47 @@ fn wait_until_served(port: u16) {
         .unwrap();
 }
 
-#[test]
-fn a_client_that_only_writes_learns_that_a_task_on_another_node_has_closed() {
+/// Two meshes that carry a TCP port to task 1 on the second node, once it answers.
+fn tcp_between_nodes(port: u16, target: u16) -> [Mesh; 2] {
     let authority = Authority::found();
     let (mut here, mut there) = (Mesh::start(&authority, 1), Mesh::start(&authority, 2));
-    let (port, target, address) = (free_port(), free_port(), somewhere());
-    let _backend = Backend::start(1, target);
+    let address = somewhere();
     let wanted = config(tcp(port, target), &[1]);
     there.serve(&MeshConfig { listen: Some(address.clone()), ..at_home(wanted.clone(), None) });
     here.serve(&MeshConfig { listen: Some(somewhere()), ..from_afar(wanted, Some(address)) });
     wait_until_served(port);
-    let mut client = TcpStream::connect(("127.0.0.1", port)).unwrap();
-    client.write_all(b"GET /break HTTP/1.1\r\n\r\n").unwrap();
-    assert_eq!(client.read(&mut [0]).unwrap(), 0);
-    client.set_write_timeout(Some(LIMIT)).unwrap();
-    let failed = std::iter::repeat_with(|| client.write_all(&[0; 1 << 16])).find_map(Result::err).unwrap();
+    [here, there]
+}
+
+/// Reads the end of a connection, and writes until that fails.
+fn learns_of_close(mut end: TcpStream) {
+    assert_eq!(end.read(&mut [0]).unwrap(), 0);
+    end.set_write_timeout(Some(LIMIT)).unwrap();
+    let failed = std::iter::repeat_with(|| end.write_all(&[0; 1 << 16])).find_map(Result::err).unwrap();
     assert_ne!(failed.kind(), ErrorKind::WouldBlock, "it waits for ever");
 }
 
 #[test]
+fn a_client_that_only_writes_learns_that_a_task_on_another_node_has_closed() {
+    let (port, target) = (free_port(), free_port());
+    let _backend = Backend::start(1, target);
+    let _meshes = tcp_between_nodes(port, target);
+    let mut client = TcpStream::connect(("127.0.0.1", port)).unwrap();
+    client.write_all(b"GET /break HTTP/1.1\r\n\r\n").unwrap();
+    learns_of_close(client);
+}
+
+#[test]
 fn a_task_that_only_writes_learns_that_a_client_on_another_node_has_closed() {
-    let authority = Authority::found();
-    let (mut here, mut there) = (Mesh::start(&authority, 1), Mesh::start(&authority, 2));
-    let (port, target, address) = (free_port(), free_port(), somewhere());
+    let (port, target) = (free_port(), free_port());
     let backend = Backend::start(1, target);
-    let wanted = config(tcp(port, target), &[1]);
-    there.serve(&MeshConfig { listen: Some(address.clone()), ..at_home(wanted.clone(), None) });
-    here.serve(&MeshConfig { listen: Some(somewhere()), ..from_afar(wanted, Some(address)) });
-    wait_until_served(port);
+    let _meshes = tcp_between_nodes(port, target);
     drop(backend);
     let listener = TcpListener::bind((address_of(1), target)).unwrap();
     let client = TcpStream::connect(("127.0.0.1", port)).unwrap();
-    let (mut task, _) = listener.accept().unwrap();
+    let (task, _) = listener.accept().unwrap();
     drop(client);
-    assert_eq!(task.read(&mut [0]).unwrap(), 0);
-    task.set_write_timeout(Some(LIMIT)).unwrap();
-    let failed = std::iter::repeat_with(|| task.write_all(&[0; 1 << 16])).find_map(Result::err).unwrap();
-    assert_ne!(failed.kind(), ErrorKind::WouldBlock, "it waits for ever");
+    learns_of_close(task);
 }
 
 #[test]
