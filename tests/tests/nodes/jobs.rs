@@ -119,10 +119,16 @@ fn run_gives_a_slow_reader_every_line() {
     let Some(site) = Site::with_web("slow reader", 1, &[]) else { return };
     let mut run = site.cluster.ctl().command(&["run", MIMIC_1, "lines", "60000"]);
     let mut run = run.stdout(Stdio::piped()).spawn().expect("orchctl starts");
-    let lines = BufReader::new(run.stdout.take().expect("piped")).lines().enumerate();
-    // 15 s for all of them, as a pager or a slow link would take.
-    let read = lines.filter(|(number, _)| number % 400 == 0).map(|_| sleep(Duration::from_millis(100)));
-    assert_eq!(read.count(), 150);
+    let mut read = 0;
+    for line in BufReader::new(run.stdout.take().expect("piped")).lines() {
+        assert_eq!(line.expect("text"), format!("{read:099}"));
+        read += 1;
+        // 15 s for all of them, as a pager or a slow link would take.
+        if read % 400 == 0 {
+            sleep(Duration::from_millis(100));
+        }
+    }
+    assert_eq!(read, 60_000);
     assert!(run.wait().expect("it ends").success());
 }
 
