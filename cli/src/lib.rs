@@ -27,7 +27,9 @@ use std::process::ExitCode;
 use clap::Parser as _;
 
 /// Runs this process's command line. Here and not in the program, so that all of this is compiled once.
-#[tokio::main(flavor = "current_thread")]
+///
+/// Connections run on a thread of their own: they answer pings while a pager holds up the output.
+#[tokio::main(worker_threads = 1)]
 pub async fn main() -> ExitCode {
     ExitCode::from(run().await)
 }

@@ -123,9 +123,9 @@ fn run_gives_a_slow_reader_every_line() {
     for line in BufReader::new(run.stdout.take().expect("piped")).lines() {
         assert_eq!(line.expect("text"), format!("{read:099}"));
         read += 1;
-        // 15 s for all of them, as a pager or a slow link would take.
-        if read % 400 == 0 {
-            sleep(Duration::from_millis(100));
+        // As in a pager: longer than any ping may stay unanswered, and than the job runs.
+        if read == 1 {
+            sleep(Duration::from_secs(14));
         }
     }
     assert_eq!(read, 60_000);
