@@ -1,6 +1,6 @@
 //! What containers print, as frames of a log stream.
 
-use std::{path::Path, time::Duration};
+use std::{future::ready, path::Path, pin::pin, time::Duration};
 
 use agent_core::{
     engine::EngineErrorKind,
@@ -10,7 +10,7 @@ use bollard::models::ContainerInspectResponse;
 use bollard::query_parameters::LogsOptionsBuilder;
 use bollard::{container::LogOutput, errors::Error as DockerError, query_parameters::LogsOptions};
 use bytes::{Bytes, BytesMut};
-use futures_util::{Stream, StreamExt};
+use futures_util::{Stream, StreamExt, TryStreamExt as _, stream};
 use logs::{Source, Stamp};
 use model::session::{LogFrame, LogOptions};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
@@ -119,14 +119,44 @@ impl Engine {
         since: Option<Stamp>,
     ) -> Result<impl Stream<Item = Result<(bool, Bytes), String>> + Send + use<>, String> {
         let failed = |error| sorted(Doing::Use, &error).message;
-        let seconds = since.map_or(0, |since| i32::try_from(since.unix_seconds()).unwrap_or(i32::MAX));
-        let options = LogOptions { follow: true, ..LogOptions::default() };
-        let mut query = query(&options, None);
-        query.since = seconds;
-        let pieces = self.client().await.map_err(failed)?.logs(container, Some(query));
-        Ok(pieces.map(move |piece| {
-            let piece = piece.map_err(failed)?;
-            Ok((matches!(piece, LogOutput::StdErr { .. }), piece.into_bytes()))
+        let pieces = self.pieces(container, true, None, since.map_or(0, |since| since.unix_seconds())).await;
+        Ok(pieces.map_err(failed)?.map(move |piece| piece.map_err(failed)))
+    }
+
+    /// The pieces of a log from a second of Unix time on, each behind its stamp, and whether it is
+    /// of standard error.
+    ///
+    /// Docker 20.10 ends a follower that is behind when the container stops, without an error
+    /// (`findings/docker-follower-ends-with-container.sh`). So what is left is read after it.
+    async fn pieces(
+        &self,
+        container: &str,
+        follow: bool,
+        tail: Option<u32>,
+        since: i64,
+    ) -> Result<impl Stream<Item = Result<(bool, Bytes), DockerError>> + Send + use<>, DockerError> {
+        let (client, container) = (self.client().await?, container.to_owned());
+        let open = move |query| {
+            let pieces = client.logs(&container, Some(query));
+            pieces.map_ok(|piece| (matches!(piece, LogOutput::StdErr { .. }), piece.into_bytes()))
+        };
+        let first =
+            (open(query(follow, tail, since)).boxed(), ReadPosition::default(), follow.then_some(open));
+        Ok(stream::unfold(first, move |(mut pieces, mut read, mut again)| async move {
+            loop {
+                match pieces.next().await {
+                    Some(Ok((_, piece))) if !read.is_new(Stamp::of(&piece)) => {}
+                    Some(piece) => {
+                        let again = again.filter(|_| piece.is_ok());
+                        return Some((piece, (pieces, read, again)));
+                    }
+                    None => {
+                        let rest = again.take()?(query(false, None, read.rewind(tail, since)?));
+                        // The container may be removed by now: its stream has ended well all the same.
+                        pieces = rest.take_while(|piece| ready(piece.is_ok())).boxed();
+                    }
+                }
+            }
         }))
     }
 
@@ -137,52 +167,23 @@ impl Engine {
         frames: &Sender<LogFrame>,
     ) -> Result<(), DockerError> {
         let since = options.since.map(before_now);
-        let mut read = ReadPosition::default();
-        let first = query(options, since);
-        self.pour_pieces(container, first, (options.timestamps, since), frames, |stamp| read.note(stamp))
-            .await?;
-        // Docker 20.10 ends a follower when the container stops, however far behind it is.
-        let is_placed = read.last.is_some() || (options.tail.is_none() && !read.has_read);
-        if options.follow && is_placed && !frames.is_closed() {
-            let whole = LogOptions { follow: false, tail: None, ..options.clone() };
-            let rest = query(&whole, read.last.or(since));
-            let shown = (options.timestamps, since);
-            // The container may be removed by now: its stream has ended well all the same.
-            drop(self.pour_pieces(container, rest, shown, frames, |stamp| read.is_past(stamp)).await);
-        }
-        Ok(())
-    }
-
-    /// Pours the pieces that `is_new` accepts by their stamps.
-    async fn pour_pieces(
-        &self,
-        container: &str,
-        query: LogsOptions,
-        (timestamps, since): (bool, Option<OffsetDateTime>),
-        frames: &Sender<LogFrame>,
-        mut is_new: impl FnMut(Option<OffsetDateTime>) -> bool,
-    ) -> Result<(), DockerError> {
-        let output = self.client().await?.logs(container, Some(query));
-        let mut output = output.ready_chunks(PIECES);
+        let second = since.map_or(0, OffsetDateTime::unix_timestamp);
+        let output = self.pieces(container, options.follow, options.tail, second).await?;
+        let mut output = pin!(output.ready_chunks(PIECES));
         let mut gathered = Gathered::new(frames);
         while let Some(pieces) = output.next().await {
             for piece in pieces {
-                let piece = match piece {
+                let (stderr, bytes) = match piece {
                     Ok(piece) => piece,
                     Err(error) => {
                         gathered.send().await;
                         return Err(error);
                     }
                 };
-                let (stderr, bytes): (bool, Bytes) = match piece {
-                    LogOutput::StdErr { message } => (true, message),
-                    LogOutput::StdOut { message }
-                    | LogOutput::StdIn { message }
-                    | LogOutput::Console { message } => (false, message),
-                };
                 let (stamp, text) = stamped(&bytes);
-                if is_new(stamp) && stamp.zip(since).is_none_or(|(stamp, since)| stamp >= since) {
-                    gathered.add(stderr, if timestamps { &bytes } else { text }).await;
+                // The engine knows whole seconds only.
+                if stamp.zip(since).is_none_or(|(stamp, since)| stamp >= since) {
+                    gathered.add(stderr, if options.timestamps { &bytes } else { text }).await;
                 }
             }
             gathered.send().await;
@@ -199,26 +200,33 @@ impl Engine {
 #[derive(Default)]
 struct ReadPosition {
     has_read: bool,
+    is_rewound: bool,
     /// The stamp of the last piece; `None` once a second reading has passed it.
-    last: Option<OffsetDateTime>,
+    last: Option<Stamp>,
     /// Pieces that had this stamp.
     repeats: usize,
-    newest: Option<OffsetDateTime>,
+    newest: Option<Stamp>,
 }
 
 impl ReadPosition {
-    /// A piece of the first reading; all of them are new.
-    fn note(&mut self, stamp: Option<OffsetDateTime>) -> bool {
-        self.has_read = true;
-        if stamp.is_some() {
-            self.repeats = if stamp == self.last { self.repeats + 1 } else { 1 };
-            (self.last, self.newest) = (stamp, self.newest.max(stamp));
-        }
-        true
+    /// Begins the second reading, and says at which second of Unix time; `None`: what was read
+    /// cannot be told from the rest. `tail` and `since` are those of the first reading.
+    fn rewind(&mut self, tail: Option<u32>, since: i64) -> Option<i64> {
+        self.is_rewound = true;
+        let whole = (tail.is_none() && !self.has_read).then_some(since);
+        self.last.map(|last| last.unix_seconds()).or(whole)
     }
 
-    /// Whether a piece of the second reading comes after those of the first.
-    fn is_past(&mut self, stamp: Option<OffsetDateTime>) -> bool {
+    /// Whether the next piece was not read before.
+    fn is_new(&mut self, stamp: Option<Stamp>) -> bool {
+        if !self.is_rewound {
+            self.has_read = true;
+            if stamp.is_some() {
+                self.repeats = if stamp == self.last { self.repeats + 1 } else { 1 };
+                (self.last, self.newest) = (stamp, self.newest.max(stamp));
+            }
+            return true;
+        }
         // The last piece may have been rotated away.
         if self.last.is_none() || stamp > self.newest {
             self.last = None;
@@ -283,24 +291,34 @@ pub(crate) fn stamped(line: &[u8]) -> (Option<OffsetDateTime>, &[u8]) {
     }
 }
 
-/// The engine knows whole seconds only: what it has of the first one is judged by its stamps.
-fn query(options: &LogOptions, since: Option<OffsetDateTime>) -> LogsOptions {
-    let tail = options.tail.map_or("all".to_owned(), |lines| lines.to_string());
-    let mut query = LogsOptionsBuilder::new()
-        .stdout(true)
-        .stderr(true)
-        .follow(options.follow)
-        .timestamps(true)
-        .tail(&tail);
-    if let Some(since) = since {
-        query = query.since(i32::try_from(since.unix_timestamp()).unwrap_or(i32::MAX));
-    }
-    query.build()
+fn query(follow: bool, tail: Option<u32>, since: i64) -> LogsOptions {
+    let tail = tail.map_or("all".to_owned(), |lines| lines.to_string());
+    let query = LogsOptionsBuilder::new().stdout(true).stderr(true).timestamps(true);
+    query.follow(follow).tail(&tail).since(i32::try_from(since.max(0)).unwrap_or(i32::MAX)).build()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// What the second reading adds to the first; pieces by the nanoseconds of their stamps.
+    fn rest(first: &[i64], second: &[i64]) -> Vec<i64> {
+        let stamp =
+            |nanos| Some(Stamp::from(OffsetDateTime::UNIX_EPOCH + time::Duration::nanoseconds(nanos)));
+        let mut read = ReadPosition::default();
+        assert!(first.iter().all(|at| read.is_new(stamp(*at))));
+        assert_eq!(read.rewind(None, 0), Some(0));
+        second.iter().copied().filter(|at| read.is_new(stamp(*at))).collect()
+    }
+
+    #[test]
+    fn a_second_reading_goes_on_where_the_first_ended() {
+        assert_eq!(rest(&[], &[1, 2]), [1, 2]);
+        assert_eq!(rest(&[1, 2, 2], &[1, 2, 2, 2, 3]), [2, 3], "in the middle of a long line");
+        assert_eq!(rest(&[1, 4, 3], &[1, 4, 3, 2, 5]), [2, 5], "two streams out of order");
+        assert_eq!(rest(&[1, 2], &[7, 6]), [7, 6], "the last piece was rotated away");
+        assert_eq!(ReadPosition::default().rewind(Some(0), 0), None, "older lines were not asked for");
+    }
 
     #[tokio::test]
     async fn lines_that_are_there_already_share_a_frame() {

@@ -13,6 +13,7 @@ use agent_core::{
     event::Event,
     labels::{Labels, container_name},
 };
+use futures_util::StreamExt as _;
 use model::{
     container::{
         ContainerSpec, Healthcheck, Mount, MountSource, PortSpec, Protocol, Resources, Tmpfs, Ulimit,
@@ -28,6 +29,7 @@ use tests::{
     hosts::Lab,
     image::{self, MIMIC_1, MIMIC_CHECKED},
     require::{LAB, can_run},
+    shell::{SHELL, shell_archive},
 };
 use tokio::sync::mpsc;
 
@@ -338,6 +340,26 @@ fn logs_of_old_and_new_containers_come_in_order_and_end() {
         };
         assert!(matches!(end, Some(LogFrame::End(_))), "{end:?}");
         pouring.await.unwrap();
+    });
+}
+
+/// Docker 20.10 ends such a follower after the lines that were there when it was opened.
+#[test]
+fn a_follower_that_is_behind_gets_the_last_lines_of_a_container() {
+    run("a follower behind", async || {
+        let engine = engine();
+        HOST.host(0).engine().load(&shell_archive().unwrap()).unwrap();
+        let script = "trap 'seq 1000; exit' TERM; seq 60000; echo waiting; while :; do sleep 0.1; done";
+        let args = ["sh", "-c", script].map(str::to_owned).into();
+        let id = create(&engine, 63, ContainerSpec { image: SHELL.into(), args, ..mimic() }).await;
+        view(&engine, EngineCall::Start { container: id.clone() }).await;
+        let mut ahead = Box::pin(engine.growing_log(&id, None).await.unwrap());
+        while !ahead.next().await.unwrap().unwrap().1.ends_with(b"waiting\n") {}
+
+        let mut behind = Box::pin(engine.growing_log(&id, None).await.unwrap());
+        behind.next().await.unwrap().unwrap();
+        HOST.host(0).engine().docker(&["stop", &id]).unwrap();
+        assert_eq!(behind.map(Result::unwrap).count().await, 61_000);
     });
 }
 
