@@ -108,6 +108,9 @@ impl Drop for Replica {
     }
 }
 
+/// Blocks that `/endless` has sent.
+static ENDLESS_BLOCKS: AtomicUsize = AtomicUsize::new(0);
+
 async fn answer(task: u64, request: Request<Incoming>) -> Result<Response<Channel>, Infallible> {
     let (sender, body) = channel();
     if request.uri().path() == "/echo" {
@@ -122,6 +125,13 @@ async fn answer(task: u64, request: Request<Incoming>) -> Result<Response<Channe
             let mut trailers = HeaderMap::new();
             trailers.insert("grpc-status", count.into());
             drop(sender.send(Frame::trailers(trailers)).await);
+        });
+    } else if request.uri().path() == "/endless" {
+        let block = Bytes::from_static(&[b'x'; 16 << 10]);
+        tokio::spawn(async move {
+            while sender.send(Frame::data(block.clone())).await.is_ok() {
+                ENDLESS_BLOCKS.fetch_add(1, Ordering::SeqCst);
+            }
         });
     } else {
         let head = format!("task {task} {:?} {} {:?}", request.version(), request.uri(), request.headers());
@@ -279,6 +289,28 @@ fn clients_of_http1_reach_such_a_replica_and_requests_share_a_connection() {
         soon(asking).await.unwrap();
         assert_eq!(replica.requests(), 21);
         assert!(replica.connections.load(Ordering::SeqCst) <= 2, "{:?}", replica.connections);
+    });
+}
+
+#[test]
+fn clients_that_stop_reading_hold_up_nobody_who_shares_their_connection() {
+    run(async {
+        let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+        let replica = Replica::start(1, target).await;
+        mesh.serve(&config(h2c(port, target), &[1]));
+        let mut stalled = Vec::new();
+        for number in 1..=40 {
+            let mut client = Client::connect(port).unwrap();
+            client.send(b"GET /endless HTTP/1.1\r\nHost: h\r\n\r\n").unwrap();
+            stalled.push(client);
+            wait_for("the request to arrive", || replica.requests() == number);
+        }
+        wait_for("every buffer on the way to be full", || {
+            let before = ENDLESS_BLOCKS.load(Ordering::SeqCst);
+            std::thread::sleep(std::time::Duration::from_millis(300));
+            before == ENDLESS_BLOCKS.load(Ordering::SeqCst)
+        });
+        check_both_ways(port).await;
     });
 }
 

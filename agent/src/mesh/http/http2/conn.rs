@@ -31,10 +31,11 @@ use crate::mesh::{
 const MOST_REQUESTS: usize = 100;
 /// Idle connections to one port of a replica; more are made and not kept.
 const MOST_KEPT: usize = 8;
-/// Bytes of an answer on their way before the client has taken them: of one, and of all on a
-/// connection.
+/// Bytes of an answer on their way before the client has taken them.
 const STREAM_WINDOW: u32 = 256 << 10;
-const CONNECTION_WINDOW: u32 = 4 << 20;
+/// Those of all answers on a connection. There is room for each request, with as much again for
+/// window updates that are not sent yet: clients that stop reading must not hold up the others.
+const CONNECTION_WINDOW: u32 = 2 * MOST_REQUESTS as u32 * STREAM_WINDOW;
 
 /// A use of a connection: by the pool, or by a request.
 #[derive(Clone)]
