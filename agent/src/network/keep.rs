@@ -83,7 +83,7 @@ impl Networks {
             self.refuse_managers(network).await?;
         }
         kernel.refuse_overlap(network, present).await?;
-        let bridge = kernel.bridge(&name).await?;
+        let bridge = kernel.bridge(&name, plan::bridge_alias(self.0.ours.node)).await?;
         engine.make_network(network, self.0.ours).await?;
         kernel.routes(network, bridge).await
     }
@@ -183,6 +183,12 @@ impl Networks {
     pub async fn remove_without_engine(&self) -> Result<(), String> {
         let links = std::fs::read_dir("/sys/class/net").into_iter().flatten().flatten();
         let bridges = links.filter(|link| link.path().join("bridge").is_dir());
+        let own = plan::bridge_alias(self.0.ours.node);
+        // Those of earlier versions have no alias.
+        let bridges = bridges.filter(|bridge| {
+            let alias = std::fs::read_to_string(bridge.path().join("ifalias")).unwrap_or_default();
+            ["", &own].contains(&alias.trim())
+        });
         for name in bridges.filter_map(|bridge| bridge.file_name().into_string().ok()) {
             if plan::is_bridge_name(&name) {
                 kernel::Kernel::open()?.remove_bridge(&name).await?;

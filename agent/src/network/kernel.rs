@@ -6,6 +6,7 @@ use futures_util::TryStreamExt;
 use model::{network::AddressPool, route::NetworkRoute};
 use rtnetlink::{
     Error, Handle, LinkBridge, LinkUnspec, RouteMessageBuilder, new_connection,
+    packet_route::link::LinkAttribute,
     packet_route::route::{RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteScope, RouteType},
 };
 use rustix::{
@@ -38,9 +39,10 @@ impl Kernel {
         Ok(Self { handle, connection: tokio::spawn(connection) })
     }
 
-    /// The bridge of this name, up, made when it is missing; its index.
-    pub async fn bridge(&self, name: &str) -> Result<u32, String> {
-        let index = match index(name)? {
+    /// The bridge of this name, up, made when it is missing; its index. A new one gets the alias.
+    pub async fn bridge(&self, name: &str, alias: String) -> Result<u32, String> {
+        let present = index(name)?;
+        let index = match present {
             Some(index) => index,
             None => {
                 let made = self.handle.link().add(LinkBridge::new(name).up().build()).execute().await;
@@ -53,7 +55,10 @@ impl Kernel {
                 index(name)?.ok_or_else(|| format!("bridge {name} went as soon as it was made"))?
             }
         };
-        let up = self.handle.link().set(LinkUnspec::new_with_index(index).up().build()).execute().await;
+        let mut link = LinkUnspec::new_with_index(index).up().build();
+        // Not at every check: each setting of it wakes all programs that watch links.
+        link.attributes.extend(present.is_none().then_some(LinkAttribute::IfAlias(alias)));
+        let up = self.handle.link().set(link).execute().await;
         up.map_err(|error| format!("bridge {name}: {error}"))?;
         Ok(index)
     }

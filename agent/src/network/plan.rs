@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use model::route::NetworkRoute;
+use model::{id::NodeId, route::NetworkRoute};
 
 /// The engine's network: `orch-NAME.NUMBER`. The number tells apart two agents that share an engine.
 pub fn engine_name(network: &NetworkRoute) -> String {
@@ -13,6 +13,11 @@ pub fn engine_name(network: &NetworkRoute) -> String {
 pub fn bridge_name(network: &NetworkRoute) -> String {
     let id = network.network.to_string();
     format!("or{}{}", network.number, &id[id.len() - 9..])
+}
+
+/// Says whose a bridge is, also when its engine is gone.
+pub fn bridge_alias(node: NodeId) -> String {
+    format!("orch:{node}")
 }
 
 /// Whether a link has a name as [`bridge_name`] makes them.

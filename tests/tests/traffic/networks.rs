@@ -140,3 +140,29 @@ fn the_pool_can_be_changed_and_a_machine_that_joins_says_what_it_uses_of_it() {
     }
     assert!(!words.contains("10.0.0.0/8"), "a wide route by a gateway is no clash: {words}");
 }
+
+#[test]
+fn a_node_that_leaves_without_its_engine_removes_its_own_bridges_alone() {
+    let Some(site) = Site::start("leave", 1) else { return };
+    site.ok(&["network", "create", "shop"]);
+    site.create("web", 1, &["--network", "shop"]);
+    let ip = |words: &str| {
+        let mut ip = site.host(0).command("ip");
+        tests::command::run(ip.args(words.split(' '))).expect("ip")
+    };
+    let ours = || {
+        let listed = ip("-oneline link show type bridge");
+        listed.lines().filter(|line| line.contains(": or")).map(str::to_owned).collect::<Vec<_>>()
+    };
+    let [own] = &ours()[..] else { panic!("{:?}", ours()) };
+    assert!(own.contains("alias orch:"), "{own}");
+    ip("link add or9aaaaaaaaa type bridge");
+    ip("link set or9aaaaaaaaa alias orch:another");
+
+    let node = site.cluster.node(0);
+    node.agent().stop().expect("it ends");
+    site.host(0).engine().stop().expect("it ends");
+    let left = node.agent().call(&["leave", "--without-engine"]).expect("it ends");
+    assert_eq!(left.code, 0, "{}", left.all());
+    assert!(matches!(&ours()[..], [other] if other.contains("or9aaaaaaaaa")), "{:?}", ours());
+}
