@@ -14,7 +14,7 @@ use futures_util::{Stream, StreamExt, TryStreamExt as _, stream};
 use logs::{Source, Stamp};
 use model::session::{LogFrame, LogOptions};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
-use tokio::sync::mpsc::Sender;
+use tokio::{sync::mpsc::Sender, time::sleep};
 
 use super::{
     Engine,
@@ -26,8 +26,8 @@ use crate::kept::file::Place;
 
 /// Larger frames would delay others on the same connection.
 const MAX_FRAME: usize = 64 << 10;
-/// Pieces taken from the engine at once.
-const PIECES: usize = 1_000;
+/// How long a line waits for others to share its frame.
+const GATHER: Duration = Duration::from_millis(10);
 
 impl Engine {
     /// Pours what a container prints; until nobody takes the frames any more, when it is followed.
@@ -169,29 +169,14 @@ impl Engine {
         let since = options.since.map(before_now);
         let second = since.map_or(0, OffsetDateTime::unix_timestamp);
         let output = self.pieces(container, options.follow, options.tail, second).await?;
-        let mut output = pin!(output.ready_chunks(PIECES));
-        let mut gathered = Gathered::new(frames);
-        while let Some(pieces) = output.next().await {
-            for piece in pieces {
-                let (stderr, bytes) = match piece {
-                    Ok(piece) => piece,
-                    Err(error) => {
-                        gathered.send().await;
-                        return Err(error);
-                    }
-                };
-                let (stamp, text) = stamped(&bytes);
-                // The engine knows whole seconds only.
-                if stamp.zip(since).is_none_or(|(stamp, since)| stamp >= since) {
-                    gathered.add(stderr, if options.timestamps { &bytes } else { text }).await;
-                }
-            }
-            gathered.send().await;
-            if frames.is_closed() {
-                return Ok(());
-            }
-        }
-        Ok(())
+        let shown = output.try_filter_map(|(stderr, bytes)| {
+            let (stamp, text) = stamped(&bytes);
+            // The engine knows whole seconds only.
+            let is_asked = stamp.zip(since).is_none_or(|(stamp, since)| stamp >= since);
+            let start = if options.timestamps { 0 } else { bytes.len() - text.len() };
+            ready(Ok(is_asked.then(|| (stderr, bytes.slice(start..)))))
+        });
+        Gathered::new(frames).pour(shown).await
     }
 }
 
@@ -240,7 +225,8 @@ impl ReadPosition {
     }
 }
 
-/// Pieces that the engine has given already go in one frame: it makes one of each line, and a frame has to pass several programs.
+/// Pieces that come close together go in one frame: the engine makes one of each line and hands
+/// them over one by one, and a frame has to pass several programs.
 struct Gathered<'a> {
     frames: &'a Sender<LogFrame>,
     stderr: bool,
@@ -250,6 +236,30 @@ struct Gathered<'a> {
 impl<'a> Gathered<'a> {
     fn new(frames: &'a Sender<LogFrame>) -> Self {
         Self { frames, stderr: false, bytes: BytesMut::new() }
+    }
+
+    /// Sends pieces until they end or fail, or nobody takes the frames.
+    async fn pour<E>(mut self, pieces: impl Stream<Item = Result<(bool, Bytes), E>>) -> Result<(), E> {
+        let mut pieces = pin!(pieces);
+        let mut due = pin!(sleep(GATHER));
+        let mut end = Ok(());
+        while !self.frames.is_closed() {
+            tokio::select! {
+                () = &mut due, if !self.bytes.is_empty() => self.send().await,
+                piece = pieces.try_next() => {
+                    let Ok(Some((stderr, bytes))) = piece else {
+                        end = piece.map(drop);
+                        break;
+                    };
+                    if self.bytes.is_empty() {
+                        due.set(sleep(GATHER));
+                    }
+                    self.add(stderr, &bytes).await;
+                }
+            }
+        }
+        self.send().await;
+        end
     }
 
     async fn add(&mut self, stderr: bool, bytes: &[u8]) {
@@ -318,6 +328,23 @@ mod tests {
         assert_eq!(rest(&[1, 4, 3], &[1, 4, 3, 2, 5]), [2, 5], "two streams out of order");
         assert_eq!(rest(&[1, 2], &[7, 6]), [7, 6], "the last piece was rotated away");
         assert_eq!(ReadPosition::default().rewind(Some(0), 0), None, "older lines were not asked for");
+    }
+
+    #[tokio::test]
+    async fn lines_that_come_one_by_one_share_frames_and_wait_for_no_more() {
+        const LINES: usize = 10_000;
+        let (sender, mut frames) = tokio::sync::mpsc::channel(16);
+        let lines = stream::iter(0..LINES).then(|_| async {
+            tokio::task::yield_now().await;
+            Ok::<_, ()>((false, Bytes::from("\n")))
+        });
+        tokio::spawn(async move { Gathered::new(&sender).pour(lines.chain(stream::pending())).await });
+        let mut lengths = Vec::new();
+        while lengths.iter().sum::<usize>() < LINES {
+            let Some(LogFrame::Data { bytes, .. }) = frames.recv().await else { panic!("an end") };
+            lengths.push(bytes.len());
+        }
+        assert!(lengths.len() < LINES / 2, "{} frames", lengths.len());
     }
 
     #[tokio::test]
