@@ -353,6 +353,22 @@ async fn following_logs_picks_up_tasks_that_start_later_until_the_service_is_rem
 }
 
 #[tokio::test]
+async fn a_follower_says_that_its_stream_broke_and_opens_it_again() {
+    let site = Site::new();
+    let manager = site
+        .manager(Vec::new(), |request, _| match request {
+            Request::Logs { of, .. } if of == "ispyb" => Ok(Response::LogPlan(vec![source("ispyb.1", None)])),
+            Request::Logs { .. } => Err(ApiError::new(ErrorCode::Conflict, "asked again")),
+            Request::GetService(_) => Ok(Response::Service(Box::new(view(TaskState::Running)))),
+            request => unexpected(request),
+        })
+        .await;
+    let ended = site.run(&manager, "logs --follow ispyb").await;
+    assert!(ended.err.contains("lines of ispyb.1 may be missing here"), "{}", ended.err);
+    assert!(ended.err.contains("asked again"), "{}", ended.err);
+}
+
+#[tokio::test]
 async fn a_declaration_that_is_inspected_can_be_sent_back() {
     let site = Site::new();
     let manager = site.manager(Vec::new(), standing(|| view(TaskState::Running))).await;

@@ -264,6 +264,10 @@ impl<'a> Follower<'a> {
             Ok(None) | Err(_) => {
                 for (number, source) in stream.plan.iter().enumerate() {
                     self.printer.end(first + number);
+                    if self.open.contains(&source.task) && !self.printer.is_keeping() {
+                        let of = &source.label;
+                        output::warn(format!("the connection broke: lines of {of} may be missing here"));
+                    }
                     self.end(source.task, true);
                 }
                 return;

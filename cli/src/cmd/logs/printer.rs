@@ -57,6 +57,11 @@ impl Printer {
         Self { kept: Some(kept), ..Self::new(Style::Bare) }
     }
 
+    /// Whether it is one of [`keeping`](Self::keeping).
+    pub fn is_keeping(&self) -> bool {
+        self.kept.is_some()
+    }
+
     /// Whether found lines begin with their time.
     pub fn with_times(self, times: bool) -> Self {
         Self { times, ..self }
