@@ -311,6 +311,7 @@ fn clients_that_stop_reading_hold_up_nobody_who_shares_their_connection() {
             before == ENDLESS_BLOCKS.load(Ordering::SeqCst)
         });
         check_both_ways(port).await;
+        assert_eq!(replica.connections.load(Ordering::SeqCst), 1, "all of them shared it");
     });
 }
 
