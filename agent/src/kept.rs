@@ -25,7 +25,7 @@ use tokio::{
 };
 
 use crate::{
-    engine::{Engine, stamped},
+    engine::{Engine, split_stamp},
     kept::keeper::Wish,
 };
 
@@ -114,7 +114,7 @@ async fn follow_output(engine: &Engine, store: Store, source: Source, container:
     let resumed = blocking(move || Writer::resume(store, source)).await;
     let (mut writer, last) = resumed.map_err(|error| error.to_string())?;
     let mut lines = Joined { resumed: Resumed::after(last), ..Joined::default() };
-    let pieces = engine.growing_log(container, lines.resumed.since()).await?;
+    let pieces = engine.log(container, true, None, lines.resumed.since()).await?;
     let mut pieces = std::pin::pin!(pieces.ready_chunks(PIECES).peekable());
     let mut broken = None;
     while let Some(chunk) = pieces.next().await {
@@ -178,14 +178,7 @@ struct Joined {
 
 impl Joined {
     fn take(&mut self, stderr: bool, piece: &Bytes) {
-        let (at, text) = match Stamp::of(piece) {
-            Some(at) => (Some(at), piece.get(at.as_str().len() + 1..).unwrap_or_default()),
-            None => {
-                let (at, text) = stamped(piece);
-                (at.map(Stamp::from), text)
-            }
-        };
-        let Some(at) = at else { return };
+        let (Some(at), text) = split_stamp(piece) else { return };
         let partial = &mut self.partial[usize::from(stderr)];
         let (at, mut line) = partial.take().unwrap_or_else(|| (at, Vec::new()));
         line.extend_from_slice(text);

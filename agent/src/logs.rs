@@ -4,6 +4,7 @@
 //! lines of those before them.
 
 mod found;
+mod output;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,9 +27,10 @@ use rpc::tls::{ClientTls, channel};
 use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 
+use self::output::Output;
 use crate::{
-    attempts::{Attempts, Kept, Line},
-    engine::{Engine, before_now, stamped},
+    attempts::{Attempts, Kept},
+    engine::Engine,
     ours::Ours,
 };
 
@@ -114,7 +116,7 @@ impl Logs {
         pouring: impl Future<Output = ()>,
     ) {
         // The manager learns from the first frame that the node answers, and a container may be silent.
-        let opening = tokio_stream::once(LogFrame::Data { stderr: false, bytes: Bytes::new() });
+        let opening = tokio_stream::once(LogFrame::Data { stderr: false, bytes: Bytes::new(), cursor: None });
         let frames = opening.chain(ReceiverStream::new(frames));
         let pushes = frames.map(move |frame| LogPush { stream: number, frame: frame.to_bytes() });
         let mut client = AgentsClient::new(channel(&address, self.tls.clone()));
@@ -136,7 +138,7 @@ impl Logs {
             let own = used.into_iter().filter(|used| tasks.contains(&used.task));
             let all: Vec<Usage> = own.map(|used| used.usage).collect();
             let bytes = serde_json::to_vec(&all).unwrap_or_default().into();
-            if frames.send(LogFrame::Data { stderr: false, bytes }).await.is_err() {
+            if frames.send(LogFrame::Data { stderr: false, bytes, cursor: None }).await.is_err() {
                 return;
             }
             if !follow && !is_first {
@@ -168,7 +170,6 @@ fn busy() -> String {
 /// Pours everything there is of a task, attempt by attempt; only the last container is followed. A [`LogFrame::End`] is the last frame.
 /// Ends early when nobody takes the frames any more.
 pub async fn pour(engine: &Engine, attempts: &Attempts, wanted: Wanted, frames: &mpsc::Sender<LogFrame>) {
-    let options = wanted.options;
     let (attempts, task) = (attempts.clone(), wanted.task);
     let kept = tokio::task::spawn_blocking(move || attempts.of(task)).await.unwrap_or_default();
     let mut all: BTreeMap<u32, (Option<String>, Kept)> =
@@ -178,36 +179,18 @@ pub async fn pour(engine: &Engine, attempts: &Attempts, wanted: Wanted, frames: 
     }
     let mut end = all.is_empty().then(|| "the task has no container on this node".to_owned());
     let last = all.keys().next_back().copied();
+    let mut output = Output::new(frames, wanted.options);
     for (number, (container, kept)) in all {
-        let is_last = last == Some(number);
-        let options = LogOptions { follow: options.follow && is_last, ..options.clone() };
-        let poured = match &container {
-            Some(container) => engine.pour_log(container, &options, frames).await,
-            None => send(&kept.output, &options, frames).await,
-        };
-        // An older container may be gone by now; what is left is still worth seeing.
-        end = poured.err().filter(|_| is_last);
-        drop(send(&kept.diagnosis, &options, frames).await);
-    }
-    drop(frames.send(LogFrame::End(end)).await);
-}
-
-/// Sends kept lines like an engine would. Nobody may take them any more: then the stream ends elsewhere.
-async fn send(lines: &[Line], options: &LogOptions, frames: &mpsc::Sender<LogFrame>) -> Result<(), String> {
-    let since = options.since.map(before_now);
-    for line in last(lines, options.tail) {
-        let (stamp, text) = stamped(&line.text);
-        if stamp.zip(since).is_some_and(|(stamp, since)| stamp < since) {
+        if !output.begin(number).await {
             continue;
         }
-        let text = if options.timestamps { &line.text } else { text };
-        let bytes = Bytes::from([text, b"\n"].concat());
-        drop(frames.send(LogFrame::Data { stderr: line.stderr, bytes }).await);
+        let is_last = last == Some(number);
+        match &container {
+            // An older container may be gone by now; what is left is still worth seeing.
+            Some(id) => end = output.container(engine, id, is_last).await.err().filter(|_| is_last),
+            None => output.kept(&kept.output).await,
+        }
+        output.kept(&kept.diagnosis).await;
     }
-    Ok(())
-}
-
-fn last(lines: &[Line], tail: Option<u32>) -> &[Line] {
-    let surplus = tail.map_or(0, |tail| lines.len().saturating_sub(tail as usize));
-    &lines[surplus..]
+    drop(frames.send(LogFrame::End(end)).await);
 }

@@ -51,7 +51,7 @@ pub use attach::{Attached, Output};
 pub use credentials::Logins;
 pub use error::chain;
 pub use images::{Images, MAX_USED};
-pub(crate) use logs::{before_now, stamped};
+pub(crate) use logs::{before_now, split_stamp};
 pub use usage::Used;
 pub use verifier::VerifierId;
 pub use volumes::{exchange, is_mounted};

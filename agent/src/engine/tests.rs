@@ -353,10 +353,10 @@ fn a_follower_that_is_behind_gets_the_last_lines_of_a_container() {
         let args = ["sh", "-c", script].map(str::to_owned).into();
         let id = create(&engine, 63, ContainerSpec { image: SHELL.into(), args, ..mimic() }).await;
         view(&engine, EngineCall::Start { container: id.clone() }).await;
-        let mut ahead = Box::pin(engine.growing_log(&id, None).await.unwrap());
+        let mut ahead = Box::pin(engine.log(&id, true, None, None).await.unwrap());
         while !ahead.next().await.unwrap().unwrap().1.ends_with(b"waiting\n") {}
 
-        let mut behind = Box::pin(engine.growing_log(&id, None).await.unwrap());
+        let mut behind = Box::pin(engine.log(&id, true, None, None).await.unwrap());
         behind.next().await.unwrap().unwrap();
         HOST.host(0).engine().docker(&["stop", &id]).unwrap();
         assert_eq!(behind.map(Result::unwrap).count().await, 61_000);
@@ -372,10 +372,12 @@ fn lines_that_are_older_than_asked_for_do_not_come_again() {
             ContainerSpec { env: [("MIMIC_FAIL_INIT".to_owned(), "3".to_owned())].into(), ..mimic() };
         let id = create(&engine, 62, failing).await;
         view(&engine, EngineCall::Start { container: id.clone() }).await;
+        let place = tempfile::tempdir().unwrap();
+        let attempts = Attempts::new(place.path());
         let read = async |options: LogOptions| {
             let (sender, mut frames) = mpsc::channel(100);
-            engine.pour_log(&id, &options, &sender).await.unwrap();
-            drop(sender);
+            let wanted = Wanted { stream: 1, task: TaskId(62), containers: vec![(1, id.clone())], options };
+            logs::pour(&engine, &attempts, wanted, &sender).await;
             let mut text = String::new();
             while let Some(LogFrame::Data { bytes, .. }) = frames.recv().await {
                 text.push_str(&String::from_utf8_lossy(&bytes));

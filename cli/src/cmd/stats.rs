@@ -77,7 +77,7 @@ pub async fn run(session: &Session, stats: Stats) -> Result<Code, Failure> {
                 let earlier = before.insert(item.source, used.clone()).unwrap_or_default();
                 shown.insert(item.source, rows(node, &earlier, used));
             }
-            LogFrame::Found { .. } | LogFrame::Reached(_) => {}
+            LogFrame::Found { .. } | LogFrame::Reached(_) | LogFrame::Gap => {}
             LogFrame::End(why) => {
                 open -= 1;
                 if let Some(why) = why {

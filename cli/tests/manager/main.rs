@@ -284,7 +284,6 @@ async fn a_conflict_with_the_clusters_own_bookkeeping_is_resolved_and_one_with_a
 
 #[tokio::test]
 async fn logs_print_what_they_can_and_name_the_node_that_is_away() {
-    let line = |text: &'static str| LogFrame::Data { stderr: false, bytes: text.as_bytes().into() };
     let frames = vec![(0, line("hello\nwor")), (0, line("ld\n")), (0, LogFrame::End(None))];
     let site = Site::new();
     let partial = site
@@ -312,7 +311,6 @@ async fn a_manager_that_is_too_old_for_commands_in_tasks_is_named_as_the_reason(
 
 #[tokio::test]
 async fn logs_end_in_time_and_name_the_node_that_fell_silent() {
-    let line = |text: &'static str| LogFrame::Data { stderr: false, bytes: text.as_bytes().into() };
     let frames = vec![(0, LogFrame::End(None)), (1, line("hello\n"))];
     let site = Site::new();
     let manager = site
@@ -327,7 +325,6 @@ async fn logs_end_in_time_and_name_the_node_that_fell_silent() {
 
 #[tokio::test]
 async fn following_logs_picks_up_tasks_that_start_later_until_the_service_is_removed() {
-    let line = |text: &'static str| LogFrame::Data { stderr: false, bytes: text.as_bytes().into() };
     let site = Site::new();
     let frames = vec![(0, line("hello\n")), (0, LogFrame::End(None))];
     let manager = site
@@ -352,20 +349,45 @@ async fn following_logs_picks_up_tasks_that_start_later_until_the_service_is_rem
     assert_eq!(orchctl.end().await.code, Some(0));
 }
 
+/// Output as an agent of 0.2 sends it.
+fn line(text: &'static str) -> LogFrame {
+    LogFrame::Data { stderr: false, bytes: text.as_bytes().into(), cursor: None }
+}
+
+/// A manager whose streams of logs have these frames. It gives so many, and then refuses with the
+/// cursor that it was asked for.
+async fn with_streams(site: &Site, count: usize, frames: Vec<LogFrame>) -> Manager {
+    let frames = frames.into_iter().map(|frame| (0, frame)).collect();
+    site.manager(frames, move |request, number| match request {
+        Request::Logs { .. } if number <= count => Ok(Response::LogPlan(vec![source("ispyb.1", None)])),
+        Request::Logs { options, .. } => {
+            Err(ApiError::new(ErrorCode::Conflict, format!("after {:?}", options.after)))
+        }
+        Request::GetService(_) => Ok(Response::Service(Box::new(view(TaskState::Running)))),
+        request => unexpected(request),
+    })
+    .await
+}
+
 #[tokio::test]
-async fn a_follower_says_that_its_stream_broke_and_opens_it_again() {
+async fn a_follower_goes_on_at_its_cursor_or_says_that_lines_may_be_missing() {
     let site = Site::new();
-    let manager = site
-        .manager(Vec::new(), |request, _| match request {
-            Request::Logs { of, .. } if of == "ispyb" => Ok(Response::LogPlan(vec![source("ispyb.1", None)])),
-            Request::Logs { .. } => Err(ApiError::new(ErrorCode::Conflict, "asked again")),
-            Request::GetService(_) => Ok(Response::Service(Box::new(view(TaskState::Running)))),
-            request => unexpected(request),
-        })
-        .await;
+    let broken = LogFrame::End(Some("the connection to the node broke".into()));
+    let half = LogFrame::Data { stderr: false, bytes: "one\ntw".into(), cursor: Some("c".into()) };
+
+    let manager = with_streams(&site, 2, vec![half.clone(), broken.clone()]).await;
+    let ended = site.run(&manager, "logs --follow --no-prefix ispyb").await;
+    assert_eq!(ended.out, "one\ntwone\n", "the line that was begun goes on");
+    assert!(ended.err.contains("after Some(\"c\")") && !ended.err.contains("missing"), "{}", ended.err);
+
+    let manager = with_streams(&site, 2, vec![LogFrame::Gap, half, broken.clone()]).await;
+    let ended = site.run(&manager, "logs --follow ispyb").await;
+    assert_eq!(ended.err.matches("missing here: its node has dropped").count(), 1, "{}", ended.err);
+
+    let manager = with_streams(&site, 1, vec![line("one\n"), broken]).await;
     let ended = site.run(&manager, "logs --follow ispyb").await;
     assert!(ended.err.contains("lines of ispyb.1 may be missing here"), "{}", ended.err);
-    assert!(ended.err.contains("asked again"), "{}", ended.err);
+    assert!(ended.err.contains("after None"), "{}", ended.err);
 }
 
 #[tokio::test]

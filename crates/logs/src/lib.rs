@@ -7,13 +7,16 @@
 //! Not here: where lines come from, and who may read them.
 //!
 //! Read in this order: `line` (a line and its time), `segment` (files), `store` (writing, limits), `search`.
+//! `position` stands apart: how far a log of the engine was read.
 
 mod line;
+mod position;
 mod search;
 mod segment;
 mod store;
 
 pub use line::{Batch, MAX_LINE, Stamp};
+pub use position::{Piece, Position};
 pub use search::{Query, Search, Step};
 pub use segment::Source;
 pub use store::{Last, Limits, Resumed, Store, Writer};

@@ -558,6 +558,10 @@ pub struct LogOptions {
     /// and before do not know it and answer with [`LogFrame::Data`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub search: Option<LogSearch>,
+    /// Go on behind the frame of this task that had this cursor. `tail` and `since` then count only
+    /// for agents and managers of 0.2 and before, which do not know cursors.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub after: Option<String>,
 }
 
 /// Which of the lines that nodes keep; all by default.
@@ -602,7 +606,12 @@ pub enum LogFrame {
         stderr: bool,
         /// The bytes.
         bytes: bytes::Bytes,
+        /// Where they end in a log that is followed, for [`LogOptions::after`]. Only agents read it.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        cursor: Option<String>,
     },
+    /// The node no longer has the line at [`LogOptions::after`], so lines behind it may be gone too.
+    Gap,
     /// The end: `None` when all was sent, else why not.
     End(Option<String>),
     /// Lines that a search found, at most 64 KiB of them; each begins with its time, 30 bytes whose order is that of time, and a blank.

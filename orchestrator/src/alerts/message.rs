@@ -176,8 +176,7 @@ async fn author(caller: &Caller, problem: &Problem) -> Option<Author> {
 
 async fn last_lines(caller: &Caller, problem: &Problem) -> Vec<String> {
     let Some(of) = problem.logs.clone() else { return Vec::new() };
-    let options =
-        LogOptions { follow: false, tail: Some(LINES), since: None, timestamps: false, search: None };
+    let options = LogOptions { tail: Some(LINES), ..LogOptions::default() };
     let read = async {
         let (_, frames) = caller.logs(of, options).await.ok()?;
         let pieces = frames.take(LINES as usize * 2).filter_map(|(_, frame)| async move {

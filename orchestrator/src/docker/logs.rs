@@ -56,7 +56,7 @@ async fn read(caller: &Caller, of: String, view: &ServiceView, params: &Params) 
             .map_err(|_| number("tail"))?,
         since: since(params)?,
         timestamps: shape.timestamps,
-        search: None,
+        ..LogOptions::default()
     };
     let (sources, frames) = caller.logs(of, options).await?;
     let service = view.service.id;
@@ -141,7 +141,7 @@ impl Shape {
 
     /// The lines of a frame of ours, each in one of Docker's.
     fn piece(self, frame: &LogFrame, details: &str) -> Option<Bytes> {
-        let LogFrame::Data { stderr, bytes } = frame else { return None };
+        let LogFrame::Data { stderr, bytes, .. } = frame else { return None };
         if !(if *stderr { self.stderr } else { self.stdout }) {
             return None;
         }
@@ -172,7 +172,11 @@ mod tests {
     #[test]
     fn each_line_has_a_frame_with_its_stream_and_what_it_is_about() {
         let shape = Shape { stdout: false, stderr: true, details: true, timestamps: true, framed: true };
-        let frame = |stderr| LogFrame::Data { stderr, bytes: Bytes::from_static(b"12:00 one\n12:01 two\n") };
+        let frame = |stderr| LogFrame::Data {
+            stderr,
+            bytes: Bytes::from_static(b"12:00 one\n12:01 two\n"),
+            cursor: None,
+        };
         let piece = shape.piece(&frame(true), "a=b").expect("it was asked for");
         assert_eq!(&piece[..], b"\x02\0\0\0\0\0\0\x0e12:00 a=b one\n\x02\0\0\0\0\0\0\x0e12:01 a=b two\n");
         assert_eq!(shape.piece(&frame(false), "a=b"), None);

@@ -42,7 +42,7 @@ impl Lines {
         let (since, until) = (since.map(Duration::from_secs), until.map(Duration::from_secs));
         let search = LogSearch { until, grep, release, slot, node, task: None };
         let search = (since.is_some() || search != LogSearch::default()).then_some(search);
-        LogOptions { follow, tail, since, timestamps: true, search }
+        LogOptions { follow, tail, since, timestamps: true, search, after: None }
     }
 }
 
@@ -74,10 +74,10 @@ fn end(source: &LogSource, why: &str) -> Bytes {
 fn written(source: &LogSource, frame: &LogFrame) -> Option<Bytes> {
     let own = LogOrigin { label: source.label.clone(), ..LogOrigin::default() };
     let (of, stderr, bytes) = match frame {
-        LogFrame::Data { stderr, bytes } => (&own, *stderr, bytes),
+        LogFrame::Data { stderr, bytes, .. } => (&own, *stderr, bytes),
         LogFrame::Found { of, stderr, bytes } => (of, *stderr, bytes),
         LogFrame::End(why) => return Some(end(source, why.as_deref()?)),
-        LogFrame::Reached(_) => return None,
+        LogFrame::Reached(_) | LogFrame::Gap => return None,
     };
     let mut text = String::new();
     for line in bytes.split_inclusive(|byte| *byte == b'\n') {
@@ -111,7 +111,7 @@ mod tests {
             missing: None,
         };
         let bytes = Bytes::from_static(b"2026-01-01T00:00:00Z a \"b\"\r\n2026-01-01T00:00:01Z \xff\n");
-        let text = written(&source, &LogFrame::Data { stderr: true, bytes }).expect("lines");
+        let text = written(&source, &LogFrame::Data { stderr: true, bytes, cursor: None }).expect("lines");
         let text = String::from_utf8(text.to_vec()).expect("text");
         let lines: Vec<serde_json::Value> =
             text.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();

@@ -114,22 +114,43 @@ fn job_that_fails_says_why_after_its_retries_and_one_that_is_late_is_stopped() {
     assert!(waited.code == 1 && waited.err.contains("orch/none:1"), "{}", waited.all());
 }
 
-#[test]
-fn run_gives_a_slow_reader_every_line() {
-    let Some(site) = Site::with_web("slow reader", 1, &[]) else { return };
-    let mut run = site.cluster.ctl().command(&["run", MIMIC_1, "lines", "60000"]);
+/// Reads so many numbered lines of `run`, with a pause after the first.
+fn read_with_pause(site: &Site, lines: u32, pause: impl Fn(Pid)) {
+    let mut run = site.cluster.ctl().command(&["run", MIMIC_1, "lines", &lines.to_string()]);
     let mut run = run.stdout(Stdio::piped()).spawn().expect("orchctl starts");
     let mut read = 0;
     for line in BufReader::new(run.stdout.take().expect("piped")).lines() {
         assert_eq!(line.expect("text"), format!("{read:099}"));
         read += 1;
-        // As in a pager: longer than any ping may stay unanswered, and than the job runs.
         if read == 1 {
-            sleep(Duration::from_secs(14));
+            pause(Pid::from_child(&run));
         }
     }
-    assert_eq!(read, 60_000);
+    assert_eq!(read, lines);
     assert!(run.wait().expect("it ends").success());
+}
+
+/// Longer than any ping may stay unanswered, and than the job runs.
+const PAUSE: Duration = Duration::from_secs(14);
+
+#[test]
+fn run_gives_a_slow_reader_every_line() {
+    let Some(site) = Site::with_web("slow reader", 1, &[]) else { return };
+    read_with_pause(&site, 60_000, |_| sleep(PAUSE));
+}
+
+#[test]
+fn run_gives_every_line_once_though_it_was_stopped_or_lost_its_manager() {
+    let Some(site) = Site::start("broken reader") else { return };
+    read_with_pause(&site, 60_000, |run| {
+        kill_process(run, Signal::STOP).expect("stopped");
+        sleep(PAUSE);
+        kill_process(run, Signal::CONT).expect("continued");
+    });
+    read_with_pause(&site, 60_000, |_| {
+        site.cluster.manager(0).kill().expect("killed");
+        site.cluster.manager(0).start().expect("started");
+    });
 }
 
 #[test]

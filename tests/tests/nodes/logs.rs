@@ -119,3 +119,26 @@ fn lines_of_a_declared_file_are_found_over_its_rotation_and_after_its_container(
         .ask("each line once", PATIENCE, each_once)
         .unwrap_or_else(|e| panic!("{e:#}: {:?}", named()));
 }
+
+#[test]
+fn a_follower_that_is_behind_goes_on_with_the_next_container() {
+    let Some(site) = Site::with_web("follower behind", 1, &[]) else { return };
+    let follow = ["--timeout", "90s", "logs", "web", "--no-prefix", "--follow"];
+    let mut following =
+        site.cluster.ctl().command(&follow).stdout(Stdio::piped()).spawn().expect("it starts");
+    let mut lines = BufReader::new(following.stdout.take().expect("piped")).lines().map_while(Result::ok);
+    lines.next().expect("its first line");
+
+    // More than fits between the engine and the reader.
+    let first = site.only("web");
+    site.tell(&first, &format!("/log?lines=8000&text={}", "x".repeat(1000)));
+    drop(site.get(&first, "/crash"));
+    let second = site.wait_successor("web", &first);
+    site.tell(&second, "/log?text=second");
+    site.cluster.wait_one_per_slot("web", 1, PATIENCE).expect("running");
+
+    let (mut of_first, is_second) = (0, |line: &String| line.ends_with("second 1"));
+    let found = lines.inspect(|line| of_first += usize::from(line.contains("xxx"))).find(is_second);
+    assert_eq!((of_first, found.is_some()), (8000, true));
+    following.kill().and_then(|()| following.wait()).expect("killed");
+}

@@ -1,23 +1,24 @@
 //! `logs --follow`: a service's logs over all the tasks that it ever gets.
 //!
 //! A stream covers the tasks that there were when it was opened. Events tell which tasks run later; each gets a stream
-//! of its own. One that broke is opened again, from the moment on at which it broke.
+//! of its own. One that broke is opened again behind the last frame that came.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeMap,
     future::Future,
     time::{Duration, Instant},
 };
 
 use futures_util::{StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
 use model::{
-    event::{Event, EventKind, ObjectChange, Revision},
+    event::{EventKind, ObjectChange, Revision},
     id::{ServiceId, TaskId},
-    request::{ErrorCode, Request, ServiceView},
+    request::{ErrorCode, LogSource, Request, ServiceView},
     service::Slot,
     session::{LogFrame, LogOptions},
     task::{DesiredState, Task, TaskState},
 };
+use tokio::time::MissedTickBehavior;
 
 use super::{Kept, Printer, Style, name_end};
 use crate::{
@@ -33,7 +34,7 @@ const RETRY: Duration = Duration::from_secs(2);
 const LAST_LINES: Duration = Duration::from_secs(10);
 
 /// One stream's next frame, and the stream.
-type Next = BoxFuture<'static, (usize, LogStream, Result<Option<LogItem>, String>)>;
+type Next = BoxFuture<'static, (LogStream, Result<Option<LogItem>, String>)>;
 
 /// Whose logs are followed.
 #[derive(Clone, Copy)]
@@ -45,6 +46,12 @@ pub struct Subject {
     index: u64,
     /// Tasks that end are looked at as well: one that ends at once may never be told to run.
     ended: bool,
+}
+
+impl Subject {
+    fn has(&self, service: ServiceId, slot: Slot) -> bool {
+        service == self.service && self.slot.is_none_or(|only| only == slot)
+    }
 }
 
 /// Finds out whose logs are meant, `SERVICE` or `SERVICE.SLOT`; to be asked before they are opened,
@@ -87,30 +94,9 @@ pub async fn follow(
     printer: Printer,
 ) -> Result<Code, Failure> {
     client.wait_longer();
-    let service = subject.service;
     let mut follower = Follower::new(client, options, printer);
-    stream.into_iter().for_each(|stream| follower.take(stream));
-    let mut watch = client.watch(Some(Revision { index: subject.index, ordinal: u32::MAX }));
-    loop {
-        let retry = !follower.broken.is_empty();
-        tokio::select! {
-            Some((first, stream, item)) = follower.streams.next() => follower.frame(first, stream, item),
-            item = watch.next() => {
-                let WatchItem::Events(events) = item? else { continue };
-                for event in events {
-                    if is_removal(&event, service) {
-                        return Ok(Code::DONE);
-                    }
-                    if let Some(task) = starts(&event, &subject) {
-                        follower.reopen(task).await?;
-                    }
-                }
-            }
-            () = tokio::time::sleep(RETRY), if retry => {
-                follower.reopen_broken().await?;
-            }
-        }
-    }
+    stream.into_iter().for_each(|stream| follower.take_first(stream));
+    follower.follow(subject).await.map(|()| Code::DONE)
 }
 
 /// Keeps the last lines of every task of a service that starts after an index of the log, for as long as it is polled: a task
@@ -138,39 +124,42 @@ pub async fn until(
     let subject = Subject { service, slot: None, index, ended: true };
     let options = LogOptions { follow: true, ..LogOptions::default() };
     let mut follower = Follower::new(client, options, Printer::new(style));
-    let mut watch = client.watch(Some(Revision { index, ordinal: u32::MAX }));
     let mut done = std::pin::pin!(done);
-    let view = loop {
-        let retry = !follower.broken.is_empty();
-        tokio::select! {
-            view = &mut done => break view?,
-            Some((first, stream, item)) = follower.streams.next() => follower.frame(first, stream, item),
-            item = watch.next() => {
-                let WatchItem::Events(events) = item? else { continue };
-                for task in events.iter().filter_map(|event| starts(event, &subject)) {
-                    follower.reopen(task).await?;
-                }
-            }
-            () = tokio::time::sleep(RETRY), if retry => follower.reopen_broken().await?,
+    let view = tokio::select! {
+        view = &mut done => view?,
+        removed = follower.follow(subject) => {
+            removed?;
+            done.await?
         }
     };
     follower.finish(&view).await?;
     Ok(view)
 }
 
-fn is_removal(event: &Event, service: ServiceId) -> bool {
-    matches!(&event.kind, EventKind::Service { id, change: ObjectChange::Removed, .. } if *id == service)
+/// How far a task's logs have come.
+#[derive(Default)]
+struct Reading {
+    is_open: bool,
+    /// Its last stream did not end by itself, or could not be opened.
+    is_broken: bool,
+    /// Its stream was opened after one that broke, and has brought no line yet.
+    is_resuming: bool,
+    /// The task was told not to run since its stream was opened.
+    has_stopped: bool,
+    /// It may have a container that is newer than its stream.
+    is_outdated: bool,
+    has_lines: bool,
+    /// That of the last frame. Agents and managers of 0.2 give none.
+    cursor: Option<String>,
+    /// Where there is no cursor, lines are wanted from then on; `None`: all.
+    since: Option<Instant>,
 }
 
-/// The task that has something to say now, if it is one of ours.
-fn starts(event: &Event, of: &Subject) -> Option<TaskId> {
-    let EventKind::Task { id, service, slot, state, .. } = &event.kind else { return None };
-    let ended = matches!(
-        state,
-        TaskState::Restarting | TaskState::CrashLoop | TaskState::Failed | TaskState::Completed
-    );
-    let speaks = *state == TaskState::Running || (ended && of.ended);
-    (speaks && *service == of.service && of.slot.is_none_or(|only| only == *slot)).then_some(*id)
+impl Reading {
+    /// Whether it is to be opened again.
+    fn is_due(&self) -> bool {
+        !self.is_open && (self.is_broken || self.is_outdated)
+    }
 }
 
 struct Follower<'a> {
@@ -178,129 +167,206 @@ struct Follower<'a> {
     options: LogOptions,
     printer: Printer,
     streams: FuturesUnordered<Next>,
-    /// Tasks with a stream.
-    open: BTreeSet<TaskId>,
-    /// When a task's last stream ended.
-    ended: BTreeMap<TaskId, Instant>,
-    /// Tasks whose stream did not end by itself.
-    broken: BTreeSet<TaskId>,
+    tasks: BTreeMap<TaskId, Reading>,
 }
 
 impl<'a> Follower<'a> {
     fn new(client: &'a Client, options: LogOptions, printer: Printer) -> Self {
-        Self {
-            client,
-            options,
-            printer,
-            streams: FuturesUnordered::new(),
-            open: BTreeSet::new(),
-            ended: BTreeMap::new(),
-            broken: BTreeSet::new(),
-        }
+        Self { client, options, printer, streams: FuturesUnordered::new(), tasks: BTreeMap::new() }
     }
 
-    async fn reopen_broken(&mut self) -> Result<(), Failure> {
-        for task in std::mem::take(&mut self.broken) {
+    fn tasks_that(&self, fits: impl Fn(&Reading) -> bool) -> Vec<TaskId> {
+        self.tasks.iter().filter(|(_, reading)| fits(reading)).map(|(task, _)| *task).collect()
+    }
+
+    fn has_due(&self) -> bool {
+        self.tasks.values().any(Reading::is_due)
+    }
+
+    async fn reopen_due(&mut self) -> Result<(), Failure> {
+        for task in self.tasks_that(Reading::is_due) {
             self.reopen(task).await?;
         }
         Ok(())
     }
 
+    /// Prints until the service is removed.
+    async fn follow(&mut self, subject: Subject) -> Result<(), Failure> {
+        let mut watch = self.client.watch(Some(Revision { index: subject.index, ordinal: u32::MAX }));
+        let mut retry = tokio::time::interval(RETRY);
+        retry.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                Some((stream, item)) = self.streams.next() => self.frame(stream, item),
+                item = watch.next() => {
+                    let WatchItem::Events(events) = item? else { continue };
+                    for event in events {
+                        match event.kind {
+                            EventKind::Service { id, change: ObjectChange::Removed, .. } if id == subject.service => return Ok(()),
+                            EventKind::Task { id, service, slot, state, .. } if subject.has(service, slot) => {
+                                self.changed(id, state, subject.ended).await?;
+                            }
+                            _ => {}
+                        }
+                    }
+                }
+                _ = retry.tick() => self.reopen_due().await?,
+            }
+        }
+    }
+
+    /// Opens the logs of a task that has something to say in its new state. `ended`: see [`Subject`].
+    async fn changed(&mut self, task: TaskId, state: TaskState, ended: bool) -> Result<(), Failure> {
+        use TaskState::{Completed, CrashLoop, Failed, Restarting, Running};
+        let speaks =
+            state == Running || (ended && matches!(state, Restarting | CrashLoop | Failed | Completed));
+        match self.tasks.get_mut(&task) {
+            // A reader that is behind still has the stream of the container before.
+            Some(reading) if reading.is_open => {
+                reading.is_outdated |= speaks && reading.has_stopped;
+                reading.has_stopped |= state != Running;
+                Ok(())
+            }
+            _ if speaks => self.reopen(task).await,
+            _ => Ok(()),
+        }
+    }
+
     /// What the tasks of a job that is over have still to say; a node that is away is not waited for.
     async fn finish(&mut self, view: &ServiceView) -> Result<(), Failure> {
-        let unheard = |task: &&Task| !self.open.contains(&task.id) && !self.ended.contains_key(&task.id);
         let ran = |task: &&Task| task.observed.attempt > 0 && task.desired == DesiredState::Running;
-        let late: Vec<TaskId> = view.tasks.iter().filter(ran).filter(unheard).map(|task| task.id).collect();
-        for task in late {
-            self.reopen(task).await?;
+        for task in view.tasks.iter().filter(ran) {
+            // The events of its last attempt may not have come yet.
+            let is_new = !self.tasks.contains_key(&task.id);
+            self.tasks.entry(task.id).or_default().is_outdated |= is_new || task.observed.attempt > 1;
         }
-        while !self.open.is_empty()
-            && let Ok(Some((first, stream, item))) =
-                tokio::time::timeout(LAST_LINES, self.streams.next()).await
-        {
-            self.frame(first, stream, item);
+        self.drain().await;
+        while self.has_due() {
+            self.reopen_due().await?;
+            if !self.drain().await {
+                break;
+            }
         }
-        for task in self.open.union(&self.broken) {
+        for task in self.tasks_that(|reading| reading.is_open || reading.is_broken) {
+            self.printer.end(task);
             output::warn(format!("the last lines of task {task} may be missing: orchctl logs {task}"));
         }
         Ok(())
     }
 
-    fn take(&mut self, stream: LogStream) {
-        for source in &stream.plan {
-            if source.missing.is_some() {
-                self.broken.insert(source.task);
-            } else {
-                self.open.insert(source.task);
-            }
+    /// Prints until no stream is open, or all are silent. Whether a line came.
+    async fn drain(&mut self) -> bool {
+        let mut has_lines = false;
+        while self.tasks.values().any(|reading| reading.is_open)
+            && let Ok(Some((stream, item))) = tokio::time::timeout(LAST_LINES, self.streams.next()).await
+        {
+            has_lines |= matches!(item, Ok(Some(LogItem { frame: LogFrame::Data { .. }, .. })));
+            self.frame(stream, item);
         }
-        let first = self.printer.add(&stream.plan);
-        self.push(first, stream);
+        has_lines
     }
 
-    fn push(&mut self, first: usize, mut stream: LogStream) {
+    /// Takes the stream that was opened with the user's `--tail` and `--since`.
+    fn take_first(&mut self, stream: LogStream) {
+        let back = self.options.tail.map(|_| Duration::ZERO).or(self.options.since);
+        let since = back.and_then(|back| Instant::now().checked_sub(back));
+        self.tasks
+            .extend(stream.plan.iter().map(|source| (source.task, Reading { since, ..Reading::default() })));
+        self.take(stream);
+    }
+
+    fn take(&mut self, stream: LogStream) {
+        for source in &stream.plan {
+            let reading = self.tasks.entry(source.task).or_default();
+            (reading.is_resuming, reading.has_stopped, reading.is_outdated) =
+                (reading.is_broken, false, false);
+            (reading.is_open, reading.is_broken) = (source.missing.is_none(), source.missing.is_some());
+        }
+        self.printer.add(&stream.plan);
+        self.push(stream);
+    }
+
+    fn push(&mut self, mut stream: LogStream) {
         self.streams.push(Box::pin(async move {
             let item = stream.next().await;
-            (first, stream, item)
+            (stream, item)
         }));
     }
 
-    fn frame(&mut self, first: usize, stream: LogStream, item: Result<Option<LogItem>, String>) {
-        match item {
-            Ok(Some(LogItem { source, frame: LogFrame::Data { stderr, bytes } })) => {
-                self.printer.data(first + source, stderr, &bytes);
+    fn frame(&mut self, mut stream: LogStream, item: Result<Option<LogItem>, String>) {
+        let Ok(Some(LogItem { source, frame })) = item else {
+            for source in stream.plan.iter().filter(|source| source.missing.is_none()) {
+                self.end(source, true);
             }
-            // What only a search answers.
-            Ok(Some(LogItem { frame: LogFrame::Found { .. } | LogFrame::Reached(_), .. })) => {}
-            Ok(Some(LogItem { source, frame: LogFrame::End(why) })) => {
-                self.printer.end(first + source);
-                if let Some(of) = stream.plan.get(source) {
+            return;
+        };
+        if let Some(of) = stream.plan.get_mut(source) {
+            let reading = self.tasks.entry(of.task).or_default();
+            match frame {
+                LogFrame::Data { stderr, bytes, cursor } => {
+                    (reading.cursor, reading.has_lines, reading.is_resuming) = (cursor, true, false);
+                    self.printer.data(of, stderr, &bytes);
+                }
+                // After a stream that ended by itself, nothing was left to read.
+                LogFrame::Gap if reading.is_resuming => {
+                    self.printer.end(of.task);
+                    self.warn_of_gap(of, "its node has dropped old lines");
+                }
+                LogFrame::End(why) => {
                     if let Some(why) = &why {
                         name_end(of, why);
                     }
-                    self.end(of.task, why.is_some());
+                    self.end(of, why.is_some());
+                    // The task may get another stream while this one goes on for the others.
+                    of.missing = Some(why.unwrap_or_default());
                 }
-            }
-            Ok(None) | Err(_) => {
-                for (number, source) in stream.plan.iter().enumerate() {
-                    self.printer.end(first + number);
-                    if self.open.contains(&source.task) && !self.printer.is_keeping() {
-                        let of = &source.label;
-                        output::warn(format!("the connection broke: lines of {of} may be missing here"));
-                    }
-                    self.end(source.task, true);
-                }
-                return;
+                LogFrame::Gap | LogFrame::Found { .. } | LogFrame::Reached(_) => {}
             }
         }
-        self.push(first, stream);
+        self.push(stream);
     }
 
-    fn end(&mut self, task: TaskId, broken: bool) {
-        if self.open.remove(&task) {
-            self.ended.insert(task, Instant::now());
-            if broken {
-                self.broken.insert(task);
-            }
+    fn end(&mut self, of: &LogSource, is_broken: bool) {
+        let reading = self.tasks.entry(of.task).or_default();
+        (reading.is_open, reading.is_broken) = (false, is_broken);
+        if reading.has_lines {
+            reading.since = Some(Instant::now());
+        }
+        // Behind a cursor even a line that was begun goes on.
+        let is_exact = reading.cursor.is_some() || !reading.has_lines;
+        if !(is_broken && is_exact) {
+            self.printer.end(of.task);
+        }
+        if is_broken && !is_exact {
+            self.warn_of_gap(of, "the connection broke");
+        }
+    }
+
+    fn warn_of_gap(&self, of: &LogSource, why: &str) {
+        if !self.printer.is_keeping() {
+            output::warn(format!("lines of {} may be missing here: {why}", of.label));
         }
     }
 
     /// Opens a task's logs from where they ended, or from the beginning for a new one.
     async fn reopen(&mut self, task: TaskId) -> Result<(), Failure> {
-        if self.open.contains(&task) {
-            return Ok(());
-        }
-        self.broken.remove(&task);
-        let since = self.ended.get(&task).map(Instant::elapsed);
-        let options = LogOptions { tail: None, since, ..self.options.clone() };
+        let reading = self.tasks.get(&task);
+        let since = reading.and_then(|reading| reading.since).map(|since| since.elapsed());
+        let after = reading.and_then(|reading| reading.cursor.clone());
+        let options = LogOptions { tail: None, since, after, ..self.options.clone() };
         match self.client.logs(Request::Logs { of: task.to_string(), options }).await {
-            Ok(stream) => {
-                self.take(stream);
-                Ok(())
-            }
+            Ok(stream) => self.take(stream),
             // It was forgotten meanwhile: there is nothing to follow.
-            Err(failure) if failure.api == Some(ErrorCode::NotFound) => Ok(()),
-            Err(failure) => Err(failure),
+            Err(failure) if failure.api == Some(ErrorCode::NotFound) => {
+                self.printer.end(task);
+                if self.tasks.remove(&task).is_some_and(|reading| reading.is_broken)
+                    && !self.printer.is_keeping()
+                {
+                    output::warn(format!("the last lines of task {task} may be missing: it is gone"));
+                }
+            }
+            Err(failure) => return Err(failure),
         }
+        Ok(())
     }
 }

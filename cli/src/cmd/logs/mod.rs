@@ -88,6 +88,7 @@ fn options(logs: &Logs) -> LogOptions {
         since: logs.since,
         timestamps: logs.timestamps,
         search: is_search.then_some(search),
+        after: None,
     }
 }
 
@@ -130,33 +131,35 @@ async fn once(
         };
         let Ok(next) = next else {
             for source in open {
-                printer.end(source);
+                printer.end(stream.plan[source].task);
                 name_end(&stream.plan[source], "the time is over");
             }
             return Err(Failure::new(Code::DEADLINE, "not all lines came in time"));
         };
-        match next {
-            Ok(Some(item)) => match item.frame {
-                LogFrame::Data { .. } if is_filtered => {
-                    return Err(Failure::error("this manager is too old to search logs"));
-                }
-                LogFrame::Data { stderr, bytes } => printer.data(item.source, stderr, &bytes),
-                LogFrame::Found { of, stderr, bytes } => printer.found(item.source, &of, stderr, &bytes),
-                LogFrame::Reached(_) => {}
-                LogFrame::End(why) => {
-                    printer.end(item.source);
-                    open.remove(&item.source);
-                    if let (Some(why), Some(source)) = (why, stream.plan.get(item.source)) {
-                        name_end(source, &why);
-                        is_cut = true;
-                    }
-                }
-            },
+        let item = match next {
+            Ok(Some(item)) => item,
             Ok(None) => break None,
             Err(why) => break Some(why),
+        };
+        let Some(source) = stream.plan.get(item.source) else { continue };
+        match item.frame {
+            LogFrame::Data { .. } if is_filtered => {
+                return Err(Failure::error("this manager is too old to search logs"));
+            }
+            LogFrame::Data { stderr, bytes, .. } => printer.data(source, stderr, &bytes),
+            LogFrame::Found { of, stderr, bytes } => printer.found(&source.node, &of, stderr, &bytes),
+            LogFrame::Reached(_) | LogFrame::Gap => {}
+            LogFrame::End(why) => {
+                printer.end(source.task);
+                open.remove(&item.source);
+                if let Some(why) = why {
+                    name_end(source, &why);
+                    is_cut = true;
+                }
+            }
         }
     };
-    (0..stream.plan.len()).for_each(|source| printer.end(source));
+    stream.plan.iter().for_each(|source| printer.end(source.task));
     match broken {
         None if is_cut && is_followed => Err(Failure::error("no node sends more")),
         None => Ok(Code::DONE),

@@ -5,7 +5,7 @@ use std::{
     io::{self, IsTerminal as _, Write as _},
 };
 
-use model::{request::LogSource, session::LogOrigin};
+use model::{id::TaskId, request::LogSource, session::LogOrigin};
 
 use super::last::{self, Kept};
 use crate::output::{self, for_terminal, json::escaped};
@@ -37,19 +37,17 @@ pub struct Printer {
     style: Style,
     /// Lines go there and are not printed.
     kept: Option<Kept>,
-    /// Per source: task, label and node.
-    sources: Vec<(String, String, String)>,
     width: usize,
     /// Found lines begin with their time.
     times: bool,
-    /// What of a line has come, per source and stream.
-    partial: BTreeMap<(usize, bool), Vec<u8>>,
+    /// What of a line has come, per task and stream.
+    partial: BTreeMap<(TaskId, bool), (LogSource, Vec<u8>)>,
 }
 
 impl Printer {
     /// A printer without sources.
     pub fn new(style: Style) -> Self {
-        Self { style, kept: None, sources: Vec::new(), width: 0, times: false, partial: BTreeMap::new() }
+        Self { style, kept: None, width: 0, times: false, partial: BTreeMap::new() }
     }
 
     /// One that prints nothing and keeps the last lines of each task.
@@ -67,25 +65,22 @@ impl Printer {
         Self { times, ..self }
     }
 
-    /// Adds the sources of a plan; returns the number of the first, the others follow it.
-    pub fn add(&mut self, plan: &[LogSource]) -> usize {
-        let first = self.sources.len();
-        self.sources.extend(plan.iter().map(|s| (s.task.to_string(), s.label.clone(), s.node.clone())));
-        self.width =
-            self.sources.iter().map(|(_, label, node)| label.len() + node.len() + 1).max().unwrap_or(0);
-        first
+    /// Makes room for the names of a plan's sources.
+    pub fn add(&mut self, plan: &[LogSource]) {
+        let widths = plan.iter().map(|source| source.label.len() + source.node.len() + 1);
+        self.width = widths.fold(self.width, usize::max);
     }
 
     /// Prints the lines that these bytes complete.
-    pub fn data(&mut self, source: usize, stderr: bool, bytes: &[u8]) {
+    pub fn data(&mut self, source: &LogSource, stderr: bool, bytes: &[u8]) {
+        let task = source.task.to_string();
         for line in self.lines(source, stderr, bytes) {
-            self.emit(source, stderr, &line);
+            self.emit(&task, source, stderr, &line);
         }
     }
 
-    /// Prints lines that a source of the plan found, each of which begins with its time.
-    pub fn found(&mut self, source: usize, of: &LogOrigin, stderr: bool, lines: &[u8]) {
-        let Some((_, _, node)) = self.sources.get(source) else { return };
+    /// Prints lines that a node found, each of which begins with its time.
+    pub fn found(&mut self, node: &str, of: &LogOrigin, stderr: bool, lines: &[u8]) {
         let label = if of.file.is_empty() { of.label.clone() } else { format!("{}/{}", of.label, of.file) };
         let whose = Whose { task: &of.task.to_string(), label: &label, node, release: Some(of.release) };
         self.width = self.width.max(label.len() + node.len() + 1);
@@ -97,8 +92,9 @@ impl Printer {
     }
 
     /// The lines that these bytes complete.
-    fn lines(&mut self, source: usize, stderr: bool, bytes: &[u8]) -> Vec<Vec<u8>> {
-        let partial = self.partial.entry((source, stderr)).or_default();
+    fn lines(&mut self, source: &LogSource, stderr: bool, bytes: &[u8]) -> Vec<Vec<u8>> {
+        let (_, partial) =
+            self.partial.entry((source.task, stderr)).or_insert_with(|| (source.clone(), Vec::new()));
         let mut lines = Vec::new();
         for piece in bytes.split_inclusive(|byte| *byte == b'\n') {
             partial.extend_from_slice(piece);
@@ -113,21 +109,21 @@ impl Printer {
         lines
     }
 
-    /// Prints what is left of a source that has ended.
-    pub fn end(&mut self, source: usize) {
+    /// Prints what is left of a task whose logs have ended.
+    pub fn end(&mut self, task: TaskId) {
         for stderr in [false, true] {
-            if let Some(line) = self.partial.remove(&(source, stderr)).filter(|line| !line.is_empty()) {
-                self.emit(source, stderr, &line);
+            if let Some((source, line)) =
+                self.partial.remove(&(task, stderr)).filter(|(_, line)| !line.is_empty())
+            {
+                self.emit(&task.to_string(), &source, stderr, &line);
             }
         }
     }
 
-    fn emit(&self, source: usize, stderr: bool, line: &[u8]) {
-        if let (Some(kept), Some((task, _, _))) = (&self.kept, self.sources.get(source)) {
-            return last::keep(kept, task, line);
-        }
-        if let Some((task, label, node)) = self.sources.get(source) {
-            self.print(&Whose { task, label, node, release: None }, stderr, line);
+    fn emit(&self, task: &str, LogSource { label, node, .. }: &LogSource, stderr: bool, line: &[u8]) {
+        match &self.kept {
+            Some(kept) => last::keep(kept, task, line),
+            None => self.print(&Whose { task, label, node, release: None }, stderr, line),
         }
     }
 
@@ -168,34 +164,33 @@ impl Printer {
 
 #[cfg(test)]
 mod tests {
-    use model::id::TaskId;
-
     use super::*;
 
+    fn source(task: u64) -> LogSource {
+        let label = format!("a.{task}");
+        LogSource { stream: Some(1), task: TaskId(task), label, node: "h1".into(), missing: None }
+    }
+
     fn printer(style: Style) -> Printer {
-        let source = |label: &str, node: &str| LogSource {
-            stream: Some(1),
-            task: TaskId(1),
-            label: label.into(),
-            node: node.into(),
-            missing: None,
-        };
         let mut printer = Printer::new(style);
-        assert_eq!(printer.add(&[source("a.1", "h1")]), 0);
-        assert_eq!(printer.add(&[source("a.10", "h1")]), 1);
+        printer.add(&[source(10)]);
+        printer.add(&[source(1)]);
         printer
     }
 
     #[test]
     fn frames_become_lines_per_task_and_stream() {
         let mut printer = printer(Style::Prefixed);
-        assert!(printer.lines(0, false, b"one").is_empty());
-        assert!(printer.lines(1, false, b"other").is_empty());
-        assert!(printer.lines(0, true, b"err").is_empty());
-        assert_eq!(printer.lines(0, false, b" two\r\nthree\nfo"), [b"one two".to_vec(), b"three".to_vec()]);
-        assert_eq!(printer.partial[&(0, false)], b"fo");
+        assert!(printer.lines(&source(1), false, b"one").is_empty());
+        assert!(printer.lines(&source(10), false, b"other").is_empty());
+        assert!(printer.lines(&source(1), true, b"err").is_empty());
+        assert_eq!(
+            printer.lines(&source(1), false, b" two\r\nthree\nfo"),
+            [b"one two".to_vec(), b"three".to_vec()]
+        );
+        assert_eq!(printer.partial[&(TaskId(1), false)].1, b"fo");
         let long = vec![b'x'; LONGEST_LINE + 1];
-        assert_eq!(printer.lines(1, true, &long).len(), 1);
+        assert_eq!(printer.lines(&source(10), true, &long).len(), 1);
     }
 
     #[test]

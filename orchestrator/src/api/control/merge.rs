@@ -143,7 +143,7 @@ mod tests {
     #[test]
     fn what_containers_print_is_not_held_up() {
         let mut merge = Merge::of(0..2);
-        let line = LogFrame::Data { stderr: true, bytes: Bytes::from_static(b"x\n") };
+        let line = LogFrame::Data { stderr: true, bytes: Bytes::from_static(b"x\n"), cursor: None };
         assert_eq!(merge.take(1, line.clone()), Some(line));
     }
 }
