@@ -12,11 +12,12 @@ pub mod ship;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    pin::pin,
     time::Duration,
 };
 
 use bytes::Bytes;
-use futures_util::{FutureExt as _, StreamExt as _, future::join_all};
+use futures_util::{StreamExt as _, future::join_all};
 use logs::{Batch, Limits, Resumed, Source, Stamp, Store, Writer};
 use tokio::{
     sync::{mpsc, oneshot, watch},
@@ -37,7 +38,7 @@ const TOTAL_MIB: u32 = 2_048;
 const FREE: u64 = 1 << 30;
 /// Lines written at once are those of so long, so that a container that talks all the time costs little.
 const GATHER: Duration = Duration::from_millis(200);
-/// Pieces taken from the engine at once, of at most 16 KiB each.
+/// Pieces written at once, of at most 16 KiB each.
 const PIECES: usize = 256;
 /// Until a full disk is tried again.
 const RETRY: Duration = Duration::from_secs(10);
@@ -115,9 +116,10 @@ async fn follow_output(engine: &Engine, store: Store, source: Source, container:
     let (mut writer, last) = resumed.map_err(|error| error.to_string())?;
     let mut lines = Joined { resumed: Resumed::after(last), ..Joined::default() };
     let pieces = engine.log(container, true, None, lines.resumed.since()).await?;
-    let mut pieces = std::pin::pin!(pieces.ready_chunks(PIECES).peekable());
+    // The engine hands over piece by piece even where many are waiting, so only time can gather them.
+    let mut chunks = pin!(tokio_stream::StreamExt::chunks_timeout(pieces, PIECES, GATHER));
     let mut broken = None;
-    while let Some(chunk) = pieces.next().await {
+    while let Some(chunk) = chunks.next().await {
         for piece in chunk {
             match piece {
                 Ok((stderr, bytes)) => lines.take(stderr, &bytes),
@@ -125,10 +127,6 @@ async fn follow_output(engine: &Engine, store: Store, source: Source, container:
             }
         }
         writer = write(writer, &mut lines.batch, container).await;
-        // No pause within a backlog, in however small parts the engine sends it.
-        if pieces.as_mut().peek().now_or_never().is_none() {
-            sleep(GATHER).await;
-        }
     }
     match broken {
         // It goes on when the engine is back.
