@@ -22,7 +22,7 @@ use logs::{Batch, Limits, Resumed, Source, Stamp, Store, Writer};
 use tokio::{
     sync::{mpsc, oneshot, watch},
     task::JoinSet,
-    time::sleep,
+    time::{sleep, timeout},
 };
 
 use crate::{
@@ -40,6 +40,8 @@ const FREE: u64 = 1 << 30;
 const GATHER: Duration = Duration::from_millis(200);
 /// Pieces written at once, of at most 16 KiB each.
 const PIECES: usize = 256;
+/// An engine that has sent nothing for so long has no more lines of a container.
+const CAUGHT_UP: Duration = Duration::from_secs(1);
 /// Until a full disk is tried again.
 const RETRY: Duration = Duration::from_secs(10);
 
@@ -112,14 +114,21 @@ async fn follow(engine: &Engine, store: Store, container: &str) -> Result<(), St
 }
 
 async fn follow_output(engine: &Engine, store: Store, source: Source, container: &str) -> Result<(), String> {
+    let backlog = store.backlog(source.clone());
     let resumed = blocking(move || Writer::resume(store, source)).await;
     let (mut writer, last) = resumed.map_err(|error| error.to_string())?;
     let mut lines = Joined { resumed: Resumed::after(last), ..Joined::default() };
+    backlog.set(lines.resumed.since());
     let pieces = engine.log(container, true, None, lines.resumed.since()).await?;
     // The engine hands over piece by piece even where many are waiting, so only time can gather them.
-    let mut chunks = pin!(tokio_stream::StreamExt::chunks_timeout(pieces, PIECES, GATHER));
+    let mut chunks = pin!(tokio_stream::StreamExt::chunks_timeout(pieces, PIECES, GATHER).peekable());
     let mut broken = None;
-    while let Some(chunk) = chunks.next().await {
+    loop {
+        if timeout(CAUGHT_UP, chunks.as_mut().peek()).await.is_err() {
+            backlog.set(None);
+        }
+        let Some(chunk) = chunks.next().await else { break };
+        backlog.set(chunk.iter().flatten().find_map(|(_, piece)| split_stamp(piece).0));
         for piece in chunk {
             match piece {
                 Ok((stderr, bytes)) => lines.take(stderr, &bytes),

@@ -18,13 +18,15 @@ const FRAME: usize = 60 << 10;
 const GATHER: Duration = Duration::from_millis(20);
 /// Between two looks whether something was written.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
+/// Lines that wait longer than this to be kept are worth a word.
+const BEHIND: Duration = Duration::from_secs(3);
 /// After all times: from here on lines are sent as they are written.
 const NOW: &str = "9999-12-31T23:59:59.999999999Z";
 
 /// Sends what is there, and then what is written if it is to be followed; until nobody takes the frames any more.
 ///
 /// # Errors
-/// The expression is none, or the disk fails; in words.
+/// The expression is none, the disk fails, or lines that were asked for are not kept yet; in words.
 pub async fn send(
     store: Store,
     service: ServiceId,
@@ -43,6 +45,8 @@ pub async fn send(
         tail: options.tail,
     };
     let mut written = store.writes();
+    // Before the search: what is written while it runs may be missed.
+    let behind = query.behind(&store, before_now(BEHIND).into());
     let begun = store.clone();
     let mut search = blocking(move || Search::new(begun, query)).await?;
     loop {
@@ -57,7 +61,12 @@ pub async fn send(
             Ok(search)
         })
         .await?;
-        if !options.follow || frames.send(LogFrame::Reached(NOW.to_owned())).await.is_err() {
+        if !options.follow {
+            return behind.map_or(Ok(()), |(Source { name, slot, .. }, from)| {
+                Err(format!("what {name}.{slot} wrote from {from} on may be missing: it is still being read"))
+            });
+        }
+        if frames.send(LogFrame::Reached(NOW.to_owned())).await.is_err() {
             return Ok(());
         }
         while store.writes() == written {

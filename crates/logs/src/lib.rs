@@ -1,8 +1,8 @@
 //! What containers wrote, kept on a node's disk after they are gone, and searched there.
 //!
 //! In go lines, each with its time and its source; out come those that a query asks for, in the order of time. Each service has a
-//! directory, each container of it a chain of segments: the last one is plain text, those before it are compressed. Nothing is in
-//! memory that the disk does not say, so a restart finds everything as it was.
+//! directory, each container of it a chain of segments: the last one is plain text, those before it are compressed. Only backlogs
+//! are in memory alone, so a restart finds everything as it was.
 //!
 //! Not here: where lines come from, and who may read them.
 //!
@@ -19,4 +19,4 @@ pub use line::{Batch, MAX_LINE, Stamp};
 pub use position::{Piece, Position};
 pub use search::{Query, Search, Step};
 pub use segment::Source;
-pub use store::{Last, Limits, Resumed, Store, Writer};
+pub use store::{Backlog, Last, Limits, Resumed, Store, Writer};

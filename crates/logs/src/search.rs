@@ -43,6 +43,24 @@ pub struct Query {
     pub tail: Option<u32>,
 }
 
+impl Query {
+    /// The source that is furthest behind with lines that are asked for, and from when on they are
+    /// missing. Lines of `recent` and later do not count.
+    pub fn behind(&self, store: &Store, recent: Stamp) -> Option<(Source, Stamp)> {
+        let is_asked = |(source, from): &&(Source, Stamp)| *from < recent && self.covers(source, *from);
+        store.backlogs().values().filter(is_asked).min_by_key(|(_, from)| *from).cloned()
+    }
+
+    /// Whether lines of a source may be asked for, the first of which has this time.
+    fn covers(&self, source: &Source, first: Stamp) -> bool {
+        self.service.is_none_or(|service| service == source.service)
+            && self.slot.as_ref().is_none_or(|slot| *slot == source.slot)
+            && self.release.is_none_or(|release| release == source.release)
+            && self.task.is_none_or(|task| task == source.task)
+            && self.until.is_none_or(|until| first <= until)
+    }
+}
+
 /// What a search came upon.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Step<'a> {
@@ -179,20 +197,14 @@ impl Search {
 
     /// The segments that may have such lines, the oldest first.
     fn segments(&self) -> io::Result<Vec<Segment>> {
-        let Query { service, slot, release, task, until, .. } = &self.query;
-        let service = service.map(|service| service.to_string());
+        let service = self.query.service.map(|service| service.to_string());
         let mut directories = self.store.directories()?;
         directories.retain(|directory| service.as_ref().is_none_or(|service| is_of(directory, service)));
         let mut segments = Vec::new();
         for directory in &directories {
             segments.extend(Segment::list(directory)?);
         }
-        segments.retain(|Segment { source, start, .. }| {
-            slot.as_ref().is_none_or(|slot| source.slot == *slot)
-                && release.is_none_or(|release| source.release == release)
-                && task.is_none_or(|task| source.task == task)
-                && until.is_none_or(|until| *start <= until)
-        });
+        segments.retain(|segment| self.query.covers(&segment.source, segment.start));
         segments.sort_by_key(|segment| segment.start);
         // A segment ends before the next one of its source begins.
         let mut next: BTreeMap<(TaskId, u32, String), Stamp> = BTreeMap::new();

@@ -4,15 +4,18 @@
 //! lines. A disk that others fill gets room first.
 
 use std::{
+    collections::BTreeMap,
     fs::{self, DirBuilder},
     io,
     os::unix::fs::DirBuilderExt as _,
     path::{Path, PathBuf},
     sync::{
-        Arc, Mutex, PoisonError,
+        Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
 };
+
+use model::id::TaskId;
 
 use crate::{
     line::{Batch, Stamp, is_mark, is_stderr},
@@ -44,12 +47,52 @@ struct Inner {
     writes: AtomicU64,
     /// Held by who removes segments.
     pruning: Mutex<()>,
+    backlogs: Mutex<Backlogs>,
+}
+
+/// By task and attempt: the source, and from when on its lines are not written yet.
+type Backlogs = BTreeMap<(TaskId, u32), (Source, Stamp)>;
+
+/// Tells searches how far the writer of a container's output is behind; until it is dropped.
+#[derive(Debug)]
+pub struct Backlog(Store, Source);
+
+impl Backlog {
+    /// Lines from this time on are still to be written; `None`: there are none.
+    pub fn set(&self, from: Option<Stamp>) {
+        let Self(store, source) = self;
+        match from {
+            Some(from) => store.backlogs().insert((source.task, source.attempt), (source.clone(), from)),
+            None => store.backlogs().remove(&(source.task, source.attempt)),
+        };
+    }
+}
+
+impl Drop for Backlog {
+    fn drop(&mut self) {
+        self.set(None);
+    }
 }
 
 impl Store {
     /// The logs in a directory. Nothing is made before there is something to keep.
     pub fn new(root: PathBuf, limits: Limits) -> Self {
-        Self(Arc::new(Inner { root, limits, writes: AtomicU64::new(0), pruning: Mutex::new(()) }))
+        Self(Arc::new(Inner {
+            root,
+            limits,
+            writes: AtomicU64::new(0),
+            pruning: Mutex::new(()),
+            backlogs: Mutex::default(),
+        }))
+    }
+
+    /// The backlog of a source, empty at first.
+    pub fn backlog(&self, source: Source) -> Backlog {
+        Backlog(self.clone(), source)
+    }
+
+    pub(crate) fn backlogs(&self) -> MutexGuard<'_, Backlogs> {
+        self.0.backlogs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Counts up whenever a line was written.

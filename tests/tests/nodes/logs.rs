@@ -142,3 +142,23 @@ fn a_follower_that_is_behind_goes_on_with_the_next_container() {
     assert_eq!((of_first, found.is_some()), (8000, true));
     following.kill().and_then(|()| following.wait()).expect("killed");
 }
+
+#[test]
+fn a_search_says_that_lines_are_not_kept_yet() {
+    let Some(site) = Site::with_web("kept logs behind", 1, &[]) else { return };
+    let web = site.only("web");
+    site.node().agent().kill().expect("killed");
+    site.tell(&web, "/log?lines=200000");
+    site.tell(&web, "/log?text=last");
+    // A backlog that is younger is not told of.
+    std::thread::sleep(super::CALM);
+    site.node().agent().start().expect("started");
+    let found = || {
+        let said = site.cluster.ctl().say(&["logs", "web", "--grep", "line 1$|last 1"]);
+        let is_whole = said.out.contains("last 1");
+        let has_begun = said.out.contains("line 1");
+        assert!(is_whole || !has_begun || said.err.contains("what web.1 wrote from 20"), "{said:?}");
+        (is_whole && said.err.is_empty()).then_some(())
+    };
+    site.cluster.ask("all lines, and no warning", PATIENCE, found).expect("caught up");
+}
