@@ -22,9 +22,16 @@ impl Manager {
             .authorize(&identity, &request)
             .and_then(|()| self.is_settled(&identity))
             .and_then(|()| self.is_resolved(&identity, &request));
-        let previewed = allowed
-            .and_then(|()| self.command_of(handle, &identity, request, asked))
-            .and_then(|command| self.foresee(&identity, command));
+        let previewed = allowed.and_then(|()| match self.deployed_again(&request) {
+            // A job is never updated, but its stack makes it anew when its tag has moved.
+            Some((job, image)) if job.job.is_some() => {
+                Ok(Preview { changes: Some(self.is_moved(job, image)?), ..Preview::default() })
+            }
+            _ => {
+                let command = self.command_of(handle, &identity, request, asked)?;
+                self.foresee(&identity, command)
+            }
+        });
         let index = self.node.applied();
         let reply = |preview| Reply { response: Response::Preview(preview), index, stale: false };
         self.reply(handle, previewed.map(reply));

@@ -7,7 +7,7 @@ use model::{
     request::{ApiError, Request},
     service::{ImagePin, Service},
     session::ManagerMessage,
-    task::Task,
+    task::{Task, TaskState},
     validate::Problem,
 };
 
@@ -84,17 +84,19 @@ impl Manager {
             let session = sessions.by_connection.get(connection);
             session.is_some_and(|session| matches!(session.state, State::Open(_)))
         };
-        let tasks = self.store.tasks_of_service(service.id).filter(|task| task.observed.is_healthy());
+        let has_image =
+            |task: &&Task| task.observed.is_healthy() || task.observed.state == TaskState::Completed;
+        let tasks = self.store.tasks_of_service(service.id).filter(has_image);
         let theirs = tasks.filter_map(|task| sessions.by_node.get(&task.node?));
         let connection = theirs.chain(sessions.by_node.values()).copied().find(is_open)?;
         Some((connection, image.clone()))
     }
 
-    /// The service, if the request deploys the image that it has.
-    fn deployed_again(&self, request: &Request) -> Option<&Service> {
+    /// The service and the image, if the request deploys the image that it has.
+    pub(crate) fn deployed_again<'a>(&self, request: &'a Request) -> Option<(&Service, &'a str)> {
         let Request::Deploy { service, image, .. } = request else { return None };
         let service: &Service = self.store.resolve_service(service).ok()?;
-        service.spec.template.container.has_image(image).then_some(service)
+        service.spec.template.container.has_image(image).then_some((service, image))
     }
 
     pub(crate) fn ask_node(&mut self, connection: u64, image: String, ask: Ask) {
@@ -102,7 +104,7 @@ impl Manager {
         let until = self.now.mono + self.config.knobs.pin_patience;
         let registry = self.store.default_registry();
         // An image that was only built or loaded on the nodes needs no answer of a registry.
-        let current = self.deployed_again(&ask.request).is_some_and(|service| {
+        let current = self.deployed_again(&ask.request).is_some_and(|(service, _)| {
             !matches!(service.pins.get(&service.template), Some(ImagePin::LocalId(_)))
         });
         let Some(lead) = &mut self.lead else { return };

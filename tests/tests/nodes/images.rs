@@ -515,3 +515,24 @@ fn nearly_full_disk_loses_old_releases_and_nothing_else() {
     place.registry.stop().expect("stopped");
     place.ok(&["service", "rollback", "app"]);
 }
+
+#[test]
+fn job_of_a_stack_runs_again_when_its_own_tag_has_moved_and_only_then() {
+    let Some(place) = Place::start("moved tag of a job", &registry::Plan::default()) else { return };
+    place.declare_plain();
+    let (file, image) = (place.cluster.dir().join("compose.yaml"), place.registry.image("mx/web:prod"));
+    let job = format!("{{ image: '{image}', command: work 0 0, deploy: {{ mode: replicated-job }} }}");
+    std::fs::write(&file, format!("services: {{ migrate: {job} }}")).expect("written");
+    let deployed = || {
+        let said = place.say(&["stack", "deploy", "-c", file.to_str().expect("text"), "app"]);
+        assert!(said.code == 0 && !said.err.contains("warning"), "{said:?}");
+        place.ok(&["job", "wait", "app_migrate"]);
+        place.cluster.containers("app_migrate").into_iter().map(|container| container.id).collect::<Vec<_>>()
+    };
+    let first = deployed();
+    assert_eq!(deployed(), first);
+    place.move_tag();
+    let second = deployed();
+    assert!(second.iter().any(|id| !first.contains(id)), "{second:?}");
+    assert!(deployed().iter().all(|id| second.contains(id)));
+}

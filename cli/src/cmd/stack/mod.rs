@@ -219,14 +219,15 @@ async fn list(session: &Session, flags: &ListFlags) -> Result<Code, Failure> {
 /// say that keeps its image, with a warning.
 async fn present_with_tags(client: &Client, stack: &Stack) -> Result<Present, Failure> {
     let present = present(client, &stack.name).await?;
-    let questions = stack.services.iter().filter(|spec| spec.job.is_none()).filter_map(|spec| {
+    let questions = stack.services.iter().filter_map(|spec| {
         let (known, image) = (present.service(&spec.name)?, spec.template.container.image.clone());
         // What has never had a replica of this release gets what its tag means then.
         let is_signed = !known.spec.template.container.signatures.is_empty();
         let is_pinned = is_signed || known.pins.contains_key(&known.template);
         // It may have lacked an image that is there by now.
         let is_paused = known.rollout.as_ref().is_some_and(|rollout| rollout.state == RolloutState::Paused);
-        let is_kept = known.job.is_none() && known.spec.template.container.has_image(&image);
+        let is_kept =
+            known.job.is_some() == spec.job.is_some() && known.spec.template.container.has_image(&image);
         ((is_pinned || is_paused) && is_kept && !is_exact(&image)).then(|| {
             let deploy = Request::Deploy { service: known.id.to_string(), image, note: Box::default() };
             async { (&spec.name, client.ask::<Preview>(Request::Preview(Box::new(deploy))).await) }
