@@ -137,6 +137,14 @@ impl<'a> WatchStream<'a> {
     }
 }
 
+/// Why an open stream ended: what the manager said, or the likely causes of an error of HTTP/2.
+fn why_broken(status: &tonic::Status) -> String {
+    if std::error::Error::source(status).is_none() {
+        return status.message().to_owned();
+    }
+    "the manager stopped, the network failed, or orchctl was suspended (Ctrl-Z) for more than 10 s".to_owned()
+}
+
 /// What a log stream delivers.
 #[derive(Debug, Clone, PartialEq)]
 pub struct LogItem {
@@ -160,7 +168,7 @@ impl LogStream {
     /// The connection broke, in words.
     pub async fn next(&mut self) -> Result<Option<LogItem>, String> {
         loop {
-            let reply = self.stream.message().await.map_err(|status| status.message().to_owned())?;
+            let reply = self.stream.message().await.map_err(|status| why_broken(&status))?;
             match reply.map(|reply| reply.item) {
                 None => return Ok(None),
                 Some(Some(Item::Piece(piece))) => {
@@ -202,7 +210,7 @@ impl ExecOutput {
     /// # Errors
     /// The connection broke, in words.
     pub async fn next(&mut self) -> Result<Frame, String> {
-        let reply = self.0.message().await.map_err(|status| status.message().to_owned())?;
+        let reply = self.0.message().await.map_err(|status| why_broken(&status))?;
         match reply.and_then(|reply| reply.item) {
             Some(exec_reply::Item::Frame(frame)) => {
                 Frame::from_bytes(&frame).map_err(|error| error.to_string())
@@ -266,7 +274,7 @@ impl BackupStream {
     /// It broke off: what came so far is worth nothing.
     pub async fn next(&mut self) -> Result<BackupItem, Failure> {
         let broken = |why: &str| Failure::error(format!("the backup broke off, ask again: {why}"));
-        let reply = self.0.message().await.map_err(|status| broken(status.message()))?;
+        let reply = self.0.message().await.map_err(|status| broken(&why_broken(&status)))?;
         match reply.map(read_reply) {
             Some(Attempt::Answered(reply)) => match reply.response {
                 Response::Backup(part) => Ok(BackupItem::Part(part)),

@@ -298,3 +298,16 @@ fn what_tasks_use_is_told_by_their_nodes() {
     child.kill().expect("killed");
     child.wait().expect("it ended");
 }
+
+#[test]
+fn a_command_that_loses_its_manager_says_so_in_plain_words() {
+    let Some(site) = Site::with_shell("exec without manager", 1, 1) else { return };
+    let mut command =
+        site.cluster.ctl().command(&["exec", "box.1", "--", "sh", "-c", "echo ready; sleep 100"]);
+    command.stderr(Stdio::piped());
+    let (child, _output) = site.begin(command);
+    site.cluster.manager(0).kill().expect("killed");
+    let ended = child.wait_with_output().expect("it ends");
+    let said = String::from_utf8_lossy(&ended.stderr);
+    assert!(ended.status.code() == Some(1) && said.contains("broke: the manager stopped"), "{said}");
+}
