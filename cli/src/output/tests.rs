@@ -134,6 +134,7 @@ fn nodes_show_what_is_reserved_and_whether_their_engine_answers() {
         joined: NOW,
         certificate: 1,
         proven: None,
+        unfit_since: None,
         key: None,
         number: 1,
     };

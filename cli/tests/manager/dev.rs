@@ -172,6 +172,7 @@ async fn manager(site: &Site) -> Manager {
         joined: ClusterTime(1),
         certificate: 1,
         proven: None,
+        unfit_since: None,
         key: None,
         number: 1,
     };

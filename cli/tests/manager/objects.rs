@@ -100,6 +100,7 @@ pub fn node() -> NodeView {
         certificate: 1,
         number: 1,
         proven: None,
+        unfit_since: None,
         key: None,
     };
     NodeView { node, tasks: Vec::new(), reserved: (0, 0) }

@@ -180,7 +180,8 @@ fn waiting_node(store: &Store, node: &Node) -> Option<Waiting> {
         (NodeState::Ready, _) if !node.facts.problems.is_empty() => node.facts.problems.join("; "),
         (NodeState::Ready, _) => return None,
     };
-    Some(Waiting { what, why, since: node.since })
+    let unfit_since = node.unfit_since.filter(|_| node.state == NodeState::Ready);
+    Some(Waiting { what, why, since: unfit_since.map_or(node.since, |since| since.max(node.since)) })
 }
 
 fn drain_sentence(store: &Store, node: &Node) -> Option<String> {

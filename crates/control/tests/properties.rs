@@ -539,3 +539,25 @@ fn many_replicas_that_wait_hide_no_other_service() {
     let last: Vec<&str> = waiting[99..].iter().map(|waiting| &*waiting.what).collect();
     assert_eq!(last, ["service many slot 100", "service one slot 1", "50 more"]);
 }
+
+#[test]
+fn a_problem_of_a_node_is_dated_from_its_own_beginning() {
+    const DAY: Duration = Duration::from_secs(86_400);
+    let mut world = World::new();
+    let id = world.join(facts("a", 1_000, 1 << 30), NodeSpec::default());
+    // The age of the problem in whole days, a day after the report.
+    let mut report = |engine_ok, problems: &[&str]| {
+        let node = world.store.node(id).expect("joined").clone();
+        let problems = problems.iter().map(|problem| (*problem).to_owned()).collect();
+        let facts = model::node::Facts { engine_ok, problems, ..node.facts };
+        world.must(Command::NodeFacts { id, incarnation: node.incarnation, facts });
+        world.advance(DAY);
+        world.up(id);
+        let since = control::waiting(&world.store).first()?.since;
+        Some(world.store.time().since(since).as_secs() / DAY.as_secs())
+    };
+    assert_eq!(report(true, &[]), None);
+    assert_eq!(report(true, &["port 80 is taken"]), Some(1));
+    assert_eq!(report(true, &["port 80 is taken", "port 81 is taken"]), Some(2));
+    assert_eq!(report(false, &["port 80 is taken"]), Some(1));
+}

@@ -197,6 +197,10 @@ pub struct Node {
     /// one. `None`: a version that did not note it issued that.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub key: Option<String>,
+    /// Since when its engine does not answer, or else it reports problems, or else it is drained.
+    /// `None`: none of these, or it began under a version that did not note it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unfit_since: Option<ClusterTime>,
 }
 
 impl Node {

@@ -35,7 +35,7 @@ pub(crate) enum Table {
 }
 
 /// What managers may disagree on: 0.2 did not keep it, so that each knows it since its own upgrade.
-/// Only the leader's decisions read it.
+/// Only the leader's decisions and answers to people read it.
 const DIFFERS: &str = "unfit_since";
 
 /// The hash of one object of a table.

@@ -45,6 +45,7 @@ impl Writer<'_> {
             number: self.free_number(),
             proven: None,
             key: key.cloned(),
+            unfit_since: None,
         };
         self.node_event(&node, ObjectChange::Created, format!("joined as {}", node.spec.class));
         self.put_node(node);
@@ -216,6 +217,15 @@ impl Writer<'_> {
     }
 
     fn change_node(&mut self, mut node: Node, message: &str) {
+        // The first that holds is the one that people are told.
+        let reason = |Node { facts, spec, .. }: &Node| {
+            let reasons =
+                [!facts.engine_ok, !facts.problems.is_empty(), spec.availability == Availability::Drain];
+            reasons.into_iter().position(|holds| holds)
+        };
+        if reason(&node) != self.store.nodes.get(&node.id).and_then(|old| reason(old)) {
+            node.unfit_since = reason(&node).map(|_| self.at);
+        }
         node.generation = self.generation;
         self.node_event(&node, ObjectChange::Updated, message);
         self.put_node(node);
