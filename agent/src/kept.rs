@@ -16,9 +16,8 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
 use futures_util::{StreamExt as _, future::join_all};
-use logs::{Batch, Limits, Resumed, Source, Stamp, Store, Writer};
+use logs::{Batch, Limits, Resumed, Source, Store, Writer};
 use tokio::{
     sync::{mpsc, oneshot, watch},
     task::JoinSet,
@@ -38,8 +37,8 @@ const TOTAL_MIB: u32 = 2_048;
 const FREE: u64 = 1 << 30;
 /// Lines written at once are those of so long, so that a container that talks all the time costs little.
 const GATHER: Duration = Duration::from_millis(200);
-/// Pieces written at once, of at most 16 KiB each.
-const PIECES: usize = 256;
+/// Lines written at once, of about 64 KiB at most.
+const LINES: usize = 256;
 /// An engine that has sent nothing for so long has no more lines of a container.
 const CAUGHT_UP: Duration = Duration::from_secs(1);
 /// Until a full disk is tried again.
@@ -117,11 +116,11 @@ async fn follow_output(engine: &Engine, store: Store, source: Source, container:
     let backlog = store.backlog(source.clone());
     let resumed = blocking(move || Writer::resume(store, source)).await;
     let (mut writer, last) = resumed.map_err(|error| error.to_string())?;
-    let mut lines = Joined { resumed: Resumed::after(last), ..Joined::default() };
+    let mut lines = Unwritten { resumed: Resumed::after(last), ..Unwritten::default() };
     backlog.set(lines.resumed.since());
     let pieces = engine.log(container, true, None, lines.resumed.since()).await?;
     // The engine hands over piece by piece even where many are waiting, so only time can gather them.
-    let mut chunks = pin!(tokio_stream::StreamExt::chunks_timeout(pieces, PIECES, GATHER).peekable());
+    let mut chunks = pin!(tokio_stream::StreamExt::chunks_timeout(pieces, LINES, GATHER).peekable());
     let mut broken = None;
     loop {
         if timeout(CAUGHT_UP, chunks.as_mut().peek()).await.is_err() {
@@ -174,26 +173,18 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) 
     tokio::task::spawn_blocking(work).await.expect("reading and writing logs does not panic")
 }
 
-/// Puts lines together that the engine has cut, each piece behind the time of the line.
+/// Lines that are to be written.
 #[derive(Default)]
-struct Joined {
+struct Unwritten {
     resumed: Resumed,
     batch: Batch,
-    /// What has come of a line, for standard output and standard error.
-    partial: [Option<(Stamp, Vec<u8>)>; 2],
 }
 
-impl Joined {
-    fn take(&mut self, stderr: bool, piece: &Bytes) {
-        let (Some(at), text) = split_stamp(piece) else { return };
-        let partial = &mut self.partial[usize::from(stderr)];
-        let (at, mut line) = partial.take().unwrap_or_else(|| (at, Vec::new()));
-        line.extend_from_slice(text);
-        if line.last() != Some(&b'\n') && line.len() < logs::MAX_LINE {
-            *partial = Some((at, line));
-            return;
-        }
-        let line = line.strip_suffix(b"\n").unwrap_or(&line);
+impl Unwritten {
+    /// Takes a line behind its stamp, unless it is kept already.
+    fn take(&mut self, stderr: bool, line: &[u8]) {
+        let (Some(at), line) = split_stamp(line) else { return };
+        let line = line.strip_suffix(b"\n").unwrap_or(line);
         let line = line.strip_suffix(b"\r").unwrap_or(line);
         if self.resumed.is_new(at, stderr, line) {
             self.batch.push(at, stderr, line);
@@ -205,33 +196,24 @@ impl Joined {
 mod tests {
     use super::*;
 
-    fn joined(pieces: &[&str], last: Option<logs::Last>) -> (usize, usize) {
-        let mut joined = Joined { resumed: Resumed::after(last), ..Joined::default() };
-        pieces.iter().for_each(|piece| joined.take(false, &Bytes::copy_from_slice(piece.as_bytes())));
-        let partial = joined.partial[0].as_ref().map_or(0, |(_, text)| text.len());
-        (joined.batch.len(), partial)
-    }
-
-    #[test]
-    fn a_line_that_the_engine_cut_is_one_again() {
-        const HEAD: usize = "2026-01-01T00:00:01.000000000Z o ".len();
-        let [one, two] = ["2026-01-01T00:00:01.000000000Z ab", "2026-01-01T00:00:01.000000000Z cd\r\n"];
-        assert_eq!(joined(&[one, two], None), (HEAD + "abcd\n".len(), 0));
-        assert_eq!(joined(&[two, one], None), (HEAD + "cd\n".len(), 2));
-        assert_eq!(joined(&["2026-01-01T00:00:01Z ab\n"], None).0, HEAD + "ab\n".len(), "a shorter time");
+    /// Bytes that would be written.
+    fn taken(lines: &[&str], last: Option<logs::Last>) -> usize {
+        let mut unwritten = Unwritten { resumed: Resumed::after(last), ..Unwritten::default() };
+        lines.iter().for_each(|line| unwritten.take(false, line.as_bytes()));
+        unwritten.batch.len()
     }
 
     #[test]
     fn lines_that_are_kept_already_are_not_kept_again() {
         let line = |second: u32, text: &str| format!("2026-01-01T00:00:{second:02}.000000000Z {text}\n");
-        let at = Stamp::of(line(5, "").as_bytes()).unwrap();
+        let at = logs::Stamp::of(line(5, "").as_bytes()).unwrap();
         let last = logs::Last { at, stderr: false, text: b"same".to_vec(), times: 2, mark: None };
         let told = [line(5, "early"), line(5, "same"), line(5, "same"), line(5, "same"), line(6, "new")];
         let told: Vec<&str> = told.iter().map(String::as_str).collect();
-        assert_eq!(joined(&told, Some(last.clone())), joined(&told[3..], None));
+        assert_eq!(taken(&told, Some(last.clone())), taken(&told[3..], None));
         // The engine has removed the file with the last line.
         let later = [line(7, "x"), line(8, "y")];
         let later: Vec<&str> = later.iter().map(String::as_str).collect();
-        assert_eq!(joined(&later, Some(last)), joined(&later, None));
+        assert_eq!(taken(&later, Some(last)), taken(&later, None));
     }
 }

@@ -3,24 +3,23 @@
 use std::time::Duration;
 
 use agent_core::engine::{AttemptId, EngineError, OpOutcome};
-use bollard::{
-    container::LogOutput,
-    errors::Error as DockerError,
-    query_parameters::{KillContainerOptionsBuilder, LogsOptionsBuilder},
-};
+use bollard::{errors::Error as DockerError, query_parameters::KillContainerOptionsBuilder};
+use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt};
 use model::probe::{Diagnosis, DiagnosisBy};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 use tokio::time::timeout;
 
 use super::{
-    Engine, chain,
+    Engine,
     error::{Doing, sorted},
 };
 use crate::attempts::{self, Line, What};
 
 /// For the last lines of a container; it is removed with or without them.
 const WITHIN: Duration = Duration::from_secs(5);
+/// Bytes of one of them, so that a long one leaves room for those before it.
+const LONGEST: usize = 16 << 10;
 
 impl Engine {
     /// Keeps the last lines of a container that is about to be removed. What cannot be read or written is only said.
@@ -29,7 +28,7 @@ impl Engine {
         match read {
             Ok(Ok(lines)) => self.keep(attempt, What::Output, lines).await,
             Ok(Err(error)) => {
-                tracing::debug!(container, reason = chain(&error), "its last lines cannot be read");
+                tracing::debug!(container, reason = error, "its last lines cannot be read");
             }
             Err(_) => tracing::debug!(container, "its last lines did not come in time"),
         }
@@ -75,16 +74,9 @@ impl Engine {
         }
     }
 
-    async fn last_lines(&self, container: &str) -> Result<Vec<Line>, DockerError> {
-        let query = LogsOptionsBuilder::new()
-            .stdout(true)
-            .stderr(true)
-            .timestamps(true)
-            .tail(&attempts::LINES.to_string())
-            .build();
-        let pieces = self.client().await?.logs(container, Some(query));
-        let pieces: Vec<LogOutput> = pieces.try_collect().await?;
-        Ok(pieces.into_iter().flat_map(lines).collect())
+    async fn last_lines(&self, container: &str) -> Result<Vec<Line>, String> {
+        let last = self.log(container, false, Some(attempts::LINES), None).await?;
+        Ok(last.try_collect::<Vec<_>>().await?.iter().flat_map(lines).collect())
     }
 }
 
@@ -92,11 +84,10 @@ fn using(error: DockerError) -> EngineError {
     sorted(Doing::Use, &error)
 }
 
-fn lines(piece: LogOutput) -> Vec<Line> {
-    let stderr = matches!(piece, LogOutput::StdErr { .. });
-    let bytes = piece.into_bytes();
+fn lines((stderr, bytes): &(bool, Bytes)) -> impl Iterator<Item = Line> {
     let texts = bytes.split(|byte| *byte == b'\n').filter(|text| !text.is_empty());
-    texts.map(|text| Line { stderr, text: text.trim_ascii_end().to_vec() }).collect()
+    let texts = texts.map(|text| text.strip_suffix(b"\r").unwrap_or(text));
+    texts.map(|text| Line { stderr: *stderr, text: text[..text.len().min(LONGEST)].to_vec() })
 }
 
 /// A diagnosis as lines of standard error, each with the present time like a line of the engine's.

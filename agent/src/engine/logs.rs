@@ -9,7 +9,6 @@ use agent_core::{
 use bollard::models::ContainerInspectResponse;
 use bollard::query_parameters::LogsOptionsBuilder;
 use bollard::{container::LogOutput, query_parameters::LogsOptions};
-use bytes::Bytes;
 use futures_util::{Stream, StreamExt, TryStreamExt as _, stream};
 use logs::{Piece, Position, Source, Stamp};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
@@ -18,6 +17,7 @@ use super::{
     Engine,
     error::{Doing, sorted},
     layers::Layers,
+    lines::{Stamped, lines},
     view,
 };
 use crate::kept::file::Place;
@@ -89,8 +89,7 @@ impl Engine {
     }
 
     /// What a container has printed since a time, and if it is followed what it prints until it
-    /// stops; each piece behind its stamp, and whether it is of standard error. The engine knows
-    /// whole seconds only, so some of it is older.
+    /// stops, as [`lines`]. The engine knows whole seconds only, so some of it is older.
     ///
     /// Docker 20.10 ends a follower that is behind when the container stops, without an error
     /// (`findings/docker-follower-ends-with-container.sh`). So what is left is read after it.
@@ -103,7 +102,7 @@ impl Engine {
         follow: bool,
         tail: Option<u32>,
         since: Option<Stamp>,
-    ) -> Result<impl Stream<Item = Result<(bool, Bytes), String>> + Send + use<>, String> {
+    ) -> Result<impl Stream<Item = Stamped> + Send + use<>, String> {
         let failed = |error| sorted(Doing::Use, &error).message;
         let (client, container) = (self.client().await.map_err(failed)?, container.to_owned());
         let open = move |query| {
@@ -111,7 +110,7 @@ impl Engine {
             pieces.map_ok(|piece| (matches!(piece, LogOutput::StdErr { .. }), piece.into_bytes()))
         };
         let first = (open(query(follow, tail, since)).boxed(), Position::START, follow.then_some(open));
-        Ok(stream::unfold(first, move |(mut pieces, mut read, mut again)| async move {
+        Ok(lines(stream::unfold(first, move |(mut pieces, mut read, mut again)| async move {
             loop {
                 if let Some(piece) = pieces.next().await {
                     if let Some(at) = piece.as_ref().ok().and_then(|(_, piece)| split_stamp(piece).0) {
@@ -131,7 +130,7 @@ impl Engine {
                     })
                     .boxed();
             }
-        }))
+        })))
     }
 }
 

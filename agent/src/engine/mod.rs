@@ -4,7 +4,7 @@
 //! a container there and back; `credentials` reads the logins for registries; `networks` makes
 //! networks; `devices` hands devices over; `places` looks where binds lead, and `hold` sees to it that they lead nowhere else;
 //! `product` refuses engines that only look like Docker's; `watch` keeps the event stream; `usage`
-//! reads what containers use, `logs` what they print, and `cause` why they ended; `exec` runs programs in them, `attach` those that
+//! reads what containers use, `logs` and `lines` what they print, and `cause` why they ended; `exec` runs programs in them, `attach` those that
 //! people talk to, `archive` copies files, `load` loads images, `share` gives images to other nodes
 //! and takes theirs, `volumes` knows where those of volumes lie, `verifier` makes containers in
 //! which backups are verified, `docker_api` gives them a socket of the managers. Everything goes
@@ -25,6 +25,7 @@ pub mod hold;
 mod images;
 mod last_words;
 mod layers;
+mod lines;
 mod load;
 mod logs;
 mod networks;

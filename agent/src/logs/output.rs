@@ -13,8 +13,9 @@ use crate::{
     engine::{Engine, before_now, split_stamp},
 };
 
-/// Larger frames would delay others on the same connection.
-const MAX_FRAME: usize = 64 << 10;
+/// Larger frames would delay others on the same connection. There is room for the longest line that
+/// Docker's parts are joined to, with its stamp.
+const MAX_FRAME: usize = 65 << 10;
 /// How long a line waits for others to share its frame.
 const GATHER: Duration = Duration::from_millis(10);
 

@@ -600,7 +600,7 @@ pub struct LogOrigin {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum LogFrame {
-    /// Output, at most 64 KiB, not cut inside a line unless the line is longer.
+    /// Output, about 64 KiB at most, not cut inside a line unless the line is longer.
     Data {
         /// Standard error when true.
         stderr: bool,

@@ -162,3 +162,18 @@ fn a_search_says_that_lines_are_not_kept_yet() {
     };
     site.cluster.ask("all lines, and no warning", PATIENCE, found).expect("caught up");
 }
+
+#[test]
+fn a_long_line_and_a_last_one_without_an_end_come_whole_also_from_a_terminal() {
+    let Some(site) = Site::with_shell("long lines", 1, 1) else { return };
+    let lines = format!("{}\nlast", "x".repeat(40_000));
+    for (name, flags) in [("plain", &[][..]), ("terminal", &["--tty"])] {
+        let script = "head -c 40000 /dev/zero | tr '\\0' x; echo; printf last";
+        let ran = site.ok(&[&["run", "--name", name], flags, &[SHELL, "sh", "-c", script]].concat());
+        assert!(ran == lines, "{name}: {}", ran.replace('x', ""));
+        let stamped = site.ok(&["logs", name, "--no-prefix", "--timestamps"]);
+        assert_eq!(stamped.matches("Z ").count(), 2, "{name}: {}", stamped.replace('x', ""));
+        let kept = || (site.ok(&["logs", name, "--no-prefix", "--since", "1h"]) == lines).then_some(());
+        site.cluster.ask("both lines to be kept", PATIENCE, kept).expect(name);
+    }
+}
