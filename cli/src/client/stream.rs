@@ -1,8 +1,12 @@
 //! Answers that go on: events that resume by themselves, logs that end, programs that are talked to.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use futures_util::{
+    StreamExt as _,
+    stream::{self, LocalBoxStream},
+};
 use model::{
     backup::BackupView,
     event::{Event, Revision},
@@ -29,6 +33,8 @@ use crate::exit::Failure;
 
 /// While a watch finds no manager: longer than for a call, because a person or a change is waiting on it.
 const WATCH_PATIENCE: Duration = Duration::from_secs(60);
+/// What one attempt counts of it at most.
+const LONGEST_ROUND: Duration = Duration::from_secs(10);
 
 /// Frames for a program that wait for the network.
 const READ_AHEAD: usize = 4;
@@ -45,26 +51,36 @@ pub enum WatchItem {
 }
 
 /// Events after a revision, over as many connections as it takes.
-pub struct WatchStream<'a> {
+pub struct WatchStream<'a>(LocalBoxStream<'a, Result<WatchItem, Failure>>);
+
+impl<'a> WatchStream<'a> {
+    pub(super) fn new(client: &'a Client, after: Option<Revision>, until: Option<u64>) -> Self {
+        let watch = Watch { client, after, until, open: None };
+        Self(stream::unfold(watch, async |mut watch| Some((watch.next().await, watch))).boxed_local())
+    }
+
+    /// The next item. Cancelling it loses nothing, not even a connection that is being made.
+    ///
+    /// # Errors
+    /// The refusal, or that no manager could be reached for a minute.
+    pub async fn next(&mut self) -> Result<WatchItem, Failure> {
+        self.0.next().await.unwrap_or(Ok(WatchItem::End))
+    }
+}
+
+struct Watch<'a> {
     client: &'a Client,
     after: Option<Revision>,
     until: Option<u64>,
     open: Option<Streaming<CallReply>>,
 }
 
-impl<'a> WatchStream<'a> {
-    pub(super) fn new(client: &'a Client, after: Option<Revision>, until: Option<u64>) -> Self {
-        Self { client, after, until, open: None }
-    }
-
-    /// The next item. Cancelling it loses nothing.
-    ///
-    /// # Errors
-    /// The refusal, or that no manager could be reached for a minute.
-    pub async fn next(&mut self) -> Result<WatchItem, Failure> {
-        let mut attempts = Attempts::new(&self.client.context, self.client.managers.len(), WATCH_PATIENCE);
-        let mut pause = FIRST_PAUSE;
+impl Watch<'_> {
+    async fn next(&mut self) -> Result<WatchItem, Failure> {
+        let mut attempts = Attempts::new(&self.client.context, self.client.managers.len(), Duration::ZERO);
+        let (mut pause, mut waited) = (FIRST_PAUSE, Duration::ZERO);
         loop {
+            let began = Instant::now();
             if self.open.is_none() {
                 self.open = self.connect(&mut attempts).await?;
             }
@@ -87,9 +103,13 @@ impl<'a> WatchStream<'a> {
                 self.open = None;
             }
             self.client.rotate();
-            attempts.round()?;
+            if waited >= WATCH_PATIENCE {
+                attempts.round()?;
+            }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(LONGEST_PAUSE);
+            // Hours without an event, or in which the caller did not ask, are no search for a manager.
+            waited += began.elapsed().min(LONGEST_ROUND);
         }
     }
 

@@ -184,3 +184,19 @@ fn without_a_quorum_only_stale_reads_are_answered_and_say_so() {
     cluster.manager(others[0]).start().expect("started again");
     cluster.ask("a quorum", PATIENCE, || ctl.ok(&["service", "ls"]).ok()).expect("reads again");
 }
+
+#[test]
+fn a_watch_that_was_quiet_for_long_outlives_its_manager() {
+    /// Longer than a watch looks for a manager.
+    const QUIET: Duration = Duration::from_secs(62);
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let follow = cluster.ctl().command(&["events", "--follow", "--after", "0.0"]);
+    let watch = tests::process::Process::spawn("watch", cluster.dir(), follow).expect("it starts");
+    cluster.ctl().ok(&["network", "create", "before"]).expect("created");
+    watch.wait_for_line("before", PATIENCE).expect("its event");
+    std::thread::sleep(QUIET);
+    cluster.manager(0).kill().expect("killed");
+    cluster.manager(0).start().expect("started");
+    cluster.ctl().ok(&["network", "create", "later"]).expect("created");
+    watch.wait_for_line("later", PATIENCE).expect("its event");
+}
