@@ -113,6 +113,9 @@ fn healthy(view: &ServiceView) -> usize {
 }
 
 fn sentence(view: &ServiceView) -> String {
+    if let Some(job) = &view.service.job {
+        return format!("{}: job {} ({})", view.service.spec.name, job.state, view.service.id);
+    }
     let healthy = healthy(view);
     let word = if healthy == 1 { "task" } else { "tasks" };
     format!("{}: {healthy} {word} healthy ({})", view.service.spec.name, view.service.id)
