@@ -27,6 +27,9 @@ const FILES: usize = 512;
 /// Bytes of one file.
 const MAX_FILE: usize = 64 << 10;
 
+/// Begins a file whose lines may not be all; an empty line, which every version skips.
+const CUT: &[u8] = b"\n";
+
 /// What a file holds.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum What {
@@ -59,6 +62,8 @@ pub struct Line {
 pub struct Kept {
     /// The last lines of its container.
     pub output: Vec<Line>,
+    /// It may have printed more before them.
+    pub is_cut: bool,
     /// What it answered before it was stopped as unhealthy.
     pub diagnosis: Vec<Line>,
 }
@@ -100,7 +105,9 @@ impl Attempts {
             {
                 let attempt = kept.entry(found.number).or_default();
                 match found.what {
-                    What::Output => attempt.output = decode(&contents),
+                    What::Output => {
+                        (attempt.output, attempt.is_cut) = (decode(&contents), contents.starts_with(CUT))
+                    }
                     What::Diagnosis => attempt.diagnosis = decode(&contents),
                 }
             }
@@ -164,7 +171,8 @@ fn encode(lines: &[Line]) -> Vec<u8> {
     };
     let mut last: Vec<&Line> = lines.iter().rev().take_while(fits).collect();
     last.reverse();
-    let mut contents = Vec::new();
+    let is_cut = last.len() < lines.len() || lines.len() >= LINES as usize;
+    let mut contents = if is_cut { CUT.to_vec() } else { Vec::new() };
     for line in last {
         contents.push(if line.stderr { b'e' } else { b'o' });
         contents.extend_from_slice(&line.text);
@@ -204,6 +212,7 @@ mod tests {
         let kept = attempts.of(TASK);
         assert_eq!(kept[&1].output, lines);
         assert_eq!(kept[&1].diagnosis, lines[1..2]);
+        assert!(!kept[&1].is_cut);
     }
 
     #[test]

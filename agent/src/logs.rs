@@ -188,9 +188,9 @@ pub async fn pour(engine: &Engine, attempts: &Attempts, wanted: Wanted, frames: 
         match &container {
             // An older container may be gone by now; what is left is still worth seeing.
             Some(id) => end = output.container(engine, id, is_last).await.err().filter(|_| is_last),
-            None => output.kept(&kept.output).await,
+            None => output.kept(&kept.output, kept.is_cut).await,
         }
-        output.kept(&kept.diagnosis).await;
+        output.kept(&kept.diagnosis, false).await;
     }
     drop(frames.send(LogFrame::End(end)).await);
 }

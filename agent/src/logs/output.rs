@@ -81,8 +81,13 @@ impl<'a> Output<'a> {
         self.pour(pieces).await
     }
 
-    /// Sends lines that were kept of the attempt.
-    pub async fn kept(&mut self, lines: &[Line]) {
+    /// Sends lines that were kept of the attempt. `is_cut`: there may have been more before them.
+    pub async fn kept(&mut self, lines: &[Line], is_cut: bool) {
+        let first = lines.first().and_then(|line| split_stamp(&line.text).0);
+        // Where a position is looked for, its absence tells. Older clients cannot read the frame.
+        if is_cut && first >= self.since && self.skipped.last().is_none() && self.options.after.is_some() {
+            drop(self.frames.send(LogFrame::Gap).await);
+        }
         let surplus = self.options.tail.map_or(0, |tail| lines.len().saturating_sub(tail as usize));
         let pieces =
             lines[surplus..].iter().map(|line| Ok((line.stderr, [&line.text[..], b"\n"].concat().into())));
@@ -160,6 +165,9 @@ mod tests {
 
     use super::*;
 
+    /// The first second of an attempt of which only the last lines are kept.
+    const CUT: u32 = 30;
+
     /// The frames of attempts, each with the seconds of its lines; odd ones are of standard error.
     async fn sent(attempts: &[(u32, &[u32])], options: LogOptions) -> Vec<(String, Option<String>)> {
         let (sender, mut frames) = channel(16);
@@ -170,7 +178,9 @@ mod tests {
                 text: format!("2026-01-01T00:00:{second:02}Z {attempt}.{second}").into(),
             };
             if output.begin(*attempt).await {
-                output.kept(&seconds.iter().map(line).collect::<Vec<_>>()).await;
+                output
+                    .kept(&seconds.iter().map(line).collect::<Vec<_>>(), seconds.first() == Some(&CUT))
+                    .await;
             }
         }
         let told = |frame| match frame {
@@ -202,6 +212,18 @@ mod tests {
             let frames = sent(&[left], LogOptions { after: after.clone(), ..LogOptions::default() }).await;
             assert_eq!(frames.iter().map(|(text, _)| text).collect::<Vec<_>>(), ["Gap", line]);
         }
+    }
+
+    #[tokio::test]
+    async fn a_stream_says_that_the_first_lines_of_an_attempt_are_gone() {
+        let attempts: [(u32, &[u32]); 2] = [(1, &[1]), (2, &[CUT, 31])];
+        let after = async |after| sent(&attempts, LogOptions { after, ..LogOptions::default() }).await;
+        let texts = |frames: Vec<(String, _)>| frames.into_iter().map(|(text, _)| text).collect::<Vec<_>>();
+        let all = after(None).await;
+        assert_eq!(texts(after(all[0].1.clone()).await), ["Gap", "2.30", "2.31"]);
+        assert_eq!(texts(after(all[1].1.clone()).await), ["2.31"]);
+        assert_eq!(texts(after(Some(String::new())).await), ["1.1", "Gap", "2.30", "2.31"]);
+        assert_eq!(texts(all), ["1.1", "2.30", "2.31"]);
     }
 
     #[tokio::test]

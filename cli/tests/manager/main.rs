@@ -382,12 +382,16 @@ async fn a_follower_goes_on_at_its_cursor_or_says_that_lines_may_be_missing() {
 
     let manager = with_streams(&site, 2, vec![LogFrame::Gap, half, broken.clone()]).await;
     let ended = site.run(&manager, "logs --follow ispyb").await;
-    assert_eq!(ended.err.matches("missing here: its node has dropped").count(), 1, "{}", ended.err);
+    assert_eq!(ended.err.matches("missing here: its node has dropped").count(), 2, "{}", ended.err);
+
+    let manager = with_streams(&site, 3, vec![broken.clone()]).await;
+    let ended = site.run(&manager, "logs --follow ispyb").await;
+    assert_eq!(ended.err.matches("interrupted, trying again").count(), 1, "{}", ended.err);
 
     let manager = with_streams(&site, 1, vec![line("one\n"), broken]).await;
     let ended = site.run(&manager, "logs --follow ispyb").await;
     assert!(ended.err.contains("lines of ispyb.1 may be missing here"), "{}", ended.err);
-    assert!(ended.err.contains("after None"), "{}", ended.err);
+    assert!(ended.err.contains("after Some(\"\")"), "{}", ended.err);
 }
 
 #[tokio::test]

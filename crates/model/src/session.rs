@@ -559,7 +559,8 @@ pub struct LogOptions {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub search: Option<LogSearch>,
     /// Go on behind the frame of this task that had this cursor. `tail` and `since` then count only
-    /// for agents and managers of 0.2 and before, which do not know cursors.
+    /// for agents and managers of 0.2 and before, which do not know cursors. Empty: there was no
+    /// frame yet, so they count; it says that the client knows [`LogFrame::Gap`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub after: Option<String>,
 }
@@ -610,7 +611,7 @@ pub enum LogFrame {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         cursor: Option<String>,
     },
-    /// The node no longer has the line at [`LogOptions::after`], so lines behind it may be gone too.
+    /// Lines may be missing here: the node no longer has them. Only with [`LogOptions::after`].
     Gap,
     /// The end: `None` when all was sent, else why not.
     End(Option<String>),

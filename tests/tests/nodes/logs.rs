@@ -30,7 +30,7 @@ fn follower_of_a_silent_container_is_not_told_that_its_node_does_not_answer() {
     site.ok(&["service", "create", "--name", "silent", "--quiet", SHELL, "sleep", "1000"]);
     // Longer than a node has to open a stream.
     let said = site.cluster.ctl().say(&["--timeout", "8s", "logs", "silent", "--follow"]);
-    assert!(!said.all().contains("end here"), "{said:?}");
+    assert!(!said.all().contains("warning"), "{said:?}");
 }
 
 #[test]

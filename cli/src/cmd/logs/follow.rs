@@ -20,7 +20,7 @@ use model::{
 };
 use tokio::time::MissedTickBehavior;
 
-use super::{Kept, Printer, Style, name_end};
+use super::{Kept, Printer, Style};
 use crate::{
     client::{Client, LogItem, LogStream, WatchItem},
     exit::{Code, Failure},
@@ -142,8 +142,8 @@ struct Reading {
     is_open: bool,
     /// Its last stream did not end by itself, or could not be opened.
     is_broken: bool,
-    /// Its stream was opened after one that broke, and has brought no line yet.
-    is_resuming: bool,
+    /// Why its streams have ended since its last line, and whether the user was told.
+    problem: Option<(String, bool)>,
     /// The task was told not to run since its stream was opened.
     has_stopped: bool,
     /// It may have a container that is newer than its stream.
@@ -159,6 +159,16 @@ impl Reading {
     /// Whether it is to be opened again.
     fn is_due(&self) -> bool {
         !self.is_open && (self.is_broken || self.is_outdated)
+    }
+
+    /// Notes why a stream ended, and whether to tell it: once, and of a task without lines only
+    /// when it lasts, since a new task has no container for a moment.
+    fn is_news(&mut self, why: &str) -> bool {
+        let known = self.problem.take();
+        let was_told = known.as_ref().is_some_and(|(known, was_told)| known == why && *was_told);
+        let is_worth_it = self.has_lines || known.is_some();
+        self.problem = Some((why.to_owned(), is_worth_it));
+        is_worth_it && !was_told
     }
 }
 
@@ -278,8 +288,7 @@ impl<'a> Follower<'a> {
     fn take(&mut self, stream: LogStream) {
         for source in &stream.plan {
             let reading = self.tasks.entry(source.task).or_default();
-            (reading.is_resuming, reading.has_stopped, reading.is_outdated) =
-                (reading.is_broken, false, false);
+            (reading.has_stopped, reading.is_outdated) = (false, false);
             (reading.is_open, reading.is_broken) = (source.missing.is_none(), source.missing.is_some());
         }
         self.printer.add(&stream.plan);
@@ -304,23 +313,25 @@ impl<'a> Follower<'a> {
             let reading = self.tasks.entry(of.task).or_default();
             match frame {
                 LogFrame::Data { stderr, bytes, cursor } => {
-                    (reading.cursor, reading.has_lines, reading.is_resuming) = (cursor, true, false);
+                    (reading.cursor, reading.has_lines, reading.problem) = (cursor, true, None);
                     self.printer.data(of, stderr, &bytes);
                 }
-                // After a stream that ended by itself, nothing was left to read.
-                LogFrame::Gap if reading.is_resuming => {
+                LogFrame::Gap => {
                     self.printer.end(of.task);
                     self.warn_of_gap(of, "its node has dropped old lines");
                 }
                 LogFrame::End(why) => {
-                    if let Some(why) = &why {
-                        name_end(of, why);
+                    if let Some(why) = why.as_ref().filter(|why| reading.is_news(why)) {
+                        let LogSource { label, node, .. } = &*of;
+                        output::warn(format!(
+                            "logs of {label} on {node} are interrupted, trying again: {why}"
+                        ));
                     }
                     self.end(of, why.is_some());
                     // The task may get another stream while this one goes on for the others.
                     of.missing = Some(why.unwrap_or_default());
                 }
-                LogFrame::Gap | LogFrame::Found { .. } | LogFrame::Reached(_) => {}
+                LogFrame::Found { .. } | LogFrame::Reached(_) => {}
             }
         }
         self.push(stream);
@@ -352,7 +363,7 @@ impl<'a> Follower<'a> {
     async fn reopen(&mut self, task: TaskId) -> Result<(), Failure> {
         let reading = self.tasks.get(&task);
         let since = reading.and_then(|reading| reading.since).map(|since| since.elapsed());
-        let after = reading.and_then(|reading| reading.cursor.clone());
+        let after = Some(reading.and_then(|reading| reading.cursor.clone()).unwrap_or_default());
         let options = LogOptions { tail: None, since, after, ..self.options.clone() };
         match self.client.logs(Request::Logs { of: task.to_string(), options }).await {
             Ok(stream) => self.take(stream),

@@ -83,7 +83,7 @@ pub fn silent(stage: &Stage) -> Result<Vec<Figure>> {
         tasks.iter().filter(elsewhere).count() == REPLICAS
     })?;
     let replaced = Figure::new("replaced after", began.elapsed()).within(Duration::from_secs(10));
-    reader.wait_for_line(&format!("on {} end here", node.name()), RECOVERY)?;
+    reader.wait_for_line(&format!("on {} are interrupted", node.name()), RECOVERY)?;
     let told = Figure::new("reader told after", began.elapsed()).within(Duration::from_secs(15));
     let successor = tasks.iter().filter(elsewhere).find(|task| task.slot == lost.slot);
     reader.wait_for_line(&lines_of(successor.context("a successor")?), RECOVERY)?;
