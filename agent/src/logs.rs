@@ -170,8 +170,11 @@ fn busy() -> String {
 /// Pours everything there is of a task, attempt by attempt; only the last container is followed. A [`LogFrame::End`] is the last frame.
 /// Ends early when nobody takes the frames any more.
 pub async fn pour(engine: &Engine, attempts: &Attempts, wanted: Wanted, frames: &mpsc::Sender<LogFrame>) {
-    let (attempts, task) = (attempts.clone(), wanted.task);
-    let kept = tokio::task::spawn_blocking(move || attempts.of(task)).await.unwrap_or_default();
+    let read_kept = async || {
+        let (attempts, task) = (attempts.clone(), wanted.task);
+        tokio::task::spawn_blocking(move || attempts.of(task)).await.unwrap_or_default()
+    };
+    let kept = read_kept().await;
     let mut all: BTreeMap<u32, (Option<String>, Kept)> =
         kept.into_iter().map(|(number, kept)| (number, (None, kept))).collect();
     for (number, container) in wanted.containers {
@@ -186,8 +189,15 @@ pub async fn pour(engine: &Engine, attempts: &Attempts, wanted: Wanted, frames: 
         }
         let is_last = last == Some(number);
         match &container {
-            // An older container may be gone by now; what is left is still worth seeing.
-            Some(id) => end = output.container(engine, id, is_last).await.err().filter(|_| is_last),
+            Some(id) if is_last => end = output.container(engine, id, true).await.err(),
+            Some(id) => {
+                // An older one is removed just when the next has started, and a follower asks.
+                if output.container(engine, id, false).await.is_err() {
+                    let kept = read_kept().await.remove(&number).unwrap_or_default();
+                    output.skip_sent();
+                    output.kept(&kept.output, kept.is_cut).await;
+                }
+            }
             None => output.kept(&kept.output, kept.is_cut).await,
         }
         output.kept(&kept.diagnosis, false).await;

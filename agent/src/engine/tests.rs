@@ -313,6 +313,7 @@ fn logs_of_old_and_new_containers_come_in_order_and_end() {
         let first = AttemptId { task: TaskId(60), number: 1 };
         attempts.keep(first, What::Output, &[line("of the first attempt")]).unwrap();
         attempts.keep(first, What::Diagnosis, &[line("hung")]).unwrap();
+        attempts.keep(AttemptId { number: 2, ..first }, What::Output, &[line("just removed")]).unwrap();
         let wanted = Wanted {
             stream: 1,
             task: TaskId(60),
@@ -330,7 +331,7 @@ fn logs_of_old_and_new_containers_come_in_order_and_end() {
                 other => panic!("{other:?} after {text}"),
             }
         }
-        assert!(text.starts_with("of the first attempt\nhung\n"), "{text}");
+        assert!(text.starts_with("of the first attempt\nhung\njust removed\n"), "{text}");
         engine.call(EngineCall::Remove { container: new, keep: None }).await.unwrap();
         let end = loop {
             match tokio::time::timeout(PATIENCE, frames.recv()).await.unwrap() {

@@ -81,6 +81,11 @@ impl<'a> Output<'a> {
         self.pour(pieces).await
     }
 
+    /// The attempt is read once more: what was sent of it is left out then.
+    pub fn skip_sent(&mut self) {
+        self.skipped = self.position;
+    }
+
     /// Sends lines that were kept of the attempt. `is_cut`: there may have been more before them.
     pub async fn kept(&mut self, lines: &[Line], is_cut: bool) {
         let first = lines.first().and_then(|line| split_stamp(&line.text).0);

@@ -244,3 +244,12 @@ fn next_minute() -> Duration {
 fn micros(at: Duration) -> u64 {
     u64::try_from(at.as_micros()).expect("of this century")
 }
+
+#[test]
+fn run_prints_each_attempt_once_though_their_containers_are_removed_meanwhile() {
+    let Some(site) = Site::start("attempts of a run") else { return };
+    let retries = ["--retries", "12", "--restart-delay", "100ms", "--restart-max-delay", "100ms"];
+    let ran = site.say(&[&["run"], &retries[..], &[MIMIC_1, "work", "200", "7", "hello"]].concat());
+    assert_eq!((ran.code, ran.out.lines().count()), (7, 13), "{}", ran.all());
+    assert!(!ran.err.contains("warning"), "{}", ran.err);
+}
