@@ -119,7 +119,8 @@ async fn follow_output(engine: &Engine, store: Store, source: Source, container:
     let mut lines = Unwritten { resumed: Resumed::after(last), ..Unwritten::default() };
     backlog.set(lines.resumed.since());
     let pieces = engine.log(container, true, None, lines.resumed.since()).await?;
-    // The engine hands over piece by piece even where many are waiting, so only time can gather them.
+    // The engine hands over piece by piece even where many are waiting, so only time can gather
+    // them.
     let mut chunks = pin!(tokio_stream::StreamExt::chunks_timeout(pieces, LINES, GATHER).peekable());
     let mut broken = None;
     loop {

@@ -142,7 +142,7 @@ pub(crate) fn before_now(span: Duration) -> OffsetDateTime {
 }
 
 /// The time stamp before the first blank, and what follows.
-pub(crate) fn stamped(line: &[u8]) -> (Option<OffsetDateTime>, &[u8]) {
+pub(super) fn stamped(line: &[u8]) -> (Option<OffsetDateTime>, &[u8]) {
     let blank = line.iter().position(|byte| *byte == b' ');
     let stamp = blank.and_then(|at| str::from_utf8(&line[..at]).ok());
     match (stamp.and_then(|stamp| OffsetDateTime::parse(stamp, &Rfc3339).ok()), blank) {

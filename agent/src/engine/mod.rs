@@ -4,12 +4,13 @@
 //! a container there and back; `credentials` reads the logins for registries; `networks` makes
 //! networks; `devices` hands devices over; `places` looks where binds lead, and `hold` sees to it that they lead nowhere else;
 //! `product` refuses engines that only look like Docker's; `watch` keeps the event stream; `usage`
-//! reads what containers use, `logs` and `lines` what they print, and `cause` why they ended; `exec` runs programs in them, `attach` those that
-//! people talk to, `archive` copies files, `load` loads images, `share` gives images to other nodes
-//! and takes theirs, `volumes` knows where those of volumes lie, `verifier` makes containers in
-//! which backups are verified, `docker_api` gives them a socket of the managers. Everything goes
-//! through bollard, whose traps are: it sends its own API version unless asked to negotiate, its
-//! timeout is per client, and its streams end with the engine.
+//! reads what containers use, `logs` and `lines` what they print, and `cause` why they ended;
+//! `exec` runs programs in them, `attach` those that people talk to, `archive` copies files, `load`
+//! loads images, `share` gives images to other nodes and takes theirs, `volumes` knows where those
+//! of volumes lie, `verifier` makes containers in which backups are verified, `docker_api` gives
+//! them a socket of the managers. Everything goes through bollard, whose traps are: it sends its
+//! own API version unless asked to negotiate, its timeout is per client, and its streams end with
+//! the engine.
 
 mod archive;
 mod attach;

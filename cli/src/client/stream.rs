@@ -108,7 +108,8 @@ impl Watch<'_> {
             }
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(LONGEST_PAUSE);
-            // Hours without an event, or in which the caller did not ask, are no search for a manager.
+            // Hours without an event, or in which the caller did not ask, are no search for a
+            // manager.
             waited += began.elapsed().min(LONGEST_ROUND);
         }
     }

@@ -1,8 +1,9 @@
 //! What containers wrote, kept on a node's disk after they are gone, and searched there.
 //!
 //! In go lines, each with its time and its source; out come those that a query asks for, in the order of time. Each service has a
-//! directory, each container of it a chain of segments: the last one is plain text, those before it are compressed. Only backlogs
-//! are in memory alone, so a restart finds everything as it was.
+//! directory, each container of it a chain of segments: the last one is plain text, those before it
+//! are compressed. All lines are on the disk, so a restart finds them as they were; only backlogs
+//! are kept in memory.
 //!
 //! Not here: where lines come from, and who may read them.
 //!

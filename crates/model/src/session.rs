@@ -607,7 +607,8 @@ pub enum LogFrame {
         stderr: bool,
         /// The bytes.
         bytes: bytes::Bytes,
-        /// Where they end in a log that is followed, for [`LogOptions::after`]. Only agents read it.
+        /// Where they end in a log that is followed, for [`LogOptions::after`]. Only agents read
+        /// it.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         cursor: Option<String>,
     },

@@ -225,7 +225,8 @@ impl<'a> Follower<'a> {
         }
     }
 
-    /// Opens the logs of a task that has something to say in its new state. `ended`: see [`Subject`].
+    /// Opens the logs of a task that has something to say in its new state. `ended`: see
+    /// [`Subject`].
     async fn changed(&mut self, task: TaskId, state: TaskState, ended: bool) -> Result<(), Failure> {
         use TaskState::{Completed, CrashLoop, Failed, Restarting, Running};
         let speaks =

@@ -142,7 +142,8 @@ pub enum Request {
         spec: Arc<ServiceSpec>,
     },
     /// What a change would do; nothing is done. Of those that [can be previewed](Request::can_be_previewed).
-    /// A job is never updated: of a deployment of the tag that it has, the answer is whether that has moved.
+    /// A job is never updated: of a deployment of the tag that it has, the answer is whether that
+    /// has moved.
     Preview(Box<Request>),
     /// New replica counts, all or none.
     ScaleServices(Vec<(Reference, u32)>),
