@@ -12,16 +12,12 @@ use std::{
 
 use model::container::Protocol;
 use netlink_packet_sock_diag::{
-    SockDiagMessage,
     constants::{AF_INET, AF_INET6, IPPROTO_TCP, IPPROTO_UDP},
-    inet::{ExtensionFlags, InetRequest, InetResponse, SocketId, StateFlags, nlas::Nla},
+    inet::{InetResponse, StateFlags, nlas::Nla},
 };
-use rtnetlink::{
-    packet_core::{
-        NLM_F_DUMP, NLM_F_REQUEST, NetlinkBuffer, NetlinkHeader, NetlinkMessage, NetlinkPayload, Nla as _,
-    },
-    sys::{Socket, protocols::NETLINK_SOCK_DIAG},
-};
+use rtnetlink::packet_core::Nla as _;
+
+use crate::sock_diag;
 
 /// `INET_DIAG_CGROUP_ID` of linux/inet_diag.h, since Linux 5.8: the group's inode, eight bytes.
 const CGROUP_ID: u16 = 21;
@@ -43,35 +39,7 @@ fn id(port: u16, protocol: Protocol, family: u8) -> io::Result<Option<u64>> {
         Protocol::Tcp => (IPPROTO_TCP, StateFlags::LISTEN),
         Protocol::Udp => (IPPROTO_UDP, StateFlags::CLOSE),
     };
-    let socket_id = if family == AF_INET { SocketId::new_v4() } else { SocketId::new_v6() };
-    let request = InetRequest { family, protocol, extensions: ExtensionFlags::empty(), states, socket_id };
-    let mut header = NetlinkHeader::default();
-    header.flags = NLM_F_REQUEST | NLM_F_DUMP;
-    let mut message = NetlinkMessage::new(header, SockDiagMessage::InetRequest(request).into());
-    message.finalize();
-    let mut bytes = vec![0; message.buffer_len()];
-    message.serialize(&mut bytes);
-
-    let socket = Socket::new(NETLINK_SOCK_DIAG)?;
-    socket.send(&bytes, 0)?;
-    loop {
-        let (answer, _) = socket.recv_from_full()?;
-        let mut rest = &answer[..];
-        while !rest.is_empty() {
-            let message = NetlinkMessage::<SockDiagMessage>::deserialize(rest).map_err(io::Error::other)?;
-            match message.payload {
-                NetlinkPayload::InnerMessage(SockDiagMessage::InetResponse(socket))
-                    if socket.header.socket_id.source_port == port =>
-                {
-                    return Ok(group(&socket));
-                }
-                NetlinkPayload::InnerMessage(_) => {}
-                _ => return Ok(None),
-            }
-            let length = NetlinkBuffer::new(rest).length() as usize;
-            rest = rest.get(length.next_multiple_of(4)..).unwrap_or_default();
-        }
-    }
+    Ok(sock_diag::with_port(port, family, protocol, states)?.and_then(|socket| group(&socket)))
 }
 
 fn group(socket: &InetResponse) -> Option<u64> {

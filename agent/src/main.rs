@@ -37,6 +37,7 @@ mod probe;
 mod renew;
 mod run;
 mod sharing;
+mod sock_diag;
 mod traffic;
 mod watchdog;
 

@@ -24,7 +24,10 @@ use tokio_util::either::Either;
 
 use super::{
     gate::ConnPermit,
-    peers::{conn::PeerConn, stream::PeerStream},
+    peers::{
+        conn::PeerConn,
+        stream::{PeerStream, Purpose},
+    },
     proxy::ProxyState,
     socket,
 };
@@ -89,6 +92,7 @@ pub async fn open(
         Some(Reach::Local(address)) => open_local(proxy, replica.task, address.into(), port).await,
         Some(Reach::Remote(node)) => {
             let (stream, conn) = proxy.peers.open(node, replica.task, port, client).await?;
+            stream.set_purpose(Purpose::Outbound(replica.service));
             Ok(Backend { transport: Transport::Peer(Box::new(stream)), guard: ConnGuard::Remote(conn) })
         }
         None => Err(Failure::Unreachable),

@@ -4,8 +4,6 @@ use std::{io, net::SocketAddr, os::fd::AsFd, time::Duration};
 
 use rustix::net::sockopt;
 
-/// Data that another node does not take ends the connection after this long: one that was cut off is noticed within it.
-const NODE: Duration = Duration::from_secs(4);
 /// Silent connections are probed after this long.
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(10);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(2);
@@ -14,13 +12,6 @@ const KEEPALIVE_PROBES: u32 = 3;
 /// reconnects.
 const CLIENT_KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 const CLIENT_KEEPALIVE_PROBES: u32 = 7;
-
-/// For the side towards other nodes, which always read: an end that takes nothing is noticed.
-pub fn tune_node(socket: impl AsFd) -> io::Result<()> {
-    tune(&socket)?;
-    let millis = u32::try_from(NODE.as_millis()).expect("seconds");
-    Ok(sockopt::set_tcp_user_timeout(&socket, millis)?)
-}
 
 /// For a published port. What is set on a listening socket holds for all that it accepts.
 pub fn tune_listener(socket: impl AsFd) -> io::Result<()> {

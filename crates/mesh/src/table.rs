@@ -55,6 +55,7 @@ pub struct Table {
     pub slow_starts: BTreeMap<TaskId, Duration>,
     /// What authorities that issue certificates look for, by token.
     challenges: BTreeMap<String, String>,
+    by_id: BTreeMap<ServiceId, Arc<Service>>,
     locals: BTreeMap<TaskId, LocalTask>,
     /// All addresses of a running container, by each of them.
     members: BTreeMap<Ipv4Addr, Vec<Ipv4Addr>>,
@@ -82,6 +83,8 @@ pub struct Service {
 pub struct Replica {
     /// Which.
     pub task: TaskId,
+    /// Of which service.
+    pub service: ServiceId,
     /// Where it runs.
     pub node: NodeId,
     /// What a client's cookie says of it.
@@ -234,9 +237,14 @@ impl Table {
         proxies.any(|network| network.contains(&client))
     }
 
-    /// The address of one of this node's containers.
-    pub fn local(&self, task: TaskId) -> Option<Ipv4Addr> {
-        self.locals.get(&task).map(|local| local.address)
+    /// The container of one of this node's tasks.
+    pub fn local(&self, task: TaskId) -> Option<&LocalTask> {
+        self.locals.get(&task)
+    }
+
+    /// Whether a service exists, and no replica of it takes traffic on another node than this.
+    pub fn is_only_on(&self, service: ServiceId, node: NodeId) -> bool {
+        self.by_id.get(&service).is_some_and(|service| service.endpoints.iter().all(|one| one.node == node))
     }
 
     /// Whether a container of one of this node's tasks runs with this address.
@@ -285,6 +293,7 @@ impl Table {
 
     fn add(&mut self, route: &ServiceRoute, ingress: bool, seals: Seals<'_>, problems: &mut Vec<String>) {
         let service = Arc::new(Service::new(route, seals));
+        self.by_id.insert(service.id, service.clone());
         self.endpoints.extend(route.endpoints.iter().map(|endpoint| endpoint.task));
         if let Some(ramp) = route.ports.iter().filter_map(|port| Some(port.http.as_ref()?.slow_start)).max() {
             self.slow_starts.extend(route.endpoints.iter().map(|endpoint| (endpoint.task, ramp)));
@@ -350,6 +359,7 @@ impl Service {
     fn new(route: &ServiceRoute, seals: Seals<'_>) -> Self {
         let replica = |endpoint: &Endpoint| Replica {
             task: endpoint.task,
+            service: route.service,
             node: endpoint.node,
             opaque: (seals.present)(route.service, endpoint.task),
             former: seals.former.map(|former| former(route.service, endpoint.task)),

@@ -17,6 +17,8 @@ mod namespace;
 #[cfg(test)]
 mod networks;
 #[cfg(test)]
+mod outage;
+#[cfg(test)]
 mod remote;
 #[cfg(test)]
 mod rotation;

@@ -18,7 +18,7 @@ fn somewhere() -> String {
 }
 
 /// An ingress node's view of a service whose tasks run on node 2.
-fn from_afar(mut config: MeshConfig, dialled_at: Option<String>) -> MeshConfig {
+pub fn from_afar(mut config: MeshConfig, dialled_at: Option<String>) -> MeshConfig {
     config.locals.clear();
     config.table.services[0].endpoints.iter_mut().for_each(|endpoint| endpoint.node = NodeId(2));
     config.table.peers = vec![peer(2, dialled_at)];
@@ -26,14 +26,14 @@ fn from_afar(mut config: MeshConfig, dialled_at: Option<String>) -> MeshConfig {
 }
 
 /// The other node's view: it has the tasks and publishes nothing.
-fn at_home(mut config: MeshConfig, hub: Option<String>) -> MeshConfig {
+pub fn at_home(mut config: MeshConfig, hub: Option<String>) -> MeshConfig {
     config.table.ingress = false;
     config.table.services[0].endpoints.iter_mut().for_each(|endpoint| endpoint.node = NodeId(2));
     config.table.peers = vec![peer(1, hub)];
     config
 }
 
-fn wait_until_served(port: u16) {
+pub fn wait_until_served(port: u16) {
     let served = || Client::connect(port).and_then(|mut client| client.ask("GET", "/", "", "")).ok();
     wait::until_true("an answer from afar", LIMIT, || served().is_some_and(|answer| answer.status == 200))
         .unwrap();

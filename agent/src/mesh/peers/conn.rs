@@ -27,7 +27,7 @@ use tokio_util::{
 };
 use yamux::{Config, Connection, Mode, Stream};
 
-use super::stream::{Counted, PeerStream, Resets};
+use super::stream::{Counted, PeerStream, Streams};
 use crate::mesh::socket;
 
 /// Streams that we open on one connection; another replica is tried beyond. As many may come from the other end.
@@ -39,9 +39,10 @@ const YAMUX_STREAMS: usize = 4 * MAX_STREAMS;
 const RECEIVE_WINDOW: usize = YAMUX_STREAMS * 256 * 1024 + (64 << 20);
 /// Requests for a stream that wait for the connection's task.
 const QUEUE: usize = 64;
-/// A connection that is idle notices the other node's end so soon; one with data under way by the
-/// socket's own timeout.
+/// A connection that is idle is probed after this long, and then every second.
 const KEEPALIVE: Duration = Duration::from_secs(2);
+/// A node of which nothing has arrived for so long is unreachable.
+pub(super) const UNREACHABLE: Duration = Duration::from_secs(4);
 
 type Socket = Compat<TlsStream<TcpStream>>;
 type Order = oneshot::Sender<Stream>;
@@ -53,10 +54,11 @@ pub struct PeerConn {
     pub node: NodeId,
     /// We made it.
     pub dialled: bool,
-    pub(super) resets: Resets,
+    pub(super) streams: Streams,
     orders: mpsc::Sender<Order>,
-    streams: Arc<AtomicUsize>,
+    opened: Arc<AtomicUsize>,
     retired: AtomicBool,
+    unreachable: AtomicBool,
     cut: CancellationToken,
 }
 
@@ -64,8 +66,8 @@ impl PeerConn {
     /// A connection after its handshake, and what it is asked to open.
     pub(super) fn new(node: NodeId, dialled: bool) -> (Arc<Self>, mpsc::Receiver<Order>) {
         let (orders, queue) = mpsc::channel(QUEUE);
-        let (resets, streams, retired, cut) = Default::default();
-        (Arc::new(Self { node, dialled, resets, orders, streams, retired, cut }), queue)
+        let (streams, opened, retired, unreachable, cut) = Default::default();
+        (Arc::new(Self { node, dialled, streams, orders, opened, retired, unreachable, cut }), queue)
     }
 
     /// Moves the connection's bytes, opens what is asked for and hands `serve` what the other end
@@ -102,7 +104,7 @@ impl PeerConn {
     /// # Errors
     /// The other node does not open it, or is gone.
     pub async fn open(self: &Arc<Self>, header: Header) -> Result<PeerStream, Failure> {
-        let counted = Counted::new(self.streams.clone());
+        let counted = Counted::new(self.opened.clone());
         let (order, stream) = oneshot::channel();
         self.orders.send(order).await.map_err(|_| Failure::Unreachable)?;
         let stream = stream.await.map_err(|_| Failure::Unreachable)?;
@@ -120,18 +122,29 @@ impl PeerConn {
     }
 
     /// Streams that we opened and that live.
-    pub fn streams(&self) -> usize {
-        self.streams.load(Ordering::Relaxed)
+    pub fn opened(&self) -> usize {
+        self.opened.load(Ordering::Relaxed)
     }
 
     /// Whether a stream can be opened.
     pub fn takes_streams(&self) -> bool {
-        self.streams() < MAX_STREAMS
+        self.opened() < MAX_STREAMS && !self.is_unreachable()
     }
 
-    /// The other end asked us to open streams elsewhere.
+    /// Whether new streams belong on another connection: the other end asked for it, or is
+    /// unreachable.
     pub fn is_retired(&self) -> bool {
-        self.retired.load(Ordering::Relaxed)
+        self.retired.load(Ordering::Relaxed) || self.is_unreachable()
+    }
+
+    /// Whether nothing has arrived for [`UNREACHABLE`].
+    pub(super) fn is_unreachable(&self) -> bool {
+        self.unreachable.load(Ordering::Relaxed)
+    }
+
+    /// Notes that; returns whether it is news.
+    pub(super) fn set_unreachable(&self, is: bool) -> bool {
+        self.unreachable.swap(is, Ordering::Relaxed) != is
     }
 
     /// The other end asks us to open streams elsewhere.
@@ -147,9 +160,15 @@ impl PeerConn {
 
 /// Tunes a socket for a connection.
 pub fn tune(socket: &TcpStream) -> std::io::Result<()> {
-    socket::tune_node(socket)?;
+    socket::tune(socket)?;
+    give_up_after(socket, UNREACHABLE)?;
     sockopt::set_tcp_keepidle(socket, KEEPALIVE)?;
     Ok(sockopt::set_tcp_keepintvl(socket, Duration::from_secs(1))?)
+}
+
+/// Has the kernel end a connection when data or probes are not acknowledged for so long.
+pub(super) fn give_up_after(socket: &TcpStream, limit: Duration) -> std::io::Result<()> {
+    Ok(sockopt::set_tcp_user_timeout(socket, u32::try_from(limit.as_millis()).expect("minutes"))?)
 }
 
 fn poll_orders(

@@ -87,7 +87,7 @@ fn cut_unwanted(proxy: &ProxyState, wanted: &BTreeSet<NodeId>, unwanted: &mut BT
     for (node, conns) in conns.iter().filter(|(node, _)| !wanted.contains(node)) {
         let since = *unwanted.entry(*node).or_insert(now);
         if now.duration_since(since) > LINGER {
-            let ours = conns.iter().filter(|conn| conn.dialled && conn.streams() == 0);
+            let ours = conns.iter().filter(|conn| conn.dialled && conn.opened() == 0);
             ours.for_each(|conn| conn.cut());
         }
     }

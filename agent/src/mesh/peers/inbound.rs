@@ -2,11 +2,12 @@
 
 use std::{sync::Arc, time::Duration};
 
+use futures_util::future::OptionFuture;
 use mesh::{
     balance::Failure,
     peer_stream::{Answer, HEADER, Header},
 };
-use model::id::{NodeId, TaskId};
+use model::id::{NodeId, ServiceId, TaskId};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
@@ -15,7 +16,11 @@ use tokio::{
 use tokio_rustls::TlsStream;
 use yamux::Stream;
 
-use super::{conn::PeerConn, stream::PeerStream};
+use super::{
+    conn::PeerConn,
+    outage::Watch,
+    stream::{PeerStream, Purpose},
+};
 use crate::mesh::{
     dial::{self, Backend},
     duplex,
@@ -35,7 +40,11 @@ pub async fn run(proxy: Arc<ProxyState>, stream: TlsStream<TcpStream>, node: Nod
     }
     tracing::info!(%node, dialled, "connected");
     let opened = |stream| drop(proxy.connections.spawn(serve(proxy.clone(), conn.clone(), stream)));
-    let ended = conn.drive(stream, queue, opened).await;
+    let watched = Watch::new(stream.get_ref().0).map(|watch| watch.run(&proxy, &conn));
+    let ended = tokio::select! {
+        ended = conn.drive(stream, queue, opened) => ended,
+        Some(()) = OptionFuture::from(watched) => Some("no answer".to_owned()),
+    };
     proxy.peers.remove(&conn);
     tracing::info!(%node, reason = ended.unwrap_or_default(), "disconnected");
 }
@@ -56,7 +65,7 @@ async fn serve(proxy: Arc<ProxyState>, conn: Arc<PeerConn>, stream: Stream) {
             drop(answer(&mut stream, Answer::Open).await);
         }
         Some(Header::Reset { stream: which }) => {
-            conn.resets.tell(which);
+            conn.streams.reset(which);
             drop(answer(&mut stream, Answer::Open).await);
         }
         // Of a newer mesh: it will try another way.
@@ -66,7 +75,8 @@ async fn serve(proxy: Arc<ProxyState>, conn: Arc<PeerConn>, stream: Stream) {
 
 async fn carry(proxy: &ProxyState, task: TaskId, port: u16, stream: &mut PeerStream) {
     match open(proxy, task, port).await {
-        Ok(mut backend) => {
+        Ok((mut backend, service)) => {
+            stream.set_purpose(Purpose::Inbound(service));
             if answer(stream, Answer::Open).await.is_ok() {
                 tokio::select! {
                     // A broken connection is its two ends' business: both see it closed.
@@ -80,10 +90,10 @@ async fn carry(proxy: &ProxyState, task: TaskId, port: u16, stream: &mut PeerStr
 }
 
 /// Opens this node's own tasks and nothing else.
-async fn open(proxy: &ProxyState, task: TaskId, port: u16) -> Result<Backend, Answer> {
-    let address = proxy.table.load().local(task).ok_or(Answer::NoSuchTask)?;
-    let opened = dial::open_local(proxy, task, address.into(), port).await;
-    opened.map_err(|failure| match failure {
+async fn open(proxy: &ProxyState, task: TaskId, port: u16) -> Result<(Backend, ServiceId), Answer> {
+    let local = proxy.table.load().local(task).cloned().ok_or(Answer::NoSuchTask)?;
+    let opened = dial::open_local(proxy, task, local.address.into(), port).await;
+    opened.map(|backend| (backend, local.service)).map_err(|failure| match failure {
         Failure::Withdrawn => Answer::Draining,
         Failure::Unreachable | Failure::Broken | Failure::Late | Failure::Hung => Answer::Unreachable,
     })

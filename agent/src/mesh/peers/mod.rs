@@ -6,14 +6,15 @@
 //! task's own node, which refuses at once what is not there: an answer within one round trip.
 //!
 //! Reading order: `set` (all connections), `conn` (one), `stream` (a stream), `inbound` (streams
-//! that others open), `dialler` (which connections there should be), `listener`, `images` (what
-//! agents say to each other).
+//! that others open), `outage` (while a node is unreachable), `dialler` (which connections there
+//! should be), `listener`, `images` (what agents say to each other).
 
 pub mod conn;
 mod dialler;
 pub mod images;
 mod inbound;
 mod listener;
+mod outage;
 pub mod set;
 pub mod stream;
 

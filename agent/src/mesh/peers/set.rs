@@ -7,6 +7,7 @@ use std::{
     time::{Duration, Instant},
 };
 
+use futures_util::future::join_all;
 use mesh::{Table, balance::Failure, peer_stream::Header};
 use model::{
     id::{NodeId, TaskId},
@@ -48,7 +49,7 @@ impl Peers {
         // Two that only dial out never reach each other.
         let can_meet = |peer: &&PeerRoute| peer.mesh.is_some() || !table.outbound;
         let mut peers: Vec<&PeerRoute> = table.peers.values().filter(can_meet).collect();
-        peers.retain(|peer| !self.lock().contains_key(&peer.node));
+        peers.retain(|peer| !self.is_reachable(peer.node));
         if !peers.is_empty() {
             let destinations = table.destinations();
             peers.retain(|peer| destinations.contains(&peer.node));
@@ -124,10 +125,8 @@ impl Peers {
     /// Asks every other node to open its streams elsewhere from now on.
     pub async fn retire(&self) {
         let conns: Vec<Arc<PeerConn>> = self.lock().values().flatten().cloned().collect();
-        for conn in conns {
-            // One that does not hear of it notices when the connection ends.
-            drop(timeout(OPEN, conn.open(Header::Retire)).await);
-        }
+        // One that does not hear of it notices when the connection ends.
+        drop(timeout(OPEN, join_all(conns.iter().map(|conn| conn.open(Header::Retire)))).await);
     }
 
     /// Waits until a node is connected.
@@ -135,11 +134,15 @@ impl Peers {
         self.once_linked(|| (self.count(node) > 0).then_some(())).await;
     }
 
+    fn is_reachable(&self, node: NodeId) -> bool {
+        self.lock().get(&node).is_some_and(|conns| conns.iter().any(|conn| !conn.is_unreachable()))
+    }
+
     fn least_loaded(&self, node: NodeId) -> Option<Arc<PeerConn>> {
         let conns = self.lock();
         let usable = conns.get(&node)?.iter().filter(|conn| conn.takes_streams());
         // One that retires serves until there is another.
-        usable.min_by_key(|conn| (conn.is_retired(), conn.streams())).cloned()
+        usable.min_by_key(|conn| (conn.is_retired(), conn.opened())).cloned()
     }
 
     pub(super) fn count(&self, node: NodeId) -> usize {

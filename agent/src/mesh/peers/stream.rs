@@ -9,7 +9,7 @@ use std::{
     io,
     pin::Pin,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError,
         atomic::{AtomicBool, AtomicUsize, Ordering},
     },
     task::{Context, Poll, ready},
@@ -17,6 +17,7 @@ use std::{
 
 use futures_util::task::AtomicWaker;
 use mesh::peer_stream::Header;
+use model::id::ServiceId;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     runtime::Handle,
@@ -31,32 +32,62 @@ use super::conn::PeerConn;
 pub struct PeerStream {
     stream: Compat<Stream>,
     conn: Arc<PeerConn>,
-    reset: Arc<Reset>,
+    shared: Arc<Shared>,
     sent_end: bool,
     read_end: bool,
     _counted: Option<Counted>,
 }
 
-/// The streams of a connection that can be reset, by their ids.
+/// All streams of a connection, by their ids.
 #[derive(Debug, Default)]
-pub struct Resets(Mutex<BTreeMap<u32, Arc<Reset>>>);
+pub struct Streams(Mutex<BTreeMap<u32, Arc<Shared>>>);
 
-#[derive(Debug, Default)]
-struct Reset {
-    is_told: AtomicBool,
-    writer: AtomicWaker,
+/// What a stream carries.
+#[derive(Debug, Clone, Copy)]
+pub enum Purpose {
+    /// A client of this node, to a replica of this service on the other.
+    Outbound(ServiceId),
+    /// A client of the other node, to a replica of this service here.
+    Inbound(ServiceId),
 }
 
-impl Resets {
+/// What the connection knows of a stream.
+#[derive(Debug, Default)]
+struct Shared {
+    purpose: OnceLock<Purpose>,
+    is_reset: AtomicBool,
+    is_aborted: AtomicBool,
+    /// One task reads and writes a stream.
+    task: AtomicWaker,
+}
+
+impl Streams {
     /// The other end reads this stream no more.
-    pub fn tell(&self, stream: u32) {
-        if let Some(reset) = self.lock().get(&stream) {
-            reset.is_told.store(true, Ordering::Release);
-            reset.writer.wake();
+    pub fn reset(&self, stream: u32) {
+        if let Some(shared) = self.lock().get(&stream) {
+            shared.is_reset.store(true, Ordering::Release);
+            shared.task.wake();
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u32, Arc<Reset>>> {
+    /// Makes reads and writes fail on all streams but those that `is_kept`.
+    pub fn retain(&self, is_kept: impl Fn(Purpose) -> bool) {
+        self.lock().retain(|_, shared| {
+            let is_kept = shared.purpose.get().copied().is_some_and(&is_kept);
+            if !is_kept {
+                shared.is_aborted.store(true, Ordering::Release);
+                shared.task.wake();
+            }
+            is_kept
+        });
+    }
+
+    /// Whether there is none, whoever opened it.
+    pub fn is_empty(&self) -> bool {
+        self.lock().is_empty()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<u32, Arc<Shared>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -82,16 +113,30 @@ impl Drop for Counted {
 impl PeerStream {
     /// `counted`: of one that we opened.
     pub fn new(stream: Stream, conn: Arc<PeerConn>, counted: Option<Counted>) -> Self {
-        let reset = Arc::<Reset>::default();
-        conn.resets.lock().insert(stream.id().val(), reset.clone());
-        Self { stream: stream.compat(), conn, reset, sent_end: false, read_end: false, _counted: counted }
+        let shared = Arc::<Shared>::default();
+        conn.streams.lock().insert(stream.id().val(), shared.clone());
+        Self { stream: stream.compat(), conn, shared, sent_end: false, read_end: false, _counted: counted }
+    }
+
+    /// Notes what it carries, once its task has taken the connection.
+    pub fn set_purpose(&self, purpose: Purpose) {
+        self.shared.purpose.get_or_init(|| purpose);
+    }
+
+    /// Fails when it was aborted; else the task is woken when it is.
+    fn watch(&self, cx: &Context<'_>) -> io::Result<()> {
+        self.shared.task.register(cx.waker());
+        if self.shared.is_aborted.load(Ordering::Acquire) {
+            return Err(io::ErrorKind::ConnectionAborted.into());
+        }
+        Ok(())
     }
 }
 
 impl Drop for PeerStream {
     fn drop(&mut self) {
         let stream = self.stream.get_ref().id().val();
-        self.conn.resets.lock().remove(&stream);
+        self.conn.streams.lock().remove(&stream);
         if self.sent_end
             && !self.read_end
             && let Ok(runtime) = Handle::try_current()
@@ -109,6 +154,7 @@ impl AsyncRead for PeerStream {
         cx: &mut Context<'_>,
         buf: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
+        self.watch(cx)?;
         let room = buf.remaining();
         ready!(Pin::new(&mut self.stream).poll_read(cx, buf))?;
         self.read_end |= room > 0 && buf.remaining() == room;
@@ -118,22 +164,22 @@ impl AsyncRead for PeerStream {
 
 impl AsyncWrite for PeerStream {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+        self.watch(cx)?;
         let written = Pin::new(&mut self.stream).poll_write(cx, buf);
-        if written.is_pending() {
-            self.reset.writer.register(cx.waker());
-        }
         // The error ends both directions: what the other end sent last is read first, if it can be.
-        if (written.is_pending() || self.read_end) && self.reset.is_told.load(Ordering::Acquire) {
+        if (written.is_pending() || self.read_end) && self.shared.is_reset.load(Ordering::Acquire) {
             return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
         }
         written
     }
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.watch(cx)?;
         Pin::new(&mut self.stream).poll_flush(cx)
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.watch(cx)?;
         ready!(Pin::new(&mut self.stream).poll_shutdown(cx))?;
         self.sent_end = true;
         Poll::Ready(Ok(()))
