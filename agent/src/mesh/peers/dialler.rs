@@ -17,7 +17,12 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-use super::{CONNS, conn, inbound};
+use super::{
+    CONNS,
+    conn::{self, PeerConn},
+    inbound,
+    set::Peers,
+};
 use crate::mesh::proxy::ProxyState;
 
 /// For the address and TCP: a machine that is there answers within a few round trips.
@@ -56,7 +61,8 @@ pub async fn keep_links(proxy: &Arc<ProxyState>) {
                 tokio::spawn(dial(proxy.clone(), attempts.clone(), *node, address.clone()));
             }
         }
-        cut_unwanted(proxy, &wanted.into_keys().collect(), &mut unwanted);
+        let unneeded = unneeded(&proxy.peers, &wanted.into_keys().collect(), &mut unwanted, Instant::now());
+        unneeded.iter().for_each(|conn| conn.cut());
         // Not both at once: a notice that came meanwhile is kept.
         drop(timeout(LOOK_AGAIN, proxy.peers.changed.notified()).await);
     }
@@ -78,19 +84,23 @@ fn wanted(table: &Table, own: NodeId) -> BTreeMap<NodeId, String> {
     peers.filter_map(|peer| Some((peer.node, peer.mesh.clone()?))).collect()
 }
 
-/// Ends connections of ours that nothing has needed for a while. Replicas come back to where they were, and the other end may be
-/// about to use what we made.
-fn cut_unwanted(proxy: &ProxyState, wanted: &BTreeSet<NodeId>, unwanted: &mut BTreeMap<NodeId, Instant>) {
-    let now = Instant::now();
-    let conns = proxy.peers.lock();
+/// Connections of ours that nothing has needed for a while. Replicas come back to where they were,
+/// and the other end may be about to use what we made. `unwanted`: since when, kept between calls.
+fn unneeded(
+    peers: &Peers,
+    wanted: &BTreeSet<NodeId>,
+    unwanted: &mut BTreeMap<NodeId, Instant>,
+    now: Instant,
+) -> Vec<Arc<PeerConn>> {
+    let conns = peers.lock();
     unwanted.retain(|node, _| !wanted.contains(node) && conns.contains_key(node));
-    for (node, conns) in conns.iter().filter(|(node, _)| !wanted.contains(node)) {
-        let since = *unwanted.entry(*node).or_insert(now);
-        if now.duration_since(since) > LINGER {
-            let ours = conns.iter().filter(|conn| conn.dialled && conn.opened() == 0);
-            ours.for_each(|conn| conn.cut());
-        }
-    }
+    conns
+        .iter()
+        .filter(|(node, _)| !wanted.contains(node) && now - *unwanted.entry(**node).or_insert(now) > LINGER)
+        .flat_map(|(_, conns)| conns)
+        .filter(|conn| conn.dialled && conn.streams.is_empty())
+        .cloned()
+        .collect()
 }
 
 async fn dial(proxy: Arc<ProxyState>, attempts: Arc<Attempts>, node: NodeId, address: String) {
@@ -150,5 +160,29 @@ impl Attempts {
         attempt.failures += 1;
         attempt.not_before = Some(Instant::now() + pause);
         pause
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+
+    use tokio_util::compat::TokioAsyncReadCompatExt;
+    use yamux::{Config, Connection, Mode};
+
+    use super::*;
+    use crate::mesh::peers::stream::PeerStream;
+
+    #[tokio::test]
+    async fn a_connection_that_carries_only_the_other_nodes_streams_is_needed() {
+        let (peers, (conn, _orders)) = (Peers::default(), PeerConn::new(NodeId(2), true));
+        peers.add(conn.clone());
+        let mut yamux = Connection::new(tokio::io::duplex(64).0.compat(), Config::default(), Mode::Client);
+        let theirs = PeerStream::new(poll_fn(|cx| yamux.poll_new_outbound(cx)).await.unwrap(), conn, None);
+        let (mut unwanted, began) = (BTreeMap::new(), Instant::now());
+        let mut unneeded_at = |now| unneeded(&peers, &BTreeSet::new(), &mut unwanted, now).len();
+        assert_eq!([began, began + 2 * LINGER].map(&mut unneeded_at), [0, 0]);
+        drop(theirs);
+        assert_eq!(unneeded_at(began + 2 * LINGER), 1);
     }
 }
