@@ -104,6 +104,9 @@ pub struct Mesh {
     /// Names the resolvers for names that are not the cluster's.
     #[arg(long, default_value = "/etc/resolv.conf")]
     pub resolv_conf: PathBuf,
+    /// Seconds that connections may go on after SIGTERM.
+    #[arg(long, default_value_t = 60)]
+    pub grace: u64,
     /// Bytes of one file of the access log.
     #[arg(long, default_value_t = mesh::ACCESS_LOG_SIZE)]
     pub access_log_size: u64,

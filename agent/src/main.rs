@@ -41,7 +41,7 @@ mod sock_diag;
 mod traffic;
 mod watchdog;
 
-use std::process::ExitCode;
+use std::{process::ExitCode, time::Duration};
 
 use anyhow::{Context, Result};
 use clap::{CommandFactory as _, Parser};
@@ -67,7 +67,7 @@ fn start(cli: Cli) -> Result<()> {
     if let Command::Mesh(asked) = cli.command {
         let log = mesh::AccessLogBounds { size: asked.access_log_size, files: asked.access_log_files };
         let settings = mesh::Settings { log, listen_address: asked.listen_address, user: asked.user };
-        return mesh::run(&asked.dir, &asked.resolv_conf, settings);
+        return mesh::run(&asked.dir, &asked.resolv_conf, Duration::from_secs(asked.grace), settings);
     }
     if let Command::Watchdog { leases } = &cli.command {
         return watchdog::run(leases);

@@ -18,7 +18,7 @@ use model::id::{ServiceId, TaskId};
 use rustix::fs::Mode;
 use tokio::{
     net::{UnixListener, UnixStream},
-    sync::{mpsc, oneshot, watch},
+    sync::{mpsc, watch},
 };
 use tokio_util::sync::CancellationToken;
 
@@ -80,12 +80,18 @@ impl ConfigApplier {
         self.http.pools.retain(&endpoints);
     }
 
-    /// Opens a local task for nobody any more; the receiver hears when nothing of its traffic is
-    /// under way.
-    pub fn drain(&self, task: TaskId) -> oneshot::Receiver<()> {
-        let over = self.proxy.gates.drain(task);
+    /// Opens a local task for nobody any more, at once. What is returned is ready when nothing of
+    /// its traffic is under way, here and in earlier processes.
+    pub fn drain(&self, task: TaskId) -> impl Future<Output = ()> + use<> {
+        let (over, proxy) = (self.proxy.gates.drain(task), self.proxy.clone());
         self.http.pools.forget(task);
-        over
+        async move { drop(tokio::join!(over, proxy.predecessor.drained(task))) }
+    }
+
+    /// Ends what is still open to a task, here and in earlier processes, unless it is wanted again.
+    pub async fn cut(&self, task: TaskId) {
+        self.proxy.gates.cut(task);
+        self.proxy.predecessor.cut(task).await;
     }
 
     /// Hears other nodes where the table says.
@@ -242,26 +248,26 @@ async fn handle(
             applier.apply(&config);
             if let Err(error) = applier.storage.save(&config) {
                 tracing::error!(error = %format!("{error:#}"), "the configuration is not kept: a crash would lose it");
+                // It would not learn of a node that was removed.
+                applier.proxy.predecessor.dismiss();
             }
+            applier.proxy.predecessor.saved();
             let problems = applier.problems.borrow().clone();
             MeshFrame::Applied { number, version: config.table.version, problems }
         }
         AgentFrame::Drain { task, cut_after } => {
-            let over = applier.drain(task);
+            let (drained, answers) = (applier.drain(task), answers.clone());
             if let Some(after) = cut_after {
-                let gates = applier.proxy.gates.clone();
+                let applier = applier.clone();
                 tokio::spawn(async move {
                     tokio::time::sleep(after).await;
-                    gates.cut(task);
+                    applier.cut(task).await;
                 });
             }
-            let (proxy, answers) = (applier.proxy.clone(), answers.clone());
             tokio::spawn(async move {
-                if over.await.is_ok() {
-                    proxy.predecessor.drained(task).await;
-                    // An agent that went away asks again when it is back.
-                    drop(answers.send(MeshFrame::Drained { task }).await);
-                }
+                drained.await;
+                // An agent that went away asks again when it is back.
+                drop(answers.send(MeshFrame::Drained { task }).await);
             });
             return Ok(());
         }

@@ -8,7 +8,7 @@
 //! 3. The old process accepts nothing any more, lets what is under way end, and ends itself.
 //!
 //! A newcomer that dies before it has said so changes nothing for clients: the old process goes on. Until the old one ends, the
-//! newcomer asks it too whether a task has drained (`predecessor`): each knows only what it carries itself.
+//! newcomer keeps it up to date, and asks it too whether a task has drained (`predecessor`).
 
 use std::{
     io::{self, IoSlice, IoSliceMut, Read, Write},

@@ -37,7 +37,7 @@ mod tcp;
 mod user;
 mod workers;
 
-use std::{net::IpAddr, path::Path};
+use std::{net::IpAddr, path::Path, time::Duration};
 
 use anyhow::{Context, Result};
 use model::route::RouteTable;
@@ -77,11 +77,11 @@ pub fn last_routes(directory: &Path) -> Option<RouteTable> {
     storage::Storage::new(&current(directory)).load().ok().flatten().map(|config| config.table)
 }
 
-/// Serves until it is told to end.
+/// Serves until it is told to end; connections may go on for `grace` after that.
 ///
 /// # Errors
 /// The directory or the identity cannot be used.
-pub fn run(directory: &Path, resolv_conf: &Path, settings: Settings) -> Result<()> {
+pub fn run(directory: &Path, resolv_conf: &Path, grace: Duration, settings: Settings) -> Result<()> {
     telemetry::init(&telemetry::LogConfig::default())?;
     telemetry::abort_on_panic();
     process::be_first_to_go();
@@ -96,5 +96,5 @@ pub fn run(directory: &Path, resolv_conf: &Path, settings: Settings) -> Result<(
     let path = home.directory.join("access").join("access.log");
     let AccessLogBounds { size, files } = settings.log;
     let log = access::AccessLog::new(access::Place { path, size, files: files.max(1) });
-    runtime.block_on(process::serve(home, resolv_conf, log, settings.listen_address))
+    runtime.block_on(process::serve(home, resolv_conf, log, settings.listen_address, grace))
 }

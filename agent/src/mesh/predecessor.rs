@@ -1,13 +1,20 @@
-//! The process that served before this one, for as long as it still carries something: a task has drained only when both say so.
+//! The process that served before this one, for as long as it still carries something.
 //!
-//! The newcomer writes a task's id on the socket of the handover, eight bytes; the old process writes it back when nothing of that
-//! task is under way any more. When the old process ends, everything has.
+//! The two speak on the socket of the handover, in numbers of eight bytes. The newcomer writes:
+//!
+//! - a task's id: the old process writes it back when nothing of that task is under way any more.
+//!   When the old process ends, everything has;
+//! - [`SAVED`]: the configuration's file is up to date;
+//! - [`CUT`] and a task's id: what is still open to that task is to be ended.
+//!
+//! A process of 0.2 takes the last two for tasks that it does not have. One that has a predecessor
+//! of its own passes all of it on.
 
 use std::{
     collections::BTreeMap,
     io,
     os::unix::net::UnixStream as StdStream,
-    sync::{Arc, Mutex, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
 };
 
 use model::id::TaskId;
@@ -17,18 +24,32 @@ use tokio::{
         UnixStream,
         unix::{OwnedReadHalf, OwnedWriteHalf},
     },
-    sync::{mpsc, oneshot},
+    sync::{Notify, mpsc, oneshot, watch},
+    task::AbortHandle,
 };
 
-/// Questions that wait to be written; there are as many as tasks that drain at a time.
+use super::control::ConfigApplier;
+
+/// Messages that wait to be written; there are about as many as tasks that drain at a time.
 const QUEUE: usize = 64;
+const SAVED: u64 = u64::MAX;
+const CUT: u64 = u64::MAX - 1;
 
-type Question = (TaskId, oneshot::Sender<()>);
-type Waiting = Arc<Mutex<BTreeMap<TaskId, Vec<oneshot::Sender<()>>>>>;
+type Waiting = Mutex<BTreeMap<TaskId, Vec<oneshot::Sender<()>>>>;
 
-/// Asks the old process; nobody when there is none.
+#[derive(Debug)]
+enum Message {
+    Drain(TaskId, oneshot::Sender<()>),
+    Cut(TaskId),
+}
+
+/// Speaks to the old process; to nobody when there is none.
 #[derive(Debug, Default)]
-pub struct Predecessor(Mutex<Option<mpsc::Sender<Question>>>);
+pub struct Predecessor {
+    conversation: Mutex<Option<(mpsc::Sender<Message>, AbortHandle)>>,
+    /// No message: once is enough for many saves, and the agent never waits for a full queue.
+    saved: Arc<Notify>,
+}
 
 impl Predecessor {
     /// There is one at the other end, until the stream ends.
@@ -38,55 +59,111 @@ impl Predecessor {
     pub fn follow(&self, stream: StdStream) -> io::Result<()> {
         stream.set_nonblocking(true)?;
         let (reader, writer) = UnixStream::from_std(stream)?.into_split();
-        let (questions, queue) = mpsc::channel(QUEUE);
-        tokio::spawn(converse(reader, writer, queue));
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = Some(questions);
+        let (messages, queue) = mpsc::channel(QUEUE);
+        let conversation = tokio::spawn(converse(reader, writer, queue, self.saved.clone()));
+        *lock(&self.conversation) = Some((messages, conversation.abort_handle()));
         Ok(())
     }
 
     /// Waits until nothing of a task is under way there.
     pub async fn drained(&self, task: TaskId) {
-        let questions = self.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let (answer, answered) = oneshot::channel();
-        if let Some(questions) = questions
-            && questions.send((task, answer)).await.is_ok()
-        {
-            // It has ended: with it all that it carried.
-            let _ = answered.await;
+        self.send(Message::Drain(task, answer)).await;
+        // It has ended: with it all that it carried.
+        let _ = answered.await;
+    }
+
+    /// Has it end what is still open to a task that drains.
+    pub async fn cut(&self, task: TaskId) {
+        self.send(Message::Cut(task)).await;
+    }
+
+    /// Has it read the configuration's file.
+    pub fn saved(&self) {
+        self.saved.notify_one();
+    }
+
+    /// Tells it nothing any more, which makes it end.
+    pub fn dismiss(&self) {
+        if let Some((_, conversation)) = lock(&self.conversation).take() {
+            conversation.abort();
         }
+    }
+
+    /// Waits until it has ended or was dismissed.
+    pub async fn ended(&self) {
+        if let Some(messages) = self.messages() {
+            messages.closed().await;
+        }
+    }
+
+    async fn send(&self, message: Message) {
+        if let Some(messages) = self.messages() {
+            drop(messages.send(message).await);
+        }
+    }
+
+    fn messages(&self) -> Option<mpsc::Sender<Message>> {
+        lock(&self.conversation).as_ref().map(|(messages, _)| messages.clone())
     }
 }
 
-async fn converse(reader: OwnedReadHalf, writer: OwnedWriteHalf, queue: mpsc::Receiver<Question>) {
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+async fn converse(
+    reader: OwnedReadHalf,
+    writer: OwnedWriteHalf,
+    queue: mpsc::Receiver<Message>,
+    saved: Arc<Notify>,
+) {
     let waiting = Waiting::default();
     // Either ends with the old process; those who still wait hear it by the end of this.
     tokio::select! {
-        () = ask(writer, queue, &waiting) => {}
+        _ = tell(writer, queue, &saved, &waiting) => {}
         () = hear(reader, &waiting) => {}
     }
 }
 
-async fn ask(mut writer: OwnedWriteHalf, mut queue: mpsc::Receiver<Question>, waiting: &Waiting) {
-    while let Some((task, answer)) = queue.recv().await {
-        waiting.lock().unwrap_or_else(PoisonError::into_inner).entry(task).or_default().push(answer);
-        if writer.write_u64(task.0).await.is_err() {
-            return;
+async fn tell(
+    mut writer: OwnedWriteHalf,
+    mut queue: mpsc::Receiver<Message>,
+    saved: &Notify,
+    waiting: &Waiting,
+) -> io::Result<()> {
+    loop {
+        tokio::select! {
+            // A configuration goes before the drains that follow from it.
+            biased;
+            () = saved.notified() => writer.write_u64(SAVED).await?,
+            message = queue.recv() => match message {
+                Some(Message::Drain(task, answer)) => {
+                    lock(waiting).entry(task).or_default().push(answer);
+                    writer.write_u64(task.0).await?;
+                }
+                Some(Message::Cut(task)) => {
+                    writer.write_u64(CUT).await?;
+                    writer.write_u64(task.0).await?;
+                }
+                None => return Ok(()),
+            },
         }
     }
 }
 
 async fn hear(mut reader: OwnedReadHalf, waiting: &Waiting) {
     while let Ok(task) = reader.read_u64().await {
-        let answers = waiting.lock().unwrap_or_else(PoisonError::into_inner).remove(&TaskId(task));
+        let answers = lock(waiting).remove(&TaskId(task));
         for answer in answers.into_iter().flatten() {
             let _ = answer.send(());
         }
     }
 }
 
-/// Answers the newcomer's questions, as the old process. What `drain` returns hears when nothing of
-/// a task's traffic is under way.
-pub async fn answer(newcomer: UnixStream, drain: impl Fn(TaskId) -> oneshot::Receiver<()> + Sync) {
+/// Does what the newcomer says, as the old process, until that has gone. `is_current` says whether
+/// this process goes by the node's newest configuration.
+pub async fn obey(newcomer: UnixStream, applier: Arc<ConfigApplier>, is_current: watch::Sender<bool>) {
     let (mut reader, mut writer) = newcomer.into_split();
     let (done, mut queue) = mpsc::channel::<TaskId>(QUEUE);
     let writing = async {
@@ -97,18 +174,36 @@ pub async fn answer(newcomer: UnixStream, drain: impl Fn(TaskId) -> oneshot::Rec
         }
     };
     let reading = async {
-        while let Ok(task) = reader.read_u64().await {
-            let (over, done) = (drain(TaskId(task)), done.clone());
-            tokio::spawn(async move {
-                if over.await.is_ok() {
-                    // A newcomer that is gone has no use for it.
-                    let _ = done.send(TaskId(task)).await;
+        while let Ok(number) = reader.read_u64().await {
+            match number {
+                SAVED => {
+                    is_current.send_replace(reload(&applier));
                 }
-            });
+                CUT => {
+                    let Ok(task) = reader.read_u64().await else { return };
+                    applier.cut(TaskId(task)).await;
+                }
+                task => {
+                    let (drained, done) = (applier.drain(TaskId(task)), done.clone());
+                    tokio::spawn(async move {
+                        drained.await;
+                        // A newcomer that is gone has no use for it.
+                        let _ = done.send(TaskId(task)).await;
+                    });
+                }
+            }
         }
     };
     tokio::select! {
         () = writing => {}
         () = reading => {}
     }
+    is_current.send_replace(false);
+    applier.proxy.predecessor.dismiss();
+}
+
+/// Whether the file could be read: after `traffic_user` was changed it is another user's.
+fn reload(applier: &ConfigApplier) -> bool {
+    applier.proxy.predecessor.saved();
+    applier.storage.load().ok().flatten().map(|config| applier.adopt(&config)).is_some()
 }

@@ -15,7 +15,7 @@ use tokio::{
     signal::unix::{SignalKind, signal},
     sync::watch,
     task::spawn_blocking,
-    time::{MissedTickBehavior, interval, timeout},
+    time::{MissedTickBehavior, interval, sleep, timeout},
 };
 
 use super::{
@@ -38,14 +38,22 @@ use crate::entropy;
 
 /// What could not be done (a port was taken) is tried again so often.
 const TRY_AGAIN: Duration = Duration::from_secs(1);
-/// Connections that are under way at the end may go on this long; then they are cut.
-const DRAIN: Duration = Duration::from_secs(60);
 
-/// Serves until SIGTERM, or until another process takes over. `address`: where published ports are opened; `None`: on all.
+/// Serves until SIGTERM, or until another process takes over, and then finishes what is under way.
+/// `address`: where published ports are opened; `None`: on all.
+///
+/// Connections are cut `grace` after SIGTERM. After a handover they last for as long as the newcomer
+/// keeps this process's configuration up to date, and `grace` longer.
 ///
 /// # Errors
 /// The directory or the identity cannot be used.
-pub async fn serve(home: Home, resolv_conf: &Path, access: AccessLog, address: Option<IpAddr>) -> Result<()> {
+pub async fn serve(
+    home: Home,
+    resolv_conf: &Path,
+    access: AccessLog,
+    address: Option<IpAddr>,
+    grace: Duration,
+) -> Result<()> {
     raise_descriptors();
     let Home { directory, former } = home;
     let directory = &*directory;
@@ -70,6 +78,7 @@ pub async fn serve(home: Home, resolv_conf: &Path, access: AccessLog, address: O
         http,
     });
     let mut terminate = signal(SignalKind::terminate()).context("SIGTERM")?;
+    let is_current = watch::Sender::new(false);
     let serving = async {
         let succession = take_over(&applier, former).await?;
         let agents = control::listen(&directory.join("mesh.sock"))?;
@@ -77,13 +86,13 @@ pub async fn serve(home: Home, resolv_conf: &Path, access: AccessLog, address: O
         if let Some(succession) = succession {
             let old = spawn_blocking(|| succession.ready()).await?.context("the mesh that served before")?;
             proxy.predecessor.follow(old)?;
+            proxy.predecessor.saved();
         }
         tracing::info!(%node, "the mesh serves");
         tokio::select! {
             () = control::serve(applier.clone(), agents) => {}
             newcomer = hand_over(&applier, newcomers) => {
-                let applier = applier.clone();
-                tokio::spawn(predecessor::answer(newcomer, move |task| applier.drain(task)));
+                tokio::spawn(predecessor::obey(newcomer, applier.clone(), is_current.clone()));
             }
             () = try_again(&applier, &mut paper) => {}
         }
@@ -92,9 +101,19 @@ pub async fn serve(home: Home, resolv_conf: &Path, access: AccessLog, address: O
     tokio::select! {
         served = serving => served?,
         () = peers::keep_links(&proxy) => {}
-        _ = terminate.recv() => {}
+        _ = terminate.recv() => proxy.predecessor.dismiss(),
     }
-    drain(&applier).await;
+    let limit = async {
+        tokio::select! {
+            () = outdated_for(grace, is_current.subscribe()) => {}
+            () = async {
+                terminate.recv().await;
+                proxy.predecessor.dismiss();
+                sleep(grace).await;
+            } => {}
+        }
+    };
+    finish(&applier, limit).await;
     Ok(())
 }
 
@@ -194,8 +213,15 @@ async fn try_again(applier: &ConfigApplier, paper: &mut Paper) {
     }
 }
 
-/// Accepts nothing any more, and waits for what is under way.
-async fn drain(applier: &ConfigApplier) {
+/// Returns once the configuration has not been up to date for so long.
+async fn outdated_for(grace: Duration, mut is_current: watch::Receiver<bool>) {
+    while matches!(timeout(grace, is_current.wait_for(|is| *is)).await, Ok(Ok(_))) {
+        drop(is_current.wait_for(|is| !*is).await);
+    }
+}
+
+/// Accepts nothing any more, and waits for what is under way until `limit` is ready.
+async fn finish(applier: &ConfigApplier, limit: impl Future<Output = ()>) {
     applier.close();
     let proxy = &applier.proxy;
     proxy.retiring.cancel();
@@ -203,8 +229,14 @@ async fn drain(applier: &ConfigApplier) {
     proxy.connections.close();
     proxy.peers.retire().await;
     tracing::info!(connections = proxy.connections.len(), "the mesh ends when they have");
-    if timeout(DRAIN, proxy.connections.wait()).await.is_err() {
-        tracing::warn!(connections = proxy.connections.len(), "connections are cut");
+    let finished = async {
+        // An earlier process hears of the newest one only through this one.
+        proxy.predecessor.ended().await;
+        proxy.connections.wait().await;
+    };
+    tokio::select! {
+        () = finished => {}
+        () = limit => tracing::warn!(connections = proxy.connections.len(), "connections are cut"),
     }
     applier.http.access.close();
 }

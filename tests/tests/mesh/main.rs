@@ -31,4 +31,6 @@ mod strangers;
 #[cfg(test)]
 mod tcp;
 #[cfg(test)]
+mod upgrade;
+#[cfg(test)]
 mod user;

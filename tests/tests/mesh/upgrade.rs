@@ -1,0 +1,90 @@
+//! Connections that live long, in a process that another has taken over from.
+
+use std::time::Duration;
+
+use mesh::control::{AgentFrame, MeshConfig};
+use model::id::{NodeId, TaskId};
+use rustix::process::Signal;
+
+use super::backend::Backend;
+use super::client::Client;
+use super::remote::{at_home, from_afar, wait_until_served};
+use super::stage::{Authority, LIMIT, Mesh, config, free_port, tcp};
+
+const GRACE: &str = "--grace=2";
+const LONGER: Duration = Duration::from_secs(4);
+
+/// A mesh, a connection through it to task 1, and its configuration.
+fn connected() -> (Mesh, Client, MeshConfig, Backend) {
+    let (mut mesh, port, target) = (Mesh::with(&[GRACE]), free_port(), free_port());
+    let (backend, wanted) = (Backend::start(1, target), config(tcp(port, target), &[1]));
+    mesh.serve(&wanted);
+    let mut client = Client::connect(port).unwrap();
+    client.ask("GET", "/", "", "").unwrap();
+    (mesh, client, wanted, backend)
+}
+
+#[test]
+fn a_connection_outlasts_two_upgrades_and_is_cut_when_its_replica_stands_by() {
+    let (mut mesh, mut client, wanted, _backend) = connected();
+    let earlier = [(); 2].map(|()| mesh.start_again_with(&[GRACE]));
+    assert!(!client.is_closed(LONGER));
+    client.ask("GET", "/", "", "").unwrap();
+    mesh.serve(&MeshConfig { locals: Vec::new(), ..wanted });
+    mesh.drain(1);
+    assert!(!mesh.is_drained(1, Duration::from_millis(300)));
+    mesh.send(&AgentFrame::Drain { task: TaskId(1), cut_after: Some(Duration::ZERO) });
+    assert!(client.is_closed(LIMIT));
+    assert!(mesh.is_drained(1, LIMIT));
+    assert!(earlier.iter().all(|process| process.wait_exit(LIMIT).unwrap().success()));
+}
+
+#[test]
+fn an_earlier_process_that_is_slow_for_a_while_keeps_its_connections() {
+    let (mut mesh, mut client, wanted, _backend) = connected();
+    let old = mesh.start_again_with(&[GRACE]);
+    old.wait_for_line("the mesh ends when they have", LIMIT).unwrap();
+    old.signal(Signal::STOP).unwrap();
+    (2..2000).for_each(|task| mesh.drain(task));
+    mesh.serve(&wanted);
+    old.signal(Signal::CONT).unwrap();
+    assert!(!client.is_closed(LONGER));
+}
+
+#[test]
+fn earlier_processes_end_with_the_one_that_serves() {
+    let (mut mesh, mut client, _, _backend) = connected();
+    let earlier = [(); 2].map(|()| mesh.start_again_with(&[GRACE]));
+    assert!(mesh.process.terminate(LIMIT).unwrap().success());
+    assert!(client.is_closed(LIMIT));
+    assert!(earlier.iter().all(|process| process.wait_exit(LIMIT).unwrap().success()));
+}
+
+#[test]
+fn an_earlier_process_can_be_told_to_end() {
+    let (mut mesh, mut client, _, _backend) = connected();
+    let old = mesh.start_again();
+    old.wait_for_line("the mesh ends when they have", LIMIT).unwrap();
+    assert!(old.terminate(LIMIT).unwrap().success());
+    assert!(client.is_closed(LIMIT));
+}
+
+#[test]
+fn an_earlier_process_ends_the_connections_of_a_removed_node() {
+    let authority = Authority::found();
+    let (mut here, mut there) = (Mesh::start(&authority, 1), Mesh::start(&authority, 2));
+    let (port, target, address) = (free_port(), free_port(), format!("127.0.0.1:{}", free_port()));
+    let (_backend, wanted) = (Backend::start(1, target), config(tcp(port, target), &[1]));
+    let mut home = MeshConfig { listen: Some(address.clone()), ..at_home(wanted.clone(), None) };
+    there.serve(&home);
+    here.serve(&from_afar(wanted, Some(address)));
+    wait_until_served(port);
+    let mut client = Client::connect(port).unwrap();
+    client.ask("GET", "/", "", "").unwrap();
+    let old = [(); 2].map(|()| there.start_again());
+    client.ask("GET", "/", "", "").unwrap();
+    home.table.removed = vec![NodeId(1)];
+    there.serve(&home);
+    assert!(client.is_closed(LIMIT));
+    assert!(!old[0].log_text().contains("connections are cut"), "only its time was over");
+}
