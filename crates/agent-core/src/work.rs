@@ -167,6 +167,7 @@ impl Agent {
             Call::Create => {
                 let mut names = task.spec().into_iter().flat_map(|spec| &spec.networks);
                 let Some(name) = names.find(|name| self.traffic.network(name).is_none()) else {
+                    self.has_reported_loss(id, now)?;
                     return self.files_ready(id, now).inspect_err(|_| self.note_wait(id, now));
                 };
                 task.observed.message = format!("waits for this node's addresses in network {name}");
@@ -175,6 +176,23 @@ impl Agent {
             }
             _ => Ok(()),
         }
+    }
+
+    /// The engine makes an empty volume in place of one that is gone. Managers must have heard of the
+    /// loss by then, or its backups would take the place of the good ones. In a session they have.
+    fn has_reported_loss(&mut self, id: TaskId, now: Instant) -> Result<(), Option<Instant>> {
+        let may_have_run = |task: &&mut Task| task.resumed || !task.observed.container.is_empty();
+        let Some(task) = self.tasks.get_mut(&id).filter(may_have_run) else { return Ok(()) };
+        let is_kept = |mount: &&Mount| !mount.cache;
+        let mut mounts = task.spec().into_iter().flat_map(|spec| &spec.mounts).filter(is_kept);
+        let lost = mounts.find_map(|mount| match &mount.source {
+            MountSource::Volume(name) if self.facts.lacks_volume(name) => Some(name),
+            _ => None,
+        });
+        let Some(name) = lost.filter(|_| self.session.open().is_none()) else { return Ok(()) };
+        task.observed.message = format!("volume {name} is gone; waits for a manager to hear of it");
+        self.starts.release(id);
+        Err(Some(now + LOOK_AGAIN))
     }
 
     /// Managers give devices and volumes away again when a node stays away. What ran there meanwhile

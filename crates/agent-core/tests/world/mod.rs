@@ -334,7 +334,7 @@ impl World {
 }
 
 fn agent(seed: u64, stored: Stored, now: Instant) -> Agent {
-    let facts = Facts { hostname: "host".into(), ..Default::default() };
+    let facts = Facts { hostname: "host".into(), standby: true, ..Default::default() };
     let managers = vec!["m1:1".to_owned()];
     Agent::new(
         Config {
