@@ -18,6 +18,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use mesh::control::MeshConfig;
 use model::id::NodeId;
 use model::route::{Backend, HttpPort, IngressPort};
+use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::timeout;
@@ -312,6 +313,30 @@ fn clients_that_stop_reading_hold_up_nobody_who_shares_their_connection() {
         });
         check_both_ways(port).await;
         assert_eq!(replica.connections.load(Ordering::SeqCst), 1, "all of them shared it");
+    });
+}
+
+#[test]
+fn uploads_that_a_replica_does_not_read_hold_up_no_other_of_the_same_client() {
+    run(async {
+        let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+        let listener = TcpListener::bind((address_of(1), target)).await.unwrap();
+        mesh.serve(&config(http(port, target), &[1]));
+        let (mut client, mut stalled) = (connect(port).await, Vec::new());
+        let block = Bytes::from_static(&[b'x'; 16 << 10]);
+        // As many as a browser makes at a time without HTTP/2.
+        for _ in 0..6 {
+            let (sender, body) = channel();
+            let answer = client.send_request(request("/", body));
+            let send = || timeout(Duration::from_millis(300), sender.send(Frame::data(block.clone())));
+            while send().await.is_ok_and(|sent| sent.is_ok()) {}
+            stalled.push((sender, answer, soon(listener.accept()).await.unwrap()));
+        }
+        let (sender, body) = channel();
+        let _answer = client.send_request(request("/", body));
+        tokio::spawn(async move { while sender.send(Frame::data(block.clone())).await.is_ok() {} });
+        let (mut read, _) = soon(listener.accept()).await.unwrap();
+        soon(read.read_exact(&mut vec![0; 4 << 20])).await.unwrap();
     });
 }
 

@@ -38,6 +38,11 @@ use crate::mesh::http::{MAX_HEAD, client::LINGER, engine, state::Arrival};
 
 /// Requests at a time on one connection.
 const MAX_STREAMS: u32 = 200;
+/// Bytes of a request's body on their way before the replica has taken them.
+const STREAM_WINDOW: u32 = 256 << 10;
+/// Those of all requests of a client, who can make us hold so much. Seven may stall before the
+/// others do.
+const CONNECTION_WINDOW: u32 = 8 * STREAM_WINDOW;
 /// A client that answers no ping is gone.
 const PING_INTERVAL: Duration = Duration::from_secs(20);
 /// Of an answer, until the client takes it.
@@ -75,6 +80,8 @@ pub async fn serve(arrival: Arrival, io: impl AsyncRead + AsyncWrite + Unpin + S
     builder
         .timer(TokioTimer::new())
         .max_concurrent_streams(MAX_STREAMS)
+        .initial_stream_window_size(STREAM_WINDOW)
+        .initial_connection_window_size(CONNECTION_WINDOW)
         .max_header_list_size(u32::try_from(MAX_HEAD).expect("64 KiB"))
         .keep_alive_interval(PING_INTERVAL);
     let service = service_fn(move |request| answer(arrival.clone(), request));
