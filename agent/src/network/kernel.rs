@@ -20,6 +20,8 @@ use super::{REMEDY, plan};
 const NO_LINK: u32 = 0;
 /// The table that says what is this host itself.
 const LOCAL_TABLE: u32 = 255;
+/// `NET_ADDR_SET` of linux/netdevice.h, as sysfs shows it.
+const ADDRESS_IS_SET: &str = "3";
 
 /// The kernel's network configuration of this process's namespace.
 pub struct Kernel {
@@ -58,6 +60,7 @@ impl Kernel {
         let mut link = LinkUnspec::new_with_index(index).up().build();
         // Not at every check: each setting of it wakes all programs that watch links.
         link.attributes.extend(present.is_none().then_some(LinkAttribute::IfAlias(alias)));
+        link.attributes.extend(changeable_address(name).map(LinkAttribute::Address));
         let up = self.handle.link().set(link).execute().await;
         up.map_err(|error| format!("bridge {name}: {error}"))?;
         Ok(index)
@@ -138,6 +141,20 @@ pub fn index(name: &str) -> Result<Option<u32>, String> {
         Err(Errno::NODEV) => Ok(None),
         Err(error) => Err(format!("link {name}: {error}")),
     }
+}
+
+/// A bridge's MAC address, unless it was set. Until then it is the lowest of its ports', and changes
+/// when containers come and go; the others go on sending their questions for names to the former
+/// one for half a minute. Setting the one that it has disturbs nobody.
+fn changeable_address(name: &str) -> Option<Vec<u8>> {
+    let read = |file| std::fs::read_to_string(format!("/sys/class/net/{name}/{file}")).ok();
+    if read("addr_assign_type")?.trim() == ADDRESS_IS_SET {
+        return None;
+    }
+    let address = read("address")?;
+    let bytes: Vec<u8> = address.trim().split(':').flat_map(|byte| u8::from_str_radix(byte, 16)).collect();
+    // One that has lost its last port has none, and gets that of the next.
+    bytes.iter().any(|byte| *byte != 0).then_some(bytes)
 }
 
 /// A route that does not lead to our own bridge. Those of other tables than the main one, as VPNs

@@ -51,6 +51,19 @@ fn containers_reach_services_of_their_network_by_name_on_whatever_node() {
     site.create("other", 1, &hidden);
     assert_eq!(told(&site, "near", &["resolve", "mariadb"]), addresses[0]);
 
+    // A bridge takes the lowest MAC address of its ports unless it was given one. Containers keep
+    // that of their name server for half a minute.
+    let ip =
+        |words: &str| tests::command::run(site.host(0).command("ip").args(words.split(' '))).expect("ip");
+    let bridges = || ip("-brief link show type bridge");
+    let before = bridges();
+    for (number, line) in before.lines().filter(|line| line.starts_with("or")).enumerate() {
+        let bridge = line.split(' ').next().expect("a name");
+        ip(&format!("link add low{number} address 02:00:00:00:00:01 master {bridge} type veth"));
+    }
+    assert!(ip("-brief link show").contains("low0"));
+    assert_eq!(bridges(), before);
+
     // The address outlives its replicas, and what is removed by hand comes back.
     site.ok(&["service", "update", "mariadb", "--force", "--quiet"]);
     assert_eq!(told(&site, "near", &["resolve", "mariadb"]), addresses[0]);
