@@ -17,10 +17,20 @@ const ANY_COOKIE: [u8; 8] = [0xff; 8];
 /// Where `tcpi_last_data_recv` and `tcpi_last_ack_recv` are in `tcp_info` of linux/tcp.h:
 /// milliseconds, four bytes each.
 const LAST_RECEIVED: [usize; 2] = [52, 56];
+/// Where `tcpi_backoff` is: how often the pause between tries was doubled, one byte.
+const BACKOFF: usize = 4;
 
-/// For how long neither data nor an acknowledgement has arrived on a TCP connection. `None`: it has
-/// ended, or this kernel does not tell.
-pub fn quiet_for(local: SocketAddr, remote: SocketAddr) -> Option<Duration> {
+/// How a TCP connection fares.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct TcpProgress {
+    /// For how long neither data nor an acknowledgement has arrived.
+    pub quiet: Duration,
+    /// Data waits that the other end has not taken at the first try.
+    pub is_retrying: bool,
+}
+
+/// `None`: the connection has ended, or this kernel does not tell.
+pub fn progress(local: SocketAddr, remote: SocketAddr) -> Option<TcpProgress> {
     let request = InetRequest {
         family: if local.is_ipv4() { AF_INET } else { AF_INET6 },
         protocol: IPPROTO_TCP,
@@ -45,7 +55,8 @@ pub fn quiet_for(local: SocketAddr, remote: SocketAddr) -> Option<Duration> {
         _ => None,
     })?;
     let [data, ack] = LAST_RECEIVED.map(|at| Some(u32::from_ne_bytes(*info.get(at..)?.first_chunk()?)));
-    Some(Duration::from_millis(data?.min(ack?).into()))
+    let quiet = Duration::from_millis(data?.min(ack?).into());
+    Some(TcpProgress { quiet, is_retrying: info[BACKOFF] > 0 && found.header.send_queue > 0 })
 }
 
 /// The first of the sockets of a family, protocol and state that has this port.
@@ -117,7 +128,7 @@ mod tests {
                 TcpStream::connect(("127.0.0.1", listener.local_addr().unwrap().port())).unwrap();
             let (mut accepted, remote) = listener.accept().unwrap();
             let local = accepted.local_addr().unwrap();
-            let is_quiet = || quiet_for(local, remote).unwrap() >= QUIET;
+            let is_quiet = || progress(local, remote).unwrap().quiet >= QUIET;
             wait::until_true("a quiet connection", Duration::from_secs(60), is_quiet).unwrap();
             let is_heard = || {
                 dialled.write_all(b"!").unwrap();
@@ -125,7 +136,7 @@ mod tests {
                 !is_quiet()
             };
             wait::until_true("a byte to count", Duration::from_secs(60), is_heard).unwrap();
-            assert_eq!(quiet_for(local, SocketAddr::new(remote.ip(), 1)), None);
+            assert_eq!(progress(local, SocketAddr::new(remote.ip(), 1)), None);
         }
     }
 }

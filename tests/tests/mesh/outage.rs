@@ -2,6 +2,7 @@
 
 use std::io::{Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::time::Duration;
 
 use mesh::control::MeshConfig;
 use model::id::{NodeId, ServiceId, TaskId};
@@ -12,7 +13,7 @@ use super::backend::Backend;
 use super::client::Client;
 use super::namespace::Namespace;
 use super::remote::{at_home, from_afar, wait_until_served};
-use super::stage::{Authority, LIMIT, Mesh, address_of, config, http, tcp, withdrawn};
+use super::stage::{Authority, LIMIT, Mesh, address_of, config, http, tcp, wait_for, withdrawn};
 
 /// Where the second node is dialled.
 const BETWEEN_NODES: u16 = 7421;
@@ -87,6 +88,19 @@ fn connected(port: u16) -> Client {
     client
 }
 
+/// Of each established connection whose data waits: how often it was sent again, and the time until
+/// it is next.
+fn retransmissions() -> Vec<(u64, Duration)> {
+    let number = |text: &str| u64::from_str_radix(text, 16).unwrap();
+    let waiting = |line: &str| match line.split_whitespace().collect::<Vec<_>>()[3..7] {
+        ["01", _, timer, count] => {
+            Some((number(count), Duration::from_millis(10 * number(timer.strip_prefix("01:")?))))
+        }
+        _ => None,
+    };
+    std::fs::read_to_string("/proc/thread-self/net/tcp").unwrap().lines().filter_map(waiting).collect()
+}
+
 #[test]
 fn connections_to_the_only_replica_outlast_an_outage() {
     let Some(mut site) = Site::start("connections_to_the_only_replica_outlast_an_outage") else { return };
@@ -97,6 +111,12 @@ fn connections_to_the_only_replica_outlast_an_outage() {
     here.configure(&withdrawn(afar, 1));
     pool[0].send(b"GET / HTTP/1.1\r\nHost: a\r\n\r\n").unwrap();
     site.there.0.process.wait_for_line("unreachable", LIMIT).unwrap();
+    // TCP alone doubles its pauses, and would stay silent for as long again as the outage lasted.
+    wait_for("data to be sent for the seventh time", || {
+        let waiting = retransmissions();
+        assert!(waiting.iter().all(|(_, pause)| pause.as_secs() < 10), "{waiting:?}");
+        waiting.iter().any(|(count, _)| *count >= 7)
+    });
     site.pass_packets();
     assert_eq!(pool[0].receive().unwrap().body, "task 1");
     for client in &mut pool {
@@ -130,10 +150,10 @@ fn a_task_loses_its_clients_on_a_node_that_the_managers_gave_up() {
     site.lose_packets();
     let (there, home) = &mut site.there;
     there.process.wait_for_line("unreachable", LIMIT).unwrap();
-    task.set_read_timeout(Some(LIMIT / 100)).unwrap();
-    assert!(task.read(&mut [0]).is_err(), "its client may come back");
     home.table.peers.clear();
     there.configure(home);
+    task.set_read_timeout(Some(LIMIT / 30)).unwrap();
+    assert!(task.read(&mut [0]).is_err(), "after a switch has restarted, nodes come back one by one");
     task.set_read_timeout(Some(LIMIT)).unwrap();
     assert_eq!(task.read(&mut [0]).unwrap(), 0, "a database would keep its locks");
 }

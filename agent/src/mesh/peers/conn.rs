@@ -1,6 +1,7 @@
 //! One connection with another node: TLS below, yamux on it.
 
 use std::{
+    os::fd::AsFd,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicUsize, Ordering},
@@ -41,7 +42,7 @@ const RECEIVE_WINDOW: usize = YAMUX_STREAMS * 256 * 1024 + (64 << 20);
 const QUEUE: usize = 64;
 /// A connection that is idle is probed after this long, and then every second.
 const KEEPALIVE: Duration = Duration::from_secs(2);
-/// A node of which nothing has arrived for so long is unreachable.
+/// A node that has sent nothing or taken nothing for so long is unreachable.
 pub(super) const UNREACHABLE: Duration = Duration::from_secs(4);
 
 type Socket = Compat<TlsStream<TcpStream>>;
@@ -137,7 +138,7 @@ impl PeerConn {
         self.retired.load(Ordering::Relaxed) || self.is_unreachable()
     }
 
-    /// Whether nothing has arrived for [`UNREACHABLE`].
+    /// Whether nothing has got through for [`UNREACHABLE`].
     pub(super) fn is_unreachable(&self) -> bool {
         self.unreachable.load(Ordering::Relaxed)
     }
@@ -167,7 +168,7 @@ pub fn tune(socket: &TcpStream) -> std::io::Result<()> {
 }
 
 /// Has the kernel end a connection when data or probes are not acknowledged for so long.
-pub(super) fn give_up_after(socket: &TcpStream, limit: Duration) -> std::io::Result<()> {
+pub(super) fn give_up_after(socket: impl AsFd, limit: Duration) -> std::io::Result<()> {
     Ok(sockopt::set_tcp_user_timeout(socket, u32::try_from(limit.as_millis()).expect("minutes"))?)
 }
 
