@@ -106,6 +106,7 @@ pub async fn serve(
     let limit = async {
         tokio::select! {
             () = outdated_for(grace, is_current.subscribe()) => {}
+            () = left(&applier.storage) => {}
             () = async {
                 terminate.recv().await;
                 proxy.predecessor.dismiss();
@@ -217,6 +218,16 @@ async fn try_again(applier: &ConfigApplier, paper: &mut Paper) {
 async fn outdated_for(grace: Duration, mut is_current: watch::Receiver<bool>) {
     while matches!(timeout(grace, is_current.wait_for(|is| *is)).await, Ok(Ok(_))) {
         drop(is_current.wait_for(|is| !*is).await);
+    }
+}
+
+/// Returns once `orch-agent leave` has removed the configuration. It knows only the newest process.
+async fn left(storage: &Storage) {
+    loop {
+        sleep(TRY_AGAIN).await;
+        if storage.is_gone() {
+            return;
+        }
     }
 }
 

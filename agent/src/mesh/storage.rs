@@ -35,6 +35,11 @@ impl Storage {
         }
     }
 
+    /// Whether it is known not to be there.
+    pub fn is_gone(&self) -> bool {
+        matches!(self.0.try_exists(), Ok(false))
+    }
+
     /// Replaces it.
     ///
     /// # Errors

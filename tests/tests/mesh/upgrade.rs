@@ -61,6 +61,20 @@ fn earlier_processes_end_with_the_one_that_serves() {
 }
 
 #[test]
+fn an_earlier_process_ends_at_once_when_its_node_has_left() {
+    let (mut mesh, port, target) = (Mesh::with(&["--grace=600"]), free_port(), free_port());
+    let _backend = Backend::start(1, target);
+    mesh.serve(&config(tcp(port, target), &[1]));
+    let mut client = Client::connect(port).unwrap();
+    client.ask("GET", "/", "", "").unwrap();
+    let old = mesh.start_again();
+    // What `orch-agent leave` does.
+    assert!(mesh.process.terminate(LIMIT).unwrap().success());
+    std::fs::remove_file(mesh.dir.path().join("traffic/mesh.table")).unwrap();
+    assert!(old.wait_exit(LIMIT).unwrap().success());
+}
+
+#[test]
 fn an_earlier_process_can_be_told_to_end() {
     let (mut mesh, mut client, _, _backend) = connected();
     let old = mesh.start_again();
