@@ -83,7 +83,8 @@ impl Networks {
             self.refuse_managers(network).await?;
         }
         kernel.refuse_overlap(network, present).await?;
-        let bridge = kernel.bridge(&name, plan::bridge_alias(self.0.ours.node)).await?;
+        let alias = plan::bridge_alias(self.0.ours.node);
+        let bridge = kernel.bridge(&name, alias, plan::bridge_address(network)).await?;
         engine.make_network(network, self.0.ours).await?;
         kernel.routes(network, bridge).await
     }

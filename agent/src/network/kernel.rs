@@ -41,13 +41,15 @@ impl Kernel {
         Ok(Self { handle, connection: tokio::spawn(connection) })
     }
 
-    /// The bridge of this name, up, made when it is missing; its index. A new one gets the alias.
-    pub async fn bridge(&self, name: &str, alias: String) -> Result<u32, String> {
+    /// The bridge of this name, up, made when it is missing; its index. A new one gets the alias and
+    /// the MAC address.
+    pub async fn bridge(&self, name: &str, alias: String, address: Vec<u8>) -> Result<u32, String> {
         let present = index(name)?;
         let index = match present {
             Some(index) => index,
             None => {
-                let made = self.handle.link().add(LinkBridge::new(name).up().build()).execute().await;
+                let bridge = LinkBridge::new(name).address(address).up().build();
+                let made = self.handle.link().add(bridge).execute().await;
                 made.or_else(|error| if is(&error, Errno::EXIST) { Ok(()) } else { Err(error) }).map_err(
                     |error| match is(&error, Errno::PERM) {
                         true => format!("bridge {name}: only an agent that runs as root can make networks"),
@@ -143,9 +145,8 @@ pub fn index(name: &str) -> Result<Option<u32>, String> {
     }
 }
 
-/// A bridge's MAC address, unless it was set. Until then it is the lowest of its ports', and changes
-/// when containers come and go; the others go on sending their questions for names to the former
-/// one for half a minute. Setting the one that it has disturbs nobody.
+/// The MAC address of a bridge that an earlier version made without one. Setting the one that it
+/// has makes it stay, and disturbs nobody.
 fn changeable_address(name: &str) -> Option<Vec<u8>> {
     let read = |file| std::fs::read_to_string(format!("/sys/class/net/{name}/{file}")).ok();
     if read("addr_assign_type")?.trim() == ADDRESS_IS_SET {

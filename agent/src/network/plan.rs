@@ -20,6 +20,13 @@ pub fn bridge_alias(node: NodeId) -> String {
     format!("orch:{node}")
 }
 
+/// The bridge's MAC address, a locally administered one. Without one it has the lowest of its
+/// ports', which changes when containers come and go: the others would send their questions for
+/// names to the former one for half a minute.
+pub fn bridge_address(network: &NetworkRoute) -> Vec<u8> {
+    [&[0x02, b'o'][..], &network.gateway().octets()].concat()
+}
+
 /// Whether a link has a name as [`bridge_name`] makes them.
 pub fn is_bridge_name(name: &str) -> bool {
     let Some((number, id)) =

@@ -51,19 +51,6 @@ fn containers_reach_services_of_their_network_by_name_on_whatever_node() {
     site.create("other", 1, &hidden);
     assert_eq!(told(&site, "near", &["resolve", "mariadb"]), addresses[0]);
 
-    // A bridge takes the lowest MAC address of its ports unless it was given one. Containers keep
-    // that of their name server for half a minute.
-    let ip =
-        |words: &str| tests::command::run(site.host(0).command("ip").args(words.split(' '))).expect("ip");
-    let bridges = || ip("-brief link show type bridge");
-    let before = bridges();
-    for (number, line) in before.lines().filter(|line| line.starts_with("or")).enumerate() {
-        let bridge = line.split(' ').next().expect("a name");
-        ip(&format!("link add low{number} address 02:00:00:00:00:01 master {bridge} type veth"));
-    }
-    assert!(ip("-brief link show").contains("low0"));
-    assert_eq!(bridges(), before);
-
     // The address outlives its replicas, and what is removed by hand comes back.
     site.ok(&["service", "update", "mariadb", "--force", "--quiet"]);
     assert_eq!(told(&site, "near", &["resolve", "mariadb"]), addresses[0]);
@@ -76,6 +63,35 @@ fn containers_reach_services_of_their_network_by_name_on_whatever_node() {
     assert!(why.contains("service far is called \"near\" in network shop too"), "{why}");
     let refused = site.cluster.ctl().say(&["network", "rm", "shop"]);
     assert_eq!(refused.code, 5, "{}", refused.all());
+}
+
+/// Containers keep the MAC address of their name server for half a minute.
+#[test]
+fn a_bridge_keeps_its_address_when_ports_come_also_one_of_an_earlier_version() {
+    let Some(site) = Site::start("bridges", 1) else { return };
+    let ip =
+        |words: &str| tests::command::run(site.host(0).command("ip").args(words.split(' '))).expect("ip");
+    // Name, state and address of each.
+    let bridges = || -> Vec<String> {
+        let listed = ip("-brief link show type bridge");
+        listed.lines().filter(|line| line.starts_with("or")).map(str::to_owned).collect()
+    };
+    let name = |line: &str| line.split(' ').next().expect("a name").to_owned();
+    site.ok(&["network", "create", "new"]);
+    site.create("one", 1, &["--network", "new"]);
+    site.ok(&["network", "create", "old"]);
+    let old: serde_json::Value =
+        serde_json::from_str(&site.ok(&["network", "inspect", "old", "--json"])).expect("JSON");
+    let (new, id) = (name(&bridges()[0]), old["network"]["id"].as_str().expect("an id"));
+    ip(&format!("link add {}{} type bridge", &new[..new.len() - 9], &id[id.len() - 9..]));
+    site.create("other", 1, &["--network", "old"]);
+
+    let before = bridges();
+    assert_eq!(before.len(), 2, "{before:?}");
+    for (number, bridge) in before.iter().enumerate() {
+        ip(&format!("link add low{number} address 02:00:00:00:00:01 master {} type veth", name(bridge)));
+    }
+    assert_eq!(bridges(), before);
 }
 
 #[test]
