@@ -71,25 +71,26 @@ fn a_bridge_keeps_its_address_when_ports_come_also_one_of_an_earlier_version() {
     let Some(site) = Site::start("bridges", 1) else { return };
     let ip =
         |words: &str| tests::command::run(site.host(0).command("ip").args(words.split(' '))).expect("ip");
-    // Name, state and address of each.
-    let bridges = || -> Vec<String> {
-        let listed = ip("-brief link show type bridge");
-        listed.lines().filter(|line| line.starts_with("or")).map(str::to_owned).collect()
+    let bridges = || -> Vec<(String, String)> {
+        let ours = |line: &str| match line.split_whitespace().collect::<Vec<_>>()[..] {
+            [name, _, address, ..] if name.starts_with("or") => Some((name.into(), address.into())),
+            _ => None,
+        };
+        ip("-brief link show type bridge").lines().filter_map(ours).collect()
     };
-    let name = |line: &str| line.split(' ').next().expect("a name").to_owned();
     site.ok(&["network", "create", "new"]);
     site.create("one", 1, &["--network", "new"]);
     site.ok(&["network", "create", "old"]);
     let old: serde_json::Value =
         serde_json::from_str(&site.ok(&["network", "inspect", "old", "--json"])).expect("JSON");
-    let (new, id) = (name(&bridges()[0]), old["network"]["id"].as_str().expect("an id"));
+    let (new, id) = (bridges().remove(0).0, old["network"]["id"].as_str().expect("an id"));
     ip(&format!("link add {}{} type bridge", &new[..new.len() - 9], &id[id.len() - 9..]));
     site.create("other", 1, &["--network", "old"]);
 
     let before = bridges();
     assert_eq!(before.len(), 2, "{before:?}");
-    for (number, bridge) in before.iter().enumerate() {
-        ip(&format!("link add low{number} address 02:00:00:00:00:01 master {} type veth", name(bridge)));
+    for (number, (bridge, _)) in before.iter().enumerate() {
+        ip(&format!("link add low{number} address 02:00:00:00:00:01 master {bridge} type veth"));
     }
     assert_eq!(bridges(), before);
 }
