@@ -47,7 +47,7 @@ enum Message {
 #[derive(Debug, Default)]
 pub struct Predecessor {
     conversation: Mutex<Option<(mpsc::Sender<Message>, AbortHandle)>>,
-    /// No message: once is enough for many saves, and the agent never waits for a full queue.
+    /// Not in the queue, for which the agent must not wait; one notice is enough for many saves.
     saved: Arc<Notify>,
 }
 

@@ -42,8 +42,8 @@ const TRY_AGAIN: Duration = Duration::from_secs(1);
 /// Serves until SIGTERM, or until another process takes over, and then finishes what is under way.
 /// `address`: where published ports are opened; `None`: on all.
 ///
-/// Connections are cut `grace` after SIGTERM. After a handover they last for as long as the newcomer
-/// keeps this process's configuration up to date, and `grace` longer.
+/// Connections are cut `grace` after SIGTERM. After a handover they last for as long as the
+/// newcomer keeps this process's configuration up to date, and `grace` longer.
 ///
 /// # Errors
 /// The directory or the identity cannot be used.

@@ -41,8 +41,8 @@ impl Kernel {
         Ok(Self { handle, connection: tokio::spawn(connection) })
     }
 
-    /// The bridge of this name, up, made when it is missing; its index. A new one gets the alias and
-    /// the MAC address.
+    /// The bridge of this name, up, made when it is missing; its index. A new one gets the alias
+    /// and the MAC address.
     pub async fn bridge(&self, name: &str, alias: String, address: Vec<u8>) -> Result<u32, String> {
         let present = index(name)?;
         let index = match present {

@@ -178,8 +178,8 @@ impl Agent {
         }
     }
 
-    /// The engine makes an empty volume in place of one that is gone. Managers must have heard of the
-    /// loss by then, or its backups would take the place of the good ones. In a session they have.
+    /// The engine makes an empty volume in place of one that is gone. Managers must have heard of
+    /// the loss by then, or its backups would displace the good ones. In a session they have.
     fn has_reported_loss(&mut self, id: TaskId, now: Instant) -> Result<(), Option<Instant>> {
         let may_have_run = |task: &&mut Task| task.resumed || !task.observed.container.is_empty();
         let Some(task) = self.tasks.get_mut(&id).filter(may_have_run) else { return Ok(()) };
