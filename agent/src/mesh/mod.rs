@@ -4,9 +4,9 @@
 //! serves the last configuration that an agent gave it, from its own file after a crash. What is decided is decided in the crate
 //! `mesh`; here are the sockets.
 //!
-//! Reading order: `process` (start and end), `handover` and `predecessor` (from one process to the
-//! next), `control` (the agent), `cookies` (what clients keep), `proxy` (what all connections
-//! share), `ports` (listeners) and `claims` (who else has them),
+//! Reading order: `process` (start and end), `handover`, `predecessor` and `successor` (from one
+//! process to the next), `control` (the agent), `cookies` (what clients keep), `proxy` (what all
+//! connections share), `ports` (listeners) and `claims` (who else has them),
 //! `workers` (threads), `tcp` and `http` (what a listener accepts), `dial`, `gate` and `duplex`
 //! (towards a container), `peers` (other nodes), `dns` (names), `addresses` (services by their own
 //! address), `access` (the log of requests), `user` (whose process it is).
@@ -33,6 +33,7 @@ mod socket;
 mod sockets;
 mod splice;
 mod storage;
+mod successor;
 mod tcp;
 mod user;
 mod workers;

@@ -28,9 +28,9 @@ use super::{
     identity::Paper,
     peers,
     ports::Ports,
-    predecessor,
     proxy::ProxyState,
     storage::Storage,
+    successor,
     user::{Home, IMAGES_SOCKET},
     workers::Workers,
 };
@@ -92,7 +92,7 @@ pub async fn serve(
         tokio::select! {
             () = control::serve(applier.clone(), agents) => {}
             newcomer = hand_over(&applier, newcomers) => {
-                tokio::spawn(predecessor::obey(newcomer, applier.clone(), is_current.clone()));
+                tokio::spawn(successor::obey(newcomer, applier.clone(), is_current.clone()));
             }
             () = try_again(&applier, &mut paper) => {}
         }
