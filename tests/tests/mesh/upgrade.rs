@@ -15,8 +15,8 @@ const GRACE: &str = "--grace=2";
 const LONGER: Duration = Duration::from_secs(4);
 
 /// A mesh, a connection through it to task 1, and its configuration.
-fn connected() -> (Mesh, Client, MeshConfig, Backend) {
-    let (mut mesh, port, target) = (Mesh::with(&[GRACE]), free_port(), free_port());
+fn connected(grace: &str) -> (Mesh, Client, MeshConfig, Backend) {
+    let (mut mesh, port, target) = (Mesh::with(&[grace]), free_port(), free_port());
     let (backend, wanted) = (Backend::start(1, target), config(tcp(port, target), &[1]));
     mesh.serve(&wanted);
     let mut client = Client::connect(port).unwrap();
@@ -26,7 +26,7 @@ fn connected() -> (Mesh, Client, MeshConfig, Backend) {
 
 #[test]
 fn a_connection_outlasts_two_upgrades_and_is_cut_when_its_replica_stands_by() {
-    let (mut mesh, mut client, wanted, _backend) = connected();
+    let (mut mesh, mut client, wanted, _backend) = connected(GRACE);
     let earlier = [(); 2].map(|()| mesh.start_again_with(&[GRACE]));
     assert!(!client.is_closed(LONGER));
     client.ask("GET", "/", "", "").unwrap();
@@ -41,7 +41,7 @@ fn a_connection_outlasts_two_upgrades_and_is_cut_when_its_replica_stands_by() {
 
 #[test]
 fn an_earlier_process_that_is_slow_for_a_while_keeps_its_connections() {
-    let (mut mesh, mut client, wanted, _backend) = connected();
+    let (mut mesh, mut client, wanted, _backend) = connected(GRACE);
     let old = mesh.start_again_with(&[GRACE]);
     old.wait_for_line("the mesh ends when they have", LIMIT).unwrap();
     old.signal(Signal::STOP).unwrap();
@@ -53,7 +53,7 @@ fn an_earlier_process_that_is_slow_for_a_while_keeps_its_connections() {
 
 #[test]
 fn earlier_processes_end_with_the_one_that_serves() {
-    let (mut mesh, mut client, _, _backend) = connected();
+    let (mut mesh, mut client, _, _backend) = connected(GRACE);
     let earlier = [(); 2].map(|()| mesh.start_again_with(&[GRACE]));
     assert!(mesh.process.terminate(LIMIT).unwrap().success());
     assert!(client.is_closed(LIMIT));
@@ -62,11 +62,7 @@ fn earlier_processes_end_with_the_one_that_serves() {
 
 #[test]
 fn an_earlier_process_ends_at_once_when_its_node_has_left() {
-    let (mut mesh, port, target) = (Mesh::with(&["--grace=600"]), free_port(), free_port());
-    let _backend = Backend::start(1, target);
-    mesh.serve(&config(tcp(port, target), &[1]));
-    let mut client = Client::connect(port).unwrap();
-    client.ask("GET", "/", "", "").unwrap();
+    let (mut mesh, _client, _, _backend) = connected("--grace=600");
     let old = mesh.start_again();
     // What `orch-agent leave` does.
     assert!(mesh.process.terminate(LIMIT).unwrap().success());
@@ -76,7 +72,7 @@ fn an_earlier_process_ends_at_once_when_its_node_has_left() {
 
 #[test]
 fn an_earlier_process_can_be_told_to_end() {
-    let (mut mesh, mut client, _, _backend) = connected();
+    let (mut mesh, mut client, _, _backend) = connected(GRACE);
     let old = mesh.start_again();
     old.wait_for_line("the mesh ends when they have", LIMIT).unwrap();
     assert!(old.terminate(LIMIT).unwrap().success());
