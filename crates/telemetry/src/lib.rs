@@ -4,8 +4,8 @@
 //! the last one, and [`Secret`], which keeps its value out of all of them; [`forbid_core_dumps`] keeps them all out of what a
 //! crash leaves; [`metrics`] writes what Prometheus reads. Not here: what is worth logging and counting.
 //!
-//! Reading order: `config` decides the layout, `logging` sets it up, `key_value` writes the one-line form, `panic`, `secret`
-//! and `core_dump` stand alone.
+//! Reading order: `config` decides the layout, `logging` sets it up, `key_value` writes the
+//! one-line form and `stderr` sends it; `panic`, `secret` and `core_dump` stand alone.
 
 mod config;
 mod core_dump;
@@ -14,6 +14,7 @@ mod logging;
 pub mod metrics;
 mod panic;
 mod secret;
+mod stderr;
 
 pub use config::{LogConfig, LogFormat, UnknownFormat};
 pub use core_dump::forbid_core_dumps;

@@ -9,6 +9,7 @@ use tracing_subscriber::util::{SubscriberInitExt, TryInitError};
 
 use crate::config::{LEVEL_VARIABLE, Layout, LogConfig, Sink};
 use crate::key_value::{KeyValueFields, KeyValueLine};
+use crate::stderr::LossyStderr;
 
 /// Libraries below us report every frame at `debug` and some at `info`; who needs them names them in the level.
 /// `ldap3_proto` would put whole answers of a directory into the log.
@@ -40,7 +41,7 @@ pub fn init(config: &LogConfig) -> Result<(), LogError> {
     let overriding = std::env::var(LEVEL_VARIABLE).ok();
     let filter = filter(config, overriding.as_deref())?;
     let layout = config.format.layout(Sink::of_stderr());
-    Ok(subscriber(layout, filter, std::io::stderr).try_init()?)
+    Ok(subscriber(layout, filter, || LossyStderr).try_init()?)
 }
 
 fn filter(config: &LogConfig, overriding: Option<&str>) -> Result<EnvFilter, LogError> {
