@@ -34,6 +34,7 @@ mod network;
 mod notify;
 mod ours;
 mod probe;
+mod program;
 mod renew;
 mod run;
 mod sharing;

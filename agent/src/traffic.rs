@@ -7,9 +7,8 @@
 use std::{
     array,
     collections::BTreeMap,
-    os::unix::process::CommandExt,
     path::{Path, PathBuf},
-    process::{Command, Stdio},
+    thread::JoinHandle,
     time::Duration,
 };
 
@@ -35,6 +34,7 @@ use crate::{
     frame,
     mesh::{Settings, current, leave_links},
     metrics::Counts,
+    program,
 };
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -57,6 +57,8 @@ const MAX_COUNTED: usize = 4_096;
 const NEW: Duration = Duration::from_secs(3600);
 /// A mesh that is asked to end lets connections finish for a minute at most.
 const END: Duration = Duration::from_secs(70);
+const OUTDATED: &str = "the mesh process goes on with its former settings and program, because a new one \
+                        did not start; the agent's log says why. Mend agent.toml and restart the agent";
 
 /// What the core wants of the mesh.
 #[derive(Debug)]
@@ -87,6 +89,7 @@ pub async fn keep(
         known: BTreeMap::new(),
         counting: Vec::new(),
         counted: None,
+        outdated: false,
     };
     let mut pause = AGAIN;
     loop {
@@ -133,19 +136,27 @@ struct Keeper {
     counting: Vec<oneshot::Sender<Counts>>,
     /// When the managers were last told of requests, and what the mesh had counted by then.
     counted: Option<(Instant, Vec<ServiceStats>)>,
+    /// The mesh that serves is not the wanted one, which did not start.
+    outdated: bool,
 }
 
 impl Keeper {
-    /// A mesh of our version that has greeted: one that is there, or a new one once something is to be served or one of another
-    /// version is there to hand over. `None`: the agent ends.
+    /// A mesh of our version that has greeted: one that is there, or a new one once something is to
+    /// be served or one of another build or with other settings is there to hand over. `None`: the
+    /// agent ends.
     async fn meet(
         &mut self,
         requests: &mut mpsc::UnboundedReceiver<TrafficRequest>,
     ) -> Result<Option<UnixStream>> {
+        let wanted = self.settings.fingerprint();
+        self.outdated = false;
         match self.greet().await {
-            Ok((stream, version)) if version == VERSION => return Ok(Some(stream)),
-            Ok((_, version)) => {
-                tracing::info!(version, "a mesh of another version serves; a new one takes over");
+            Ok((stream, hello)) if hello.is(&wanted) => return Ok(Some(stream)),
+            Ok((_, Greeting { version, .. })) => {
+                tracing::info!(
+                    version,
+                    "a new mesh takes over from one of another build or with other settings"
+                );
             }
             Err(_) => {
                 while self.config.is_none() {
@@ -156,15 +167,20 @@ impl Keeper {
                 }
             }
         }
-        self.start()?;
+        let newcomer = self.start()?;
         let deadline = Instant::now() + START;
         loop {
+            let is_over = newcomer.is_finished() || Instant::now() >= deadline;
             match self.greet().await {
-                Ok((stream, version)) if version == VERSION => return Ok(Some(stream)),
-                Ok((_, version)) if Instant::now() >= deadline => {
-                    bail!("version {version} does not hand over")
+                Ok((stream, hello)) if hello.is(&wanted) => return Ok(Some(stream)),
+                // A mistake in the settings must not leave the one that serves without new routes.
+                Ok((stream, hello)) if is_over && hello.version == VERSION => {
+                    tracing::error!("{OUTDATED}");
+                    self.outdated = true;
+                    return Ok(Some(stream));
                 }
-                Err(error) if Instant::now() >= deadline => return Err(error),
+                Ok((_, hello)) if is_over => bail!("version {} does not hand over", hello.version),
+                Err(error) if is_over => return Err(error),
                 Ok(_) | Err(_) => sleep(LOOK).await,
             }
         }
@@ -176,32 +192,25 @@ impl Keeper {
         }
     }
 
-    async fn greet(&self) -> Result<(UnixStream, String)> {
+    async fn greet(&self) -> Result<(UnixStream, Greeting)> {
         let mut stream = UnixStream::connect(socket(&self.directory)).await.context("its socket")?;
-        let (version, _) = greeting(&mut stream, self.node).await?;
+        let hello = greeting(&mut stream, self.node).await?;
         leave_links(&self.directory).context("links to its sockets")?;
-        Ok((stream, version))
+        Ok((stream, hello))
     }
 
-    fn start(&self) -> Result<()> {
-        let program = std::env::current_exe().context("our own program")?;
-        let mut command = Command::new(program);
-        command.arg("mesh").arg("--dir").arg(&self.directory).stdin(Stdio::null());
+    /// Starts a mesh; the thread ends with it.
+    fn start(&self) -> Result<JoinHandle<()>> {
+        let mut command = program::command("mesh");
+        command.arg("--dir").arg(&self.directory);
         let Settings { log, listen_address, user } = &self.settings;
         command.arg(format!("--access-log-size={}", log.size));
         command.arg(format!("--access-log-files={}", log.files));
         command.args(listen_address.map(|address| format!("--listen-address={address}")));
         command.args(user.as_ref().map(|user| format!("--user={user}")));
-        // A group of its own: a Ctrl-C for the agent is none for it.
-        command.process_group(0);
-        let mut child = command.spawn().context("orch-agent mesh")?;
-        tracing::info!(pid = child.id(), "started the mesh");
-        // Reaped when it ends; when the agent ends first, it is init's.
-        std::thread::Builder::new()
-            .name("mesh-reaper".into())
-            .stack_size(64 << 10)
-            .spawn(move || child.wait())?;
-        Ok(())
+        let (pid, reaper) = program::spawn(&mut command).context("orch-agent mesh")?;
+        tracing::info!(pid, "started the mesh");
+        Ok(reaper)
     }
 
     async fn converse(
@@ -218,6 +227,8 @@ impl Keeper {
         let mut counts = interval(COUNT);
         counts.set_missed_tick_behavior(MissedTickBehavior::Delay);
         self.counted = None;
+        // The mesh tells of problems only if it has some of its own.
+        self.hear(MeshFrame::Problems(Vec::new()), events).await?;
         loop {
             tokio::select! {
                 frame = heard.recv() => match frame {
@@ -318,7 +329,10 @@ impl Keeper {
 
     async fn hear(&mut self, frame: MeshFrame, events: &mpsc::Sender<Event>) -> Result<()> {
         let event = match frame {
-            MeshFrame::Problems(problems) => Event::Problems { of: Part::Mesh, problems },
+            MeshFrame::Problems(mut problems) => {
+                problems.extend(self.outdated.then(|| OUTDATED.to_owned()));
+                Event::Problems { of: Part::Mesh, problems }
+            }
             MeshFrame::Applied { number, version, .. } => {
                 if number != self.number {
                     return Ok(());
@@ -373,14 +387,27 @@ async fn listen(reader: &mut OwnedReadHalf, answers: &mpsc::Sender<MeshFrame>) -
     Ok(())
 }
 
-async fn greeting(stream: &mut UnixStream, node: NodeId) -> Result<(String, u32)> {
+/// What [`MeshFrame::Hello`] says.
+struct Greeting {
+    version: String,
+    pid: u32,
+    fingerprint: String,
+}
+
+impl Greeting {
+    fn is(&self, fingerprint: &str) -> bool {
+        self.version == VERSION && self.fingerprint == fingerprint
+    }
+}
+
+async fn greeting(stream: &mut UnixStream, node: NodeId) -> Result<Greeting> {
     let hello = AgentFrame::Hello { version: VERSION.to_owned(), node };
     let answer = async {
         frame::write(stream, &hello).await?;
         frame::read::<MeshFrame>(stream).await
     };
     match timeout(GREETING, answer).await.context("it does not answer")?? {
-        Some(MeshFrame::Hello { version, pid }) => Ok((version, pid)),
+        Some(MeshFrame::Hello { version, pid, fingerprint }) => Ok(Greeting { version, pid, fingerprint }),
         _ => bail!("it does not greet"),
     }
 }
@@ -395,7 +422,7 @@ fn socket(directory: &Path) -> PathBuf {
 /// It does not end in time.
 pub async fn end(directory: &Path, node: NodeId) -> Result<()> {
     let Ok(mut stream) = UnixStream::connect(socket(directory)).await else { return Ok(()) };
-    let (_, pid) = greeting(&mut stream, node).await?;
+    let pid = greeting(&mut stream, node).await?.pid;
     let pid = i32::try_from(pid).ok().and_then(Pid::from_raw).context("its process")?;
     kill_process(pid, Signal::TERM).context("ending the mesh")?;
     let ended =

@@ -10,9 +10,8 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fs::{self, File, OpenOptions},
     io,
-    os::unix::{fs::OpenOptionsExt, process::CommandExt},
+    os::unix::fs::OpenOptionsExt,
     path::Path,
-    process::{Command, Stdio},
     thread,
     time::Duration,
 };
@@ -24,7 +23,7 @@ use rustix::{
     process::{Pid, Signal, kill_process},
 };
 
-use crate::{clock::since_boot, files::Files};
+use crate::{clock::since_boot, files::Files, program};
 
 /// Between two looks. So long a container may run that an engine starts after its lease has ended.
 const LOOK: Duration = Duration::from_millis(50);
@@ -72,14 +71,9 @@ impl Watchdog {
 }
 
 fn start(directory: &Path) -> Result<()> {
-    let program = std::env::current_exe().context("our own program")?;
-    let mut command = Command::new(program);
-    // A group of its own: a Ctrl-C for the agent is none for it.
-    command.arg("watchdog").arg("--leases").arg(directory).stdin(Stdio::null()).process_group(0);
-    let mut child = command.spawn().context("orch-agent watchdog")?;
-    tracing::info!(pid = child.id(), "started the watchdog of leases");
-    // Reaped when it ends; when the agent ends first, it is init's.
-    thread::Builder::new().name("watchdog-reaper".into()).stack_size(64 << 10).spawn(move || child.wait())?;
+    let started = program::spawn(program::command("watchdog").arg("--leases").arg(directory));
+    let (pid, _) = started.context("orch-agent watchdog")?;
+    tracing::info!(pid, "started the watchdog of leases");
     Ok(())
 }
 

@@ -56,6 +56,8 @@ pub struct ConfigApplier {
     pub contradictions: Mutex<Vec<String>>,
     /// What cannot be done at the moment.
     pub problems: watch::Sender<Vec<String>>,
+    /// For the greeting: [`Settings::fingerprint`](super::Settings::fingerprint).
+    pub fingerprint: String,
 }
 
 impl ConfigApplier {
@@ -242,7 +244,11 @@ async fn handle(
                 bail!("it is the agent of node {node}, this is the mesh of {}", applier.proxy.node);
             }
             tracing::info!(version, "an agent connected");
-            MeshFrame::Hello { version: env!("CARGO_PKG_VERSION").to_owned(), pid: std::process::id() }
+            MeshFrame::Hello {
+                version: env!("CARGO_PKG_VERSION").to_owned(),
+                pid: std::process::id(),
+                fingerprint: applier.fingerprint.clone(),
+            }
         }
         AgentFrame::Configure { number, config } => {
             applier.apply(&config);

@@ -70,6 +70,13 @@ pub struct Settings {
     pub user: Option<String>,
 }
 
+impl Settings {
+    /// The same in the agent and in a process that it would start now.
+    pub fn fingerprint(&self) -> String {
+        format!("{} {self:?}", crate::program::build())
+    }
+}
+
 /// More threads than this help nobody on a node that runs containers.
 const MOST_THREADS: usize = 4;
 
@@ -86,6 +93,8 @@ pub fn run(directory: &Path, resolv_conf: &Path, grace: Duration, settings: Sett
     telemetry::init(&telemetry::LogConfig::default())?;
     telemetry::abort_on_panic();
     process::be_first_to_go();
+    // Another user may not look at the program.
+    let fingerprint = settings.fingerprint();
     // Before there is a second thread.
     let home = user::enter(directory, settings.user.as_deref())?;
     let threads = std::thread::available_parallelism().map_or(1, usize::from).min(MOST_THREADS);
@@ -97,5 +106,5 @@ pub fn run(directory: &Path, resolv_conf: &Path, grace: Duration, settings: Sett
     let path = home.directory.join("access").join("access.log");
     let AccessLogBounds { size, files } = settings.log;
     let log = access::AccessLog::new(access::Place { path, size, files: files.max(1) });
-    runtime.block_on(process::serve(home, resolv_conf, log, settings.listen_address, grace))
+    runtime.block_on(process::serve(home, resolv_conf, log, settings.listen_address, grace, fingerprint))
 }

@@ -90,7 +90,8 @@ impl Ports {
         }
         let opened = self.listen(port).map_err(|error| {
             let is_taken = |error: &io::Error| error.kind() == io::ErrorKind::AddrInUse;
-            if error.downcast_ref::<io::Error>().is_some_and(is_taken) {
+            // After a change of `listen_address` the former process has it for a moment longer.
+            if error.downcast_ref::<io::Error>().is_some_and(is_taken) && !self.proxy.sockets.was_left(port) {
                 claims.note(port);
             }
             claims.holder(port).unwrap_or_else(|| format!("{error:#}"))

@@ -53,6 +53,7 @@ pub async fn serve(
     access: AccessLog,
     address: Option<IpAddr>,
     grace: Duration,
+    fingerprint: String,
 ) -> Result<()> {
     raise_descriptors();
     let Home { directory, former } = home;
@@ -76,6 +77,7 @@ pub async fn serve(
         problems: watch::Sender::default(),
         proxy: proxy.clone(),
         http,
+        fingerprint,
     });
     let mut terminate = signal(SignalKind::terminate()).context("SIGTERM")?;
     let is_current = watch::Sender::new(false);

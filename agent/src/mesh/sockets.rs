@@ -103,6 +103,11 @@ impl Sockets {
         self.lock().inherited.extend(sockets);
     }
 
+    /// Whether the process that served before listens on a port, at an address that is not used here.
+    pub fn was_left(&self, port: u16) -> bool {
+        self.lock().inherited.keys().any(|(kind, address)| (*kind, address.port()) == (Kind::Stream, port))
+    }
+
     /// Closes what was taken over and is not used.
     pub fn drop_unused(&self) {
         self.lock().inherited.clear();

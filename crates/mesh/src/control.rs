@@ -92,6 +92,9 @@ pub enum MeshFrame {
         version: String,
         /// Its process.
         pid: u32,
+        /// Differs when its build or its settings do; empty from 0.2.
+        #[serde(default)]
+        fingerprint: String,
     },
     /// From now on no new connection or request goes by an older table.
     Applied {

@@ -5,6 +5,7 @@ mod certificates;
 mod ingress;
 mod networks;
 mod sessions;
+mod settings;
 mod stacks;
 
 use std::net::SocketAddr;
