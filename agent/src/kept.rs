@@ -25,7 +25,7 @@ use tokio::{
 };
 
 use crate::{
-    engine::{Engine, split_stamp},
+    engine::{Engine, MISSING, split_stamp},
     kept::keeper::Wish,
 };
 
@@ -187,7 +187,11 @@ impl Unwritten {
         let (Some(at), line) = split_stamp(line) else { return };
         let line = line.strip_suffix(b"\n").unwrap_or(line);
         let line = line.strip_suffix(b"\r").unwrap_or(line);
+        let awaited = self.resumed.since();
         if self.resumed.is_new(at, stderr, line) {
+            if let Some(last) = awaited {
+                self.batch.push(last, true, MISSING.as_bytes());
+            }
             self.batch.push(at, stderr, line);
         }
     }
@@ -215,6 +219,7 @@ mod tests {
         // The engine has removed the file with the last line.
         let later = [line(7, "x"), line(8, "y")];
         let later: Vec<&str> = later.iter().map(String::as_str).collect();
-        assert_eq!(taken(&later, Some(last)), taken(&later, None));
+        let said = taken(&[&line(5, MISSING)], None);
+        assert_eq!(taken(&later, Some(last)), said + taken(&later, None));
     }
 }

@@ -1,6 +1,6 @@
 //! What containers print, and where the files lie that they write their logs to.
 
-use std::{future::ready, path::Path, time::Duration};
+use std::{path::Path, time::Duration};
 
 use agent_core::{
     engine::EngineErrorKind,
@@ -9,13 +9,14 @@ use agent_core::{
 use bollard::models::ContainerInspectResponse;
 use bollard::query_parameters::LogsOptionsBuilder;
 use bollard::{container::LogOutput, query_parameters::LogsOptions};
-use futures_util::{Stream, StreamExt, TryStreamExt as _, stream};
-use logs::{Piece, Position, Source, Stamp};
+use futures_util::{Stream, StreamExt, TryStreamExt as _};
+use logs::{Source, Stamp};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use super::{
     Engine,
     error::{Doing, sorted},
+    follower::{self, Query},
     layers::Layers,
     lines::{Stamped, lines},
     view,
@@ -91,9 +92,6 @@ impl Engine {
     /// What a container has printed since a time, and if it is followed what it prints until it
     /// stops, as [`lines`]. The engine knows whole seconds only, so some of it is older.
     ///
-    /// Docker 20.10 ends a follower that is behind when the container stops, without an error
-    /// (`findings/docker-follower-ends-with-container.sh`). So what is left is read after it.
-    ///
     /// # Errors
     /// The engine cannot be asked; in words. So does an item that says what went wrong.
     pub async fn log(
@@ -105,32 +103,16 @@ impl Engine {
     ) -> Result<impl Stream<Item = Stamped> + Send + use<>, String> {
         let failed = |error| sorted(Doing::Use, &error).message;
         let (client, container) = (self.client().await.map_err(failed)?, container.to_owned());
+        let mut rotated = None;
+        if follow && self.0.address.starts_with("unix://") {
+            let file = client.inspect_container(&container, None).await.ok().and_then(|found| found.log_path);
+            rotated = file.filter(|file| !file.is_empty()).map(|file| format!("{file}.1").into());
+        }
         let open = move |query| {
-            let pieces = client.logs(&container, Some(query)).map_err(failed);
-            pieces.map_ok(|piece| (matches!(piece, LogOutput::StdErr { .. }), piece.into_bytes()))
+            let pieces = client.logs(&container, Some(options(query))).map_err(failed);
+            pieces.map_ok(|piece| (matches!(piece, LogOutput::StdErr { .. }), piece.into_bytes())).boxed()
         };
-        let first = (open(query(follow, tail, since)).boxed(), Position::START, follow.then_some(open));
-        Ok(lines(stream::unfold(first, move |(mut pieces, mut read, mut again)| async move {
-            loop {
-                if let Some(piece) = pieces.next().await {
-                    if let Some(at) = piece.as_ref().ok().and_then(|(_, piece)| split_stamp(piece).0) {
-                        read.advance(at);
-                    }
-                    let again = again.filter(|_| piece.is_ok());
-                    return Some((piece, (pieces, read, again)));
-                }
-                // Without a position, the lines that `tail` left out cannot be told from the rest.
-                let since = read.last().map(Some).or(tail.is_none().then_some(since))?;
-                let mut skipped = read;
-                pieces = again.take()?(query(false, None, since))
-                    // The container may be removed by now: its stream has ended well all the same.
-                    .take_while(|piece| ready(piece.is_ok()))
-                    .try_filter(move |(_, piece)| {
-                        ready(split_stamp(piece).0.is_some_and(|at| skipped.skip(at) != Piece::Read))
-                    })
-                    .boxed();
-            }
-        })))
+        Ok(lines(follower::pieces(open, Query { follow, tail, since }, rotated)))
     }
 }
 
@@ -160,7 +142,7 @@ pub(crate) fn split_stamp(piece: &[u8]) -> (Option<Stamp>, &[u8]) {
     (at.map(Stamp::from), text)
 }
 
-fn query(follow: bool, tail: Option<u32>, since: Option<Stamp>) -> LogsOptions {
+fn options(Query { follow, tail, since }: Query) -> LogsOptions {
     let tail = tail.map_or("all".to_owned(), |lines| lines.to_string());
     let since = since.map_or(0, |since| since.unix_seconds().max(0));
     let query = LogsOptionsBuilder::new().stdout(true).stderr(true).timestamps(true);

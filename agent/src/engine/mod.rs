@@ -22,6 +22,7 @@ mod devices;
 mod docker_api;
 mod error;
 mod exec;
+mod follower;
 pub mod hold;
 mod images;
 mod last_words;
@@ -65,6 +66,7 @@ use crate::{
     attempts::Attempts, cdi::Devices, docker_api::DockerApi, files::Files, host_ports::Refused,
     network::Networks,
 };
+pub use follower::MISSING;
 use hold::Holds;
 pub use networks::ISOLATED;
 

@@ -1,6 +1,7 @@
 //! Against a real Docker Engine in a laboratory of its own.
 
 use std::{
+    collections::BTreeSet,
     sync::{Arc, LazyLock},
     time::Duration,
 };
@@ -30,6 +31,7 @@ use tests::{
     image::{self, MIMIC_1, MIMIC_CHECKED},
     require::{LAB, can_run},
     shell::{SHELL, shell_archive},
+    wait,
 };
 use tokio::sync::mpsc;
 
@@ -361,6 +363,40 @@ fn a_follower_that_is_behind_gets_the_last_lines_of_a_container() {
         behind.next().await.unwrap().unwrap();
         HOST.host(0).engine().docker(&["stop", &id]).unwrap();
         assert_eq!(behind.map(Result::unwrap).count().await, 61_000);
+    });
+}
+
+/// The engine's follower goes on with the newest file, also where those before it are still there.
+#[test]
+fn a_follower_that_rotation_overtakes_gets_all_lines_or_is_told() {
+    run("a follower overtaken", async || {
+        let engine = engine();
+        HOST.host(0).engine().load(&shell_archive().unwrap()).unwrap();
+        // About five files of the log.
+        let say = "seq 60000; echo end";
+        let script = format!("trap '{say}' USR1; echo ready; while :; do sleep 0.1; done");
+        for (task, max_files) in [(64, 8), (65, 2)] {
+            let args = ["sh", "-c", &script].map(str::to_owned).into();
+            let mut spec = ContainerSpec { image: SHELL.into(), args, ..mimic() };
+            (spec.log.max_size, spec.log.max_files) = (1 << 20, max_files);
+            let id = create(&engine, task, spec).await;
+            view(&engine, EngineCall::Start { container: id.clone() }).await;
+            let mut follower = Box::pin(engine.log(&id, true, None, None).await.unwrap());
+            follower.next().await.unwrap().unwrap();
+
+            // Nobody reads meanwhile: this holds up the test's one thread.
+            let docker = |args: &[&str]| HOST.host(0).engine().docker(args).unwrap();
+            docker(&["kill", "--signal=USR1", &id]);
+            let is_written = || docker(&["logs", "--tail=1", &id]).contains("end");
+            wait::until_true("the last line", PATIENCE, is_written).unwrap();
+            let mut lines = BTreeSet::new();
+            while !lines.contains("end\n") {
+                let (_, line) = follower.next().await.unwrap().unwrap();
+                lines.insert(String::from_utf8_lossy(super::split_stamp(&line).1).into_owned());
+            }
+            let is_told = lines.contains(&format!("{}\n", super::MISSING));
+            assert_eq!((lines.len() == 60_001, is_told), (max_files == 8, max_files == 2), "{}", lines.len());
+        }
     });
 }
 
