@@ -25,7 +25,7 @@ use tokio::{
 };
 
 use crate::{
-    engine::{Engine, MISSING, split_stamp},
+    engine::{ContainerLog, Engine, MISSING, split_stamp},
     kept::keeper::Wish,
 };
 
@@ -98,12 +98,19 @@ async fn read_out(engine: Engine, store: Store, container: String) -> String {
 
 /// Keeps a container's log until it stops.
 async fn follow(engine: &Engine, store: Store, container: &str) -> Result<(), String> {
-    let Some((source, places)) = engine.log_source(container).await? else { return Ok(()) };
+    let Some(ContainerLog { source, places, has_output }) = engine.log_source(container).await? else {
+        return Ok(());
+    };
     let (running, ended) = watch::channel(());
     let files =
         places.into_iter().map(|place| files::keep(store.clone(), source.clone(), place, ended.clone()));
     let output = async {
-        let read = follow_output(engine, store.clone(), source.clone(), container).await;
+        let read = if has_output {
+            follow_output(engine, store.clone(), source.clone(), container).await
+        } else {
+            engine.until_ended(container).await;
+            Ok(())
+        };
         // What it wrote last is read from its files, too.
         drop(running);
         read

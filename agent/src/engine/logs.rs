@@ -23,12 +23,22 @@ use super::{
 };
 use crate::kept::file::Place;
 
+/// What there is to keep of a container.
+pub struct ContainerLog {
+    /// Whose it is.
+    pub source: Source,
+    /// Its declared files.
+    pub places: Vec<Place>,
+    /// False where the engine throws away what it prints.
+    pub has_output: bool,
+}
+
 impl Engine {
-    /// Whose a container's log is, and where the files lie that belong to it; `None` when it is gone or not ours.
+    /// What there is to keep of a container; `None` when it is gone or not ours.
     ///
     /// # Errors
     /// The engine cannot be asked; in words.
-    pub async fn log_source(&self, container: &str) -> Result<Option<(Source, Vec<Place>)>, String> {
+    pub async fn log_source(&self, container: &str) -> Result<Option<ContainerLog>, String> {
         let failed = |error| sorted(Doing::Use, &error);
         let client = self.client().await.map_err(|error| failed(error).message)?;
         let inspected = match client.inspect_container(container, None).await.map_err(failed) {
@@ -54,7 +64,8 @@ impl Engine {
             attempt: own.attempt,
             file: String::new(),
         };
-        Ok(Some((source, places)))
+        let driver = inspected.host_config.and_then(|host| host.log_config?.typ);
+        Ok(Some(ContainerLog { source, places, has_output: driver.as_deref() != Some("none") }))
     }
 
     /// Where a file of a container lies on this machine.
@@ -80,13 +91,13 @@ impl Engine {
                 );
             }
             let root = mount.source.as_deref().unwrap_or_default().into();
-            return Ok(Place { root, path: path.to_owned() });
+            return Ok(Place { root, path: path.to_owned(), is_volume: true });
         }
         let root = layers
             .own()
             .ok_or("neither the engine nor the kernel says where the container's files are")?
             .into();
-        Ok(Place { root, path: file.strip_prefix("/").unwrap_or(&file).to_owned() })
+        Ok(Place { root, path: file.strip_prefix("/").unwrap_or(&file).to_owned(), is_volume: false })
     }
 
     /// What a container has printed since a time, and if it is followed what it prints until it

@@ -68,6 +68,7 @@ use crate::{
 };
 pub use follower::MISSING;
 use hold::Holds;
+pub use logs::ContainerLog;
 pub use networks::ISOLATED;
 
 /// Where an engine usually listens.

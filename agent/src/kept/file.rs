@@ -23,6 +23,8 @@ pub struct Place {
     pub root: PathBuf,
     /// Below that. Of files that the `*` in its name stands for, the last by name is meant, which is the newest where they have dates.
     pub path: PathBuf,
+    /// The root is a volume, which the replica's next container has too.
+    pub is_volume: bool,
 }
 
 impl Place {
@@ -142,7 +144,7 @@ mod tests {
     fn world() -> (tempfile::TempDir, Place, PathBuf) {
         let root = tempfile::tempdir().unwrap();
         fs::create_dir(root.path().join("log")).unwrap();
-        let place = Place { root: root.path().to_owned(), path: "log/server.log".into() };
+        let place = Place { root: root.path().to_owned(), path: "log/server.log".into(), is_volume: false };
         let file = root.path().join("log/server.log");
         (root, place, file)
     }

@@ -73,7 +73,7 @@ struct Reader {
 
 impl Reader {
     fn resume(store: Store, source: Source, place: Place) -> io::Result<Self> {
-        let (writer, last) = Writer::resume(store, source)?;
+        let (writer, last) = Writer::resume_among(store, source, place.is_volume)?;
         // Another container has other files, of which one may have got the same inode; a volume is the same.
         let known = last.and_then(|last| last.mark).and_then(|(mark, lines_since)| {
             Some((Position::parse(mark.strip_suffix(&marked(&place))?)?, lines_since))
@@ -142,7 +142,12 @@ mod tests {
 
     use super::*;
 
+    /// Of the file in a volume.
     fn reader(root: &Path, attempt: u32) -> Reader {
+        reader_of(root, attempt, Place { root: root.to_owned(), path: "server.log".into(), is_volume: true })
+    }
+
+    fn reader_of(root: &Path, attempt: u32, place: Place) -> Reader {
         let source = Source {
             service: ServiceId(1),
             name: "web".to_owned(),
@@ -152,7 +157,6 @@ mod tests {
             attempt,
             file: "server.log".to_owned(),
         };
-        let place = Place { root: root.to_owned(), path: "server.log".into() };
         Reader::resume(store(root), source, place).unwrap()
     }
 
@@ -203,5 +207,19 @@ mod tests {
         third.read().unwrap();
         third.finish().unwrap();
         assert_eq!(found(root), ["one", "two", "three", "four", "five", "six", "se"]);
+    }
+
+    #[test]
+    fn a_restart_reads_no_file_again_where_a_replica_has_two_containers() {
+        let root = tempfile::tempdir().unwrap();
+        let containers = [1, 2].map(|attempt| (attempt, tempfile::tempdir().unwrap()));
+        for (attempt, own) in &containers {
+            fs::write(own.path().join("server.log"), format!("of {attempt}\n")).unwrap();
+        }
+        for (attempt, own) in containers.iter().chain(&containers) {
+            let place = Place { root: own.path().to_owned(), path: "server.log".into(), is_volume: false };
+            reader_of(root.path(), *attempt, place).read().unwrap();
+        }
+        assert_eq!(found(root.path()), ["of 1", "of 2"]);
     }
 }

@@ -224,18 +224,24 @@ pub struct Writer {
 }
 
 impl Writer {
-    /// Goes on where the lines of a source end, and says which is the last. Containers of one replica may have the same file in a
-    /// volume: the last line of a file is that of the last of them.
+    /// Goes on where the lines of a source end, and says which is the last.
     ///
     /// # Errors
     /// The disk fails.
     pub fn resume(store: Store, source: Source) -> io::Result<(Self, Option<Last>)> {
+        Self::resume_among(store, source, false)
+    }
+
+    /// As [`Self::resume`]. `is_shared`: the containers of a replica have this file in a volume, and
+    /// its last line is that of the last of them.
+    ///
+    /// # Errors
+    /// The disk fails.
+    pub fn resume_among(store: Store, source: Source, is_shared: bool) -> io::Result<(Self, Option<Last>)> {
         let directory = store.0.root.join(source.directory());
         let mut own = Segment::list(&directory)?;
         let is_same = |other: &Source| (&other.slot, &other.file) == (&source.slot, &source.file);
-        own.retain(|segment| {
-            segment.source == source || (!source.file.is_empty() && is_same(&segment.source))
-        });
+        own.retain(|segment| segment.source == source || (is_shared && is_same(&segment.source)));
         let mut writer = Self { store, source, directory, open: None };
         let mut last = None;
         // One that a crash has emptied says nothing.

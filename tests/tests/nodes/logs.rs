@@ -121,6 +121,18 @@ fn lines_of_a_declared_file_are_found_over_its_rotation_and_after_its_container(
 }
 
 #[test]
+fn a_declared_file_is_read_on_where_the_engine_keeps_no_output() {
+    let Some(site) = Site::with_shell("no output", 1, 1) else { return };
+    let flags = ["--log-driver", "none", "--log-file", "/tmp/server.log", "--quiet", SHELL, "sleep", "1000"];
+    site.ok(&[&["service", "create", "--name", "jboss"], &flags[..]].concat());
+    for line in ["first", "second"] {
+        site.ok(&["exec", "jboss", "--", "sh", "-c", &format!("echo {line} >> /tmp/server.log")]);
+        let is_kept = || site.ok(&["logs", "jboss", "--since", "1h"]).contains(line).then_some(());
+        site.cluster.ask(line, PATIENCE, is_kept).expect("kept");
+    }
+}
+
+#[test]
 fn a_follower_that_is_behind_goes_on_with_the_next_container() {
     let Some(site) = Site::with_web("follower behind", 1, &[]) else { return };
     let follow = ["--timeout", "90s", "logs", "web", "--no-prefix", "--follow"];
