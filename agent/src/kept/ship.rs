@@ -36,6 +36,8 @@ const PATIENCE: Duration = Duration::from_secs(30);
 const PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(60)];
 /// Statuses after which the protocol has the same request sent again. Source: the OTLP specification, "Failures".
 const AGAIN_LATER: [u16; 4] = [429, 502, 503, 504];
+/// Statuses of a wrong login or address. The protocol gives such lines up, but an admin mends that.
+const MISCONFIGURED: [u16; 3] = [401, 403, 404];
 
 /// Where lines are sent.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -123,7 +125,12 @@ impl Shipper {
                     Ok(text) => {
                         OffsetDateTime::parse(text.trim(), &Rfc3339).map_err(io::Error::other)? - AGAIN
                     }
-                    Err(error) if error.kind() == io::ErrorKind::NotFound => OffsetDateTime::now_utc(),
+                    Err(error) if error.kind() == io::ErrorKind::NotFound => {
+                        // Or a restart before the first answer would begin later.
+                        let now = OffsetDateTime::now_utc();
+                        fs::write(&taken, Stamp::from(now).as_str())?;
+                        now
+                    }
                     Err(error) => return Err(error),
                 };
                 Search::new(store, Query { since: Some(since.into()), ..Query::default() })
@@ -160,7 +167,7 @@ impl Shipper {
             let request = self.collector.request(&self.client).body(body.clone());
             let problem = match timeout(PATIENCE, https::tell(request)).await {
                 Ok(Ok(status)) if status.is_success() => break,
-                Ok(Ok(status)) if !AGAIN_LATER.contains(&status.as_u16()) => {
+                Ok(Ok(status)) if is_final(status.as_u16()) => {
                     let lines = batch.lines;
                     tracing::warn!(%status, lines, "the collector of logs refuses lines; they are not sent again");
                     break;
@@ -185,6 +192,11 @@ impl Shipper {
             }
         }
     }
+}
+
+/// Whether a collector that answers so will never take these lines.
+fn is_final(status: u16) -> bool {
+    !AGAIN_LATER.contains(&status) && !MISCONFIGURED.contains(&status)
 }
 
 /// Lines of one request.
@@ -289,6 +301,18 @@ mod tests {
         let resources = posted.iter().flat_map(|(_, body)| body["resourceLogs"].as_array().unwrap());
         let records = resources.flat_map(|logs| logs["scopeLogs"][0]["logRecords"].as_array().unwrap());
         records.map(|record| record["body"]["stringValue"].as_str().unwrap().to_owned()).collect()
+    }
+
+    #[tokio::test]
+    async fn lines_wait_over_a_restart_for_a_collector_that_has_never_answered() {
+        let place = tempfile::tempdir().unwrap();
+        let collector: Collector = toml::from_str("url = \"http://127.0.0.1:1/v1/logs\"").unwrap();
+        let store = Store::new(place.path().join("logs"), Limits { total: 1 << 30, free: 0 });
+        let shipper = collector.shipper(store.clone(), place.path(), "n1").unwrap();
+        drop(shipper.begin().await);
+        write(&store, "", &[(Stamp::from(OffsetDateTime::now_utc()).as_str(), "waits")]);
+        assert_eq!(Batch::read(&mut shipper.begin().await).unwrap().lines, 1);
+        assert!(!is_final(401) && is_final(400), "they wait for a login that is mended, too");
     }
 
     #[tokio::test]
