@@ -7,7 +7,7 @@ use model::{
     id::ServiceId,
     job::{JobState, JobStatus},
     request::{ErrorCode, Request, ServiceView},
-    service::{Mode, ServiceSpec},
+    service::{ImagePin, Mode, Service, ServiceSpec},
     task::{Task, TaskState},
 };
 
@@ -27,10 +27,10 @@ use crate::{
 pub async fn run(session: &Session, run: Run) -> Result<Code, Failure> {
     let client = session.client()?;
     let like = match &run.like {
-        Some(service) => Some(wait::view(&client, service.clone()).await?.0.service.spec),
+        Some(service) => Some(as_it_runs(&wait::view(&client, service.clone()).await?.0.service)),
         None => None,
     };
-    let spec = spec::job::run(&run, like.as_deref(), &tail())?;
+    let spec = spec::job::run(&run, like.as_ref(), &tail())?;
     let name = spec.name.clone();
     let (answer, index) = client.change(Request::CreateService(spec.clone().into())).await?;
     let id = made(&answer)?;
@@ -43,6 +43,18 @@ pub async fn run(session: &Session, run: Run) -> Result<Code, Failure> {
         remove(&client, id).await?;
     }
     code
+}
+
+/// A service's declaration with the digest that it runs: its tag may mean another image by now.
+fn as_it_runs(service: &Service) -> ServiceSpec {
+    let mut spec = (*service.spec).clone();
+    let image = &mut spec.template.container.image;
+    if let Some(ImagePin::Digest(pin)) = service.pins.get(&service.template)
+        && let Some((_, digest)) = pin.split_once('@').filter(|_| !image.contains('@'))
+    {
+        *image = format!("{image}@{digest}");
+    }
+    spec
 }
 
 /// Five letters that tell the runs of one image apart.

@@ -4,6 +4,10 @@
 //! An image whose name tells no registry is first of all the nodes': the default registry, if there
 //! is one, is asked when the node does not have it.
 //!
+//! A release that brings only new values of secrets and configs, or another placement, keeps the
+//! image of the one before. So does any release with the same tag when the registry refuses or is
+//! away, and so does a cron's next run.
+//!
 //! Only tasks that have not begun anywhere wait for the answer, and not for long: a registry that is down must not keep
 //! services down whose images are on the nodes. A question that came to nothing is asked again, ever more rarely, and then
 //! nobody waits for it.
@@ -18,7 +22,7 @@ use model::{
     command::Command,
     id::{NodeId, ServiceId},
     registry::{DefaultRegistry, ImageName, tells_registry},
-    service::{ImagePin, TemplateVersion},
+    service::{ImagePin, Service, TaskTemplate, TemplateVersion},
     session::ManagerMessage,
     task::{Task, TaskState},
     time::Instant,
@@ -106,9 +110,8 @@ impl Ask {
 fn ids_seen(store: &Store, (id, template): Key) -> Seen {
     let mut seen = Seen::new();
     let Some(service) = store.service(id) else { return seen };
-    let Some(ImagePin::LocalId(pin)) = service.pins.get(&template) else { return seen };
-    let returns_to = service.release(template).and_then(|release| release.returns_to);
-    let ran = |task: &&Task| task.template == template || Some(task.template) == returns_to;
+    let own @ Some(ImagePin::LocalId(pin)) = service.pins.get(&template) else { return seen };
+    let ran = |task: &&Task| service.pins.get(&task.template) == own;
     for task in store.tasks_of_service(id).filter(ran) {
         let image = &task.observed.image;
         if **image != **pin && is_digest(image) {
@@ -116,6 +119,50 @@ fn ids_seen(store: &Store, (id, template): Key) -> Seen {
         }
     }
     seen
+}
+
+/// The newest pin of the releases before this one, as far back as they are alike.
+fn pin_before(
+    service: &Service,
+    version: TemplateVersion,
+    is_alike: impl Fn(&TaskTemplate) -> bool,
+) -> Option<&ImagePin> {
+    let template = |version| match service.release(version) {
+        Some(release) => Some(&release.spec.template),
+        None => service.template_of(version).map(|template| &**template),
+    };
+    let before = (1..version.0).rev().map(TemplateVersion);
+    before
+        .take_while(|version| template(*version).is_some_and(&is_alike))
+        .find_map(|version| service.pins.get(&version))
+}
+
+/// The image that a release takes over: whoever rotates a password has not asked for another one.
+fn pin_kept(service: &Service, version: TemplateVersion) -> Option<ImagePin> {
+    let without_values = |template: &TaskTemplate| {
+        let mut template = template.clone();
+        template.container.files_mut().for_each(|(_, mount)| mount.version = None);
+        template
+    };
+    let own = without_values(service.template_of(version)?);
+    pin_before(service, version, |other| own.differs_in_placement_at_most(&without_values(other))).cloned()
+}
+
+/// What its registry said last of a template's tag: for the release before, or an earlier run of
+/// its cron. A node's own tag is no substitute, since pulls by digest do not move it.
+fn last_digest(store: &Store, (id, version): Key) -> Option<ImagePin> {
+    let service = store.service(id)?;
+    let image = &service.template_of(version)?.container.image;
+    let has_tag = |template: &TaskTemplate| template.container.image == *image;
+    let cron = service.job.as_ref().and_then(|job| store.cron(job.cron.as_ref()?.cron));
+    let runs = cron.into_iter().flat_map(|cron| cron.runs.iter().rev());
+    let jobs = runs.filter_map(|run| store.service(run.job.as_ref()?.0));
+    let of_run =
+        || jobs.take_while(|job| has_tag(&job.spec.template)).find_map(|job| job.pins.get(&job.template));
+    pin_before(service, version, has_tag)
+        .or_else(of_run)
+        .filter(|pin| matches!(pin, ImagePin::Digest(_)))
+        .cloned()
 }
 
 /// After so many failures in a row.
@@ -141,7 +188,8 @@ impl Manager {
         let Some(lead) = &mut self.lead else { return PinState::Known(None) };
         let ask = lead.pins.asked.get(&key).copied().unwrap_or(Ask::Due { failures: 0 });
         if let Ask::Due { failures } = ask {
-            let asked_node = self.ask_for_pin(&image, connection);
+            let known = pin_kept(service, key.1).or_else(|| self.just_said(&image));
+            let asked_node = known.is_none() && self.ask_for_pin(key, &image, connection);
             let knobs = &self.config.knobs;
             // A registry that does not answer is given up first, and a node asked instead.
             let patience = if asked_node { knobs.pin_patience } else { knobs.registry_patience * 2 };
@@ -149,7 +197,7 @@ impl Manager {
             if let Some(lead) = &mut self.lead {
                 lead.pins.asked.insert(key, Ask::Waiting { connection, until, failures });
             }
-            if let Some(pin) = self.just_said(&image) {
+            if let Some(pin) = known {
                 let (service, template) = key;
                 self.propose_own(Command::PinImage { service, template, pin }, Purpose::Nobody);
             }
@@ -172,13 +220,13 @@ impl Manager {
         of(true).chain(of(false)).map(|(id, _)| id.to_string()).take(MAX_IDS).collect()
     }
 
-    /// Has somebody asked what a tag means, unless that was said just now. Whether it was a node.
-    fn ask_for_pin(&mut self, image: &str, connection: u64) -> bool {
-        if self.just_said(image).is_some() || (tells_registry(image) && self.resolve_at_registry(image)) {
+    /// Has somebody asked what a tag means. Whether it was a node.
+    fn ask_for_pin(&mut self, key: Key, image: &str, connection: u64) -> bool {
+        if tells_registry(image) && self.resolve_at_registry(image) {
             return false;
         }
-        let registry = self.store.default_registry();
-        let message = ManagerMessage::ResolveImage { image: image.to_owned(), registry, current: false };
+        let (registry, current) = (self.store.default_registry(), last_digest(&self.store, key).is_some());
+        let message = ManagerMessage::ResolveImage { image: image.to_owned(), registry, current };
         self.act(Action::SendAgent { connection, message });
         true
     }
@@ -236,13 +284,23 @@ impl Manager {
                     same.contains(key).then_some(Ask::Waiting { connection: None, until, failures })
                 });
             }
-            Err(why) => {
-                self.notice(format!(
-                    "what \"{image}\" means could not be found out: {why}; nodes use the tag, and it is asked again"
-                ));
-                self.give_up(|key, ask| same.contains(key) && matches!(ask, Ask::Waiting { .. }));
-            }
+            Err(why) => self.nobody_knows(image, &why, same),
         }
+    }
+
+    /// Neither a registry nor a node could say what the tag of these templates means.
+    fn nobody_knows(&mut self, image: &str, why: &str, mut keys: Vec<Key>) {
+        keys.retain(|&(service, template)| {
+            let Some(pin) = last_digest(&self.store, (service, template)) else { return true };
+            self.propose_own(Command::PinImage { service, template, pin }, Purpose::Nobody);
+            false
+        });
+        let instead = match keys.is_empty() {
+            true => "what it meant last is used",
+            false => "nodes use the tag, and it is asked again",
+        };
+        self.notice(format!("what \"{image}\" means could not be found out: {why}; {instead}"));
+        self.give_up(|key, ask| keys.contains(key) && matches!(ask, Ask::Waiting { .. }));
     }
 
     /// Gives up what was not answered in time, and asks again what failed long enough ago.

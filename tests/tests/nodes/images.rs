@@ -104,6 +104,9 @@ fn moved_tag_splits_no_service_and_a_registry_that_is_down_stops_nobody() {
     assert_ne!(second, place.first);
     place.ok(&["scale", "web=4"]);
     assert_eq!(place.images(), before, "the tag means what it meant");
+    place.ok(&["run", "--detach", "--name", "once", "--like", "web", "work", "0", "0", "done"]);
+    let once = place.ok(&["job", "inspect", "once"]);
+    assert!(once.contains(&place.first) && !once.contains(&second), "{once}");
 
     // What the registry does not have does not even begin.
     let unknown = place.registry.image("mx/web:nothing");

@@ -35,6 +35,8 @@ pub struct Agent {
     pub images: BTreeMap<String, String>,
     /// Its engine can ask registries what they have.
     pub reaches_registries: bool,
+    /// The digit of the digest that its own tags have, which it tells when no registry answers.
+    pub stale_digit: Option<&'static str>,
     /// What becomes of images that it is to fetch; `None`: it tries for ever.
     pub fetched: Option<Result<(), String>>,
     /// Of which digit the digests are that registries have for it.
@@ -90,6 +92,7 @@ impl Agent {
             resolves: true,
             images: BTreeMap::new(),
             reaches_registries: true,
+            stale_digit: None,
             fetched: Some(Ok(())),
             digit: "0",
             asked: 0,
@@ -114,14 +117,15 @@ impl Agent {
     }
 
     /// What an image means here: what its engine has under that name, else what a registry has.
-    fn resolve(&self, image: &str, registry: &DefaultRegistry) -> Result<ImagePin, String> {
+    fn resolve(&self, image: &str, registry: &DefaultRegistry, current: bool) -> Result<ImagePin, String> {
         if let Some(id) = self.images.get(image) {
             return Ok(ImagePin::LocalId(id.clone()));
         }
-        let complete = registry.complete(image).filter(|_| self.reaches_registries);
-        let complete = complete.ok_or("it is not on this node")?;
+        let digit =
+            if self.reaches_registries { Some(self.digit) } else { self.stale_digit.filter(|_| !current) };
+        let (complete, digit) = registry.complete(image).zip(digit).ok_or("it is not on this node")?;
         let name = complete.rsplit_once(':').map_or(&*complete, |(name, _)| name);
-        Ok(ImagePin::Digest(format!("{name}@sha256:{}", self.digit.repeat(64))))
+        Ok(ImagePin::Digest(format!("{name}@sha256:{}", digit.repeat(64))))
     }
 
     pub fn facts(&self) -> Facts {
@@ -169,12 +173,12 @@ impl Agent {
             }
             ManagerMessage::Assign(set) => self.assign(set),
             ManagerMessage::Routes(change) => self.route(*change),
-            ManagerMessage::ResolveImage { image, registry, .. } => {
+            ManagerMessage::ResolveImage { image, registry, current } => {
                 self.asked += 1;
                 if !self.resolves {
                     return Vec::new();
                 }
-                let outcome = self.resolve(&image, &registry);
+                let outcome = self.resolve(&image, &registry, current);
                 vec![AgentMessage::ImageResolved { image, outcome }]
             }
             ManagerMessage::Fetch(wishes) => {

@@ -7,10 +7,14 @@ use manager_core::{RegistryAnswer, RegistryQuestion, RegistryRequest, RegistryRe
 use model::{
     cluster::{ClusterSettings, Object},
     container::{Mount, MountSource},
+    cron::{CronSpec, Overlap},
     id::NodeId,
+    item::{FileMount, ItemKind, ItemSpec},
+    job::JobPolicy,
     registry::{DefaultRegistry, RegistrySpec},
     request::{ApiError, ErrorCode, Request, Response},
-    service::{ImagePin, ReleaseNote, RolloutState, Service, ServiceSpec, UpdateOrder},
+    sealed::Clear,
+    service::{ImagePin, ReleaseNote, RestartPolicy, RolloutState, Service, ServiceSpec, UpdateOrder},
 };
 
 use crate::world::{ONE, World, admin, spec};
@@ -161,6 +165,71 @@ fn node_says_what_a_tag_means_by_now_where_no_declared_registry_does() {
     settled(&mut world);
     let pin = ImagePin::Digest(format!("reg.example/app@{}", digest("3")));
     assert_eq!(release(&world), (4, Some(pin)));
+}
+
+/// Changes the declaration of `web`, when no answer of a registry is fresh any more.
+fn update(world: &mut World, change: impl FnOnce(&mut ServiceSpec)) {
+    world.run_for(Duration::from_secs(60));
+    let (expected, mut spec) = (web(world).generation, (*web(world).spec).clone());
+    change(&mut spec);
+    world.admin(Request::UpdateService { service: "web".into(), expected, spec: spec.into() });
+    settled(world);
+}
+
+fn of_registry(digit: &str) -> Option<ImagePin> {
+    Some(ImagePin::Digest(format!("reg.example/app@{}", digest(digit))))
+}
+
+#[test]
+fn a_new_password_brings_no_other_image() {
+    let (mut world, _) = site(DefaultRegistry::Disabled, "reg.example");
+    let (kind, name) = (ItemKind::Secret, "password".to_owned());
+    let spec = ItemSpec { kind, name: name.clone(), labels: [].into(), template: false };
+    world.admin(Request::CreateItem { spec, value: Clear::new("one") });
+    create(&mut world, TAG);
+    let mount = FileMount { name: name.clone(), ..FileMount::default() };
+    update(&mut world, |spec| spec.template.container.secrets.push(mount));
+    world.registry = Some(twos);
+    world.run_for(Duration::from_secs(60));
+    world.admin(Request::UpdateItem {
+        kind,
+        name,
+        value: Clear::new("two"),
+        same: false,
+        except: Vec::new(),
+    });
+    settled(&mut world);
+    assert_eq!(release(&world), (3, of_registry("1")));
+    update(&mut world, |spec| spec.template.force += 1);
+    assert_eq!(release(&world), (4, of_registry("2")));
+}
+
+#[test]
+fn without_its_registry_a_tag_means_what_it_meant_last() {
+    let (mut world, node) = site(DefaultRegistry::Disabled, "other.example");
+    agent(&mut world, node).digit = "2";
+    create(&mut world, TAG);
+    let mut job = spec("any", 1);
+    (job.job, job.template.container.image) = (Some(JobPolicy::default()), TAG.into());
+    job.template.restart = RestartPolicy::retries(0);
+    let (name, schedule, overlap) = ("dump".into(), "* * * * *".into(), Overlap::Allow);
+    world.admin(Request::SetCron(
+        CronSpec { name, schedule, overlap, job: job.into(), ..CronSpec::default() }.into(),
+    ));
+    let pins = |world: &World| {
+        let jobs = world.store(ONE).services().filter(|service| service.job.is_some());
+        jobs.map(|job| job.pins.get(&job.template).cloned()).collect::<Vec<_>>()
+    };
+    world.run_for(Duration::from_secs(70));
+
+    // Its own tag is that of a pull of long ago.
+    let agent = agent(&mut world, node);
+    (agent.reaches_registries, agent.stale_digit) = (false, Some("1"));
+    update(&mut world, |spec| spec.template.force += 1);
+    assert_eq!(release(&world), (2, of_registry("2")));
+    world.run_for(Duration::from_secs(5));
+    let pins = pins(&world);
+    assert!(pins.len() > 1 && pins.iter().all(|pin| *pin == of_registry("2")), "{pins:?}");
 }
 
 #[test]
