@@ -55,7 +55,7 @@ pub fn moves(store: &Store) -> Vec<Move> {
             }
             // It holds the new place for as long as this is worked out.
             let successor = TaskId(u64::MAX - moves.len() as u64);
-            let want = Want { service, version: task.template, only: None, avoid: &[], hook: false };
+            let want = Want { service, version: service.template, only: None, avoid: &[], hook: false };
             let Ok((_, to)) = batch.place(&mut nodes, want, || successor) else { break };
             if to == from
                 || is_frozen(to)

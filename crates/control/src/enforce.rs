@@ -3,7 +3,7 @@
 use model::{
     node::{Availability, NodeState},
     placement::Constraint,
-    service::Service,
+    service::{Service, TemplateVersion},
     task::Task,
 };
 use store::Store;
@@ -32,6 +32,10 @@ pub(crate) fn must_leave(store: &Store, service: &Service, task: &Task) -> Optio
 
 /// Those that a task is held to: the new ones, if it was let stay when they changed.
 pub(crate) fn constraints<'s>(store: &Store, service: &'s Service, task: &Task) -> Option<&'s [Constraint]> {
-    let version = if store.is_current(task) { service.template } else { task.template };
-    Some(&service.template_of(version)?.placement.constraints)
+    Some(&service.template_of(template(store, service, task))?.placement.constraints)
+}
+
+/// The template whose placement counts for a task, and for its successor on another node.
+pub(crate) fn template(store: &Store, service: &Service, task: &Task) -> TemplateVersion {
+    if store.is_current(task) { service.template } else { task.template }
 }

@@ -47,11 +47,12 @@ pub fn stuck(store: &Store, id: NodeId) -> Vec<Stuck> {
     let mut stuck = Vec::new();
     for task in tasks {
         let Some(service) = store.service(task.service).filter(|service| !service.removing) else { continue };
-        let Some(template) = service.template_of(task.template) else { continue };
+        let version = enforce::template(store, service, task);
+        let Some(template) = service.template_of(version) else { continue };
         nodes.release(task.id);
         let home = home::of(store, service, template, task.slot);
         let only = if let Home::At { node, .. } = &home { Some(*node) } else { None };
-        let want = Want { service, version: task.template, only, avoid: &[], hook: false };
+        let want = Want { service, version, only, avoid: &[], hook: false };
         let why = match home {
             Home::At { node, volume } if node == id => {
                 format!("its volume {volume} is on this node (orchctl volume move {volume} --to NODE)")
