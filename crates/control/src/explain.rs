@@ -25,7 +25,7 @@ use crate::{
         slot::{SlotTasks, is_healthy, is_on_lost_node, node_of},
     },
     routes,
-    update::fetches,
+    update::message_parts,
     volume_backup,
     words::{node_name, slot_name, times, with_cause},
 };
@@ -455,7 +455,10 @@ fn rollout_sentence(store: &Store, service: &Service) -> Option<String> {
             let tasks = store.tasks_of_slot(service.id, Slot::HOOK);
             let hook = tasks.filter(|task| task.template == rollout.target).max_by_key(|task| task.created);
             let state = hook.map_or_else(
-                || "has not begun".to_owned(),
+                || match frozen_behind(store, service) {
+                    Some(why) => format!("waits for {why}"),
+                    None => "has not begun".to_owned(),
+                },
                 |task| format!("is {}{}", task.observed.state, with_cause(task)),
             );
             Some(format!(
@@ -469,7 +472,7 @@ fn rollout_sentence(store: &Store, service: &Service) -> Option<String> {
         }
         RolloutState::RollingBack => {
             let now = holds_rollout(store, service);
-            Some(format!("returning, because {}: {behind} tasks to go{now}", rollout.message))
+            Some(format!("returning, because {}: {behind} tasks to go{now}", message_parts(rollout).0))
         }
         RolloutState::Paused => Some(format!(
             "paused: {}; {behind} tasks keep the older template; resume, update or roll back to go on",
@@ -491,7 +494,7 @@ fn rollout_sentence(store: &Store, service: &Service) -> Option<String> {
 
 /// What the next step of a rollout waits for.
 fn holds_rollout(store: &Store, service: &Service) -> String {
-    if let Some(fetches) = service.rollout.as_ref().and_then(fetches) {
+    if let Some(fetches) = service.rollout.as_ref().and_then(|rollout| message_parts(rollout).1) {
         return format!("; it {fetches} before it stops a replica");
     }
     let next = service.rollout.as_ref().map_or(store.time(), |rollout| rollout.next_batch_at);
@@ -499,10 +502,7 @@ fn holds_rollout(store: &Store, service: &Service) -> String {
         let wait = next.since(store.time()).as_secs();
         return format!("; pauses {wait} s before the next batch");
     }
-    let tasks = || store.replicas_of_service(service.id).filter(|task| task.is_active());
-    let mut frozen = tasks().filter(|task| !store.is_current(task));
-    let frozen = frozen.find_map(|task| frozen_sentence(store, task.node?));
-    if let Some(why) = frozen.filter(|_| !goes_on(service)) {
+    if let Some(why) = frozen_behind(store, service) {
         return format!("; waits for {why}");
     }
     if let Some(needed) = needs::missing(store, service) {
@@ -515,6 +515,13 @@ fn holds_rollout(store: &Store, service: &Service) -> String {
         let slot = slot_name(store, task.slot);
         format!("; waits for slot {slot} to be healthy: it is {}{}", task.observed.state, with_cause(task))
     })
+}
+
+/// The freeze that keeps a replica from the newest release.
+fn frozen_behind(store: &Store, service: &Service) -> Option<String> {
+    let mut behind =
+        store.replicas_of_service(service.id).filter(|task| task.is_active() && !store.is_current(task));
+    behind.find_map(|task| frozen_sentence(store, task.node?)).filter(|_| !goes_on(service))
 }
 
 fn goes_on(service: &Service) -> bool {

@@ -22,7 +22,7 @@ use std::{
 use model::{
     id::NodeId,
     node::NodeState,
-    service::{FailureAction, Rollout, RolloutState, Service, TemplateVersion},
+    service::{FailureAction, Rollout, Service, TemplateVersion},
     session::BIND_MISSING,
     task::{Task, TaskState},
     time::ClusterTime,
@@ -117,13 +117,13 @@ pub(super) fn next(pass: &mut Pass<'_>, service: &Service) -> Next {
         .find(|(fetch, _)| fetch.service == service.id && open.contains_key(&fetch.node));
     let delayed = delayed.map_or(String::new(), |(_, why)| format!("; last try: {why}"));
     let until = open.values().min().copied().filter(|_| !planted::is(Bug::StopsBeforeFetch));
-    // The message of a rollback says why it goes back.
-    let told = rollout.message.starts_with(FETCHES);
-    let shows = rollout.state == RolloutState::Updating && (told || rollout.message.is_empty());
-    let message = match until {
-        Some(_) if shows => sentence(pass.store, service, open.keys()) + &delayed,
-        None if told => String::new(),
-        _ => rollout.message.clone(),
+    // The message of a rollback says first why it goes back.
+    let (reason, _) = parts(rollout);
+    let fetches = until.map(|_| sentence(pass.store, service, open.keys()) + &delayed);
+    let message = match fetches {
+        Some(fetches) if reason.is_empty() => fetches,
+        Some(fetches) => format!("{reason}; {fetches}"),
+        None => reason.to_owned(),
     };
     if rollout.message != message {
         return Next::Change(Rollout { message, ..rollout.clone() });
@@ -133,9 +133,16 @@ pub(super) fn next(pass: &mut Pass<'_>, service: &Service) -> Next {
     Next::Wait(Some(until))
 }
 
-/// What a rollout waits for, if it is for nodes that fetch.
-pub(crate) fn waits_for(rollout: &Rollout) -> Option<&str> {
-    Some(rollout.message.as_str()).filter(|message| message.starts_with(FETCHES))
+/// A rollout's message without what it waits for, and that, if it is for nodes that fetch.
+pub(crate) fn parts(rollout: &Rollout) -> (&str, Option<&str>) {
+    let message = rollout.message.as_str();
+    if message.starts_with(FETCHES) {
+        return ("", Some(message));
+    }
+    match message.find(&format!("; {FETCHES}")) {
+        Some(at) => (&message[..at], Some(&message[at + 2..])),
+        None => (message, None),
+    }
 }
 
 /// Which nodes are named; of more only the number is told.

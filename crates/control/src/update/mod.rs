@@ -56,7 +56,7 @@ use crate::{
     standby,
 };
 use cursor::Next;
-pub(crate) use fetch::waits_for as fetches;
+pub(crate) use fetch::parts as message_parts;
 use standing::Standing;
 
 /// Takes the next step of a service: at most one change of the cursor, or as many replacements as the budget allows.

@@ -265,6 +265,21 @@ fn release_whose_image_never_comes_fails_with_the_reason_and_stops_nothing() {
 }
 
 #[test]
+fn rollback_says_which_image_it_waits_for() {
+    let (mut world, node) = site(DefaultRegistry::Disabled, "reg.example");
+    create(&mut world, TAG);
+    deploy(&mut world, "reg.example/app:2").expect("accepted");
+    settled(&mut world);
+    agent(&mut world, node).fetched = None;
+    world.admin(Request::RollbackService("web".into()));
+    let message = |world: &World| web(world).rollout.clone().expect("a rollout").message;
+    world.until("the reason", |world| message(world).ends_with("last try: no route to host"));
+    assert!(message(&world).starts_with(&format!("rolled back on request; fetches {TAG} on ")));
+    let why = control::explain(world.store(ONE), "web").join("\n");
+    assert!(why.contains("because rolled back on request: 1 tasks to go; it fetches"), "{why}");
+}
+
+#[test]
 fn new_path_is_looked_for_only_where_the_replica_is_to_stay() {
     let (mut world, _) = site(DefaultRegistry::Disabled, "reg.example");
     create(&mut world, TAG);
