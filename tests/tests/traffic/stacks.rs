@@ -168,6 +168,12 @@ fn a_migration_that_fails_stops_no_replica_and_no_deployment_loses_its_job() {
     ends(3, &[("CODE", "9")]);
     assert!(ends(0, &[]).contains("is as declared"), "the job of before is back, and complete");
 
+    // In beam time the migration would run days before the service gets its release.
+    site.ok(&["freeze", "set", "beam", "--until", "2099-01-01T00:00"]);
+    assert!(ends(6, &[("VERSION", "2")]).contains("job app_migrate would run now"));
+    site.ok(&["freeze", "rm", "beam"]);
+    assert!(ends(0, &[]).contains("is as declared"));
+
     ends(3, &[("IMAGE", MIMIC_FAILING), ("VERSION", "3")]);
     site.ok(&["job", "wait", "app_migrate"]);
     site.whole("app_web", 1);

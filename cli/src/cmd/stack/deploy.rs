@@ -10,7 +10,7 @@ use model::{
     id::ServiceId,
     item::ItemSpec,
     job::JobState,
-    request::{ErrorCode, Preview, Request},
+    request::{ApiError, ErrorCode, Preview, Request},
     sealed::Clear,
     service::{ImagePin, RolloutState, Service, ServiceSpec},
 };
@@ -49,6 +49,7 @@ pub(super) async fn run(
     let mut plan = Plan::new(stack, &present, now);
     let mut targets = Vec::new();
     let mut changed = Vec::new();
+    no_job_runs_ahead(&client, &plan, &present).await?;
     // Crons come last, where nothing is taken back for them.
     for (cron, _) in &plan.crons {
         let _: Preview =
@@ -107,12 +108,14 @@ pub(super) async fn run(
             && !flags.detach
             && let Err(failure) = await_job(session, &client, &service.spec, (&targets, index), flags).await
         {
-            return Err(go_back(session, &client, stack, &changed, flags, failure).await);
+            let failure = go_back(session, &client, stack, &changed, flags, failure).await;
+            return Err(with_what_is_left(failure, &plan, prune));
         }
     }
     let is_same = targets.is_empty();
     if !is_same && let Err(failure) = scale::finish(session, &client, targets, index, flags).await {
-        return Err(go_back(session, &client, stack, &changed, flags, failure).await);
+        let failure = go_back(session, &client, stack, &changed, flags, failure).await;
+        return Err(with_what_is_left(failure, &plan, prune));
     }
     // Only now: a release that is taken back needs what it had, and its crons as they were.
     for (cron, _) in &plan.crons {
@@ -142,6 +145,42 @@ pub(super) async fn run(
         });
     }
     Ok(Code::DONE)
+}
+
+/// A migration must not run days before the service that needs it gets its release.
+///
+/// # Errors
+/// Exit 6 when a freeze would hold that release back.
+async fn no_job_runs_ahead(client: &Client, plan: &Plan, present: &Present) -> Result<(), Failure> {
+    let runs = |job: &&ServicePlan| job.spec.job.is_some() && job.change != Change::Same;
+    for service in plan.services.iter().filter(|service| service.spec.job.is_none()) {
+        let known =
+            present.service(&service.name).filter(|known| known.spec.template != service.spec.template);
+        let job = plan.services.iter().filter(runs).find(|job| service.spec.needs.contains(&job.name));
+        let Some((known, job)) = known.zip(job) else { continue };
+        let (view, _) = wait::view(client, known.id.to_string()).await?;
+        let has_replica = |id| view.tasks.iter().any(|task| task.is_active() && task.node == Some(id));
+        if view.nodes.iter().any(|node| node.frozen && has_replica(node.id)) {
+            let message = format!(
+                "job {} would run now, and service {}, which needs it, has a replica on a frozen node and would follow \
+                 only when the freeze ends (orchctl freeze ls). No service was changed",
+                job.name, service.name
+            );
+            return Err(ApiError::new(ErrorCode::Frozen, message).into());
+        }
+    }
+    Ok(())
+}
+
+/// The managers go on with a release that nobody waits for any more, but not with what comes after it.
+fn with_what_is_left(mut failure: Failure, plan: &Plan, prune: bool) -> Failure {
+    let mut left: Vec<String> =
+        plan.crons.iter().map(|(cron, _)| format!("change cron {}", cron.name)).collect();
+    left.extend(plan.surplus.names().filter(|_| prune).map(|what| format!("remove {what}")));
+    if !left.is_empty() && [Code::DEADLINE, Code::INTERRUPTED].contains(&failure.code) {
+        failure.message = format!("{}. Deploy again to {}", failure.message, left.join(", "));
+    }
+    failure
 }
 
 /// Whether two services cannot be there at once, for a volume with one writer or a published port.
@@ -442,6 +481,12 @@ pub(super) async fn rollback(session: &Session, stack: &str, flags: &WaitFlags) 
             }
         }
     }
+    for cron in present(&client, stack).await?.crons.iter().filter(|_| !targets.is_empty()) {
+        output::warn(format!(
+            "cron {} stays as it is: it has no releases; deploy the files of before",
+            cron.name
+        ));
+    }
     if targets.is_empty() {
         return Err(Failure::error(format!(
             "stack \"{stack}\" has nothing to go back to; `orchctl service history` lists the releases of a service"
@@ -502,4 +547,24 @@ async fn remove_services(client: &Client, names: &[String]) -> Result<(), Failur
     let mut progress = Progress::new(true);
     let waiting = wait::removal(client, &ids, index, &mut progress);
     wait::bounded(client, "the removal", waiting).await
+}
+
+#[cfg(test)]
+mod tests {
+    use model::cron::CronSpec;
+
+    use super::*;
+
+    #[test]
+    fn a_wait_that_is_given_up_names_what_the_managers_will_not_do() {
+        let plan = Plan {
+            crons: vec![(CronSpec { name: "dump".into(), ..CronSpec::default() }, Vec::new())],
+            surplus: Surplus { services: vec!["old".into()], ..Surplus::default() },
+            ..Plan::default()
+        };
+        let said = |code, prune| with_what_is_left(Failure::new(code, "over"), &plan, prune).message;
+        assert_eq!(said(Code::DEADLINE, true), "over. Deploy again to change cron dump, remove service old");
+        assert_eq!(said(Code::INTERRUPTED, false), "over. Deploy again to change cron dump");
+        assert_eq!(said(Code::ROLLED_BACK, true), "over");
+    }
 }
