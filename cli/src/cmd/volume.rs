@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use model::{
     cluster::ObjectKind,
     container::MountSource,
+    id::NodeId,
     node::NodeState,
     request::{ClusterStatus, NodeView, Request, ServiceRow},
     time::ClusterTime,
@@ -35,6 +36,8 @@ struct Row {
     declared: bool,
     /// Another node is its home: no service uses this copy.
     old_copy: bool,
+    /// Its home is no node any more, so any copy may be the newest.
+    home_removed: bool,
     /// The service whose team may mount it; empty: no service ever declared it.
     owner: String,
     services: Vec<String>,
@@ -119,17 +122,19 @@ async fn rows(client: &Client) -> Result<Vec<Row>, Failure> {
     let owner = |name: &str| owners.iter().find(|volume| volume.spec.name == name);
     let of_node = |view: &NodeView| {
         let (node, users, homes) = (view.node.clone(), &users, &homes);
+        let is_node = |id: &NodeId| nodes.iter().any(|view| view.node.id == *id);
         let is_news = |moving: &VolumeMove| {
             moving.from == node.id
                 && (moving.is_under_way() || !moving.problem.is_empty() || moving.failover.is_some())
         };
-        let is_old = |name: &String| homes.get(name).is_some_and(|home| *home != node.id);
+        let is_old = |name: &String| homes.get(name).is_some_and(|home| *home != node.id && is_node(home));
         let row = |name: &String| Row {
             name: name.clone(),
             node: node.facts.hostname.clone(),
             ready: node.state == NodeState::Ready,
             declared: homes.get(name) == Some(&node.id),
             old_copy: is_old(name),
+            home_removed: homes.get(name).is_some_and(|home| !is_node(home)),
             owner: owner(name).map(|volume| volume.spec.service.clone()).unwrap_or_default(),
             services: users.get(name).filter(|_| !is_old(name)).cloned().unwrap_or_default(),
             backed_up: owner(name).and_then(|volume| volume.spec.backed_up),
@@ -161,6 +166,13 @@ pub(super) fn users(services: &[ServiceRow]) -> BTreeMap<String, Vec<String>> {
 fn note(row: &Row) -> String {
     let home = row.declared.then(|| "declared its home".to_owned());
     let home = home.or_else(|| row.old_copy.then(|| "an old copy: another node is its home".to_owned()));
+    let unclear = || {
+        format!(
+            "its home was removed; if this is the newest copy: orchctl volume set-home {} {}",
+            row.name, row.node
+        )
+    };
+    let home = home.or_else(|| row.home_removed.then(unclear));
     let problem = Some(&row.backup_problem).filter(|problem| !problem.is_empty());
     let problem = problem.map(|problem| format!("the last backup failed: {problem}"));
     let moving = row.moving.as_ref().map(|moving| match (&*moving.problem, moving.is_under_way()) {

@@ -171,6 +171,10 @@ impl Home {
     pub(crate) fn waits(&self, store: &Store) -> Option<String> {
         match self {
             Home::Open { .. } => None,
+            Home::At { node, volume } if store.node(*node).is_none() => Some(format!(
+                "volume {volume} was on node {node}, which was removed; name the node that has it or is to have it: \
+                 orchctl volume set-home {volume} NODE"
+            )),
             Home::At { node, volume } => {
                 Some(format!("waits for node {}, which has volume {volume}", node_name(store, *node)))
             }
