@@ -129,6 +129,7 @@ fn assignment(task: u64) -> Assignment {
         container: Arc::new(container),
         restart: RestartPolicy::default(),
         is_replica: false,
+        is_restored: false,
         pin: None,
         ids: Vec::new(),
         registry: DefaultRegistry::default(),

@@ -77,6 +77,7 @@ fn request(task: u64, spec: ContainerSpec) -> ContainerRequest {
         container: spec.clone(),
         restart: RestartPolicy::default(),
         is_replica: false,
+        is_restored: false,
         pin: None,
         ids: Vec::new(),
         devices: Vec::new(),

@@ -6,6 +6,7 @@ use model::{
     container::{ContainerSpec, Mount, MountSource},
     id::{ClusterId, NodeId, TaskId},
     printable::on_one_line,
+    task::TaskState,
     time::Instant,
 };
 
@@ -167,6 +168,7 @@ impl Agent {
             Call::Create => {
                 let mut names = task.spec().into_iter().flat_map(|spec| &spec.networks);
                 let Some(name) = names.find(|name| self.traffic.network(name).is_none()) else {
+                    self.is_not_replaced(id, now)?;
                     self.has_reported_loss(id, now)?;
                     return self.files_ready(id, now).inspect_err(|_| self.note_wait(id, now));
                 };
@@ -176,6 +178,30 @@ impl Agent {
             }
             _ => Ok(()),
         }
+    }
+
+    /// After a restore the managers may want a writer again that was replaced since the backup. It
+    /// would go on with an old copy, or with the files of a newer release, so a person decides.
+    fn is_not_replaced(&mut self, id: TaskId, now: Instant) -> Result<(), Option<Instant>> {
+        let Some(task) = self.tasks.get_mut(&id).filter(|task| task.observed.container.is_empty()) else {
+            return Ok(());
+        };
+        let Some(wanted) = task.assignment.as_ref().filter(|wanted| wanted.is_restored) else {
+            return Ok(());
+        };
+        let Some(volume) = wanted.container.mounts.iter().find_map(Mount::exclusive_volume) else {
+            return Ok(());
+        };
+        task.observed.message = format!(
+            "replaced since the managers' backup: volume {volume} may have moved, or be of a newer release. See \
+             orchctl volume ls; then volume set-home {volume} NODE, or service update {} --force to start here",
+            wanted.service_name
+        );
+        // In the backup it runs, and what is only assigned is not reported.
+        (task.observed.state, task.observed.attempt) = (TaskState::Preparing, task.attempt);
+        self.starts.release(id);
+        self.note_wait(id, now);
+        Err(None)
     }
 
     /// The engine makes an empty volume in place of one that is gone. Managers must have heard of

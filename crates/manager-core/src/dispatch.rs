@@ -211,6 +211,8 @@ impl Manager {
             }
             None => (shared.spec.clone(), template.restart.clone()),
         };
+        let is_replica = service.job.is_none() && task.slot != Slot::HOOK;
+        let restored = self.store.cluster().and_then(|cluster| cluster.restored);
         Some(Assignment {
             task: task.id,
             service: service.id,
@@ -220,7 +222,8 @@ impl Manager {
             desired: task.desired,
             container,
             restart,
-            is_replica: service.job.is_none() && task.slot != Slot::HOOK,
+            is_replica,
+            is_restored: is_replica && restored.is_some_and(|restored| task.created < restored),
             pin,
             ids: Vec::new(),
             registry: self.store.default_registry(),

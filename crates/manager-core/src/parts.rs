@@ -96,6 +96,7 @@ mod tests {
             container: Arc::new(spec),
             restart: RestartPolicy::default(),
             is_replica: false,
+            is_restored: false,
             pin: Some(ImagePin::Digest("d".repeat(200))),
             ids: vec!["i".repeat(71); MAX_IDS],
             registry: DefaultRegistry::default(),

@@ -53,7 +53,7 @@ pub fn recover(old: &Recovered, address: &str, wall: WallTime) -> Result<Recover
             state.apply(entry.index, &read.map_err(|source| RecoverError::Unreadable { what, source })?);
         }
     }
-    alone(state, last, 1, address, wall)
+    alone(state, last, false, address, wall)
 }
 
 /// Makes a cluster of one from the state in a backup and the term of the leader that made it.
@@ -64,25 +64,25 @@ pub fn restore(state: &[u8], term: u64, address: &str, wall: WallTime) -> Result
     let what = "the backup's state".to_owned();
     let state = records::decode_state(state).map_err(|source| RecoverError::Unreadable { what, source })?;
     let last = (state.applied() + INDEX_GAP, term);
-    alone(state, last, MEMBER_GAP, address, wall)
+    alone(state, last, true, address, wall)
 }
 
-/// The only member is as many ids beyond the last one that the state knows.
+/// The only member has an id that nobody had before.
 fn alone(
     mut state: store::Store,
     (index, term): (u64, u64),
-    beyond: u64,
+    from_backup: bool,
     address: &str,
     wall: WallTime,
 ) -> Result<Recovery, RecoverError> {
     let Some(cluster) = state.cluster() else { return Err(RecoverError::Nothing) };
-    let member = MemberId(cluster.last_member.0 + beyond);
+    let member = MemberId(cluster.last_member.0 + if from_backup { MEMBER_GAP } else { 1 });
     let (index, term) = (index + 1, term + TERM_GAP);
     let entry = Entry {
         at: state.time().next(wall),
         request: None,
         actor: Identity::Manager(member),
-        command: Command::RecoverMembers { survivor: member, address: address.to_owned() },
+        command: Command::RecoverMembers { survivor: member, address: address.to_owned(), from_backup },
         origin: Default::default(),
     };
     state.apply(index, &entry);

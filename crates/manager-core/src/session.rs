@@ -455,7 +455,21 @@ impl Manager {
         let behind = hello.fence.filter(|fence| {
             fence.cluster == cluster && (fence.incarnation, fence.term) > (own, self.node.term())
         });
-        behind.map_or(own, |fence| next(fence.incarnation))
+        match behind {
+            Some(fence) => next(fence.incarnation),
+            None if own == stored && self.has_forgotten_restarts(node, hello) => next(own),
+            None => own,
+        }
+    }
+
+    /// Whether a backup has brought back a task that had restarted, and that the node has forgotten
+    /// since. It counts attempts from the start, and its reports would be taken for old ones.
+    fn has_forgotten_restarts(&self, node: &Node, hello: &Hello) -> bool {
+        let restored = self.store.cluster().and_then(|cluster| cluster.restored);
+        let mut tasks = self.store.tasks_on_node(node.id).filter(|task| !task.observed.state.is_terminal());
+        let is_told = |id| hello.reports.iter().any(|report| report.task == id);
+        restored.is_some_and(|restored| node.since < restored)
+            && tasks.any(|task| task.observed.attempt > 1 && !is_told(task.id))
     }
 
     pub(crate) fn on_registered(&mut self, node: NodeId, outcome: Result<Answer, Rejection>) {

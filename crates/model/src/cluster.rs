@@ -320,6 +320,9 @@ pub struct Cluster {
     pub last_member: MemberId,
     /// When it was made.
     pub created: ClusterTime,
+    /// When it was last restored from a backup.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restored: Option<ClusterTime>,
     /// Times in which nodes are left alone, by name.
     #[serde(default, skip_serializing_if = "none_of")]
     pub freezes: Arc<Vec<Freeze>>,

@@ -72,6 +72,10 @@ pub struct Assignment {
     /// nothing.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_replica: bool,
+    /// The managers know this replica from a backup. If the node does not have it, it was replaced
+    /// since, and its volumes may be old copies or of a newer release: it is not started.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_restored: bool,
     /// What the image's tag means.
     pub pin: Option<ImagePin>,
     /// Under which ids other nodes run the image, if no registry has it: engines with another image
@@ -644,6 +648,7 @@ mod tests {
             container: Arc::default(),
             restart: RestartPolicy::default(),
             is_replica: false,
+            is_restored: false,
             pin: None,
             ids: Vec::new(),
             registry: DefaultRegistry::default(),

@@ -380,6 +380,7 @@ pub fn assignment(task: u64) -> Assignment {
         container: Arc::new(ContainerSpec { image: "app:1".into(), ..Default::default() }),
         restart: RestartPolicy::default(),
         is_replica: false,
+        is_restored: false,
         pin: None,
         ids: Vec::new(),
         registry: DefaultRegistry::default(),

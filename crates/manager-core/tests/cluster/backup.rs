@@ -6,9 +6,11 @@ use model::{
     id::{MemberId, TaskId},
     identity::Identity,
     request::{ErrorCode, Request},
+    session::{AgentMessage, TaskReport},
+    task::{Observed, TaskState},
 };
 
-use crate::world::{World, admin};
+use crate::world::{ONE, World, admin};
 
 fn backup() -> Request {
     Request::Backup(SealTo::Recipients(vec!["age1somebody".into()]))
@@ -54,6 +56,40 @@ fn a_backup_becomes_the_same_cluster_and_agents_take_its_word_although_they_saw_
     });
     assert!(world.store(member).service_by_name("late").is_none());
     world.create("more", 1);
+    world.until("its task", |world| world.agents[&node].held.len() == 2);
+    for (task, wanted) in &world.agents[&node].held {
+        assert_eq!(wanted.is_restored, before.contains(task));
+    }
+}
+
+#[test]
+fn a_node_is_believed_of_a_restored_task_that_had_restarted_and_that_it_has_forgotten() {
+    let mut world = World::new(93);
+    let node = world.join_node();
+    world.create("db", 1);
+    world.until("its task", |world| world.agents[&node].held.len() == 1);
+    let task = *world.agents[&node].held.keys().next().expect("one");
+    let observed = Observed { state: TaskState::Running, attempt: 3, ..Observed::default() };
+    world.say(node, AgentMessage::Report(vec![TaskReport { task, observed }]));
+    let attempt = |world: &World| Some(world.store(world.leader()?).task(task)?.observed.attempt);
+    world.until("its restarts", |world| attempt(world) == Some(3));
+    let made = make(&mut world);
+    world.admin(Request::RemoveService("db".into()));
+    world.say(
+        node,
+        AgentMessage::Report(vec![TaskReport {
+            task,
+            observed: Observed { state: TaskState::Stopped, attempt: 3, ..Observed::default() },
+        }]),
+    );
+    world.until("the node to forget it", |world| world.agents[&node].held.is_empty());
+    world.crash(ONE);
+
+    let state = proto::codec::encode(&made.state);
+    let recovery = restore(&state, made.view.term, "elsewhere:7443", world.now.wall).expect("restored");
+    let config = Config { keyring: made.keyring, ..world.config(recovery.member) };
+    world.boot(config, recovery.recovered);
+    world.until("the node's word to count", |world| attempt(world) == Some(1));
 }
 
 #[test]

@@ -367,6 +367,9 @@ pub enum Command {
         survivor: MemberId,
         /// Where it is reached.
         address: String,
+        /// The state is that of a backup, not of the survivor's disk.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        from_backup: bool,
     },
     /// A certificate was issued: raises the serial number.
     CertificateIssued {

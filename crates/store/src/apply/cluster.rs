@@ -303,7 +303,12 @@ impl Writer<'_> {
         Ok(Answer::Member { id })
     }
 
-    pub(super) fn recover_members(&mut self, survivor: MemberId, address: &str) -> Outcome {
+    pub(super) fn recover_members(
+        &mut self,
+        survivor: MemberId,
+        address: &str,
+        from_backup: bool,
+    ) -> Outcome {
         let cluster = self.next_cluster()?;
         if survivor <= cluster.last_member {
             return Err(Rejection::Conflict(format!(
@@ -319,7 +324,8 @@ impl Writer<'_> {
             self.remove_member(member.id);
             self.member_event(member, ObjectChange::Removed, "left behind by a recovery");
         }
-        self.put_cluster(Cluster { last_member: survivor, ..cluster });
+        let restored = from_backup.then_some(self.at).or(cluster.restored);
+        self.put_cluster(Cluster { last_member: survivor, restored, ..cluster });
         self.add_member(survivor, &name, address, None, "survived: the only manager now");
         Ok(Answer::Member { id: survivor })
     }

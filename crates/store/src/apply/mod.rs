@@ -160,7 +160,9 @@ impl Writer<'_> {
                 self.update_member(*id, address, version, *key)
             }
             Command::RemoveMember { id } => self.remove_member_of(*id),
-            Command::RecoverMembers { survivor, address } => self.recover_members(*survivor, address),
+            Command::RecoverMembers { survivor, address, from_backup } => {
+                self.recover_members(*survivor, address, *from_backup)
+            }
             Command::CertificateIssued { serial, node, proven, member, key } => {
                 self.certificate_issued(*serial, *node, *proven, *member, key.as_ref())
             }

@@ -178,8 +178,16 @@ fn the_last_manager_stays() {
 #[test]
 fn a_recovery_leaves_one_manager_under_a_new_id() {
     let mut world = world_of_managers(3);
-    world.refused(Command::RecoverMembers { survivor: MemberId(2), address: "m2:4400".into() });
-    world.done(Command::RecoverMembers { survivor: MemberId(4), address: "m2:4400".into() });
+    world.refused(Command::RecoverMembers {
+        survivor: MemberId(2),
+        address: "m2:4400".into(),
+        from_backup: false,
+    });
+    world.done(Command::RecoverMembers {
+        survivor: MemberId(4),
+        address: "m2:4400".into(),
+        from_backup: false,
+    });
     let members: Vec<_> = world.store.members().map(|member| (member.id, member.name.clone())).collect();
     assert_eq!(members, [(MemberId(4), "m2".to_owned())]);
     for id in 1..=3 {

@@ -167,7 +167,7 @@ impl Chooser<'_> {
             }
             31 if self.random.one_in(3) => Command::RemoveMember { id: self.member() },
             32 if self.random.one_in(9) => {
-                Command::RecoverMembers { survivor: self.member(), address: "m:1".into() }
+                Command::RecoverMembers { survivor: self.member(), address: "m:1".into(), from_backup: false }
             }
             33 => {
                 let node = self.random.one_in(2).then(|| self.node());
