@@ -28,10 +28,10 @@ pub(crate) fn missing(store: &Store, service: &Service) -> Option<String> {
         }
         let why = match store.service_by_name(name) {
             None => "which does not exist",
-            Some(needed) if needed.job.is_some() && since(store, needed).is_none() => {
+            Some(needed) if needed.job.is_some() && since(store, needed, healthy_since).is_none() => {
                 "a job that is not complete"
             }
-            Some(needed) if since(store, needed).is_none() => "of which no replica is healthy",
+            Some(needed) if since(store, needed, healthy_since).is_none() => "of which no replica is healthy",
             Some(_) => return None,
         };
         Some(format!("service {name}, {why}"))
@@ -40,22 +40,37 @@ pub(crate) fn missing(store: &Store, service: &Service) -> Option<String> {
 
 /// Since when everything is there; `None` when something is not, or nothing is needed.
 pub(crate) fn complete_since(store: &Store, service: &Service) -> Option<ClusterTime> {
+    all_since(store, service, healthy_since)
+}
+
+/// As [`complete_since`], but a replica counts from the return of its node: it may have been
+/// healthy all along where nobody reached it.
+pub(crate) fn reachable_since(store: &Store, service: &Service) -> Option<ClusterTime> {
+    let node_since = |task: &Task| Some(store.node(task.node?)?.since);
+    all_since(store, service, |task| healthy_since(task).max(node_since(task).unwrap_or_default()))
+}
+
+fn healthy_since(task: &Task) -> ClusterTime {
+    task.healthy_since.unwrap_or(task.since)
+}
+
+fn all_since(store: &Store, service: &Service, of: impl Fn(&Task) -> ClusterTime) -> Option<ClusterTime> {
     let there = |name: &String| match address_of(name) {
         Some(address) => Some(store.external(address).filter(|known| known.problem.is_empty())?.since),
-        None => since(store, store.service_by_name(name)?),
+        None => since(store, store.service_by_name(name)?, &of),
     };
     service.spec.needs.iter().map(there).collect::<Option<Vec<_>>>()?.into_iter().max()
 }
 
 /// Since when a service does its work: some replica is healthy or has completed, or the job has.
-fn since(store: &Store, needed: &Service) -> Option<ClusterTime> {
+fn since(store: &Store, needed: &Service, of: impl Fn(&Task) -> ClusterTime) -> Option<ClusterTime> {
     if let Some(job) = &needed.job {
         return job.ended.filter(|_| job.state == JobState::Complete);
     }
     let is_done = |task: &Task| task.observed.state == TaskState::Completed && store.is_current(task);
     let healthy = |task: &&Task| (task.is_active() && is_healthy(store, task)) || is_done(task);
     let tasks = store.replicas_of_service(needed.id).filter(healthy);
-    tasks.map(|task| task.healthy_since.unwrap_or(task.since)).min()
+    tasks.map(of).min()
 }
 
 /// Services that would wait for each other for ever if this declaration came, in their order.

@@ -110,7 +110,7 @@ pub(crate) fn restart(pass: &mut Pass<'_>, service: &Service) -> bool {
     let Some(chosen) = chosen.filter(|task| !pass.has_acted(service.id, task.slot)) else { return true };
     // What the database's return heals comes back within seconds of the first one.
     let first_ready = healthy.iter().filter_map(|task| task.healthy_since).min().unwrap_or_default();
-    let back = needs::complete_since(pass.store, service).filter(|back| since(chosen) < *back);
+    let back = needs::reachable_since(pass.store, service).filter(|back| since(chosen) < *back);
     let patience = if is_promising(container, chosen, &unready, &healthy) { SOON } else { after };
     let due = back.map_or(since(chosen) + patience, |back| back + SOON.min(after)).max(first_ready + SOON);
     if due > pass.now {
