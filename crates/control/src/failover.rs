@@ -4,7 +4,7 @@
 
 use model::{
     id::{NodeId, ServiceId},
-    node::NodeState,
+    node::{NodeClass, NodeState},
     placement::Constraint,
     request::Waiting,
     service::{Failover, FailoverTo, Mode, Service, Slot},
@@ -94,13 +94,19 @@ pub fn successor(store: &Store, lost: &Lost, tried: &[NodeId]) -> Result<NodeId,
     // What it had on the lost node is not in its way.
     let own: Vec<_> = store.tasks_of_service(service.id).map(|task| task.id).collect();
     own.iter().for_each(|task| nodes.release(*task));
-    let want = Want { service, version: service.template, only: None, avoid: &tried, hook: false };
     let task = own.last().copied().unwrap_or_default();
-    let (_, node) = Batch::default().place(&mut nodes, want, || task).map_err(|reason| reason.message)?;
-    if tried.contains(&node) {
-        return Err("no node is left to try".into());
+    // People switch workstations off: as for a first start, they come last.
+    let workstations = store.nodes().filter(|node| node.spec.class == NodeClass::Workstation);
+    let with_workstations: Vec<NodeId> = workstations.map(|node| node.id).chain(tried.clone()).collect();
+    for avoid in [&with_workstations, &tried] {
+        let want = Want { service, version: service.template, only: None, avoid, hook: false };
+        let (_, node) = Batch::default().place(&mut nodes, want, || task).map_err(|reason| reason.message)?;
+        if !avoid.contains(&node) {
+            return Ok(node);
+        }
+        nodes.release(task);
     }
-    Ok(node)
+    Err("no node is left to try".into())
 }
 
 /// The other service of a primary and its secondary, as it runs.

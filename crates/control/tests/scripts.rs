@@ -182,6 +182,12 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
                 writeln!(output, "  {}: {}", stuck.replica, stuck.why).expect("text");
             }
         }
+        ["takeover"] => {
+            for lost in control::failover::lost(&world.store) {
+                let node = control::failover::successor(&world.store, &lost, &[]).expect(at);
+                writeln!(output, "  {}", world.store.node(node).expect(at).facts.hostname).expect("text");
+            }
+        }
         // What a declaration would be told, and nothing is declared.
         ["writers", name, options @ ..] => {
             let old = world.store.service_by_name(name);
