@@ -47,6 +47,11 @@ follow() {
     own -e 'START SLAVE'
     until written=$(primary -e 'SELECT @@gtid_binlog_pos') && has_applied "$written"; do sleep 1; done
     touch /tmp/caught-up
+    # A commit that it had before it connected is never acknowledged, and waits until a later one is.
+    while sleep 5; do
+        waiting=$(primary -e "SHOW STATUS LIKE 'Rpl_semi_sync_master_wait_sessions'" 2>/dev/null | cut -f 2)
+        [ "${waiting:-0}" = 0 ] || primary -e 'DROP VIEW IF EXISTS mysql.no_such_view' || :
+    done
 }
 
 case $1 in

@@ -36,12 +36,14 @@ struct Client {
     root: PathBuf,
     line: &'static str,
     nodes: Vec<String>,
+    /// For an answer.
+    patience: Duration,
 }
 
 impl Client {
     fn ask(&mut self, statement: &str) -> Result<String> {
         let mut command = Command::new("timeout");
-        command.args(["3", "chroot"]).arg(&self.root).args([
+        command.args([&self.patience.as_secs().to_string(), "chroot"]).arg(&self.root).args([
             "/bin/sh",
             "-c",
             self.line,
@@ -64,6 +66,11 @@ impl Stage {
         }
         let node = self.place(&format!("{stack}_{role}"), None)?;
         let (mut client, first) = (self.client(), self.first_number());
+        if role == "secondary" {
+            // As a pool whose connections all wait for their commits: no later write releases them.
+            let primary = self.place(&format!("{stack}_primary"), None)?;
+            (client.nodes, client.patience) = (vec![primary.address().to_string()], RECOVERY * 2);
+        }
         let insert = move |number| client.ask(&format!("insert into stored values ({})", first + number));
         let writer = Writer::start(&self.cluster, insert);
         let (began, _) = writer.accepted(Instant::now() + Duration::from_secs(1), RECOVERY)?;
@@ -98,7 +105,12 @@ impl Stage {
 
     fn client(&self) -> Client {
         let nodes = self.cluster.nodes().iter().map(|node| node.address().to_string()).collect();
-        Client { root: self.images.join("root"), line: self.database.ask_remote, nodes }
+        Client {
+            root: self.images.join("root"),
+            line: self.database.ask_remote,
+            nodes,
+            patience: Duration::from_secs(3),
+        }
     }
 
     fn insist(&self, statement: &str) -> Result<String> {
