@@ -16,6 +16,9 @@ use crate::{
     mesh::{self, AccessLogBounds, Settings},
 };
 
+/// Where nodes reach each other's containers, unless the configuration says another port.
+pub const MESH_PORT: u16 = 7421;
+
 /// What an admin may set.
 #[derive(Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]

@@ -10,10 +10,10 @@ use agent_core::event::Event;
 use model::node::Facts;
 use tokio::sync::mpsc;
 
-use crate::{cdi::Devices, config::Config};
-
-/// Where nodes reach each other's containers, unless the configuration says another port.
-const MESH_PORT: u16 = 7421;
+use crate::{
+    cdi::Devices,
+    config::{Config, MESH_PORT},
+};
 
 /// Between two looks at what may change while the agent runs.
 const LOOK_EVERY: Duration = Duration::from_secs(10);

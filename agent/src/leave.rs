@@ -45,7 +45,7 @@ pub async fn leave(args: Leave) -> Result<()> {
         None => None,
     };
     traffic::end(directory.path(), identity.node).await?;
-    let networks = Networks::new(ours, directory.path(), Addresses::default());
+    let networks = Networks::new(ours, directory.path(), Addresses::default(), 0);
     let removed = match &engine {
         Some(engine) => networks.remove_all(engine).await,
         None => networks.remove_without_engine().await,

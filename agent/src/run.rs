@@ -27,7 +27,7 @@ use crate::{
     attempts::Attempts,
     cdi::Devices,
     clock::Clock,
-    config::Config,
+    config::{Config, MESH_PORT},
     directory::Directory,
     docker_api::DockerApi,
     engine::{self, Engine, Images, Logins, Parts},
@@ -156,7 +156,8 @@ impl Daemon {
         let logins = Logins::new(config.docker_config.as_deref(), variable);
         let address = config.engine();
         let ours = Ours { cluster: identity.cluster, node: identity.node };
-        let networks = Networks::new(ours, directory.path(), addresses.clone());
+        let networks =
+            Networks::new(ours, directory.path(), addresses.clone(), config.mesh_port.unwrap_or(MESH_PORT));
         let attempts = Attempts::new(directory.path());
         let own = [directory.path(), Path::new(address.strip_prefix("unix://").unwrap_or_default())];
         let (tls, reloader) = identity.tls()?;

@@ -72,7 +72,7 @@ impl Networks {
         if made.is_empty() {
             return outcome;
         }
-        outcome.and(rules::replace(self.0.ours.node, made.values()).await)
+        outcome.and(rules::replace(self.0.ours.node, self.0.mesh_port, made.values()).await)
     }
 
     async fn make_one(&self, engine: &Engine, network: &NetworkRoute) -> Result<(), String> {
@@ -215,7 +215,7 @@ mod tests {
     async fn network_that_holds_a_managers_address_is_not_made() {
         let managers = Arc::new(Mutex::new(vec!["10.64.0.1:7420".into(), "10.128.0.10:7420".into()]));
         let networks =
-            Networks::new(Ours { cluster: ClusterId(1), node: NodeId(1) }, Path::new(""), managers);
+            Networks::new(Ours { cluster: ClusterId(1), node: NodeId(1) }, Path::new(""), managers, 0);
         let at = |second| {
             let (network, name, base) = (NetworkId(1), "shop".into(), [10, second, 0, 0].into());
             NetworkRoute { network, name, base, number: 1, internal: false }

@@ -40,14 +40,22 @@ struct Inner {
     /// The agent's.
     directory: PathBuf,
     managers: Addresses,
+    /// Where this node is dialled; 0: nowhere.
+    mesh_port: u16,
     /// Made, or being made: one at a time.
     made: Mutex<BTreeMap<NetworkId, NetworkRoute>>,
 }
 
 impl Networks {
     /// None made yet.
-    pub fn new(ours: Ours, agent: &Path, managers: Addresses) -> Self {
-        Self(Arc::new(Inner { ours, directory: agent.to_owned(), managers, made: Mutex::default() }))
+    pub fn new(ours: Ours, agent: &Path, managers: Addresses, mesh_port: u16) -> Self {
+        Self(Arc::new(Inner {
+            ours,
+            directory: agent.to_owned(),
+            managers,
+            mesh_port,
+            made: Mutex::default(),
+        }))
     }
 
     /// The file that a container in these networks gets as its `/etc/resolv.conf`.

@@ -1,6 +1,6 @@
 //! Packet rules: one table of our own for all networks, replaced as a whole. Another program's tables are never looked at.
 
-use std::process::Stdio;
+use std::{collections::BTreeSet, process::Stdio};
 
 use model::{
     id::NodeId,
@@ -9,13 +9,18 @@ use model::{
 use tokio::{io::AsyncWriteExt, process::Command};
 
 use super::plan;
+use crate::config::MESH_PORT;
 
-/// Replaces the table.
+/// Replaces the table. `mesh_port`: where this node is dialled, or 0.
 ///
 /// # Errors
 /// `nft` is not there, or refuses; in words.
-pub async fn replace(node: NodeId, networks: impl Iterator<Item = &NetworkRoute>) -> Result<(), String> {
-    nft(&table(node, networks)).await.map_err(|error| error.to_string())
+pub async fn replace(
+    node: NodeId,
+    mesh_port: u16,
+    networks: impl Iterator<Item = &NetworkRoute>,
+) -> Result<(), String> {
+    nft(&table(node, mesh_port, networks)).await.map_err(|error| error.to_string())
 }
 
 /// Removes the table, if there is one.
@@ -48,7 +53,7 @@ fn name(node: NodeId) -> String {
 }
 
 /// Adding before deleting makes the deletion succeed whether there was a table or not; the kernel takes all of it or nothing.
-fn table<'a>(node: NodeId, networks: impl Iterator<Item = &'a NetworkRoute>) -> String {
+fn table<'a>(node: NodeId, mesh_port: u16, networks: impl Iterator<Item = &'a NetworkRoute>) -> String {
     let name = name(node);
     let networks: Vec<&NetworkRoute> = networks.collect();
     let all = |part: fn(&NetworkRoute) -> String| {
@@ -67,6 +72,15 @@ fn table<'a>(node: NodeId, networks: impl Iterator<Item = &'a NetworkRoute>) -> 
         guards += &format!(
             "    iifname \"{bridge}\" ip daddr {whole} ip daddr != {{ {own}, {} }} meta l4proto != tcp reject\n",
             plan::virtuals(network)
+        );
+    }
+    // Connections between nodes wait out an outage with short pauses between their tries
+    // (`mesh::peers::outage`). "Unreachable", as after a failed ARP lookup, ends none of them, but
+    // makes the kernel pause for up to two minutes.
+    for port in BTreeSet::from([mesh_port, MESH_PORT]).into_iter().filter(|port| *port != 0) {
+        guards += &format!(
+            "    icmp type destination-unreachable icmp code {{ 0, 1 }} ct status seen-reply \
+             ct original protocol 6 ct original proto-dst {port} drop\n"
         );
     }
     format!(
@@ -113,7 +127,7 @@ mod tests {
         let base = Ipv4Addr::new(10, 130, 0, 0);
         let network =
             NetworkRoute { network: NetworkId(1), name: "shop".into(), base, number: 3, internal: false };
-        let text = table(NodeId(7), [network].iter());
+        let text = table(NodeId(7), 0, [network].iter());
         assert!(text.contains(
             "ip daddr { 10.130.0.0/16 } ip daddr != { 10.130.3.0/24 } meta l4proto tcp redirect to :7422"
         ));

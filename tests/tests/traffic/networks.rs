@@ -196,3 +196,31 @@ fn a_node_that_leaves_without_its_engine_removes_its_own_bridges_alone() {
     assert_eq!(left.code, 0, "{}", left.all());
     assert!(matches!(&ours()[..], [other] if other.contains("or9aaaaaaaaa")), "{:?}", ours());
 }
+
+/// Each would make the kernel pause for up to two minutes, long after the other node is back.
+#[test]
+fn connection_between_nodes_hears_of_no_unreachable_host() {
+    let Some(site) = Site::start("unreachable", 2) else { return };
+    site.ok(&["network", "create", "shop"]);
+    for (name, node) in [("mariadb", 0), ("web", 1)] {
+        let on = format!("node.hostname=={}", site.cluster.node(node).name());
+        site.create(name, 1, &["--network", "shop", "--constraint", &on]);
+    }
+    told(&site, "web", &["get", "mariadb:8080", "/version"]);
+    let nft = |script: &str| tests::command::run(site.host(1).command("nft").arg(script)).expect("nft");
+    // As the kernel answers its own packets when an ARP lookup has failed.
+    nft("table ip outage {
+        chain out { type filter hook output priority 0
+            ct state established ct original protocol 6 ct original proto-dst 7421 reject with icmp type host-unreachable; }
+        chain sent { type filter hook input priority -20; icmp type destination-unreachable counter; }
+        chain heard { type filter hook input priority 20; icmp type destination-unreachable counter; }
+    }");
+    let web = site.cluster.containers("web").remove(0).id;
+    site.host(1)
+        .engine()
+        .docker(&["exec", "--detach", &web, "/mimic", "get", "mariadb:8080", "/"])
+        .expect("asks");
+    let is_none = |chain: &str| nft(&format!("list chain ip outage {chain}")).contains("packets 0 ");
+    wait::until_true("an ICMP error", PATIENCE, || !is_none("sent")).expect("sent");
+    assert!(is_none("heard"));
+}

@@ -64,6 +64,7 @@ impl Watch {
             let retried = retrying.note(progress.is_retrying);
             // The kernel doubles its pauses: after an outage of a minute it is silent for another.
             // But it never pauses beyond the time at which it gives up, so that is kept just ahead.
+            // An ICMP error would undo that; the node's packet rules drop those (`network::rules`).
             drop(conn::give_up_after(&self.socket, retried.map_or(LONGEST, |retried| retried + RETRY)));
 
             let stalled = progress.quiet.max(retried.unwrap_or_default());
