@@ -49,8 +49,9 @@ follow() {
     touch /tmp/caught-up
     # A commit that it had before it connected is never acknowledged, and waits until a later one is.
     while sleep 5; do
-        waiting=$(primary -e "SHOW STATUS LIKE 'Rpl_semi_sync_master_wait_sessions'" 2>/dev/null | cut -f 2)
-        [ "${waiting:-0}" = 0 ] || primary -e 'DROP VIEW IF EXISTS mysql.no_such_view' || :
+        case $(primary -e "SHOW STATUS LIKE 'Rpl_semi_sync_master_wait_sessions'" 2>/dev/null) in
+        *[1-9]*) primary -e 'DROP VIEW IF EXISTS mysql.no_such_view' || : ;;
+        esac
     done
 }
 
