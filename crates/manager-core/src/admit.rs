@@ -170,6 +170,12 @@ impl Manager {
                 }
                 let (id, spec) = (old.id, self.signed(spec.clone(), &spec.name, Some(old))?);
                 let note = ReleaseNote { skips_unfinished: self.may_skip(old), ..ReleaseNote::default() };
+                // Nobody asked the registry for this request, and the tag may have moved just now.
+                if old.spec.template.container.image == spec.template.container.image
+                    && let Some(lead) = &mut self.lead
+                {
+                    lead.registries.fresh.remove(&spec.template.container.image);
+                }
                 Command::UpdateService { id, expected, spec, note }
             }
             Request::ScaleServices(scales) => self.scale(&scales)?,

@@ -9,13 +9,25 @@ use model::{
     policy::host,
     request::{ApiError, ErrorCode, ItemVersionView, ItemView, Response},
     sealed::{Clear, DataKeys, KeyId},
-    service::ServiceSpec,
+    service::{Rollout, RolloutState, Service, ServiceSpec},
     template,
     validate::{Problem, validate_certificate, validate_template},
 };
 use seal::{Of, Place, SealError};
 
-use crate::{Manager, admit::not_found};
+use crate::{Manager, admit::not_found, pins::has_same_contents};
+
+/// Whether a release is held back that changes more than values. One that failed for a wrong value
+/// is mended by the next.
+fn is_on_trial(service: &Service) -> bool {
+    let is_held = |rollout: &Rollout| match rollout.state {
+        RolloutState::Paused => rollout.paused_from != Some(RolloutState::RollingBack),
+        state => state.is_under_way() && rollout.holding().is_some(),
+    };
+    let before = |rollout: &Rollout| service.template_of(rollout.from?);
+    let before = service.rollout.as_ref().filter(|rollout| is_held(rollout)).and_then(before);
+    before.is_some_and(|before| !has_same_contents(before, &service.spec.template))
+}
 
 impl Manager {
     pub(crate) fn create_item(&mut self, spec: ItemSpec, value: &Clear) -> Result<Command, ApiError> {
@@ -57,6 +69,18 @@ impl Manager {
             let number = newest.number + 1;
             self.sealed_version(&spec, number, value)?
         };
+        let follows = |service: &&Service| {
+            let mut mounts = service.spec.template.container.mounts_item(kind, &name);
+            !same && !service.removing && !except.contains(&service.spec.name) && mounts.next().is_some()
+        };
+        if let Some(service) = self.store.services().filter(follows).find(|service| is_on_trial(service)) {
+            let (name, number) = (&service.spec.name, service.template.0);
+            let message = format!(
+                "the new value would bring all of release {number} of service {name} to every replica, and that is \
+                 paused or with its canaries: first orchctl deploy abort {name}, or promote or resume it"
+            );
+            return Err(ApiError::new(ErrorCode::Conflict, message));
+        }
         // Nobody watches a cron's next run fail.
         for cron in self.store.crons().filter(|_| !same) {
             let container = &cron.spec.job.template.container;

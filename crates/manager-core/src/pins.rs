@@ -139,13 +139,18 @@ fn pin_before(
 
 /// The image that a release takes over: whoever rotates a password has not asked for another one.
 fn pin_kept(service: &Service, version: TemplateVersion) -> Option<ImagePin> {
-    let without_values = |template: &TaskTemplate| {
+    let own = service.template_of(version)?;
+    pin_before(service, version, |other| has_same_contents(own, other)).cloned()
+}
+
+/// Whether templates differ at most in their placement, and the values of secrets and configs.
+pub(crate) fn has_same_contents(one: &TaskTemplate, other: &TaskTemplate) -> bool {
+    let [one, other] = [one, other].map(|template| {
         let mut template = template.clone();
         template.container.files_mut().for_each(|(_, mount)| mount.version = None);
         template
-    };
-    let own = without_values(service.template_of(version)?);
-    pin_before(service, version, |other| own.differs_in_placement_at_most(&without_values(other))).cloned()
+    });
+    one.differs_in_placement_at_most(&other)
 }
 
 /// What its registry said last of a template's tag: for the release before, or an earlier run of

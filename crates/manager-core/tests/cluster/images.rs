@@ -14,7 +14,10 @@ use model::{
     registry::{DefaultRegistry, RegistrySpec},
     request::{ApiError, ErrorCode, Request, Response},
     sealed::Clear,
-    service::{ImagePin, ReleaseNote, RestartPolicy, RolloutState, Service, ServiceSpec, UpdateOrder},
+    service::{
+        CanaryPolicy, ImagePin, Promotion, ReleaseNote, RestartPolicy, RolloutState, RolloutStep, Service,
+        ServiceSpec, UpdateOrder,
+    },
 };
 
 use crate::world::{ONE, World, admin, spec};
@@ -167,9 +170,8 @@ fn node_says_what_a_tag_means_by_now_where_no_declared_registry_does() {
     assert_eq!(release(&world), (4, Some(pin)));
 }
 
-/// Changes the declaration of `web`, when no answer of a registry is fresh any more.
+/// Changes the declaration of `web`.
 fn update(world: &mut World, change: impl FnOnce(&mut ServiceSpec)) {
-    world.run_for(Duration::from_secs(60));
     let (expected, mut spec) = (web(world).generation, (*web(world).spec).clone());
     change(&mut spec);
     world.admin(Request::UpdateService { service: "web".into(), expected, spec: spec.into() });
@@ -180,8 +182,13 @@ fn of_registry(digit: &str) -> Option<ImagePin> {
     Some(ImagePin::Digest(format!("reg.example/app@{}", digest(digit))))
 }
 
-#[test]
-fn a_new_password_brings_no_other_image() {
+fn rotate(world: &mut World, value: &str) -> Result<Response, ApiError> {
+    let (kind, name, value) = (ItemKind::Secret, "password".to_owned(), Clear::new(value.to_owned()));
+    world.insist(admin(), Request::UpdateItem { kind, name, value, same: false, except: Vec::new() })
+}
+
+/// `web` in its second release, which mounts a secret.
+fn with_password() -> World {
     let (mut world, _) = site(DefaultRegistry::Disabled, "reg.example");
     let (kind, name) = (ItemKind::Secret, "password".to_owned());
     let spec = ItemSpec { kind, name: name.clone(), labels: [].into(), template: false };
@@ -189,15 +196,41 @@ fn a_new_password_brings_no_other_image() {
     create(&mut world, TAG);
     let mount = FileMount { name: name.clone(), ..FileMount::default() };
     update(&mut world, |spec| spec.template.container.secrets.push(mount));
+    world
+}
+
+#[test]
+fn a_new_password_promotes_no_canary_and_resumes_no_release() {
+    let mut world = with_password();
+    let canary = Some(CanaryPolicy { promotion: Promotion::Manual, ..CanaryPolicy::default() });
+    let note = Box::new(ReleaseNote { canary, ..ReleaseNote::default() });
+    world.admin(Request::Deploy { service: "web".into(), image: "reg.example/app:2".into(), note });
+    let steer = |step| Request::SteerRollout { service: "web".into(), release: None, step };
+    for step in [RolloutStep::Pause, RolloutStep::Abort] {
+        assert_eq!(rotate(&mut world, "two").expect_err("held").code, ErrorCode::Conflict);
+        world.admin(steer(step));
+    }
+    world.until("it is back", |world| !web(world).is_rolling());
+    rotate(&mut world, "wrong").expect("accepted");
+    world.admin(steer(RolloutStep::Pause));
+    rotate(&mut world, "right").expect("a wrong value is mended by the next");
+}
+
+#[test]
+fn a_forced_update_brings_a_tag_that_has_just_moved() {
+    let (mut world, _) = site(DefaultRegistry::Disabled, "reg.example");
+    create(&mut world, TAG);
+    world.registry = Some(twos);
+    update(&mut world, |spec| spec.template.force += 1);
+    assert_eq!(release(&world), (2, of_registry("2")));
+}
+
+#[test]
+fn a_new_password_brings_no_other_image() {
+    let mut world = with_password();
     world.registry = Some(twos);
     world.run_for(Duration::from_secs(60));
-    world.admin(Request::UpdateItem {
-        kind,
-        name,
-        value: Clear::new("two"),
-        same: false,
-        except: Vec::new(),
-    });
+    rotate(&mut world, "two").expect("accepted");
     settled(&mut world);
     assert_eq!(release(&world), (3, of_registry("1")));
     update(&mut world, |spec| spec.template.force += 1);
@@ -227,7 +260,7 @@ fn without_its_registry_a_tag_means_what_it_meant_last() {
     (agent.reaches_registries, agent.stale_digit) = (false, Some("1"));
     update(&mut world, |spec| spec.template.force += 1);
     assert_eq!(release(&world), (2, of_registry("2")));
-    world.run_for(Duration::from_secs(5));
+    world.run_for(Duration::from_secs(65));
     let pins = pins(&world);
     assert!(pins.len() > 1 && pins.iter().all(|pin| *pin == of_registry("2")), "{pins:?}");
 }
