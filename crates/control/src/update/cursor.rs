@@ -1,7 +1,7 @@
 //! What becomes of the stored cursor: it pauses, returns, waits for its promotion, ends, or waits between two batches.
 
 use model::{
-    service::{Canary, FailureAction, Promotion, Rollout, RolloutState, Service},
+    service::{Canary, FailureAction, Mode, Promotion, Rollout, RolloutState, Service},
     task::Task,
     time::ClusterTime,
 };
@@ -37,6 +37,13 @@ pub(super) fn next(service: &Service, standings: &[Standing<'_>], now: ClusterTi
         return match (frozen, rollout.holding()) {
             (Some(until), _) => thaw(service, rollout, standings.len(), until),
             (None, Some(_)) => hold(service, rollout, standings, now),
+            // Done, it would come to that node later without a fetch before and a way back after.
+            (None, None) if is_untried(service, rollout, standings) => match is_late(rollout, now) {
+                true => {
+                    give_up(service, rollout, standings, "no replica has run it: their node is down", now)
+                }
+                false => Next::Wait(None),
+            },
             (None, None) => Next::Change(end(rollout, standings, now)),
         };
     }
@@ -54,6 +61,18 @@ pub(super) fn next(service: &Service, standings: &[Standing<'_>], now: ClusterTi
         // With a delay the batches are strict: the next one begins when all of this one is good.
         false => Next::Wait(None),
     }
+}
+
+/// Whether all replicas still are of the release before, on servers that are down. Nobody waits
+/// for workstations, which are off for the night, or for the nodes of a global service.
+fn is_untried(service: &Service, rollout: &Rollout, standings: &[Standing<'_>]) -> bool {
+    let is_behind = |standing: &Standing<'_>| {
+        standing.excluded && standing.failure.is_none() && standing.goes_from_server
+    };
+    rollout.state == RolloutState::Updating
+        && service.spec.mode != Mode::Global
+        && !standings.is_empty()
+        && standings.iter().all(is_behind)
 }
 
 pub(super) fn is_late(rollout: &Rollout, now: ClusterTime) -> bool {
@@ -197,6 +216,9 @@ fn end(rollout: &Rollout, standings: &[Standing<'_>], now: ClusterTime) -> Rollo
             format!("{failed} failed, {skipped} skipped because their node is down or paused")
         }
     };
+    // Why it went back matters more.
+    let has_reason = state == RolloutState::RolledBack && failed + skipped > 0 && !rollout.message.is_empty();
+    let message = if has_reason { format!("{}; {message}", rollout.message) } else { message };
     moved(rollout, state, &message, now)
 }
 

@@ -1,6 +1,7 @@
 //! One slot, judged: who stays, who goes, is it fit for work, has it failed.
 
 use model::{
+    node::NodeClass,
     service::{FailureAction, Mode, RolloutState, Service, Slot},
     task::{Attempt, DesiredState, Health, Task, TaskState},
     time::ClusterTime,
@@ -33,6 +34,8 @@ pub(super) struct Standing<'a> {
     pub(super) stays: Option<&'a Task>,
     /// The task to be replaced.
     pub(super) goes: Option<&'a Task>,
+    /// There is one, and it is on a server.
+    pub(super) goes_from_server: bool,
     /// The slot is kept by an ended task of an older template.
     pub(super) ended_outdated: bool,
     /// The slot is kept by a task of the wanted template that failed and is not restarted.
@@ -91,6 +94,9 @@ impl<'a> Standing<'a> {
             acted,
             stays,
             goes,
+            goes_from_server: goes
+                .and_then(|task| node_of(pass.store, task))
+                .is_some_and(|node| node.spec.class == NodeClass::Server),
             ended_outdated: occupant.is_some_and(|task| !current(&task)),
             failed_for_good: occupant
                 .is_some_and(|task| task.observed.state == TaskState::Failed && current(&task)),
