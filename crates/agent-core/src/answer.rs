@@ -113,7 +113,10 @@ fn failed(task: &mut Task, call: Call, error: &EngineError, context: &mut Contex
             doubt(task, &call);
             task.pause_until = Some(context.now + PAUSE);
         }
-        Call::Remove { .. } => {
+        Call::Remove { container } => {
+            if let Some(container) = task.containers.get_mut(container) {
+                container.stop_failures += u32::from(error.kind != EngineErrorKind::Unavailable);
+            }
             doubt(task, &call);
             task.pause_until = Some(context.now + PAUSE);
         }

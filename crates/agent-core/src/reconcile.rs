@@ -69,6 +69,9 @@ fn run(task: &Task, now: Instant) -> Step {
     if let Some((id, container)) = stray {
         return paused(task, stop(id, container), now);
     }
+    if let Some(id) = may_come_back(task) {
+        return paused(task, Call::Remove { container: id.clone() }, now);
+    }
     match task.current() {
         Some((id, container)) if container.phase == Phase::Running => {
             if task.lease_stops_at().is_some_and(|at| at <= now) {
@@ -97,6 +100,16 @@ fn run(task: &Task, now: Instant) -> Step {
         Some(_) => Step::Idle,
         None => due(task, make(task), now),
     }
+}
+
+/// A writer of a volume that somebody else has stopped. That may be `docker restart`, which starts
+/// it again beside the next attempt; unless it is gone by then.
+fn may_come_back(task: &Task) -> Option<&String> {
+    let is_writer = task.spec()?.mounts.iter().any(|mount| mount.exclusive_volume().is_some());
+    let waits = task.current().is_none_or(|(_, container)| container.phase == Phase::Created);
+    let was_stopped = |c: &Container| c.phase == Phase::Ended && c.signalled && !c.unfit;
+    let found = task.containers.iter().find(|(_, c)| was_stopped(c) && c.stop_failures < STOP_TRIES);
+    found.filter(|_| is_writer && waits).map(|(id, _)| id)
 }
 
 /// Whether its log may say why it does not answer, and nobody has looked. A failed health check was looked at with its output.
