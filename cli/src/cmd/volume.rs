@@ -36,8 +36,8 @@ struct Row {
     declared: bool,
     /// Another node is its home: no service uses this copy.
     old_copy: bool,
-    /// Its home is no node any more, so any copy may be the newest.
-    home_removed: bool,
+    /// Its home was removed, or is in doubt after a restore: any copy may be the newest.
+    home_unknown: bool,
     /// The service whose team may mount it; empty: no service ever declared it.
     owner: String,
     services: Vec<String>,
@@ -134,7 +134,7 @@ async fn rows(client: &Client) -> Result<Vec<Row>, Failure> {
             ready: node.state == NodeState::Ready,
             declared: homes.get(name) == Some(&node.id),
             old_copy: is_old(name),
-            home_removed: homes.get(name).is_some_and(|home| !is_node(home)),
+            home_unknown: homes.get(name).is_some_and(|home| !is_node(home)),
             owner: owner(name).map(|volume| volume.spec.service.clone()).unwrap_or_default(),
             services: users.get(name).filter(|_| !is_old(name)).cloned().unwrap_or_default(),
             backed_up: owner(name).and_then(|volume| volume.spec.backed_up),
@@ -168,11 +168,11 @@ fn note(row: &Row) -> String {
     let home = home.or_else(|| row.old_copy.then(|| "an old copy: another node is its home".to_owned()));
     let unclear = || {
         format!(
-            "its home was removed; if this is the newest copy: orchctl volume set-home {} {}",
+            "its home is not known; if this is the newest copy: orchctl volume set-home {} {}",
             row.name, row.node
         )
     };
-    let home = home.or_else(|| row.home_removed.then(unclear));
+    let home = home.or_else(|| row.home_unknown.then(unclear));
     let problem = Some(&row.backup_problem).filter(|problem| !problem.is_empty());
     let problem = problem.map(|problem| format!("the last backup failed: {problem}"));
     let moving = row.moving.as_ref().map(|moving| match (&*moving.problem, moving.is_under_way()) {

@@ -3,6 +3,7 @@
 //! the move of a volume.
 
 use model::{
+    cluster::UNKNOWN_HOME,
     id::{NodeId, ServiceId},
     node::{NodeClass, NodeState},
     placement::Constraint,
@@ -62,6 +63,7 @@ fn of(store: &Store, service: &Service) -> Option<Lost> {
             return Some(Lost { service, volume, node, since, due: since, to: failover.to });
         }
         Some(_) => return None,
+        None if node == UNKNOWN_HOME => return None,
         // It was removed, and its task was lost with that.
         None => store.tasks_of_slot(service.id, slot).map(|task| task.since).max()?,
     };

@@ -8,6 +8,7 @@
 use std::collections::BTreeSet;
 
 use model::{
+    cluster::UNKNOWN_HOME,
     id::NodeId,
     node::{Node, NodeClass, NodeState},
     service::{Service, ServiceSpec, Slot, TaskTemplate},
@@ -155,8 +156,18 @@ fn last_of(store: &Store, service: &Service, template: &TaskTemplate, slot: Slot
 /// Why a task is not where its volume is; `None`: it is, or has none.
 pub(crate) fn moved(store: &Store, service: &Service, task: &Task) -> Option<String> {
     let (volume, home) = declared(store, service.template_of(task.template)?)?;
+    if home == UNKNOWN_HOME {
+        return Some(unknown(volume));
+    }
     (task.node != Some(home))
         .then(|| format!("the home of volume {volume} is node {}", node_name(store, home)))
+}
+
+fn unknown(volume: &str) -> String {
+    format!(
+        "volume {volume} may have moved after the managers' backup; name the node with its newest copy: \
+         orchctl volume set-home {volume} NODE"
+    )
 }
 
 /// Whether a task has data on its node, so that no constraint takes it away from there.
@@ -171,6 +182,7 @@ impl Home {
     pub(crate) fn waits(&self, store: &Store) -> Option<String> {
         match self {
             Home::Open { .. } => None,
+            Home::At { node: UNKNOWN_HOME, volume } => Some(unknown(volume)),
             Home::At { node, volume } if store.node(*node).is_none() => Some(format!(
                 "volume {volume} was on node {node}, which was removed; name the node that has it or is to have it: \
                  orchctl volume set-home {volume} NODE"

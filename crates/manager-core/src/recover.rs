@@ -4,17 +4,25 @@
 //! like that here, and losing it would break a promise, while applying one more breaks none. The survivor gets a new Raft
 //! id and a later term, so that the lost members, should they come back, are strangers.
 
+use std::collections::BTreeMap;
+
 use bytes::Bytes;
 use consensus::{Body, Membership, SnapshotMeta};
 use model::{
+    cluster::{ClusterSettings, UNKNOWN_HOME},
     command::{Command, Entry},
-    id::MemberId,
+    container::Mount,
+    id::{MemberId, NodeId},
     identity::Identity,
+    node::{Facts, Node},
+    service::{Mode, Service},
+    session::{Fence, TaskReport},
+    task::Task,
     time::WallTime,
 };
 use proto::codec::{Message, encode};
 
-use crate::{RecoverError, Recovered, records};
+use crate::{Manager, RecoverError, Recovered, proposal::Purpose, records};
 
 /// Terms are raised by so many: the lost majority may have held elections that the survivor did not see.
 const TERM_GAP: u64 = 1_000;
@@ -95,4 +103,43 @@ fn alone(
         entries: Vec::new(),
     };
     Ok(Recovery { member, recovered, state })
+}
+
+/// What the first word of each node after a recovery means: it has gone on, and the state has not.
+impl Manager {
+    /// Whether an agent with this fence has had no session since a recovery.
+    fn is_from_before(&self, fence: Option<Fence>) -> bool {
+        fence.is_some_and(|fence| fence.term + TERM_GAP / 2 < self.node.term())
+    }
+
+    /// Whether the state has a task begun that the node has forgotten since. It counts attempts
+    /// from the start, and its reports would be taken for old ones.
+    pub(crate) fn has_forgotten_tasks(&self, node: &Node, fence: Option<Fence>, told: &[TaskReport]) -> bool {
+        let is_begun = |task: &&Task| task.observed.attempt > 0 && !task.observed.state.is_terminal();
+        let mut begun = self.store.tasks_on_node(node.id).filter(is_begun);
+        self.is_from_before(fence) && begun.any(|task| told.iter().all(|report| report.task != task.id))
+    }
+
+    /// A node has a volume that it did not have at the backup, and whose one writer the state
+    /// knows elsewhere: it was moved, or has failed over. Its old home must not be believed.
+    pub(crate) fn doubt_homes(&mut self, node: NodeId, fence: Option<Fence>, facts: &Facts) {
+        let cluster = self.store.cluster().filter(|_| self.is_from_before(fence));
+        let Some((cluster, known)) = cluster.zip(self.store.node(node)) else { return };
+        let is_elsewhere = |service: &&Service| {
+            let mut tasks = self.store.tasks_of_service(service.id);
+            matches!(service.spec.mode, Mode::Replicated(0 | 1))
+                && service.job.is_none()
+                && !tasks.any(|task| task.is_active() && task.node == Some(node))
+        };
+        let mounts =
+            self.store.services().filter(is_elsewhere).flat_map(|it| &it.spec.template.container.mounts);
+        let is_new = |name: &&str| facts.volumes.contains(*name) && !known.facts.volumes.contains(*name);
+        let is_told = |name: &&str| cluster.settings.volume_homes.get(*name) == Some(&node);
+        let moved = mounts.filter_map(Mount::exclusive_volume).filter(is_new).filter(|name| !is_told(name));
+        let volume_homes: BTreeMap<_, _> = moved.map(|name| (name.to_owned(), UNKNOWN_HOME)).collect();
+        if !volume_homes.is_empty() {
+            let settings = ClusterSettings { volume_homes, ..cluster.settings.clone() };
+            self.propose_own(Command::SetSettings(settings), Purpose::Nobody);
+        }
+    }
 }

@@ -349,8 +349,9 @@ impl Manager {
         if settled {
             return self.welcome(connection, &hello, incarnation);
         }
-        let facts = hello.facts.clone();
+        let (facts, fence) = (hello.facts.clone(), hello.fence);
         session.state = State::Registering(hello, incarnation);
+        self.doubt_homes(id, fence, &facts);
         self.propose_own(Command::NodeUp { id, incarnation, facts }, Purpose::Register { node: id });
     }
 
@@ -457,19 +458,9 @@ impl Manager {
         });
         match behind {
             Some(fence) => next(fence.incarnation),
-            None if own == stored && self.has_forgotten_restarts(node, hello) => next(own),
+            None if own == stored && self.has_forgotten_tasks(node, hello.fence, &hello.reports) => next(own),
             None => own,
         }
-    }
-
-    /// Whether a backup has brought back a task that had restarted, and that the node has forgotten
-    /// since. It counts attempts from the start, and its reports would be taken for old ones.
-    fn has_forgotten_restarts(&self, node: &Node, hello: &Hello) -> bool {
-        let restored = self.store.cluster().and_then(|cluster| cluster.restored);
-        let mut tasks = self.store.tasks_on_node(node.id).filter(|task| !task.observed.state.is_terminal());
-        let is_told = |id| hello.reports.iter().any(|report| report.task == id);
-        restored.is_some_and(|restored| node.since < restored)
-            && tasks.any(|task| task.observed.attempt > 1 && !is_told(task.id))
     }
 
     pub(crate) fn on_registered(&mut self, node: NodeId, outcome: Result<Answer, Rejection>) {

@@ -10,6 +10,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use control::failover;
 use model::{
+    cluster::UNKNOWN_HOME,
     command::Command,
     id::{NodeId, ServiceId},
     node::NodeState,
@@ -224,7 +225,7 @@ impl Manager {
             step.since = self.now.mono + AGAIN;
             return self.act(Action::EndData { volume: other });
         }
-        if let Some(why) = self.ends_early(&moving) {
+        if let Some(why) = self.ends_early(volume, &moving) {
             return self.step_is_over(volume, moving, Some(why));
         }
         let waits = match moving.step {
@@ -245,8 +246,11 @@ impl Manager {
     }
 
     /// Why a move ends before its time: one of its nodes is lost, or the lost node of a failover is
-    /// back with all of the data.
-    fn ends_early(&self, moving: &VolumeMove) -> Option<String> {
+    /// back with all of the data, or the managers know of it from a backup only.
+    fn ends_early(&self, volume: &str, moving: &VolumeMove) -> Option<String> {
+        if self.store.cluster()?.settings.volume_homes.get(volume) == Some(&UNKNOWN_HOME) {
+            return Some("the managers were restored from a backup".into());
+        }
         let (node, what) = match (self.is_ready(moving.from), &moving.failover) {
             // What a secondary's hook has done may be for good.
             (true, Some(_)) if moving.secondary().is_none() && !moving.is_in_place() => {

@@ -30,6 +30,10 @@ use crate::{
     volume::Volume,
 };
 
+/// The home of a volume that may have moved after the backup that the managers were restored from.
+/// Nothing runs on it, or is done with it, until an administrator names a node.
+pub const UNKNOWN_HOME: NodeId = NodeId(0);
+
 /// Settings of the whole cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -58,6 +58,7 @@ pub struct Agent {
     beats: u64,
     /// What it says of its engine.
     pub engine_ok: bool,
+    pub volumes: Vec<String>,
     /// The routes that it goes by.
     pub routes: BTreeMap<ServiceId, ServiceRoute>,
     pub routed: Option<RouteVersion>,
@@ -93,6 +94,7 @@ impl Agent {
             images: BTreeMap::new(),
             reaches_registries: true,
             stale_digit: None,
+            volumes: Vec::new(),
             fetched: Some(Ok(())),
             digit: "0",
             asked: 0,
@@ -135,6 +137,7 @@ impl Agent {
             arch: "x86_64".into(),
             engine: "28".into(),
             engine_ok: self.engine_ok,
+            volumes: self.volumes.iter().cloned().collect(),
             cpu_millis: 64_000,
             memory: 1 << 40,
             files: true,

@@ -1,8 +1,11 @@
 //! Backups: what is in one, and that its cluster goes on with everybody who knew it.
 
+use std::time::Duration;
+
 use manager_core::{Backup, Config, restore};
 use model::{
     backup::SealTo,
+    cluster::ClusterSettings,
     id::{MemberId, TaskId},
     identity::Identity,
     request::{ErrorCode, Request},
@@ -10,7 +13,10 @@ use model::{
     task::{Observed, TaskState},
 };
 
-use crate::world::{ONE, World, admin};
+use crate::{
+    volume_moves,
+    world::{ONE, World, admin},
+};
 
 fn backup() -> Request {
     Request::Backup(SealTo::Recipients(vec!["age1somebody".into()]))
@@ -21,6 +27,16 @@ fn make(world: &mut World) -> Backup {
     world.ask(leader, admin(), Some(4711), backup());
     world.until("a backup", |world| !world.backups.is_empty());
     world.backups.remove(0)
+}
+
+/// Loses the only manager, and restores it.
+fn bring_back(world: &mut World, made: Backup) -> MemberId {
+    world.crash(ONE);
+    let state = proto::codec::encode(&made.state);
+    let recovery = restore(&state, made.view.term, "elsewhere:7443", world.now.wall).expect("restored");
+    let config = Config { keyring: made.keyring, ..world.config(recovery.member) };
+    world.boot(config, recovery.recovered);
+    recovery.member
 }
 
 #[test]
@@ -83,13 +99,54 @@ fn a_node_is_believed_of_a_restored_task_that_had_restarted_and_that_it_has_forg
         }]),
     );
     world.until("the node to forget it", |world| world.agents[&node].held.is_empty());
-    world.crash(ONE);
-
-    let state = proto::codec::encode(&made.state);
-    let recovery = restore(&state, made.view.term, "elsewhere:7443", world.now.wall).expect("restored");
-    let config = Config { keyring: made.keyring, ..world.config(recovery.member) };
-    world.boot(config, recovery.recovered);
+    bring_back(&mut world, made);
     world.until("the node's word to count", |world| attempt(world) == Some(1));
+}
+
+#[test]
+fn a_node_that_has_forgotten_a_restored_task_registers_anew() {
+    let mut world = World::new(94);
+    let node = world.join_node();
+    world.create("db", 1);
+    world.until("it runs", |world| world.store(ONE).tasks().any(|task| task.observed.attempt == 1));
+    let made = make(&mut world);
+    let before = made.state.node(node).expect("known").incarnation;
+    world.admin(Request::RemoveService("db".into()));
+    world.until("the node to forget it", |world| world.agents[&node].held.is_empty());
+    let member = bring_back(&mut world, made);
+    // Only then does a report count that names no attempt, as of a task that the node never had.
+    let is_anew =
+        |world: &World| world.store(member).node(node).is_some_and(|node| node.incarnation > before);
+    world.until("it to register anew", is_anew);
+}
+
+#[test]
+fn a_volume_that_has_moved_since_the_backup_waits_for_its_home_to_be_named() {
+    for was_under_way in [false, true] {
+        let (mut world, other) = volume_moves::world(95);
+        let has_copy =
+            |world: &mut World| world.agents.get_mut(&other).expect("known").volumes = vec!["data".into()];
+        if was_under_way {
+            let to = Some(other.to_string());
+            world.admin(Request::MoveVolume { volume: "data".into(), to, replace: true });
+        }
+        let made = make(&mut world);
+        if !was_under_way {
+            has_copy(&mut world);
+        }
+        world.volume_work.clear();
+        let member = bring_back(&mut world, made);
+        let why = |world: &World| control::explain(world.store(member), "db").join("\n");
+        world.until("the doubt", |world| why(world).contains("may have moved after the managers' backup"));
+        world.run_for(Duration::from_secs(30));
+        let runs = |world: &World| world.store(member).tasks().find(|task| task.is_active())?.node;
+        assert_eq!((runs(&world), world.volume_work.len()), (None, 0), "{}", why(&world));
+
+        let settings = world.store(member).cluster().expect("known").settings.clone();
+        let volume_homes = [("data".into(), other)].into();
+        world.admin(Request::SetSettings(ClusterSettings { volume_homes, ..settings }));
+        world.until("it to run there", |world| runs(world) == Some(other));
+    }
 }
 
 #[test]

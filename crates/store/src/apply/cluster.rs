@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use model::{
-    cluster::{Authority, Cluster, ClusterSettings, Member, Token},
+    cluster::{Authority, Cluster, ClusterSettings, Member, Token, UNKNOWN_HOME},
     command::{Answer, Rejection},
     event::ObjectChange,
     id::{ClusterId, MemberId, NodeId, TokenId},
@@ -309,7 +309,7 @@ impl Writer<'_> {
         address: &str,
         from_backup: bool,
     ) -> Outcome {
-        let cluster = self.next_cluster()?;
+        let mut cluster = self.next_cluster()?;
         if survivor <= cluster.last_member {
             return Err(Rejection::Conflict(format!(
                 "manager ids are never reused: {survivor} is not beyond {}",
@@ -324,8 +324,18 @@ impl Writer<'_> {
             self.remove_member(member.id);
             self.member_event(member, ObjectChange::Removed, "left behind by a recovery");
         }
-        let restored = from_backup.then_some(self.at).or(cluster.restored);
-        self.put_cluster(Cluster { last_member: survivor, restored, ..cluster });
+        if from_backup {
+            cluster.restored = Some(self.at);
+            // Nobody knows how these moves have ended. To go on would replace newer data.
+            for volume in cluster.volumes.clone().iter().map(|volume| &volume.spec) {
+                let Some(moving) = volume.moving.as_deref().filter(|moving| moving.is_under_way()) else {
+                    continue;
+                };
+                let names = moving.secondary().into_iter().chain([volume.name.as_str()]);
+                cluster.settings.volume_homes.extend(names.map(|name| (name.to_owned(), UNKNOWN_HOME)));
+            }
+        }
+        self.put_cluster(Cluster { last_member: survivor, ..cluster });
         self.add_member(survivor, &name, address, None, "survived: the only manager now");
         Ok(Answer::Member { id: survivor })
     }
