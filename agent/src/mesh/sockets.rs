@@ -103,7 +103,7 @@ impl Sockets {
         self.lock().inherited.extend(sockets);
     }
 
-    /// Whether the process that served before listens on a port, at an address that is not used here.
+    /// Whether the former process listens on a port, at an address that is not used here.
     pub fn was_left(&self, port: u16) -> bool {
         self.lock().inherited.keys().any(|(kind, address)| (*kind, address.port()) == (Kind::Stream, port))
     }

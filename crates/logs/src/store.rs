@@ -232,8 +232,8 @@ impl Writer {
         Self::resume_among(store, source, false)
     }
 
-    /// As [`Self::resume`]. `is_shared`: the containers of a replica have this file in a volume, and
-    /// its last line is that of the last of them.
+    /// As [`Self::resume`]. `is_shared`: the containers of a replica have this file in a volume,
+    /// and its last line is that of the last of them.
     ///
     /// # Errors
     /// The disk fails.

@@ -172,7 +172,7 @@ async fn no_job_runs_ahead(client: &Client, plan: &Plan, present: &Present) -> R
     Ok(())
 }
 
-/// The managers go on with a release that nobody waits for any more, but not with what comes after it.
+/// The managers go on with a release that nobody waits for, but not with what comes after it.
 fn with_what_is_left(mut failure: Failure, plan: &Plan, prune: bool) -> Failure {
     let mut left: Vec<String> =
         plan.crons.iter().map(|(cron, _)| format!("change cron {}", cron.name)).collect();
