@@ -71,6 +71,10 @@ pub fn recover(old: &Recovered, address: &str, wall: WallTime) -> Result<Recover
 pub fn restore(state: &[u8], term: u64, address: &str, wall: WallTime) -> Result<Recovery, RecoverError> {
     let what = "the backup's state".to_owned();
     let state = records::decode_state(state).map_err(|source| RecoverError::Unreadable { what, source })?;
+    // A term for each millisecond of the cluster's age: agents must be able to tell a second
+    // restore, of this or another backup, from the first.
+    let age = state.cluster().map(|cluster| state.time().next(wall).since(cluster.created));
+    let term = term.max(u64::try_from(age.unwrap_or_default().as_millis()).unwrap_or_default());
     let last = (state.applied() + INDEX_GAP, term);
     alone(state, last, true, address, wall)
 }

@@ -30,11 +30,11 @@ fn make(world: &mut World) -> Backup {
 }
 
 /// Loses the only manager, and restores it.
-fn bring_back(world: &mut World, made: Backup) -> MemberId {
-    world.crash(ONE);
+fn bring_back(world: &mut World, made: &Backup) -> MemberId {
+    world.crash(world.leader().expect("a leader"));
     let state = proto::codec::encode(&made.state);
     let recovery = restore(&state, made.view.term, "elsewhere:7443", world.now.wall).expect("restored");
-    let config = Config { keyring: made.keyring, ..world.config(recovery.member) };
+    let config = Config { keyring: made.keyring.clone(), ..world.config(recovery.member) };
     world.boot(config, recovery.recovered);
     recovery.member
 }
@@ -99,7 +99,7 @@ fn a_node_is_believed_of_a_restored_task_that_had_restarted_and_that_it_has_forg
         }]),
     );
     world.until("the node to forget it", |world| world.agents[&node].held.is_empty());
-    bring_back(&mut world, made);
+    bring_back(&mut world, &made);
     world.until("the node's word to count", |world| attempt(world) == Some(1));
 }
 
@@ -113,7 +113,7 @@ fn a_node_that_has_forgotten_a_restored_task_registers_anew() {
     let before = made.state.node(node).expect("known").incarnation;
     world.admin(Request::RemoveService("db".into()));
     world.until("the node to forget it", |world| world.agents[&node].held.is_empty());
-    let member = bring_back(&mut world, made);
+    let member = bring_back(&mut world, &made);
     // Only then does a report count that names no attempt, as of a task that the node never had.
     let is_anew =
         |world: &World| world.store(member).node(node).is_some_and(|node| node.incarnation > before);
@@ -135,7 +135,7 @@ fn a_volume_that_has_moved_since_the_backup_waits_for_its_home_to_be_named() {
             has_copy(&mut world);
         }
         world.volume_work.clear();
-        let member = bring_back(&mut world, made);
+        let member = bring_back(&mut world, &made);
         let why = |world: &World| control::explain(world.store(member), "db").join("\n");
         world.until("the doubt", |world| why(world).contains("may have moved after the managers' backup"));
         world.run_for(Duration::from_secs(30));
@@ -146,6 +146,9 @@ fn a_volume_that_has_moved_since_the_backup_waits_for_its_home_to_be_named() {
         let volume_homes = [("data".into(), other)].into();
         world.admin(Request::SetSettings(ClusterSettings { volume_homes, ..settings }));
         world.until("it to run there", |world| runs(world) == Some(other));
+
+        bring_back(&mut world, &made);
+        world.until("the same after a second restore", |world| why(world).contains("may have moved after"));
     }
 }
 
