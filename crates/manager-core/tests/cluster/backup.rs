@@ -29,9 +29,10 @@ fn make(world: &mut World) -> Backup {
     world.backups.remove(0)
 }
 
-/// Loses the only manager, and restores it.
+/// Loses all managers, and restores one.
 fn bring_back(world: &mut World, made: &Backup) -> MemberId {
-    world.crash(world.leader().expect("a leader"));
+    let all: Vec<MemberId> = world.running().map(|(id, _)| id).collect();
+    all.into_iter().for_each(|id| world.crash(id));
     let state = proto::codec::encode(&made.state);
     let recovery = restore(&state, made.view.term, "elsewhere:7443", world.now.wall).expect("restored");
     let config = Config { keyring: made.keyring.clone(), ..world.config(recovery.member) };
@@ -57,15 +58,9 @@ fn a_backup_becomes_the_same_cluster_and_agents_take_its_word_although_they_saw_
     let first = world.leader().expect("a leader");
     world.crash(first);
     world.until("another leader", |world| world.leader().is_some_and(|leader| leader != first));
-    let all: Vec<MemberId> = world.running().map(|(id, _)| id).collect();
-    all.into_iter().for_each(|id| world.crash(id));
 
-    let state = proto::codec::encode(&made.state);
-    let recovery = restore(&state, made.view.term, "elsewhere:7443", world.now.wall).expect("restored");
-    let member = recovery.member;
-    assert!(recovery.state.is_revoked(&Identity::Manager(late)), "the state has never heard of it");
-    let config = Config { keyring: made.keyring, ..world.config(member) };
-    world.boot(config, recovery.recovered);
+    let member = bring_back(&mut world, &made);
+    assert!(world.store(member).is_revoked(&Identity::Manager(late)), "the state has never heard of it");
     world.until("it leads", |world| world.leader() == Some(member));
     world.until("the node to have what the backup knows", |world| {
         world.agents[&node].held.keys().copied().eq(before.iter().copied())
