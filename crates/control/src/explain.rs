@@ -488,7 +488,12 @@ fn rollout_sentence(store: &Store, service: &Service) -> Option<String> {
                 None => format!("its canaries are good: {behind} tasks wait for `orchctl deploy promote`"),
             })
         }
-        RolloutState::Done | RolloutState::RolledBack => None,
+        RolloutState::Done | RolloutState::RolledBack => {
+            let fetches = message_parts(rollout).1.filter(|_| behind > 0)?;
+            Some(format!(
+                "{behind} tasks keep the older template until their node has the image: it {fetches}"
+            ))
+        }
     }
 }
 

@@ -75,10 +75,16 @@ impl Fetches {
         Self { on: true, ..Self::default() }
     }
 
-    /// What is wanted and not settled, of rollouts that are under way.
+    /// What is wanted and not settled, of rollouts that are under way or have passed a replica over.
     pub fn open(&mut self, store: &Store) -> Vec<Fetch> {
         self.wanted.retain(|fetch, _| {
-            let rollout = store.service(fetch.service).filter(|service| is_under_way(service));
+            let is_behind =
+                |task: &Task| task.service == fetch.service && task.is_active() && !store.is_current(task);
+            let needs_it = |service: &&Service| match service.is_rolled_out() {
+                true => store.tasks_on_node(fetch.node).any(is_behind),
+                false => is_under_way(service),
+            };
+            let rollout = store.service(fetch.service).filter(needs_it);
             let rollout = rollout.and_then(|service| service.rollout.as_ref());
             rollout.is_some_and(|rollout| (rollout.target, rollout.begun()) == (fetch.template, fetch.begun))
         });
@@ -116,6 +122,36 @@ impl Fetches {
         let since = self.wanted.get(fetch).filter(|since| **since + patience <= now);
         let why = || self.delayed.get(fetch).map_or("it has not said why", |why| why);
         since.map(|_| format!("not within {} s: {}", patience.as_secs(), why()))
+    }
+
+    /// The nodes whose last try for a service's image has failed, and why.
+    pub(crate) fn failing(&self, service: ServiceId) -> impl Iterator<Item = (NodeId, &str)> {
+        self.wanted.keys().filter(move |fetch| fetch.service == service).filter_map(|fetch| {
+            let why = self.known.get(fetch).map_or(self.delayed.get(fetch), |known| known.as_ref().err())?;
+            Some((fetch.node, why.as_str()))
+        })
+    }
+
+    /// Opens what was refused to a service again, once it was wanted for `pause`. Returns when the
+    /// next one is due.
+    pub(crate) fn ask_again(
+        &mut self,
+        service: ServiceId,
+        pause: Duration,
+        now: ClusterTime,
+    ) -> Option<ClusterTime> {
+        let mut due = Vec::new();
+        for (fetch, since) in self.wanted.iter_mut().filter(|(fetch, _)| fetch.service == service) {
+            let Some(Err(why)) = self.known.get(fetch) else { continue };
+            if *since + pause > now {
+                due.push(*since + pause);
+                continue;
+            }
+            self.delayed.insert(*fetch, why.clone());
+            self.known.remove(fetch);
+            *since = now;
+        }
+        due.into_iter().min()
     }
 
     pub(crate) fn want(&mut self, service: ServiceId, fetches: &BTreeSet<Fetch>, now: ClusterTime) {

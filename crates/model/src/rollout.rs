@@ -369,7 +369,8 @@ pub struct Rollout {
 impl Rollout {
     /// Whether it is done although replicas failed, as its policy allows. Its message counts them.
     pub fn has_gone_past_failures(&self) -> bool {
-        self.state == RolloutState::Done && self.message.contains(" failed")
+        let behind_count = self.message.trim_start_matches(|c: char| c.is_ascii_digit());
+        self.state == RolloutState::Done && behind_count.starts_with(" failed")
     }
 
     /// The hook that runs now: no replica changes before it has succeeded.

@@ -365,6 +365,12 @@ impl Service {
     pub fn is_rolling(&self) -> bool {
         self.rollout.as_ref().is_some_and(|rollout| rollout.state.is_under_way())
     }
+
+    /// Whether its last rollout is done or rolled back. Replicas that it passed over may be behind.
+    pub fn is_rolled_out(&self) -> bool {
+        let state = self.rollout.as_ref().map(|rollout| rollout.state);
+        matches!(state, Some(RolloutState::Done | RolloutState::RolledBack))
+    }
 }
 
 /// Which of a service's places a task fills.

@@ -9,6 +9,9 @@ use planted::Bug;
 
 use super::{bound, standing::Standing};
 
+/// Follows the number of replicas that a rollout has passed over, in its message.
+const SKIPPED: &str = " skipped because their node is down or paused";
+
 /// The next step of a rollout.
 pub(super) enum Next {
     /// The cursor moves; nothing else in this plan.
@@ -209,17 +212,23 @@ fn end(rollout: &Rollout, standings: &[Standing<'_>], now: ClusterTime) -> Rollo
     let message = match (failed, skipped) {
         (0, 0) => rollout.message.clone(),
         (0, skipped) => {
-            format!("{skipped} skipped because their node is down or paused; they follow when it returns")
+            format!("{skipped}{SKIPPED}; they follow when it returns")
         }
         (failed, 0) => format!("{failed} failed"),
         (failed, skipped) => {
-            format!("{failed} failed, {skipped} skipped because their node is down or paused")
+            format!("{failed} failed, {skipped}{SKIPPED}")
         }
     };
     // Why it went back matters more.
     let has_reason = state == RolloutState::RolledBack && failed + skipped > 0 && !rollout.message.is_empty();
     let message = if has_reason { format!("{}; {message}", rollout.message) } else { message };
     moved(rollout, state, &message, now)
+}
+
+/// The message of [`end`] once the skipped replicas have followed.
+pub(super) fn without_skipped(message: &str) -> &str {
+    let Some((before, _)) = message.split_once(SKIPPED) else { return message };
+    before.trim_end_matches(|c: char| c.is_ascii_digit()).trim_end_matches([' ', ',', ';'])
 }
 
 /// The pause between two batches, stored when a batch has become good.

@@ -11,6 +11,9 @@
 //! With the image a node looks for the paths that the successor will mount, so that a mistyped one
 //! fails the release in the same way.
 //!
+//! A replica that a rollout has passed over, as on a workstation that was off, is held in the same
+//! way. There is no release to fail any more, so it runs on and its node is asked again and again.
+//!
 //! Not here: start-first, whose successors fetch while the old ones serve; replicas that do not
 //! run, or leave their node: to wait would not help them.
 
@@ -22,7 +25,7 @@ use std::{
 use model::{
     id::NodeId,
     node::NodeState,
-    service::{FailureAction, Rollout, Service, TemplateVersion},
+    service::{FailureAction, Rollout, RolloutState, Service, TemplateVersion},
     session::BIND_MISSING,
     task::{Task, TaskState},
     time::ClusterTime,
@@ -30,7 +33,10 @@ use model::{
 use planted::Bug;
 use store::Store;
 
-use super::{cursor::Next, standing::Standing};
+use super::{
+    cursor::{self, Next},
+    standing::Standing,
+};
 use crate::{
     fetches::Fetch,
     pass::{Key, Pass},
@@ -40,6 +46,9 @@ use crate::{
 
 /// Begins the message of a rollout that waits for nodes to fetch.
 const FETCHES: &str = "fetches ";
+
+/// How often a node is asked for an image that it was refused after its rollout had ended.
+const AGAIN: Duration = Duration::from_secs(60);
 
 /// How long a rollout waits for nodes to fetch. Who has a slow line raises that.
 fn patience(service: &Service) -> Duration {
@@ -60,8 +69,10 @@ pub(super) fn judge(pass: &mut Pass<'_>, service: &Service, standings: &mut [Sta
     let wanted = |standing: &Standing<'_>| wanted(pass, service, standing);
     let fetches: BTreeSet<Fetch> = standings.iter().filter_map(wanted).collect();
     for standing in &mut *standings {
-        let refused = wanted_refusal(pass, service, standing);
-        if let Some((node, why)) = refused {
+        if service.is_rolled_out() {
+            standing.awaits_image =
+                wanted(standing).is_some_and(|fetch| !pass.fetches.has(service, fetch.node));
+        } else if let Some((node, why)) = wanted_refusal(pass, service, standing) {
             let name = words::node_name(pass.store, node);
             let image = &service.spec.template.container.image;
             standing.failure = Some(match why.starts_with(BIND_MISSING) {
@@ -86,10 +97,14 @@ fn wanted_refusal(pass: &Pass<'_>, service: &Service, standing: &Standing<'_>) -
 
 /// The image that has to be on the node of a slot's running replica before that is stopped.
 fn wanted(pass: &Pass<'_>, service: &Service, standing: &Standing<'_>) -> Option<Fetch> {
-    let rollout = service.rollout.as_ref().filter(|_| is_under_way(service))?;
+    let rollout = service.rollout.as_ref().filter(|rollout| rollout.state != RolloutState::Paused)?;
     // Slots that wait for the hook or the canaries too: their turn comes, and what is refused there is known before.
     let left = standing.excluded || standing.leaves || standing.frozen.is_some();
-    let runs = |task: &&Task| task.observed.state == TaskState::Running;
+    // A workstation that has just come back is still starting its containers.
+    let runs = |task: &&Task| match service.is_rolled_out() {
+        true => !pass.store.is_current(task) && !task.moves,
+        false => task.observed.state == TaskState::Running,
+    };
     let old = standing.goes.or(standing.stays).filter(runs).filter(|_| !left)?;
     let node = pass.store.node(old.node?).filter(|node| node.state == NodeState::Ready)?.id;
     let image = |template: TemplateVersion| {
@@ -119,18 +134,44 @@ pub(super) fn next(pass: &mut Pass<'_>, service: &Service) -> Next {
     let until = open.values().min().copied().filter(|_| !planted::is(Bug::StopsBeforeFetch));
     // The message of a rollback says first why it goes back.
     let (reason, _) = parts(rollout);
-    let fetches = until.map(|_| sentence(pass.store, service, open.keys()) + &delayed);
-    let message = match fetches {
-        Some(fetches) if reason.is_empty() => fetches,
-        Some(fetches) => format!("{reason}; {fetches}"),
-        None => reason.to_owned(),
-    };
+    let message = joined(reason, until.map(|_| sentence(pass.store, service, open.keys()) + &delayed));
     if rollout.message != message {
         return Next::Change(Rollout { message, ..rollout.clone() });
     }
     let Some(until) = until else { return Next::Go };
     pass.wake(until, Key::Service(service.id));
     Next::Wait(Some(until))
+}
+
+/// After a rollout's end: asks nodes again that were refused its image. Returns the rollout with
+/// another message if that no longer says which replicas are behind, and why.
+pub(super) fn catch_up(
+    pass: &mut Pass<'_>,
+    service: &Service,
+    standings: &[Standing<'_>],
+) -> Option<Rollout> {
+    let rollout = service.rollout.as_ref().filter(|_| service.is_rolled_out())?;
+    if let Some(at) = pass.fetches.ask_again(service.id, AGAIN, pass.now) {
+        pass.wake(at, Key::Service(service.id));
+    }
+    let failing: BTreeMap<NodeId, &str> = pass.fetches.failing(service.id).collect();
+    let last = |why| format!("{}; last try: {why}", sentence(pass.store, service, failing.keys()));
+    let is_behind = |standing: &Standing<'_>| {
+        let is_old = standing.goes.is_some_and(|task| !pass.store.is_current(task));
+        (is_old || standing.ended_outdated) && !pass.has_acted(service.id, standing.slot)
+    };
+    let (reason, _) = parts(rollout);
+    let reason = if standings.iter().any(is_behind) { reason } else { cursor::without_skipped(reason) };
+    let message = joined(reason, failing.values().next().map(last));
+    (rollout.message != message).then(|| Rollout { message, ..rollout.clone() })
+}
+
+fn joined(reason: &str, fetches: Option<String>) -> String {
+    match fetches {
+        Some(fetches) if reason.is_empty() => fetches,
+        Some(fetches) => format!("{reason}; {fetches}"),
+        None => reason.to_owned(),
+    }
 }
 
 /// A rollout's message without what it waits for, and that, if it is for nodes that fetch.

@@ -104,7 +104,8 @@ pub(crate) fn advance(pass: &mut Pass<'_>, service: &Service) {
     finish_pairs(pass, service, &standings);
     spend(pass, service, &standings, delay);
     let fetching = fetch::time(pass, service);
-    if let Some(rollout) = cursor::bounded(service, standings.len(), pass.now + fetching) {
+    let bounded = cursor::bounded(service, standings.len(), pass.now + fetching);
+    if let Some(rollout) = bounded.or_else(|| fetch::catch_up(pass, service, &standings)) {
         // Behind the others: they were decided on the generation that this one ends.
         let (service, expected) = (service.id, service.generation);
         pass.decisions.push(Decision::SetRollout { service, expected, rollout });

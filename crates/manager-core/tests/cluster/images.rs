@@ -15,8 +15,8 @@ use model::{
     request::{ApiError, ErrorCode, Request, Response},
     sealed::Clear,
     service::{
-        CanaryPolicy, ImagePin, Promotion, ReleaseNote, RestartPolicy, RolloutState, RolloutStep, Service,
-        ServiceSpec, UpdateOrder,
+        CanaryPolicy, FailureAction, ImagePin, Mode, Promotion, ReleaseNote, RestartPolicy, RolloutState,
+        RolloutStep, Service, ServiceSpec, UpdateOrder,
     },
 };
 
@@ -295,6 +295,50 @@ fn release_whose_image_never_comes_fails_with_the_reason_and_stops_nothing() {
         world.run_for(Duration::from_secs(60));
         assert_eq!(agent(&mut world, node).states, before, "what ran goes on");
     }
+}
+
+/// The replica runs on, `status` says why, and it follows once the image can be had.
+fn follows_only_with_the_image(world: &mut World, node: NodeId, why: &str) {
+    let before = agent(world, node).states.clone();
+    world.run_for(Duration::from_secs(200));
+    assert_eq!(agent(world, node).states, before, "what ran goes on");
+    let Ok(Response::Status(status)) = world.insist(admin(), Request::GetStatus) else { panic!("no status") };
+    let says = |text: &str| text.contains("keep the older template") && text.ends_with(why);
+    assert!(status.waiting.iter().any(|waiting| says(&waiting.why)), "{:?}", status.waiting);
+    agent(world, node).fetched = Some(Ok(()));
+    world.run_for(Duration::from_secs(61));
+    settled(world);
+}
+
+#[test]
+fn workstation_that_was_off_for_a_release_keeps_its_replica_until_it_has_the_image() {
+    let (mut world, node) = site(DefaultRegistry::Disabled, "reg.example");
+    let mut spec = ServiceSpec { mode: Mode::Global, ..spec("web", 1) };
+    spec.template.container.image = TAG.into();
+    spec.update.order = UpdateOrder::StopFirst;
+    world.admin(Request::CreateService(spec.into()));
+    settled(&mut world);
+    world.away.insert(node);
+    world.hang_up(node);
+    world.run_for(Duration::from_secs(60));
+    deploy(&mut world, "reg.example/app:2").expect("accepted");
+    world.until("the release is done", |world| web(world).is_rolled_out());
+    agent(&mut world, node).fetched = Some(Err("pull failed".into()));
+    world.away.remove(&node);
+    world.run_for(Duration::from_secs(10));
+    assert!(!web(&world).rollout.as_ref().expect("a rollout").has_gone_past_failures());
+    follows_only_with_the_image(&mut world, node, "last try: pull failed");
+    assert_eq!(web(&world).rollout.as_ref().expect("a rollout").message, "");
+}
+
+#[test]
+fn release_that_goes_past_failures_stops_no_replica_whose_node_was_refused_the_image() {
+    let (mut world, node) = site(DefaultRegistry::Disabled, "reg.example");
+    create(&mut world, TAG);
+    update(&mut world, |spec| spec.update.failure_action = FailureAction::Continue);
+    agent(&mut world, node).fetched = Some(Err("manifest unknown".into()));
+    deploy(&mut world, "reg.example/app:2").expect("accepted");
+    follows_only_with_the_image(&mut world, node, "last try: manifest unknown");
 }
 
 #[test]
