@@ -11,13 +11,21 @@ use model::{
     request::{ApiError, ErrorCode},
     route::HttpPort,
     service::{
-        ReleaseNote, Rollout, RolloutState, RolloutStep, Service, ServiceSpec, TemplateVersion, UpdateOrder,
-        UpdatePolicy,
+        CanaryPolicy, ReleaseNote, Rollout, RolloutState, RolloutStep, Service, ServiceSpec, TemplateVersion,
+        UpdateOrder, UpdatePolicy,
     },
     time::ClusterTime,
 };
 
 use crate::Manager;
+
+/// The canaries of an image on trial, if the next declaration has that image too: without them a
+/// change of any setting would bring it to all replicas.
+pub(crate) fn kept_canary(old: &Service, next: &ServiceSpec) -> Option<CanaryPolicy> {
+    let is_same = old.spec.template.container.image == next.template.container.image
+        && old.spec.update.canary == next.update.canary;
+    old.rollout.as_ref().filter(|_| is_same && !old.is_rolled_out())?.holding().cloned()
+}
 
 impl Manager {
     pub(crate) fn deploy(

@@ -217,6 +217,25 @@ fn a_new_password_promotes_no_canary_and_resumes_no_release() {
 }
 
 #[test]
+fn a_changed_setting_promotes_no_canary() {
+    let mut world = with_password();
+    let canary = CanaryPolicy { promotion: Promotion::Manual, ..CanaryPolicy::default() };
+    let note = Box::new(ReleaseNote { canary: Some(canary.clone()), ..ReleaseNote::default() });
+    world.admin(Request::Deploy { service: "web".into(), image: "reg.example/app:2".into(), note });
+    world.run_for(Duration::from_secs(30));
+    let mut holding = |image: &str| {
+        let (expected, mut spec) = (web(&world).generation, (*web(&world).spec).clone());
+        spec.template.container.image = image.into();
+        spec.template.force += 1;
+        world.admin(Request::UpdateService { service: "web".into(), expected, spec: spec.into() });
+        world.run_for(Duration::from_secs(30));
+        web(&world).rollout.as_ref().and_then(|rollout| rollout.holding().cloned())
+    };
+    assert_eq!(holding("reg.example/app:2"), Some(canary));
+    assert_eq!(holding(TAG), None, "the image on trial is gone");
+}
+
+#[test]
 fn a_forced_update_brings_a_tag_that_has_just_moved() {
     let (mut world, _) = site(DefaultRegistry::Disabled, "reg.example");
     create(&mut world, TAG);
