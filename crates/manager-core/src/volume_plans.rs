@@ -28,6 +28,8 @@ use crate::{Action, Manager, exec::Opening, proposal::Purpose};
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 /// What failed is tried again after so long.
 const AGAIN: Duration = Duration::from_secs(600);
+/// For so long a new leader takes a backup that cannot begin for one whose node is on its way.
+const NODES_CONNECT: Duration = Duration::from_secs(30);
 
 /// What a leader knows of the backups that it began.
 #[derive(Default)]
@@ -127,6 +129,7 @@ impl Manager {
         let Some(lead) = &mut self.lead else { return };
         match begun {
             Ok(node) => lead.volume_plans.running = Some((name, node, now + MAX_LIFE)),
+            Err(_) if now < lead.began + NODES_CONNECT => {}
             Err(error) => {
                 lead.volume_plans.failed.insert(name.clone(), now + AGAIN);
                 self.warn(format!("volume {name} cannot be backed up now: {}", error.message));

@@ -76,6 +76,16 @@ fn backup_is_begun_when_it_is_due_and_the_next_one_at_its_time() {
 }
 
 #[test]
+fn backup_that_is_due_at_the_start_of_a_manager_begins_when_its_node_has_connected() {
+    let mut world = world(309);
+    world.crash(ONE);
+    world.run_for(11 * MINUTE);
+    world.restart(ONE);
+    world.run_for(MINUTE);
+    assert_eq!((world.volume_backups.len(), &*volume(&world).spec.backup_problem), (1, ""));
+}
+
+#[test]
 fn failed_backup_is_tried_again_and_told_when_two_are_missing() {
     let mut world = world(302);
     world.run_for(11 * MINUTE);
