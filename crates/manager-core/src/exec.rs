@@ -10,6 +10,7 @@ use model::{
     exec::{Exec, Program, Work},
     id::{NodeId, TaskId},
     identity::Identity,
+    node::NodeState,
     request::{ApiError, ErrorCode, ExecEnd, ExecPlace, Request, Response},
     service::ServiceSpec,
     session::ManagerMessage,
@@ -21,6 +22,7 @@ use crate::{
     Action, Manager,
     admit::not_found,
     audit::Asked,
+    lead::NODES_CONNECT,
     manager::ByHandle,
     proposal::Purpose,
     session::{Open, State},
@@ -123,7 +125,7 @@ impl Manager {
             Some(_) => {
                 return conflict(format!("the agent of node \"{label}\" is too old for this: upgrade it"));
             }
-            None => return conflict(format!("node \"{label}\" is not connected")),
+            None => return Err(self.not_connected(Some(on), format!("node \"{label}\" is not connected"))),
         }
         if exec.despite_freeze.is_none() {
             let hint = "Whoever operates the cluster may say --despite-freeze REASON";
@@ -188,8 +190,25 @@ impl Manager {
             Some(_) => conflict(format!(
                 "the agent of node \"{node}\" is too old to run commands in tasks: upgrade it"
             )),
-            None => conflict(format!("task {label} cannot be reached: node \"{node}\" is not connected")),
+            None => {
+                let message = format!("task {label} cannot be reached: node \"{node}\" is not connected");
+                Err(self.not_connected(task.node, message))
+            }
         }
+    }
+
+    /// Whether a node is ready, and is only not connected because this manager has just begun to lead.
+    pub(crate) fn is_reconnecting(&self, node: Option<NodeId>) -> bool {
+        let is_ready =
+            node.and_then(|id| self.store.node(id)).is_some_and(|node| node.state == NodeState::Ready);
+        let is_new = self.lead.as_ref().is_some_and(|lead| self.now.mono < lead.began + NODES_CONNECT);
+        is_ready && is_new && self.agent_of(node).is_none()
+    }
+
+    /// The refusal of work on a node that is not connected. Clients ask again while it reconnects.
+    pub(crate) fn not_connected(&self, node: Option<NodeId>, message: String) -> ApiError {
+        let code = if self.is_reconnecting(node) { ErrorCode::Unavailable } else { ErrorCode::Conflict };
+        ApiError::new(code, message)
     }
 
     pub(crate) fn agent_of(&self, node: Option<NodeId>) -> Option<(u64, &Open)> {

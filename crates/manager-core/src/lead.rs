@@ -139,6 +139,9 @@ const AFTER_REJECTION: Duration = Duration::from_millis(100);
 /// dialling those that are gone, and wait 2 s for each of up to four.
 const ONLY_MANAGER_GRACE: Duration = Duration::from_secs(8);
 
+/// For so long after an election a node that is not connected is taken to be on its way.
+pub(crate) const NODES_CONNECT: Duration = Duration::from_secs(15);
+
 /// Ids of new tasks come from the member's seeded generator.
 struct Ids<'a>(&'a mut ChaCha8Rng);
 

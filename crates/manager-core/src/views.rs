@@ -255,6 +255,10 @@ impl Manager {
                 format!("\"{of}\" has {} tasks; logs of at most {MAX_LOG_STREAMS} at once", tasks.len());
             return Err(ApiError::new(ErrorCode::Exhausted, message));
         }
+        if !tasks.is_empty() && tasks.iter().all(|task| self.is_reconnecting(task.node)) {
+            let message = format!("the nodes of \"{of}\" are not connected to the new leader yet");
+            return Err(ApiError::new(ErrorCode::Unavailable, message));
+        }
         let sources = tasks.into_iter().map(|task| self.log_source(&task, options)).collect();
         Ok(Response::LogPlan(sources))
     }

@@ -70,7 +70,7 @@ impl Manager {
                     "the agent of node \"{node}\" is too old for this: upgrade it"
                 )));
             }
-            None => return Err(conflict(format!("node \"{node}\" is not connected"))),
+            None => return Err(self.not_connected(Some(on), format!("node \"{node}\" is not connected"))),
         }
         let moving = self.volume(volume).and_then(|volume| volume.spec.moving.as_deref());
         let moving = moving.filter(|moving| moving.is_under_way());
@@ -127,8 +127,10 @@ impl Manager {
         // Every node reaches the repository.
         if work.task == DataTask::List && !nodes.iter().any(is_ready) {
             let ready = self.store.nodes().map(|node| node.id).find(is_ready);
-            return ready
-                .ok_or_else(|| conflict("no node is connected that could ask the repository".into()));
+            let coming =
+                self.store.nodes().map(|node| node.id).find(|node| self.is_reconnecting(Some(*node)));
+            let message = "no node is connected that could ask the repository";
+            return ready.ok_or_else(|| self.not_connected(coming, message.into()));
         }
         match (nodes.len(), nodes.first()) {
             (1, Some(node)) => Ok(*node),

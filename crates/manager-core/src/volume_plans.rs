@@ -22,14 +22,12 @@ use model::{
     volume::{BackupPlan, DataTask, DataWork, Volume, VolumeMove, VolumeSpec},
 };
 
-use crate::{Action, Manager, exec::Opening, proposal::Purpose};
+use crate::{Action, Manager, exec::Opening, lead::NODES_CONNECT, proposal::Purpose};
 
 /// Schedules have minutes.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 /// What failed is tried again after so long.
 const AGAIN: Duration = Duration::from_secs(600);
-/// For so long a new leader takes a backup that cannot begin for one whose node is on its way.
-const NODES_CONNECT: Duration = Duration::from_secs(30);
 
 /// What a leader knows of the backups that it began.
 #[derive(Default)]

@@ -5,12 +5,14 @@ use std::{collections::BTreeMap, time::Duration};
 use model::{
     cluster::{ClusterSettings, Object},
     container::{Mount, MountSource},
+    exec::{Exec, Work},
     identity::Identity,
     item::{ItemKind, ItemSpec},
     node::Facts,
-    request::{ErrorCode, ExecEnd, Request, Response},
+    request::{ApiError, ErrorCode, ExecEnd, Request, Response},
     sealed::Clear,
     session::AgentMessage,
+    session::LogOptions,
     task::TaskState,
     volume::{BackupPlan, Volume, VolumeSpec},
 };
@@ -83,6 +85,27 @@ fn backup_that_is_due_at_the_start_of_a_manager_begins_when_its_node_has_connect
     world.restart(ONE);
     world.run_for(MINUTE);
     assert_eq!((world.volume_backups.len(), &*volume(&world).spec.backup_problem), (1, ""));
+}
+
+#[test]
+fn new_leader_has_clients_ask_again_for_a_node_that_has_not_found_it_yet() {
+    let mut world = world(310);
+    world.away.extend(world.agents.keys());
+    world.crash(ONE);
+    world.restart(ONE);
+    world.until("it leads", |world| world.leader().is_some());
+    world.run_for(Duration::from_millis(500));
+    let mut refusal = |request| {
+        let handle = world.ask(ONE, admin(), Some(7), request);
+        world.until("an answer", |world| world.answer(handle).is_some());
+        world.answer(handle).cloned().expect("an answer").expect_err("nobody is connected")
+    };
+    let exec = Box::new(Exec { work: Work::Data(Box::default()), ..Exec::default() });
+    let logs = Request::Logs { of: "db".into(), options: LogOptions::default() };
+    for request in [Request::Exec { of: "data".into(), exec }, logs] {
+        let ApiError { code, message, .. } = refusal(request);
+        assert!(code == ErrorCode::Unavailable && message.contains("connected"), "{code:?}: {message}");
+    }
 }
 
 #[test]
