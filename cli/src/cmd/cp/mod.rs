@@ -155,7 +155,8 @@ async fn send(pieces: &mut Pieces, input: &ExecInput) -> bool {
 
 async fn result(output: &mut ExecOutput) -> Result<(), Failure> {
     loop {
-        match output.next().await.map_err(broke)? {
+        let frame = output.next().await;
+        match frame.map_err(|why| broke(format!("{why}; the target may be written in part: copy again")))? {
             Frame::Exited(_) => return Ok(()),
             Frame::Failed(why) => return Err(Failure::error(why)),
             _ => {}

@@ -200,12 +200,13 @@ pub(super) async fn ask<T: DeserializeOwned>(
     work: DataWork,
     despite_freeze: Option<String>,
 ) -> Result<(T, ExecPlace), Failure> {
+    let doubt = doubt(&work, volume);
     let exec = Exec { work: Work::Data(Box::new(work)), limit: session.global.timeout, despite_freeze };
     let mut stream = client.exec(Request::Exec { of: volume.to_owned(), exec: Box::new(exec) }).await?;
     let mut answer = Vec::new();
     loop {
         let frame = stream.output.next().await;
-        match frame.map_err(|why| Failure::error(format!("the connection broke: {why}")))? {
+        match frame.map_err(|why| Failure::error(format!("the connection broke: {why}{doubt}")))? {
             Frame::Data { stderr: false, bytes } => answer.extend_from_slice(&bytes),
             Frame::Data { bytes, .. } => output::note(String::from_utf8_lossy(&bytes).trim_end()),
             Frame::Exited(_) => break,
@@ -217,6 +218,20 @@ pub(super) async fn ask<T: DeserializeOwned>(
     let answer =
         answer.map_err(|error| Failure::error(format!("the node's answer is not understood: {error}")))?;
     Ok((answer, stream.place))
+}
+
+/// What may have become of a volume when the connection breaks before the node has answered.
+fn doubt(work: &DataWork, volume: &str) -> String {
+    match (&work.task, &work.hook) {
+        (DataTask::Restore { .. }, Some(_)) => {
+            "\nthe hook may have been stopped with a part of the dump read: restore again".into()
+        }
+        (DataTask::Restore { .. }, None) => format!(
+            "\nthe data may be replaced already; then `orchctl volume ls` shows what was there as {volume}.before-…"
+        ),
+        (task, _) if task.is_read() => String::new(),
+        _ => "\nit may have been done all the same".into(),
+    }
 }
 
 fn short(id: &str) -> &str {
