@@ -417,7 +417,7 @@ fn files(
         });
         let value = from_file.or(from_variable).or(section.text("content").map(|text| Ok(text.into_bytes())));
         section.ignore(&[
-            ("labels", "secrets and configs have no labels"),
+            ("labels", "secrets and configs get the labels that all services have"),
             ("driver", "secrets lie in the cluster"),
             ("driver_opts", "secrets lie in the cluster"),
             ("template_driver", "a config with {{secret}} is a template by itself: orchctl config create"),

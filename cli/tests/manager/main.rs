@@ -113,6 +113,29 @@ async fn a_way_back_says_which_migration_stays_before_anything_changes() {
 }
 
 #[tokio::test]
+async fn a_stack_that_could_not_be_taken_back_is_not_said_to_be_as_before() {
+    let (site, dir) = (Site::new(), tempfile::tempdir().expect("a directory"));
+    let file = dir.path().join("compose.yaml");
+    std::fs::write(&file, "services: { a: { image: 'a:1' }, b: { image: 'b:1' } }").expect("written");
+    for (removes, state) in [(true, "as they were before"), (false, "may be deployed in part")] {
+        let script = move |request: &Request, _| match request {
+            Request::ListServices => Ok(Response::Services(Vec::new())),
+            Request::ListNetworks => Ok(Response::Networks(Vec::new())),
+            Request::ListItems(_) => Ok(Response::Items(Vec::new())),
+            Request::ListCrons => Ok(Response::Crons(Vec::new())),
+            Request::CreateService(spec) if spec.name == "app_b" => {
+                Err(ApiError::new(ErrorCode::Invalid, "no"))
+            }
+            Request::RemoveService(_) if !removes => unexpected(request),
+            request if !request.is_read() => Ok(changed()),
+            request => unexpected(request),
+        };
+        let manager = site.manager(Vec::new(), script).await;
+        site.run(&manager, &format!("stack deploy -c {} app", file.display())).await.check(2, &[state]);
+    }
+}
+
+#[tokio::test]
 async fn a_drain_asks_for_room_elsewhere_unless_it_is_forced() {
     let site = Site::new();
     let manager = site

@@ -355,3 +355,26 @@ fn a_renamed_service_leaves_its_directory_before_its_successor_comes() {
     let (removed, created) = (place(["remove", "service"]), place(["create", "app_postgres"]));
     assert!(removed.is_some() && removed < created, "{audit}");
 }
+
+#[test]
+fn a_team_takes_no_stack_of_another_and_removes_no_half_of_one() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let [file, context] = ["compose.yaml", "bob.toml"].map(|name| cluster.dir().join(name));
+    let path = context.display().to_string();
+    cluster.ctl().ok(&["user", "create", "bob", "--role", "team:app=em", "--out", &path]).expect("a user");
+    let (admin, bob) = (cluster.ctl(), cluster.ctl().with_config(context));
+    let deploy = |service: &str, team: &str| {
+        let declared =
+            format!("{{ image: 'orch/mimic:1', deploy: {{ replicas: 0, labels: [app={team}] }} }}");
+        std::fs::write(&file, format!("services: {{ {service}: {declared} }}")).expect("written");
+        ["stack", "deploy", "-c", file.to_str().expect("text"), "app"]
+    };
+    admin.ok(&deploy("web", "mx")).expect("deployed");
+    let said = bob.say(&deploy("api", "em"));
+    assert!(said.code == 4 && said.err.contains("stack app that is not yours"), "{said:?}");
+
+    admin.ok(&deploy("api", "em")).expect("an admin may mix them");
+    let said = bob.say(&["stack", "rm", "app"]);
+    assert!(said.code == 4 && said.err.contains("nothing of stack app was removed"), "{said:?}");
+    admin.ok(&["service", "inspect", "app_api"]).expect("it is still there");
+}

@@ -86,11 +86,18 @@ pub(super) async fn run(
                     // A job is removed before its successor can be refused.
                     let removed = known.filter(|_| service.change == Change::Again);
                     changed.extend(removed.map(|known| (known.id, Undo::of(service, Some(known)))));
-                    take_back(&client, &changed).await;
-                    let message = format!(
-                        "service {}: {failure}; the services of the stack are as they were before",
-                        service.name
-                    );
+                    let (_, _, is_whole) = take_back(&client, &changed).await;
+                    // Without a refusal nobody knows whether the change was made.
+                    let is_refused = failure.api.is_some_and(|code| {
+                        ![ErrorCode::Unavailable, ErrorCode::NotLeader, ErrorCode::Deadline].contains(&code)
+                    });
+                    let state = match is_whole && is_refused {
+                        true => "the services of the stack are as they were before",
+                        false => {
+                            "the stack may be deployed in part: deploy it again, `orchctl stack diff` says what is left"
+                        }
+                    };
+                    let message = format!("service {}: {failure}; {state}", service.name);
                     return Err(Failure { message, problems: Vec::new(), ..failure });
                 }
             };
@@ -248,7 +255,7 @@ async fn go_back(
     if failure.code != Code::ROLLED_BACK {
         return failure;
     }
-    let (mut back, index) = take_back(client, changed).await;
+    let (mut back, index, _) = take_back(client, changed).await;
     output::note(format!("stack {} goes back as a whole", stack.name));
     let mut progress = Progress::new(flags.quiet || session.global.json);
     let waiting = wait::services(client, &mut back, index, &mut progress);
@@ -275,6 +282,7 @@ async fn prepare(client: &Client, stack: &Stack, now: u64) -> Result<u64, Failur
         }
     }
     let plan = Plan::new(stack, &present, now);
+    is_not_of_others(client, stack, &present).await?;
     let mut index = 0;
     for network in plan.networks {
         client.change(Request::CreateNetwork(network)).await?;
@@ -301,6 +309,40 @@ async fn prepare(client: &Client, stack: &Stack, now: u64) -> Result<u64, Failur
         };
     }
     Ok(index)
+}
+
+/// A stack is only a label, so two teams that choose one name would share it, and neither could
+/// prune or remove it.
+///
+/// # Errors
+/// Exit 4 when there is such a stack, and all of its services are other people's.
+async fn is_not_of_others(client: &Client, stack: &Stack, present: &Present) -> Result<(), Failure> {
+    // A change of a service that is there is judged by itself.
+    if stack.services.iter().any(|spec| present.service(&spec.name).is_some()) {
+        return Ok(());
+    }
+    let mut denial = None;
+    for service in &present.services {
+        denial = removal_denied(client, &service.spec.name).await?;
+        if denial.is_none() {
+            break;
+        }
+    }
+    let Some(denial) = denial else { return Ok(()) };
+    let message =
+        format!("there is a stack {} that is not yours: give yours another name ({denial})", stack.name);
+    Err(Failure::new(Code::DENIED, message))
+}
+
+/// Why whoever asks may not remove a service; `None`: they may.
+async fn removal_denied(client: &Client, service: &str) -> Result<Option<Failure>, Failure> {
+    let removal = Request::Preview(Box::new(Request::RemoveService(service.to_owned())));
+    match client.ask::<Preview>(removal).await {
+        Err(refusal) if refusal.api.is_some() => {
+            Ok((refusal.api == Some(ErrorCode::Denied)).then_some(refusal))
+        }
+        previewed => previewed.map(|_| None),
+    }
 }
 
 /// The request that gives a secret or config its value in the files. One that is not the stack's
@@ -376,9 +418,9 @@ async fn send(
 }
 
 /// Undoes what a deployment did, as far as it can be undone; what cannot is said. Returns the services that
-/// go back, and since when.
-async fn take_back(client: &Client, changed: &[(ServiceId, Undo)]) -> (Vec<Target>, u64) {
-    let (mut back, mut index) = (Vec::new(), 0);
+/// go back, since when, and whether all of it could be undone.
+async fn take_back(client: &Client, changed: &[(ServiceId, Undo)]) -> (Vec<Target>, u64, bool) {
+    let (mut back, mut index, mut is_whole) = (Vec::new(), 0, true);
     let restores = changed.iter().any(|(_, undo)| matches!(undo, Undo::Restore(_)));
     for (id, undo) in changed.iter().rev() {
         let undone = match undo {
@@ -395,9 +437,10 @@ async fn take_back(client: &Client, changed: &[(ServiceId, Undo)]) -> (Vec<Targe
         };
         if let Err(failure) = undone {
             output::warn(format!("service {id} stays as it is: {failure}"));
+            is_whole = false;
         }
     }
-    (back, index)
+    (back, index, is_whole)
 }
 
 /// Brings back a job that was replaced, and runs it again, unless its successor does what others
@@ -514,6 +557,14 @@ pub(super) async fn remove(session: &Session, stacks: &[String]) -> Result<Code,
             networks: own.collect(),
             items: items.map(|item| (item.spec.kind, item.spec.name.clone())).collect(),
         };
+        for service in &all.services {
+            if let Some(denial) = removal_denied(&client, service).await? {
+                return Err(Failure {
+                    message: format!("{denial}; nothing of stack {stack} was removed"),
+                    ..denial
+                });
+            }
+        }
         remove_services(&client, &all.services).await?;
         for (_, request) in removals(&all) {
             client.change(request).await?;

@@ -364,6 +364,7 @@ fn changed(field: &Field) -> String {
 async fn drift(session: &Session, stack: &str) -> Result<Code, Failure> {
     let client = session.client()?;
     let mut drifted: BTreeMap<String, Vec<Field>> = BTreeMap::new();
+    let mut unknown = Vec::new();
     for row in services(&client, stack).await? {
         let (view, _) = crate::wait::view(&client, row.service.id.to_string()).await?;
         let service = view.service;
@@ -372,7 +373,10 @@ async fn drift(session: &Session, stack: &str) -> Result<Code, Failure> {
             let message = format!("service {name} can be compared only by those who may see its environment");
             return Err(Failure::new(Code::DENIED, message));
         }
-        let Some(deployed) = service.spec.labels.get(model::stack::DIGEST) else { continue };
+        let Some(deployed) = service.spec.labels.get(model::stack::DIGEST) else {
+            unknown.extend(is_declared(&service).then(|| service.spec.name.clone()));
+            continue;
+        };
         if plan::digest(&service.spec) == *deployed {
             continue;
         }
@@ -381,9 +385,17 @@ async fn drift(session: &Session, stack: &str) -> Result<Code, Failure> {
         let fields = as_deployed.map(|before| plan::differences(before, &service.spec)).unwrap_or_default();
         drifted.insert(service.spec.name.clone(), fields);
     }
+    if !unknown.is_empty() {
+        let names = unknown.join(", ");
+        output::warn(format!(
+            "not compared, as orchctl has not deployed them: {names}; see orchctl stack diff"
+        ));
+    }
     session.print(&drifted, || {
         if drifted.is_empty() {
-            return format!("stack {stack} is as it was deployed");
+            let state =
+                if unknown.is_empty() { "is as it was deployed" } else { "has no change that is known" };
+            return format!("stack {stack} {state}");
         }
         let lines = drifted.iter().flat_map(|(name, fields)| {
             let head = format!("service {} was changed since the last deployment", short(name, stack));
