@@ -17,7 +17,7 @@ use super::{
     spec::{self, Known},
     time, unexpected, wait_out,
 };
-use crate::http::Caller;
+use crate::http::{Caller, passes_no_migration};
 
 /// Managers may touch a service between our reading and our writing; so often we look again.
 const ATTEMPTS: usize = 10;
@@ -109,6 +109,8 @@ pub async fn update(caller: Caller, Path(id): Path<String>, params: Params, body
                 let message = format!("service {} does not have a previous spec", service.spec.name);
                 return Err(Refusal::new(StatusCode::BAD_REQUEST, message));
             }
+            let instead = format!("say orchctl service rollback {} --keep-migration", service.spec.name);
+            passes_no_migration(&service, None, &instead)?;
             (Request::RollbackService(reference), Vec::new())
         } else {
             let known = known(&caller, Some(&service)).await?;

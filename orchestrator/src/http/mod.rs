@@ -22,6 +22,7 @@ use http_body_util::BodyExt as _;
 use model::{
     identity::Identity,
     request::{ApiError, Consistency, ErrorCode, LogSource, Reply, Request as Question, Response as Answer},
+    service::{Service, TemplateVersion},
     session::{LogFrame, LogOptions},
     validate::Problem,
 };
@@ -360,4 +361,21 @@ impl IntoResponse for Refusal {
         }
         response
     }
+}
+
+/// A way back (`to`: to which release, or the one before) must not lead past a migration unasked.
+///
+/// # Errors
+/// It would; the message ends with `instead`, which says how to ask for it.
+pub fn passes_no_migration(
+    service: &Service,
+    to: Option<TemplateVersion>,
+    instead: &str,
+) -> Result<(), ApiError> {
+    let Some(TemplateVersion(number)) = service.migrations_that_stay(to).pop() else { return Ok(()) };
+    let message = format!(
+        "release {number} came with a migration, which is not undone. Nothing was changed; if the older release \
+         works with the database as it is now, {instead}"
+    );
+    Err(ApiError::new(ErrorCode::Invalid, message))
 }

@@ -16,7 +16,7 @@ use super::{
     objects::{Options, View, foretell},
     tagged, unexpected,
 };
-use crate::http::{Caller, Refusal};
+use crate::http::{Caller, Refusal, passes_no_migration};
 
 /// How often a declaration is compared with what is there while a release takes its steps.
 const ATTEMPTS: u8 = 5;
@@ -188,7 +188,7 @@ struct Deploy {
 pub async fn deploy(verb: Verb, given: Body) -> Answered {
     act(verb, given, |service, Deploy { image, job }| {
         let note = Box::new(ReleaseNote { job, ..ReleaseNote::default() });
-        Question::Deploy { service, image, note }
+        Ok(Question::Deploy { service: service.spec.name.clone(), image, note })
     })
     .await
 }
@@ -201,22 +201,57 @@ struct Scale {
 
 /// `POST /v1/services/{name}/scale`
 pub async fn scale(verb: Verb, given: Body) -> Answered {
-    act(verb, given, |service, Scale { replicas }| Question::ScaleServices(vec![(service, replicas)])).await
+    act(verb, given, |service, Scale { replicas }| {
+        Ok(Question::ScaleServices(vec![(service.spec.name.clone(), replicas)]))
+    })
+    .await
 }
 
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct Back {
     release: Option<u64>,
+    keep_migration: bool,
 }
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct Abort {
+    keep_migration: bool,
+}
+
+/// How one asks for a way back past a migration. The dashboard shows this beside a line of orchctl.
+const KEEP_MIGRATION: &str = "add --keep-migration to orchctl's line, or send \"keep_migration\": true";
 
 /// `POST /v1/services/{name}/rollback`: to a release, or to the one before.
 pub async fn roll_back(verb: Verb, given: Body) -> Answered {
-    act(verb, given, |service, Back { release }| match release.map(TemplateVersion) {
-        None => Question::RollbackService(service),
-        release => Question::ReturnTo { service, release, note: Box::default() },
+    act(verb, given, |service, Back { release, keep_migration }| {
+        let release = release.map(TemplateVersion);
+        if !keep_migration {
+            passes_no_migration(service, release, KEEP_MIGRATION)?;
+        }
+        let service = service.spec.name.clone();
+        Ok(match release {
+            None => Question::RollbackService(service),
+            release => Question::ReturnTo { service, release, note: Box::default() },
+        })
     })
     .await
+}
+
+/// `POST /v1/services/{name}/abort`: back to the release before.
+pub async fn abort(verb: Verb, given: Body) -> Answered {
+    act(verb, given, |service, Abort { keep_migration }| {
+        if !keep_migration && !service.is_rolled_out() {
+            passes_no_migration(service, None, KEEP_MIGRATION)?;
+        }
+        Ok(steer(service, RolloutStep::Abort))
+    })
+    .await
+}
+
+fn steer(service: &Service, step: RolloutStep) -> Question {
+    Question::SteerRollout { service: service.spec.name.clone(), release: None, step }
 }
 
 /// `POST /v1/services/{name}/restart`: all replicas are replaced as by an update, although nothing
@@ -237,10 +272,7 @@ macro_rules! steps {
     ($($(#[$doc:meta])* $name:ident $step:ident,)*) => {
         $($(#[$doc])*
         pub async fn $name(verb: Verb, given: Body) -> Answered {
-            act(verb, given, |service, Nothing {}| {
-                Question::SteerRollout { service, release: None, step: RolloutStep::$step }
-            })
-            .await
+            act(verb, given, |service, Nothing {}| Ok(steer(service, RolloutStep::$step))).await
         })*
     };
 }
@@ -248,8 +280,6 @@ macro_rules! steps {
 steps! {
     /// `POST /v1/services/{name}/promote`: the others follow the canaries.
     promote Promote,
-    /// `POST /v1/services/{name}/abort`: back to the release before.
-    abort Abort,
     /// `POST /v1/services/{name}/pause`: every replica keeps what it runs.
     pause Pause,
     /// `POST /v1/services/{name}/resume`
@@ -270,13 +300,13 @@ type Verb = (Caller, Path<String>, Params<Nothing>, HeaderMap);
 async fn act<T: DeserializeOwned>(
     (mut caller, Path(name), _, headers): Verb,
     given: Body,
-    question: impl FnOnce(String, T) -> Question,
+    question: impl FnOnce(&Service, T) -> Result<Question, ApiError>,
 ) -> Answered {
     let fields = serde_json::from_value(body(&mut caller, given).await?);
     let fields = fields.map_err(|error| invalid(format!("the body: {error}")))?;
     let view = find(&caller, &name, false).await?.ok_or_else(|| missing("services", &name))?;
     match check(&headers, &name, Some(declared_at(&view.service))) {
-        Ok(()) => drop(caller.ask(question(name.clone(), fields)).await?),
+        Ok(()) => drop(caller.ask(question(&view.service, fields)?).await?),
         Err(refusal) if !is_done(&caller, view.service).await => return Err(refusal),
         Err(_) => {}
     }

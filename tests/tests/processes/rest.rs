@@ -472,3 +472,19 @@ fn the_overview_is_answered_by_a_manager_that_is_alone_and_says_so() {
     let seen = cluster.ask("the last manager to say that it is alone", PATIENCE, alone).expect("it does");
     assert_eq!(seen["services"][0]["name"], "web", "it shows what it knew last");
 }
+
+#[test]
+fn no_way_back_leads_past_a_migration_unasked() {
+    let site = Site::start();
+    let hook = ["--pre-deploy", "migrate", "--pre-deploy-migration=true"];
+    let create =
+        [&["service", "create", "--detach", "--name", "web"], &hook[..], &["registry.example/web:1"]];
+    site.cluster.ctl().ok(&create.concat()).expect("declared");
+    let post = |verb: &str, body| site.ask(Method::POST, &format!("/services/web/{verb}"), &[], &body);
+    assert_eq!(post("deploy", json!({ "image": "registry.example/web:2" })).0, 202);
+    for verb in ["rollback", "abort"] {
+        let (status, _, said) = post(verb, json!({}));
+        assert!(status.is_client_error() && said.to_string().contains("came with a migration"), "{said}");
+    }
+    assert_eq!(post("abort", json!({ "keep_migration": true })).0, 202);
+}

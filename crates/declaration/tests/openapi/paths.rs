@@ -583,7 +583,9 @@ fn services(schemas: &mut Schemas, paths: &mut Map<String, Value>) {
     let scale =
         object(&["replicas"], json!({ "replicas": { "type": "integer", "format": "uint32", "minimum": 0 } }));
     let release = json!({ "type": ["integer", "null"], "minimum": 0, "description": "Its number; null: the one before." });
-    let back = object(&[], json!({ "release": release }));
+    let keep = json!({ "type": "boolean", "description": "Also past a migration, which is not undone." });
+    let back = object(&[], json!({ "release": release, "keep_migration": keep }));
+    let abort = object(&[], json!({ "keep_migration": keep }));
     let nothing = object(&[], json!({}));
     let image = json!({ "image": "registry.example/web:2" });
     let verbs = [
@@ -593,8 +595,8 @@ fn services(schemas: &mut Schemas, paths: &mut Map<String, Value>) {
         ("restart", "restartService", "Replace all replicas, as by an update", nothing.clone(), json!({})),
         ("promote", "promoteRelease", "Let the others follow the canaries", nothing.clone(), json!({})),
         ("pause", "pauseRelease", "Let every replica keep what it runs", nothing.clone(), json!({})),
-        ("resume", "resumeRelease", "Go on with a paused release", nothing.clone(), json!({})),
-        ("abort", "abortRelease", "End a release, and return to the one before", nothing, json!({})),
+        ("resume", "resumeRelease", "Go on with a paused release", nothing, json!({})),
+        ("abort", "abortRelease", "End a release, and return to the one before", abort, json!({})),
     ];
     let release = json!({
         "type": "object",
