@@ -131,7 +131,8 @@ fn read(kind: ItemKind, given: &Value) -> Result<(ItemSpec, Clear), ApiError> {
 fn unchanged(spec: &ItemSpec, given: &Value) -> Result<Option<Clear>, ApiError> {
     let notes = Notes::default();
     let given = Fields::new(given, &notes);
-    if given.map("Labels") != spec.labels {
+    // `orchctl stack deploy` adds labels that `docker stack deploy` does not know of.
+    if given.map("Labels").iter().any(|(key, value)| spec.labels.get(key) != Some(value)) {
         notes.problem(
             "Labels",
             format!("those of a {} cannot be changed; remove it, and create it anew", spec.kind),

@@ -114,7 +114,12 @@ pub async fn update(caller: Caller, Path(id): Path<String>, params: Params, body
             (Request::RollbackService(reference), Vec::new())
         } else {
             let known = known(&caller, Some(&service)).await?;
-            let (spec, warnings) = spec::change(&service.spec, &given, &known)?;
+            let (mut spec, mut warnings) = spec::change(&service.spec, &given, &known)?;
+            warnings.extend(spec::stack::after_orchctl(
+                &service.spec,
+                service.pins.get(&service.template),
+                &mut spec,
+            )?);
             if spec == *service.spec {
                 return Ok(Json(json!({ "Warnings": said(warnings) })));
             }
@@ -245,7 +250,7 @@ fn service(service: &Service, known: &Known) -> Value {
     let told = service
         .rollout
         .as_ref()
-        .filter(|rollout| rollout.since >= service.updated || rollout.state.is_under_way());
+        .filter(|rollout| rollout.since >= service.updated || rollout.state.is_open());
     if let Some(rollout) = told {
         shown["UpdateStatus"] = status(rollout);
     }

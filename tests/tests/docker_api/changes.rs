@@ -111,6 +111,26 @@ fn what_docker_cannot_say_outlives_its_updates_and_a_secret_can_be_exchanged() {
 }
 
 #[test]
+fn a_paused_release_stays_in_sight_and_a_rollback_passes_no_migration() {
+    let Some(site) = Site::start("migration", 1, &[]) else { return };
+    let ctl = site.cluster.ctl();
+    let hook = ["--pre-deploy", "migrate", "--pre-deploy-migration=true", "--replicas", "0", MIMIC_1];
+    ctl.ok(&[&["service", "create", "--name", "web"], &hook[..]].concat()).expect("declared");
+    assert_eq!(
+        ctl.say(&["service", "update", "web", "--env-add", "A=1"]).code,
+        3,
+        "there is no such command"
+    );
+    site.docker(0, &["service", "update", "--detach", "--label-add", "a=b", "web"]);
+    assert_eq!(
+        site.docker(0, &["service", "inspect", "--format", "{{.UpdateStatus.State}}", "web"]),
+        "paused"
+    );
+    let refused = site.say(0, &["service", "rollback", "--detach", "web"]);
+    assert!(refused.code != 0 && refused.err.contains("--keep-migration"), "{refused:?}");
+}
+
+#[test]
 fn roles_and_policies_hold_for_docker_too() {
     let Some(site) = Site::start("roles", 1, &[]) else { return };
     let power = site.say(0, &[&CREATE[..], &["web", "--cap-add", "NET_ADMIN", MIMIC_1]].concat());

@@ -43,3 +43,28 @@ fn a_stack_is_the_same_for_docker_and_for_orchctl() {
         assert_eq!(site.docker(0, &[kind, "ls", "--quiet"]), "", "no {kind} is left");
     }
 }
+
+#[test]
+fn docker_deploys_a_stack_of_orchctl_again_but_drops_no_route() {
+    let Some(site) = Site::start("stack of orchctl", 1, &[]) else { return };
+    let (ctl, file) = (site.cluster.ctl(), site.cluster.dir().join("app.yaml"));
+    std::fs::write(site.cluster.dir().join("pw"), "pa55").expect("written");
+    let path = file.display().to_string();
+    let by_orchctl = |more: &str| {
+        let web = format!(
+            "{{ image: 'orch/mimic:1', secrets: [pw], deploy: {{ replicas: 0, labels: [app=mx] }}{more} }}"
+        );
+        let text = format!("version: '3.8'\nservices: {{ web: {web} }}\nsecrets: {{ pw: {{ file: ./pw }} }}");
+        std::fs::write(&file, text).expect("written");
+        ctl.ok(&["stack", "deploy", "-c", &path, "app"]).expect("deployed");
+    };
+    let by_docker = ["stack", "deploy", "--resolve-image", "never", "-c", &path, "app"];
+    by_orchctl("");
+    site.docker(0, &by_docker);
+    site.docker(0, &["service", "scale", "--detach", "app_web=1"]);
+    assert_eq!(ctl.say(&["stack", "drift", "app"]).code, 1);
+
+    by_orchctl(", x-orch: { publish: 'published=8085,target=80,http' }");
+    let refused = site.say(0, &by_docker);
+    assert!(refused.code != 0 && refused.err.contains("route on port 8085"), "{refused:?}");
+}

@@ -9,6 +9,7 @@
 mod merge;
 mod read;
 mod show;
+pub mod stack;
 #[cfg(test)]
 mod tests;
 mod wording;
@@ -79,7 +80,9 @@ pub fn change(
     known: &Known,
 ) -> Result<(ServiceSpec, Vec<String>), ApiError> {
     let (before, after) = (Notes::default(), Notes::default());
-    let base = read::spec(&shown(present, known), known, Some(present), &before);
+    let given_out = shown(present, known);
+    let given = &in_order_of(&given_out, given, known);
+    let base = read::spec(&given_out, known, Some(present), &before);
     let theirs = read::spec(given, known, Some(present), &after);
     let (problems, warnings) = (before.problems.into_inner(), before.warnings.into_inner());
     after.problems.borrow_mut().retain(|problem| !problems.contains(problem));
@@ -92,6 +95,41 @@ pub fn change(
     }
     wording::keep(given, &show::spec(&spec, known), &mut spec.labels);
     Ok((spec, warnings))
+}
+
+/// Lists that the docker CLI sorts whatever it is asked to change, each with what names an entry.
+const SORTED: [(&str, &str); 7] = [
+    ("/TaskTemplate/ContainerSpec/Mounts", "/Target"),
+    ("/TaskTemplate/ContainerSpec/Ulimits", "/Name"),
+    ("/TaskTemplate/ContainerSpec/Secrets", "/File/Name"),
+    ("/TaskTemplate/ContainerSpec/Configs", "/File/Name"),
+    ("/TaskTemplate/ContainerSpec/CapabilityAdd", ""),
+    ("/TaskTemplate/ContainerSpec/CapabilityDrop", ""),
+    (NETWORKS, "/Target"),
+];
+const NETWORKS: &str = "/TaskTemplate/Networks";
+
+/// `given` with those lists in the order that they have in `before`, where they have the same
+/// entries. Another order would be a release.
+fn in_order_of(before: &Value, given: &Value, known: &Known) -> Value {
+    let mut given = given.clone();
+    for (path, key) in SORTED {
+        let (Some(Value::Array(old)), Some(Value::Array(new))) =
+            (before.pointer(path), given.pointer_mut(path))
+        else {
+            continue;
+        };
+        let name = |entry: &Value| {
+            let name = entry.pointer(key)?.as_str()?;
+            let network = known.network(name).filter(|_| path == NETWORKS);
+            Some(network.map_or(name, |network| &network.spec.name).to_owned())
+        };
+        let place = |entry: &Value| old.iter().position(|old| name(old) == name(entry));
+        if old.len() == new.len() && new.iter().all(|entry| place(entry).is_some()) {
+            new.sort_by_cached_key(place);
+        }
+    }
+    given
 }
 
 /// The published ports that a client wants, with what it does not see of them. To it several routes

@@ -349,3 +349,37 @@ fn a_port_that_is_added_in_front_leaves_the_others_their_numbers() {
     ports.sort_unstable();
     assert_eq!(ports, [(30_001, 80), (30_002, 22), (30_003, 443)]);
 }
+
+#[test]
+fn lists_that_a_client_has_only_sorted_change_nothing() {
+    let (mut given, known) = (everything(), known());
+    let container = &mut given["TaskTemplate"]["ContainerSpec"];
+    container["Ulimits"]
+        .as_array_mut()
+        .expect("a list")
+        .push(json!({ "Name": "core", "Soft": 1, "Hard": 1 }));
+    container["CapabilityDrop"] = json!(["CAP_NET_RAW", "CAP_CHOWN"]);
+    let (present, _) = create(&given, &known).expect("valid");
+    let mut returned = shown(&present, &known);
+    for (path, _) in SORTED {
+        returned.pointer_mut(path).and_then(Value::as_array_mut).into_iter().for_each(|list| list.reverse());
+    }
+    assert_eq!(change(&present, &returned, &known).expect("valid").0, present);
+}
+
+#[test]
+fn a_stack_of_orchctl_keeps_its_routes_and_replicas_when_docker_deploys_it() {
+    let mut present = ours();
+    present.labels.insert(model::stack::DIGEST.into(), "1".into());
+    let pin = model::service::ImagePin::Digest("web@sha256:11".into());
+    let deployed = |image: &str, mut next: ServiceSpec| {
+        next.template.container.image = image.into();
+        stack::after_orchctl(&present, Some(&pin), &mut next)
+            .map(|warning| (next == present, warning.is_some()))
+    };
+    assert_eq!(deployed("web:1@sha256:11", ours()), Ok((true, false)));
+    assert_eq!(deployed("web:1@sha256:22", ours()), Ok((false, true)));
+    let refusal = deployed("web:1", ServiceSpec { ports: Vec::new(), ..ours() }).expect_err("the route");
+    assert!(refusal.message.contains("route on port 80"), "{refusal:?}");
+    deployed("web:1", ServiceSpec { ports: Vec::new(), ..present.clone() }).expect("by --publish-rm");
+}
