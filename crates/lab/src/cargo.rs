@@ -1,34 +1,39 @@
-//! Tools that cargo brings: installed into a cache of their own, so that nothing of the user's changes.
+//! Tools for cargo: installed into a cache of their own, so that nothing of the user's changes.
 
+use std::path::Path;
 use std::process::Command;
 
-use anyhow::{Result, bail};
-use tests::command::{cache, cargo};
+use anyhow::Result;
+use tests::command::{cached, cargo, run};
 
 /// The version that deny.toml is written for.
-const DENY_VERSION: &str = "^0.20";
+const DENY_VERSION: &str = "0.19";
 
-/// `cargo deny`, installed on first use, which takes a few minutes of compiling.
+/// `cargo deny`, installed on first use: conda-forge's build where the machine has micromamba, or
+/// else compiled, which takes a few minutes.
 ///
 /// # Errors
 /// It cannot be fetched or built.
 pub fn deny() -> Result<Command> {
-    let root = cache()?;
-    let program = root.join("bin/cargo-deny");
-    if !program.is_file() {
-        eprintln!("installing cargo-deny into {}", root.display());
-        let install = cargo()
-            .args(["install", "--quiet", "--locked", "--version", DENY_VERSION, "cargo-deny", "--root"])
-            .arg(&root)
-            // It runs for a second: optimised, it takes three times as long to compile.
-            .args(["--debug"])
-            .env("CARGO_PROFILE_DEV_DEBUG", "false")
-            .status()?;
-        if !install.success() {
-            bail!("cannot install cargo-deny");
-        }
-    }
-    let mut command = Command::new(program);
+    let root = cached("cargo-deny", DENY_VERSION, |root| {
+        eprintln!("installing cargo-deny {DENY_VERSION}");
+        download(&root.join("installed")).or_else(|_| compile(&root.join("installed")))
+    })?;
+    let mut command = Command::new(root.join("installed/bin/cargo-deny"));
     command.current_dir(tests::binaries::workspace());
     Ok(command)
+}
+
+fn download(root: &Path) -> Result<()> {
+    let mut create = Command::new("micromamba");
+    create.args(["create", "--quiet", "--yes", "--override-channels", "--channel=conda-forge", "--prefix"]);
+    run(create.arg(root).arg(format!("cargo-deny={DENY_VERSION}"))).map(drop)
+}
+
+fn compile(root: &Path) -> Result<()> {
+    let mut install = cargo();
+    install.args(["install", "--quiet", "--locked", "cargo-deny", &format!("--version=^{DENY_VERSION}")]);
+    // It runs for a second: optimised, it takes three times as long to compile.
+    install.arg("--debug").env("CARGO_PROFILE_DEV_DEBUG", "false");
+    run(install.arg("--root").arg(root)).map(drop)
 }
