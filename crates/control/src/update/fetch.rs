@@ -14,8 +14,8 @@
 //! A replica that a rollout has passed over, as on a workstation that was off, is held in the same
 //! way. There is no release to fail any more, so it runs on and its node is asked again and again.
 //!
-//! Not here: start-first, whose successors fetch while the old ones serve; replicas that do not
-//! run, or leave their node: to wait would not help them.
+//! Not here: start-first, whose successors fetch while the old ones serve; replicas that neither
+//! run nor start, or leave their node: to wait would not help them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -103,7 +103,10 @@ fn wanted(pass: &Pass<'_>, service: &Service, standing: &Standing<'_>) -> Option
     // A workstation that has just come back is still starting its containers.
     let runs = |task: &&Task| match service.is_rolled_out() {
         true => !pass.store.is_current(task) && !task.moves,
-        false => task.observed.state == TaskState::Running,
+        false => match task.observed.state {
+            TaskState::Starting | TaskState::Restarting => !pass.store.is_current(task),
+            state => state == TaskState::Running,
+        },
     };
     let old = standing.goes.or(standing.stays).filter(runs).filter(|_| !left)?;
     let node = pass.store.node(old.node?).filter(|node| node.state == NodeState::Ready)?.id;
@@ -158,7 +161,9 @@ pub(super) fn catch_up(
     let last = |why| format!("{}; last try: {why}", sentence(pass.store, service, failing.keys()));
     let is_behind = |standing: &Standing<'_>| {
         let is_old = standing.goes.is_some_and(|task| !pass.store.is_current(task));
-        (is_old || standing.ended_outdated) && !pass.has_acted(service.id, standing.slot)
+        // With start-first, the first thing that is done in a slot leaves the old replica there.
+        let stays = service.spec.order().start_first && standing.healthy && !standing.good;
+        (is_old || standing.ended_outdated) && (stays || !pass.has_acted(service.id, standing.slot))
     };
     let (reason, _) = parts(rollout);
     let reason = if standings.iter().any(is_behind) { reason } else { cursor::without_skipped(reason) };

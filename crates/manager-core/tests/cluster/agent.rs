@@ -310,7 +310,7 @@ impl Agent {
     }
 }
 
-fn report(task: TaskId, state: TaskState) -> TaskReport {
+pub fn report(task: TaskId, state: TaskState) -> TaskReport {
     TaskReport {
         task,
         observed: Observed { state, attempt: 1, container: task.to_string(), ..Observed::default() },

@@ -18,6 +18,8 @@ use model::{
         CanaryPolicy, FailureAction, ImagePin, Mode, Promotion, ReleaseNote, RestartPolicy, RolloutState,
         RolloutStep, Service, ServiceSpec, UpdateOrder,
     },
+    session::AgentMessage,
+    task::TaskState,
 };
 
 use crate::world::{ONE, World, admin, spec};
@@ -348,6 +350,21 @@ fn workstation_that_was_off_for_a_release_keeps_its_replica_until_it_has_the_ima
     assert!(!web(&world).rollout.as_ref().expect("a rollout").has_gone_past_failures());
     follows_only_with_the_image(&mut world, node, "last try: pull failed");
     assert_eq!(web(&world).rollout.as_ref().expect("a rollout").message, "");
+}
+
+#[test]
+fn replica_that_starts_again_after_a_boot_is_not_stopped_before_its_node_has_the_image() {
+    for state in [TaskState::Restarting, TaskState::Starting] {
+        let (mut world, node) = site(DefaultRegistry::Disabled, "reg.example");
+        create(&mut world, TAG);
+        let task = world.store(ONE).tasks().next().expect("a task").id;
+        world.say(node, AgentMessage::Report(vec![crate::agent::report(task, state)]));
+        world.until("it is known", |world| world.store(ONE).tasks().all(|task| task.observed.state == state));
+        agent(&mut world, node).fetched = None;
+        deploy(&mut world, "reg.example/app:2").expect("accepted");
+        world.run_for(Duration::from_secs(10));
+        assert!(world.store(ONE).task(task).is_some_and(|task| task.is_active()), "{state}");
+    }
 }
 
 #[test]
