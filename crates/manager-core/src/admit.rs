@@ -169,9 +169,7 @@ impl Manager {
                     return Err(vec![Problem { path, message: why }].into());
                 }
                 let (id, spec) = (old.id, self.signed(spec.clone(), &spec.name, Some(old))?);
-                let (skips_unfinished, canary) =
-                    (self.may_skip(old), crate::release::kept_canary(old, &spec));
-                let note = ReleaseNote { skips_unfinished, canary, ..ReleaseNote::default() };
+                let note = self.note_of_update(old, &spec);
                 // Nobody asked the registry for this request, and the tag may have moved just now.
                 if old.spec.template.container.image == spec.template.container.image
                     && let Some(lead) = &mut self.lead

@@ -11,21 +11,13 @@ use model::{
     request::{ApiError, ErrorCode},
     route::HttpPort,
     service::{
-        CanaryPolicy, ReleaseNote, Rollout, RolloutState, RolloutStep, Service, ServiceSpec, TemplateVersion,
-        UpdateOrder, UpdatePolicy,
+        ReleaseNote, Rollout, RolloutState, RolloutStep, Service, ServiceSpec, TemplateVersion, UpdateOrder,
+        UpdatePolicy,
     },
     time::ClusterTime,
 };
 
 use crate::Manager;
-
-/// The canaries of an image on trial, if the next declaration has that image too: without them a
-/// change of any setting would bring it to all replicas.
-pub(crate) fn kept_canary(old: &Service, next: &ServiceSpec) -> Option<CanaryPolicy> {
-    let is_same = old.spec.template.container.image == next.template.container.image
-        && old.spec.update.canary == next.update.canary;
-    old.rollout.as_ref().filter(|_| is_same && !old.is_rolled_out())?.holding().cloned()
-}
 
 impl Manager {
     pub(crate) fn deploy(
@@ -76,9 +68,27 @@ impl Manager {
         Ok(Command::UpdateService { id, expected, spec, note })
     }
 
+    /// What comes with a declaration. If it has an image that is on trial, the trial goes on: the
+    /// canaries stay, or a change of any setting would bring the image to all replicas, and the way
+    /// back leads to the image before.
+    pub(crate) fn note_of_update(&self, old: &Service, next: &ServiceSpec) -> ReleaseNote {
+        let has_image =
+            |spec: &ServiceSpec| spec.template.container.image == old.spec.template.container.image;
+        let rollout = old.rollout.as_ref().filter(|_| has_image(next) && !old.is_rolled_out());
+        let holding = rollout.and_then(Rollout::holding);
+        let is_on_trial =
+            holding.is_some() && old.previous.as_deref().is_some_and(|before| !has_image(before));
+        ReleaseNote {
+            // Those that the service declares are as it declares them next.
+            canary: holding.filter(|policy| old.spec.update.canary.as_ref() != Some(policy)).cloned(),
+            skips_unfinished: self.may_skip(old) || (is_on_trial && self.other_version().is_none()),
+            ..ReleaseNote::default()
+        }
+    }
+
     /// Whether the way back from the next release may lead past the newest one, if that is not
     /// done. Not to the old value of a secret, which is to count no more.
-    pub(crate) fn may_skip(&self, service: &Service) -> bool {
+    fn may_skip(&self, service: &Service) -> bool {
         let secrets = &service.spec.template.container.secrets;
         let is_same = |previous: &Arc<ServiceSpec>| previous.template.container.secrets == *secrets;
         self.other_version().is_none() && service.previous.as_ref().is_some_and(is_same)

@@ -238,6 +238,25 @@ fn a_changed_setting_promotes_no_canary() {
 }
 
 #[test]
+fn an_aborted_canary_returns_to_the_image_before_whatever_was_changed_meanwhile() {
+    let mut world = with_password();
+    let canary = Some(CanaryPolicy { promotion: Promotion::Manual, ..CanaryPolicy::default() });
+    let note = Box::new(ReleaseNote { canary: canary.clone(), ..ReleaseNote::default() });
+    world.admin(Request::Deploy { service: "web".into(), image: "reg.example/app:2".into(), note });
+    for _ in 0..2 {
+        world.run_for(Duration::from_secs(30));
+        let (expected, mut spec) = (web(&world).generation, (*web(&world).spec).clone());
+        spec.template.container.secrets.clear();
+        spec.template.force += 1;
+        spec.update.canary = Some(CanaryPolicy::default());
+        world.admin(Request::UpdateService { service: "web".into(), expected, spec: spec.into() });
+        assert_eq!(web(&world).rollout.as_ref().and_then(|rollout| rollout.holding()), canary.as_ref());
+    }
+    world.admin(Request::SteerRollout { service: "web".into(), release: None, step: RolloutStep::Abort });
+    assert_eq!(web(&world).spec.template.container.image, TAG);
+}
+
+#[test]
 fn a_forced_update_brings_a_tag_that_has_just_moved() {
     let (mut world, _) = site(DefaultRegistry::Disabled, "reg.example");
     create(&mut world, TAG);
