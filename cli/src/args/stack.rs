@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-use super::{ListFlags, WaitFlags};
+use super::{KeepMigration, ListFlags, WaitFlags};
 
 /// `stack …`
 #[derive(Debug, Subcommand)]
@@ -69,6 +69,9 @@ pub enum StackCommand {
     Rollback {
         /// Which
         stack: String,
+        /// What a migration needs.
+        #[command(flatten)]
+        migration: KeepMigration,
         /// How to wait.
         #[command(flatten)]
         wait: WaitFlags,

@@ -54,5 +54,6 @@ fn came_with(service: &Service, wanted: Deployment<'_>) -> bool {
         && is_released
         && service.previous.as_ref().is_some_and(|previous| !is_it(previous))
         && !goes_back
+        && !service.is_held_by_migration()
         && !service.removing
 }

@@ -342,6 +342,12 @@ impl Service {
         self.migrations_after(to.or_else(|| self.previous_template()).unwrap_or(before))
     }
 
+    /// Whether only a person may take its newest release back: that came with a migration, and the
+    /// service pauses where a release fails.
+    pub fn is_held_by_migration(&self) -> bool {
+        self.spec.update.failure_action == FailureAction::Pause && !self.migrations_that_stay(None).is_empty()
+    }
+
     /// Kept releases after this one whose hook changed data for good, or may have, oldest first: a way back does not undo that.
     fn migrations_after(&self, number: TemplateVersion) -> Vec<TemplateVersion> {
         let migrates =

@@ -378,3 +378,22 @@ fn a_team_takes_no_stack_of_another_and_removes_no_half_of_one() {
     assert!(said.code == 4 && said.err.contains("nothing of stack app was removed"), "{said:?}");
     admin.ok(&["service", "inspect", "app_api"]).expect("it is still there");
 }
+
+#[test]
+fn a_stack_goes_back_past_a_migration_only_when_asked_to() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let (ctl, file) = (cluster.ctl(), cluster.dir().join("compose.yaml"));
+    let deploy = |image: u32| {
+        // No node runs the hook, so its time runs out.
+        let hook = "{ pre-deploy: migrate, pre-deploy-migration: true, update-failure-action: pause, pre-deploy-timeout: 1s }";
+        let web = format!("{{ image: 'orch/mimic:{image}', deploy: {{ replicas: 0 }}, x-orch: {hook} }}");
+        std::fs::write(&file, format!("services: {{ web: {web} }}")).expect("written");
+        ctl.say(&["stack", "deploy", "-c", file.to_str().expect("text"), "app"])
+    };
+    assert_eq!(deploy(1).code, 0);
+    let failed = deploy(2);
+    assert!(failed.code == 3 && failed.err.contains("app_web --keep-migration"), "{failed:?}");
+    let refused = ctl.say(&["stack", "rollback", "app"]);
+    assert!(refused.code == 2 && refused.err.contains("came with a migration"), "{refused:?}");
+    ctl.ok(&["stack", "rollback", "app", "--keep-migration"]).expect("back");
+}

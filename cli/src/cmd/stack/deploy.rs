@@ -20,9 +20,9 @@ use super::{
     present, present_with_tags, services,
 };
 use crate::{
-    args::{Logs, WaitFlags},
+    args::{KeepMigration, Logs, WaitFlags},
     client::Client,
-    cmd::{Session, logs, made, scale},
+    cmd::{Session, logs, made, scale, service::keeps_migrations},
     compose::{Stack, StackFile},
     exit::{Code, Failure},
     output::{self, progress::Progress},
@@ -255,8 +255,12 @@ async fn go_back(
     if failure.code != Code::ROLLED_BACK {
         return failure;
     }
-    let (mut back, index, _) = take_back(client, changed).await;
-    output::note(format!("stack {} goes back as a whole", stack.name));
+    let (mut back, index, is_whole) = take_back(client, changed).await;
+    output::note(format!(
+        "stack {} goes back {}",
+        stack.name,
+        if is_whole { "as a whole" } else { "in part" }
+    ));
     let mut progress = Progress::new(flags.quiet || session.global.json);
     let waiting = wait::services(client, &mut back, index, &mut progress);
     let waited = wait::bounded(client, "the return", waiting).await;
@@ -478,6 +482,13 @@ async fn roll_back(client: &Client, id: ServiceId) -> Result<(Target, u64), Fail
         let expected = Expected { rollback: true, ..Expected::default() };
         return Ok((Target { id, name: service.spec.name.clone(), expected }, at));
     }
+    if service.is_held_by_migration() {
+        let name = &service.spec.name;
+        return Err(Failure::error(format!(
+            "the release of {name} came with a migration, and it pauses at failures; if the release before works \
+             with the database as it is now: orchctl service rollback {name} --keep-migration"
+        )));
+    }
     send_back(client, &service).await
 }
 
@@ -488,13 +499,18 @@ async fn send_back(client: &Client, service: &Service) -> Result<(Target, u64), 
 }
 
 /// `stack rollback`
-pub(super) async fn rollback(session: &Session, stack: &str, flags: &WaitFlags) -> Result<Code, Failure> {
+pub(super) async fn rollback(
+    session: &Session,
+    stack: &str,
+    migration: KeepMigration,
+    flags: &WaitFlags,
+) -> Result<Code, Failure> {
     let client = session.client()?;
     let mut rows = services(&client, stack).await?;
     // A job has no releases.
     rows.retain(|row| row.service.job.is_none());
     let last = rows.iter().filter_map(|row| stamp(&row.service.spec)).max();
-    let (mut targets, mut index, mut refused) = (Vec::new(), 0, Vec::new());
+    let mut going = Vec::new();
     for row in rows.iter().filter(|row| last.is_some() && stamp(&row.service.spec) == last) {
         let (view, _) = crate::wait::view(&client, row.service.id.to_string()).await?;
         // What went back already would return to the deployment that failed.
@@ -513,14 +529,22 @@ pub(super) async fn rollback(session: &Session, stack: &str, flags: &WaitFlags) 
             ));
             continue;
         }
-        match send_back(&client, &view.service).await {
+        keeps_migrations(&view.service, None, migration).map_err(|failure| Failure {
+            message: format!("service {}: {failure}", view.service.spec.name),
+            ..failure
+        })?;
+        going.push(view.service);
+    }
+    let (mut targets, mut index, mut refused) = (Vec::new(), 0, Vec::new());
+    for service in &going {
+        match send_back(&client, service).await {
             Ok((target, at)) => {
                 index = index.max(at);
                 targets.push(target);
             }
             Err(failure) => {
-                output::warn(format!("service {} stays as it is: {failure}", row.service.spec.name));
-                refused.push(&*row.service.spec.name);
+                output::warn(format!("service {} stays as it is: {failure}", service.spec.name));
+                refused.push(&*service.spec.name);
             }
         }
     }

@@ -78,7 +78,9 @@ pub async fn run(session: &Session, command: StackCommand) -> Result<Code, Failu
             Ok(Code::DONE)
         }
         StackCommand::Drift { stack } => drift(session, &stack).await,
-        StackCommand::Rollback { stack, wait } => deploy::rollback(session, &stack, &wait).await,
+        StackCommand::Rollback { stack, migration, wait } => {
+            deploy::rollback(session, &stack, migration, &wait).await
+        }
         StackCommand::Export { stack } => {
             let services = services(&session.client()?, &stack).await?;
             let declared = services.iter().map(|row| &row.service).filter(|service| is_declared(service));
