@@ -115,6 +115,7 @@ impl Kind {
         let mut problems = Problems::default();
         self.take_names(name, &mut tree, &mut problems);
         self.take_shown(&mut tree);
+        let leaves_suspension = self.is == Is::Cron && tree.get("suspended").is_none();
         let job = tree.as_object_mut().filter(|_| self.is == Is::Cron).and_then(|cron| cron.remove("job"));
         declaration::read_units(&mut tree, |path| self.unit(path), &mut problems);
         let mut whole = match self.whole(tree.clone()) {
@@ -137,6 +138,9 @@ impl Kind {
         }
         if matches!(self.is, Is::Item(_)) {
             take_value(&mut whole, &mut problems);
+        }
+        if leaves_suspension {
+            whole["suspended"].take();
         }
         problems.finish(whole)
     }
@@ -270,6 +274,10 @@ impl Kind {
         match self.is {
             Is::User if wanted["disabled"].is_null() => {
                 wanted["disabled"] = (present["disabled"] == true).into();
+            }
+            // Whoever suspended it had a reason.
+            Is::Cron if wanted["suspended"].is_null() => {
+                wanted["suspended"] = (present["suspended"] == true).into();
             }
             Is::Item(_) if wanted["value"].is_null() && wanted["value_base64"].is_null() => {
                 wanted["value"] = present["value"].clone();

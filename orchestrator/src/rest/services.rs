@@ -6,7 +6,7 @@ use model::{
     id::Generation,
     release::ReleaseNote,
     request::{ApiError, ErrorCode, Request as Question, Response as Answer, ServiceView},
-    service::{RolloutStep, Service, ServiceSpec, TemplateVersion},
+    service::{Rollout, RolloutState, RolloutStep, Service, ServiceSpec, TemplateVersion},
 };
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
@@ -261,6 +261,17 @@ pub async fn restart((mut caller, Path(name), _, headers): Verb, given: Body) ->
         .map_err(|error| invalid(format!("the body: {error}")))?;
     let view = find(&caller, &name, true).await?.ok_or_else(|| missing("services", &name))?;
     check(&headers, &name, Some(declared_at(&view.service)))?;
+    let is_held = |rollout: &Rollout| {
+        rollout.state == RolloutState::Paused || (rollout.state.is_under_way() && rollout.holding().is_some())
+    };
+    if view.service.rollout.as_ref().is_some_and(is_held) {
+        let message = format!(
+            "release {} of {name} is paused or with its canaries, and a restart would be part of it: first abort, \
+             promote or resume it",
+            view.service.template.0
+        );
+        return Err(ApiError::new(ErrorCode::Conflict, message).into());
+    }
     let mut spec = (*view.service.spec).clone();
     spec.template.force += 1;
     let expected = view.service.generation;

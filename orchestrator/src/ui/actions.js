@@ -48,7 +48,8 @@ function confirm(action) {
     try {
       await ask(action.method, action.where, typeof action.body === "function" ? await action.body() : action.body);
       close();
-      say(`Done: ${action.line}`);
+      // Replicas change afterwards, and a freeze may hold that back for days.
+      say(`Accepted: ${action.line}`);
     } catch (error) {
       draw(error.message);
     }

@@ -51,7 +51,7 @@ class Page:
         self.press(name, place)
         self.says(line, "#ask .line")
         self.press(name, "#ask")
-        self.says("Done: " + line, "#said")
+        self.says("Accepted: " + line, "#said")
 
     def go(self, path, words):
         self.browser.get(self.origin + path)

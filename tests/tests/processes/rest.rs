@@ -488,3 +488,26 @@ fn no_way_back_leads_past_a_migration_unasked() {
     }
     assert_eq!(post("abort", json!({ "keep_migration": true })).0, 202);
 }
+
+#[test]
+fn what_a_person_has_halted_is_not_let_go_in_passing() {
+    let site = Site::start();
+    assert_eq!(site.put("/services/web", &web("registry.example/web:1")).0, 201);
+    let post = |verb: &str, body| site.ask(Method::POST, &format!("/services/web/{verb}"), &[], &body).0;
+    assert_eq!(post("deploy", json!({ "image": "registry.example/web:2" })), 202);
+    assert_eq!(post("pause", json!({})), 202);
+    assert_eq!(post("restart", json!({})), 409);
+
+    let job = json!({ "job": {}, "template": { "restart": { "condition": "none" }, "container": { "image": "registry.example/web:1" } } });
+    let mut cron = json!({ "schedule": "0 3 * * *", "job": job });
+    let made = site.put("/crons/purge", &cron);
+    assert_eq!(made.0, 201, "{made:?}");
+    site.cluster.ctl().ok(&["cron", "suspend", "purge"]).expect("suspended");
+    let is_suspended = |cron: &Value| {
+        assert_eq!(site.put("/crons/purge", cron).0, 200);
+        site.get("/crons/purge?spec=true")["suspended"] == true
+    };
+    assert!(is_suspended(&cron));
+    cron["suspended"] = false.into();
+    assert!(!is_suspended(&cron));
+}
