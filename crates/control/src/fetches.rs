@@ -75,7 +75,7 @@ impl Fetches {
         Self { on: true, ..Self::default() }
     }
 
-    /// What is wanted and not settled, of rollouts that are under way or have passed a replica over.
+    /// What is wanted and not settled, of rollouts that are under way or left a replica behind.
     pub fn open(&mut self, store: &Store) -> Vec<Fetch> {
         self.wanted.retain(|fetch, _| {
             let is_behind =
@@ -96,6 +96,7 @@ impl Fetches {
     /// Notes what became of one; to be followed by a look at its service.
     pub fn settled(&mut self, fetch: Fetch, outcome: Result<(), String>) {
         if self.wanted.contains_key(&fetch) {
+            self.delayed.remove(&fetch);
             self.known.insert(fetch, outcome);
         }
     }
@@ -132,8 +133,8 @@ impl Fetches {
         })
     }
 
-    /// Opens what was refused to a service again, once it was wanted for `pause`. Returns when the
-    /// next one is due.
+    /// Opens what was refused to a service again, `pause` after the refusal. Returns when the next
+    /// one is due.
     pub(crate) fn ask_again(
         &mut self,
         service: ServiceId,
@@ -143,13 +144,15 @@ impl Fetches {
         let mut due = Vec::new();
         for (fetch, since) in self.wanted.iter_mut().filter(|(fetch, _)| fetch.service == service) {
             let Some(Err(why)) = self.known.get(fetch) else { continue };
+            // Opened at once it would stay on the node's list, and the node would not try again.
+            if self.delayed.insert(*fetch, why.clone()).is_none() {
+                *since = now;
+            }
             if *since + pause > now {
                 due.push(*since + pause);
                 continue;
             }
-            self.delayed.insert(*fetch, why.clone());
             self.known.remove(fetch);
-            *since = now;
         }
         due.into_iter().min()
     }
@@ -159,5 +162,24 @@ impl Fetches {
         for fetch in fetches {
             self.wanted.entry(*fetch).or_insert(now);
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn refusal_that_came_late_has_its_whole_pause() {
+        let (service, pause, start) = (ServiceId(1), Duration::from_secs(60), ClusterTime(0));
+        let fetch = Fetch { service, template: TemplateVersion(2), begun: start, node: NodeId(3) };
+        let mut fetches = Fetches::carried_out();
+        fetches.want(service, &[fetch].into(), start);
+        fetches.delayed(fetch, "no route to host".into());
+        fetches.settled(fetch, Err("manifest unknown".into()));
+        assert_eq!(fetches.ask_again(service, pause, start + 5 * pause), Some(start + 6 * pause));
+        assert_eq!(fetches.ask_again(service, pause, start + 6 * pause), None);
+        assert!(fetches.known.is_empty());
+        assert_eq!(fetches.failing(service).collect::<Vec<_>>(), [(fetch.node, "manifest unknown")]);
     }
 }
