@@ -160,7 +160,7 @@ impl Watch<'_> {
 
 /// Why an open stream ended: what the manager said, or the likely causes of an error of HTTP/2.
 fn why_broken(status: &tonic::Status) -> String {
-    // A manager that passes a stream on hands the error of its own connection over as text.
+    // Some errors of HTTP/2 arrive as text alone.
     if std::error::Error::source(status).is_none() && !status.message().starts_with("h2 protocol error") {
         return status.message().to_owned();
     }

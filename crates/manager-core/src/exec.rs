@@ -197,7 +197,7 @@ impl Manager {
         }
     }
 
-    /// Whether a node is ready, and is only not connected because this manager has just begun to lead.
+    /// Whether a node is ready, and may not have found this manager yet: its lead is new.
     pub(crate) fn is_reconnecting(&self, node: Option<NodeId>) -> bool {
         let is_ready =
             node.and_then(|id| self.store.node(id)).is_some_and(|node| node.state == NodeState::Ready);

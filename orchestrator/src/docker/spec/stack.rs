@@ -1,5 +1,5 @@
-//! `docker stack deploy` over a service that `orchctl stack deploy` has brought. The two read the same
-//! file, but docker reads no `x-orch` and writes other labels.
+//! `docker stack deploy` over a service that `orchctl stack deploy` has brought. The two read the
+//! same file, but docker reads no `x-orch` and writes other labels.
 
 use model::{
     registry::is_named,
