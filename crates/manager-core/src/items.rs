@@ -9,7 +9,7 @@ use model::{
     policy::host,
     request::{ApiError, ErrorCode, ItemVersionView, ItemView, Response},
     sealed::{Clear, DataKeys, KeyId},
-    service::{Rollout, RolloutState, Service, ServiceSpec},
+    service::{Service, ServiceSpec},
     template,
     validate::{Problem, validate_certificate, validate_template},
 };
@@ -20,12 +20,8 @@ use crate::{Manager, admit::not_found, pins::has_same_contents};
 /// Whether a release is held back that changes more than values. One that failed for a wrong value
 /// is mended by the next.
 fn is_on_trial(service: &Service) -> bool {
-    let is_held = |rollout: &Rollout| match rollout.state {
-        RolloutState::Paused => rollout.paused_from != Some(RolloutState::RollingBack),
-        state => state.is_under_way() && rollout.holding().is_some(),
-    };
-    let before = |rollout: &Rollout| service.template_of(rollout.from?);
-    let before = service.rollout.as_ref().filter(|rollout| is_held(rollout)).and_then(before);
+    let held = service.rollout.as_ref().filter(|rollout| rollout.is_held() && !rollout.is_paused_rollback());
+    let before = held.and_then(|rollout| service.template_of(rollout.from?));
     before.is_some_and(|before| !has_same_contents(before, &service.spec.template))
 }
 

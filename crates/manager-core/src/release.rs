@@ -11,8 +11,7 @@ use model::{
     request::{ApiError, ErrorCode},
     route::HttpPort,
     service::{
-        ReleaseNote, Rollout, RolloutState, RolloutStep, Service, ServiceSpec, TemplateVersion, UpdateOrder,
-        UpdatePolicy,
+        ReleaseNote, Rollout, RolloutStep, Service, ServiceSpec, TemplateVersion, UpdateOrder, UpdatePolicy,
     },
     time::ClusterTime,
 };
@@ -102,8 +101,8 @@ impl Manager {
     ) -> Result<Command, ApiError> {
         let service = self.store.resolve_service(reference)?;
         let id = service.id;
-        let is_paused = |rollout: &Rollout| rollout.paused_from == Some(RolloutState::RollingBack);
-        if to.is_none() && service.previous.is_some() && service.rollout.as_ref().is_some_and(is_paused) {
+        let is_paused = service.rollout.as_ref().is_some_and(Rollout::is_paused_rollback);
+        if to.is_none() && service.previous.is_some() && is_paused {
             // It would lead to the release that is being left.
             let name = &service.spec.name;
             let message = format!(

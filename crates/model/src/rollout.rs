@@ -387,6 +387,16 @@ impl Rollout {
     pub fn holding(&self) -> Option<&CanaryPolicy> {
         self.canary.as_ref().filter(|canary| !canary.promoted).map(|canary| &canary.policy)
     }
+
+    /// Whether slots are kept from the target on purpose: it is paused, or with its canaries.
+    pub fn is_held(&self) -> bool {
+        self.state == RolloutState::Paused || (self.state.is_under_way() && self.holding().is_some())
+    }
+
+    /// Whether it was paused on its way back.
+    pub fn is_paused_rollback(&self) -> bool {
+        self.paused_from == Some(RolloutState::RollingBack)
+    }
 }
 
 /// What a person does to a rollout.

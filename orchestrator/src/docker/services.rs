@@ -258,7 +258,7 @@ fn service(service: &Service, known: &Known) -> Value {
 }
 
 fn status(rollout: &Rollout) -> Value {
-    let goes_back = rollout.paused_from == Some(RolloutState::RollingBack);
+    let goes_back = rollout.is_paused_rollback();
     let state = match rollout.state {
         RolloutState::Updating | RolloutState::AwaitingPromotion => "updating",
         RolloutState::Paused if goes_back => "rollback_paused",

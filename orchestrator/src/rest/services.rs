@@ -6,7 +6,7 @@ use model::{
     id::Generation,
     release::ReleaseNote,
     request::{ApiError, ErrorCode, Request as Question, Response as Answer, ServiceView},
-    service::{Rollout, RolloutState, RolloutStep, Service, ServiceSpec, TemplateVersion},
+    service::{Rollout, RolloutStep, Service, ServiceSpec, TemplateVersion},
 };
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::{Value, json};
@@ -261,10 +261,7 @@ pub async fn restart((mut caller, Path(name), _, headers): Verb, given: Body) ->
         .map_err(|error| invalid(format!("the body: {error}")))?;
     let view = find(&caller, &name, true).await?.ok_or_else(|| missing("services", &name))?;
     check(&headers, &name, Some(declared_at(&view.service)))?;
-    let is_held = |rollout: &Rollout| {
-        rollout.state == RolloutState::Paused || (rollout.state.is_under_way() && rollout.holding().is_some())
-    };
-    if view.service.rollout.as_ref().is_some_and(is_held) {
+    if view.service.rollout.as_ref().is_some_and(Rollout::is_held) {
         let message = format!(
             "release {} of {name} is paused or with its canaries, and a restart would be part of it: first abort, \
              promote or resume it",

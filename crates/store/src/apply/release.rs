@@ -390,7 +390,7 @@ pub(super) fn left_behind(old: &Service, note: &ReleaseNote) -> Option<Arc<Servi
 }
 
 fn is_forward(rollout: &Rollout) -> bool {
-    rollout.paused_from != Some(RolloutState::RollingBack)
+    !rollout.is_paused_rollback()
 }
 
 fn way_to_previous(old: &Service) -> Result<Return, Rejection> {
