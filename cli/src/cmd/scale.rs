@@ -8,7 +8,7 @@ use model::{
     service::{Mode, RolloutState},
 };
 
-use super::Session;
+use super::{Session, deploy};
 use crate::{
     args::{Scale, WaitFlags},
     client::Client,
@@ -17,7 +17,7 @@ use crate::{
     value,
     wait::{
         self, Target,
-        converge::{Expected, is_current},
+        converge::{Expected, awaits_a_person, is_current},
     },
 };
 
@@ -83,6 +83,9 @@ pub async fn finish(
         let is_behind = view.tasks.iter().any(|task| task.is_active() && !is_current(task, &view.service));
         if let Some(rollout) = done.filter(|rollout| is_behind && !rollout.message.is_empty()) {
             output::warn(format!("{}: {}", view.service.spec.name, rollout.message));
+        }
+        if awaits_a_person(&view.service) {
+            output::note(deploy::how_to_promote(&view.service));
         }
         output::print(if flags.quiet { view.service.id.to_string() } else { sentence(view) });
     }

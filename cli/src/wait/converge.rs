@@ -202,7 +202,8 @@ fn verdict(
     Verdict::Converged
 }
 
-fn awaits_a_person(service: &Service) -> bool {
+/// Whether its canaries are good, and nothing moves until somebody promotes them.
+pub fn awaits_a_person(service: &Service) -> bool {
     let awaits =
         |rollout: &Rollout| rollout.state == RolloutState::AwaitingPromotion && waits_for_a_person(rollout);
     service.rollout.as_ref().is_some_and(awaits)

@@ -15,7 +15,7 @@ use model::{
     event::ObjectChange,
     id::{Generation, TaskId},
     request::{ApiError, ErrorCode, LogSource, Request, Response},
-    service::RolloutState,
+    service::{Canary, CanaryPolicy, Promotion, Rollout, RolloutState},
     session::LogFrame,
     task::TaskState,
     validate::Problem,
@@ -87,6 +87,31 @@ async fn a_failed_rollout_exits_3_with_the_reason_and_the_exit_of_the_task() {
         let ended = site.run(&manager, "service update ispyb --image ispyb:1.3").await;
         ended.check(3, &[words, "replica 1 crashed", "exit code 9"]);
     }
+}
+
+#[tokio::test]
+async fn an_update_that_ends_a_pause_says_which_image_goes_to_all() {
+    let mut paused = view(TaskState::Running);
+    paused.service = with_migration();
+    let site = Site::new();
+    let manager = site.manager(Vec::new(), standing(move || paused.clone())).await;
+    for (flag, warns) in [("--force", true), ("--image ispyb:1.4", false), ("--replicas 2", false)] {
+        let ended = site.run(&manager, &format!("service update ispyb --detach {flag}")).await;
+        ended.check(0, &[]);
+        assert_eq!(ended.err.contains("brings its image ispyb:1.3 to all replicas"), warns, "{flag}");
+    }
+}
+
+#[tokio::test]
+async fn a_change_that_ends_with_canaries_says_how_the_others_follow() {
+    let mut waits = view(TaskState::Running);
+    let policy = CanaryPolicy { promotion: Promotion::Manual, ..CanaryPolicy::default() };
+    let rollout = failed(RolloutState::AwaitingPromotion).service.rollout;
+    waits.service.rollout =
+        rollout.map(|rollout| Rollout { canary: Some(Canary { policy, promoted: false }), ..rollout });
+    let site = Site::new();
+    let manager = site.manager(Vec::new(), standing(move || waits.clone())).await;
+    site.run(&manager, "scale ispyb=1").await.check(0, &["orchctl deploy promote ispyb"]);
 }
 
 /// A way back over a migration needs a word, and without it nothing is asked of the cluster.

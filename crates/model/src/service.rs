@@ -348,6 +348,25 @@ impl Service {
         self.spec.update.failure_action == FailureAction::Pause && !self.migrations_that_stay(None).is_empty()
     }
 
+    /// A warning if the next declaration ends the pause of a release and keeps its image.
+    pub fn spreads_paused_image(&self, next: &ServiceSpec) -> Option<String> {
+        let rollout = self.rollout.as_ref().filter(|rollout| rollout.state == RolloutState::Paused)?;
+        let (name, image) = (&self.spec.name, &self.spec.template.container.image);
+        // Canaries stay what they are through an update.
+        let spreads = rollout.holding().is_none()
+            && !rollout.is_paused_rollback()
+            && next.template != self.spec.template
+            && next.template.container.image == *image
+            && self.previous.as_ref()?.template.container.image != *image;
+        spreads.then(|| {
+            format!(
+                "release {} was paused, and this update brings its image {image} to all replicas; orchctl service \
+                 history {name} shows the releases to go back to",
+                self.template.0
+            )
+        })
+    }
+
     /// Kept releases after this one whose hook changed data for good, or may have, oldest first: a way back does not undo that.
     fn migrations_after(&self, number: TemplateVersion) -> Vec<TemplateVersion> {
         let migrates =
