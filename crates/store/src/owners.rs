@@ -1,6 +1,6 @@
 //! Whose is what a declaration names outside its own container: the one lookup for access, advice and lists.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use model::{
     access::{Scope, UserRole},
@@ -14,7 +14,7 @@ use model::{
     volume::{Volume, VolumeSpec},
 };
 
-use crate::{Store, objects::Rules};
+use crate::{Store, objects::Rules, write::Writer};
 
 /// Whose something is: a [scope](Scope) covers a service, cron, network, secret or config by its name and labels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -153,5 +153,26 @@ impl Store {
             VolumeSpec { name, service, labels, ..VolumeSpec::default() }
         };
         unknown.map(note).collect()
+    }
+}
+
+impl Writer<'_> {
+    /// A service or cron whose new labels give it to other teams takes its volumes along. Not those
+    /// that another team's service of its name has left behind.
+    pub(crate) fn hand_volumes_over(&mut self, old: Owner<'_>, new: Owner<'_>) {
+        let same_teams = |one: Owner<'_>| self.store.teams().all(|team| one.is_in(team) == old.is_in(team));
+        if old.labels == new.labels || same_teams(new) {
+            return;
+        }
+        let is_its = |Volume { spec, .. }: &Volume| {
+            spec.service == old.name && same_teams(Owner { name: &spec.service, labels: &spec.labels })
+        };
+        let cluster = self.store.cluster().filter(|cluster| cluster.volumes.iter().any(is_its));
+        let Some(mut cluster) = cluster.cloned() else { return };
+        for volume in Arc::make_mut(&mut cluster.volumes).iter_mut().filter(|volume| is_its(volume)) {
+            volume.spec.labels.clone_from(new.labels);
+            volume.generation = self.generation;
+        }
+        self.put_cluster(cluster);
     }
 }

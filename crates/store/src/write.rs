@@ -18,6 +18,7 @@ use model::{
 
 use crate::{
     hash::{Table, object_hash},
+    owners::Owner,
     store::{MAX_REMOVED_NODES, Store},
 };
 
@@ -52,6 +53,9 @@ impl<'a> Writer<'a> {
         self.account(Table::Service, old.as_deref(), Some(&service));
         self.store.index.service(old.as_deref(), Some(&service));
         let id = service.id;
+        if let Some(old) = old.filter(|old| !Arc::ptr_eq(&old.spec, &service.spec)) {
+            self.hand_volumes_over(Owner::of(&old.spec), Owner::of(&service.spec));
+        }
         self.store.services.insert(id, Arc::new(service));
         self.changed(Change::Service(id));
     }
@@ -121,6 +125,9 @@ impl<'a> Writer<'a> {
         let old = self.store.crons.get(&cron.id).cloned();
         self.account(Table::Cron, old.as_deref(), Some(&cron));
         let id = cron.id;
+        if let Some(old) = old {
+            self.hand_volumes_over(Owner::of_cron(&old.spec), Owner::of_cron(&cron.spec));
+        }
         self.store.crons.insert(id, Arc::new(cron));
         self.changed(Change::Cron(id));
     }

@@ -79,6 +79,33 @@ fn a_volume_outlives_its_service_and_stays_its_teams() {
 }
 
 #[test]
+fn a_service_that_goes_to_another_team_takes_its_volume_along_and_a_namesake_does_not() {
+    let (mut world, [ann, mal]) = world(93);
+    let relabel = |world: &mut World, app| {
+        let expected = world.store(ONE).resolve_service("db").expect("there").generation;
+        world.admin(Request::UpdateService {
+            service: "db".into(),
+            expected,
+            spec: with_volume("db", app).into(),
+        });
+    };
+    let may_mount = |world: &mut World, who: &Identity, app| {
+        let mut reader = with_volume("reader", app);
+        reader.template.container.mounts[0].read_only = true;
+        world.insist(who.clone(), Request::Preview(Box::new(Request::CreateService(reader.into())))).is_ok()
+    };
+    world.insist(ann.clone(), Request::CreateService(with_volume("db", "mx").into())).expect("its own");
+    relabel(&mut world, "mal");
+    assert!(may_mount(&mut world, &mal, "mal") && !may_mount(&mut world, &ann, "mx"));
+
+    world.admin(Request::RemoveService("db".into()));
+    world.until("it is gone", |world| world.store(ONE).services().count() == 0);
+    world.admin(Request::CreateService(with_volume("db", "other").into()));
+    relabel(&mut world, "mx");
+    assert!(may_mount(&mut world, &mal, "mal") && !may_mount(&mut world, &ann, "mx"));
+}
+
+#[test]
 fn a_quota_holds_on_every_way_a_declaration_comes() {
     let (mut world, [ann, _]) = world(92);
     let mut policy = PolicySpec { name: "mx".into(), contact: "ops".into(), ..PolicySpec::default() };
