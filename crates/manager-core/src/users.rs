@@ -8,6 +8,7 @@ use model::{
     command::Command,
     id::UserId,
     identity::Identity,
+    login::{Provider, SEPARATOR, user_name},
     request::{ApiError, ErrorCode, Request, Response},
 };
 
@@ -24,8 +25,22 @@ impl Manager {
         Ok(Command::CreateUser { id: UserId(self.next_id()), spec })
     }
 
-    pub(crate) fn update_user(&self, reference: &str, change: UserChange) -> Result<Command, ApiError> {
-        Ok(Command::UpdateUser { id: self.store.resolve_user(reference)?.id, change })
+    pub(crate) fn update_user(&mut self, reference: &str, change: UserChange) -> Result<Command, ApiError> {
+        let missing = match self.store.resolve_user(reference) {
+            Ok(user) => return Ok(Command::UpdateUser { id: user.id, change }),
+            Err(missing) => missing,
+        };
+        // Whoever is not logged in is no user, and has to be kept out all the same.
+        let only_disables = change == UserChange { disabled: Some(true), ..UserChange::default() };
+        let (method, user) =
+            reference.split_once(SEPARATOR).filter(|_| only_disables).ok_or(missing.clone())?;
+        let user = match self.store.login_method(method).ok_or(missing)?.spec.provider {
+            Provider::Ldap(_) => user.to_ascii_lowercase(),
+            Provider::Oidc(_) => user.to_owned(),
+        };
+        let name = user_name(method, &user).map_err(|why| ApiError::new(ErrorCode::Invalid, why))?;
+        self.same_versions("a user who is disabled while not logged in")?;
+        Ok(Command::DisableLogin { id: UserId(self.next_id()), method: method.to_owned(), name })
     }
 
     pub(crate) fn remove_user(&self, reference: &str) -> Result<Command, ApiError> {

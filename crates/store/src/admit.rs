@@ -114,6 +114,7 @@ impl Store {
             | Command::RotateAuthority { .. }
             | Command::FinishRotation { .. }
             | Command::CreateUser { .. }
+            | Command::DisableLogin { .. }
             | Command::UpdateUser { .. }
             | Command::RemoveUser { .. }
             | Command::CreateDeployToken { .. }

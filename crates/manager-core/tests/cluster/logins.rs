@@ -106,6 +106,24 @@ fn a_login_without_any_role_ends_the_roles_of_the_one_before_and_nobodys_being_d
 }
 
 #[test]
+fn somebody_who_is_not_logged_in_can_be_kept_out_and_let_in_again() {
+    let mut world = world();
+    let set = |user: &str, disabled| {
+        let change = UserChange { disabled: Some(disabled), ..UserChange::default() };
+        Request::UpdateUser { user: user.into(), change }
+    };
+    for wrong in [set("ldap:ann", false), set("other:ann", true), set("ann", true)] {
+        assert_eq!(world.insist(admin(), wrong).expect_err("nobody").code, ErrorCode::NotFound);
+    }
+    world.admin(set("ldap:Ann", true));
+    log_in(&mut world, "root", "toor").expect("let in");
+    assert_eq!(log_in(&mut world, "ann", "nna"), Err(ErrorCode::Unauthenticated));
+    world.admin(set("ldap:ann", false));
+    log_in(&mut world, "ann", "nna").expect("let in");
+    assert_eq!(roles(&world, "ldap:ann"), ["team:ispyb"]);
+}
+
+#[test]
 fn a_name_that_failed_is_not_asked_about_for_a_while() {
     let mut world = world();
     for _ in 0..3 {

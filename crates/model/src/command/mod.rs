@@ -414,6 +414,15 @@ pub enum Command {
         /// The declaration, valid.
         spec: UserSpec,
     },
+    /// A disabled user for somebody who is not logged in. Rejected when the name is taken.
+    DisableLogin {
+        /// Chosen by the leader.
+        id: UserId,
+        /// The login method.
+        method: String,
+        /// The name that a login would give the user, with the method's.
+        name: String,
+    },
     /// Other roles, another life of certificates, disabled or not.
     UpdateUser {
         /// Which.

@@ -10,6 +10,7 @@ use model::{
     access::{MAX_USERS, User, UserOrigin, UserSpec},
     cluster::Cluster,
     command::{Answer, Rejection},
+    id::UserId,
     login::{LogIn, LoginMethod, LoginMethodSpec, MAX_METHODS},
     sealed::{KeyId, LoginAt, Sealed},
     time::ClusterTime,
@@ -79,6 +80,13 @@ impl Writer<'_> {
         Ok(Answer::Done)
     }
 
+    pub(super) fn disable_login(&mut self, id: UserId, method: &str, name: &str) -> Outcome {
+        let life = self.store.login_method(method).ok_or_else(|| missing("login method", method))?.spec.life;
+        let origin =
+            UserOrigin { method: method.to_owned(), subject: anybody_called(name), expires: self.at };
+        self.add_user(id, &UserSpec { name: name.to_owned(), roles: Vec::new(), life }, Some(origin))
+    }
+
     pub(super) fn log_in(&mut self, proven: &LogIn) -> Outcome {
         let cluster = self.next_serial(proven.serial)?;
         let is_same = |method: &&LoginMethod| method.set == proven.set || planted::is(Bug::StaleLogin);
@@ -92,10 +100,10 @@ impl Writer<'_> {
         let (at, life) = (self.at, method.spec.life);
         let is_over =
             |user: &User| !user.disabled && user.origin.as_ref().is_some_and(|origin| origin.expires <= at);
+        let namesake = anybody_called(&proven.name);
         let is_it = |user: &User| {
-            let is_it =
-                |origin: &UserOrigin| (&origin.method, &origin.subject) == (&proven.method, &proven.subject);
-            user.origin.as_ref().is_some_and(is_it)
+            let origin = user.origin.as_ref().filter(|origin| origin.method == proven.method);
+            origin.is_some_and(|it| it.subject == proven.subject || (user.disabled && it.subject == namesake))
         };
         let mut users: Vec<User> =
             cluster.users.iter().filter(|user| !is_over(user) || is_it(user)).cloned().collect();
@@ -145,6 +153,11 @@ impl Writer<'_> {
             ))),
         }
     }
+}
+
+/// The subject of a user that was disabled before any login said who it is.
+fn anybody_called(name: &str) -> String {
+    format!("anybody who would be {name}")
 }
 
 fn origin_of(proven: &LogIn, expires: ClusterTime) -> UserOrigin {

@@ -179,6 +179,7 @@ impl Writer<'_> {
                 Ok(Answer::Done)
             }
             Command::CreateUser { id, spec } => self.create_user(*id, spec),
+            Command::DisableLogin { id, method, name } => self.disable_login(*id, method, name),
             Command::UpdateUser { id, change } => self.update_user(*id, change),
             Command::RemoveUser { id } => self.remove_user(*id),
             Command::CreateDeployToken { id, spec, digest, expires } => {

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use model::{
-    access::{MAX_USERS, User, UserChange, UserSpec},
+    access::{MAX_USERS, User, UserChange, UserOrigin, UserSpec},
     command::{Answer, Rejection},
     id::UserId,
 };
@@ -12,6 +12,11 @@ use crate::{requests::Outcome, resolve::missing, write::Writer};
 
 impl Writer<'_> {
     pub(super) fn create_user(&mut self, id: UserId, spec: &UserSpec) -> Outcome {
+        self.add_user(id, spec, None)
+    }
+
+    /// One with an `origin` is there to keep its logins out, and so is disabled.
+    pub(super) fn add_user(&mut self, id: UserId, spec: &UserSpec, origin: Option<UserOrigin>) -> Outcome {
         let mut cluster = self.next_cluster()?;
         let taken = |user: &&User| user.spec.name == spec.name || user.id == id;
         if cluster.users.iter().any(|user| taken(&user)) {
@@ -22,8 +27,15 @@ impl Writer<'_> {
             return Err(Rejection::Conflict(message));
         }
         let (by, created) = (self.actor.clone(), self.at);
-        let user =
-            User { id, spec: spec.clone(), disabled: false, by, created, changed: created, origin: None };
+        let user = User {
+            id,
+            spec: spec.clone(),
+            disabled: origin.is_some(),
+            by,
+            created,
+            changed: created,
+            origin,
+        };
         let users = Arc::make_mut(&mut cluster.users);
         users.push(user);
         users.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));

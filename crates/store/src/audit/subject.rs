@@ -123,6 +123,7 @@ impl Subject {
                 subject(if proven.is_some() { "re-enrol" } else { "renew" }, "certificate", object, serial)
             }
             Command::CreateUser { id, spec } => subject("create", "user", Object::User(*id), &spec.name),
+            Command::DisableLogin { id, name, .. } => subject("update", "user", Object::User(*id), name),
             Command::UpdateUser { id, .. } => subject("update", "user", Object::User(*id), id),
             Command::RemoveUser { id } => subject("remove", "user", Object::User(*id), id),
             Command::CreateDeployToken { spec, .. } => {

@@ -628,8 +628,12 @@ impl Chooser<'_> {
 
     fn user_command(&mut self) -> Command {
         let (id, UserSpec { name, roles, life }) = (self.user(), self.user_spec());
-        match self.random.below(7) {
+        match self.random.below(8) {
             0 => Command::RemoveUser { id },
+            7 => match self.login(id, roles) {
+                Command::LogIn(login) => Command::DisableLogin { id, method: login.method, name: login.name },
+                other => other,
+            },
             4..=6 => self.login(id, roles),
             1 => {
                 let disabled = self.random.one_in(3).then(|| self.random.one_in(2));
