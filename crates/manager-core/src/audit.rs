@@ -163,13 +163,30 @@ impl Manager {
     pub(crate) fn refuse(&mut self, asked: &Asked, error: ApiError) {
         let verdict =
             Verdict::of(error.code).filter(|_| self.is_serving() && self.store.audit_ends().is_some());
-        let note = verdict.and_then(|verdict| asked.note(verdict, audit::reason(&error)));
+        let note = verdict.and_then(|verdict| self.note_of_refusal(asked, verdict, &error));
         let Some(note) = note else { return self.reply(asked.handle, Err(error)) };
         let room = error.code != ErrorCode::Exhausted;
         if !self.may_note(asked, room) {
             return self.reply(asked.handle, Err(error));
         }
         self.refusals.waiting.push_back((note, Refused { handle: asked.handle, error }));
+    }
+
+    /// What clients name by its id is noted by its name, as it is when the request is accepted.
+    fn note_of_refusal(&self, asked: &Asked, verdict: Verdict, error: &ApiError) -> Option<Note> {
+        let mut note = asked.note(verdict, audit::reason(error))?;
+        let (store, id) = (&self.store, &note.about.name);
+        let name = || match note.about.kind.as_str() {
+            "service" => Some(&store.service(id.parse().ok()?)?.spec.name),
+            "node" => Some(&store.node(id.parse().ok()?)?.facts.hostname),
+            "user" => Some(&store.user(id.parse().ok()?)?.spec.name),
+            "network" => Some(&store.network(id.parse().ok()?)?.spec.name),
+            _ => None,
+        };
+        if let Some(name) = name() {
+            note.about = About::new(&note.about.verb, &note.about.kind, name);
+        }
+        Some(note)
     }
 
     /// Whether there may be a note of one more refusal of this holder; it is counted if not.
@@ -197,7 +214,7 @@ impl Manager {
         if self.store.audit_ends().is_none() {
             return Command::RevokeToken { id: TokenId(self.next_id()) };
         }
-        let note = asked.note(Verdict::Rejected, audit::reason(error));
+        let note = self.note_of_refusal(asked, Verdict::Rejected, error);
         Command::Audit(note.filter(|_| self.may_note(asked, true)).into_iter().collect())
     }
 

@@ -68,8 +68,10 @@ fn a_refusal_is_on_record_when_it_is_answered_and_a_read_never_is() {
     world.create("web", 1);
     let mut invalid = spec("bad", 1);
     invalid.template.container.image = String::new();
+    let id = world.store(ONE).resolve_service("web").expect("made").id.to_string();
     let cases = [
         (vic(), remove("web"), Verdict::Denied, "remove service web"),
+        (vic(), remove(&id), Verdict::Denied, "remove service web"),
         (admin(), remove("nothere"), Verdict::Rejected, "remove service nothere"),
         (admin(), Request::CreateService(invalid.into()), Verdict::Invalid, "create service bad"),
         (admin(), Request::CreateService(spec("web", 1).into()), Verdict::Rejected, "create service web"),
