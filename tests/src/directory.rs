@@ -123,6 +123,17 @@ impl Directory {
         ))
     }
 
+    /// Adds a group of Unix under `ou=groups,dc=example`, which names its one member by `uid`.
+    ///
+    /// # Errors
+    /// It is there already.
+    pub fn posix_group(&self, name: &str, member: &str) -> Result<()> {
+        self.change(&format!(
+            "dn: cn={name},ou=groups,dc=example\nchangetype: add\nobjectClass: posixGroup\ncn: {name}\n\
+             gidNumber: 5000\nmemberUid: {member}\n"
+        ))
+    }
+
     /// Takes a person out of a group.
     ///
     /// # Errors
@@ -170,6 +181,7 @@ fn configuration(dir: &Path) -> String {
         "include /etc/ldap/schema/core.schema\n\
          include /etc/ldap/schema/cosine.schema\n\
          include /etc/ldap/schema/inetorgperson.schema\n\
+         include /etc/ldap/schema/nis.schema\n\
          modulepath /usr/lib/ldap\n\
          moduleload back_mdb\n\
          moduleload memberof\n\

@@ -24,6 +24,8 @@ const MAX_GROUPS: i32 = 1_000;
 /// Any entry.
 const ANY: &str = "(objectClass=*)";
 const MEMBER_OF: &str = "memberOf";
+/// What `memberUid` of a group repeats (RFC 2307).
+const UID: &str = "uid";
 
 type Conversation = Session<TlsStream<TcpStream>>;
 
@@ -84,12 +86,18 @@ async fn converse(
     if let People::Found { account, .. } = &directory.people {
         log_in(session, account, secret).await?;
     }
-    let entries = session.search((&name, Scope::Base), ANY, MEMBER_OF, 1).await.map_err(unreachable)?;
+    let attribute = if directory.groups.is_some() { UID } else { MEMBER_OF };
+    let entries = session.search((&name, Scope::Base), ANY, attribute, 1).await.map_err(unreachable)?;
     let entry = entries.into_iter().next();
+    let values = entry.as_ref().map(|entry| entry.values.clone()).unwrap_or_default();
     let groups = match &directory.groups {
-        None => entry.as_ref().map(|entry| entry.values.clone()).unwrap_or_default(),
+        None => values,
         Some(search) => {
-            let filter = fill(&search.filter, &user, &name);
+            let mut filter = fill(&search.filter, &user, &name);
+            // A directory ignores case in `uid`, but not in `memberUid`.
+            if let Some(spelt) = values.iter().find(|uid| **uid != user && uid.eq_ignore_ascii_case(&user)) {
+                filter = format!("(|{filter}{})", fill(&search.filter, spelt, &name));
+            }
             let found = session
                 .search((&search.base, Scope::Subtree), &filter, NOTHING, MAX_GROUPS)
                 .await

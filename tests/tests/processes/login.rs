@@ -132,6 +132,22 @@ fn the_groups_of_a_directory_say_what_people_may_and_say_it_anew_at_every_login(
 }
 
 #[test]
+fn groups_of_unix_hold_whatever_the_case_of_a_name() {
+    if !can_run("login_posix", &[Need::Directory]) {
+        return;
+    }
+    let site = Site::open(1);
+    site.directory.person("J.Doe", "secret").expect("a person");
+    site.directory.posix_group("px", "J.Doe").expect("a group");
+    site.directory.posix_group("em", "j.doe").expect("a group");
+    let rules = ["team:px@cn=px,ou=groups,dc=example", "team:em@cn=em,ou=groups,dc=example"];
+    site.declare(&["--group-filter", "(memberUid={user})", "--role", rules[0], "--role", rules[1]]);
+    let mut roles = roles(&site.let_in("j.DOE", "secret"));
+    roles.sort();
+    assert_eq!(roles, ["team:em", "team:px"]);
+}
+
+#[test]
 fn whoever_is_not_let_in_learns_nothing_and_no_secret_is_written_down_anywhere() {
     if !can_run("login_refusals", &[Need::Directory]) {
         return;
