@@ -231,7 +231,7 @@ fn still_in(user: &User, at: ClusterTime) -> Result<(), Rejection> {
     match &user.origin {
         Some(origin) if origin.expires <= at => {
             let name = &user.spec.name;
-            Err(unwelcome(format!("the login of user {name} ended at {}: orchctl login", origin.expires)))
+            Err(unwelcome(format!("the login of user {name} has ended: orchctl login")))
         }
         _ => Ok(()),
     }

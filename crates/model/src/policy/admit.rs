@@ -260,9 +260,12 @@ impl<'a> Judge<'a> {
     }
 
     pub(super) fn asks(&mut self, rule: &str, by: &Policy, path: &str, message: String) {
-        let contact = &by.spec.contact;
-        let whom =
-            if contact.is_empty() { format!("{}, who set it, or an admin", by.by) } else { contact.clone() };
+        let whom = match (by.spec.contact.as_str(), &by.by) {
+            // Nobody has set a policy that is only tried out.
+            ("", Identity::Anonymous) => "an admin".to_owned(),
+            ("", setter) => format!("{setter}, who set it, or an admin"),
+            (contact, _) => contact.to_owned(),
+        };
         self.note(rule, Some(by), path.to_owned(), message, format!("ask {whom}"));
     }
 
