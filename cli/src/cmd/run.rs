@@ -4,6 +4,7 @@
 //! goes away, ends the looking only.
 
 use model::{
+    access::{Scope, UserRole, Whoami},
     id::ServiceId,
     job::{JobState, JobStatus},
     request::{ErrorCode, Request, ServiceView},
@@ -30,7 +31,17 @@ pub async fn run(session: &Session, run: Run) -> Result<Code, Failure> {
         Some(service) => Some(as_it_runs(&wait::view(&client, service.clone()).await?.0.service)),
         None => None,
     };
-    let spec = spec::job::run(&run, like.as_ref(), &tail())?;
+    let mut spec = spec::job::run(&run, like.as_ref(), &tail())?;
+    if let Some(like) = &like {
+        // Only the labels that make it the team's: others would put it into a stack, or behind a proxy.
+        for role in client.ask::<Whoami>(Request::Whoami).await?.roles {
+            if let UserRole::Team(Scope::Label(label)) = role
+                && label.is_in(&like.labels)
+            {
+                spec.labels.entry(label.key).or_insert(label.value);
+            }
+        }
+    }
     let name = spec.name.clone();
     let (answer, index) = client.change(Request::CreateService(spec.clone().into())).await?;
     let id = made(&answer)?;

@@ -84,6 +84,61 @@ fn policy_of_a_team_holds_on_every_way_a_declaration_comes() {
 }
 
 #[test]
+fn a_stack_is_judged_before_it_changes_and_makes_room_in_its_quota_first() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let (ctl, file) = (cluster.ctl(), cluster.dir().join("compose.yaml"));
+    let deploy = |services: &[(&str, u32, &str)]| {
+        let lines = services.iter().map(|(name, replicas, image)| {
+            let deploy =
+                format!("replicas: {replicas}, labels: [app=mx], update_config: {{ order: stop-first }}");
+            format!("  {name}: {{ image: 'registry.example/{image}', deploy: {{ {deploy} }} }}\n")
+        });
+        std::fs::write(&file, format!("services:\n{}", lines.collect::<String>())).expect("written");
+        ctl.say(&["stack", "deploy", "--detach", "--prune", "-c", file.to_str().expect("text"), "s"])
+    };
+    let policy = |rules: &[&str]| {
+        ctl.ok(&[&["policy", "set", "mx", "--label", "app=mx"], rules].concat()).expect("set")
+    };
+    let is_refused_untouched = |services| {
+        let declared = || ctl.ok(&["service", "inspect", "--spec", "s_b"]).expect("it is there");
+        let (before, said) = (declared(), deploy(services));
+        assert!(said.code == 4 && said.err.contains("no service was changed"), "{said:?}");
+        assert_eq!(declared(), before);
+    };
+    assert_eq!(deploy(&[("a", 1, "old/web:1"), ("b", 2, "old/web:1")]).code, 0);
+    policy(&["--quota-replicas", "3", "--quota-services", "2"]);
+    for services in
+        [[("a", 2, "old/web:1"), ("b", 1, "old/web:1")], [("b", 1, "old/web:1"), ("c", 2, "old/web:1")]]
+    {
+        let said = deploy(&services);
+        assert_eq!(said.code, 0, "{said:?}");
+    }
+    policy(&["--quota-replicas", "2"]);
+    is_refused_untouched(&[("b", 0, "old/web:1"), ("c", 3, "old/web:1")]);
+    policy(&["--image", "registry.example/mx/*"]);
+    is_refused_untouched(&[("b", 1, "mx/web:2"), ("c", 2, "old/web:2")]);
+    let refusals =
+        ctl.ok(&["audit", "ls", "--verdict", "refused", "--object", "service/s_c"]).expect("a list");
+    assert!(refusals.contains("require.images"), "{refusals}");
+}
+
+#[test]
+fn a_team_runs_a_job_like_its_own_service() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let (admin, file) = (cluster.ctl(), cluster.dir().join("ann.toml"));
+    admin.ok(&create("web", &["--label", "app=mx", "--label", "traefik.enable=true"])).expect("declared");
+    admin
+        .ok(&["user", "create", "ann", "--role", "team:app=mx", "--out", file.to_str().expect("text")])
+        .expect("a user");
+    admin
+        .with_config(file)
+        .ok(&["run", "--like", "web", "--name", "report", "--detach", "--", "true"])
+        .expect("hers");
+    let job = admin.ok(&["service", "inspect", "--spec", "report"]).expect("it is there");
+    assert!(job.contains("app") && !job.contains("traefik"), "{job}");
+}
+
+#[test]
 fn policies_outlive_the_leader_and_read_back_as_they_were_written() {
     let cluster = Cluster::start(Plan::loopback(3)).expect("three managers");
     let ctl = cluster.ctl();

@@ -5,14 +5,15 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
+use futures_util::future::join_all;
 use model::{
     container::{ContainerSpec, Mount, MountSource},
     id::ServiceId,
     item::ItemSpec,
     job::JobState,
-    request::{ApiError, ErrorCode, Preview, Request},
+    request::{ApiError, ErrorCode, PolicyVerdict, Preview, Request},
     sealed::Clear,
-    service::{ImagePin, RolloutState, Service, ServiceSpec},
+    service::{ImagePin, Mode, RolloutState, Service, ServiceSpec},
 };
 
 use super::{
@@ -55,13 +56,17 @@ pub(super) async fn run(
         let _: Preview =
             client.ask(Request::Preview(Box::new(Request::SetCron(cron.clone().into())))).await?;
     }
+    let lacks_quota = ask_ahead(&client, &plan, &present).await?;
+    // What only gives up replicas leaves room and quota for the others.
+    plan.services.sort_by_key(|service| !shrinks(service, &present));
     // A service that gets another name has to leave its volume, its ports and its room first.
     let created = || plan.services.iter().filter(|service| service.change == Change::Create);
     let is_in_the_way = |old: &&Service| {
         let ContainerSpec { resources, counted, .. } = &old.spec.template.container;
         let reserves =
             resources.cpu_reserve_millis > 0 || resources.memory_reserve > 0 || !counted.is_empty();
-        created().any(|new| reserves || shares_data(&old.spec, &new.spec))
+        lacks_quota
+            || created().any(|new| reserves || shares_data(&old.spec, &new.spec))
             || stack.services.iter().any(|new| competes(&old.spec, new))
     };
     for old in present.services.iter().filter(|_| prune).filter(is_in_the_way) {
@@ -152,6 +157,57 @@ pub(super) async fn run(
         });
     }
     Ok(Code::DONE)
+}
+
+/// Whether a service keeps its template and gets fewer replicas.
+fn shrinks(service: &ServicePlan, present: &Present) -> bool {
+    let known = present.service(&service.name).filter(|known| known.spec.template == service.spec.template);
+    let modes =
+        known.filter(|_| service.change == Change::Update).map(|known| (known.spec.mode, service.spec.mode));
+    matches!(modes, Some((Mode::Replicated(old), Mode::Replicated(new))) if new < old)
+}
+
+/// Has roles and policies judge every service before any changes: they may also be against the way
+/// back. Returns whether one lacks quota, which the others may still give up.
+///
+/// # Errors
+/// Exit 4 when one is refused.
+async fn ask_ahead(client: &Client, plan: &Plan, present: &Present) -> Result<bool, Failure> {
+    let changing = plan.services.iter().filter(|service| service.change != Change::Same);
+    let previews = changing.map(async |service| {
+        let spec = Arc::new(service.spec.clone());
+        let request = match present.service(&service.name).filter(|_| service.change == Change::Update) {
+            Some(it) => Request::UpdateService { service: it.id.to_string(), expected: it.generation, spec },
+            None => Request::CreateService(spec),
+        };
+        let preview = client.ask::<Preview>(Request::Preview(Box::new(request.clone()))).await;
+        // What else is against it may be gone when its turn comes.
+        let denial = preview.err().filter(|failure| failure.api == Some(ErrorCode::Denied));
+        denial.map(|denial| (&service.name, request, denial))
+    });
+    let denials: Vec<_> = join_all(previews).await.into_iter().flatten().collect();
+    if denials.is_empty() {
+        return Ok(false);
+    }
+    // Beyond a quota, what a service has given up would not be given back to it.
+    let verdicts: Vec<PolicyVerdict> =
+        client.ask(Request::CheckPolicies { with: None, ownership: false }).await?;
+    let exceeded = verdicts.iter().flat_map(|verdict| &verdict.refusal.breaches);
+    let may_pass =
+        |text: &String| text.contains("(quota.") && !exceeded.clone().any(|it| text.contains(&it.source()));
+    for (name, request, denial) in denials {
+        let mut reasons: Vec<String> = denial.problems.into_iter().map(|problem| problem.message).collect();
+        reasons.extend(reasons.is_empty().then_some(denial.message));
+        if !reasons.iter().all(may_pass) {
+            // A preview leaves no record of the refusal.
+            let Err(failure) = client.change(request).await else {
+                return Err(Failure::error("roles or policies have just changed: deploy the stack again"));
+            };
+            let message = format!("service {name}: {failure}; no service was changed");
+            return Err(Failure { message, problems: Vec::new(), ..failure });
+        }
+    }
+    Ok(true)
 }
 
 /// A migration must not run days before the service that needs it gets its release.

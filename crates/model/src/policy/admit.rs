@@ -91,7 +91,8 @@ impl Breach {
         }
     }
 
-    fn source(&self) -> String {
+    /// Its rule and policy, as its message names them.
+    pub fn source(&self) -> String {
         match self.policy.as_str() {
             "" => format!("{}, by default", self.rule),
             policy => format!("{} of policy \"{policy}\"", self.rule),
