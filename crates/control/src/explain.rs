@@ -133,7 +133,9 @@ fn waiting_service(store: &Store, service: &Service) -> Vec<Waiting> {
     let stuck = store.tasks_of_service(service.id).filter_map(|task| {
         let what = format!("{kind} {name} slot {}", slot_name(store, task.slot));
         let lost = node_of(store, task).filter(|node| node.state == NodeState::Down);
-        let since = lost.map_or(task.unfit_since.unwrap_or(task.since), |node| node.since);
+        let hung =
+            node_of(store, task).filter(|node| !node.facts.engine_ok).and_then(|node| node.unfit_since);
+        let since = lost.map_or(task.unfit_since.or(hung).unwrap_or(task.since), |node| node.since);
         let why = task_waits(store, service, task).or_else(|| fails(store, service, task, serves));
         let (why, since) = why.map(|why| (why, since)).or_else(|| ends_often(store, task))?;
         Some(Waiting { what, why, since })
@@ -259,8 +261,8 @@ fn task_waits(store: &Store, service: &Service, task: &Task) -> Option<String> {
     }
 }
 
-/// Why a replica does not serve although nothing is waited for: it was given up, or it is between
-/// two crashes while no other one `serves`.
+/// Why a replica does not serve although nothing is waited for: it was given up, or, while no other
+/// one `serves`, it is between two crashes or before its first good health check.
 fn fails(store: &Store, service: &Service, task: &Task, serves: bool) -> Option<String> {
     if service.job.is_some() || task.slot == Slot::HOOK || is_on_lost_node(store, task) {
         return None;
@@ -271,7 +273,14 @@ fn fails(store: &Store, service: &Service, task: &Task, serves: bool) -> Option<
     }
     let has_ended = task.observed.restarts > 0 || task.observed.state == TaskState::Restarting;
     let cause = last_end(task).map_or_else(|| with_cause(task), |end| format!(": {end}"));
-    (task.is_active() && has_ended && !serves).then(|| format!("is being restarted{cause}"))
+    match (task.observed.state, task.observed.health) {
+        _ if serves || !task.is_active() => None,
+        _ if has_ended => Some(format!("is being restarted{cause}")),
+        (TaskState::Running, Health::Starting) => {
+            Some("has not started yet: its health check has not passed".into())
+        }
+        _ => None,
+    }
 }
 
 /// That a replica runs now, but its last containers did not run for long; and since about when.
