@@ -277,7 +277,7 @@ impl Import {
             let waits = rows
                 .iter()
                 .find(|row| row.service.spec.name == name)
-                .map_or(!self.start, |row| row.wanted == 0);
+                .map_or(!self.start, |row| row.wanted + row.completed == 0);
             if !self.start && !there.contains(&name) {
                 let Some(count) = spec.pointer_mut("/Mode/Replicated/Replicas") else {
                     let remarks =

@@ -35,7 +35,10 @@ pub fn services(rows: &[ServiceRow]) -> Table {
             format!("{}/{}", row.healthy, row.wanted),
             spec.template.container.image.clone(),
             published(spec),
-            service_note(&row.service).into(),
+            match service_note(&row.service) {
+                "" if row.completed > 0 => format!("{} completed", row.completed),
+                note => note.into(),
+            },
         ]);
     }
     table

@@ -299,6 +299,11 @@ fn ends_often(store: &Store, task: &Task) -> Option<(String, ClusterTime)> {
 
 /// Whether a replica has failed for good and keeps a slot that its service still wants.
 pub fn is_given_up(store: &Store, service: &Service, task: &Task) -> bool {
+    task.observed.state == TaskState::Failed && keeps_slot(store, service, task)
+}
+
+/// Whether a replica has completed or failed for good, and none is to come in its place. Not of jobs.
+pub fn keeps_slot(store: &Store, service: &Service, task: &Task) -> bool {
     let is_wanted = || match task.slot {
         Slot::Node(id) => {
             store.node(id).is_some_and(|node| global::wants(&service.spec.template, node, true))
@@ -307,7 +312,7 @@ pub fn is_given_up(store: &Store, service: &Service, task: &Task) -> bool {
     };
     let keeps =
         || SlotTasks::read(store, service.id, task.slot).occupant().is_some_and(|kept| kept.id == task.id);
-    task.observed.state == TaskState::Failed && service.job.is_none() && is_wanted() && keeps()
+    service.job.is_none() && is_wanted() && keeps()
 }
 
 /// Why a replica on a lost node is not replaced yet.

@@ -164,8 +164,11 @@ impl Listing {
                 u32::from((task.is_active() || control::is_given_up(&self.store, service, task)) && !is_off);
             healthy += u32::from(is_heard && task.is_active() && task.observed.is_healthy());
             running += u32::from(is_heard && !task.stands_by() && task.observed.state == TaskState::Running);
-            completed += u32::from(task.observed.state == TaskState::Completed);
+            let counts = || service.job.is_some() || control::keeps_slot(&self.store, service, task);
+            completed += u32::from(task.observed.state == TaskState::Completed && counts());
         }
+        // Of the others only active tasks are wanted anyway.
+        let done = if service.job.is_none() && service.spec.mode != Mode::Global { completed } else { 0 };
         ServiceRow {
             // Of whole declarations the present one is enough in a list: with the earlier ones it would be several times as long.
             service: Service {
@@ -176,7 +179,7 @@ impl Listing {
             },
             healthy,
             running,
-            wanted: wanted(service, active),
+            wanted: wanted(service, active).saturating_sub(done),
             completed,
         }
     }

@@ -38,7 +38,8 @@ pub async fn list(caller: Caller, params: Params) -> Answered {
     let one = |row: ServiceRow| {
         let mut shown = service(&row.service, &known);
         if with_status {
-            shown["ServiceStatus"] = json!({ "RunningTasks": row.healthy, "DesiredTasks": row.wanted, "CompletedTasks": row.completed });
+            let desired = row.wanted + if mode(&row.service) == "replicated" { row.completed } else { 0 };
+            shown["ServiceStatus"] = json!({ "RunningTasks": row.healthy, "DesiredTasks": desired, "CompletedTasks": row.completed });
         }
         shown
     };

@@ -164,7 +164,7 @@ fn is_settled(row: &ServiceRow) -> bool {
     match (&row.service.job, &row.service.rollout) {
         (Some(job), _) => job.is_over(),
         (None, Some(rollout)) if rollout.state.is_open() => false,
-        (None, _) => row.healthy + row.completed >= row.wanted,
+        (None, _) => row.healthy >= row.wanted,
     }
 }
 

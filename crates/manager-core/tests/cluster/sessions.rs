@@ -8,7 +8,7 @@ use model::{
     identity::Identity,
     node::{NodeClass, NodeState, Patience},
     request::{NodeChange, Request, Response},
-    service::{Mode, ServiceSpec},
+    service::{Mode, RestartCondition, ServiceSpec},
     session::{AgentMessage, ManagerMessage, TaskReport},
     task::{Observed, TaskState},
     time::WallTime,
@@ -16,7 +16,7 @@ use model::{
 
 use crate::{
     agent::Agent,
-    world::{ONE, World},
+    world::{ONE, World, spec},
 };
 
 fn running(world: &World) -> usize {
@@ -60,6 +60,25 @@ fn the_last_report_of_a_session_counts_although_it_ends_in_the_same_turn() {
     world.hang_up(node);
     world.run_for(Duration::from_millis(100));
     assert_eq!(world.store(ONE).task(task.id).map(|task| task.observed.state), Some(TaskState::Completed));
+}
+
+#[test]
+fn a_replica_that_has_completed_is_not_missing() {
+    let mut world = World::new(1);
+    let node = world.join_node();
+    let mut init = spec("init", 2);
+    init.template.restart.condition = RestartCondition::OnFailure;
+    world.admin(Request::CreateService(init.into()));
+    world.until("both run", |world| settled(world, 2));
+    let task = world.store(ONE).tasks().next().expect("a task").clone();
+    let observed = Observed { state: TaskState::Completed, ..task.observed };
+    let message = AgentMessage::Report(vec![TaskReport { task: task.id, observed }]);
+    let connection = world.line(node).connection;
+    let manager = world.hosts.get_mut(&ONE).and_then(|host| host.manager.as_mut()).expect("runs");
+    manager.handle_event(Event::AgentMessage { connection, message }, world.now);
+    world.run_for(Duration::from_millis(100));
+    let Response::Services(rows) = world.admin(Request::ListServices) else { panic!("a list") };
+    assert_eq!((rows[0].healthy, rows[0].wanted, rows[0].completed), (1, 1, 1));
 }
 
 #[test]

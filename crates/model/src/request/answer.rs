@@ -151,9 +151,9 @@ pub struct ServiceRow {
     pub healthy: u32,
     /// Tasks that run, but for those on nodes that are down and those that stand by.
     pub running: u32,
-    /// Tasks wanted.
+    /// Tasks wanted, without those that have completed.
     pub wanted: u32,
-    /// Tasks that completed.
+    /// Tasks that completed and are not replaced.
     #[serde(default)]
     pub completed: u32,
 }
