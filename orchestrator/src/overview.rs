@@ -409,13 +409,20 @@ fn summary(rows: &[ServiceRow], problems: &[Problem], cut_off: bool) -> String {
     }
     let services = || rows.iter().filter(|row| row.service.job.is_none());
     let count = services().count();
-    let serving = services().filter(|row| row.healthy + row.completed > 0 || row.wanted == 0).count();
-    match (problems.first(), count) {
-        (Some(worst), _) if worst.level < Level::Waits => format!("{}: {}", worst.name, worst.summary),
+    let serving = services().filter(|row| row.healthy > 0 || row.wanted == 0).count();
+    let serve = match (problems.first(), count) {
+        (Some(worst), _) if worst.level < Level::Waits => {
+            return format!("{}: {}", worst.name, worst.summary);
+        }
         (_, 0) => "No services yet".into(),
         _ if serving < count => format!("{serving} of {count} services serve"),
         (_, 1) => "The one service serves".into(),
         (_, count) => format!("All {count} services serve"),
+    };
+    match problems {
+        [] => serve,
+        [only] => format!("{serve}; {} needs a person", only.name),
+        [first, more @ ..] => format!("{serve}; {} and {} more need a person", first.name, more.len()),
     }
 }
 

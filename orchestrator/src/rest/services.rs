@@ -312,7 +312,7 @@ async fn act<T: DeserializeOwned>(
 ) -> Answered {
     let fields = serde_json::from_value(body(&mut caller, given).await?);
     let fields = fields.map_err(|error| invalid(format!("the body: {error}")))?;
-    let view = find(&caller, &name, false).await?.ok_or_else(|| missing("services", &name))?;
+    let view = find(&caller, &name, true).await?.ok_or_else(|| missing("services", &name))?;
     match check(&headers, &name, Some(declared_at(&view.service))) {
         Ok(()) => drop(caller.ask(question(&view.service, fields)?).await?),
         Err(refusal) if !is_done(&caller, view.service).await => return Err(refusal),

@@ -5,22 +5,23 @@ import { h, show } from "./dom.js";
 
 /// `body` may be a function that makes it when the reader has agreed.
 export const act = (label, line, effect, method, where, body) => ({ label, line, effect, method, where, body });
-const service = (name, verb) => path("services", name, verb);
+/// `of` is the service that it changes.
+const onService = (label, line, effect, of, verb, body) => ({ ...act(label, line, effect, "POST", path("services", of, verb), body), of });
 
 export const rollBack = (name) =>
-  act("Roll back", `orchctl service rollback ${name}`, `${name} returns to the release before this one.`, "POST", service(name, "rollback"));
+  onService("Roll back", `orchctl service rollback ${name}`, `${name} returns to the release before this one.`, name, "rollback");
 export const returnTo = (name, release) =>
-  act(`Return to ${release}`, `orchctl service rollback ${name} --to ${release}`, `${name} becomes what it was in release ${release}.`, "POST", service(name, "rollback"), { release });
+  onService(`Return to ${release}`, `orchctl service rollback ${name} --to ${release}`, `${name} becomes what it was in release ${release}.`, name, "rollback", { release });
 export const restart = (name) =>
-  act("Restart", `orchctl service update ${name} --force`, `All replicas of ${name} are replaced, one after another as in an update.`, "POST", service(name, "restart"));
+  onService("Restart", `orchctl service update ${name} --force`, `All replicas of ${name} are replaced, one after another as in an update.`, name, "restart");
 export const scale = (name, replicas) =>
-  act("Scale", `orchctl scale ${name}=${replicas}`, `${name} gets ${replicas} replicas.`, "POST", service(name, "scale"), { replicas });
+  onService("Scale", `orchctl scale ${name}=${replicas}`, `${name} gets ${replicas} replicas.`, name, "scale", { replicas });
 export const promote = (name) =>
-  act("Promote", `orchctl deploy promote ${name}`, `All replicas of ${name} follow the first ones.`, "POST", service(name, "promote"));
+  onService("Promote", `orchctl deploy promote ${name}`, `All replicas of ${name} follow the first ones.`, name, "promote");
 export const abort = (name) =>
-  act("Abort", `orchctl deploy abort ${name}`, `The release ends here, and ${name} returns to the one before it.`, "POST", service(name, "abort"));
+  onService("Abort", `orchctl deploy abort ${name}`, `The release ends here, and ${name} returns to the one before it.`, name, "abort");
 export const resume = (name) =>
-  act("Resume", `orchctl deploy resume ${name}`, `The release of ${name} goes on.`, "POST", service(name, "resume"));
+  onService("Resume", `orchctl deploy resume ${name}`, `The release of ${name} goes on.`, name, "resume");
 
 const node = (name, availability) => ["PUT", path("nodes", name, "availability"), { availability }];
 export const drain = (name) =>
@@ -35,23 +36,41 @@ export function button(action, look = "") {
   return h("button", { type: "button", class: look, title: action.line, onclick: () => confirm(action) }, action.label);
 }
 
-/// Says something that is read out, until there is something else to say.
+/// Says something that is read out, until there is something else to say or another page.
 export function say(text) {
   show(document.getElementById("said"), text);
 }
 
-function confirm(action) {
+/// What a service is at, for whoever is about to change it.
+function present({ template, spec, rollout }) {
+  const isBack = ["rolling-back", "rolled-back"].includes(rollout?.state);
+  return h("p.present", {}, `Its newest release is ${template}, with `, h("code", {}, spec.template.container.image),
+    isBack ? ". That is a way back: the release before it was given up." : ".");
+}
+
+async function confirm(action) {
   const dialog = document.getElementById("ask");
   const close = () => dialog.close();
+  // The reader agrees to what is shown here, and not to what a colleague makes of it meanwhile.
+  let service;
+  try {
+    if (action.of) ({ service } = await ask("GET", path("services", action.of)));
+  } catch (error) {
+    return say(error.message);
+  }
+  let isSent = false;
   async function go(event) {
     event.preventDefault();
+    if (isSent) return;
+    isSent = true;
     try {
-      await ask(action.method, action.where, typeof action.body === "function" ? await action.body() : action.body);
+      await ask(action.method, action.where, typeof action.body === "function" ? await action.body() : action.body, service?.updated);
       close();
       // Replicas change afterwards, and a freeze may hold that back for days.
       say(`Accepted: ${action.line}`);
     } catch (error) {
-      draw(error.message);
+      isSent = false;
+      draw(error.status === 412 ? `${action.of} was changed while this was open, and nothing was done. Cancel, and look again.` : error.message);
     }
   }
   const draw = (refusal) =>
@@ -60,6 +79,7 @@ function confirm(action) {
       h("form", { onsubmit: go },
         h("h2", { id: "ask-title" }, action.label),
         h("p", {}, action.effect),
+        service && present(service),
         h("p", {}, h("code.line", {}, action.line)),
         refusal && h("p.refusal", { role: "alert" }, refusal),
         h("p.buttons", {},

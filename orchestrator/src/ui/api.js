@@ -20,10 +20,11 @@ export class Refusal extends Error {
 /// The page is about to be loaded anew, and would be refused whatever it still asked for.
 let isLoggedOut = false;
 
-async function send(method, path, { body, signal } = {}) {
+async function send(method, path, { body, signal, expected } = {}) {
   if (isLoggedOut) return new Promise(() => {});
   const headers = {};
   if (key.get()) headers["orch-key"] = key.get();
+  if (expected) headers["if-match"] = `"${expected}"`;
   // It happens once, although a browser may send it again.
   if (method === "POST") headers["idempotency-key"] = crypto.randomUUID();
   const answer = await fetch(path, { method, headers, signal, cache: "no-store", body: body && JSON.stringify(body) }).catch((error) => {
@@ -36,8 +37,9 @@ async function send(method, path, { body, signal } = {}) {
 }
 
 /// The answer's JSON. Given up after ten seconds, for a manager that is frozen never answers.
-export async function ask(method, path, body) {
-  const answer = await send(method, path, { body, signal: AbortSignal.timeout(10_000) });
+/// `expected`: it is refused unless the object is still at this generation.
+export async function ask(method, path, body, expected) {
+  const answer = await send(method, path, { body, expected, signal: AbortSignal.timeout(10_000) });
   return answer.status === 204 || !answer.headers.get("content-type") ? null : answer.json();
 }
 

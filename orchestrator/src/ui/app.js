@@ -187,6 +187,7 @@ async function takeOver() {
 
 addEventListener("hashchange", () => {
   state.page = {};
+  say("");
   draw();
   // A reader's next key, and a screen reader's next word, belong to the new page.
   const main = document.getElementById("main");

@@ -41,7 +41,7 @@ function problems({ problems, services, nodes, releases }, me) {
       reasons.length > 1 && h("details", {}, h("summary", {}, count(reasons.length, "reason")),
         h("ul", {}, reasons.map(({ what, why, since }) => h("li", {}, `${what}: ${why} `, age(since, (text) => `(${text})`))))),
       showsLines && logs("tasks", problem.logs, LINES, `Last lines of ${problem.logs}`),
-      remedy(service, node, releases));
+      remedy(service, node, releases, problems));
   });
   return h("section", { "aria-labelledby": "problems" },
     h("h2", { id: "problems" }, "Needs a person"),
@@ -49,15 +49,18 @@ function problems({ problems, services, nodes, releases }, me) {
 }
 
 /// The one thing that most likely helps, if the reader may do it.
-function remedy(service, node, releases) {
+function remedy(service, node, releases, problems) {
   if (node?.availability === "drain" && node.may.includes("drain")) return h("p.buttons", {}, button(activate(node.name)));
   if (!service) return null;
   const release = releases.find((release) => release.service === service.name && release.state);
   const buttons = [];
   if (release?.state === "awaiting-promotion" && service.may.includes("deploy")) buttons.push(button(promote(service.name), "main"));
   if (release?.result === "paused" && service.may.includes("deploy")) buttons.push(button(resume(service.name)));
+  const hasBadNode = (replica) => replica.state === "lost" || problems.some(({ kind, name }) => kind === "node" && name === replica.node);
+  const fails = (replica) => !["lost", "pending"].includes(replica.state) && condition(replica).look !== "good";
+  const isOfNode = release?.result === "done" && service.replicas.some(hasBadNode) && !service.replicas.some(fails);
   // What came with a release goes with it.
-  if (release?.number > 1 && !["rolled-back", "rolling-back"].includes(release.state) && service.may.includes("rollback")) buttons.push(button(rollBack(service.name), buttons.length ? "" : "main"));
+  if (release?.number > 1 && !isOfNode && !["rolled-back", "rolling-back"].includes(release.state) && service.may.includes("rollback")) buttons.push(button(rollBack(service.name), buttons.length ? "" : "main"));
   return buttons.length ? h("p.buttons", {}, buttons) : null;
 }
 

@@ -109,10 +109,23 @@ def tour(link, node, picture):
     field.send_keys("2")
     page.do("Scale", "orchctl scale elog=2")
     page.wait("two replicas", lambda: len(page.browser.find_elements(By.CSS_SELECTOR, "[aria-labelledby=replicas] tbody tr")) == 2)
-    page.do("Restart", "orchctl service update elog --force")
+    page.press("Restart", "main")
+    page.says("newest release is 1", "#ask")
+    page.browser.execute_script("const go = document.querySelector('#ask .main'); go.click(); go.click()")
+    page.says("Accepted: orchctl service update elog --force", "#said")
+    page.press("Roll back", "main")
+    page.says("newest release is 2", "#ask")
+    api = "import(`${document.querySelector('script[src]').src}/../api.js`)"
+    colleague = ".then(({ ask }) => ask('POST', '/v1/services/elog/scale', { replicas: 1 })).then(arguments[0])"
+    page.browser.execute_async_script(api + colleague)
+    page.press("Roll back", "#ask")
+    page.says("was changed while this was open", "#ask .refusal")
+    assert sum("status of 412" in text for text in page.complaints()) == 1, "a double click is sent twice"
+    page.press("Cancel", "#ask")
     page.do("Roll back", "orchctl service rollback elog")
 
     page.go("#/services/ispyb", "ispyb")
+    assert not page.text("#said"), "what was accepted for another service is still said"
     page.wait("three curves", lambda: len(page.browser.find_elements(By.CSS_SELECTOR, ".curves .line")) == 3)
     page.wait("the release as a mark", lambda: page.browser.find_element(By.CSS_SELECTOR, ".curves .release-mark"))
     page.press("day", "#main", "a")
