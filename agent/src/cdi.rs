@@ -11,7 +11,7 @@ use std::{
     sync::Arc,
 };
 
-use model::counted::MAX_DEVICES;
+use model::{counted::MAX_DEVICES, node::Facts, validate::validate_facts};
 use serde::{Deserialize, de::IgnoredAny};
 
 /// Where specifications are, by their own specification; the later one wins.
@@ -134,18 +134,27 @@ impl Devices {
         }
     }
 
-    /// The devices that there are, such as `nvidia.com/gpu=0`; each piece of hardware once, under the shortest of its names.
-    pub fn list(&self) -> BTreeSet<String> {
+    /// The devices that there are, such as `nvidia.com/gpu=GPU-8c1c`, each piece of hardware once; and a
+    /// line for each file that is not used.
+    pub fn list(&self) -> (BTreeSet<String>, Vec<String>) {
         let mut kinds: BTreeMap<String, Vec<(String, Needs)>> = BTreeMap::new();
-        for specification in self.specifications() {
+        let (specifications, problems) = self.specifications();
+        for specification in specifications {
             let devices = specification.devices.into_iter().filter(|device| device.name != ALL);
             let devices = devices.map(|device| (device.name, device.container_edits));
             kinds.entry(specification.kind).or_default().extend(devices);
         }
-        let names = kinds.into_iter().flat_map(|(kind, devices)| {
-            distinct(devices).into_iter().map(move |name| format!("{kind}={name}"))
-        });
-        names.take(MAX_DEVICES).collect()
+        // Other tools describe a vendor's devices again, under a longer kind of their own.
+        let mut kinds: Vec<_> = kinds.into_iter().collect();
+        kinds.sort_by_key(|(kind, _)| kind.len());
+        let (mut names, mut seen) = (BTreeSet::new(), Vec::new());
+        for (kind, devices) in kinds {
+            let mut own = distinct(devices);
+            own.retain(|(_, needs)| needs.device_nodes.is_empty() || !seen.contains(needs));
+            names.extend(own.iter().map(|(name, _)| format!("{kind}={name}")));
+            seen.extend(own.into_iter().map(|(_, needs)| needs));
+        }
+        (names.into_iter().take(MAX_DEVICES).collect(), problems)
     }
 
     /// What a container needs to use these devices.
@@ -153,7 +162,7 @@ impl Devices {
     /// # Errors
     /// One of them is not there any more.
     pub fn needs(&self, devices: &[String]) -> Result<Needs, String> {
-        let known = self.specifications();
+        let (known, _) = self.specifications();
         let mut all = Needs::default();
         for device in devices {
             let found = known.iter().rev().find_map(|specification| {
@@ -170,9 +179,9 @@ impl Devices {
         Ok(all)
     }
 
-    /// In the order in which later ones win.
-    fn specifications(&self) -> Vec<Specification> {
-        let mut all = Vec::new();
+    /// In the order in which later ones win, and what is wrong with the other files.
+    fn specifications(&self) -> (Vec<Specification>, Vec<String>) {
+        let (mut all, mut problems) = (Vec::new(), Vec::new());
         for directory in &*self.directories {
             let Ok(entries) = fs::read_dir(directory) else { continue };
             let mut paths: Vec<PathBuf> =
@@ -182,12 +191,14 @@ impl Devices {
                 match read(&path) {
                     Ok(specification) => all.push(specification),
                     Err(error) => {
-                        tracing::debug!(path = %path.display(), %error, "no CDI specification");
+                        let text = format!("CDI specification {} is not used: {error}", path.display());
+                        // The parser goes on with the lines around the mistake.
+                        problems.extend(text.split(char::is_control).next().map(str::to_owned));
                     }
                 }
             }
         }
-        all
+        (all, problems)
     }
 }
 
@@ -201,13 +212,22 @@ fn read(path: &PathBuf) -> io::Result<Specification> {
         return Err(io::Error::other("it is too large"));
     }
     // JSON is YAML.
-    serde_saphyr::from_str(&fs::read_to_string(path)?).map_err(io::Error::other)
+    let read: Specification = serde_saphyr::from_str(&fs::read_to_string(path)?).map_err(io::Error::other)?;
+    // The managers refuse a node that tells them of such a device.
+    let devices = read.devices.iter().map(|device| format!("{}={}", read.kind, device.name));
+    let facts = Facts { devices: devices.take(MAX_DEVICES).collect(), ..Facts::default() };
+    match validate_facts(&facts).into_iter().find(|problem| problem.path == "facts.devices") {
+        Some(problem) => Err(io::Error::other(problem.message)),
+        None => Ok(read),
+    }
 }
 
 /// One name for each piece of hardware: vendors list a GPU by its number and by its serial number, and a GPU that is divided beside its
 /// parts.
-fn distinct(mut devices: Vec<(String, Needs)>) -> Vec<String> {
-    devices.sort_by(|(one, _), (other, _)| (one.len(), one).cmp(&(other.len(), other)));
+fn distinct(mut devices: Vec<(String, Needs)>) -> Vec<(String, Needs)> {
+    // A number goes to the next GPU when one fails, while a replica has that one.
+    let is_number = |name: &str| name.bytes().all(|byte| byte.is_ascii_digit() || byte == b':');
+    devices.sort_by_cached_key(|(name, _)| (is_number(name), name.len(), name.clone()));
     let mut kept: Vec<(String, Needs)> = Vec::new();
     for (name, needs) in devices {
         let same =
@@ -221,7 +241,7 @@ fn distinct(mut devices: Vec<(String, Needs)>) -> Vec<String> {
         !own.is_empty()
             && kept.iter().any(|(_, part)| part.paths().len() > own.len() && own.is_subset(&part.paths()))
     };
-    kept.iter().filter(|(_, needs)| !is_divided(needs)).map(|(name, _)| name.clone()).collect()
+    kept.iter().filter(|(_, needs)| !is_divided(needs)).cloned().collect()
 }
 
 #[cfg(test)]
@@ -271,16 +291,35 @@ devices:
     fn each_piece_of_hardware_has_one_name() {
         let camera =
             r#"{"cdiVersion": "0.3.0", "kind": "esrf.fr/camera", "devices": [{"name": "a"}, {"name": "b"}]}"#;
-        let (_directory, devices) =
-            devices(&[("nvidia.yaml", GPUS), ("camera.json", camera), ("x.json", "{"), ("README", "no")]);
+        let again = GPUS.replace("kind: nvidia.com", "kind: k8s.device-plugin.nvidia.com");
+        let (_directory, devices) = devices(&[
+            ("nvidia.yaml", GPUS),
+            ("k8s.yaml", &again),
+            ("camera.json", camera),
+            ("README", "no"),
+        ]);
         let names = [
             "esrf.fr/camera=a",
             "esrf.fr/camera=b",
-            "nvidia.com/gpu=0",
             "nvidia.com/gpu=1:0",
             "nvidia.com/gpu=1:1",
+            "nvidia.com/gpu=GPU-8c1c",
         ];
-        assert_eq!(devices.list().into_iter().collect::<Vec<_>>(), names);
+        assert_eq!(devices.list(), (names.map(str::to_owned).into(), Vec::new()));
+    }
+
+    #[test]
+    fn a_wrong_file_is_told_of_and_costs_no_other_device() {
+        let blank = r#"{"kind": "esrf.fr/frame grabber", "devices": [{"name": "a"}]}"#;
+        let (_directory, devices) =
+            devices(&[("nvidia.yaml", GPUS), ("a.json", blank), ("b.json", "{\n\"kind")]);
+        let (devices, problems) = devices.list();
+        assert!(problems[0].contains("a.json is not used") && problems[1].contains("b.json"), "{problems:?}");
+        assert_eq!(devices.len(), 3);
+        assert_eq!(
+            validate_facts(&Facts { hostname: "h".into(), devices, problems, ..Facts::default() }),
+            []
+        );
     }
 
     #[test]

@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use agent_core::event::Event;
+use agent_core::event::{Event, Part};
 use model::node::Facts;
 use tokio::sync::mpsc;
 
@@ -63,19 +63,27 @@ impl MeshAddress {
     }
 }
 
-/// Tells the agent whenever the machine has other devices or another address than `facts` says.
+/// Tells the agent whenever the machine has other devices or another address than `facts` says, and
+/// which specifications of devices are wrong.
 pub async fn watch(
     mut facts: Facts,
     devices: Option<Devices>,
     address: MeshAddress,
     events: mpsc::Sender<Event>,
 ) {
+    let mut told = Vec::new();
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
         let (devices, address, before) = (devices.clone(), address.clone(), facts.mesh.clone());
         let look =
             move || (devices.as_ref().map(Devices::list).unwrap_or_default(), address.advertised(before));
-        let Ok((devices, mesh)) = tokio::task::spawn_blocking(look).await else { continue };
+        let Ok(((devices, problems), mesh)) = tokio::task::spawn_blocking(look).await else { continue };
+        if problems != told {
+            told.clone_from(&problems);
+            if events.send(Event::Problems { of: Part::Devices, problems }).await.is_err() {
+                return;
+            }
+        }
         if (&devices, &mesh) != (&facts.devices, &facts.mesh) {
             tracing::info!(?devices, address = mesh, "other devices or another address than before");
             facts = Facts { devices, mesh, ..facts };

@@ -135,7 +135,7 @@ impl Daemon {
         let facts = Facts {
             mesh: mesh_address.advertised(None),
             files: files.is_usable(),
-            devices: own_devices.as_ref().map(Devices::list).unwrap_or_default(),
+            devices: own_devices.as_ref().map(|devices| devices.list().0).unwrap_or_default(),
             ..facts::read(hostname, labels)
         };
         let core = CoreConfig {

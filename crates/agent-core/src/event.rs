@@ -140,6 +140,8 @@ pub enum Part {
     Networks,
     /// The certificates of published ports.
     Certificates,
+    /// The specifications of its devices.
+    Devices,
 }
 
 /// What the engine says of itself.
