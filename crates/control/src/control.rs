@@ -318,30 +318,53 @@ impl Control {
     }
 }
 
-/// Looks at what was noted, service by service in the order of their ids, until the plan is full.
+/// The services of which something is noted, in the order in which they get room that is short:
+/// services before jobs, so that an update does not lose its device to a queue; then the oldest.
+fn in_turn(
+    store: &Store,
+    services: &BTreeMap<ServiceId, u32>,
+    slots: &BTreeSet<(ServiceId, Slot)>,
+) -> Vec<ServiceId> {
+    let next = |(id, _): &&(ServiceId, Slot)| {
+        slots.range((ServiceId(id.0.checked_add(1)?), Slot::Replica(0))..).next()
+    };
+    let of_slots = std::iter::successors(slots.first(), next).map(|(id, _)| id);
+    let mut ids: Vec<ServiceId> = services.keys().chain(of_slots).copied().collect();
+    ids.sort_by_cached_key(|id| {
+        (store.service(*id).map(|service| (service.job.is_some(), service.created)), *id)
+    });
+    ids.dedup();
+    ids
+}
+
+/// Looks at what was noted, service by service, until the plan is full.
 fn look(
     pass: &mut Pass<'_>,
     services: &mut BTreeMap<ServiceId, u32>,
     slots: &mut BTreeSet<(ServiceId, Slot)>,
 ) {
-    while !pass.is_full() {
-        let by_service = services.first_key_value().map(|(id, _)| *id);
-        let by_slot = slots.first().map(|(id, _)| *id);
-        let Some(id) = by_service.into_iter().chain(by_slot).min() else { return };
+    for id in in_turn(pass.store, services, slots) {
+        if pass.is_full() {
+            return;
+        }
+        let first = |slots: &BTreeSet<(ServiceId, Slot)>| {
+            slots.range((id, Slot::Replica(0))..).next().filter(|(of, _)| *of == id).map(|(_, slot)| *slot)
+        };
         let mut resume = services.remove(&id);
         while resume != Some(0)
             && !pass.is_full()
-            && let Some((_, slot)) = slots.first().copied().filter(|(service, _)| *service == id)
+            && let Some(slot) = first(slots)
         {
             if pass.soft.moving.contains(&id) || reconcile::slot(pass, id, slot) {
                 resume = Some(0);
             }
             slots.remove(&(id, slot));
         }
-        if resume == Some(0) {
-            // All of the service is looked at, these slots included.
-            let others = slots.split_off(&(id, Slot::Replica(0)));
-            slots.extend(others.into_iter().filter(|(service, _)| *service != id));
+        // All of the service is looked at, these slots included.
+        while resume == Some(0)
+            && let Some(slot) = first(slots)
+        {
+            slots.remove(&(id, slot));
         }
         if let Some(resume) = resume
             && let Some(rest) = reconcile::service(pass, id, resume)

@@ -54,6 +54,15 @@ fn on_node(store: &Store, node: &Node, name: &str, called: &str) -> String {
         let service = store.service(task.service).map_or("?", |service| &service.spec.name);
         format!("{service}.{}", task.slot)
     };
+    let unlisted = holders.iter().find_map(|(_, task)| {
+        let is_it = |device: &&String| is_one_of(device, name) && !node.facts.devices.contains(*device);
+        Some((slot(task), task.devices.iter().find(is_it)?))
+    });
+    if let Some((holder, device)) = unlisted {
+        return format!(
+            "{host} gives none of that kind out while {holder} has {device}, which it no longer lists"
+        );
+    }
     let mut names: Vec<String> = holders.iter().map(|(_, task)| slot(task)).collect();
     // The same tasks are told in the same words.
     names.sort_unstable();

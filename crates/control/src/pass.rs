@@ -207,7 +207,7 @@ impl Pass<'_> {
                 self.soft.tentative.push(Taken { task: task.id, key, created_on: None });
                 self.act(service.id, task.slot);
                 let (id, expected) = (task.id, task.generation);
-                let devices = self.nodes.devices(id).to_vec();
+                let devices = self.devices(id, &task.inherited);
                 self.decisions.push(Decision::AssignTask { id, expected, node, devices });
             }
             Err(reason) => {
@@ -323,6 +323,14 @@ impl Pass<'_> {
         })
     }
 
+    /// The devices of a task that was just placed.
+    fn devices(&mut self, task: TaskId, inherited: &Inheritance) -> Vec<String> {
+        if inherited.failures > 0 {
+            self.nodes.choose_anew(task, inherited.failures);
+        }
+        self.nodes.devices(task).to_vec()
+    }
+
     fn push_create(&mut self, fill: Fill<'_>, inherited: Inheritance, place: Place) {
         let (id, node, pending) = match place {
             Ok((id, node)) => (id, Some(node), None),
@@ -331,14 +339,14 @@ impl Pass<'_> {
         let (service, slot) = (fill.service.id, fill.slot);
         self.soft.tentative.push(Taken { task: id, key: Key::Slot(service, slot), created_on: node });
         self.act(service, slot);
-        let (template, alongside) = (fill.version, fill.alongside);
+        let (template, alongside, devices) = (fill.version, fill.alongside, self.devices(id, &inherited));
         self.decisions.push(Decision::CreateTask {
             id,
             service,
             slot,
             template,
             node,
-            devices: self.nodes.devices(id).to_vec(),
+            devices,
             pending,
             inherited,
             alongside,

@@ -4,7 +4,7 @@
 //! Interface (CDI) call it: `nvidia.com/gpu`. [`GPU`] is a device of that class from any vendor. Every other name is a resource that an
 //! admin declares on nodes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 /// How many, by name; never 0.
 pub type Counts = BTreeMap<String, u32>;
@@ -36,7 +36,7 @@ pub fn generic(kind: &str) -> &str {
 
 /// The devices for somebody who asks for so many: the first ones of those that are free. `None`: there are too few. Names of resources
 /// are not looked at.
-pub fn choose(asked: &Counts, mut free: BTreeSet<&str>) -> Option<Vec<String>> {
+pub fn choose(asked: &Counts, mut free: Vec<&str>) -> Option<Vec<String>> {
     let mut chosen = Vec::new();
     // Any vendor's GPU comes last: it takes what others leave.
     let (any, named): (Vec<_>, Vec<_>) =
@@ -59,7 +59,7 @@ mod tests {
 
     fn chosen(asked: &[(&str, u32)], free: &[&str]) -> Option<Vec<String>> {
         let asked = asked.iter().map(|(name, count)| ((*name).to_owned(), *count)).collect();
-        choose(&asked, free.iter().copied().collect())
+        choose(&asked, free.to_vec())
     }
 
     #[test]

@@ -25,7 +25,8 @@ pub(crate) struct Holders {
 
 impl Holders {
     /// The devices that one more task would get on a node; `None`: something that it asks for is short there.
-    pub(crate) fn choose(&self, number: u32, node: &Node, asked: &Counts) -> Option<Vec<String>> {
+    /// So many free ones as `skip` says come last.
+    pub(crate) fn choose(&self, number: u32, node: &Node, asked: &Counts, skip: u32) -> Option<Vec<String>> {
         let held = || self.nodes.get(&number).into_iter().flat_map(BTreeMap::values);
         let has = |(name, count): (&String, &u32)| {
             let taken = held().filter_map(|held| held.resources.get(name)).map(|taken| u64::from(*taken));
@@ -44,7 +45,11 @@ impl Holders {
         let doubted: Vec<&str> = unlisted.filter_map(|device| Some(device.split_once('=')?.0)).collect();
         let is_doubted = |device: &str| doubted.iter().any(|kind| is_one_of(device, kind));
         let free = node.facts.devices.iter().filter(|device| !taken.contains(device) && !is_doubted(device));
-        choose(asked, free.map(String::as_str).collect())
+        let is_asked = |device: &&str| asked.keys().any(|name| is_one_of(device, name));
+        let mut free: Vec<&str> = free.map(String::as_str).filter(is_asked).collect();
+        let skip = skip as usize % free.len().max(1);
+        free.rotate_left(skip);
+        choose(asked, free)
     }
 
     pub(crate) fn is_empty(&self) -> bool {

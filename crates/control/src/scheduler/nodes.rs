@@ -224,7 +224,18 @@ impl Nodes {
 
     /// The devices that one more task would get on a node; `None`: something that it asks for is short there.
     pub(crate) fn choose(&self, number: u32, asked: &Counts) -> Option<Vec<String>> {
-        self.holders.choose(number, self.rows[number as usize].as_ref()?, asked)
+        self.holders.choose(number, self.rows[number as usize].as_ref()?, asked, 0)
+    }
+
+    /// Gives a task that was just placed other devices, after so many rejections in a row: a broken
+    /// device is still listed, and is always free.
+    pub(crate) fn choose_anew(&mut self, task: TaskId, rejections: u32) {
+        let Some((number, shape)) = self.held.get(&task).copied() else { return };
+        let counted = &self.shapes[shape as usize].counted;
+        let Some(node) = self.rows[number as usize].as_ref().filter(|_| !counted.is_empty()) else { return };
+        self.holders.release(number, task);
+        let chosen = self.holders.choose(number, node, counted, rejections);
+        self.holders.hold(number, task, counted, chosen.unwrap_or_default());
     }
 
     /// The devices that a task holds.
