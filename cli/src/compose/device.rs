@@ -3,7 +3,7 @@
 use model::counted::{Counts, GPU, generic};
 use serde_json::Value;
 
-use super::section::{Section, Verdict, scalar};
+use super::section::{Notes, Section, Verdict, scalar};
 
 /// `deploy.resources.reservations.devices`, and `gpus` beside the image.
 pub(super) fn devices(section: &mut Section<'_>, key: &str, counted: &mut Counts) {
@@ -22,10 +22,7 @@ pub(super) fn devices(section: &mut Section<'_>, key: &str, counted: &mut Counts
         device.ignore(&[("options", "a device's CDI specification says what it needs")]);
         device.finish();
         if driver == "cdi" {
-            for id in &ids {
-                add(counted, id.split_once('=').map_or(id.as_str(), |(kind, _)| kind), 1);
-            }
-            notes.remark(&path, Verdict::Mapped("so many of their kind: the managers choose which".into()));
+            by_cdi(&ids, &path, notes, counted);
             continue;
         }
         if !capabilities.is_empty() && !capabilities.iter().any(|name| name == GPU) {
@@ -52,6 +49,14 @@ pub(super) fn devices(section: &mut Section<'_>, key: &str, counted: &mut Counts
             },
         }
     }
+}
+
+/// Devices by their names of CDI, such as `nvidia.com/gpu=0`.
+pub(super) fn by_cdi(ids: &[String], path: &str, notes: &Notes, counted: &mut Counts) {
+    for id in ids {
+        add(counted, id.split_once('=').map_or(id.as_str(), |(kind, _)| kind), 1);
+    }
+    notes.remark(path, Verdict::Mapped("one of its kind for each name: the managers choose which".into()));
 }
 
 /// `deploy.resources.reservations.generic_resources`

@@ -631,6 +631,10 @@ fn security(section: &mut Section<'_>, spec: &mut ServiceSpec) {
     let path = section.at("devices");
     for entry in section.list("devices") {
         let device: Result<Device, String> = match scalar(&entry) {
+            Some(id) if spec::security::is_kind(&id) && id.contains('=') => {
+                device::by_cdi(&[id], &path, notes, &mut spec.template.container.counted);
+                continue;
+            }
             Some(text) => spec::security::device(&text),
             None => {
                 let of = |key: &str| entry.get(key).and_then(scalar).unwrap_or_default();

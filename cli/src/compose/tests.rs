@@ -148,6 +148,7 @@ fn gpus_and_counted_resources_are_asked_for_and_the_managers_choose() {
     image: 'c:1'
     deploy: { resources: { reservations: { devices: [{ driver: cdi, device_ids: ['esrf.fr/camera=a'] }] } } }
   d: { image: 'd:1', gpus: [{ device_ids: ['0', '3'], capabilities: [gpu] }] }
+  e: { image: 'e:1', devices: ['nvidia.com/gpu=all'] }
 ";
     let stack = one(text);
     let counted = |name: &str| -> Vec<(String, u32)> {
@@ -157,6 +158,7 @@ fn gpus_and_counted_resources_are_asked_for_and_the_managers_choose() {
     assert_eq!(counted("lab_b"), [("gpu".to_owned(), 1)]);
     assert_eq!(counted("lab_c"), [("esrf.fr/camera".to_owned(), 1)]);
     assert_eq!(counted("lab_d"), [("gpu".to_owned(), 2)]);
+    assert_eq!(counted("lab_e"), [("nvidia.com/gpu".to_owned(), 1)]);
     let devices = "deploy.resources.reservations.devices";
     assert_eq!(verdict(&stack, &format!("services.a.{devices}")), &Verdict::Honoured);
     for path in ["services.b.gpus", &format!("services.c.{devices}"), "services.d.gpus"] {

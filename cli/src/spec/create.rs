@@ -50,6 +50,12 @@ pub fn draft(create: &Create, base: ServiceSpec) -> Result<(ServiceSpec, Problem
         _ => {}
     }
     lists(&create.lists, &mut spec, &mut problems);
+    // To docker this is the first device.
+    for kind in create.flags.security.device.iter().filter_map(|text| text.strip_suffix("=0")) {
+        if !spec.template.container.counted.contains_key(kind) {
+            problems.add("--device", format!("the number says how many, not which: write {kind}=1"));
+        }
+    }
     flags::apply(&create.flags, &mut spec, &mut problems);
     Ok((spec, problems))
 }

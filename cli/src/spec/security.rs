@@ -72,7 +72,7 @@ fn move_to(name: String, from: &mut Vec<String>, to: &mut Vec<String>) {
 }
 
 /// Whether this names a kind of devices and no path.
-fn is_kind(text: &str) -> bool {
+pub fn is_kind(text: &str) -> bool {
     !text.starts_with('/') && text.contains('/')
 }
 

@@ -222,6 +222,12 @@ timeout = "0s"
 }
 
 #[test]
+fn the_first_device_as_docker_names_it_is_not_taken_for_none() {
+    let refused = created(&["--name", "a", "--device", "nvidia.com/gpu=0", "a:1"]).expect_err("no GPU");
+    assert!(refused.to_string().contains("write nvidia.com/gpu=1"), "{refused}");
+}
+
+#[test]
 fn all_wrong_flags_are_reported_at_once() {
     let line = [
         "--limit-memory",
