@@ -51,7 +51,7 @@ groups:
           summary: Only {{ $value }} replicas of service {{ $labels.service }} are healthy.
           runbook: docs/monitoring.md#orchservicedegraded
       - alert: OrchCrashLoop
-        expr: max by (service, slot) (increase(orch_task_restarts_total[15m])) >= 5 or max by (service, slot) (avg_over_time(orch_task_crash_loop[5m])) > 0.5
+        expr: (max by (service, slot) (increase(orch_task_restarts_total[15m])) >= 5 or max by (service, slot) (avg_over_time(orch_task_crash_loop[5m])) > 0.5) and on (service, slot) orch_task_crash_loop
         labels: { severity: warning }
         annotations:
           summary: Replica {{ $labels.service }}.{{ $labels.slot }} ends again and again.

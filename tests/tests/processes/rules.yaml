@@ -12,6 +12,13 @@ tests:
         eval_time: 10m
         exp_samples: [{ value: 1 }]
       - { expr: 'ALERTS{alertname="OrchCrashLoop"}', eval_time: 45m }
+  - name: a service that was removed does not crash any more
+    interval: 1m
+    input_series:
+      - { series: 'orch_task_restarts_total{service="web",slot="1"}', values: 0+2x5 stale }
+      - { series: 'orch_task_crash_loop{service="web",slot="1"}', values: 1+0x5 stale }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="OrchCrashLoop"}', eval_time: 8m }
   - name: one kill for memory is told, and not for ever
     interval: 1m
     input_series:
