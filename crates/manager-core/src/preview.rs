@@ -47,8 +47,16 @@ impl Manager {
             let entry = Entry { at, request: None, actor, command, origin: Origin::default() };
             next.apply(next.applied() + 1, &entry)
         };
+        let declared = match &command {
+            Command::Put { object, .. } => Some((object.kind(), object.name().to_owned())),
+            _ => None,
+        };
         let applied = apply(&mut next, identity.clone(), command);
-        let changes = Some(!applied.changes.is_empty());
+        // A freeze or silence that is over is dropped as it comes.
+        let is_dropped = declared.is_some_and(|(kind, name)| {
+            [&self.store, &next].iter().all(|store| store.digest_of(kind, &name).is_none())
+        });
+        let changes = Some(!applied.changes.is_empty() && !is_dropped);
         let Answer::Service { id, .. } = applied.outcome? else {
             return Ok(Preview { changes, ..Preview::default() });
         };

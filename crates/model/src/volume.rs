@@ -237,6 +237,13 @@ impl VolumeSpec {
         self.backup.as_ref().filter(|plan| !plan.schedule.is_empty())
     }
 
+    /// Without what the managers write into it.
+    #[must_use]
+    pub fn as_declared(self) -> Self {
+        let Self { name, service, labels, backup, .. } = self;
+        Self { name, service, labels, backup, ..Self::default() }
+    }
+
     /// That its schedule is [suspended](Self::backup_suspended), and the ways on, in words.
     pub fn why_suspended(&self) -> Option<String> {
         let name = &self.name;

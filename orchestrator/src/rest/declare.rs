@@ -22,6 +22,7 @@ use model::{
     sealed::Clear,
     service::ServiceSpec,
     validate::Problem,
+    volume::VolumeSpec,
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
@@ -222,6 +223,7 @@ impl Kind {
                 }
             }
             Is::Node => tree["name"] = self.name(item).into(),
+            Is::Object(ObjectKind::Volume) => tree = json!(read_back::<VolumeSpec>(&tree)?.as_declared()),
             _ => self.take_shown(&mut tree),
         }
         self.whole(tree).map_err(|error| ApiError::new(ErrorCode::Internal, error.to_string()).into())

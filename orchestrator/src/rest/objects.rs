@@ -5,7 +5,7 @@ use axum::{Json, body::Body, response::IntoResponse};
 use model::{
     cluster::ObjectKind,
     node::Availability,
-    request::{NodeChange, Preview, Request as Question, TaskFilter},
+    request::{ErrorCode, NodeChange, Preview, Request as Question, TaskFilter},
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -212,6 +212,7 @@ pub async fn foretell(
     };
     let changes = preview.as_ref().is_some_and(|preview| preview.changes.unwrap_or(before != after));
     let change = match (&before, &after) {
+        (None, _) if preview.as_ref().is_some_and(|preview| preview.changes == Some(false)) => "unchanged",
         (None, _) => "created",
         (_, None) => "deleted",
         _ if changes => "changed",
@@ -244,6 +245,11 @@ pub async fn delete(
             return foretell(&caller, Some(question), (Some(present), None)).await;
         }
     }
-    caller.ask(question).await?;
-    Ok(StatusCode::NO_CONTENT.into_response())
+    let Err(refusal) = caller.ask(question).await else { return Ok(StatusCode::NO_CONTENT.into_response()) };
+    // A share ends with what it is about, and is nobody's then.
+    let may_be_gone = kind.is == Is::Object(ObjectKind::Share) && refusal.code == ErrorCode::Denied;
+    match may_be_gone && kind.find(&caller, &name, true).await?.is_none() {
+        true => Err(missing(&path, &name)),
+        false => Err(refusal.into()),
+    }
 }

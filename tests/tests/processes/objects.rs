@@ -137,6 +137,30 @@ fn what_get_prints_of_every_kind_can_be_applied_again_after_all_of_it_was_delete
 }
 
 #[test]
+fn declarations_that_need_each_other_come_and_go_in_one_run() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("a manager");
+    let of_admin = r#"
+        { kind: policy, name: site, services: { names: [bk] }, grants: { binds: ["/etc:ro"] } }
+        { kind: service, name: bk, template: { container: { image: "bk:1", mounts: [{ source: { bind: /etc }, target: /host, read_only: true }] } } }
+        { kind: freeze, name: over, windows: [{ from: "2020-01-01T00:00:00Z", until: "2020-01-02T00:00:00Z" }] }"#;
+    let of_team = r#"
+        { kind: share, name: service/db }
+        { kind: share, name: volume/data }
+        { kind: volume, name: data, service: db, labels: { app: mx }, backup: { schedule: "0 2 * * *", hook: dump } }
+        { kind: service, name: db, labels: { app: mx }, template: { container: { image: "db:1", mounts: [{ source: { volume: data }, target: /data }] } } }"#;
+    let context = cluster.dir().join("ann.toml");
+    let user = ["user", "create", "ann", "--role", "team:app=mx", "--out", context.to_str().expect("text")];
+    cluster.ctl().ok(&user).expect("a user");
+    for (ctl, lines) in [(cluster.ctl(), of_admin), (&cluster.ctl().with_config(context), of_team)] {
+        let file = write(cluster.dir(), "all.yaml", &lines.replace("\n        ", "\n---\n"));
+        for verb in ["apply", "diff", "delete"] {
+            let said = ctl.say(&[verb, "-f", &file]);
+            assert_eq!(said.code, 0, "{verb}: {}", said.all());
+        }
+    }
+}
+
+#[test]
 fn a_change_is_shown_before_it_is_made_and_what_is_left_over_goes_by_its_label_alone() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("a manager");
     let ctl = cluster.ctl();

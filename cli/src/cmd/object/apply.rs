@@ -200,31 +200,50 @@ async fn plan<'a>(
         let path = kind.at(&document.name, "?dry-run=true");
         let told = match client.rest(Method::PUT, &path, Some(&document.tree())).await {
             Ok((_, told)) => Ok(serde_json::from_value::<Told>(told).map_err(unreadable)?),
-            Err(failure) => {
-                // Such as a service in a network that is declared beside it.
-                let is_awaited = |step: &Step<'_>| {
-                    let is_new = step.told.as_ref().map_or(true, |told| told.change != "unchanged");
-                    is_new && may_end(&failure, &step.kind.kind, &step.document.name)
-                };
-                if !planned.iter().any(is_awaited) {
-                    return Err(of(&document, failure, 0));
-                }
-                Err(failure)
-            }
+            Err(failure) if failure.api.is_some() => Err(failure),
+            Err(failure) => return Err(of(&document, failure, 0)),
         };
         planned.push(Step { kind, document, told });
     }
-    Ok(planned)
+    let is_new = |step: &Step<'_>| step.told.as_ref().map_or(true, |told| told.change != "unchanged");
+    let mut is_last = vec![false; planned.len()];
+    for (place, Step { document, told, .. }) in planned.iter().enumerate() {
+        let Err(failure) = told else { continue };
+        let new = || planned.iter().enumerate().filter(|(_, step)| is_new(step));
+        // Services are declared after their volumes and shares, unless those need them.
+        let awaited = new().find(|(_, step)| is_owner(&step.document, document));
+        // Such as a service in a network that is declared beside it.
+        let awaited =
+            awaited.or_else(|| new().find(|(at, step)| *at < place && may_end(failure, &step.document)));
+        let Some((at, _)) = awaited else { return Err(of(document, failure.clone(), 0)) };
+        is_last[place] = at > place || is_last[at];
+    }
+    let mut ordered: Vec<_> = is_last.into_iter().zip(planned).collect();
+    ordered.sort_by_key(|(is_last, _)| *is_last);
+    Ok(ordered.into_iter().map(|(_, step)| step).collect())
 }
 
-/// Whether the declaration of an object may end a refusal. A team's name is often that of its
-/// objects too, and is in every refusal of its people.
-fn may_end(failure: &Failure, kind: &str, name: &str) -> bool {
-    let gives_rights = ["policy", "share"].contains(&kind);
-    match failure.api {
-        Some(ErrorCode::Denied) if !gives_rights => {
-            failure.to_string().contains(&format!("{kind} \"{name}\""))
+/// Whether a volume or share is about what another document declares. That says whose it is, and
+/// where the hook of a backup runs.
+fn is_owner(owner: &Document, of: &Document) -> bool {
+    match of.kind.as_str() {
+        "volume" => ["service", "cron"].contains(&&*owner.kind) && of.tree()["service"] == *owner.name,
+        "share" => of.name == format!("{}/{}", owner.kind, owner.name),
+        _ => false,
+    }
+}
+
+/// Whether a declaration may end a refusal. A team's name is often that of its objects too, and is
+/// in every refusal of its people.
+fn may_end(failure: &Failure, declared: &Document) -> bool {
+    let (kind, name, text) = (declared.kind.as_str(), &declared.name, failure.to_string());
+    match (failure.api, kind) {
+        (Some(ErrorCode::Denied), "policy") => {
+            failure.names(name) || (text.contains("needs a grant") && declared.tree()["grants"].is_object())
         }
+        (Some(ErrorCode::Denied), _) if kind != "share" => text.contains(&format!("{kind} \"{name}\"")),
+        // A secret and a config often have one name.
+        (_, "secret" | "config") => failure.names(name) && text.contains(kind),
         _ => failure.names(name),
     }
 }
@@ -342,10 +361,16 @@ mod tests {
     #[test]
     fn refusal_waits_only_for_the_object_that_it_is_about() {
         let refused = |api, text| Failure { api: Some(api), ..Failure::error(text) };
+        let may_end = |failure, kind: &str, name: &str| {
+            may_end(failure, &Document::new(json!({ "kind": kind, "name": name })).expect("a declaration"))
+        };
         let denied = refused(ErrorCode::Denied, "the role team:app=mx may not update service \"portal\"");
         assert!(!may_end(&denied, "config", "mx") && !may_end(&denied, "network", "portal"));
         let missing = refused(ErrorCode::NotFound, "network \"mx-front\" does not exist");
         assert!(may_end(&missing, "network", "mx-front") && !may_end(&missing, "network", "mx"));
+        let missing =
+            refused(ErrorCode::Invalid, "template.container.secrets.db: there is no secret of this name");
+        assert!(may_end(&missing, "secret", "db") && !may_end(&missing, "config", "db"));
     }
 
     #[test]

@@ -200,7 +200,7 @@ impl Store {
     }
 
     /// What the audit keeps of an object; `None`: there is none.
-    pub(crate) fn digest_of(&self, kind: ObjectKind, name: &str) -> Option<Digest> {
+    pub fn digest_of(&self, kind: ObjectKind, name: &str) -> Option<Digest> {
         (rules(kind).digest)(name, self)
     }
 }
