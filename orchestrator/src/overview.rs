@@ -130,12 +130,21 @@ impl Seen {
     fn problems(&self) -> Vec<Problem> {
         let mut all: BTreeMap<(&str, &str), Vec<&Waiting>> = BTreeMap::new();
         for waiting in &self.status.waiting {
-            all.entry(subject(&waiting.what)).or_default().push(waiting);
+            all.entry(self.of_cron(subject(&waiting.what))).or_default().push(waiting);
         }
         let mut all: Vec<Problem> =
             all.into_iter().filter_map(|(about, reasons)| self.problem(about, &reasons)).collect();
         all.sort_by_key(|problem| (problem.level, problem.since));
         all
+    }
+
+    /// What is wrong with a run is its cron's problem: alerts and silences name that.
+    fn of_cron<'a>(&self, (kind, name): (&'a str, &'a str)) -> (&'a str, &'a str) {
+        let is_it = |ServiceRow { service, .. }: &ServiceRow| {
+            service.spec.name == name && service.job.as_ref().is_some_and(|job| job.cron.is_some())
+        };
+        let cron = name.rsplit_once('-').filter(|_| kind == "job" && self.rows.iter().any(is_it));
+        cron.map_or((kind, name), |(cron, _)| ("cron", cron))
     }
 
     /// `None`: it goes on by itself.
@@ -158,15 +167,17 @@ impl Seen {
         // What stands in its way says more than how far the rollout has come.
         let first = reasons.iter().find(|reason| !moves(reason)).or_else(|| reasons.first())?;
         let slot = first.what.rsplit_once(" slot ").map(|(_, slot)| slot);
+        let (own_kind, own) = subject(&first.what);
         let row = row.filter(|row| row.service.job.is_none());
         let summary = match (row, slot) {
+            _ if own_kind != kind => format!("{}: {}", first.what, first.why),
             (Some(row), Some(slot)) => {
                 format!("{} of {} replicas serve; slot {slot}: {}", row.healthy, row.wanted, first.why)
             }
             _ => first.why.clone(),
         };
         let is_it = |row: &&TaskRow| {
-            row.service == name && slot.is_some_and(|slot| *slot == *row.task.slot.to_string())
+            row.service == own && slot.is_some_and(|slot| *slot == *row.task.slot.to_string())
         };
         let restarts = self.tasks.iter().filter(is_it).map(|row| row.task.observed.restarts).max();
         Some(Problem {
@@ -176,9 +187,9 @@ impl Seen {
             summary,
             since: reasons.iter().map(|reason| reason.since).min()?,
             restarts: restarts.unwrap_or_default(),
-            logs: slot.filter(|_| is_service).map(|slot| format!("{name}.{slot}")),
+            logs: slot.map(|slot| format!("{own}.{slot}")),
             reasons: reasons.iter().copied().cloned().collect(),
-            frozen: self.is_frozen(kind, name),
+            frozen: self.is_frozen(own_kind, own),
         })
     }
 

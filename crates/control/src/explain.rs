@@ -166,7 +166,10 @@ fn global_without_nodes(store: &Store, service: &Service) -> Option<Waiting> {
         true => format!("none of {nodes} nodes takes tasks"),
         false => format!("none of {nodes} nodes fits: {}", fails.join(", ")),
     };
-    Some(Waiting { what: format!("service {}", service.spec.name), why, since: service.updated })
+    // Alerts tell one outage from the next by this.
+    let since =
+        store.tasks_of_service(service.id).map(|task| task.since).fold(service.updated, ClusterTime::max);
+    Some(Waiting { what: format!("service {}", service.spec.name), why, since })
 }
 
 fn waiting_node(store: &Store, node: &Node) -> Option<Waiting> {

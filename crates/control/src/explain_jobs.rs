@@ -96,7 +96,7 @@ fn run_sentence(cron: &Cron, run: &CronRun) -> String {
     format!("the run of {}{job}: {}{why}", local(run.due, &cron.spec.zone), run.state)
 }
 
-/// A cron whose last run failed, or whose time passed without one.
+/// A cron whose run that ended last has failed, or whose time passed without one.
 pub(crate) fn waiting_cron(cron: &Cron) -> Option<Waiting> {
     // What is left out for an overlap was declared so, and the run before it has a deadline.
     let counts = |run: &&CronRun| match run.state {
@@ -104,12 +104,13 @@ pub(crate) fn waiting_cron(cron: &Cron) -> Option<Waiting> {
         RunState::Running => false,
         RunState::Skipped => run.decided.since(run.due) > cron.spec.missed.patience(),
     };
-    let last = cron.runs.iter().rev().find(counts)?;
+    let end = |run: &CronRun| run.ended.unwrap_or(run.decided);
+    let last = cron.runs.iter().filter(counts).max_by_key(|run| end(run))?;
     if last.state == RunState::Complete {
         return None;
     }
     let what = format!("cron {}", cron.spec.name);
-    Some(Waiting { what, why: run_sentence(cron, last), since: last.ended.unwrap_or(last.decided) })
+    Some(Waiting { what, why: run_sentence(cron, last), since: end(last) })
 }
 
 /// A time as the clocks of a place show it.

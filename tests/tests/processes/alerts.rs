@@ -39,6 +39,17 @@ fn a_plug_in_says_in_a_line_and_an_exit_code_whether_somebody_is_needed() {
 }
 
 #[test]
+fn run_that_is_stuck_is_a_problem_of_its_cron() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("a manager");
+    let ctl = cluster.ctl();
+    ctl.ok(&["cron", "set", "--name", "mx-sync", "--schedule", "0 4 1 1 *", MIMIC_1]).expect("declared");
+    ctl.ok(&["cron", "run-now", "mx-sync", "--detach"]).expect("a job that waits for a node");
+    let told = || Some(ctl.say(&["check"])).filter(|said| said.code == 1);
+    let said = cluster.ask("it to be told of", PATIENCE, told).expect("it is");
+    assert!(said.out.starts_with("ORCH WARNING - mx-sync: job mx-sync-r"), "{said:?}");
+}
+
+#[test]
 fn replica_that_starts_slowly_in_a_release_needs_nobody() {
     let cluster = Cluster::start(Plan::preview(1, 1)).expect("a manager and a node");
     let ctl = cluster.ctl();
