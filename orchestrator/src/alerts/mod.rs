@@ -13,10 +13,12 @@ mod send;
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use futures_util::future::join_all;
 use manager_core::Event;
 use model::{
     alert::{Alert, AlertView},
     cluster::ObjectKind,
+    overview::Overview,
     request::{ApiError, Request as Question},
     sealed::Clear,
     silence::SilenceSpec,
@@ -84,39 +86,47 @@ async fn look(
         // As in a freeze: not told now, and not taken for over.
         problem.frozen |= silences.iter().any(|silence| silence.spec.covers(&problem.name, seen.time));
     }
-    for view in views {
-        let desk = desks.entry(view.alert.spec.name.clone()).or_default();
-        let Some(news) = news::news(&view, &seen.problems, seen.time, &mut desk.history) else { continue };
-        if news.new.is_empty() && news.over.is_empty() {
-            note(control, caller, AlertView { told: news.told, ..view }).await;
-            continue;
+    // Side by side: one that does not answer holds no other up.
+    let tells = views.into_iter().map(|view| {
+        let (name, seen) = (view.alert.spec.name.clone(), &seen);
+        let mut desk = desks.remove(&name).unwrap_or_default();
+        async move {
+            tell(control, caller, view, seen, &mut desk).await;
+            (name, desk)
         }
-        if desk.pause.is_some_and(|(_, until)| until > Instant::now()) {
-            continue;
-        }
-        let message = Message::new(caller, &view.alert.spec.name, seen.time, &news).await;
-        // Another manager may lead since the question.
-        if !control.context.shared.standing.borrow().is_leader {
-            return Ok(());
-        }
-        let sent = send(control, &view.alert, &message).await;
-        let (told, problem) = match sent {
-            Ok(()) => {
-                desk.pause = None;
-                (news.told, String::new())
-            }
-            Err(why) => {
-                let pause = desk.pause.map_or(FIRST_PAUSE, |(last, _)| (last * 2).min(LONGEST_PAUSE));
-                desk.pause = Some((pause, Instant::now() + pause));
-                tracing::warn!(alert = view.alert.spec.name, why, "an alert cannot be delivered");
-                (view.told.clone(), why)
-            }
-        };
-        if (&told, &problem) != (&view.told, &view.problem) {
-            note(control, caller, AlertView { told, problem, ..view }).await;
-        }
-    }
+    });
+    *desks = join_all(tells).await.into_iter().collect();
     Ok(())
+}
+
+async fn tell(control: &Control, caller: &Caller, view: AlertView, seen: &Overview, desk: &mut Desk) {
+    let Some(news) = news::news(&view, &seen.problems, seen.time, &mut desk.history) else { return };
+    if news.new.is_empty() && news.over.is_empty() {
+        return note(control, caller, AlertView { told: news.told, ..view }).await;
+    }
+    if desk.pause.is_some_and(|(_, until)| until > Instant::now()) {
+        return;
+    }
+    let message = Message::new(caller, &view.alert.spec.name, seen.time, &news).await;
+    // Another manager may lead since the question.
+    if !control.context.shared.standing.borrow().is_leader {
+        return;
+    }
+    let (told, problem) = match send(control, &view.alert, &message).await {
+        Ok(refused) => {
+            desk.pause = None;
+            (news.told, refused.unwrap_or_default())
+        }
+        Err(why) => {
+            let pause = desk.pause.map_or(FIRST_PAUSE, |(last, _)| (last * 2).min(LONGEST_PAUSE));
+            desk.pause = Some((pause, Instant::now() + pause));
+            tracing::warn!(alert = view.alert.spec.name, why, "an alert cannot be delivered");
+            (view.told.clone(), why)
+        }
+    };
+    if (&told, &problem) != (&view.told, &view.problem) {
+        note(control, caller, AlertView { told, problem, ..view }).await;
+    }
 }
 
 async fn alerts(caller: &Caller) -> Result<Vec<AlertView>, ApiError> {
@@ -147,11 +157,12 @@ async fn note(control: &Control, caller: &Caller, view: AlertView) {
     }
 }
 
-/// Sends a message, with the secret that the alert names.
+/// Sends a message, with the secret that the alert names. Returns which addresses of a mail were
+/// refused, if others took it.
 ///
 /// # Errors
 /// Why it was not taken, in words without the secret.
-async fn send(control: &Control, alert: &Alert, message: &Message) -> Result<(), String> {
+async fn send(control: &Control, alert: &Alert, message: &Message) -> Result<Option<String>, String> {
     let secret = match &alert.spec.secret {
         Some(name) => Some(secret(control, name).await?),
         None => None,
@@ -172,5 +183,5 @@ async fn secret(control: &Control, name: &str) -> Result<Clear, String> {
 /// # Errors
 /// There is no such alert, or why the message was not taken.
 pub async fn test(control: &Control, alert: &Alert) -> Result<(), String> {
-    send(control, alert, &Message::test(&alert.spec.name)).await
+    send(control, alert, &Message::test(&alert.spec.name)).await?.map_or(Ok(()), Err)
 }

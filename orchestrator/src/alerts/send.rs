@@ -4,10 +4,12 @@ use std::time::Duration;
 
 use lettre::{
     AsyncSmtpTransport, AsyncTransport as _, Message as Mail, Tokio1Executor,
+    address::Envelope,
     message::{Mailbox, header::ContentType},
     transport::smtp::{
         authentication::Credentials,
         client::{Certificate, Tls, TlsParameters},
+        response::Category,
     },
 };
 use model::{
@@ -23,16 +25,20 @@ pub const LIMIT: Duration = Duration::from_secs(10);
 /// Letters of a mail's subject.
 const MAX_SUBJECT: usize = 150;
 
-/// Sends it, once.
+/// Sends it, once. Returns which addresses of a mail were refused, if others took it.
 ///
 /// # Errors
 /// Why it was not taken, in words without the secret. Limits on time are the caller's.
-pub async fn send(spec: &AlertSpec, secret: Option<&Clear>, message: &Message) -> Result<(), String> {
+pub async fn send(
+    spec: &AlertSpec,
+    secret: Option<&Clear>,
+    message: &Message,
+) -> Result<Option<String>, String> {
     let secret = secret.map(|secret| std::str::from_utf8(secret.reveal()).map(str::trim));
     let secret = secret.transpose().map_err(|_| "the value of its secret is no text")?;
     match spec.mail_server() {
         Some(server) => mail(spec, server, secret, message).await,
-        None => post(spec, secret, message).await,
+        None => post(spec, secret, message).await.map(|()| None),
     }
 }
 
@@ -66,7 +72,7 @@ async fn mail(
     (server, is_tls): (String, bool),
     password: Option<&str>,
     message: &Message,
-) -> Result<(), String> {
+) -> Result<Option<String>, String> {
     let (host, port) = server.rsplit_once(':').ok_or("its address has no port")?;
     let host = host.trim_matches(['[', ']']);
     let port: u16 = port.parse().map_err(|_| "its address has no port")?;
@@ -90,14 +96,35 @@ async fn mail(
         let username = spec.username.as_ref().unwrap_or(&spec.from);
         transport = transport.credentials(Credentials::new(username.clone(), password.to_owned()));
     }
-    let mail = written(spec, message)?;
-    transport.build().send(mail).await.map(drop).map_err(|error| why(&error))
+    let (transport, mail) = (transport.build(), written(spec, message)?);
+    let (envelope, text) = (mail.envelope(), mail.formatted());
+    match transport.send_raw(envelope, &text).await {
+        Ok(_) => return Ok(None),
+        // One mailbox that is gone or full ends the mail for all.
+        Err(error) if error.status().is_some_and(|code| code.category == Category::MailSystem) => {}
+        Err(error) => return Err(why(&error)),
+    }
+    let mut refused = Vec::new();
+    for to in envelope.to() {
+        let alone = Envelope::new(envelope.from().cloned(), vec![to.clone()]).map_err(|error| why(&error))?;
+        refused.extend(
+            transport.send_raw(&alone, &text).await.err().map(|error| format!("{to}: {}", why(&error))),
+        );
+    }
+    match refused.len() {
+        0 => Ok(None),
+        all if all == envelope.to().len() => Err(refused.join("; ")),
+        _ => Ok(Some(format!("{}; the others have it", refused.join("; ")))),
+    }
 }
 
 /// An error with what caused it.
 fn why(error: &dyn std::error::Error) -> String {
     let all = std::iter::successors(Some(error), |error| error.source());
-    all.map(ToString::to_string).collect::<Vec<_>>().join(": ")
+    let mut all: Vec<String> = all.map(ToString::to_string).collect();
+    // Some say their cause themselves.
+    all.dedup_by(|cause, error| error.ends_with(&*cause));
+    all.join(": ")
 }
 
 fn written(spec: &AlertSpec, message: &Message) -> Result<Mail, String> {
@@ -137,6 +164,7 @@ mod tests {
             let answer = match told[from..].trim_end() {
                 "." => "250 taken",
                 _ if is_data => continue,
+                "RCPT TO:<gone@site.example>" => "550 no such user",
                 "DATA" => "354 go on",
                 "QUIT" => "221 bye",
                 _ => "250 well",
@@ -167,6 +195,24 @@ mod tests {
             );
             assert!(!heard.contains("AUTH"), "{heard}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_mailbox_that_is_gone_is_named_and_the_others_get_the_mail() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let spec = AlertSpec {
+            url: format!("smtp://{}", listener.local_addr().expect("bound")),
+            from: "orch@site.example".into(),
+            to: vec!["gone@site.example".into(), "it@site.example".into()],
+            ..AlertSpec::default()
+        };
+        tokio::spawn(async move {
+            while let Ok((stream, _)) = listener.accept().await {
+                tokio::spawn(relay(stream));
+            }
+        });
+        let refused = "gone@site.example: permanent error (550): no such user; the others have it";
+        assert_eq!(send(&spec, None, &Message::test("it")).await, Ok(Some(refused.into())));
     }
 
     #[test]

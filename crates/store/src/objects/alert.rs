@@ -31,7 +31,11 @@ impl Rules for AlertSpec {
     }
 
     fn settle(old: Option<&Alert>, new: Option<&Self>, cluster: &mut Cluster) -> Result<(), Rejection> {
-        if let (Some(old), None) = (old, new) {
+        // Another receiver has heard nothing yet.
+        let receiver = |spec: &Self| {
+            (spec.url.clone(), spec.to.clone(), spec.secret.clone().filter(|_| spec.url.is_empty()))
+        };
+        if let Some(old) = old.filter(|old| new.map(receiver) != Some(receiver(&old.spec))) {
             Arc::make_mut(&mut cluster.deliveries).retain(|known| known.alert != old.spec.name);
         }
         Ok(())
@@ -116,6 +120,10 @@ mod tests {
         assert_eq!(names(&world), ["web", "db"], "another declaration forgets nothing");
         world.done(told(&["db"]));
         assert_eq!(names(&world), ["db"]);
+        let elsewhere = AlertSpec { url: "https://other.example".into(), ..spec.clone() };
+        world.done(Command::put(Object::Alert(Box::new(elsewhere))));
+        assert_eq!(names(&world), [""; 0]);
+        world.done(told(&["db"]));
         world.done(Command::delete(ObjectKind::Alert, "it"));
         world.done(Command::put(Object::Alert(Box::new(spec))));
         assert_eq!(names(&world), [""; 0]);
