@@ -113,6 +113,10 @@ fn a_stack_is_judged_before_it_changes_and_makes_room_in_its_quota_first() {
         let said = deploy(&services);
         assert_eq!(said.code, 0, "{said:?}");
     }
+    policy(&["--quota-replicas", "4"]);
+    // Each fits alone; and no removal makes room for the second.
+    is_refused_untouched(&[("b", 2, "old/web:2"), ("c", 3, "old/web:2")]);
+    is_refused_untouched(&[("c", 5, "old/web:1")]);
     policy(&["--quota-replicas", "2"]);
     is_refused_untouched(&[("b", 0, "old/web:1"), ("c", 3, "old/web:1")]);
     policy(&["--image", "registry.example/mx/*"]);

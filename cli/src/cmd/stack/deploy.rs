@@ -5,18 +5,18 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use futures_util::future::join_all;
 use model::{
     container::{ContainerSpec, Mount, MountSource},
     id::ServiceId,
     item::ItemSpec,
     job::JobState,
-    request::{ApiError, ErrorCode, PolicyVerdict, Preview, Request},
+    request::{ApiError, ErrorCode, Preview, Request},
     sealed::Clear,
     service::{ImagePin, Mode, RolloutState, Service, ServiceSpec},
 };
 
 use super::{
+    admit::{Quotas, ask_ahead},
     plan::{Change, Plan, Present, ServicePlan, Surplus, is_of, stamp},
     present, present_with_tags, services,
 };
@@ -56,7 +56,6 @@ pub(super) async fn run(
         let _: Preview =
             client.ask(Request::Preview(Box::new(Request::SetCron(cron.clone().into())))).await?;
     }
-    let lacks_quota = ask_ahead(&client, &plan, &present).await?;
     // What only gives up replicas leaves room and quota for the others.
     plan.services.sort_by_key(|service| !shrinks(service, &present));
     // A service that gets another name has to leave its volume, its ports and its room first.
@@ -65,15 +64,21 @@ pub(super) async fn run(
         let ContainerSpec { resources, counted, .. } = &old.spec.template.container;
         let reserves =
             resources.cpu_reserve_millis > 0 || resources.memory_reserve > 0 || !counted.is_empty();
-        lacks_quota
-            || created().any(|new| reserves || shares_data(&old.spec, &new.spec))
+        created().any(|new| reserves || shares_data(&old.spec, &new.spec))
             || stack.services.iter().any(|new| competes(&old.spec, new))
     };
-    for old in present.services.iter().filter(|_| prune).filter(is_in_the_way) {
-        let Some(name) = plan.surplus.services.extract_if(.., |name| *name == old.spec.name).next() else {
-            continue;
-        };
-        remove_services(&client, std::slice::from_ref(&name)).await?;
+    let surplus =
+        || present.services.iter().filter(|old| prune && plan.surplus.services.contains(&old.spec.name));
+    let (quotas, mut going) =
+        (Quotas::read(&client).await?, surplus().filter(is_in_the_way).collect::<Vec<_>>());
+    if quotas.excess(&plan, &going).is_some() {
+        going = surplus().collect();
+    }
+    ask_ahead(&client, &plan, &present, quotas.excess(&plan, &going)).await?;
+    for old in going {
+        let name = &old.spec.name;
+        plan.surplus.services.retain(|other| other != name);
+        remove_services(&client, std::slice::from_ref(name)).await?;
         changed.push((old.id, Undo::Restore(old.spec.clone())));
         output::note(format!("service {name} is not declared any more and was removed"));
     }
@@ -165,49 +170,6 @@ fn shrinks(service: &ServicePlan, present: &Present) -> bool {
     let modes =
         known.filter(|_| service.change == Change::Update).map(|known| (known.spec.mode, service.spec.mode));
     matches!(modes, Some((Mode::Replicated(old), Mode::Replicated(new))) if new < old)
-}
-
-/// Has roles and policies judge every service before any changes: they may also be against the way
-/// back. Returns whether one lacks quota, which the others may still give up.
-///
-/// # Errors
-/// Exit 4 when one is refused.
-async fn ask_ahead(client: &Client, plan: &Plan, present: &Present) -> Result<bool, Failure> {
-    let changing = plan.services.iter().filter(|service| service.change != Change::Same);
-    let previews = changing.map(async |service| {
-        let spec = Arc::new(service.spec.clone());
-        let request = match present.service(&service.name).filter(|_| service.change == Change::Update) {
-            Some(it) => Request::UpdateService { service: it.id.to_string(), expected: it.generation, spec },
-            None => Request::CreateService(spec),
-        };
-        let preview = client.ask::<Preview>(Request::Preview(Box::new(request.clone()))).await;
-        // What else is against it may be gone when its turn comes.
-        let denial = preview.err().filter(|failure| failure.api == Some(ErrorCode::Denied));
-        denial.map(|denial| (&service.name, request, denial))
-    });
-    let denials: Vec<_> = join_all(previews).await.into_iter().flatten().collect();
-    if denials.is_empty() {
-        return Ok(false);
-    }
-    // Beyond a quota, what a service has given up would not be given back to it.
-    let verdicts: Vec<PolicyVerdict> =
-        client.ask(Request::CheckPolicies { with: None, ownership: false }).await?;
-    let exceeded = verdicts.iter().flat_map(|verdict| &verdict.refusal.breaches);
-    let may_pass =
-        |text: &String| text.contains("(quota.") && !exceeded.clone().any(|it| text.contains(&it.source()));
-    for (name, request, denial) in denials {
-        let mut reasons: Vec<String> = denial.problems.into_iter().map(|problem| problem.message).collect();
-        reasons.extend(reasons.is_empty().then_some(denial.message));
-        if !reasons.iter().all(may_pass) {
-            // A preview leaves no record of the refusal.
-            let Err(failure) = client.change(request).await else {
-                return Err(Failure::error("roles or policies have just changed: deploy the stack again"));
-            };
-            let message = format!("service {name}: {failure}; no service was changed");
-            return Err(Failure { message, problems: Vec::new(), ..failure });
-        }
-    }
-    Ok(true)
 }
 
 /// A migration must not run days before the service that needs it gets its release.

@@ -3,6 +3,7 @@
 //! A stack is no object of the cluster: its services, networks, secrets and configs carry a label, the one
 //! that Docker's tools know. Read `plan` first (what has to change), then `deploy` (how it is done).
 
+mod admit;
 mod deploy;
 pub mod plan;
 

@@ -91,8 +91,7 @@ impl Breach {
         }
     }
 
-    /// Its rule and policy, as its message names them.
-    pub fn source(&self) -> String {
+    fn source(&self) -> String {
         match self.policy.as_str() {
             "" => format!("{}, by default", self.rule),
             policy => format!("{} of policy \"{policy}\"", self.rule),

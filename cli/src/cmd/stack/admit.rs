@@ -1,0 +1,124 @@
+//! What would be refused of a stack is found before any of its services changes. The way back may be
+//! refused too, and undoes neither a migration nor a removal.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use futures_util::future::join_all;
+use model::{
+    cluster::ObjectKind,
+    policy::{Breach, Policy, Quota, quota},
+    request::{ApiError, ErrorCode, NodeView, Preview, Request},
+    service::{Service, ServiceSpec},
+};
+
+use super::plan::{Change, Plan, Present, ServicePlan};
+use crate::{
+    client::Client,
+    cmd::{cron, service},
+    exit::Failure,
+};
+
+/// The cluster's quotas, and what they count.
+#[derive(Default)]
+pub(super) struct Quotas {
+    policies: Vec<Policy>,
+    services: BTreeMap<String, Arc<ServiceSpec>>,
+    crons: Vec<ServiceSpec>,
+    nodes: u64,
+}
+
+/// The first service for which no quota is left.
+pub(super) struct Excess {
+    service: String,
+    breaches: Vec<Breach>,
+}
+
+impl Quotas {
+    pub(super) async fn read(client: &Client) -> Result<Self, Failure> {
+        let policies: Vec<Policy> = client.ask(Request::List(ObjectKind::Policy)).await?;
+        if policies.iter().all(|policy| policy.spec.quota == Quota::default()) {
+            return Ok(Self::default());
+        }
+        // Jobs end, so they are left to the managers: what is refused here would be refused there.
+        let services = service::rows(client).await?.into_iter().map(|row| row.service);
+        let services = services.filter(|service| !service.removing && service.job.is_none());
+        let crons = cron::crons(client).await?.into_iter();
+        let nodes: Vec<NodeView> = client.ask(Request::ListNodes).await?;
+        Ok(Self {
+            policies,
+            services: services.map(|service| (service.spec.name.clone(), service.spec)).collect(),
+            crons: crons
+                .map(|it| ServiceSpec { name: it.spec.name.clone(), ..(*it.spec.job).clone() })
+                .collect(),
+            nodes: nodes.len() as u64,
+        })
+    }
+
+    /// Goes through a plan in its order, after these services were removed.
+    pub(super) fn excess(&self, plan: &Plan, removed: &[&Service]) -> Option<Excess> {
+        let mut there: BTreeMap<&str, &ServiceSpec> =
+            self.services.iter().map(|(name, spec)| (name.as_str(), &**spec)).collect();
+        there.retain(|name, _| removed.iter().all(|service| service.spec.name != *name));
+        changing(plan).find_map(|ServicePlan { name, spec, .. }| {
+            let old = there.remove(name.as_str());
+            let others: Vec<&ServiceSpec> = there.values().copied().chain(&self.crons).collect();
+            let breaches = quota::judge(&self.policies, &[(old, spec)], &others, self.nodes);
+            there.extend(spec.job.is_none().then_some((name.as_str(), spec)));
+            (!breaches.is_empty()).then(|| Excess { service: name.clone(), breaches })
+        })
+    }
+}
+
+fn changing(plan: &Plan) -> impl Iterator<Item = &ServicePlan> {
+    plan.services.iter().filter(|service| service.change != Change::Same)
+}
+
+/// Asks the managers about each service by itself.
+///
+/// # Errors
+/// Roles, policies or quotas are against one, or its registry does not have its image.
+pub(super) async fn ask_ahead(
+    client: &Client,
+    plan: &Plan,
+    present: &Present,
+    excess: Option<Excess>,
+) -> Result<(), Failure> {
+    let previews = changing(plan).map(async |service| {
+        let spec = Arc::new(service.spec.clone());
+        let request = match present.service(&service.name).filter(|_| service.change == Change::Update) {
+            Some(it) => Request::UpdateService { service: it.id.to_string(), expected: it.generation, spec },
+            None => Request::CreateService(spec),
+        };
+        let preview = client.ask::<Preview>(Request::Preview(Box::new(request.clone()))).await;
+        let lacks_quota = excess.as_ref().is_some_and(|excess| excess.service == service.name);
+        preview.is_err_and(|refusal| stays(&refusal, lacks_quota)).then_some((&service.name, request))
+    });
+    let (name, failure) = match (join_all(previews).await.into_iter().flatten().next(), &excess) {
+        // A preview leaves no record of the refusal.
+        (Some((name, request)), _) => match client.change(request).await {
+            Err(failure) => (name, failure),
+            Ok(_) => return Err(Failure::error("the cluster has just changed: deploy the stack again")),
+        },
+        (None, Some(Excess { service, breaches })) => {
+            let breaches: Vec<String> = breaches.iter().map(ToString::to_string).collect();
+            (service, ApiError::new(ErrorCode::Denied, breaches.join("; ")).into())
+        }
+        (None, None) => return Ok(()),
+    };
+    let message = format!("service {name}: {failure}; no service was changed");
+    Err(Failure { message, problems: Vec::new(), ..failure })
+}
+
+/// Whether a refusal will be the same when other services of the stack have changed. A port, a
+/// volume or quota may be free by then.
+fn stays(refusal: &Failure, lacks_quota: bool) -> bool {
+    let is_quota = |text: &str| text.contains("(quota.");
+    let is_of_quotas = match &refusal.problems[..] {
+        [] => is_quota(&refusal.message),
+        problems => problems.iter().all(|problem| is_quota(&problem.message)),
+    };
+    match refusal.api {
+        Some(ErrorCode::Denied) => lacks_quota || !is_of_quotas,
+        _ => refusal.problems.iter().any(|problem| problem.path == "image"),
+    }
+}
