@@ -157,20 +157,25 @@ impl Store {
 }
 
 impl Writer<'_> {
-    /// A service or cron whose new labels give it to other teams takes its volumes along. Not those
+    /// The volumes of a service or cron follow it in the labels that teams are known by. Not those
     /// that another team's service of its name has left behind.
     pub(crate) fn hand_volumes_over(&mut self, old: Owner<'_>, new: Owner<'_>) {
-        let same_teams = |one: Owner<'_>| self.store.teams().all(|team| one.is_in(team) == old.is_in(team));
-        if old.labels == new.labels || same_teams(new) {
+        if old.labels == new.labels {
             return;
         }
+        let key = |team: &Scope| if let Scope::Label(label) = team { Some(label.key.clone()) } else { None };
+        let keys: Vec<String> = self.store.teams().filter_map(key).collect();
+        let is_changed = |key: &&String| old.labels.get(*key) != new.labels.get(*key);
+        let changed: Vec<&String> = keys.iter().filter(is_changed).collect();
         let is_its = |Volume { spec, .. }: &Volume| {
-            spec.service == old.name && same_teams(Owner { name: &spec.service, labels: &spec.labels })
+            spec.service == old.name && keys.iter().all(|key| spec.labels.get(key) == old.labels.get(key))
         };
-        let cluster = self.store.cluster().filter(|cluster| cluster.volumes.iter().any(is_its));
+        let cluster = self.store.cluster().filter(|it| !changed.is_empty() && it.volumes.iter().any(is_its));
         let Some(mut cluster) = cluster.cloned() else { return };
         for volume in Arc::make_mut(&mut cluster.volumes).iter_mut().filter(|volume| is_its(volume)) {
-            volume.spec.labels.clone_from(new.labels);
+            volume.spec.labels.retain(|key, _| !changed.contains(&key));
+            let given = new.labels.iter().filter(|(key, _)| changed.contains(key));
+            volume.spec.labels.extend(given.map(|(key, value)| (key.clone(), value.clone())));
             volume.generation = self.generation;
         }
         self.put_cluster(cluster);

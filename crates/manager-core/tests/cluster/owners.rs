@@ -95,7 +95,8 @@ fn a_service_that_goes_to_another_team_takes_its_volume_along_and_a_namesake_doe
         world.insist(who.clone(), Request::Preview(Box::new(Request::CreateService(reader.into())))).is_ok()
     };
     world.insist(ann.clone(), Request::CreateService(with_volume("db", "mx").into())).expect("its own");
-    relabel(&mut world, "mal");
+    // Also by way of teams that nobody is in.
+    ["one", "two", "mal"].into_iter().for_each(|app| relabel(&mut world, app));
     assert!(may_mount(&mut world, &mal, "mal") && !may_mount(&mut world, &ann, "mx"));
 
     world.admin(Request::RemoveService("db".into()));
