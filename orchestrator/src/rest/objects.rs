@@ -246,8 +246,9 @@ pub async fn delete(
         }
     }
     let Err(refusal) = caller.ask(question).await else { return Ok(StatusCode::NO_CONTENT.into_response()) };
-    // A share ends with what it is about, and is nobody's then.
-    let may_be_gone = kind.is == Is::Object(ObjectKind::Share) && refusal.code == ErrorCode::Denied;
+    // What is gone is no team's any more, and a share ends with what it is about.
+    let has_owner = matches!(kind.is, Is::Object(ObjectKind::Share | ObjectKind::Volume));
+    let may_be_gone = has_owner && refusal.code == ErrorCode::Denied;
     match may_be_gone && kind.find(&caller, &name, true).await?.is_none() {
         true => Err(missing(&path, &name)),
         false => Err(refusal.into()),

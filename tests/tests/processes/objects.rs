@@ -153,11 +153,14 @@ fn declarations_that_need_each_other_come_and_go_in_one_run() {
     cluster.ctl().ok(&user).expect("a user");
     for (ctl, lines) in [(cluster.ctl(), of_admin), (&cluster.ctl().with_config(context), of_team)] {
         let file = write(cluster.dir(), "all.yaml", &lines.replace("\n        ", "\n---\n"));
-        for verb in ["apply", "diff", "delete"] {
+        for verb in ["apply", "diff", "delete", "delete"] {
             let said = ctl.say(&[verb, "-f", &file]);
             assert_eq!(said.code, 0, "{verb}: {}", said.all());
         }
     }
+    let wrong = of_team.replace("\n        ", "\n---\n").replace("0 2 * * *", "nonsense");
+    let said = cluster.ctl().say_to(&["apply", "-f", "-"], &wrong);
+    assert_eq!((said.code, &*said.out), (2, ""), "{}", said.all());
 }
 
 #[test]

@@ -211,7 +211,8 @@ async fn plan<'a>(
         let Err(failure) = told else { continue };
         let new = || planned.iter().enumerate().filter(|(_, step)| is_new(step));
         // Services are declared after their volumes and shares, unless those need them.
-        let awaited = new().find(|(_, step)| is_owner(&step.document, document));
+        let lacks_owner = matches!(failure.api, Some(ErrorCode::Denied | ErrorCode::NotFound));
+        let awaited = new().find(|(_, step)| lacks_owner && is_owner(&step.document, document));
         // Such as a service in a network that is declared beside it.
         let awaited =
             awaited.or_else(|| new().find(|(at, step)| *at < place && may_end(failure, &step.document)));
