@@ -293,13 +293,6 @@ fn stopped(service: &Service, why: &str) -> Failure {
     )
 }
 
-pub(super) fn how_to_promote(service: &Service) -> String {
-    let (name, number) = (&service.spec.name, service.template.0);
-    format!(
-        "{name}: the canaries of release {number} are good; the others follow on: orchctl deploy promote {name}"
-    )
-}
-
 /// Says how it ended.
 fn finished(session: &Session, flags: &WaitFlags, service: &Service, state: &str) -> Code {
     let (name, number) = (&service.spec.name, service.template.0);
@@ -318,7 +311,7 @@ fn finished(session: &Session, flags: &WaitFlags, service: &Service, state: &str
                 "{name}: release {number} accepted: {image}; replicas on frozen nodes follow when their freeze ends \
                  (orchctl why {name})"
             ),
-            "awaiting-promotion" => how_to_promote(service),
+            "awaiting-promotion" => wait::converge::how_to_promote(service),
             _ => format!("{name}: release {number} is done: {image}"),
         });
     }

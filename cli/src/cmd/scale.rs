@@ -8,7 +8,7 @@ use model::{
     service::{Mode, RolloutState},
 };
 
-use super::{Session, deploy};
+use super::Session;
 use crate::{
     args::{Scale, WaitFlags},
     client::Client,
@@ -17,7 +17,7 @@ use crate::{
     value,
     wait::{
         self, Target,
-        converge::{Expected, awaits_a_person, is_current},
+        converge::{Expected, awaits_a_person, how_to_promote, is_current},
     },
 };
 
@@ -85,7 +85,7 @@ pub async fn finish(
             output::warn(format!("{}: {}", view.service.spec.name, rollout.message));
         }
         if awaits_a_person(&view.service) {
-            output::note(deploy::how_to_promote(&view.service));
+            output::note(how_to_promote(&view.service));
         }
         output::print(if flags.quiet { view.service.id.to_string() } else { sentence(view) });
     }

@@ -209,6 +209,14 @@ pub fn awaits_a_person(service: &Service) -> bool {
     service.rollout.as_ref().is_some_and(awaits)
 }
 
+/// What a person is told then.
+pub fn how_to_promote(service: &Service) -> String {
+    let (name, number) = (&service.spec.name, service.template.0);
+    format!(
+        "{name}: the canaries of release {number} are good; the others follow on: orchctl deploy promote {name}"
+    )
+}
+
 fn waits_for_a_person(rollout: &Rollout) -> bool {
     rollout.holding().is_some_and(|canary| canary.promotion == Promotion::Manual)
 }

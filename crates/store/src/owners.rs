@@ -1,6 +1,6 @@
 //! Whose is what a declaration names outside its own container: the one lookup for access, advice and lists.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
 
 use model::{
     access::{Scope, UserRole},
@@ -14,7 +14,7 @@ use model::{
     volume::{Volume, VolumeSpec},
 };
 
-use crate::{Store, objects::Rules, write::Writer};
+use crate::{Store, objects::Rules};
 
 /// Whose something is: a [scope](Scope) covers a service, cron, network, secret or config by its name and labels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -153,31 +153,5 @@ impl Store {
             VolumeSpec { name, service, labels, ..VolumeSpec::default() }
         };
         unknown.map(note).collect()
-    }
-}
-
-impl Writer<'_> {
-    /// The volumes of a service or cron follow it in the labels that teams are known by. Not those
-    /// that another team's service of its name has left behind.
-    pub(crate) fn hand_volumes_over(&mut self, old: Owner<'_>, new: Owner<'_>) {
-        if old.labels == new.labels {
-            return;
-        }
-        let key = |team: &Scope| if let Scope::Label(label) = team { Some(label.key.clone()) } else { None };
-        let keys: Vec<String> = self.store.teams().filter_map(key).collect();
-        let is_changed = |key: &&String| old.labels.get(*key) != new.labels.get(*key);
-        let changed: Vec<&String> = keys.iter().filter(is_changed).collect();
-        let is_its = |Volume { spec, .. }: &Volume| {
-            spec.service == old.name && keys.iter().all(|key| spec.labels.get(key) == old.labels.get(key))
-        };
-        let cluster = self.store.cluster().filter(|it| !changed.is_empty() && it.volumes.iter().any(is_its));
-        let Some(mut cluster) = cluster.cloned() else { return };
-        for volume in Arc::make_mut(&mut cluster.volumes).iter_mut().filter(|volume| is_its(volume)) {
-            volume.spec.labels.retain(|key, _| !changed.contains(&key));
-            let given = new.labels.iter().filter(|(key, _)| changed.contains(key));
-            volume.spec.labels.extend(given.map(|(key, value)| (key.clone(), value.clone())));
-            volume.generation = self.generation;
-        }
-        self.put_cluster(cluster);
     }
 }

@@ -18,7 +18,6 @@ use model::{
 
 use crate::{
     hash::{Table, object_hash},
-    owners::Owner,
     store::{MAX_REMOVED_NODES, Store},
 };
 
@@ -54,7 +53,7 @@ impl<'a> Writer<'a> {
         self.store.index.service(old.as_deref(), Some(&service));
         let id = service.id;
         if let Some(old) = old.filter(|old| !Arc::ptr_eq(&old.spec, &service.spec)) {
-            self.hand_volumes_over(Owner::of(&old.spec), Owner::of(&service.spec));
+            self.hand_volumes_over(&old.spec.name, &old.spec.labels, &service.spec.labels);
         }
         self.store.services.insert(id, Arc::new(service));
         self.changed(Change::Service(id));
@@ -126,7 +125,7 @@ impl<'a> Writer<'a> {
         self.account(Table::Cron, old.as_deref(), Some(&cron));
         let id = cron.id;
         if let Some(old) = old {
-            self.hand_volumes_over(Owner::of_cron(&old.spec), Owner::of_cron(&cron.spec));
+            self.hand_volumes_over(&old.spec.name, &old.spec.job.labels, &cron.spec.job.labels);
         }
         self.store.crons.insert(id, Arc::new(cron));
         self.changed(Change::Cron(id));

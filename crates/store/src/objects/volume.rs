@@ -1,8 +1,9 @@
 //! Owners of named volumes.
 
-use std::{borrow::Cow, sync::Arc};
+use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
 
 use model::{
+    access::Scope,
     cluster::{Cluster, ObjectKind},
     command::{Answer, Rejection},
     event::ObjectChange,
@@ -104,6 +105,35 @@ impl Writer<'_> {
                 spec.backup_suspended = true;
             }
         }
+    }
+
+    /// The volumes of a service or cron follow it in the labels that teams are known by. Not those
+    /// that another team's service of its name has left behind.
+    pub(crate) fn hand_volumes_over(
+        &mut self,
+        name: &str,
+        old: &BTreeMap<String, String>,
+        new: &BTreeMap<String, String>,
+    ) {
+        if old == new {
+            return;
+        }
+        let key = |team: &Scope| if let Scope::Label(label) = team { Some(label.key.clone()) } else { None };
+        let keys: Vec<String> = self.store.teams().filter_map(key).collect();
+        let is_changed = |key: &&String| old.get(*key) != new.get(*key);
+        let changed: Vec<&String> = keys.iter().filter(is_changed).collect();
+        let is_its = |Volume { spec, .. }: &Volume| {
+            spec.service == name && keys.iter().all(|key| spec.labels.get(key) == old.get(key))
+        };
+        let cluster = self.store.cluster().filter(|it| !changed.is_empty() && it.volumes.iter().any(is_its));
+        let Some(mut cluster) = cluster.cloned() else { return };
+        for volume in Arc::make_mut(&mut cluster.volumes).iter_mut().filter(|volume| is_its(volume)) {
+            volume.spec.labels.retain(|key, _| !changed.contains(&key));
+            let given = new.iter().filter(|(key, _)| changed.contains(key));
+            volume.spec.labels.extend(given.map(|(key, value)| (key.clone(), value.clone())));
+            volume.generation = self.generation;
+        }
+        self.put_cluster(cluster);
     }
 
     pub(crate) fn suspend_backups(&mut self, volume: &str, suspended: bool) -> Outcome {
