@@ -148,6 +148,7 @@ async fn a_stack_that_could_not_be_taken_back_is_not_said_to_be_as_before() {
             Request::ListNetworks => Ok(Response::Networks(Vec::new())),
             Request::ListItems(_) => Ok(Response::Items(Vec::new())),
             Request::ListCrons => Ok(Response::Crons(Vec::new())),
+            Request::List(_) => Ok(Response::Policies(Vec::new())),
             Request::CreateService(spec) if spec.name == "app_b" => {
                 Err(ApiError::new(ErrorCode::Invalid, "no"))
             }

@@ -5,7 +5,7 @@ use axum::{Json, body::Body, response::IntoResponse};
 use model::{
     cluster::ObjectKind,
     node::Availability,
-    request::{ErrorCode, NodeChange, Preview, Request as Question, TaskFilter},
+    request::{NodeChange, Preview, Request as Question, TaskFilter},
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -245,12 +245,6 @@ pub async fn delete(
             return foretell(&caller, Some(question), (Some(present), None)).await;
         }
     }
-    let Err(refusal) = caller.ask(question).await else { return Ok(StatusCode::NO_CONTENT.into_response()) };
-    // What is gone is no team's any more, and a share ends with what it is about.
-    let has_owner = matches!(kind.is, Is::Object(ObjectKind::Share | ObjectKind::Volume));
-    let may_be_gone = has_owner && refusal.code == ErrorCode::Denied;
-    match may_be_gone && kind.find(&caller, &name, true).await?.is_none() {
-        true => Err(missing(&path, &name)),
-        false => Err(refusal.into()),
-    }
+    caller.ask(question).await?;
+    Ok(StatusCode::NO_CONTENT.into_response())
 }

@@ -44,10 +44,18 @@ pub async fn delete(session: &Session, delete: Delete) -> Result<Code, Failure> 
         } else {
             end(session, &client, kind, name).await
         };
+        let is_missing = match ended.as_ref().err().and_then(|failure| failure.api) {
+            // What is gone is no team's any more, as a share that has ended with its service.
+            Some(ErrorCode::Denied) => {
+                let found = client.rest(Method::GET, &kind.at(name, ""), None).await;
+                found.is_err_and(|failure| failure.api == Some(ErrorCode::NotFound))
+            }
+            code => code == Some(ErrorCode::NotFound),
+        };
         let change = match ended {
             Ok(()) => "deleted",
             // Of a file, what is not there is as it should be.
-            Err(failure) if failure.api == Some(ErrorCode::NotFound) && delete.kind.is_none() => "missing",
+            Err(_) if is_missing && delete.kind.is_none() => "missing",
             Err(failure) => return Err(failure),
         };
         if !session.global.json {
