@@ -5,6 +5,7 @@ use std::time::Duration;
 use manager_core::Event;
 use model::{
     cluster::ClusterSettings,
+    id::{NodeId, TaskId},
     identity::Identity,
     node::{NodeClass, NodeState, Patience},
     request::{NodeChange, Request, Response},
@@ -44,22 +45,28 @@ fn a_service_runs_on_the_nodes_that_joined() {
     assert!(images.into_iter().all(|pin| pin.is_some()), "every node runs the same contents");
 }
 
-#[test]
-fn the_last_report_of_a_session_counts_although_it_ends_in_the_same_turn() {
-    let mut world = World::new(1);
-    let node = world.join_node();
-    world.create("web", 1);
-    world.until("it runs", |world| settled(world, 1));
+/// Has a node report that the first task has completed.
+fn complete_one(world: &mut World, node: NodeId) -> TaskId {
     let task = world.store(ONE).tasks().next().expect("a task").clone();
     let observed = Observed { state: TaskState::Completed, ..task.observed };
     let message = AgentMessage::Report(vec![TaskReport { task: task.id, observed }]);
     let connection = world.line(node).connection;
     let manager = world.hosts.get_mut(&ONE).and_then(|host| host.manager.as_mut()).expect("runs");
     manager.handle_event(Event::AgentMessage { connection, message }, world.now);
+    task.id
+}
+
+#[test]
+fn the_last_report_of_a_session_counts_although_it_ends_in_the_same_turn() {
+    let mut world = World::new(1);
+    let node = world.join_node();
+    world.create("web", 1);
+    world.until("it runs", |world| settled(world, 1));
+    let task = complete_one(&mut world, node);
     world.away.insert(node);
     world.hang_up(node);
     world.run_for(Duration::from_millis(100));
-    assert_eq!(world.store(ONE).task(task.id).map(|task| task.observed.state), Some(TaskState::Completed));
+    assert_eq!(world.store(ONE).task(task).map(|task| task.observed.state), Some(TaskState::Completed));
 }
 
 #[test]
@@ -70,12 +77,7 @@ fn a_replica_that_has_completed_is_not_missing() {
     init.template.restart.condition = RestartCondition::OnFailure;
     world.admin(Request::CreateService(init.into()));
     world.until("both run", |world| settled(world, 2));
-    let task = world.store(ONE).tasks().next().expect("a task").clone();
-    let observed = Observed { state: TaskState::Completed, ..task.observed };
-    let message = AgentMessage::Report(vec![TaskReport { task: task.id, observed }]);
-    let connection = world.line(node).connection;
-    let manager = world.hosts.get_mut(&ONE).and_then(|host| host.manager.as_mut()).expect("runs");
-    manager.handle_event(Event::AgentMessage { connection, message }, world.now);
+    complete_one(&mut world, node);
     world.run_for(Duration::from_millis(100));
     let Response::Services(rows) = world.admin(Request::ListServices) else { panic!("a list") };
     assert_eq!((rows[0].healthy, rows[0].wanted, rows[0].completed), (1, 1, 1));
