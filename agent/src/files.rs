@@ -3,10 +3,11 @@
 //! ```text
 //! DIR/NODE/              0700
 //! DIR/NODE/TASK/0        a secret or config, in the order in which the task mounts them; made whole, then named
-//! DIR/NODE/tls/SECRET    the certificate of a published port and its key, which the mesh reads
 //! DIR/NODE/leases/       when containers must have ended: see `watchdog`
 //! DIR/NODE/docker/       sockets of containers: see `docker_api`
 //! DIR/held-NODE/         mounts of places that containers are about to get: see `engine::hold`
+//! DIR/tls-NODE/          0711, and DIR too once this is there
+//! DIR/tls-NODE/SECRET    0600: the certificate of a published port and its key, for the mesh's user
 //! ```
 //!
 //! DIR is on a tmpfs or nothing is kept: a secret that would lie on a disk is refused, and its task with it. The agent mounts no tmpfs of
@@ -33,12 +34,14 @@ use rustix::{fs::statfs, process::geteuid};
 const TMPFS_MAGIC: i64 = 0x0102_1994;
 /// The directory below each place.
 const NAME: &str = "orch-agent";
-/// That of certificates, beside those of tasks; no task's id looks so.
-const CERTIFICATES: &str = "tls";
-/// That of sockets.
+/// That of sockets, beside those of tasks; no task's id looks so.
 const DOCKER: &str = "docker";
 /// That of leases.
 const LEASES: &str = "leases";
+/// The mode of a directory that only the agent enters.
+const PRIVATE: u32 = 0o700;
+/// What lets others reach the files of a directory by name, and neither list nor change it.
+const SEARCHABLE: u32 = 0o011;
 
 /// Where this node's files are. Cheap to clone.
 #[derive(Debug, Clone)]
@@ -46,6 +49,8 @@ pub struct Files {
     /// What was configured, or where memory usually is.
     places: Vec<PathBuf>,
     node: NodeId,
+    /// The user of the mesh process, where that is not the agent's.
+    mesh_user: Option<u32>,
 }
 
 /// Every user may write there, and a directory of one is of no use to the agents of others.
@@ -61,7 +66,21 @@ impl Files {
             let places = [Some(PathBuf::from("/run")), own].into_iter().flatten();
             places.map(|place| place.join(NAME)).chain([in_shared_memory(geteuid().as_raw())]).collect()
         };
-        Self { places: configured.map_or_else(usual, |place| vec![place.to_owned()]), node }
+        Self { places: configured.map_or_else(usual, |place| vec![place.to_owned()]), node, mesh_user: None }
+    }
+
+    /// Gives certificates to the user of the mesh process, also those that are there: the user may
+    /// have been another one. One that cannot be given is forgotten, so that it is asked for again.
+    #[must_use]
+    pub fn with_mesh_user(mut self, user: Option<u32>) -> Self {
+        self.mesh_user = user;
+        for secret in self.kept_certificates() {
+            let value = fs::read(self.certificate(&secret)).map(Clear::new);
+            if !value.is_ok_and(|value| self.keep_certificate(&secret, &value).is_ok()) {
+                drop(self.wipe_certificate(&secret));
+            }
+        }
+        self
     }
 
     /// Whether there is memory to keep files in.
@@ -119,17 +138,14 @@ impl Files {
     /// # Errors
     /// There is no memory to keep it in.
     pub fn keep_certificate(&self, secret: &str, value: &Clear) -> Result<(), String> {
-        let place = self.home()?.join(CERTIFICATES);
+        // The directory stays the agent's, so that the mesh cannot put a link where root writes.
+        let place = self.home_called(&self.certificates(), PRIVATE | SEARCHABLE)?;
         let fresh = place.join(format!(".{secret}"));
-        let written = DirBuilder::new()
-            .mode(0o700)
-            .recursive(true)
-            .create(&place)
-            .and_then(|()| {
-                let mut open = OpenOptions::new();
-                open.write(true).create(true).truncate(true).mode(0o600).open(&fresh)
+        let opened = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&fresh);
+        let written = opened
+            .and_then(|mut file| {
+                file.write_all(value.reveal()).and_then(|()| fchown(&file, self.mesh_user, None))
             })
-            .and_then(|mut file| file.write_all(value.reveal()))
             .and_then(|()| fs::rename(&fresh, place.join(secret)));
         written.map_err(|error| format!("{}: {error}", place.display()))
     }
@@ -139,7 +155,7 @@ impl Files {
     /// # Errors
     /// It cannot be removed.
     pub fn wipe_certificate(&self, secret: &str) -> io::Result<()> {
-        self.homes().try_for_each(|home| match fs::remove_file(home.join(CERTIFICATES).join(secret)) {
+        self.homes_called(self.certificates()).try_for_each(|home| match fs::remove_file(home.join(secret)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
             _ => Ok(()),
         })
@@ -147,7 +163,7 @@ impl Files {
 
     /// The secrets whose certificates are there.
     pub fn kept_certificates(&self) -> BTreeSet<String> {
-        let places = self.homes().filter_map(|home| fs::read_dir(home.join(CERTIFICATES)).ok());
+        let places = self.homes_called(self.certificates()).filter_map(|home| fs::read_dir(home).ok());
         let names = places.flatten().flatten().filter_map(|entry| entry.file_name().into_string().ok());
         names.filter(|name| !name.starts_with('.')).collect()
     }
@@ -157,12 +173,21 @@ impl Files {
         let ports = table.services.iter_mut().flat_map(|route| &mut route.ports);
         for tls in ports.filter_map(|port| port.http.as_mut()?.tls.as_mut()) {
             let Some(secret) = tls.secret() else { continue };
-            let within = |home: PathBuf| home.join(CERTIFICATES).join(secret);
-            let usual = || self.places.first().map(|place| within(place.join(self.node.to_string())));
-            let path = self.homes().map(within).find(|path| path.exists()).or_else(usual).unwrap_or_default();
-            let path = path.to_string_lossy().into_owned();
+            let path = self.certificate(secret).to_string_lossy().into_owned();
             (tls.certificate, tls.key) = (path.clone(), path);
         }
+    }
+
+    /// Where a certificate is, or is expected.
+    fn certificate(&self, secret: &str) -> PathBuf {
+        let usual = || self.places.first().map(|place| place.join(self.certificates()).join(secret));
+        let mut paths = self.homes_called(self.certificates()).map(|home| home.join(secret));
+        paths.find(|path| path.exists()).or_else(usual).unwrap_or_default()
+    }
+
+    /// The name of the directory of certificates.
+    fn certificates(&self) -> String {
+        format!("tls-{}", self.node)
     }
 
     /// The directory of held places: never removed with what is in it, since that is somebody's data.
@@ -170,7 +195,7 @@ impl Files {
     /// # Errors
     /// There is none that only this agent may write.
     pub fn held(&self) -> Result<PathBuf, String> {
-        self.home_called(&format!("held-{}", self.node))
+        self.home_called(&format!("held-{}", self.node), PRIVATE)
     }
 
     /// The directory of containers' sockets of the managers' Docker API, which may not be there yet.
@@ -195,29 +220,33 @@ impl Files {
         }
     }
 
-    /// Forgets the files of all tasks.
+    /// Forgets the files of all tasks, and all certificates.
     ///
     /// # Errors
     /// They cannot be removed.
     pub fn wipe_all(&self) -> io::Result<()> {
-        self.homes().try_for_each(|home| remove(&home))
+        self.homes().chain(self.homes_called(self.certificates())).try_for_each(|home| remove(&home))
+    }
+
+    fn homes(&self) -> impl Iterator<Item = PathBuf> {
+        self.homes_called(self.node.to_string())
     }
 
     /// Those that are there and this agent's own: every user may make one in shared memory.
-    fn homes(&self) -> impl Iterator<Item = PathBuf> {
+    fn homes_called(&self, name: String) -> impl Iterator<Item = PathBuf> {
         let own = self.places.iter().filter(|place| is_own(place));
-        own.map(|place| place.join(self.node.to_string())).filter(|home| is_own(home))
+        own.map(move |place| place.join(&name)).filter(|home| is_own(home))
     }
 
     /// The directory to write in: on a tmpfs, ours, and for nobody else.
     fn home(&self) -> Result<PathBuf, String> {
-        self.home_called(&self.node.to_string())
+        self.home_called(&self.node.to_string(), PRIVATE)
     }
 
-    fn home_called(&self, name: &str) -> Result<PathBuf, String> {
+    fn home_called(&self, name: &str, mode: u32) -> Result<PathBuf, String> {
         let mut why = Vec::new();
         for place in &self.places {
-            match prepare(place, name) {
+            match prepare(place, name, mode) {
                 Ok(home) => return Ok(home),
                 Err(error) => why.push(format!("{}: {error}", place.display())),
             }
@@ -226,7 +255,7 @@ impl Files {
     }
 }
 
-fn prepare(place: &Path, name: &str) -> io::Result<PathBuf> {
+fn prepare(place: &Path, name: &str, mode: u32) -> io::Result<PathBuf> {
     let home = place.join(name);
     // What is there already, or would be made, lies on the file system of the nearest parent that exists.
     let parent = home.ancestors().find(|parent| parent.exists()).unwrap_or(place);
@@ -242,7 +271,10 @@ fn prepare(place: &Path, name: &str) -> io::Result<PathBuf> {
             return Err(io::Error::other("is not a directory of this agent's user"));
         }
     }
-    fs::set_permissions(&home, Permissions::from_mode(0o700))?;
+    fs::set_permissions(&home, Permissions::from_mode(mode))?;
+    if mode & SEARCHABLE != 0 {
+        fs::set_permissions(place, Permissions::from_mode(fs::metadata(place)?.mode() | SEARCHABLE))?;
+    }
     if in_memory(&home)? { Ok(home) } else { Err(io::Error::other("not on a tmpfs")) }
 }
 
@@ -355,9 +387,18 @@ mod tests {
             assert_eq!(mode(Path::new(&tls.key)), 0o600);
         }
         assert_eq!((files.kept_certificates(), files.kept()), (["web".to_owned()].into(), [].into()));
+        // Only root can give a file away.
+        let user = if geteuid().is_root() { 65_534 } else { geteuid().as_raw() };
+        fs::set_permissions(place.path(), Permissions::from_mode(0o700)).unwrap();
+        let files = files.with_mesh_user(Some(user));
+        let path = files.certificate("web");
+        assert_eq!((fs::metadata(&path).unwrap().uid(), fs::read(&path).unwrap()), (user, b"another".into()));
+        assert_eq!(path.ancestors().take(3).map(mode).collect::<Vec<_>>(), [0o600, 0o711, 0o711]);
         files.wipe_certificate("web").unwrap();
         files.wipe_certificate("web").unwrap();
         assert_eq!(files.kept_certificates(), [].into());
+        files.wipe_all().unwrap();
+        assert_eq!(fs::read_dir(place.path()).unwrap().count(), 0);
     }
 
     #[test]

@@ -128,7 +128,9 @@ impl Daemon {
         labels.extend(config.labels.clone());
         let hostname = config.hostname.as_deref().or(identity.hostname.as_deref());
         let mesh_address = MeshAddress::new(config, &configured);
-        let files = Files::new(config.memory_dir.as_deref(), identity.node);
+        // A user that does not exist is told by the mesh process, which does not start then.
+        let mesh_user = mesh::user_of(config.traffic_user.as_deref()).ok().flatten().map(|(user, _)| user);
+        let files = Files::new(config.memory_dir.as_deref(), identity.node).with_mesh_user(mesh_user);
         let devices = Devices::new(&config.cdi_dirs);
         // Those of an engine elsewhere are not this machine's.
         let own_devices = config.engine().starts_with("unix://").then(|| devices.clone());

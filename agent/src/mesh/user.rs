@@ -24,7 +24,7 @@ use rustix::{
 };
 use tokio::net::UnixListener;
 
-use super::handover;
+use super::{handover, storage::Storage};
 use crate::identity::{FILE, TRAFFIC, load, share_identity};
 
 /// The user, unless the admin names another. A machine without it leaves the process to the agent's.
@@ -54,11 +54,8 @@ pub struct Home {
 pub fn enter(agent: &Path, asked: Option<&str>) -> Result<Home> {
     let former = UnixStream::connect(current(agent).join(handover::SOCKET)).ok();
     let ours = (geteuid().as_raw(), getegid().as_raw());
-    let user = if geteuid().is_root() { find(asked.unwrap_or(USER))? } else { None };
-    if let (Some(name), None) = (asked, user) {
-        bail!("traffic_user: this machine has no user {name}, or this agent is not root");
-    }
-    let owner = user.unwrap_or(ours);
+    let stays = asked.is_none() && reads_files_as_root(agent);
+    let owner = user_of(asked)?.filter(|_| !stays).unwrap_or(ours);
     let home = agent.join(TRAFFIC);
     match DirBuilder::new().mode(0o700).create(&home) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => {
@@ -83,6 +80,28 @@ pub fn enter(agent: &Path, asked: Option<&str>) -> Result<Home> {
     std::env::set_current_dir(&home).context("its directory")?;
     become_user(owner).with_context(|| format!("becoming user {}", owner.0))?;
     Ok(Home { directory: PathBuf::from("."), former })
+}
+
+/// The numbers of the user that the process becomes, and of its group; `None`: it keeps the agent's.
+///
+/// # Errors
+/// The user was asked for and does not exist.
+pub fn user_of(asked: Option<&str>) -> Result<Option<(u32, u32)>> {
+    let user = if geteuid().is_root() { find(asked.unwrap_or(USER))? } else { None };
+    if let (Some(name), None) = (asked, user) {
+        bail!("traffic_user: this machine has no user {name}, or this agent is not root");
+    }
+    Ok(user)
+}
+
+/// Whether the process has been root so far, and serves a port of 0.2 with a key that is a file of
+/// the machine: another user could not read it. What another user has stored does not count.
+fn reads_files_as_root(agent: &Path) -> bool {
+    let home = current(agent);
+    let is_ours = fs::symlink_metadata(&home).is_ok_and(|found| found.uid() == geteuid().as_raw());
+    let Some(config) = is_ours.then(|| Storage::new(&home).load().ok()?).flatten() else { return false };
+    let mut ports = config.table.services.iter().flat_map(|route| &route.ports);
+    ports.any(|port| port.tls().is_some_and(|tls| tls.secret().is_none()))
 }
 
 /// Where the process that serves an agent's directory has its files.
@@ -192,4 +211,41 @@ fn become_user((uid, gid): (u32, u32)) -> io::Result<()> {
     set_capabilities(None, CapabilitySets { effective: powers, permitted: powers, inheritable })?;
     // Another user's process may be dumped again.
     telemetry::forbid_core_dumps()
+}
+
+#[cfg(test)]
+mod tests {
+    use mesh::control::MeshConfig;
+    use model::{
+        id::ServiceId,
+        route::{HttpPort, IngressPort, PortTls, ServiceRoute},
+    };
+
+    use super::*;
+
+    #[test]
+    fn root_is_kept_only_for_files_that_root_has_served() {
+        let agent = tempfile::tempdir().unwrap();
+        let stays = |tls: PortTls| {
+            let http = Some(HttpPort { tls: Some(tls), ..HttpPort::default() });
+            let mut config = MeshConfig::default();
+            config.table.services.push(ServiceRoute {
+                service: ServiceId(1),
+                name: "web".into(),
+                aliases: Vec::new(),
+                addresses: Vec::new(),
+                ports: vec![IngressPort { published: 443, target: 80, http, proxy_protocol: false }],
+                endpoints: Vec::new(),
+            });
+            Storage::new(agent.path()).save(&config).unwrap();
+            reads_files_as_root(agent.path())
+        };
+        let files =
+            PortTls { certificate: "/etc/a.pem".into(), key: "/etc/a.key".into(), ..PortTls::default() };
+        assert!(stays(files.clone()) && !stays(PortTls::of_secret("web")));
+        if geteuid().is_root() {
+            lchown(agent.path(), Some(65_534), None).unwrap();
+            assert!(!stays(files));
+        }
+    }
 }

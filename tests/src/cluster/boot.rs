@@ -267,6 +267,9 @@ impl Cluster {
         if node.preview.is_some() {
             // All nodes open the same ports, so each needs an address of its own.
             writeln!(config, "listen_address = \"{}\"", node.address())?;
+        } else if agent.seat().host().is_some() {
+            // As on a machine with the package, whose user a laboratory does not have.
+            writeln!(config, "traffic_user = \"nobody\"")?;
         }
         std::fs::write(agent.dir().join("agent.toml"), config)?;
         let words = ["join", "--manager", &managers, "--token", token, "--hostname", agent.name()];

@@ -25,7 +25,9 @@ fn restarted_agent_brings_new_settings_to_the_mesh_and_survives_wrong_ones() {
     let usual = fs::read_to_string(&file).expect("agent.toml");
     let restart_with = |line: &str| {
         agent.stop().expect("stopped");
-        fs::write(&file, format!("{usual}{line}\n")).expect("written");
+        let key = line.split(' ').next().expect("a key");
+        let others: Vec<&str> = usual.lines().filter(|usual| !usual.starts_with(key)).collect();
+        fs::write(&file, format!("{}\n{line}\n", others.join("\n"))).expect("written");
         agent.start().expect("started");
     };
     let until = |what: &str, probe: &dyn Fn() -> bool| {
