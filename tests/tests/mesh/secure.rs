@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use model::route::{HttpPort, IngressPort, PortTls};
 use rustls::crypto::ring::default_provider;
-use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
+use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned, SupportedProtocolVersion};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, ServerName};
 use tests::wait;
@@ -23,10 +23,19 @@ struct Found {
 }
 
 fn ask(authority: &Authority, port: u16, offered: &[&str]) -> anyhow::Result<Found> {
+    ask_in(rustls::DEFAULT_VERSIONS, authority, port, offered)
+}
+
+fn ask_in(
+    versions: &[&'static SupportedProtocolVersion],
+    authority: &Authority,
+    port: u16,
+    offered: &[&str],
+) -> anyhow::Result<Found> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_slice(authority.pem().as_bytes())?)?;
     let mut config = ClientConfig::builder_with_provider(Arc::new(default_provider()))
-        .with_safe_default_protocol_versions()?
+        .with_protocol_versions(versions)?
         .with_root_certificates(roots)
         .with_no_client_auth();
     config.alpn_protocols = offered.iter().map(|name| name.as_bytes().to_vec()).collect();
@@ -75,6 +84,8 @@ fn a_port_speaks_tls_with_the_certificate_of_the_moment() {
     assert_eq!(found.certificate, der(&first.0));
     let modern = ask(&authority, port, &["h2", "http/1.1"]).unwrap();
     assert_eq!(modern.protocol.as_deref(), Some(b"h2".as_slice()));
+    let old = ask_in(&[&rustls::version::TLS12], &authority, port, &[]).unwrap();
+    assert!(old.answer.starts_with("HTTP/1.1 200"), "{}", old.answer);
 
     // What cannot be read changes nothing but what is said.
     std::fs::write(mesh.dir.path().join("host.pem"), "no certificate").unwrap();
@@ -101,6 +112,25 @@ fn a_certificate_for_another_host_is_a_problem() {
     };
     assert_eq!(problems("orch-manager"), "");
     assert!(problems("shop.example").contains("is not for shop.example"));
+}
+
+#[test]
+fn of_the_certificates_of_a_hosts_routes_the_one_for_that_host_is_shown() {
+    let (authority, mut mesh, port) = (Authority::found(), Mesh::alone(), free_port());
+    let (own, other) = (authority.host(1), tests::certificate::ended("other.example").unwrap());
+    let place = tempfile::tempdir().unwrap();
+    let files = [write(mesh.dir.path(), &own), write(place.path(), &(other.clone(), other))];
+    for order in [[0, 1], [1, 0]] {
+        let route = |index: usize| {
+            let (tls, hosts) = (Some(files[index].clone()), vec!["orch-manager".into()]);
+            let settings = HttpPort { tls, hosts, path: format!("/{index}"), ..HttpPort::default() };
+            IngressPort { http: Some(settings), ..http(port, 80) }
+        };
+        let mut both = config(route(order[0]), &[]);
+        both.table.services[0].ports.push(route(order[1]));
+        mesh.configure(&both);
+        assert_eq!(ask(&authority, port, &[]).unwrap().certificate, der(&own.0), "{order:?}");
+    }
 }
 
 #[test]

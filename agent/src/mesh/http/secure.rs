@@ -78,7 +78,11 @@ impl Certificates {
                 .certificates
                 .iter()
                 .filter_map(|(hosts, files)| Some((rules::host_match(name, hosts)?, certified(files)?)));
-            ranked.max_by_key(|(rank, _)| *rank).map(|(_, certified)| certified)
+            // Routes of one host may name several certificates, and one may be for another host.
+            let best = ranked.max_by(|(rank, one), (other_rank, other)| {
+                rank.cmp(other_rank).then_with(|| is_for(one, name).cmp(&is_for(other, name)))
+            });
+            best.map(|(_, certified)| certified)
         });
         named.or_else(|| routes.certificates.iter().find_map(|(_, files)| certified(files)))
     }
@@ -113,12 +117,8 @@ impl Loaded {
     fn misnamed(&self, files: &PortTls, hosts: &[String]) -> Option<String> {
         // The managers order a new one when a host is added.
         let certified = self.certified.as_ref().filter(|_| !files.secret().is_some_and(acme::is_own))?;
-        let parsed = ParsedCertificate::try_from(certified.end_entity_cert().ok()?).ok()?;
         // Which of the names below `*.example` are asked for, nobody knows here.
-        let is_missing = |host: &&String| {
-            ServerName::try_from(host.as_str()).is_ok_and(|name| verify_server_name(&parsed, &name).is_err())
-        };
-        let host = hosts.iter().find(is_missing)?;
+        let host = hosts.iter().find(|host| is_for(certified, host) == Some(false))?;
         let which = files.secret().unwrap_or(&files.certificate);
         Some(format!("the certificate {which} is not for {host}; clients refuse it: bring another one"))
     }
@@ -140,6 +140,12 @@ impl Loaded {
             }
         }
     }
+}
+
+/// Whether a certificate names a host; `None`: one of them cannot be read.
+fn is_for(certified: &CertifiedKey, host: &str) -> Option<bool> {
+    let parsed = ParsedCertificate::try_from(certified.end_entity_cert().ok()?).ok()?;
+    Some(verify_server_name(&parsed, &ServerName::try_from(host).ok()?).is_ok())
 }
 
 fn load(files: &PortTls, authority: &str) -> Result<CertifiedKey> {
@@ -168,7 +174,8 @@ fn load(files: &PortTls, authority: &str) -> Result<CertifiedKey> {
 /// Shakes hands on one port, by the table of the moment.
 pub fn acceptor(proxy: &Arc<ProxyState>, certificates: Arc<Certificates>, port: u16) -> Result<TlsAcceptor> {
     let mut config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
-        .with_protocol_versions(&[&rustls::version::TLS13])?
+        // Unlike the cluster's own programs, clients may be as old as a Java 8 that knows only TLS 1.2.
+        .with_safe_default_protocol_versions()?
         .with_no_client_auth()
         .with_cert_resolver(Arc::new(OfPort { proxy: proxy.clone(), certificates, port }));
     config.alpn_protocols = vec![HTTP2.to_vec(), HTTP1.to_vec()];
