@@ -193,7 +193,7 @@ impl Agent {
             return Ok(());
         };
         task.observed.message = format!(
-            "replaced since the managers' backup: volume {volume} may have moved, or be of a newer release. See \
+            "replaced before the managers' restore or recovery: volume {volume} may have moved, or be of a newer release. See \
              orchctl volume ls; then volume set-home {volume} NODE, or service update {} --force to start here",
             wanted.service_name
         );

@@ -165,7 +165,7 @@ pub(crate) fn moved(store: &Store, service: &Service, task: &Task) -> Option<Str
 
 fn unknown(volume: &str) -> String {
     format!(
-        "volume {volume} may have moved after the managers' backup; name the node with its newest copy: \
+        "volume {volume} may have moved before the managers' restore or recovery; name the node with its newest copy: \
          orchctl volume set-home {volume} NODE"
     )
 }

@@ -324,7 +324,7 @@ pub struct Cluster {
     pub last_member: MemberId,
     /// When it was made.
     pub created: ClusterTime,
-    /// When it was last restored from a backup.
+    /// When it was last restored from a backup, or recovered from one of several managers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored: Option<ClusterTime>,
     /// Times in which nodes are left alone, by name.

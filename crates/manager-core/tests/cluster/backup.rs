@@ -132,7 +132,7 @@ fn a_volume_that_has_moved_since_the_backup_waits_for_its_home_to_be_named() {
         world.volume_work.clear();
         let member = bring_back(&mut world, &made);
         let why = |world: &World| control::explain(world.store(member), "db").join("\n");
-        world.until("the doubt", |world| why(world).contains("may have moved after the managers' backup"));
+        world.until("the doubt", |world| why(world).contains("may have moved before the managers' restore"));
         world.run_for(Duration::from_secs(30));
         let runs = |world: &World| world.store(member).tasks().find(|task| task.is_active())?.node;
         assert_eq!((runs(&world), world.volume_work.len()), (None, 0), "{}", why(&world));
@@ -143,7 +143,7 @@ fn a_volume_that_has_moved_since_the_backup_waits_for_its_home_to_be_named() {
         world.until("it to run there", |world| runs(world) == Some(other));
 
         bring_back(&mut world, &made);
-        world.until("the same after a second restore", |world| why(world).contains("may have moved after"));
+        world.until("the same after a second restore", |world| why(world).contains("may have moved before"));
     }
 }
 

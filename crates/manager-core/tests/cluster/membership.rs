@@ -234,6 +234,8 @@ fn a_survivor_becomes_a_cluster_of_one_with_everything_it_had() {
     world.boot(config, recovery.recovered);
     world.until("it leads", |world| world.leader() == Some(MemberId(4)));
     assert!(world.store(MemberId(4)).service_by_name("web").is_some());
+    let restored = world.store(MemberId(4)).cluster().and_then(|cluster| cluster.restored);
+    assert!(restored.is_some(), "it may have missed a move, so writers are doubted as after a restore");
     world.create("more", 1);
     let members: Vec<MemberId> = world.store(MemberId(4)).members().map(|member| member.id).collect();
     assert_eq!(members, [MemberId(4)]);

@@ -324,7 +324,8 @@ impl Writer<'_> {
             self.remove_member(member.id);
             self.member_event(member, ObjectChange::Removed, "left behind by a recovery");
         }
-        if from_backup {
+        // Other managers may have gone on without the survivor, which is as old as a backup then.
+        if from_backup || old.len() > 1 {
             cluster.restored = Some(self.at);
             // Nobody knows how these moves have ended. To go on would replace newer data.
             for volume in cluster.volumes.clone().iter().map(|volume| &volume.spec) {
