@@ -11,8 +11,9 @@ use model::{
     request::{ApiError, ReenrolRequest, Request, Response},
     time::WallTime,
 };
-use pki::{ClockProblem, KeyAndCsr, LeafCertificate, PrivateKey};
+use pki::{CaCertificate, ClockProblem, KeyAndCsr, LeafCertificate, PrivateKey};
 use rpc::tls::{CertReloader, ClientTls};
+use rustls_pki_types::{CertificateDer, pem::PemObject};
 use tokio::sync::watch;
 
 use crate::{ask::ask, directory::Directory, identity::Identity};
@@ -66,8 +67,10 @@ impl News {
         self.0.send_if_modified(|heard| !std::mem::replace(&mut heard.outdated, true));
     }
 
-    fn done(&self) {
+    /// A certificate came with a bundle, which is no older than the one that was heard `before`.
+    fn done(&self, before: &Heard) {
         self.0.send_if_modified(|heard| {
+            heard.authority.take_if(|authority| before.authority.as_ref() == Some(authority));
             (heard.renew, heard.disowned, heard.outdated) = (false, false, false);
             false
         });
@@ -97,19 +100,23 @@ impl Keeper {
         let mut replaced: Option<Instant> = None;
         loop {
             let heard = changes.borrow_and_update().clone();
-            if let Some(authority) = &heard.authority {
+            // Managers that were recovered may have missed a rotation. With their bundle this node
+            // could not show its certificate any more, so it first gets one of theirs.
+            let is_foreign = heard.authority.as_ref().is_some_and(|bundle| !is_of(bundle, &self.identity));
+            if let Some(authority) = heard.authority.as_ref().filter(|_| !is_foreign) {
                 self.follow(authority).await;
             }
             let is_young = replaced.is_some_and(|at| at.elapsed() < BETWEEN_OUTDATED);
             let by_proof = heard.disowned || (heard.outdated && !is_young);
-            let hurry = heard.renew || by_proof;
+            let is_asked = heard.renew || is_foreign;
+            let hurry = is_asked || by_proof;
             let pause = match due_in(&self.identity) {
                 Ok(pause) if !pause.is_zero() && !hurry => {
                     pause.min(if heard.outdated { BETWEEN_OUTDATED } else { LOOK_AGAIN })
                 }
                 Ok(_) => match self.renew(by_proof).await {
                     Ok(()) => {
-                        self.news.done();
+                        self.news.done(&heard);
                         replaced = Some(Instant::now());
                         tracing::info!("the certificate was renewed");
                         // By a clock that is far ahead the fresh one has ended too.
@@ -120,7 +127,7 @@ impl Keeper {
                         // Each refusal is on record at the managers; a silent network is not.
                         let refused = error.is::<ApiError>();
                         let is_out = by_proof || ended(&self.identity).is_some();
-                        if heard.renew || (is_out && !refused) { RETRY_SOON } else { RETRY }
+                        if is_asked || (is_out && !refused) { RETRY_SOON } else { RETRY }
                     }
                 },
                 Err(error) => {
@@ -195,6 +202,13 @@ impl Keeper {
         let directory = self.directory.clone();
         tokio::task::spawn_blocking(move || identity.save(&directory).map(|()| identity)).await?
     }
+}
+
+/// Whether an authority of a bundle has issued the node's certificate; true if either cannot be read.
+fn is_of(bundle: &str, identity: &Identity) -> bool {
+    let own = CertificateDer::from_pem_slice(identity.certificate.as_bytes());
+    let (Ok(trusted), Ok(own)) = (CaCertificate::all_from_pem(bundle), own) else { return true };
+    trusted.iter().any(|authority| authority.issued(&own))
 }
 
 fn due_in(identity: &Identity) -> Result<Duration> {

@@ -120,7 +120,12 @@ async fn serve(authority: ClusterCa, refusals: Vec<ErrorCode>) -> String {
 }
 
 /// What the node has after a renewal; `None` when there was none within `limit`.
-async fn renewed_within(limit: Duration, age: Duration, refusals: Vec<ErrorCode>) -> Option<Identity> {
+async fn renewed_within(
+    limit: Duration,
+    age: Duration,
+    refusals: Vec<ErrorCode>,
+    news: News,
+) -> Option<Identity> {
     let place = tempfile::tempdir().unwrap();
     let directory = Arc::new(Directory::take(place.path()).unwrap());
     let authority = ClusterCa::generate(CLUSTER, ago(DAY * 30)).unwrap();
@@ -129,7 +134,7 @@ async fn renewed_within(limit: Duration, age: Duration, refusals: Vec<ErrorCode>
     let (tls, reloader) = old.tls().unwrap();
     let address = serve(authority, refusals).await;
     let managers = Arc::new(Mutex::new(vec!["127.0.0.1:9".to_owned(), address]));
-    let (identity, news) = (old.clone(), News::none());
+    let identity = old.clone();
     let keeper = Keeper { identity, directory: directory.clone(), managers, tls, reloader, news };
     let keeper = tokio::spawn(keeper.keep_fresh());
     let changed = async {
@@ -147,11 +152,11 @@ async fn renewed_within(limit: Duration, age: Duration, refusals: Vec<ErrorCode>
 }
 
 async fn renewed(age: Duration, refusals: Vec<ErrorCode>) -> Identity {
-    renewed_within(Duration::from_secs(90), age, refusals).await.expect("a fresh certificate")
+    renewed_within(Duration::from_secs(90), age, refusals, News::none()).await.expect("a fresh certificate")
 }
 
 async fn stays(age: Duration, refusals: Vec<ErrorCode>) -> bool {
-    renewed_within(Duration::from_secs(3), age, refusals).await.is_none()
+    renewed_within(Duration::from_secs(3), age, refusals, News::none()).await.is_none()
 }
 
 #[tokio::test]
@@ -177,4 +182,17 @@ async fn a_manager_that_cannot_answer_now_is_asked_again() {
 async fn a_young_certificate_and_a_refused_renewal_leave_the_old_one_in_place() {
     assert!(stays(Duration::from_secs(60), vec![]).await);
     assert!(stays(DAY * 2 / 3, vec![ErrorCode::Denied]).await);
+}
+
+#[tokio::test]
+async fn a_bundle_that_would_shut_the_node_out_is_not_taken_up_before_a_renewal() {
+    let (news, other) = (News::none(), ClusterCa::generate(CLUSTER, ago(DAY)).unwrap());
+    news.authority(other.certificate_pem().to_owned(), false);
+    let fresh = renewed_within(Duration::from_secs(90), Duration::ZERO, vec![], news.clone()).await;
+    let fresh = fresh.expect("a fresh certificate");
+    assert!(is_of(&fresh.authority, &fresh) && !is_of(other.certificate_pem(), &fresh));
+
+    let before = news.0.borrow().clone();
+    news.done(&before);
+    assert_eq!(news.0.borrow().authority, None, "one renewal answers it");
 }
