@@ -33,6 +33,8 @@ pub struct Output<'a> {
     /// What is still to be skipped of this attempt.
     skipped: Position,
     stderr: bool,
+    /// Of standard output and error: whether the last piece that was taken has left a line open.
+    open: [bool; 2],
     bytes: BytesMut,
 }
 
@@ -56,6 +58,7 @@ impl<'a> Output<'a> {
             position,
             skipped: position,
             stderr: false,
+            open: [false; 2],
             bytes: BytesMut::new(),
         }
     }
@@ -63,6 +66,7 @@ impl<'a> Output<'a> {
     /// Turns to an attempt; false when it lies before the cursor.
     pub async fn begin(&mut self, attempt: u32) -> bool {
         if attempt > self.attempt {
+            self.end_lines().await;
             if self.skipped.last().is_some() {
                 drop(self.frames.send(LogFrame::Gap).await);
             }
@@ -93,10 +97,24 @@ impl<'a> Output<'a> {
         if is_cut && first >= self.since && self.skipped.last().is_none() && self.options.after.is_some() {
             drop(self.frames.send(LogFrame::Gap).await);
         }
+        if !lines.is_empty() && self.skipped.last().is_none() {
+            self.end_lines().await;
+        }
         let surplus = self.options.tail.map_or(0, |tail| lines.len().saturating_sub(tail as usize));
         let pieces =
             lines[surplus..].iter().map(|line| Ok((line.stderr, [&line.text[..], b"\n"].concat().into())));
         drop(self.pour(stream::iter(pieces.collect::<Vec<_>>())).await);
+    }
+
+    /// A program that dies in the middle of a line does not end it, and what follows is no part of it.
+    async fn end_lines(&mut self) {
+        for stderr in [false, true] {
+            if std::mem::take(&mut self.open[usize::from(stderr)]) {
+                self.stderr = stderr;
+                self.bytes.extend_from_slice(b"\n");
+                self.send().await;
+            }
+        }
     }
 
     /// Sends pieces until they end or fail, or nobody takes the frames.
@@ -148,6 +166,7 @@ impl<'a> Output<'a> {
             }
             self.bytes.extend_from_slice(part);
         }
+        self.open[usize::from(stderr)] = !piece.ends_with(b"\n");
         if let Some(at) = at {
             self.position.advance(at);
         }
@@ -229,6 +248,21 @@ mod tests {
         assert_eq!(texts(after(all[1].1.clone()).await), ["2.31"]);
         assert_eq!(texts(after(Some(String::new())).await), ["1.1", "Gap", "2.30", "2.31"]);
         assert_eq!(texts(all), ["1.1", "2.30", "2.31"]);
+    }
+
+    #[tokio::test]
+    async fn a_line_ends_with_its_attempt() {
+        let (sender, mut frames) = channel(16);
+        let mut output = Output::new(&sender, LogOptions::default());
+        for (attempt, text) in [(1, "fatal"), (2, "start\n"), (3, "asks: ")] {
+            output.begin(attempt).await;
+            output.pour(stream::iter([Ok((false, Bytes::from(text)))])).await.unwrap();
+        }
+        let mut all = Vec::new();
+        while let Ok(LogFrame::Data { bytes, .. }) = frames.try_recv() {
+            all.extend(bytes);
+        }
+        assert_eq!(String::from_utf8_lossy(&all), "fatal\nstart\nasks: ");
     }
 
     #[tokio::test]

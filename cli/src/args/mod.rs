@@ -399,7 +399,7 @@ pub struct Logs {
     /// Go on as new lines come
     #[arg(long, short)]
     pub follow: bool,
-    /// Only the last so many lines of each task
+    /// Only the last so many lines of each container; a task that was restarted has had several
     #[arg(long, short = 'n', value_name = "LINES")]
     pub tail: Option<u32>,
     /// Only lines of the last so long, such as 3d; also of containers that are gone

@@ -12,7 +12,8 @@ use std::{
 };
 
 use model::{
-    request::{LogSource, Request},
+    cron::Cron,
+    request::{ErrorCode, LogSource, Request},
     session::{LogFrame, LogOptions, LogSearch},
 };
 use printer::Printer;
@@ -43,7 +44,18 @@ pub async fn run(session: &Session, logs: Logs) -> Result<Code, Failure> {
     } else {
         None
     };
-    let stream = client.logs(Request::Logs { of: logs.of.clone(), options: options.clone() }).await?;
+    let stream = match client.logs(Request::Logs { of: logs.of.clone(), options: options.clone() }).await {
+        Err(mut failure) if failure.api == Some(ErrorCode::NotFound) => {
+            let (name, crons) = (&logs.of, client.ask::<Vec<Cron>>(Request::ListCrons).await);
+            if crons.is_ok_and(|crons| crons.iter().any(|cron| cron.spec.name == *name)) {
+                failure.message = format!(
+                    "{name} is a cron, and its jobs have the logs: `orchctl cron inspect {name}` names them"
+                );
+            }
+            return Err(failure);
+        }
+        stream => stream?,
+    };
     if stream.plan.is_empty() && !logs.follow {
         output::note(format!("{} has no task that has written anything", logs.of));
         return Ok(Code::DONE);
