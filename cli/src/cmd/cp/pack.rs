@@ -3,7 +3,7 @@
 use std::{
     fs::{self, File, Metadata},
     io::{self, Read as _, Write},
-    os::unix::fs::FileTypeExt as _,
+    os::unix::fs::{FileTypeExt as _, MetadataExt as _},
     path::{Path, PathBuf},
 };
 
@@ -59,6 +59,8 @@ fn write(from: &Path, to: Option<&Path>, sink: impl Write) -> Result<(), Problem
 fn one(archive: &mut Builder<impl Write>, path: &Path, name: &Path, about: &Metadata) -> io::Result<()> {
     let mut header = Header::new_gnu();
     header.set_metadata(about);
+    // The library writes a time before 1970 as one that the engine refuses.
+    header.set_mtime(about.mtime().try_into().unwrap_or(0));
     header.set_uid(0);
     header.set_gid(0);
     let kind = about.file_type();
@@ -83,6 +85,16 @@ mod tests {
     use tar::Archive;
 
     use super::*;
+
+    #[test]
+    fn a_time_before_1970_is_packed_as_its_beginning() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        file.as_file().set_modified(std::time::UNIX_EPOCH - std::time::Duration::from_secs(3_600)).unwrap();
+        let mut archive = Vec::new();
+        write(file.path(), None, &mut archive).unwrap();
+        let mut archive = Archive::new(&archive[..]);
+        assert_eq!(archive.entries().unwrap().next().unwrap().unwrap().header().mtime().unwrap(), 0);
+    }
 
     #[test]
     fn a_directory_is_packed_under_its_own_name_or_the_one_that_it_gets() {

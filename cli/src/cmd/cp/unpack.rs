@@ -1,8 +1,10 @@
 //! Unpacks what a container sent. It may be anybody's: nothing is written outside of the target, whatever names and links say.
 
 use std::{
+    error::Error as _,
     fs::{self, Permissions},
     io::{self, Read},
+    iter::successors,
     os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
 };
@@ -85,7 +87,26 @@ fn all(archive: impl Read, into: &Path) -> io::Result<()> {
 }
 
 fn one(mut entry: Entry<'_, impl Read>, into: &Path) -> io::Result<()> {
-    if entry.unpack_in(into)? {
+    let unpacked = match entry.unpack_in(into) {
+        // The library replaces files and symbolic links, but not what stands in a hard link's place.
+        Err(error)
+            if error.kind() == io::ErrorKind::AlreadyExists && entry.header().entry_type().is_hard_link() =>
+        {
+            let place = into.join(entry.path()?);
+            if !fs::canonicalize(place.parent().unwrap_or(into))?.starts_with(fs::canonicalize(into)?) {
+                return Err(error);
+            }
+            fs::remove_file(place)?;
+            entry.unpack_in(into)
+        }
+        unpacked => unpacked,
+    };
+    // The library's own message names only the file.
+    let with_cause = |error: io::Error| match successors(error.source(), |&cause| cause.source()).last() {
+        Some(cause) => io::Error::other(format!("{error}: {cause}")),
+        None => error,
+    };
+    if unpacked.map_err(with_cause)? {
         return Ok(());
     }
     let name = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
@@ -140,6 +161,18 @@ mod tests {
             assert_eq!(fs::metadata(&found).unwrap().permissions().mode() & 0o777, 0o555);
         }
         assert_eq!(fs::read_dir(here.path()).unwrap().count(), 2, "nothing else is left");
+    }
+
+    #[test]
+    fn a_second_copy_replaces_hard_links_and_a_failure_names_its_cause() {
+        let here = tempfile::tempdir().unwrap();
+        for text in ["old", "new"] {
+            let both = archive(&[(EntryType::Regular, "h/a", text), (EntryType::Link, "h/b", "h/a")]);
+            unpack(&both[..], "/h", here.path()).unwrap();
+            assert_eq!(fs::read_to_string(here.path().join("h/b")).unwrap(), text);
+        }
+        let failure = unpack(&archive(&[(EntryType::Regular, "h", "")])[..], "/h", here.path()).unwrap_err();
+        assert!(failure.message.contains("os error"), "{failure}");
     }
 
     #[test]
