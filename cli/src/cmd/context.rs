@@ -97,10 +97,10 @@ pub fn sync(
 /// Says if the context in use knows only some of the managers: it is lost with these.
 pub fn warn_of_unknown(session: &Session, members: &[MemberStatus]) {
     let Ok(Some((_, context))) = session.stored_context() else { return };
-    let is_member = |address: &String| members.iter().any(|status| status.member.address == *address);
-    // Another address may lead to all of them.
-    if context.managers.iter().all(is_member) && !unknown(&context, members).is_empty() {
-        let (name, known, all) = (&context.name, context.managers.len(), members.len());
+    let (name, all) = (&context.name, members.len());
+    let known = all - unknown(&context, members).len();
+    // One that names none of them has a tunnel or a name, which may lead to all.
+    if 0 < known && known < all {
         output::note(format!(
             "context {name} knows {known} of {all} managers; for all: orchctl context sync"
         ));

@@ -175,6 +175,9 @@ fn context_that_knows_one_manager_learns_of_the_others() {
     let known = || cluster.ctl().json(&["context", "show"]).expect("a context")["managers"].clone();
     set_managers(cluster.ctl().config(), &[cluster.address(first)]).expect("written");
     assert!(cluster.ctl().say(&["status"]).err.contains("knows 1 of 3 managers"));
+    set_managers(cluster.ctl().config(), &[cluster.address(first), "127.0.0.1:1".into()]).expect("written");
+    assert!(cluster.ctl().say(&["status"]).err.contains("knows 1 of 3 managers"), "and one that is gone");
+    set_managers(cluster.ctl().config(), &[cluster.address(first)]).expect("written");
     cluster.ctl().ok(&["context", "sync"]).expect("synced");
     assert_eq!(known().as_array().map(Vec::len), Some(3));
     assert_eq!(cluster.ctl().say(&["status"]).err, "");
