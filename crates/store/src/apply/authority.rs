@@ -19,11 +19,10 @@ impl Writer<'_> {
         sealed: &Sealed,
     ) -> Outcome {
         let cluster = self.cluster_under(current)?;
-        if let Some(former) = cluster.authority.rotation() {
-            return Err(Rejection::Conflict(format!(
-                "the authority was replaced at {}, and what the one before has issued counts still; first: orchctl authority finish",
-                former.replaced
-            )));
+        if cluster.authority.rotation().is_some() {
+            return Err(Rejection::Conflict(
+                "the authority was replaced already, and what the one before has issued counts still; first: orchctl authority finish".into(),
+            ));
         }
         if sealed.key != cluster.keys.active {
             let message = format!("the data key is {} by now; ask again", cluster.keys.active);

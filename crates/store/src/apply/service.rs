@@ -202,7 +202,12 @@ impl Writer<'_> {
             let claims =
                 |other: &&Service| other.id != id && other.spec.ports.iter().any(|held| held.clashes(port));
             if let Some(holder) = self.store.services().find(claims) {
+                let held = holder.spec.ports.iter().find(|held| held.clashes(port)).unwrap_or(port);
                 let place = match &port.http {
+                    Some(_) if held.http.is_none() => " as TCP".into(),
+                    Some(_) if held.tls().is_some() != port.tls().is_some() => {
+                        if held.tls().is_some() { " with TLS" } else { " without TLS" }.into()
+                    }
                     Some(http) if !http.hosts.is_empty() || http.path != "/" => {
                         format!(" for {}{}", http.hosts.join(", "), http.path)
                     }

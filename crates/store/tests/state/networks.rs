@@ -95,6 +95,8 @@ fn two_services_share_a_published_port_only_by_host_or_path() {
     world.refused(create(2, "same", |spec| spec.ports.push(port(80, Some("/")))));
     world.done(create(2, "other", |spec| spec.ports.push(port(80, Some("/other")))));
     world.done(create(3, "else", |spec| spec.ports.push(port(81, None))));
+    let refusal = world.refused(create(4, "path", |spec| spec.ports.push(port(81, Some("/a"))))).to_string();
+    assert!(refusal.contains("port 81 as TCP is published by service \"else\""), "{refusal}");
 }
 
 #[test]
