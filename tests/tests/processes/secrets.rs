@@ -292,6 +292,41 @@ fn new_value_in_a_stack_comes_and_goes_with_the_release_of_its_deployment() {
 }
 
 #[test]
+fn a_rollback_leaves_no_stack_between_two_deployments() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let (ctl, file) = (cluster.ctl(), cluster.dir().join("compose.yaml"));
+    let deploy = |web: u32, db: u32, replicas: u32| {
+        let service = |image| format!("{{ image: 'app:{image}', deploy: {{ replicas: {replicas} }} }}");
+        let text = format!("services: {{ web: {}, db: {} }}", service(web), service(db));
+        std::fs::write(&file, text).expect("written");
+        let wait = if replicas == 0 { "--quiet" } else { "--detach" };
+        ctl.ok(&["stack", "deploy", wait, "-c", file.to_str().expect("text"), "app"]).expect("deployed");
+    };
+    let is_refused = |code, why: &str| {
+        let declared = || ctl.ok(&["stack", "export", "app"]).expect("declarations");
+        let (before, said) = (declared(), ctl.say(&["stack", "rollback", "--detach", "app"]));
+        assert!(said.code == code && said.err.contains(why), "{why}: {said:?}");
+        assert_eq!(declared(), before, "{why}");
+    };
+    deploy(1, 1, 0);
+    deploy(2, 2, 0);
+    deploy(3, 2, 0);
+    ctl.ok(&["stack", "rollback", "app"]).expect("back");
+    is_refused(1, "was rolled back already");
+
+    deploy(4, 4, 0);
+    ctl.ok(&["deploy", "app_web", "--image", "app:5"]).expect("a release beside the stack");
+    is_refused(5, "has had a release since");
+
+    // Without a node no replica starts, so no rollout ends.
+    ctl.ok(&["stack", "rm", "app"]).expect("removed");
+    deploy(6, 6, 1);
+    deploy(7, 6, 1);
+    ctl.ok(&["deploy", "abort", "--detach", "app_web"]).expect("on its way back");
+    is_refused(5, "orchctl deploy status app_web");
+}
+
+#[test]
 fn a_stack_is_pruned_of_what_can_go_and_takes_no_cron_of_another() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
     let (ctl, file) = (cluster.ctl(), cluster.dir().join("compose.yaml"));
@@ -396,4 +431,22 @@ fn a_stack_goes_back_past_a_migration_only_when_asked_to() {
     let refused = ctl.say(&["stack", "rollback", "app"]);
     assert!(refused.code == 2 && refused.err.contains("came with a migration"), "{refused:?}");
     ctl.ok(&["stack", "rollback", "app", "--keep-migration"]).expect("back");
+}
+
+#[test]
+fn a_port_that_moves_in_a_stack_and_the_logs_of_its_cron_are_refused_with_the_way_to_them() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let (ctl, file) = (cluster.ctl(), cluster.dir().join("compose.yaml"));
+    let deploy = |of_a: u16, of_b: u16| {
+        let service = |port| format!("{{ image: 'app:1', ports: ['{port}:80'], deploy: {{ replicas: 0 }} }}");
+        let cron = "{ image: 'app:1', x-orch: { schedule: '0 3 1 1 *' } }";
+        let text = format!("services: {{ a: {}, b: {}, dump: {cron} }}", service(of_a), service(of_b));
+        std::fs::write(&file, text).expect("written");
+        ctl.say(&["stack", "deploy", "-c", file.to_str().expect("text"), "app"])
+    };
+    assert_eq!(deploy(8080, 8081).code, 0);
+    let swapped = deploy(8081, 8080);
+    assert!(swapped.code == 5 && swapped.err.contains("deploy once with it on neither"), "{swapped:?}");
+    let logs = ctl.say(&["logs", "app-dump"]);
+    assert!(logs.code == 1 && logs.err.contains("orchctl cron inspect app-dump"), "{logs:?}");
 }

@@ -102,8 +102,12 @@ fn a_stack_is_deployed_changed_broken_taken_back_and_removed() {
         images.contains(MIMIC_2) && !images.contains(MIMIC_FAILING)
     })
     .unwrap_or_else(|error| panic!("{error:#}: {}\n{said}", images()));
-    site.whole("lab_web", 2);
-    let (code, said) = stack(&site, &[], &["rollback", "lab"]);
+    // Healthy replicas do not say that the way back has ended: they are watched for a while.
+    let (code, said) = wait::until("the way back to end", PATIENCE, || {
+        Some(stack(&site, &[], &["rollback", "lab"]))
+            .filter(|(_, said)| !said.contains("is being rolled back"))
+    })
+    .expect("an end");
     assert!(code == 0 && !images().contains(MIMIC_2), "back to the first deployment: {said}");
 
     assert_eq!(stack(&site, &[], &["drift", "lab"]).0, 0);

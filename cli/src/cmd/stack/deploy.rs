@@ -90,6 +90,8 @@ pub(super) async fn run(
             let expected = Expected::again(known.rollout.clone());
             targets.push(Target { id: known.id, name: service.name.clone(), expected });
         } else {
+            let updated = known.filter(|_| service.change == Change::Update);
+            updated.iter().flat_map(|known| known.update_warnings(&service.spec)).for_each(output::warn);
             let (id, at) = match send(&client, service, known).await {
                 Ok(sent) => sent,
                 Err(failure) => {
@@ -107,7 +109,11 @@ pub(super) async fn run(
                             "the stack may be deployed in part: deploy it again, `orchctl stack diff` says what is left"
                         }
                     };
-                    let message = format!("service {}: {failure}; {state}", service.name);
+                    let mut message = format!("service {}: {failure}; {state}", service.name);
+                    if failure.api == Some(ErrorCode::Conflict) && takes_port(service, &plan, &present) {
+                        message
+                            .push_str(". To move a port between two of them, deploy once with it on neither");
+                    }
                     return Err(Failure { message, problems: Vec::new(), ..failure });
                 }
             };
@@ -170,6 +176,13 @@ fn shrinks(service: &ServicePlan, present: &Present) -> bool {
     let modes =
         known.filter(|_| service.change == Change::Update).map(|known| (known.spec.mode, service.spec.mode));
     matches!(modes, Some((Mode::Replicated(old), Mode::Replicated(new))) if new < old)
+}
+
+/// Whether a service wants a port of another one that changes after it.
+fn takes_port(service: &ServicePlan, plan: &Plan, present: &Present) -> bool {
+    let later = plan.services.iter().skip_while(|other| other.name != service.name).skip(1);
+    let mut held = later.filter_map(|other| present.service(&other.name)).flat_map(|other| &other.spec.ports);
+    held.any(|held| service.spec.ports.iter().any(|port| port.clashes(held)))
 }
 
 /// A migration must not run days before the service that needs it gets its release.
@@ -378,7 +391,8 @@ pub(super) fn new_value(stack: &Stack, present: &Present, file: &StackFile) -> R
 /// How the change of one service is taken back.
 enum Undo {
     Remove,
-    RollBack,
+    /// To the deployment with this stamp.
+    RollBack(Option<u64>),
     /// It made no release, so a rollback would go to an earlier one.
     Declare(Arc<ServiceSpec>),
     /// It took the place of this one, without which those that need it could start no replica.
@@ -404,7 +418,7 @@ impl Undo {
                 Self::Restore(spec)
             }
             Some(known) if known.spec.template == service.spec.template => Self::Declare(known.spec.clone()),
-            Some(_) => Self::RollBack,
+            Some(known) => Self::RollBack(stamp(&known.spec)),
         }
     }
 }
@@ -449,7 +463,15 @@ async fn take_back(client: &Client, changed: &[(ServiceId, Undo)]) -> (Vec<Targe
             // It keeps its ports until it is gone.
             Undo::Remove if restores => remove_services(client, &[id.to_string()]).await,
             Undo::Remove => client.change(Request::RemoveService(id.to_string())).await.map(drop),
-            Undo::RollBack => roll_back(client, *id).await.map(|(target, at)| {
+            Undo::RollBack(before) => roll_back(client, *id).await.map(|(target, at, reached)| {
+                if reached != *before {
+                    output::warn(format!(
+                        "service {} goes back further than the others, since its release before was not done: deploy \
+                         the files that you want again",
+                        target.name
+                    ));
+                    is_whole = false;
+                }
                 back.push(target);
                 index = index.max(at);
             }),
@@ -488,8 +510,9 @@ async fn restore(client: &Client, spec: &ServiceSpec) -> Result<Option<Target>, 
     Ok(Some(Target { id: made(&answer)?, name, expected: Expected::default() }))
 }
 
-/// Returns to the declaration before, unless the managers do so already.
-async fn roll_back(client: &Client, id: ServiceId) -> Result<(Target, u64), Failure> {
+/// Returns to the declaration before, unless the managers do so already; gives the log index, and
+/// the stamp of that declaration.
+async fn roll_back(client: &Client, id: ServiceId) -> Result<(Target, u64, Option<u64>), Failure> {
     let (view, at) = wait::view(client, id.to_string()).await?;
     let service = view.service;
     let goes_back = service
@@ -498,7 +521,7 @@ async fn roll_back(client: &Client, id: ServiceId) -> Result<(Target, u64), Fail
         .is_some_and(|rollout| matches!(rollout.state, RolloutState::RolledBack | RolloutState::RollingBack));
     if goes_back {
         let expected = Expected { rollback: true, ..Expected::default() };
-        return Ok((Target { id, name: service.spec.name.clone(), expected }, at));
+        return Ok((Target { id, name: service.spec.name.clone(), expected }, at, stamp(&service.spec)));
     }
     if service.is_held_by_migration() {
         let name = &service.spec.name;
@@ -507,13 +530,45 @@ async fn roll_back(client: &Client, id: ServiceId) -> Result<(Target, u64), Fail
              with the database as it is now: orchctl service rollback {name} --keep-migration"
         )));
     }
-    send_back(client, &service).await
+    let (target, at) = send_back(client, &service).await?;
+    Ok((target, at, service.previous.as_deref().and_then(stamp)))
 }
 
 async fn send_back(client: &Client, service: &Service) -> Result<(Target, u64), Failure> {
     let (_, index) = client.change(Request::RollbackService(service.id.to_string())).await?;
     let expected = Expected { before: service.rollout.clone(), rollback: true, ..Expected::default() };
     Ok((Target { id: service.id, name: service.spec.name.clone(), expected }, index))
+}
+
+/// Whether a rollback of the deployment with the stamp `last` would leave this service in step with
+/// the others of its stack.
+///
+/// # Errors
+/// Exit 5 while it leaves a later deployment, or when it had a release since; 1 when it has left one.
+fn allows_rollback(service: &Service, last: Option<u64>) -> Result<(), Failure> {
+    let name = &service.spec.name;
+    let conflict = |why: String| {
+        Err(ApiError::new(ErrorCode::Conflict, format!("service {name} {why}. No service was changed"))
+            .into())
+    };
+    let state = service.rollout.as_ref().map(|rollout| rollout.state);
+    let left = service.releases.iter().rfind(|release| release.number < service.template);
+    // Where a rollback of the stack was cut short, the rest may follow.
+    let is_ahead = stamp(&service.spec) < last && left.is_some_and(|left| stamp(&left.spec) == last);
+    if state == Some(RolloutState::RollingBack) && !is_ahead {
+        return conflict(format!("is being rolled back; `orchctl deploy status {name}` shows how far it is"));
+    }
+    let before = service.previous.as_ref().or_else(|| Some(&service.earlier()?.spec));
+    match before.and_then(|before| stamp(before)) {
+        before if before > last && service.previous.is_some() => Err(Failure::error(format!(
+            "service {name} was rolled back already; to go further back, deploy the files of before. No service was changed"
+        ))),
+        before if before == last && stamp(&service.spec) == last => conflict(format!(
+            "has had a release since the stack was deployed: `orchctl service rollback {name}` takes that back; for \
+             the whole stack, deploy the files of before"
+        )),
+        _ => Ok(()),
+    }
 }
 
 /// `stack rollback`
@@ -529,12 +584,10 @@ pub(super) async fn rollback(
     rows.retain(|row| row.service.job.is_none());
     let last = rows.iter().filter_map(|row| stamp(&row.service.spec)).max();
     let mut going = Vec::new();
-    for row in rows.iter().filter(|row| last.is_some() && stamp(&row.service.spec) == last) {
-        let (view, _) = crate::wait::view(&client, row.service.id.to_string()).await?;
-        // What went back already would return to the deployment that failed.
-        let is_back = view.service.previous.as_ref().is_some_and(|previous| stamp(previous) > last);
-        let state = view.service.rollout.as_ref().map(|rollout| rollout.state);
-        if is_back || state == Some(RolloutState::RollingBack) {
+    for row in rows.iter().filter(|_| last.is_some()) {
+        let (view, _) = wait::view(&client, row.service.id.to_string()).await?;
+        allows_rollback(&view.service, last)?;
+        if stamp(&view.service.spec) != last {
             continue;
         }
         // A rollback would take back the release of an earlier deployment.
