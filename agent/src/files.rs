@@ -74,6 +74,10 @@ impl Files {
     #[must_use]
     pub fn with_mesh_user(mut self, user: Option<u32>) -> Self {
         self.mesh_user = user;
+        if user.is_some() {
+            // So that the mesh finds a certificate missing that has not come yet, and not forbidden.
+            drop(self.home_called(&self.certificates(), PRIVATE | SEARCHABLE));
+        }
         for secret in self.kept_certificates() {
             let value = fs::read(self.certificate(&secret)).map(Clear::new);
             if !value.is_ok_and(|value| self.keep_certificate(&secret, &value).is_ok()) {

@@ -3,7 +3,7 @@
 use std::{
     env, fs, io,
     os::unix::{fs::MetadataExt, process::CommandExt},
-    path::Path,
+    path::{Path, PathBuf},
     process::{Command, Stdio},
     thread::{self, JoinHandle},
 };
@@ -22,6 +22,18 @@ pub fn command(subcommand: &str) -> Command {
     // A group of its own: a Ctrl-C for the agent is none for it.
     command.arg(subcommand).stdin(Stdio::null()).process_group(0);
     command
+}
+
+/// Where this program was started from; after an upgrade its successor lies there.
+///
+/// # Errors
+/// There is no `/proc`.
+pub fn path() -> io::Result<PathBuf> {
+    let path = env::current_exe()?;
+    Ok(path
+        .to_str()
+        .and_then(|path| path.strip_suffix(" (deleted)"))
+        .map_or_else(|| path.clone(), PathBuf::from))
 }
 
 /// Starts a process, and returns its id and a thread that ends with it. When the agent ends first,

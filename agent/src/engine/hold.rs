@@ -31,6 +31,11 @@ use crate::files::Files;
 
 /// Ends the name of the directory that says what was held for a container, a file for each place.
 const NOTES: &str = ".places";
+/// What `orch-agent.service` hides from the agent or replaces, so that the agent cannot open what
+/// the engine means. Only root changes paths there, but for [`SHARED`].
+const REPLACED: [&str; 4] = ["/dev", "/proc", "/usr/lib/modules", "/lib/modules"];
+/// Where everybody writes, and the agent sees what the engine sees.
+const SHARED: [&str; 2] = ["/dev/shm", "/dev/mqueue"];
 
 /// A file or directory that is kept open, so that its path may come to mean something else.
 #[derive(Debug)]
@@ -94,13 +99,14 @@ impl Holds {
     }
 
     /// The path under which the engine finds a place, for a container that is to be made. What lies at the root of the file system keeps its
-    /// own: nobody but root changes paths there. So does everything for an agent that is not root, as in `orchctl dev up`.
+    /// own, as does what is [`REPLACED`]: nobody but root changes paths there. So does everything for an agent that is not root, as in `orchctl dev up`.
     ///
     /// # Errors
     /// It cannot be mounted; in words.
     pub fn hold(&self, container: &str, number: usize, place: &Place) -> Result<PathBuf, String> {
         let at_root = place.path.parent().is_none_or(|parent| parent == Path::new("/"));
-        if at_root || !geteuid().is_root() {
+        let is_below = |places: &[&str]| places.iter().any(|parent| place.path.starts_with(parent));
+        if at_root || (is_below(&REPLACED) && !is_below(&SHARED)) || !geteuid().is_root() {
             return Ok(place.path.clone());
         }
         let at = self.files.held()?.join(container).join(number.to_string());
@@ -221,12 +227,15 @@ fn prepare(at: &Path, place: &Place) -> io::Result<()> {
 fn by_service_manager(words: &[&str], at: &Path) -> io::Result<()> {
     let mut command = Command::new("systemd-run");
     command.args(["--quiet", "--collect", "--service-type=oneshot", "--"]);
-    let said = command.arg(std::env::current_exe()?).arg("hold").args(words).arg(at).output();
+    let said = command.arg(crate::program::path()?).arg("hold").args(words).arg(at).output();
     let said = said.map_err(|error| io::Error::other(format!("systemd-run: {error}")))?;
     if said.status.success() {
         return Ok(());
     }
-    Err(io::Error::other(format!("systemd-run: {}", String::from_utf8_lossy(&said.stderr).trim())))
+    // What the step itself says goes to the journal.
+    let why = String::from_utf8_lossy(&said.stderr);
+    let why = if why.trim().is_empty() { "see `journalctl -t orch-agent` on the node" } else { why.trim() };
+    Err(io::Error::other(format!("systemd-run: {why}")))
 }
 
 /// `orch-agent hold`: a step that an agent may not do itself. With a source, that is mounted if it still is what the agent opened; without

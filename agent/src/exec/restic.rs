@@ -216,9 +216,10 @@ impl Restic {
         for kept in ["PATH", "HOME"] {
             command.envs(std::env::var_os(kept).map(|value| (kept, value)));
         }
-        // Systemd says where a daemon may keep such things.
+        // Systemd says where a daemon may keep such things; its unit may not write to /tmp, where
+        // restic would build its packs.
         match std::env::var_os("CACHE_DIRECTORY") {
-            Some(directory) => command.env("RESTIC_CACHE_DIR", directory),
+            Some(directory) => command.env("RESTIC_CACHE_DIR", &directory).env("TMPDIR", &directory),
             None => command.arg("--no-cache"),
         };
         command.args(args).stdin(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
@@ -230,6 +231,12 @@ impl Restic {
         let mut text = String::from_utf8_lossy(stderr).trim().to_owned();
         if let Some((cause, _)) = text.split_once("\nIs there a repository") {
             text = format!("{cause}\nis the repository there, and was `restic init` run?");
+        }
+        if text.contains("read-only file system") {
+            text.push_str(
+                "\nthe agent's unit writes only to ReadWritePaths= that were there at its start: name the directory \
+                 with `systemctl edit orch-agent`, and restart it",
+            );
         }
         for (name, value) in &self.variables {
             if name == VARIABLES[0] {

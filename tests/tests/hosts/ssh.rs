@@ -5,10 +5,13 @@ use std::process::Command;
 
 use anyhow::Result;
 use tests::binaries::Binaries;
+use tests::cluster::PATIENCE;
 use tests::command::run;
+use tests::hosts::Host;
 use tests::image::{self, MIMIC_1};
-use tests::require::{LAB, can_run};
+use tests::require::{LAB, Need, can_run};
 use tests::site::{Site, release, version};
+use tests::wait;
 
 /// As the test of the collection has it.
 const ANSIBLE: &str = "ansible-core==2.19.15";
@@ -45,7 +48,7 @@ fn package(programs: &Path) -> String {
 
 #[test]
 fn hosts_become_nodes_get_a_new_version_and_are_clean_afterwards() -> Result<()> {
-    if !can_run("hosts: ssh", &LAB) {
+    if !can_run("hosts: ssh", &[&LAB[..], &[Need::Restic]].concat()) {
         return Ok(());
     }
     // Each host has a manager; the admin sits at the first one, the others have engines.
@@ -147,7 +150,47 @@ fn hosts_become_nodes_get_a_new_version_and_are_clean_afterwards() -> Result<()>
 
     by_ansible(&site, &old);
     assert_eq!(site.json(&new, &["node", "inspect", "h3"])?["node"]["spec"]["labels"]["beamline"], "id30");
-    Ok(())
+    under_the_unit(&site, &new, &nodes[0])
+}
+
+/// The drop-in of docs/volumes.md, and an upgrade that has replaced the program and not restarted it.
+const PREPARE: &str = r#"
+set -eu
+mkdir -p /usr/lib/modules /srv/data /mnt/backup /etc/systemd/system/orch-agent.service.d
+printf '[Service]\nReadWritePaths=/mnt/backup\n' > /etc/systemd/system/orch-agent.service.d/backup.conf
+env "$@" restic --no-cache init
+# As systemd does by itself where it is not in a container.
+mount --make-shared /run
+systemctl daemon-reload
+systemctl restart orch-agent
+cp /usr/bin/orch-agent /usr/bin/next
+mv /usr/bin/next /usr/bin/orch-agent
+"#;
+
+/// What needs more of a machine than its engine, within the bounds that the packages set.
+fn under_the_unit(site: &Site, programs: &Path, host: &Host) -> Result<()> {
+    let ok = |line: &str| site.ok(programs, &line.split_whitespace().collect::<Vec<_>>());
+    let secret = |name: &str, value: &str| {
+        let file = site.lab().dir().join(name);
+        std::fs::write(&file, value)?;
+        ok(&format!("secret create {name} {}", file.display()))
+    };
+    let repository = ["RESTIC_REPOSITORY=/mnt/backup/orch", "RESTIC_PASSWORD=a-long-one"];
+    site.sh(host, PREPARE, &repository, "")?;
+    secret("snapshots", &repository.join("\n"))?;
+    secret("site-tls", &tests::certificate::ended("site.example")?)?;
+    ok("volume repository snapshots")?;
+    ok(&format!("node update --class server {}", host.name()))?;
+    ok(&format!(
+        "service create --timeout 90s --name site --pull never --constraint node.hostname=={} --publish 443:8080,tls=site-tls
+         --mount type=volume,src=rows,dst=/rows --mount type=bind,src=/srv/data,dst=/data
+         --mount type=bind,src=/lib/modules,dst=/modules,readonly {MIMIC_1}",
+        host.name()
+    ))?;
+    ok("volume backup rows")?;
+    // The mesh process knows the date only if it can read the certificate.
+    let is_read = || ok("status").is_ok_and(|status| status.contains("certificate site-tls ended on"));
+    wait::until_true("the certificate to be read", PATIENCE, is_read)
 }
 
 /// The role of deploy/ansible makes a node of the third host, once.
