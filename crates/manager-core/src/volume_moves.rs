@@ -16,7 +16,7 @@ use model::{
     node::NodeState,
     request::{ApiError, ErrorCode, ExecEnd},
     service::{Mode, Service},
-    task::Task,
+    task::{Task, TaskState},
     time::Instant,
     volume::{DataTask, DataWork, MoveStep, UsedBackup, VolumeMove, copy_of},
 };
@@ -113,6 +113,12 @@ impl Manager {
             (Some(_), None) if owner.is_some_and(|owner| failover::is_outdated(&self.store, owner)) => {
                 return Err(conflict(format!("volume {volume} has no data yet: its secondary begins anew")));
             }
+            (Some(_), None) if self.is_in_doubt(&volume, owner) => {
+                return Err(conflict(format!(
+                    "volume {volume} may have moved before the managers' restore or recovery, and a move could replace \
+                     its newest copy; first name the node that has it: orchctl volume set-home {volume} NODE"
+                )));
+            }
             (Some(to), None) => {
                 self.execs.not_restoring(&volume)?;
                 let to = self.store.resolve_node(to)?.id;
@@ -141,6 +147,18 @@ impl Manager {
             }
         };
         Ok(Command::MoveVolume { volume, moving: Box::new(moving) })
+    }
+
+    /// Whether a volume's home is unknown, or its node holds back a writer from before a restore,
+    /// which it has found replaced.
+    fn is_in_doubt(&self, volume: &str, owner: Option<&Service>) -> bool {
+        let Some(cluster) = self.store.cluster() else { return false };
+        let mut tasks = owner.into_iter().flat_map(|owner| self.store.tasks_of_service(owner.id));
+        cluster.settings.volume_homes.get(volume) == Some(&UNKNOWN_HOME)
+            || tasks.any(|task| {
+                let waits = task.observed.state == TaskState::Preparing && task.observed.container.is_empty();
+                task.is_active() && waits && cluster.restored.is_some_and(|restored| task.created < restored)
+            })
     }
 
     /// The services that mount a volume, or that of its secondary, and have replicas.
@@ -249,7 +267,7 @@ impl Manager {
     /// back with all of the data, or the managers know of it from a backup only.
     fn ends_early(&self, volume: &str, moving: &VolumeMove) -> Option<String> {
         if self.store.cluster()?.settings.volume_homes.get(volume) == Some(&UNKNOWN_HOME) {
-            return Some("the managers were restored from a backup".into());
+            return Some("the managers were restored or recovered".into());
         }
         let (node, what) = match (self.is_ready(moving.from), &moving.failover) {
             // What a secondary's hook has done may be for good.

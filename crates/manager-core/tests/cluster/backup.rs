@@ -137,6 +137,10 @@ fn a_volume_that_has_moved_since_the_backup_waits_for_its_home_to_be_named() {
         let runs = |world: &World| world.store(member).tasks().find(|task| task.is_active())?.node;
         assert_eq!((runs(&world), world.volume_work.len()), (None, 0), "{}", why(&world));
 
+        let to = Some(other.to_string());
+        let moved = world.insist(admin(), Request::MoveVolume { volume: "data".into(), to, replace: true });
+        assert!(moved.is_err_and(|refusal| refusal.message.contains("volume set-home data")));
+
         let settings = world.store(member).cluster().expect("known").settings.clone();
         let volume_homes = [("data".into(), other)].into();
         world.admin(Request::SetSettings(ClusterSettings { volume_homes, ..settings }));
@@ -159,4 +163,20 @@ fn a_backup_is_on_record_before_it_is_made_and_a_followers_client_is_sent_to_the
     world.until("an answer", |world| world.answer(handle).is_some());
     let error = world.answer(handle).expect("just seen").as_ref().expect_err("it does not lead");
     assert_eq!((error.code, error.leader), (ErrorCode::NotLeader, Some(leader)));
+}
+
+#[test]
+fn a_volume_whose_writer_is_held_back_after_a_restore_is_not_moved() {
+    let (mut world, other) = volume_moves::world(96);
+    let made = make(&mut world);
+    let member = bring_back(&mut world, &made);
+    world.run_for(Duration::from_secs(5));
+    let writer = world.store(member).tasks().find(|task| task.is_active()).expect("a writer");
+    let (task, node) = (writer.id, writer.node.expect("placed"));
+    let observed = Observed { state: TaskState::Preparing, attempt: 2, ..Observed::default() };
+    world.say(node, AgentMessage::Report(vec![TaskReport { task, observed }]));
+    world.run_for(Duration::from_secs(1));
+    let to = Some(other.to_string());
+    let moved = world.insist(admin(), Request::MoveVolume { volume: "data".into(), to, replace: true });
+    assert!(moved.is_err_and(|refusal| refusal.message.contains("volume set-home data")));
 }
