@@ -564,8 +564,8 @@ fn allows_rollback(service: &Service, last: Option<u64>) -> Result<(), Failure> 
             "service {name} was rolled back already; to go further back, deploy the files of before. No service was changed"
         ))),
         before if before == last && stamp(&service.spec) == last => conflict(format!(
-            "has had a release since the stack was deployed: `orchctl service rollback {name}` takes that back; for \
-             the whole stack, deploy the files of before"
+            "has had a release since the stack was deployed (`orchctl service history {name}`); to take the whole \
+             stack back, deploy the files of before"
         )),
         _ => Ok(()),
     }
