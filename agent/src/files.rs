@@ -7,7 +7,7 @@
 //! DIR/NODE/docker/       sockets of containers: see `docker_api`
 //! DIR/held-NODE/         mounts of places that containers are about to get: see `engine::hold`
 //! DIR/tls-NODE/          0711, and DIR too once this is there
-//! DIR/tls-NODE/SECRET    0600: the certificate of a published port and its key, for the mesh's user
+//! DIR/tls-NODE/SECRET    0600: a published port's certificate and key, for the mesh's user
 //! ```
 //!
 //! DIR is on a tmpfs or nothing is kept: a secret that would lie on a disk is refused, and its task with it. The agent mounts no tmpfs of
@@ -75,7 +75,7 @@ impl Files {
     pub fn with_mesh_user(mut self, user: Option<u32>) -> Self {
         self.mesh_user = user;
         if user.is_some() {
-            // So that the mesh finds a certificate missing that has not come yet, and not forbidden.
+            // A certificate that has not come yet is then missing for the mesh, not forbidden.
             drop(self.home_called(&self.certificates(), PRIVATE | SEARCHABLE));
         }
         for secret in self.kept_certificates() {

@@ -204,7 +204,7 @@ impl Keeper {
     }
 }
 
-/// Whether an authority of a bundle has issued the node's certificate; true if either cannot be read.
+/// Whether an authority of a bundle has issued the node's certificate, or either cannot be read.
 fn is_of(bundle: &str, identity: &Identity) -> bool {
     let own = CertificateDer::from_pem_slice(identity.certificate.as_bytes());
     let (Ok(trusted), Ok(own)) = (CaCertificate::all_from_pem(bundle), own) else { return true };

@@ -98,8 +98,9 @@ impl Holds {
         Self { files, engine: engine.to_owned() }
     }
 
-    /// The path under which the engine finds a place, for a container that is to be made. What lies at the root of the file system keeps its
-    /// own, as does what is [`REPLACED`]: nobody but root changes paths there. So does everything for an agent that is not root, as in `orchctl dev up`.
+    /// The path under which the engine finds a place, for a container that is to be made. What lies
+    /// at the root of the file system or is [`REPLACED`] keeps its own: nobody but root changes
+    /// paths there. So does everything for an agent that is not root, as in `orchctl dev up`.
     ///
     /// # Errors
     /// It cannot be mounted; in words.

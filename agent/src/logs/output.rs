@@ -106,7 +106,7 @@ impl<'a> Output<'a> {
         drop(self.pour(stream::iter(pieces.collect::<Vec<_>>())).await);
     }
 
-    /// A program that dies in the middle of a line does not end it, and what follows is no part of it.
+    /// Ends lines in the middle of which a program has died: what follows is no part of them.
     async fn end_lines(&mut self) {
         for stderr in [false, true] {
             if std::mem::take(&mut self.open[usize::from(stderr)]) {

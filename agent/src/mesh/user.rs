@@ -82,7 +82,7 @@ pub fn enter(agent: &Path, asked: Option<&str>) -> Result<Home> {
     Ok(Home { directory: PathBuf::from("."), former })
 }
 
-/// The numbers of the user that the process becomes, and of its group; `None`: it keeps the agent's.
+/// The numbers of the user that the process becomes, and of its group; `None`: the agent's own.
 ///
 /// # Errors
 /// The user was asked for and does not exist.

@@ -353,7 +353,7 @@ impl Service {
         self.spreads_paused_image(next).into_iter().chain(self.moves_port_ahead(next)).collect()
     }
 
-    /// A warning if a release comes with another target of a published port, which is no part of it.
+    /// A warning if a published port gets another target: that does not wait for the release.
     fn moves_port_ahead(&self, next: &ServiceSpec) -> Option<String> {
         let mut pairs = self.spec.ports.iter().flat_map(|old| next.ports.iter().map(move |new| (old, new)));
         let (old, new) = pairs.find(|(old, new)| old.clashes(new) && old.target != new.target)?;

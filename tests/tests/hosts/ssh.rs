@@ -153,7 +153,7 @@ fn hosts_become_nodes_get_a_new_version_and_are_clean_afterwards() -> Result<()>
     under_the_unit(&site, &new, &nodes[0])
 }
 
-/// The drop-in of docs/volumes.md, and an upgrade that has replaced the program and not restarted it.
+/// The drop-in of docs/volumes.md, and an upgrade that has not restarted the program yet.
 const PREPARE: &str = r#"
 set -eu
 mkdir -p /usr/lib/modules /srv/data /mnt/backup /etc/systemd/system/orch-agent.service.d

@@ -174,7 +174,7 @@ fn load(files: &PortTls, authority: &str) -> Result<CertifiedKey> {
 /// Shakes hands on one port, by the table of the moment.
 pub fn acceptor(proxy: &Arc<ProxyState>, certificates: Arc<Certificates>, port: u16) -> Result<TlsAcceptor> {
     let mut config = ServerConfig::builder_with_provider(Arc::new(default_provider()))
-        // Unlike the cluster's own programs, clients may be as old as a Java 8 that knows only TLS 1.2.
+        // Clients are not ours, and some know only TLS 1.2, such as an early Java 8.
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()
         .with_cert_resolver(Arc::new(OfPort { proxy: proxy.clone(), certificates, port }));

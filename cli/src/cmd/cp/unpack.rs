@@ -88,7 +88,7 @@ fn all(archive: impl Read, into: &Path) -> io::Result<()> {
 
 fn one(mut entry: Entry<'_, impl Read>, into: &Path) -> io::Result<()> {
     let unpacked = match entry.unpack_in(into) {
-        // The library replaces files and symbolic links, but not what stands in a hard link's place.
+        // The library replaces files and symbolic links, but makes no room for a hard link.
         Err(error)
             if error.kind() == io::ErrorKind::AlreadyExists && entry.header().entry_type().is_hard_link() =>
         {

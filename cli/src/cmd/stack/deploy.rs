@@ -544,7 +544,7 @@ async fn send_back(client: &Client, service: &Service) -> Result<(Target, u64), 
 /// the others of its stack.
 ///
 /// # Errors
-/// Exit 5 while it leaves a later deployment, or when it had a release since; 1 when it has left one.
+/// Exit 5 while it is being rolled back, or when it had a release since; 1 after a rollback.
 fn allows_rollback(service: &Service, last: Option<u64>) -> Result<(), Failure> {
     let name = &service.spec.name;
     let conflict = |why: String| {
