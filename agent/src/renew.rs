@@ -13,7 +13,6 @@ use model::{
 };
 use pki::{CaCertificate, ClockProblem, KeyAndCsr, LeafCertificate, PrivateKey};
 use rpc::tls::{CertReloader, ClientTls};
-use rustls_pki_types::{CertificateDer, pem::PemObject};
 use tokio::sync::watch;
 
 use crate::{ask::ask, directory::Directory, identity::Identity};
@@ -206,7 +205,7 @@ impl Keeper {
 
 /// Whether an authority of a bundle has issued the node's certificate, or either cannot be read.
 fn is_of(bundle: &str, identity: &Identity) -> bool {
-    let own = CertificateDer::from_pem_slice(identity.certificate.as_bytes());
+    let own = LeafCertificate::der_from_pem(&identity.certificate);
     let (Ok(trusted), Ok(own)) = (CaCertificate::all_from_pem(bundle), own) else { return true };
     trusted.iter().any(|authority| authority.issued(&own))
 }

@@ -24,7 +24,7 @@ use rustix::{
 };
 use tokio::net::UnixListener;
 
-use super::{handover, storage::Storage};
+use super::{handover, last_routes};
 use crate::identity::{FILE, TRAFFIC, load, share_identity};
 
 /// The user, unless the admin names another. A machine without it leaves the process to the agent's.
@@ -97,10 +97,9 @@ pub fn user_of(asked: Option<&str>) -> Result<Option<(u32, u32)>> {
 /// Whether the process has been root so far, and serves a port of 0.2 with a key that is a file of
 /// the machine: another user could not read it. What another user has stored does not count.
 fn reads_files_as_root(agent: &Path) -> bool {
-    let home = current(agent);
-    let is_ours = fs::symlink_metadata(&home).is_ok_and(|found| found.uid() == geteuid().as_raw());
-    let Some(config) = is_ours.then(|| Storage::new(&home).load().ok()?).flatten() else { return false };
-    let mut ports = config.table.services.iter().flat_map(|route| &route.ports);
+    let is_ours = fs::symlink_metadata(current(agent)).is_ok_and(|found| found.uid() == geteuid().as_raw());
+    let Some(table) = is_ours.then(|| last_routes(agent)).flatten() else { return false };
+    let mut ports = table.services.iter().flat_map(|route| &route.ports);
     ports.any(|port| port.tls().is_some_and(|tls| tls.secret().is_none()))
 }
 
@@ -221,7 +220,7 @@ mod tests {
         route::{HttpPort, IngressPort, PortTls, ServiceRoute},
     };
 
-    use super::*;
+    use super::{super::storage::Storage, *};
 
     #[test]
     fn root_is_kept_only_for_files_that_root_has_served() {
