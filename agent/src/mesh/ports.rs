@@ -6,7 +6,7 @@ use std::{
     net::{IpAddr, SocketAddr},
     path::Path,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use anyhow::Result;
@@ -91,7 +91,8 @@ impl Ports {
         let opened = self.listen(port).map_err(|error| {
             let is_taken = |error: &io::Error| error.kind() == io::ErrorKind::AddrInUse;
             // After a change of `listen_address` the former process has it for a moment longer.
-            if error.downcast_ref::<io::Error>().is_some_and(is_taken) && !self.proxy.sockets.was_left(port) {
+            let was_left = self.proxy.sockets.was_left(port, Instant::now());
+            if error.downcast_ref::<io::Error>().is_some_and(is_taken) && !was_left {
                 claims.note(port);
             }
             claims.holder(port).unwrap_or_else(|| format!("{error:#}"))

@@ -4,11 +4,12 @@
 //! belongs to the socket, and whoever holds it accepts them. No connection is refused while one process follows another.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4},
     os::fd::OwnedFd,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::{Duration, Instant},
 };
 
 use serde::{Deserialize, Serialize};
@@ -17,6 +18,9 @@ use tokio::net::TcpListener;
 
 /// The kernel holds this many connections that are not yet accepted: a burst after a link came back.
 const BACKLOG: i32 = 4_096;
+/// The former process closes its sockets when it hears that this one serves: within this time, also
+/// on a busy machine.
+const FORMER_CLOSES: Duration = Duration::from_secs(10);
 
 /// What a socket listens for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -45,6 +49,8 @@ pub struct Sockets(Arc<Mutex<State>>);
 #[derive(Debug, Default)]
 struct State {
     inherited: BTreeMap<Key, OwnedFd>,
+    /// Ports of what was taken over and not used, and when the former process has closed them.
+    left: Option<(BTreeSet<u16>, Instant)>,
     open: BTreeMap<Key, (u64, OwnedFd)>,
     made: u64,
 }
@@ -103,14 +109,18 @@ impl Sockets {
         self.lock().inherited.extend(sockets);
     }
 
-    /// Whether the former process listens on a port, at an address that is not used here.
-    pub fn was_left(&self, port: u16) -> bool {
-        self.lock().inherited.keys().any(|(kind, address)| (*kind, address.port()) == (Kind::Stream, port))
+    /// Whether the former process may still listen on a port, at an address that is not used here.
+    pub fn was_left(&self, port: u16, now: Instant) -> bool {
+        let state = self.lock();
+        state.inherited_ports().contains(&port)
+            || state.left.as_ref().is_some_and(|(ports, closed)| now < *closed && ports.contains(&port))
     }
 
     /// Closes what was taken over and is not used.
     pub fn drop_unused(&self) {
-        self.lock().inherited.clear();
+        let mut state = self.lock();
+        state.left = Some((state.inherited_ports(), Instant::now() + FORMER_CLOSES));
+        state.inherited.clear();
     }
 
     /// Copies of all, for another process.
@@ -134,6 +144,13 @@ impl Sockets {
 
     fn lock(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl State {
+    fn inherited_ports(&self) -> BTreeSet<u16> {
+        let streams = self.inherited.keys().filter(|(kind, _)| *kind == Kind::Stream);
+        streams.map(|(_, address)| address.port()).collect()
     }
 }
 
@@ -177,4 +194,21 @@ fn bound((kind, address): Key, wanted: Address) -> io::Result<Socket> {
 fn is_without_ipv6(error: &io::Error) -> bool {
     let errno = rustix::io::Errno::from_io_error(error);
     matches!(errno, Some(rustix::io::Errno::AFNOSUPPORT | rustix::io::Errno::ADDRNOTAVAIL))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_port_counts_as_left_until_the_former_process_has_had_time_to_close_it() {
+        let (former, sockets, begun) = (Sockets::default(), Sockets::default(), Instant::now());
+        let port = ::tests::port::free();
+        let _listening = former.listen_for_clients(None, port).unwrap();
+        sockets.inherit(former.copies().unwrap());
+        assert!(sockets.was_left(port, begun));
+        sockets.drop_unused();
+        assert!(sockets.was_left(port, begun) && !sockets.was_left(port + 1, begun));
+        assert!(!sockets.was_left(port, Instant::now() + FORMER_CLOSES));
+    }
 }
