@@ -10,7 +10,7 @@ use std::{
     time::Duration,
 };
 
-use mesh::Table;
+use mesh::{Table, table::Target};
 use rpc::admission::Admission;
 use rustix::net::sockopt;
 use tokio::{
@@ -107,7 +107,7 @@ async fn serve(proxy: Arc<ProxyState>, socket: TcpStream, asker: SocketAddr) {
         }
         return;
     }
-    let find = |table: &Table| Some((table.at_address(*meant.ip(), source)?, meant.port()));
+    let find = |table: &Table| Some((table.at_address(*meant.ip(), source)?, Target::fixed(meant.port())));
     tcp::carry(&proxy, find, socket, asker, &[]).await;
 }
 

@@ -5,7 +5,7 @@ use std::{net::SocketAddr, sync::Arc};
 use mesh::{
     Table, proxy_protocol,
     retry::MAX_TRIES,
-    table::{Port, Service},
+    table::{Port, Service, Target},
 };
 use tokio::{io::AsyncWriteExt, net::TcpStream};
 
@@ -28,7 +28,7 @@ pub async fn serve(
         head = proxy_protocol::header(client, super::socket::canonical(server));
     }
     let find = |table: &Table| match table.ports.get(&port)? {
-        Port::Tcp(route) => Some((route.service.clone(), route.target)),
+        Port::Tcp(route) => Some((route.service.clone(), route.target.clone())),
         Port::Http(_) => None,
     };
     carry(proxy, find, socket, client, &head).await;
@@ -37,7 +37,7 @@ pub async fn serve(
 /// Carries a connection to a replica of the service, at the port, that `find` names.
 pub async fn carry(
     proxy: &Arc<ProxyState>,
-    find: impl Fn(&Table) -> Option<(Arc<Service>, u16)>,
+    find: impl Fn(&Table) -> Option<(Arc<Service>, Target)>,
     socket: TcpStream,
     client: SocketAddr,
     head: &[u8],
@@ -60,15 +60,15 @@ pub async fn join(mut socket: TcpStream, mut backend: Backend, head: &[u8]) {
 /// Each try goes by the table of its moment: the replicas of an older one may all have left.
 async fn reach(
     proxy: &Arc<ProxyState>,
-    find: impl Fn(&Table) -> Option<(Arc<Service>, u16)>,
+    find: impl Fn(&Table) -> Option<(Arc<Service>, Target)>,
     client: SocketAddr,
 ) -> Option<(Backend, Ticket)> {
     let mut tried = Vec::new();
     while tried.len() < MAX_TRIES {
         let table = proxy.table.load_full();
-        let (service, port) = find(&table)?;
+        let (service, target) = find(&table)?;
         let (replica, ticket) = proxy.choose(&service, &tried, None, None)?;
-        match proxy.open(&table, replica, port, client).await {
+        match proxy.open(&table, replica, target.of(replica.task), client).await {
             Ok(backend) => {
                 ticket.succeed();
                 return Some((backend, ticket));

@@ -15,7 +15,6 @@ use model::{
     event::ObjectChange,
     id::{Generation, TaskId},
     request::{ApiError, ErrorCode, LogSource, Request, Response},
-    route::IngressPort,
     service::{Canary, CanaryPolicy, Promotion, Rollout, RolloutState},
     session::LogFrame,
     task::TaskState,
@@ -100,21 +99,6 @@ async fn an_update_that_ends_a_pause_says_which_image_goes_to_all() {
         let ended = site.run(&manager, &format!("service update ispyb --detach {flag}")).await;
         ended.check(0, &[]);
         assert_eq!(ended.err.contains("brings its image ispyb:1.3 to all replicas"), warns, "{flag}");
-    }
-}
-
-#[tokio::test]
-async fn a_release_with_another_target_says_that_the_port_does_not_wait_for_it() {
-    let mut published = view(TaskState::Running);
-    let port = IngressPort { published: 80, target: 8080, http: None, proxy_protocol: false };
-    Arc::make_mut(&mut published.service.spec).ports = vec![port];
-    let site = Site::new();
-    let manager = site.manager(Vec::new(), standing(move || published.clone())).await;
-    for (flag, warns) in [("--image ispyb:1.4", true), ("", false)] {
-        let ended =
-            site.run(&manager, &format!("service update ispyb -d --publish-add 80:9090 {flag}")).await;
-        ended.check(0, &[]);
-        assert_eq!(ended.err.contains("leads to 9090 at once"), warns, "{flag}");
     }
 }
 

@@ -26,11 +26,18 @@ pub fn service_route(store: &Store, service: &Service) -> Option<ServiceRoute> {
     if service.spec.ports.is_empty() && addresses.is_empty() {
         return None;
     }
+    let former = former_targets(service);
     let mut endpoints: Vec<Endpoint> = store
         .replicas_of_service(service.id)
         .filter(|task| out_of_rotation(store, task).is_none())
         .filter_map(|task| {
-            Some(Endpoint { task: task.id, node: task.node?, addresses: task.observed.addresses.clone() })
+            let is_former = !former.is_empty() && is_of_previous(service, task);
+            Some(Endpoint {
+                task: task.id,
+                node: task.node?,
+                addresses: task.observed.addresses.clone(),
+                targets: if is_former { former.clone() } else { Vec::new() },
+            })
         })
         .collect();
     endpoints.sort_by_key(|endpoint| endpoint.task);
@@ -42,6 +49,26 @@ pub fn service_route(store: &Store, service: &Service) -> Option<ServiceRoute> {
         ports: service.spec.ports.iter().map(|port| with_version(store, port)).collect(),
         endpoints,
     })
+}
+
+/// Where the published ports led before the last release; empty unless it brought another target.
+fn former_targets(service: &Service) -> Vec<u16> {
+    let Some(previous) = &service.previous else { return Vec::new() };
+    let former = |port: &IngressPort| {
+        let same = || previous.ports.iter().filter(|old| old.clashes(port)).map(|old| old.target);
+        same().find(|target| *target == port.target).or_else(|| same().next()).unwrap_or(port.target)
+    };
+    let ports = service.spec.ports.iter();
+    if ports.clone().all(|port| former(port) == port.target) {
+        return Vec::new();
+    }
+    ports.map(former).collect()
+}
+
+/// Whether a task is made from the declaration before the last release, and not from the newest.
+fn is_of_previous(service: &Service, task: &Task) -> bool {
+    let both = service.template_of(task.template).zip(service.previous.as_ref());
+    both.is_some_and(|(own, previous)| **own == previous.template && **own != service.spec.template)
 }
 
 fn aliases_of(store: &Store, service: &Service) -> Vec<(NetworkId, String)> {

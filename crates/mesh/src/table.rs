@@ -102,13 +102,21 @@ pub enum Port {
     Http(HttpRoutes),
 }
 
+/// A port of a service's containers.
+#[derive(Debug, Clone)]
+pub struct Target {
+    declared: u16,
+    /// Replicas of a release that listens elsewhere, sorted.
+    former: Vec<(TaskId, u16)>,
+}
+
 /// Where a published port's connections go.
 #[derive(Debug)]
 pub struct TcpRoute {
     /// To which service.
     pub service: Arc<Service>,
     /// To which port of the container.
-    pub target: u16,
+    pub target: Target,
     /// Whether a connection begins with a PROXY protocol header.
     pub proxy_protocol: bool,
 }
@@ -128,7 +136,7 @@ pub struct HttpRoute {
     /// Which.
     pub service: Arc<Service>,
     /// To which port of the container.
-    pub target: u16,
+    pub target: Target,
     /// How.
     pub settings: HttpPort,
     /// What of its requests the access log says; `None`: nothing.
@@ -307,8 +315,10 @@ impl Table {
         for network in &mut self.networks {
             network.add(route);
         }
-        for port in route.ports.iter().filter(|_| ingress) {
-            self.publish(port, &service, problems);
+        for (index, port) in route.ports.iter().enumerate().filter(|_| ingress) {
+            let own = |endpoint: &Endpoint| Some((endpoint.task, *endpoint.targets.get(index)?));
+            let former = route.endpoints.iter().filter_map(own).collect();
+            self.publish(port, Target { declared: port.target, former }, &service, problems);
         }
     }
 
@@ -320,11 +330,17 @@ impl Table {
     }
 
     /// Of two services that claim the same, the first has it: which of them that is does not change with their tasks.
-    fn publish(&mut self, port: &IngressPort, service: &Arc<Service>, problems: &mut Vec<String>) {
+    fn publish(
+        &mut self,
+        port: &IngressPort,
+        target: Target,
+        service: &Arc<Service>,
+        problems: &mut Vec<String>,
+    ) {
         let fresh = |settings: &Option<HttpPort>| match settings {
             Some(_) => Port::Http(HttpRoutes::default()),
             None => {
-                let (service, target) = (service.clone(), port.target);
+                let (service, target) = (service.clone(), target.clone());
                 Port::Tcp(TcpRoute { service, target, proxy_protocol: port.proxy_protocol })
             }
         };
@@ -336,7 +352,7 @@ impl Table {
             (Port::Http(routes), Some(settings)) => {
                 let route = HttpRoute {
                     service: service.clone(),
-                    target: port.target,
+                    target,
                     settings: settings.clone(),
                     log: AccessRules::new(settings).map(Arc::new),
                 };
@@ -352,6 +368,22 @@ impl Table {
                 problems.push(format!("port {} of {name}: another service has HTTP there", port.published));
             }
         }
+    }
+}
+
+impl Target {
+    /// The same port in all containers.
+    pub fn fixed(port: u16) -> Self {
+        Self { declared: port, former: Vec::new() }
+    }
+
+    /// The port in the container of a task.
+    pub fn of(&self, task: TaskId) -> u16 {
+        if self.former.is_empty() {
+            return self.declared;
+        }
+        let found = self.former.binary_search_by_key(&task, |(task, _)| *task);
+        found.map_or(self.declared, |place| self.former[place].1)
     }
 }
 

@@ -348,26 +348,8 @@ impl Service {
         self.spec.update.failure_action == FailureAction::Pause && !self.migrations_that_stay(None).is_empty()
     }
 
-    /// What an update to the next declaration does that few would expect, in words.
-    pub fn update_warnings(&self, next: &ServiceSpec) -> Vec<String> {
-        self.spreads_paused_image(next).into_iter().chain(self.moves_port_ahead(next)).collect()
-    }
-
-    /// A warning if a published port gets another target: that does not wait for the release.
-    fn moves_port_ahead(&self, next: &ServiceSpec) -> Option<String> {
-        let mut pairs = self.spec.ports.iter().flat_map(|old| next.ports.iter().map(move |new| (old, new)));
-        let (old, new) = pairs.find(|(old, new)| old.clashes(new) && old.target != new.target)?;
-        (next.template != self.spec.template).then(|| {
-            format!(
-                "port {} of {} leads to {} at once, also on replicas that still listen on {}: it answers nobody until \
-                 the first new one is ready",
-                new.published, next.name, new.target, old.target
-            )
-        })
-    }
-
     /// A warning if the next declaration ends the pause of a release and keeps its image.
-    fn spreads_paused_image(&self, next: &ServiceSpec) -> Option<String> {
+    pub fn spreads_paused_image(&self, next: &ServiceSpec) -> Option<String> {
         let rollout = self.rollout.as_ref().filter(|rollout| rollout.state == RolloutState::Paused)?;
         let (name, image) = (&self.spec.name, &self.spec.template.container.image);
         // Canaries stay what they are through an update.

@@ -124,7 +124,7 @@ pub async fn update(caller: Caller, Path(id): Path<String>, params: Params, body
             if spec == *service.spec {
                 return Ok(Json(json!({ "Warnings": said(warnings) })));
             }
-            warnings.extend(service.update_warnings(&spec));
+            warnings.extend(service.spreads_paused_image(&spec));
             let is_same_else = ServiceSpec { mode: service.spec.mode, ..spec.clone() } == *service.spec;
             let expected: Generation = service.generation;
             match spec.mode {

@@ -179,7 +179,12 @@ pub fn address_of(task: u64) -> Ipv4Addr {
 
 /// A service of one published port whose tasks all run on this node.
 pub fn config(port: IngressPort, tasks: &[u64]) -> MeshConfig {
-    let endpoint = |task: &u64| Endpoint { task: TaskId(*task), node: NodeId(1), addresses: Vec::new() };
+    let endpoint = |task: &u64| Endpoint {
+        task: TaskId(*task),
+        node: NodeId(1),
+        addresses: Vec::new(),
+        targets: Vec::new(),
+    };
     let service = ServiceRoute {
         service: ServiceId(1),
         name: "ispyb".into(),

@@ -9,7 +9,7 @@ use tests::wait;
 
 use super::backend::Backend;
 use super::client::{Client, Load, get};
-use super::stage::{LIMIT, Mesh, config, free_port, tcp};
+use super::stage::{LIMIT, Mesh, config, free_port, http, tcp};
 
 #[test]
 fn connections_are_spread_over_the_replicas() {
@@ -20,6 +20,23 @@ fn connections_are_spread_over_the_replicas() {
         assert_eq!(get(port, "/").status, 200);
     }
     assert!(backends.iter().all(|backend| backend.requests() >= 5), "{:?}", backends.map(|b| b.requests()));
+}
+
+#[test]
+fn replicas_of_two_releases_are_reached_each_on_its_own_port() {
+    for kind in [tcp, http] {
+        let (mut mesh, port, targets) = (Mesh::alone(), free_port(), [free_port(), free_port()]);
+        let backends = [Backend::start(1, targets[0]), Backend::start(2, targets[1])];
+        let mut wanted = config(kind(port, targets[1]), &[1, 2]);
+        wanted.table.services[0].endpoints[0].targets = vec![targets[0]];
+        mesh.serve(&wanted);
+        let both_answer = || {
+            assert_eq!(get(port, "/").status, 200);
+            backends.iter().all(|backend| backend.requests() >= 3)
+        };
+        wait::until_true("answers of both", LIMIT, both_answer).unwrap();
+        assert_eq!(mesh.stats(1).unwrap().failed, 0);
+    }
 }
 
 #[test]

@@ -108,7 +108,9 @@ fn scaling_and_updating_under_load_fail_no_request() {
     quick.wait_for(200).expect("requests");
     site.ok(&["scale", "web=1"]);
     quick.wait_for(200).expect("requests");
-    site.ok(&["service", "update", "web", "--env-add", "A=1", "--quiet"]);
+    // The next release listens on another port.
+    let moved = ["--env-add", "MIMIC_PORT=9090", "--publish-add", &port.replace("8080", "9090")];
+    site.ok(&[&["service", "update", "web", "--quiet"], &moved[..]].concat());
     quick.wait_for(200).expect("requests");
     whole(&quick.finish(), "quick requests");
     whole(&slow.finish(), "slow requests");

@@ -262,7 +262,7 @@ impl Exchange<'_> {
     }
 
     fn pooled(&self, ticket: &Ticket, repeatable: bool) -> Option<ReplicaConn> {
-        let (pools, port) = (&self.arrival.http.pools, self.route.target);
+        let (pools, port) = (&self.arrival.http.pools, self.route.target.of(ticket.task()));
         match self.route.settings.backend {
             Backend::Http1 => pools.http1().take(ticket.task(), port, since(self.asked.began, repeatable)),
             Backend::H2c => pools.http2.take(ticket.task(), port).map(|conn| self.over_http2(conn)),
@@ -272,7 +272,8 @@ impl Exchange<'_> {
     /// A replica that has the client's session is waited for while it neither takes nor refuses
     /// connections, as when its queue is full in a pause of the JVM.
     async fn dial(&self, replica: &Replica, has_session: bool) -> Result<ReplicaConn, Failure> {
-        let (proxy, port, settings) = (&self.arrival.proxy, self.route.target, &self.route.settings);
+        let (proxy, settings) = (&self.arrival.proxy, &self.route.settings);
+        let port = self.route.target.of(replica.task);
         // Half of the request's time stays for another replica.
         let until = self.asked.began + HANGS_SURELY.min(settings.try_timeout).min(settings.timeout / 2);
         let opened = loop {
@@ -360,8 +361,8 @@ impl Exchange<'_> {
     fn give_back(&self, conn: Option<ReplicaConn>, ticket: Ticket) {
         let Some(mut conn) = conn else { return };
         if conn.is_ready() {
-            let proxy = &self.arrival.proxy;
-            self.arrival.http.pools.http1().put(proxy, ticket.task(), self.route.target, conn);
+            let (proxy, task) = (&self.arrival.proxy, ticket.task());
+            self.arrival.http.pools.http1().put(proxy, task, self.route.target.of(task), conn);
         }
     }
 }

@@ -78,7 +78,8 @@ impl<'a> Wait<'a> {
         }
         let now = self.proxy.clock.now();
         if self.proxy.balancer().ask(self.replica.task, now) {
-            tokio::spawn(ask(self.proxy.clone(), self.replica.clone(), Question::of(self.route)));
+            let question = Question::of(self.route, self.replica);
+            tokio::spawn(ask(self.proxy.clone(), self.replica.clone(), question));
         }
         if is_over {
             return Err(Failure::Late);
@@ -105,7 +106,7 @@ struct Question {
 }
 
 impl Question {
-    fn of(route: &HttpRoute) -> Self {
+    fn of(route: &HttpRoute, replica: &Replica) -> Self {
         let bytes = match route.settings.backend {
             Backend::H2c => HTTP2_OPENING.to_vec(),
             Backend::Http1 => format!(
@@ -114,7 +115,7 @@ impl Question {
             )
             .into_bytes(),
         };
-        Self { port: route.target, bytes }
+        Self { port: route.target.of(replica.task), bytes }
     }
 }
 

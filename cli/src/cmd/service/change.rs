@@ -44,7 +44,7 @@ pub async fn update(session: &Session, update: &Update) -> Result<Code, Failure>
     advise(&spec);
     let spec = Arc::new(spec);
     let (before, index) = send(&client, &seen, &spec).await?;
-    seen.service.update_warnings(&spec).iter().for_each(output::warn);
+    seen.service.spreads_paused_image(&spec).iter().for_each(output::warn);
     let is_release = spec.template != seen.service.spec.template;
     let made = is_release.then_some(TemplateVersion(seen.service.template.0 + 1));
     let expected = match spec == seen.service.spec {

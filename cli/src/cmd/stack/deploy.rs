@@ -91,7 +91,10 @@ pub(super) async fn run(
             targets.push(Target { id: known.id, name: service.name.clone(), expected });
         } else {
             let updated = known.filter(|_| service.change == Change::Update);
-            updated.iter().flat_map(|known| known.update_warnings(&service.spec)).for_each(output::warn);
+            updated
+                .iter()
+                .filter_map(|known| known.spreads_paused_image(&service.spec))
+                .for_each(output::warn);
             let (id, at) = match send(&client, service, known).await {
                 Ok(sent) => sent,
                 Err(failure) => {

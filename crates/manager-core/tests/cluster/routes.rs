@@ -10,7 +10,7 @@ use model::{
     node::NodeClass,
     request::{NodeChange, Request, Response},
     route::IngressPort,
-    service::ServiceSpec,
+    service::{CanaryPolicy, Promotion, ServiceSpec},
 };
 
 use crate::{
@@ -64,6 +64,38 @@ fn every_ingress_node_goes_by_what_the_state_says_whoever_leads() {
     });
     world.admin(Request::RemoveService("web".into()));
     world.until("nobody knows it", |world| world.agents.values().all(|agent| agent.routes.is_empty()));
+}
+
+#[test]
+fn a_target_that_comes_with_a_release_is_for_its_replicas_alone() {
+    let mut world = World::new(36);
+    let node = world.join_node();
+    let update = |world: &mut World, target: u16, image: Option<&str>| {
+        let service = world.store(crate::world::ONE).service_by_name("web").expect("declared");
+        let (expected, mut spec) = (service.generation, (*service.spec).clone());
+        spec.ports[0].target = target;
+        spec.template.container.image = image.map_or(spec.template.container.image, str::to_owned);
+        world.admin(Request::UpdateService { service: "web".into(), expected, spec: spec.into() });
+    };
+    let lead_to = |world: &mut World, wanted: [u16; 2]| {
+        world.until(&format!("targets {wanted:?}"), |world| {
+            let Some(route) = world.agents[&node].routes.values().next() else { return false };
+            let own = route.endpoints.iter().map(|endpoint| endpoint.targets.first().copied());
+            own.map(|own| own.unwrap_or(route.ports[0].target)).eq(wanted)
+        });
+    };
+    create(&mut world, "web", 2, |spec| {
+        published(80)(spec);
+        spec.update.canary = Some(CanaryPolicy { promotion: Promotion::Manual, ..CanaryPolicy::default() });
+    });
+    lead_to(&mut world, [80, 80]);
+    // A target that is changed alone was a mistake, and holds for all.
+    update(&mut world, 8080, None);
+    lead_to(&mut world, [8080, 8080]);
+    update(&mut world, 9090, Some("web:2"));
+    lead_to(&mut world, [8080, 9090]);
+    world.admin(Request::RollbackService("web".into()));
+    lead_to(&mut world, [8080, 8080]);
 }
 
 #[test]

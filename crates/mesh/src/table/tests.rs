@@ -33,6 +33,7 @@ fn service(id: u64, ports: Vec<IngressPort>) -> ServiceRoute {
         task: TaskId(task),
         node: NodeId(task),
         addresses: vec![NetworkAddress { network: NETWORK, address: Ipv4Addr::new(10, 20, task as u8, 2) }],
+        targets: Vec::new(),
     };
     ServiceRoute {
         service: ServiceId(id),

@@ -472,7 +472,12 @@ fn config(lab: &Lab) -> MeshConfig {
         ports,
         endpoints: tasks
             .iter()
-            .map(|task| Endpoint { task: TaskId(*task), node: NodeId(1), addresses: Vec::new() })
+            .map(|task| Endpoint {
+                task: TaskId(*task),
+                node: NodeId(1),
+                addresses: Vec::new(),
+                targets: Vec::new(),
+            })
             .collect(),
     };
     let tls = PortTls { certificate: certificate(lab), key: certificate(lab), ..PortTls::default() };
