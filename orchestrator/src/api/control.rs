@@ -308,7 +308,7 @@ impl Control {
                 Some(leader) => {
                     let mut client = self.forwarder.client(leader.member, &leader.address);
                     let watching = async { client.watch(self.onward(&call).await?).await };
-                    match leader.answer(&call, watching).await {
+                    match leader.stream(&call, watching, |first| Some(first)).await {
                         Ok(answers) => return Ok(call.holding(answers)),
                         Err(error) => error,
                     }
@@ -558,6 +558,26 @@ struct Leader {
 }
 
 impl Leader {
+    /// Waits for a stream of it to begin. A refusal is its first item, in which `reply` finds it. That
+    /// becomes the error, since only the manager that was asked first tries again.
+    async fn stream<T: Send + 'static>(
+        self,
+        call: &Call,
+        opening: impl Future<Output = Result<Response<Streaming<T>>, Status>>,
+        reply: fn(&T) -> Option<&CallReply>,
+    ) -> Result<Answers<T>, ApiError> {
+        let begun = async {
+            let mut items = opening.await?.into_inner();
+            Ok(Response::new((items.message().await?, items)))
+        };
+        let (first, rest) = self.answer(call, begun).await?;
+        if let Some(refusal @ CallReply { outcome: Some(Outcome::Error(_)) }) = first.as_ref().and_then(reply)
+        {
+            of_reply(refusal.clone())?;
+        }
+        Ok(Box::pin(tokio_stream::iter(first.map(Ok)).chain(rest)))
+    }
+
     /// Waits for what it answers, no longer than it leads (a frozen one never answers) nor than the caller waits.
     async fn answer<T>(
         mut self,

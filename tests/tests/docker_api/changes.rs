@@ -59,6 +59,16 @@ fn every_manager_takes_what_docker_asks_and_knows_it_at_once() {
     assert!(gone.err.contains("no such service"), "{gone:?}");
     // It is in use until the last task has stopped, which is for the managers to wait for.
     site.docker(follower, &["network", "rm", "net0"]);
+
+    // Docker's client does not ask again, so a follower waits for what a new leader puts off.
+    site.docker(follower, &[&CREATE[..], &["late", "--detach=false", MIMIC_1]].concat());
+    site.cluster.node(0).agent().freeze().expect("frozen");
+    let former = site.cluster.leader().expect("a leader");
+    site.cluster.manager(former).kill().expect("killed");
+    let next = || site.cluster.leader().ok().filter(|leader| *leader != former);
+    let next = site.cluster.ask("another leader", PATIENCE, next).expect("one is elected");
+    let said = site.say(3 - former - next, &["service", "logs", "late"]);
+    assert!(!said.err.contains("not connected to the new leader"), "{said:?}");
 }
 
 #[test]

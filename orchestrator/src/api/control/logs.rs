@@ -10,7 +10,7 @@ use model::{
 };
 use proto::{
     codec::Message as _,
-    v1::{LogPiece, LogsReply, logs_reply::Item},
+    v1::{CallReply, LogPiece, LogsReply, logs_reply::Item},
 };
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::Status;
@@ -75,7 +75,7 @@ impl Control {
                     // Whoever reads slowly would hold up the calls that share a connection.
                     let mut client = self.forwarder.alone(&leader.address);
                     let reading = async { client.logs(self.onward(&call).await?).await };
-                    match leader.answer(&call, reading).await {
+                    match leader.stream(&call, reading, plan_of).await {
                         Ok(lines) => return Ok(call.holding(lines)),
                         Err(error) => error,
                     }
@@ -107,6 +107,13 @@ impl Control {
             Ok(LogsReply { item: Some(Item::Piece(piece)) })
         });
         Box::pin(tokio_stream::once(Ok(plan)).chain(pieces))
+    }
+}
+
+fn plan_of(reply: &LogsReply) -> Option<&CallReply> {
+    match reply.item.as_ref()? {
+        Item::Plan(plan) => Some(plan),
+        Item::Piece(_) => None,
     }
 }
 
