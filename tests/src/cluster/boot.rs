@@ -143,14 +143,25 @@ impl Cluster {
         (Daemon::new(&name, &self.programs.manager, dir, seat), place)
     }
 
+    /// Starts a manager once the command of these `words` has filled its directory.
+    fn start_manager(&mut self, manager: Daemon, words: &[&str]) -> Result<()> {
+        done(&manager, &manager.call(words)?)?;
+        if self.plan.steady {
+            let file = manager.dir().join("manager.toml");
+            let usual = std::fs::read_to_string(&file).unwrap_or_default();
+            std::fs::write(file, usual + "[raft]\nelection_ticks = 1000\n")?;
+        }
+        manager.start()?;
+        self.managers.push(manager);
+        Ok(())
+    }
+
     fn found(&mut self) -> Result<()> {
         let (manager, args) = self.new_manager();
         let context = self.ctl.config().to_string_lossy().into_owned();
         let words: Vec<&str> =
             ["init", "--context-out", &context].into_iter().chain(args.iter().map(String::as_str)).collect();
-        done(&manager, &manager.call(&words)?)?;
-        manager.start()?;
-        self.managers.push(manager);
+        self.start_manager(manager, &words)?;
         self.write_context()?;
         self.ask("the first manager to answer", PATIENCE, || self.ctl.ok(&["status"]).ok())?;
         Ok(())
@@ -171,9 +182,7 @@ impl Cluster {
             .into_iter()
             .chain(args.iter().map(String::as_str))
             .collect();
-        done(&manager, &manager.call(&words)?)?;
-        manager.start()?;
-        self.managers.push(manager);
+        self.start_manager(manager, &words)?;
         Ok(self.managers.len() - 1)
     }
 

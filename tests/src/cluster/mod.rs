@@ -79,29 +79,32 @@ pub struct Plan {
     /// Managers and agents know the managers by names, which a [name server](Cluster::names) of the laboratory has; `orchctl` knows them
     /// by their addresses.
     pub named: bool,
+    /// Managers wait 10 s for their leader, not 150 ms: a busy machine causes no election.
+    pub steady: bool,
 }
 
 impl Plan {
     /// Managers on loopback and no node.
     pub fn loopback(managers: usize) -> Plan {
-        Plan { managers, nodes: 0, place: Place::Loopback, release: false, versions: &[], named: false }
+        Plan { place: Place::Loopback, ..Plan::preview(managers, 0) }
     }
 
     /// Nodes with preview engines, on loopback.
     pub fn preview(managers: usize, nodes: usize) -> Plan {
-        Plan { managers, nodes, place: Place::Preview, release: false, versions: &[], named: false }
+        Plan {
+            managers,
+            nodes,
+            place: Place::Preview,
+            release: false,
+            versions: &[],
+            named: false,
+            steady: false,
+        }
     }
 
     /// Hosts.
     pub fn lab(managers: usize, nodes: usize) -> Plan {
-        Plan {
-            managers,
-            nodes,
-            place: Place::Lab { uplink: false },
-            release: false,
-            versions: &[],
-            named: false,
-        }
+        Plan { place: Place::Lab { uplink: false }, ..Plan::preview(managers, nodes) }
     }
 }
 

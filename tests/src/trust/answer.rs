@@ -1,11 +1,17 @@
 //! What came of a call: done, refused and by whom, or never heard.
 
+use std::time::Duration;
+
 use anyhow::Result;
 use model::request::{ApiError, ErrorCode, Reply};
 use rpc::tls::TlsError;
 use tonic::{Code, Status};
 
 use crate::cluster::ctl::Said;
+use crate::wait;
+
+const ASK_AGAIN: Duration = Duration::from_millis(50);
+const DECISION: Duration = Duration::from_secs(30);
 
 /// How managers let somebody in, or do not.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,6 +42,13 @@ impl Answer {
     /// Done.
     pub fn done() -> Answer {
         Answer { verdict: Verdict::Allowed, refused: false, said: String::new() }
+    }
+
+    /// Asks until somebody decides, as clients do: a busy machine causes elections, and a new leader
+    /// puts off for 15 s what needs a node that is not back. The last answer if nobody does.
+    pub fn decided(mut ask: impl FnMut() -> Answer) -> Answer {
+        let probe = || Some(ask()).filter(|answer| answer.verdict != Verdict::Undecided);
+        wait::until_every(ASK_AGAIN, "a decision", DECISION, probe).unwrap_or_else(|_| ask())
     }
 
     /// A refusal.

@@ -105,7 +105,8 @@ fn grouped(number: usize) -> String {
     groups.join(",")
 }
 
-/// Everything that needs no engine, on a fresh cluster of managers on loopback.
+/// Everything that needs no engine, on a fresh cluster of managers on loopback. It has to be
+/// [steady](crate::cluster::Plan::steady): its scripted nodes stay with the first leader.
 ///
 /// # Errors
 /// The cluster does not come along. What was let through is no error here.

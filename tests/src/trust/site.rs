@@ -12,7 +12,7 @@ use model::session::ManagerMessage;
 use proto::codec;
 use rpc::tls::ClientTls;
 
-use super::answer::{Answer, Verdict};
+use super::answer::Answer;
 use super::canaries::{Canaries, Search};
 use super::cast::{Cast, CertifiedKey, Home, Maker, NodeKey, deploy_token, join, plant_deploy_token, tls};
 use super::node::{Talker, facts};
@@ -91,16 +91,7 @@ impl<'a> Site<'a> {
 
     /// Asks and judges the answer; what nobody decided is asked again.
     pub fn ask(&self, client: &Client, request: &Request) -> Answer {
-        for _ in 0..5 {
-            let outcome = block_on(client.first(request, CALL));
-            self.note(&outcome);
-            let answer = Answer::of(&outcome);
-            if answer.verdict != Verdict::Undecided {
-                return answer;
-            }
-        }
-        let outcome = block_on(client.first(request, CALL));
-        Answer::of(&outcome)
+        Answer::decided(|| Answer::of(&self.heard(block_on(client.first(request, CALL)))))
     }
 
     /// A client of manager `index` with a certificate.

@@ -82,13 +82,7 @@ fn path_of_items(kind: ItemKind) -> &'static str {
 impl Site<'_> {
     /// Asks over HTTP and judges the answer; what nobody decided is asked again.
     pub fn ask_web(&self, client: &Client, call: &Call) -> Answer {
-        for _ in 0..5 {
-            let answer = block_on(ask(client, call)).unwrap_or_else(|status| Answer::of_status(&status));
-            if answer.verdict != Verdict::Undecided {
-                return answer;
-            }
-        }
-        block_on(ask(client, call)).unwrap_or_else(|status| Answer::of_status(&status))
+        Answer::decided(|| block_on(ask(client, call)).unwrap_or_else(|status| Answer::of_status(&status)))
     }
 }
 

@@ -26,7 +26,7 @@ pub struct Options {
 /// It cannot be set up, or a cluster does not come along.
 pub fn run(options: &Options) -> Result<ExitCode> {
     let release = !options.debug;
-    let cluster = Cluster::start(Plan { release, ..Plan::loopback(MANAGERS) })?;
+    let cluster = Cluster::start(Plan { release, steady: true, ..Plan::loopback(MANAGERS) })?;
     let mut outcome = trust::managers(&cluster, true).with_context(|| cluster.last_words())?;
     println!("managers: {outcome}");
     drop(cluster);
