@@ -39,6 +39,10 @@ const AGENT: &str = r#"
 set -eu
 install "$1/orch-agent" /usr/bin/
 install -m 644 "$1/orch-agent.service" /etc/systemd/system/
+if [ -e "$1/orch-agent.sysusers" ]; then
+  install -D -m 644 "$1/orch-agent.sysusers" /usr/lib/sysusers.d/orch-agent.conf
+  systemd-sysusers
+fi
 systemctl daemon-reload
 orch-agent join --manager "$2" --token "$(cat)"
 systemctl enable --now orch-agent
