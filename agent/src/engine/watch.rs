@@ -3,7 +3,11 @@
 //! The engine keeps only its last 256 events, so a listing, not a replay, is what makes up for a break. The
 //! subscription asks for events from just before the listing on; what both say twice does no harm.
 
-use std::{collections::BTreeSet, sync::atomic::Ordering, time::Duration};
+use std::{
+    collections::{BTreeSet, HashMap},
+    sync::atomic::Ordering,
+    time::Duration,
+};
 
 use agent_core::{
     engine::{Cause, Change, ContainerChange, ContainerView, EngineError, EngineErrorKind},
@@ -15,7 +19,7 @@ use bollard::{
     models::{EventActor, EventMessage, HealthStatusEnum, SystemInfo, Volume},
     query_parameters::{EventsOptionsBuilder, ListContainersOptionsBuilder, ListVolumesOptions},
 };
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::{StreamExt, TryStreamExt, future, stream};
 use model::{node::MAX_VOLUMES, task::Health};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 use tokio::{sync::mpsc, time::Instant};
@@ -37,7 +41,9 @@ const LOOKS: usize = 4;
 const CLEARING: Duration = Duration::from_secs(1);
 /// Ends that are waited for together; the events keep their order.
 const SETTLING: usize = 64;
-/// The only events asked for: health checks alone would otherwise send six for each check.
+/// Why nothing is relayed any more when nobody listens.
+const GONE: &str = "the agent ends";
+/// The only events of containers asked for: health checks alone would otherwise send six for each check.
 const ACTIONS: [&str; 7] = ["create", "start", "kill", "die", "oom", "health_status", "destroy"];
 
 /// Keeps the agent informed until it goes away: `EngineUp`, `EngineListed`, changes, `EngineDown`, and all over again.
@@ -50,7 +56,7 @@ pub async fn watch(engine: Engine, ours: Ours, kept: Keeper, events: mpsc::Sende
                 told.clear();
                 let began = Instant::now();
                 let (broken, ()) =
-                    tokio::join!(relay(greeting, &kept, &events), engine.end_former_verifiers(ours));
+                    tokio::join!(relay(&engine, greeting, &kept, &events), engine.end_former_verifiers(ours));
                 // An engine that breaks again at once is not asked more and more often.
                 if began.elapsed() > PAUSE.1 {
                     pause = PAUSE.0;
@@ -72,12 +78,16 @@ pub async fn watch(engine: Engine, ours: Ours, kept: Keeper, events: mpsc::Sende
     }
 }
 
+type Messages = stream::BoxStream<'static, Result<EventMessage, DockerError>>;
+
 /// An engine that was reached.
 struct Greeting {
     facts: EngineFacts,
     containers: Vec<ContainerView>,
     /// What came while it listed, then everything that comes.
     changes: stream::BoxStream<'static, Result<Told, DockerError>>,
+    /// Volumes that come and go, whoever makes them.
+    volumes: Messages,
 }
 
 /// What the engine tells of a container.
@@ -102,7 +112,8 @@ impl Engine {
         let facts = EngineFacts { volumes: named(listed.volumes), ..facts(&client, &info) };
         self.0.cpu_millis.store(facts.cpu_millis, Ordering::Relaxed);
         self.knows_root(info.docker_root_dir.as_deref());
-        let mut changes = subscribe(&client, ours, &info);
+        let mut changes = subscribe(&client, &info, ("container", &ACTIONS), ours.filters());
+        let volumes = subscribe(&client, &info, ("volume", &["create", "destroy"]), HashMap::new());
         let mut meanwhile = Vec::new();
         let listing = self.list(&client, ours);
         tokio::pin!(listing);
@@ -123,7 +134,7 @@ impl Engine {
         let changes = stream::iter(meanwhile).chain(changes);
         let asked = client.clone();
         let settled = changes.map(move |message| settled(asked.clone(), message)).buffered(SETTLING);
-        Ok(Greeting { facts, containers, changes: settled.boxed() })
+        Ok(Greeting { facts, containers, changes: settled.boxed(), volumes })
     }
 
     /// All containers that carry our labels, running or not.
@@ -195,12 +206,12 @@ pub(super) fn named(volumes: Option<Vec<Volume>>) -> BTreeSet<String> {
 
 fn subscribe(
     client: &Docker,
-    ours: Ours,
     info: &SystemInfo,
-) -> stream::BoxStream<'static, Result<EventMessage, DockerError>> {
-    let mut filters = ours.filters();
-    filters.insert("type".to_owned(), vec!["container".to_owned()]);
-    filters.insert("event".to_owned(), ACTIONS.map(str::to_owned).to_vec());
+    (kind, actions): (&str, &[&str]),
+    mut filters: HashMap<String, Vec<String>>,
+) -> Messages {
+    filters.insert("type".to_owned(), vec![kind.to_owned()]);
+    filters.insert("event".to_owned(), actions.iter().map(|action| (*action).to_owned()).collect());
     let mut options = EventsOptionsBuilder::new().filters(&filters);
     // By the engine's own clock; without it, only what happens after the subscription arrives, which is before the list.
     let now = info.system_time.as_deref().and_then(|text| OffsetDateTime::parse(text, &Rfc3339).ok());
@@ -211,16 +222,43 @@ fn subscribe(
 }
 
 /// Tells the agent everything until the stream breaks; answers why it did.
-async fn relay(greeting: Greeting, kept: &Keeper, events: &mpsc::Sender<Event>) -> String {
-    let Greeting { facts, containers, mut changes } = greeting;
+async fn relay(engine: &Engine, greeting: Greeting, kept: &Keeper, events: &mpsc::Sender<Event>) -> String {
+    let Greeting { facts, containers, changes, volumes } = greeting;
     tracing::info!(version = %facts.version, api = %facts.api, containers = containers.len(), "the engine is ready");
     containers.iter().for_each(|container| kept.follow(&container.id));
-    let gone = "the agent ends";
     if events.send(Event::EngineUp(facts)).await.is_err()
         || events.send(Event::EngineListed { containers }).await.is_err()
     {
-        return gone.to_owned();
+        return GONE.to_owned();
     }
+    tokio::select! {
+        broken = relay_containers(changes, kept, events) => broken,
+        () = relay_volumes(engine, volumes, events) => GONE.to_owned(),
+    }
+}
+
+/// Managers place a replica where its volume is, also one that was made by hand or by a Swarm.
+/// Returns when the agent is gone; a break of the engine is for the containers' stream to tell.
+async fn relay_volumes(engine: &Engine, changes: Messages, events: &mpsc::Sender<Event>) {
+    let changes = changes.take_while(|change| future::ready(change.is_ok())).chain(stream::pending());
+    let mut bursts = changes.ready_chunks(SETTLING);
+    while bursts.next().await.is_some() {
+        match engine.volume_names().await {
+            Ok(names) => {
+                if events.send(Event::EngineVolumes(names)).await.is_err() {
+                    return;
+                }
+            }
+            Err(reason) => tracing::warn!(reason, "the engine does not list its volumes"),
+        }
+    }
+}
+
+async fn relay_containers(
+    mut changes: stream::BoxStream<'static, Result<Told, DockerError>>,
+    kept: &Keeper,
+    events: &mpsc::Sender<Event>,
+) -> String {
     loop {
         match changes.next().await {
             Some(Ok(Told { message, out_of_memory, cause })) => {
@@ -234,7 +272,7 @@ async fn relay(greeting: Greeting, kept: &Keeper, events: &mpsc::Sender<Event>) 
                 let causes: Vec<ContainerChange> = causes.map(of_it).collect();
                 for change in causes.into_iter().chain([ended]) {
                     if events.send(Event::EngineChanged(change)).await.is_err() {
-                        return gone.to_owned();
+                        return GONE.to_owned();
                     }
                 }
             }
