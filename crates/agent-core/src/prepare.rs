@@ -24,6 +24,8 @@ const PULL_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PULL_PAUSE: Duration = Duration::from_secs(30);
 /// As [`PULL_PAUSE`], for creates and starts.
 const START_PAUSE: Duration = Duration::from_millis(250);
+/// Between two looks whether somebody else's container has let go of a volume.
+const VOLUME_PAUSE: Duration = Duration::from_secs(2);
 
 /// How far the preparation of the present attempt has come.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -218,6 +220,10 @@ impl Prepare {
             EngineErrorKind::Unavailable => {
                 self.starts -= 1;
                 Failure::Retry(START_PAUSE)
+            }
+            EngineErrorKind::VolumeInUse => {
+                self.starts -= 1;
+                Failure::Retry(VOLUME_PAUSE)
             }
             _ if self.starts >= START_TRIES => Failure::Reject(error.message.clone()),
             _ => Failure::Retry(START_PAUSE * (1 << (self.starts - 1))),

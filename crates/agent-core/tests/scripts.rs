@@ -289,6 +289,7 @@ fn kind(text: &str) -> EngineErrorKind {
         "image-denied" => E::ImageDenied,
         "pull-blocked" => E::PullBlocked,
         "port-taken" => E::PortTaken,
+        "volume-in-use" => E::VolumeInUse,
         "mount-missing" => E::MountMissing,
         "invalid" => E::Invalid,
         "unavailable" => E::Unavailable,

@@ -285,7 +285,11 @@ impl Pass<'_> {
             (_, Slot::Node(node)) => Some(node),
             (Home::Open { .. }, Slot::Replica(_)) => None,
             (Home::Unclear { .. }, _) => {
-                let message = home.waits(self.store).unwrap_or_default();
+                let mut message = home.waits(self.store).unwrap_or_default();
+                if fill.service.slots().nth(1).is_some() {
+                    message +=
+                        ", for all replicas; if each node is to go on with its own, make the service global";
+                }
                 return Err(PendingReason { message, ..PendingReason::default() });
             }
         };

@@ -6,6 +6,7 @@ use std::process::Command;
 
 use tests::cluster::{Cluster, Node, Plan};
 use tests::command::run;
+use tests::image::MIMIC_1;
 use tests::require::{LAB, Need, can_run};
 use tests::shell::{SHELL, shell_archive};
 use tests::wait;
@@ -218,6 +219,30 @@ impl Site {
         let kept = self.ok(&["volume", "ls"]);
         assert!(kept.contains("the data of before the failover"), "{kept}");
     }
+}
+
+#[test]
+fn service_from_a_swarm_finds_its_volume_and_waits_for_the_former_writer() {
+    let Some(site) = Site::start("from a Swarm") else { return };
+    let (ctl, engine) = (site.cluster.ctl(), site.node().engine());
+    let run = |name: &str, service: &str| {
+        let label = format!("com.docker.swarm.service.name={service}");
+        let words = ["run", "--detach", "--name", name, "--label", &label, "--volume", "shop_data:/data"];
+        engine.docker(&[&words[..], &[MIMIC_1]].concat()).expect("it runs");
+    };
+    run("former", "shop_db");
+    run("backup", "shop_backup");
+    let says = |args: &[&str], text: &str| {
+        site.cluster
+            .ask(text, PATIENCE, || ctl.say(args).out.contains(text).then_some(()))
+            .expect("it is said");
+    };
+    says(&["node", "inspect", "--json", site.node().name()], "shop_data");
+    site.declare("shop_db", &["--mount", "type=volume,src=shop_data,dst=/data", MIMIC_1]);
+    says(&["why", "shop_db"], "Docker Swarm still runs shop_db");
+    assert!(site.running("shop_db").is_empty());
+    engine.kill_container("former").expect("it ends");
+    site.cluster.wait_one_per_slot("shop_db", 1, PATIENCE).expect("it runs");
 }
 
 #[test]
