@@ -10,9 +10,11 @@ use http_body_util::{BodyExt as _, Empty};
 use hyper_util::rt::TokioIo;
 use model::{
     item::ItemKind,
+    node::Availability,
+    placement::{Attribute, Constraint},
     request::{ItemView, NetworkView, NodeChange, NodeView, Request, ServiceRow},
 };
-use serde::Serialize;
+use serde::{Serialize, de::DeserializeOwned};
 use serde_json::{Value, json};
 use tokio::net::UnixStream;
 
@@ -30,7 +32,7 @@ use crate::{
 struct Step {
     kind: &'static str,
     name: String,
-    /// `create`, `there`, `missing`, `refused`.
+    /// `create`, `there`, `skipped`, `missing`, `refused`.
     what: &'static str,
     /// What differs, or what to do.
     remarks: Vec<String>,
@@ -93,18 +95,70 @@ impl Swarm {
                 "--from {from}: write unix:// and the path of the engine's socket"
             )));
         };
-        Ok(Self {
+        let mut swarm = Self {
             services: ask(socket, "/services").await?,
             networks: ask(socket, "/networks").await?,
             configs: ask(socket, "/configs").await?,
             secrets: ask(socket, "/secrets").await?,
             nodes: ask(socket, "/nodes").await?,
-        })
+        };
+        let lists = swarm.services.iter().filter_map(|it| it["Spec"]["TaskTemplate"]["Networks"].as_array());
+        for id in lists.flatten().map(|network| text(network, "/Target")) {
+            // The host's network has a second id in the Swarm, which no list shows.
+            if !swarm.networks.iter().any(|known| known["Id"] == id) {
+                let found = ask(socket, &format!("/networks/{id}?scope=swarm")).await;
+                swarm.networks.extend(found.ok());
+            }
+        }
+        Ok(swarm)
+    }
+
+    /// A service's declaration, with what the Swarm knows beside it written into it.
+    fn spec_of(&self, service: &Value) -> Value {
+        let mut spec = service["Spec"].clone();
+        for network in entries(&mut spec, "/TaskTemplate/Networks") {
+            if let Some(known) = self.networks.iter().find(|known| known["Id"] == network["Target"]) {
+                network["Target"] = known["Name"].clone();
+            }
+        }
+        // Clients know the numbers that the Swarm chose. It keeps the order of the ports.
+        let served = service["Endpoint"]["Ports"].as_array().into_iter().flatten();
+        for (port, served) in entries(&mut spec, "/EndpointSpec/Ports").zip(served) {
+            let is_chosen = port["PublishedPort"].as_u64().unwrap_or(0) == 0;
+            if is_chosen && port["TargetPort"] == served["TargetPort"] && served["PublishedPort"].is_u64() {
+                port["PublishedPort"] = served["PublishedPort"].clone();
+            }
+        }
+        for constraint in entries(&mut spec, "/TaskTemplate/Placement/Constraints") {
+            if let Some(spelled) = constraint.as_str().and_then(|text| self.spelled(text)) {
+                *constraint = spelled.into();
+            }
+        }
+        spec
+    }
+
+    /// A constraint with its value as the nodes spell it: a Swarm compares without case.
+    fn spelled(&self, text: &str) -> Option<String> {
+        let constraint = Constraint::of_swarm(text).ok()?;
+        let values = self.nodes.iter().filter_map(|node| match &constraint.attribute {
+            Attribute::Hostname => node["Description"]["Hostname"].as_str(),
+            Attribute::Label(key) => node["Spec"]["Labels"][key].as_str(),
+            Attribute::EngineLabel(key) => node["Description"]["Engine"]["Labels"][key].as_str(),
+            _ => None,
+        });
+        let same = values.filter(|value| value.eq_ignore_ascii_case(&constraint.value));
+        let value = same.max_by_key(|value| **value == constraint.value)?.to_owned();
+        Some(Constraint { value, ..constraint }.to_string())
     }
 }
 
-/// A list of an engine.
-async fn ask(socket: &Path, path: &str) -> Result<Vec<Value>, Failure> {
+/// The entries of a list in a declaration; none if it has no such list.
+fn entries<'a>(spec: &'a mut Value, path: &str) -> impl Iterator<Item = &'a mut Value> + use<'a> {
+    spec.pointer_mut(path).and_then(Value::as_array_mut).into_iter().flatten()
+}
+
+/// What an engine answers to a GET.
+async fn ask<T: DeserializeOwned>(socket: &Path, path: &str) -> Result<T, Failure> {
     let failed =
         |error: &dyn std::fmt::Display| Failure::error(format!("{}{path}: {error}", socket.display()));
     let stream = UnixStream::connect(socket).await.map_err(|error| failed(&error))?;
@@ -123,10 +177,10 @@ async fn ask(socket: &Path, path: &str) -> Result<Vec<Value>, Failure> {
         ended = connection => return Err(failed(&ended.err().map_or_else(|| "it hung up".into(), |error| error.to_string()))),
     };
     let body: Value = serde_json::from_slice(&body).map_err(|error| failed(&error))?;
-    match body {
-        Value::Array(list) if status.is_success() => Ok(list),
-        refusal => Err(failed(&text(&refusal, "/message"))),
+    if !status.is_success() {
+        return Err(failed(&text(&body, "/message")));
     }
+    serde_json::from_value(body).map_err(|error| failed(&error))
 }
 
 struct Import {
@@ -212,7 +266,12 @@ impl Import {
                 let name = text(item, "/Spec/Name");
                 if kind == ItemKind::Config || there.contains(&name) {
                     let kind = if kind == ItemKind::Config { "config" } else { "secret" };
-                    steps.push(self.create(kind, &there, name, &item["Spec"]).await?);
+                    let mut step = self.create(kind, &there, name, &item["Spec"]).await?;
+                    if item["Spec"]["Templating"].is_object() && step.what != "there" {
+                        step.remarks
+                            .push("of Go's templates only {{ secret \"NAME\" }} is the same here".to_owned());
+                    }
+                    steps.push(step);
                     continue;
                 }
                 let remarks =
@@ -236,6 +295,15 @@ impl Import {
                 steps.push(Step { kind: "node", name, what: "missing", remarks });
                 continue;
             };
+            let availability = text(theirs, "/Spec/Availability");
+            if ["drain", "pause"].contains(&&*availability)
+                && ours.node.spec.availability == Availability::Active
+            {
+                let remark = format!(
+                    "it takes tasks here, and none in the Swarm: orchctl node update --availability {availability} {name}"
+                );
+                steps.push(Step { kind: "node", name: name.clone(), what: "skipped", remarks: vec![remark] });
+            }
             let known = &ours.node.spec.labels;
             let set_labels: Vec<(String, String)> =
                 labels.into_iter().filter(|(key, value)| known.get(key) != Some(value)).collect();
@@ -260,8 +328,15 @@ impl Import {
         for service in self.swarm.services.iter().filter(|service| self.is_wanted(&service["Spec"]["Labels"]))
         {
             let name = text(service, "/Spec/Name");
-            let mut spec = service["Spec"].clone();
-            self.name_networks(&mut spec);
+            let mut spec = self.swarm.spec_of(service);
+            if ["ReplicatedJob", "GlobalJob"].iter().any(|mode| spec["Mode"].get(mode).is_some()) {
+                let remarks = vec!["it is a job, and would run a second time".to_owned()];
+                steps.push(Step { kind: "service", name, what: "skipped", remarks });
+                continue;
+            }
+            let keeps_off_managers = entries(&mut spec, "/TaskTemplate/Placement/Constraints")
+                .filter_map(|constraint| Some(constraint.as_str()?.replace(' ', "")))
+                .any(|text| text == "node.role==worker" || text == "node.role!=manager");
             if self.dry_run
                 && let Some(Value::Object(template)) = spec.get_mut("TaskTemplate")
             {
@@ -280,29 +355,22 @@ impl Import {
                 .map_or(!self.start, |row| row.wanted + row.completed == 0);
             if !self.start && !there.contains(&name) {
                 let Some(count) = spec.pointer_mut("/Mode/Replicated/Replicas") else {
-                    let remarks =
-                        vec!["it would run on every node at once: import it with --start".to_owned()];
+                    let remark = "it is global, and would start at once: import it with --start while the \
+                                  Swarm has it, or deploy its Compose file afterwards";
+                    let remarks = vec![remark.to_owned()];
                     steps.push(Step { kind: "service", name, what: "missing", remarks });
                     continue;
                 };
                 *count = json!(0);
             }
-            let step = self.create("service", &there, name, &spec).await?;
+            let mut step = self.create("service", &there, name, &spec).await?;
+            if keeps_off_managers && step.what == "create" {
+                step.remarks.push("node.role is dropped: it may run on the Swarm's managers too".to_owned());
+            }
             replicas.extend(count.filter(|_| waits && step.what != "refused"));
             steps.push(step);
         }
         Ok((steps, replicas))
-    }
-
-    /// A service names its networks by the Swarm's ids.
-    fn name_networks(&self, spec: &mut Value) {
-        let targets = spec.pointer_mut("/TaskTemplate/Networks").and_then(Value::as_array_mut);
-        for target in targets.into_iter().flatten() {
-            let known = self.swarm.networks.iter().find(|network| network["Id"] == target["Target"]);
-            if let Some(known) = known {
-                target["Target"] = known["Name"].clone();
-            }
-        }
     }
 }
 

@@ -14,15 +14,28 @@ fn list(path: &str) -> Value {
         json!({ "Spec": { "Name": name, "Labels": labels, "Mode": mode, "TaskTemplate": template } })
     };
     let secret = json!({ "SecretID": "s1", "SecretName": "pw", "File": { "Name": "pw" } });
+    let placement = json!({ "Constraints": ["node.hostname != H1", "node.role == worker"] });
+    let mut web = service(
+        "shop_web",
+        json!({ "ContainerSpec": { "Image": "web:1" }, "Networks": [{ "Target": "n1" }], "Placement": placement }),
+    );
+    web["Spec"]["EndpointSpec"] = json!({ "Ports": [{ "TargetPort": 80 }] });
+    web["Endpoint"] = json!({ "Ports": [{ "TargetPort": 80, "PublishedPort": 30007 }] });
+    let mut job = service("shop_migrate", json!({ "ContainerSpec": { "Image": "db:1" } }));
+    job["Spec"]["Mode"] = json!({ "ReplicatedJob": {} });
     match path {
+        "/networks/n2?scope=swarm" => json!({ "Id": "n2", "Name": "host", "Driver": "host" }),
         "/services" => json!([
+            web,
+            job,
             service(
-                "shop_web",
-                json!({ "ContainerSpec": { "Image": "web:1" }, "Networks": [{ "Target": "n1" }] })
+                "shop_probe",
+                json!({ "ContainerSpec": { "Image": "probe:1" }, "Networks": [{ "Target": "n2" }] })
             ),
             service("shop_db", json!({ "ContainerSpec": { "Image": "db:1", "Secrets": [secret] } })),
         ]),
         "/networks" => json!([{ "Id": "n1", "Name": "proxy", "Driver": "overlay", "Labels": {} }]),
+        "/nodes" => json!([{ "Description": { "Hostname": "h1" }, "Spec": { "Availability": "drain" } }]),
         "/secrets" => json!([{ "ID": "s1", "Spec": { "Name": "pw" } }]),
         _ => json!([]),
     }
@@ -30,7 +43,7 @@ fn list(path: &str) -> Value {
 
 #[test]
 fn a_stack_comes_with_what_it_uses_and_is_told_how_to_start() {
-    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let cluster = Cluster::start(Plan::preview(1, 1)).expect("a manager and a node");
     let (ctl, socket, value) = (cluster.ctl(), cluster.dir().join("swarm.sock"), cluster.dir().join("pw"));
     let listener = UnixListener::bind(&socket).expect("a socket");
     std::thread::spawn(move || {
@@ -46,11 +59,17 @@ fn a_stack_comes_with_what_it_uses_and_is_told_how_to_start() {
     let from = format!("unix://{}", socket.display());
     let import = |stack| ctl.say(&["import", "swarm", "--from", &from, "--stack", stack]);
     assert_eq!(import("shpo").code, 2);
+    ctl.ok(&["policy", "set", "probe", "--service", "shop_probe", "--grant-network-host"]).expect("granted");
     let first = import("shop");
     assert!(first.code == 1 && first.out.contains("orchctl secret create pw"), "{first:?}");
-    assert!(first.err.ends_with("orchctl scale shop_web=2"), "{first:?}");
+    assert!(first.err.ends_with("orchctl scale shop_web=2 shop_probe=2"), "{first:?}");
+    for remark in ["is a job", "node.role is dropped", "--availability drain h1"] {
+        assert!(first.out.contains(remark), "{first:?}");
+    }
+    let web = cluster.service("shop_web").expect("imported").to_string();
+    assert!(web.contains("30007") && web.contains("node.hostname!=h1"), "{web}");
     std::fs::write(&value, "x").expect("written");
     ctl.ok(&["secret", "create", "pw", value.to_str().expect("text")]).expect("made");
     let second = import("shop");
-    assert!(second.code == 0 && second.err.contains("orchctl scale shop_web=2 shop_db=2"), "{second:?}");
+    assert!(second.code == 0 && second.err.contains("shop_web=2 shop_probe=2 shop_db=2"), "{second:?}");
 }
