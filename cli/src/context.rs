@@ -177,11 +177,13 @@ impl Contexts {
         match (chosen, &self.contexts[..]) {
             (Some(name), _) => self.get(name),
             (None, [only]) => Ok(only),
-            (None, []) if std::env::var_os("ORCH_MANAGERS").is_some() => Err(Failure::error(
-                "ORCH_MANAGERS is set, but ORCH_TOKEN is not; a protected variable reaches the jobs of protected \
+            (None, []) if std::env::var_os("ORCH_MANAGERS").is_some_and(|value| !value.is_empty()) => {
+                Err(Failure::error(
+                    "ORCH_MANAGERS is set, but ORCH_TOKEN is not; a protected variable reaches the jobs of protected \
                  branches only\n\
                  a job with an ID token declares ORCH_ID_TOKEN under id_tokens:",
-            )),
+                ))
+            }
             (None, []) => Err(Failure::error(
                 "no cluster is known here\n\
                  start one on this machine:      orchctl dev up\n\

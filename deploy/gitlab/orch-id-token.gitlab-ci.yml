@@ -37,10 +37,5 @@ orch:rollback:
       aud: $ORCH_AUDIENCE
   script:
     - ORCH_ID_TOKEN="$ORCH_ID_TOKEN_STATUS" orchctl deploy status "$ORCH_SERVICE"
-    - |
-      if [ -n "$ORCH_RELEASE" ]; then
-        orchctl service rollback "$ORCH_SERVICE" --to "$ORCH_RELEASE" --keep-migration="$ORCH_KEEP_MIGRATION" --job "$CI_JOB_URL" --timeout "$ORCH_TIMEOUT"
-      else
-        orchctl service rollback "$ORCH_SERVICE" --once --keep-migration="$ORCH_KEEP_MIGRATION" --job "$CI_JOB_URL" --timeout "$ORCH_TIMEOUT"
-      fi
+    - orchctl service rollback "$ORCH_SERVICE" --once ${ORCH_RELEASE:+--to "$ORCH_RELEASE"} --keep-migration="$ORCH_KEEP_MIGRATION" --job "$CI_JOB_URL" --timeout "$ORCH_TIMEOUT"
     - ORCH_ID_TOKEN="$ORCH_ID_TOKEN_HISTORY" orchctl service history "$ORCH_SERVICE"

@@ -90,12 +90,7 @@ orch:rollback:
     ORCH_KEEP_MIGRATION: "false"
   script:
     - orchctl deploy status "$ORCH_SERVICE"
-    - |
-      if [ -n "$ORCH_RELEASE" ]; then
-        orchctl service rollback "$ORCH_SERVICE" --to "$ORCH_RELEASE" --keep-migration="$ORCH_KEEP_MIGRATION" --job "$CI_JOB_URL" --timeout "$ORCH_TIMEOUT"
-      else
-        orchctl service rollback "$ORCH_SERVICE" --once --keep-migration="$ORCH_KEEP_MIGRATION" --job "$CI_JOB_URL" --timeout "$ORCH_TIMEOUT"
-      fi
+    - orchctl service rollback "$ORCH_SERVICE" --once ${ORCH_RELEASE:+--to "$ORCH_RELEASE"} --keep-migration="$ORCH_KEEP_MIGRATION" --job "$CI_JOB_URL" --timeout "$ORCH_TIMEOUT"
     - orchctl service history "$ORCH_SERVICE"
   rules:
     - if: $CI_COMMIT_BRANCH == $CI_DEFAULT_BRANCH && $CI_COMMIT_REF_PROTECTED == "true"

@@ -19,42 +19,46 @@ orch:build:
     - if: $CI_COMMIT_BRANCH
     - if: $CI_COMMIT_TAG
 
-orch:review:
+.orch-review:
   extends: .orch
   stage: review
+  # One job of a request after the other: a second push waits, and so does the request's end.
+  resource_group: orch-$ORCH_SERVICE-mr-$CI_MERGE_REQUEST_IID
+  variables:
+    ORCH_CONFIG: $ORCH_CONTEXT_FILE
+    ORCH_REVIEW: $ORCH_SERVICE-mr-$CI_MERGE_REQUEST_IID
+  before_script:
+    # A deploy token of the project would go before the contexts file.
+    - unset ORCH_TOKEN ORCH_TOKEN_FILE
+    - services=$(orchctl service ls --format '{{.Name}}')
+    - exists() { echo "$services" | grep -Fx "$ORCH_REVIEW" >/dev/null; }
+
+orch:review:
+  extends: .orch-review
   needs: [orch:build]
   environment:
     name: review/$CI_COMMIT_REF_SLUG
     on_stop: orch:review:stop
     auto_stop_in: 1 week
-  variables:
-    ORCH_CONFIG: $ORCH_CONTEXT_FILE
-    ORCH_TOKEN: ""
-    ORCH_REVIEW: $ORCH_SERVICE-mr-$CI_MERGE_REQUEST_IID
   script:
-    # The first time there is nothing to deploy to.
     - |
-      orchctl deploy "$ORCH_REVIEW" --image "$ORCH_IMAGE" --job "$CI_JOB_URL" --wait --timeout "$ORCH_TIMEOUT" || {
-        test $? -eq 1 || exit
+      if exists; then
+        orchctl deploy "$ORCH_REVIEW" --image "$ORCH_IMAGE" --job "$CI_JOB_URL" --wait --wait-busy "$ORCH_WAIT_BUSY" --timeout "$ORCH_TIMEOUT"
+      else
         orchctl service create --name "$ORCH_REVIEW" --label review="$CI_COMMIT_REF_SLUG" --publish "$ORCH_PORT" --replicas 1 "$ORCH_IMAGE"
-      }
+      fi
     - orchctl service ps "$ORCH_REVIEW"
   rules:
     - if: $CI_PIPELINE_SOURCE == "merge_request_event"
 
 orch:review:stop:
-  extends: .orch
-  stage: review
+  extends: .orch-review
   needs: []
   environment:
     name: review/$CI_COMMIT_REF_SLUG
     action: stop
-  variables:
-    ORCH_CONFIG: $ORCH_CONTEXT_FILE
-    ORCH_TOKEN: ""
-    ORCH_REVIEW: $ORCH_SERVICE-mr-$CI_MERGE_REQUEST_IID
   script:
-    - orchctl service rm "$ORCH_REVIEW"
+    - if exists; then orchctl service rm "$ORCH_REVIEW"; fi
   rules:
     - if: $CI_PIPELINE_SOURCE == "merge_request_event"
       when: manual

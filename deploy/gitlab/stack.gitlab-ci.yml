@@ -8,7 +8,8 @@
 #     ORCH_ORCHCTL: registry.example/it/orchctl:latest   # an image that has orchctl
 #
 # It takes, as a protected variable of type File, ORCH_CONTEXT_FILE: the contexts file of a user who may change these
-# services (docs/users.md). Other files than compose.yaml are named by ORCH_COMPOSE: "-c compose.yaml -c prod.yaml".
+# services (docs/users.md). Merge requests get no protected variable: they take ORCH_VIEWER_FILE, unprotected, the same
+# of a user who may only look. Other files than compose.yaml are named by ORCH_COMPOSE: "-c compose.yaml -c prod.yaml".
 
 stages: [build, deploy, rollback, review]
 
@@ -20,10 +21,16 @@ variables:
   image: $ORCH_ORCHCTL
   variables:
     ORCH_CONFIG: $ORCH_CONTEXT_FILE
+  before_script:
+    # A deploy token of the project would go before the contexts file.
+    - unset ORCH_TOKEN ORCH_TOKEN_FILE
 
 orch:stack:diff:
   extends: .orch-stack
   stage: review
+  before_script:
+    - unset ORCH_TOKEN ORCH_TOKEN_FILE
+    - export ORCH_CONFIG="${ORCH_VIEWER_FILE:-$ORCH_CONTEXT_FILE}"
   script:
     - orchctl stack diff $ORCH_COMPOSE "$ORCH_STACK"
   rules:

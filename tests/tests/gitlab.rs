@@ -167,3 +167,36 @@ fn production_is_changed_from_the_protected_default_branch_only_and_taken_back_w
         "a deployment that failed or is under way is no reason to wait"
     );
 }
+
+/// Runs a job of a merge request with an `orchctl` that lists `services` and whose `deploy` ends with
+/// `code`; the job's exit code, and the changes that it asked for.
+fn review(name: &str, services: &str, code: i32) -> (Option<i32>, String) {
+    let job = job(&include(&["orch.gitlab-ci.yml", "review.gitlab-ci.yml"]), name);
+    let orchctl = format!(
+        r#"orchctl() {{
+            [ -z "${{ORCH_TOKEN:-}}" ] || return 4
+            case "$1 $2" in
+                "service ls") printf '%s\n' {services} ;;
+                "service ps") ;;
+                deploy*) echo deploy; return {code} ;;
+                *) echo "$2" ;;
+            esac
+        }}"#
+    );
+    let lines = ["before_script", "script"].into_iter().flat_map(|key| job[key].as_array().expect("lines"));
+    let script = lines.fold(orchctl, |script, line| script + "\n" + line.as_str().expect("a line"));
+    let mut shell = std::process::Command::new("sh");
+    shell.args(["-ec", &script]).env("ORCH_REVIEW", "web-mr-3").env("ORCH_TOKEN", "of the project");
+    let ended = shell.output().expect("a shell");
+    (ended.status.code(), String::from_utf8_lossy(&ended.stdout).trim().to_owned())
+}
+
+#[test]
+fn a_review_is_made_once_keeps_the_exit_code_of_its_deployment_and_may_be_stopped_twice() {
+    assert_eq!(review("orch:review", "web web-mr-30", 0), (Some(0), "create".into()));
+    for code in [0, 1, 3] {
+        assert_eq!(review("orch:review", "web web-mr-3", code), (Some(code), "deploy".into()));
+    }
+    assert_eq!(review("orch:review:stop", "web web-mr-3", 0), (Some(0), "rm".into()));
+    assert_eq!(review("orch:review:stop", "web", 0), (Some(0), String::new()));
+}

@@ -12,7 +12,7 @@ use model::{
 };
 use pki::{DeploySecret, DeployToken};
 
-use super::{Session, authority};
+use super::{Session, authority, manager};
 use crate::{
     args::{DeployTokenCommand, DeployTokenCreate, Names},
     client::{Client, random, unexpected},
@@ -79,7 +79,7 @@ async fn create(session: &Session, flags: DeployTokenCreate) -> Result<(), Failu
         spec.verbs(),
         spec.service,
         spec.image,
-        client.manager(),
+        manager::addresses(&client).await,
     ));
     warn_without(&client, &spec.service).await;
     Ok(())

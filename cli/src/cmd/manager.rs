@@ -100,6 +100,13 @@ pub async fn members(client: &Client) -> Result<Vec<MemberStatus>, Failure> {
     client.ask(Request::ListMembers).await
 }
 
+/// The addresses of all managers as `ORCH_MANAGERS` takes them; for who may not list them, of the
+/// one that answered.
+pub async fn addresses(client: &Client) -> String {
+    let Ok(members) = members(client).await else { return client.manager().to_owned() };
+    members.into_iter().map(|status| status.member.address).collect::<Vec<_>>().join(",")
+}
+
 /// The member of that id or name.
 fn find<'a>(members: &'a [MemberStatus], reference: &str) -> Result<&'a Member, Failure> {
     let named: Vec<&MemberStatus> = members

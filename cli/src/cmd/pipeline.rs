@@ -10,6 +10,7 @@ use model::{
 use super::{
     Session, authority, certificates, delete,
     deploy_token::{warn_without, with_status},
+    manager,
 };
 use crate::{
     args::{BindingCommand, BindingCreate, IssuerCommand, IssuerSet, Names},
@@ -98,7 +99,7 @@ async fn create(session: &Session, client: &Client, flags: BindingCreate) -> Res
     output::note(format!(
         "in the job: id_tokens: {{ ORCH_ID_TOKEN: {{ aud: {audience} }} }}, and these variables, which are no secrets:\n\
          ORCH_MANAGERS={}\nORCH_CA={authority}",
-        client.manager(),
+        manager::addresses(client).await,
     ));
     warn_without(client, &spec.service).await;
     Ok(())

@@ -269,8 +269,8 @@ fn way_back_leads_past_releases_that_were_never_done_and_is_taken_once() {
     wait::until_true("release 3", PATIENCE, || site.releases().len() == 3).expect("it begins");
     site.ok(&["service", "update", "web", "--env-add", "STILL=broken", "--detach"]);
     assert_eq!(waiting.wait().expect("it ends").code(), Some(5), "it was superseded");
-    for _ in 0..2 {
-        site.ok(&["service", "rollback", "web", "--once"]);
+    for to in [&[][..], &[], &["--to", "2"]] {
+        site.ok(&[&["service", "rollback", "web", "--once"], to].concat());
         assert_eq!((site.versions(), site.releases().len()), (vec!["2".to_owned()], 5));
     }
 

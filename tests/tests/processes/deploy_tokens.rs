@@ -96,6 +96,11 @@ fn pipeline_with_a_token_brings_an_image_by_any_manager_and_sees_its_own_service
     assert_eq!(list[0]["spec"]["name"], "ci");
     assert!(list[0]["used"].is_number() || list[0]["used"].is_string(), "{list}");
     assert!(list[0].get("digest").is_none(), "{list}");
+
+    // A pipeline that knew one manager only would fail with that one.
+    let told =
+        door.cluster.ctl().say(&["deploy-token", "create", "b", "--service", "shop", "--image", REPOSITORY]);
+    assert!((0..3).all(|manager| told.err.contains(&door.cluster.address(manager))), "{told:?}");
 }
 
 #[test]

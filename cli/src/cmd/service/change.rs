@@ -97,7 +97,9 @@ pub async fn rollback(
     let mut expected = Expected { rollback: true, ..Expected::default() };
     let is_back = |service: &Service| {
         let state = service.rollout.as_ref().map(|rollout| rollout.state);
+        let returns_to = service.release(service.template).and_then(|release| release.returns_to);
         once && matches!(state, Some(RolloutState::RollingBack | RolloutState::RolledBack))
+            && (to.is_none() || to == returns_to)
     };
     if is_back(&service) {
         output::note(format!("{}: release {} is a way back already", service.spec.name, service.template.0));
