@@ -255,6 +255,9 @@ fn check(root: &std::path::Path) -> Result<()> {
     let disk = wal::FileDisk::existing(dir.raft())
         .with_context(|| format!("cannot open {}", dir.raft().display()))?;
     let report = wal::check(Arc::new(disk));
+    if report.in_use {
+        bail!("the log of a manager that runs cannot be checked: stop it first");
+    }
     print!("{report}");
     if report.intact { Ok(()) } else { bail!("the log in {} is not usable", dir.raft().display()) }
 }

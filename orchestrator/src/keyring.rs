@@ -366,7 +366,11 @@ fn credential() -> Option<PathBuf> {
 
 fn credential_key() -> Result<DataKey> {
     let path = credential().with_context(|| {
-        format!("the keyring opens with the credential {CREDENTIAL}, and the service manager hands over none: see LoadCredential=")
+        format!(
+            "the keyring opens with the credential {CREDENTIAL}, and the service manager hands over none. The unit \
+             needs LoadCredentialEncrypted={CREDENTIAL}:FILE, and so does a command of a shell:\n  \
+             systemd-run --wait --pipe -p LoadCredentialEncrypted={CREDENTIAL}:FILE orch-manager COMMAND"
+        )
     })?;
     let bytes = fs::read(&path).with_context(|| format!("cannot read {}", path.display()))?;
     let bytes = zeroize::Zeroizing::new(bytes);

@@ -82,6 +82,17 @@ impl From<String> for Cut {
     }
 }
 
+/// Adds the likely cause to an error about a file system that cannot be written.
+fn with_unit_hint(mut error: String) -> String {
+    if error.to_lowercase().contains("read-only file system") {
+        error.push_str(
+            "\nthe agent's unit writes only to ReadWritePaths= that were there at its start: name the directory \
+             with `systemctl edit orch-agent`, and restart it",
+        );
+    }
+    error
+}
+
 impl Execs {
     /// In containers of an engine. `events`: what is heard of its volumes.
     pub fn new((engine, ours): (Engine, Ours), tls: ClientTls, events: mpsc::Sender<Event>) -> Self {

@@ -232,12 +232,7 @@ impl Restic {
         if let Some((cause, _)) = text.split_once("\nIs there a repository") {
             text = format!("{cause}\nis the repository there, and was `restic init` run?");
         }
-        if text.contains("read-only file system") {
-            text.push_str(
-                "\nthe agent's unit writes only to ReadWritePaths= that were there at its start: name the directory \
-                 with `systemctl edit orch-agent`, and restart it",
-            );
-        }
+        text = super::with_unit_hint(text);
         for (name, value) in &self.variables {
             if name == VARIABLES[0] {
                 text = text.replace(value.as_str(), "the repository");

@@ -14,6 +14,8 @@ use crate::space::RESERVE_FILE;
 pub struct CheckReport {
     /// Whether `Wal::open` would accept the directory with all acknowledged data in it.
     pub intact: bool,
+    /// Nothing was looked at, because another process has the directory.
+    pub in_use: bool,
     /// What was found, one sentence each.
     pub findings: Vec<String>,
 }
@@ -43,6 +45,7 @@ fn describe(found: &Scan) -> CheckReport {
     let Some(active) = &found.active else {
         return CheckReport {
             intact: false,
+            in_use: false,
             findings: vec!["There is no log in this directory.".to_owned()],
         };
     };
@@ -81,7 +84,7 @@ fn describe(found: &Scan) -> CheckReport {
     if found.reserve.is_none() {
         findings.push(format!("The file `{RESERVE_FILE}` for a full disk is not there."));
     }
-    CheckReport { intact: true, findings }
+    CheckReport { intact: true, in_use: false, findings }
 }
 
 fn refuse(error: &OpenError) -> CheckReport {
@@ -95,5 +98,5 @@ fn refuse(error: &OpenError) -> CheckReport {
                        id; a single manager is restored from a backup."
             .to_owned());
     }
-    CheckReport { intact: false, findings }
+    CheckReport { intact: false, in_use: matches!(error, OpenError::Locked), findings }
 }

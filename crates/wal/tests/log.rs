@@ -176,7 +176,7 @@ fn a_directory_is_opened_once_at_a_time() {
     let (wal, _) = Wal::open(disk(), small()).expect("a new log");
     assert!(matches!(Wal::open(disk(), small()), Err(OpenError::Locked)));
     let report = check(disk());
-    assert!(!report.intact && report.to_string().contains("in use by another process"), "{report}");
+    assert!(!report.intact && report.in_use, "{report}");
     drop(wal);
     Wal::open(disk(), small()).expect("the lock is free again");
 }

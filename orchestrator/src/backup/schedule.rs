@@ -5,7 +5,7 @@
 
 use std::{
     fs,
-    io::Write as _,
+    io::{ErrorKind, Write as _},
     path::{Path, PathBuf},
     sync::{Arc, atomic::Ordering},
     time::{Duration, SystemTime, UNIX_EPOCH},
@@ -81,7 +81,7 @@ pub async fn run(control: Arc<Control>, cluster: ClusterId, schedule: Schedule) 
     let mut standing = control.context.shared.standing.clone();
     while standing.wait_for(|standing| standing.is_leader).await.is_ok() {
         let tried = look(&caller, cluster, &schedule).await;
-        let problem = tried.err().map(|error| format!("{error:#}"));
+        let problem = tried.err().map(|error| explained(&error));
         if let Some(problem) = &problem {
             tracing::error!(directory = %schedule.directory.display(), problem, "the backup that is due cannot be written");
         }
@@ -89,6 +89,20 @@ pub async fn run(control: Arc<Control>, cluster: ClusterId, schedule: Schedule) 
         let _ = control.context.inputs.of(Class::Raft).send(Input::Core(event)).await;
         sleep(LOOK).await;
     }
+}
+
+/// The error, and what the unit has to do with it where it may.
+fn explained(error: &anyhow::Error) -> String {
+    let hint = match error.downcast_ref::<std::io::Error>().map(std::io::Error::kind) {
+        Some(ErrorKind::ReadOnlyFilesystem) => {
+            "; the manager's unit writes only to ReadWritePaths= that were there at its start"
+        }
+        Some(ErrorKind::NotFound | ErrorKind::PermissionDenied) => {
+            "; it has to belong to the manager's user, whose unit hides /home, /root, /tmp and /var/tmp"
+        }
+        _ => "",
+    };
+    format!("{error:#}{hint}")
 }
 
 /// Writes a backup if one is due.

@@ -17,6 +17,7 @@ mod wire;
 
 use std::{io, os::unix::net::UnixStream};
 
+use anyhow::Context as _;
 use bytes::BytesMut;
 use model::{
     exec::{Frame, MAX_DATA},
@@ -57,7 +58,8 @@ pub async fn receive(
     volume::is_unused(engine, &copy).await?;
     let directory = engine.make_volume(&copy).await?;
     let files = directory.join(receive::FILES);
-    carry(peer, move |socket| receive::pass(&directory, last, socket)).await?;
+    let place = format!("the receiving node's {}", directory.display());
+    carry(peer, move |socket| receive::pass(&directory, last, socket).context(place)).await?;
     if last {
         volume::set_aside(engine, name).await?;
         volume::put_in_place(engine, &files, name).await?;
@@ -97,7 +99,7 @@ async fn carry(
         () = inbound => return Err(Cut::Gone),
     }
     let done = working.await.map_err(|error| error.to_string())?;
-    Ok(done.map_err(|error| format!("{error:#}"))?)
+    Ok(done.map_err(|error| super::with_unit_hint(format!("{error:#}")))?)
 }
 
 fn sockets() -> io::Result<(tokio::net::UnixStream, UnixStream)> {
