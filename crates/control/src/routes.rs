@@ -9,7 +9,7 @@ use model::{
     network::Network,
     node::{Node, NodeClass, NodeState},
     route::{Endpoint, IngressPort, NetworkAddress, NetworkRoute, PeerRoute, ServiceRoute},
-    service::Service,
+    service::{Service, ServiceSpec},
     task::{DesiredState, Health, Task, TaskState},
 };
 use store::Store;
@@ -26,17 +26,15 @@ pub fn service_route(store: &Store, service: &Service) -> Option<ServiceRoute> {
     if service.spec.ports.is_empty() && addresses.is_empty() {
         return None;
     }
-    let former = former_targets(service);
     let mut endpoints: Vec<Endpoint> = store
         .replicas_of_service(service.id)
         .filter(|task| out_of_rotation(store, task).is_none())
         .filter_map(|task| {
-            let is_former = !former.is_empty() && is_of_previous(service, task);
             Some(Endpoint {
                 task: task.id,
                 node: task.node?,
                 addresses: task.observed.addresses.clone(),
-                targets: if is_former { former.clone() } else { Vec::new() },
+                targets: former_targets(service, task),
             })
         })
         .collect();
@@ -51,24 +49,27 @@ pub fn service_route(store: &Store, service: &Service) -> Option<ServiceRoute> {
     })
 }
 
-/// Where the published ports led before the last release; empty unless it brought another target.
-fn former_targets(service: &Service) -> Vec<u16> {
-    let Some(previous) = &service.previous else { return Vec::new() };
-    let former = |port: &IngressPort| {
-        let same = || previous.ports.iter().filter(|old| old.clashes(port)).map(|old| old.target);
-        same().find(|target| *target == port.target).or_else(|| same().next()).unwrap_or(port.target)
-    };
+/// Where the published ports lead in a task of the release that is being left; empty unless that
+/// listens elsewhere.
+fn former_targets(service: &Service, task: &Task) -> Vec<u16> {
+    let Some(former) = former_declaration(service, task) else { return Vec::new() };
     let ports = service.spec.ports.iter();
-    if ports.clone().all(|port| former(port) == port.target) {
+    if ports.clone().all(|port| port.target_among(&former.ports) == port.target) {
         return Vec::new();
     }
-    ports.map(former).collect()
+    ports.map(|port| port.target_among(&former.ports)).collect()
 }
 
-/// Whether a task is made from the declaration before the last release, and not from the newest.
-fn is_of_previous(service: &Service, task: &Task) -> bool {
-    let both = service.template_of(task.template).zip(service.previous.as_ref());
-    both.is_some_and(|(own, previous)| **own == previous.template && **own != service.spec.template)
+/// No older release is looked at: those of 0.2 do not know of a target that was corrected later.
+fn former_declaration<'a>(service: &'a Service, task: &Task) -> Option<&'a ServiceSpec> {
+    if task.template == service.template {
+        return None;
+    }
+    let own = service.template_of(task.template).filter(|own| ***own != service.spec.template)?;
+    let previous = service.previous.as_deref().filter(|previous| previous.template == **own);
+    // After an abort or an automatic rollback there is no previous declaration.
+    let is_left = service.previous.is_none() && service.rollout.as_ref()?.from == Some(task.template);
+    previous.or_else(|| service.release(task.template).filter(|_| is_left).map(|release| &*release.spec))
 }
 
 fn aliases_of(store: &Store, service: &Service) -> Vec<(NetworkId, String)> {

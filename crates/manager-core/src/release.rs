@@ -81,6 +81,7 @@ impl Manager {
             // Those that the service declares are as it declares them next.
             canary: holding.filter(|policy| old.spec.update.canary.as_ref() != Some(policy)).cloned(),
             skips_unfinished: self.may_skip(old) || (is_on_trial && self.other_version().is_none()),
+            keeps_targets: !next.ports.is_empty() && self.other_version().is_none(),
             ..ReleaseNote::default()
         }
     }
@@ -116,7 +117,8 @@ impl Manager {
         if to.is_some() {
             self.same_versions("a way back to a release by its number")?;
         }
-        Ok(Command::RollbackService { id, to, note: ReleaseNote { skips_unfinished: false, ..note } })
+        let note = ReleaseNote { skips_unfinished: false, keeps_targets: to.is_some(), ..note };
+        Ok(Command::RollbackService { id, to, note })
     }
 
     pub(crate) fn steer(

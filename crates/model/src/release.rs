@@ -52,7 +52,7 @@ impl fmt::Display for ReleaseResult {
 pub struct Release {
     /// The number of its template.
     pub number: TemplateVersion,
-    /// The whole declaration, as it was when it came.
+    /// The whole declaration, as it was when it came; with the ports that it had last.
     pub spec: Arc<ServiceSpec>,
     /// It brought this release's contents back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -98,6 +98,10 @@ pub struct ReleaseNote {
     /// The leader says so once all managers know it: entries of before are applied as they were.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub skips_unfinished: bool,
+    /// Each release keeps the targets that its published ports had last, and a way back brings them
+    /// along. The leader says so once all managers know it, as above.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub keeps_targets: bool,
 }
 
 impl ReleaseNote {

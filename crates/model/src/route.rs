@@ -145,6 +145,12 @@ impl IngressPort {
         differ || (hosts && one.path == two.path)
     }
 
+    /// Where the same port leads in another declaration; its own target if that has no such port.
+    pub fn target_among(&self, others: &[Self]) -> u16 {
+        let same = || others.iter().filter(|other| other.clashes(self)).map(|other| other.target);
+        same().find(|target| *target == self.target).or_else(|| same().next()).unwrap_or(self.target)
+    }
+
     /// Whether it answers requests that another one on the same port would answer without it: the more particular host goes before,
     /// and of one host the longer path.
     pub fn takes_from(&self, other: &Self) -> bool {

@@ -10,7 +10,7 @@ use model::{
     node::NodeClass,
     request::{NodeChange, Request, Response},
     route::IngressPort,
-    service::{CanaryPolicy, Promotion, ServiceSpec},
+    service::{CanaryPolicy, Promotion, RolloutStep, ServiceSpec, TemplateVersion},
 };
 
 use crate::{
@@ -74,12 +74,18 @@ fn a_target_that_comes_with_a_release_is_for_its_replicas_alone() {
         let service = world.store(crate::world::ONE).service_by_name("web").expect("declared");
         let (expected, mut spec) = (service.generation, (*service.spec).clone());
         spec.ports[0].target = target;
+        spec.labels.insert("generation".into(), expected.to_string());
         spec.template.container.image = image.map_or(spec.template.container.image, str::to_owned);
         world.admin(Request::UpdateService { service: "web".into(), expected, spec: spec.into() });
     };
     let lead_to = |world: &mut World, wanted: [u16; 2]| {
         world.until(&format!("targets {wanted:?}"), |world| {
             let Some(route) = world.agents[&node].routes.values().next() else { return false };
+            for endpoint in &route.endpoints {
+                let task = world.store(crate::world::ONE).task(endpoint.task);
+                let target = endpoint.targets.first().unwrap_or(&route.ports[0].target);
+                assert!(task.is_none_or(|task| task.template.0 != 2 || *target == 9090), "it is cut off");
+            }
             let own = route.endpoints.iter().map(|endpoint| endpoint.targets.first().copied());
             own.map(|own| own.unwrap_or(route.ports[0].target)).eq(wanted)
         });
@@ -94,7 +100,16 @@ fn a_target_that_comes_with_a_release_is_for_its_replicas_alone() {
     lead_to(&mut world, [8080, 8080]);
     update(&mut world, 9090, Some("web:2"));
     lead_to(&mut world, [8080, 9090]);
-    world.admin(Request::RollbackService("web".into()));
+    // Only a label.
+    update(&mut world, 9090, None);
+    let steer = |step| Request::SteerRollout { service: "web".into(), release: None, step };
+    world.admin(steer(RolloutStep::Abort));
+    lead_to(&mut world, [8080, 8080]);
+
+    update(&mut world, 9090, Some("web:3"));
+    lead_to(&mut world, [8080, 9090]);
+    let (service, release) = ("web".into(), Some(TemplateVersion(1)));
+    world.admin(Request::ReturnTo { service, release, note: Box::default() });
     lead_to(&mut world, [8080, 8080]);
 }
 

@@ -53,7 +53,7 @@ impl Writer<'_> {
             return Err(Rejection::Conflict(message));
         }
         let mut way = match to {
-            Some(release) => self.way_to(&old, release)?,
+            Some(release) => self.way_to(&old, release, note)?,
             None => way_to_previous(&old)?,
         };
         // After a rollback on request the declaration that was left can be returned to.
@@ -71,7 +71,12 @@ impl Writer<'_> {
         Ok(())
     }
 
-    fn way_to(&self, old: &Service, number: TemplateVersion) -> Result<Return, Rejection> {
+    fn way_to(
+        &self,
+        old: &Service,
+        number: TemplateVersion,
+        note: &ReleaseNote,
+    ) -> Result<Return, Rejection> {
         let name = &old.spec.name;
         let Some(release) = old.release(number) else {
             let kept: Vec<String> = old.releases.iter().map(|release| release.number.0.to_string()).collect();
@@ -95,7 +100,11 @@ impl Writer<'_> {
                 number.0
             )));
         }
-        let spec = with_ports(&with_mode(&release.spec, old.spec.mode), &old.spec.ports);
+        let mut ports = old.spec.ports.clone();
+        for port in ports.iter_mut().filter(|_| note.keeps_targets) {
+            port.target = port.target_among(&release.spec.ports);
+        }
+        let spec = with_ports(&with_mode(&release.spec, old.spec.mode), &ports);
         let left = ReleaseResult::RolledBack;
         Ok(Return { spec, of: Some(number), pin: pin.cloned(), previous: None, left })
     }

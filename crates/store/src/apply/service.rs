@@ -107,9 +107,15 @@ impl Writer<'_> {
         service.updated = self.at;
         fill_vacant(&mut service, old.spec.mode);
         if spec.template == old.spec.template {
-            let present =
-                |previous: &Arc<ServiceSpec>| with_ports(&with_mode(previous, spec.mode), &spec.ports);
-            service.previous = old.previous.as_ref().map(present);
+            service.previous = old.previous.as_ref().map(|previous| with_mode(previous, spec.mode));
+            let changes_ports = spec.ports != old.spec.ports;
+            if changes_ports || !note.keeps_targets {
+                service.previous = service.previous.map(|previous| with_ports(&previous, &spec.ports));
+            }
+            let present = service.releases.last_mut().filter(|release| release.number == old.template);
+            if let Some(release) = present.filter(|_| changes_ports && note.keeps_targets) {
+                Arc::make_mut(release).spec = with_ports(&release.spec, &spec.ports);
+            }
             self.finish(service, "updated without a change of its template".into());
         } else {
             service.previous = left_behind(&old, note);
