@@ -22,7 +22,7 @@ use crate::{
     Action, Manager,
     admit::not_found,
     audit::Asked,
-    lead::NODES_CONNECT,
+    lead::{LAST_NODE_CONNECTS, NODES_CONNECT},
     manager::ByHandle,
     proposal::Purpose,
     session::{Open, State},
@@ -203,6 +203,25 @@ impl Manager {
             node.and_then(|id| self.store.node(id)).is_some_and(|node| node.state == NodeState::Ready);
         let is_new = self.lead.as_ref().is_some_and(|lead| self.now.mono < lead.began + NODES_CONNECT);
         is_ready && is_new && self.agent_of(node).is_none()
+    }
+
+    /// Whether a question to these nodes is better asked now than in a moment.
+    ///
+    /// # Errors
+    /// Some have not found this leader yet; clients ask again.
+    pub(crate) fn have_reconnected(
+        &self,
+        nodes: impl Iterator<Item = NodeId> + Clone,
+    ) -> Result<(), ApiError> {
+        let late = nodes.clone().filter(|node| self.is_reconnecting(Some(*node))).count();
+        let is_early = self.lead.as_ref().is_some_and(|lead| self.now.mono < lead.began + LAST_NODE_CONNECTS);
+        if late > 0 && (is_early || late == nodes.count()) {
+            return Err(ApiError::new(
+                ErrorCode::Unavailable,
+                "nodes are not connected to the new leader yet",
+            ));
+        }
+        Ok(())
     }
 
     /// The refusal of work on a node that is not connected. Clients ask again while it reconnects.

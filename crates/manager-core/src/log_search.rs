@@ -51,6 +51,7 @@ impl Manager {
             );
             return Err(ApiError::new(ErrorCode::Exhausted, message));
         }
+        self.have_reconnected(nodes.iter().map(|(node, _)| *node))?;
         let options = LogOptions { search: Some(search), ..options.clone() };
         let sources = nodes.into_iter().map(|(node, name)| self.search_source(service, node, name, &options));
         Ok(Response::LogPlan(sources.collect()))

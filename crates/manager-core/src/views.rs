@@ -255,10 +255,7 @@ impl Manager {
                 format!("\"{of}\" has {} tasks; logs of at most {MAX_LOG_STREAMS} at once", tasks.len());
             return Err(ApiError::new(ErrorCode::Exhausted, message));
         }
-        if !tasks.is_empty() && tasks.iter().all(|task| self.is_reconnecting(task.node)) {
-            let message = format!("the nodes of \"{of}\" are not connected to the new leader yet");
-            return Err(ApiError::new(ErrorCode::Unavailable, message));
-        }
+        self.have_reconnected(tasks.iter().filter_map(|task| task.node))?;
         let sources = tasks.into_iter().map(|task| self.log_source(&task, options)).collect();
         Ok(Response::LogPlan(sources))
     }
@@ -281,6 +278,7 @@ impl Manager {
             );
             return Err(ApiError::new(ErrorCode::Exhausted, message));
         }
+        self.have_reconnected(by_node.keys().copied())?;
         let sources =
             by_node.into_iter().map(|(node, tasks)| self.stats_source(node, tasks, follow)).collect();
         Ok(Response::LogPlan(sources))

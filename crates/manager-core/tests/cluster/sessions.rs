@@ -10,14 +10,14 @@ use model::{
     node::{NodeClass, NodeState, Patience},
     request::{NodeChange, Request, Response},
     service::{Mode, RestartCondition, ServiceSpec},
-    session::{AgentMessage, ManagerMessage, TaskReport},
+    session::{AgentMessage, LogOptions, ManagerMessage, TaskReport},
     task::{Observed, TaskState},
     time::WallTime,
 };
 
 use crate::{
     agent::Agent,
-    world::{ONE, World, spec},
+    world::{ONE, World, admin, spec},
 };
 
 fn running(world: &World) -> usize {
@@ -482,4 +482,28 @@ fn with_the_least_patience_an_agent_is_made_to_beat_five_times_within_it() {
         _ => None,
     });
     assert_eq!(heartbeat, Some(Duration::from_millis(100)));
+}
+
+#[test]
+fn questions_to_several_nodes_wait_a_moment_for_the_last_one_after_an_election() {
+    let mut world = World::new(77);
+    let [_, late] = [world.join_node(), world.join_node()];
+    world.create("web", 2);
+    world.until("each runs one", |world| world.agents.values().all(|agent| agent.running() == 1));
+    world.away.insert(late);
+    world.crash(ONE);
+    world.restart(ONE);
+    world.until("it leads", |world| world.leader().is_some());
+    let search = LogOptions { search: Some(Default::default()), ..LogOptions::default() };
+    let logs = |options| Request::Logs { of: "web".into(), options };
+    let requests = [logs(LogOptions::default()), logs(search), Request::Stats { of: None, follow: false }];
+    for (pause, is_answered) in [(1, false), (3, true)] {
+        world.run_for(Duration::from_secs(pause));
+        for request in &requests {
+            let handle = world.ask(ONE, admin(), None, request.clone());
+            world.until("an answer", |world| world.answer(handle).is_some());
+            let answer = world.answer(handle).expect("an answer");
+            assert_eq!(answer.is_ok(), is_answered, "{request:?}: {answer:?}");
+        }
+    }
 }

@@ -1,7 +1,10 @@
 //! Logs, and what tasks use: the plan of streams that agents open, and then what comes on them. Any other manager hands the leader's
 //! answer on.
 
-use std::{collections::BTreeMap, pin::Pin};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    pin::Pin,
+};
 
 use futures_util::stream::FuturesUnordered;
 use model::{
@@ -44,10 +47,7 @@ impl Control {
         let ApiResponse::LogPlan(sources) = of_reply(plan)?.response else {
             return Err(ApiError::new(ErrorCode::Internal, "logs without a plan"));
         };
-        let pieces = items.filter_map(|item| match item.ok()?.item? {
-            Item::Piece(piece) => Some((piece.source as usize, LogFrame::from_bytes(&piece.frame).ok()?)),
-            Item::Plan(_) => None,
-        });
+        let pieces = frames_or_ends(&sources, items);
         Ok((sources, pieces))
     }
 
@@ -110,6 +110,31 @@ impl Control {
     }
 }
 
+/// The frames that follow a plan. When the stream breaks, as with the leader's end, each source that
+/// is still open ends with the reason: else a part of a log would pass for all of it.
+fn frames_or_ends(
+    sources: &[LogSource],
+    items: Answers<LogsReply>,
+) -> impl Stream<Item = (usize, LogFrame)> + Send + use<> {
+    let mut open: BTreeSet<usize> =
+        (0..sources.len()).filter(|place| sources[*place].stream.is_some()).collect();
+    let frames = items.map(move |item| match item {
+        Ok(LogsReply { item: Some(Item::Piece(piece)) }) => {
+            let (place, frame) = (piece.source as usize, LogFrame::from_bytes(&piece.frame).ok());
+            if matches!(frame, Some(LogFrame::End(_))) {
+                open.remove(&place);
+            }
+            frame.map(|frame| (place, frame)).into_iter().collect()
+        }
+        Ok(_) => Vec::new(),
+        Err(status) => {
+            let end = LogFrame::End(Some(format!("the stream broke off: {}", error_of(status).message)));
+            std::mem::take(&mut open).into_iter().map(|place| (place, end.clone())).collect()
+        }
+    });
+    futures_util::StreamExt::flat_map(frames, tokio_stream::iter)
+}
+
 fn plan_of(reply: &LogsReply) -> Option<&CallReply> {
     match reply.item.as_ref()? {
         Item::Plan(plan) => Some(plan),
@@ -157,4 +182,27 @@ fn until_refused(
             line = lines.next() => line.map(|line| (line, Some((lines, refused)))),
         }
     }))
+}
+
+#[cfg(test)]
+mod tests {
+    use model::id::TaskId;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_stream_that_breaks_ends_each_source_that_was_open() {
+        let source = |stream| LogSource {
+            stream,
+            task: TaskId(1),
+            label: String::new(),
+            node: String::new(),
+            missing: None,
+        };
+        let whole = LogPiece { source: 0, frame: LogFrame::End(None).to_bytes() };
+        let items = [Ok(LogsReply { item: Some(Item::Piece(whole)) }), Err(Status::unavailable("gone"))];
+        let sources = [source(Some(1)), source(None), source(Some(2))];
+        let frames: Vec<_> = frames_or_ends(&sources, Box::pin(tokio_stream::iter(items))).collect().await;
+        assert!(matches!(frames[..], [(0, LogFrame::End(None)), (2, LogFrame::End(Some(_)))]), "{frames:?}");
+    }
 }
