@@ -9,7 +9,8 @@
 #
 # It takes, as a protected variable of type File, ORCH_CONTEXT_FILE: the contexts file of a user who may change these
 # services (docs/users.md). Merge requests get no protected variable: they take ORCH_VIEWER_FILE, unprotected, the same
-# of a user who may only look. Other files than compose.yaml are named by ORCH_COMPOSE: "-c compose.yaml -c prod.yaml".
+# of a user who may only look. That one is not told of new values of variables, configs and secrets, nor which replicas
+# would be replaced. Other files than compose.yaml are named by ORCH_COMPOSE: "-c compose.yaml -c prod.yaml".
 
 stages: [build, deploy, rollback, review]
 

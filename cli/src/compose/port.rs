@@ -50,6 +50,9 @@ pub(super) fn entry(value: Value, service: &Section<'_>, position: usize) -> Vec
     if published.iter().any(|port| matches!(port, Published::Host(port) if port.protocol == Protocol::Udp)) {
         let text = "UDP is published on the nodes that have a replica";
         notes.remark(&path, Verdict::Mapped(text.to_owned()));
+    } else if port.published.is_empty() && !port.on_host {
+        let text = "it has no number, so the node of each replica chooses one; with a number it is on every server node";
+        notes.remark(&path, Verdict::Mapped(text.to_owned()));
     }
     published
 }

@@ -275,3 +275,16 @@ fn service_stays_in_the_default_network_that_it_came_to() {
     assert_eq!(create("narrower", &["--label", "site=id23"]).code, 0);
     assert_eq!(apply(&cluster, &declared), "service/web unchanged");
 }
+
+#[test]
+fn a_viewer_is_told_of_no_change_in_variables_that_it_cannot_see() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("a manager");
+    let path = |name: &str| cluster.dir().join(name).display().to_string();
+    let (ctl, file, out) = (cluster.ctl(), path("compose.yaml"), path("viewer.toml"));
+    let compose = "services: { web: { image: registry.example/web:1, environment: { A: b } } }";
+    std::fs::write(&file, compose).expect("written");
+    ctl.ok(&["stack", "deploy", "--detach", "-c", &file, "shop"]).expect("declared");
+    ctl.ok(&["user", "create", "vera", "--role", "viewer", "--out", &out]).expect("a user");
+    let said = ctl.with_config(out.into()).say(&["stack", "diff", "-c", &file, "shop"]);
+    assert!(said.out == "nothing to change" && said.err.contains("not compared"), "{said:?}");
+}

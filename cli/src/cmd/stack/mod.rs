@@ -7,10 +7,14 @@ mod admit;
 mod deploy;
 pub mod plan;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use futures_util::future::join_all;
 use model::{
+    container::HIDDEN,
     cron::Cron,
     item::ItemKind,
     request::{ErrorCode, ItemView, NetworkView, Preview, PreviewedTask, Request, ServiceRow, TaskFilter},
@@ -255,8 +259,17 @@ async fn present_with_tags(client: &Client, stack: &Stack) -> Result<Present, Fa
 
 async fn diff(session: &Session, stack: &Stack, exit_code: bool) -> Result<Code, Failure> {
     let client = session.client()?;
-    let present = present_with_tags(&client, stack).await?;
+    let mut present = present_with_tags(&client, stack).await?;
     present.keeps_networks(stack)?;
+    for known in &mut present.services {
+        let declared = stack.services.iter().find(|spec| spec.name == known.spec.name);
+        if declared.is_some_and(|declared| assume_hidden(known, declared)) {
+            output::note(format!(
+                "the values of {}'s variables are not compared: you may not see them",
+                known.spec.name
+            ));
+        }
+    }
     let plan = Plan::new(stack, &present, 0);
     let mut effects: BTreeMap<String, Result<Preview, String>> = BTreeMap::new();
     for service in plan.services.iter().filter(|service| service.change == Change::Update) {
@@ -293,6 +306,19 @@ async fn diff(session: &Session, stack: &Stack, exit_code: bool) -> Result<Code,
     session.print(&told, || planned(stack, &plan, &values, &effects));
     let changes = plan.changes_services() || !plan.networks.is_empty() || !values.is_empty();
     Ok(if exit_code && changes { Code::ERROR } else { Code::DONE })
+}
+
+/// Takes variables whose values are hidden from this user to be as declared; whether there are any.
+fn assume_hidden(known: &mut Service, declared: &ServiceSpec) -> bool {
+    let env = &mut Arc::make_mut(&mut known.spec).template.container.env;
+    let mut hidden = env.iter_mut().filter(|(_, value)| *value == HIDDEN).peekable();
+    let has_hidden = hidden.peek().is_some();
+    for (name, value) in hidden {
+        if let Some(declared) = declared.template.container.env.get(name) {
+            value.clone_from(declared);
+        }
+    }
+    has_hidden
 }
 
 /// `values`: secrets and configs that get another one.
@@ -371,7 +397,7 @@ async fn drift(session: &Session, stack: &str) -> Result<Code, Failure> {
     for row in services(&client, stack).await? {
         let (view, _) = crate::wait::view(&client, row.service.id.to_string()).await?;
         let service = view.service;
-        if service.spec.template.container.env.values().any(|value| value == model::container::HIDDEN) {
+        if service.spec.template.container.env.values().any(|value| value == HIDDEN) {
             let name = &service.spec.name;
             let message = format!("service {name} can be compared only by those who may see its environment");
             return Err(Failure::new(Code::DENIED, message));
