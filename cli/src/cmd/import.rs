@@ -340,8 +340,10 @@ impl Import {
             if self.dry_run
                 && let Some(Value::Object(template)) = spec.get_mut("TaskTemplate")
             {
-                // They have rows of their own, and may not be there yet.
-                template.remove("Networks");
+                // But for the host's network they have rows of their own, and may not be there yet.
+                if let Some(Value::Array(networks)) = template.get_mut("Networks") {
+                    networks.retain(|network| network["Target"] == "host");
+                }
                 let container = template.get_mut("ContainerSpec").and_then(Value::as_object_mut);
                 container
                     .into_iter()
