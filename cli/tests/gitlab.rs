@@ -31,10 +31,8 @@ fn scripts() -> Vec<(String, String)> {
 
 /// The commands of a script that begin with `orchctl`, each as its words with every variable filled in.
 fn orchctl(script: &str) -> Vec<Vec<String>> {
-    let commands = script
-        .split(['\n', ';', '{', '}'])
-        .flat_map(|line| line.split("||"))
-        .flat_map(|part| part.split("&&"));
+    let script = script.replace("${ORCH_RELEASE:+", "").replace("\"}", "\"").replace("then ", "");
+    let commands = script.split(['\n', ';']);
     let ours = commands.map(str::trim).filter(|command| command.starts_with("orchctl "));
     ours.map(|command| command.split_whitespace().map(filled).collect()).collect()
 }

@@ -45,7 +45,7 @@ orch:review:
       if exists; then
         orchctl deploy "$ORCH_REVIEW" --image "$ORCH_IMAGE" --job "$CI_JOB_URL" --wait --wait-busy "$ORCH_WAIT_BUSY" --timeout "$ORCH_TIMEOUT"
       else
-        orchctl service create --name "$ORCH_REVIEW" --label review="$CI_COMMIT_REF_SLUG" --publish "$ORCH_PORT" --replicas 1 "$ORCH_IMAGE"
+        orchctl service create --name "$ORCH_REVIEW" --label review="$CI_COMMIT_REF_SLUG" --publish "$ORCH_PORT" --replicas 1 --timeout "$ORCH_TIMEOUT" "$ORCH_IMAGE"
       fi
     - orchctl service ps "$ORCH_REVIEW"
   rules:
