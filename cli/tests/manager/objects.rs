@@ -130,6 +130,7 @@ pub fn with_migration() -> Service {
             result: ReleaseResult::Running,
             message: String::new(),
             unprepared: false,
+            former_ports: Vec::new(),
         })
     };
     service.releases = vec![release(1, &first), release(2, &service.spec)];

@@ -3,13 +3,15 @@
 //! A task takes new connections and requests while it is wanted, runs, is healthy, and its node is not known to be down. The
 //! moment the managers decide to stop it, it is out of every table; its own agent lets what is under way end first.
 
+use std::borrow::Cow;
+
 use model::{
     id::{NetworkId, NodeId},
     item::ItemKind,
     network::Network,
     node::{Node, NodeClass, NodeState},
     route::{Endpoint, IngressPort, NetworkAddress, NetworkRoute, PeerRoute, ServiceRoute},
-    service::{Service, ServiceSpec},
+    service::Service,
     task::{DesiredState, Health, Task, TaskState},
 };
 use store::Store;
@@ -34,7 +36,7 @@ pub fn service_route(store: &Store, service: &Service) -> Option<ServiceRoute> {
                 task: task.id,
                 node: task.node?,
                 addresses: task.observed.addresses.clone(),
-                targets: former_targets(service, task),
+                targets: former_targets(store, service, task),
             })
         })
         .collect();
@@ -49,27 +51,14 @@ pub fn service_route(store: &Store, service: &Service) -> Option<ServiceRoute> {
     })
 }
 
-/// Where the published ports lead in a task of the release that is being left; empty unless that
-/// listens elsewhere.
-fn former_targets(service: &Service, task: &Task) -> Vec<u16> {
-    let Some(former) = former_declaration(service, task) else { return Vec::new() };
-    let ports = service.spec.ports.iter();
-    if ports.clone().all(|port| port.target_among(&former.ports) == port.target) {
-        return Vec::new();
+/// Where the published ports lead in a task; empty unless it is of a release that listens elsewhere.
+fn former_targets(store: &Store, service: &Service, task: &Task) -> Vec<u16> {
+    match service.ports_of(task.template) {
+        Cow::Owned(ports) if ports != service.spec.ports && !store.is_current(task) => {
+            ports.iter().map(|port| port.target).collect()
+        }
+        _ => Vec::new(),
     }
-    ports.map(|port| port.target_among(&former.ports)).collect()
-}
-
-/// No older release is looked at: those of 0.2 do not know of a target that was corrected later.
-fn former_declaration<'a>(service: &'a Service, task: &Task) -> Option<&'a ServiceSpec> {
-    if task.template == service.template {
-        return None;
-    }
-    let own = service.template_of(task.template).filter(|own| ***own != service.spec.template)?;
-    let previous = service.previous.as_deref().filter(|previous| previous.template == **own);
-    // After an abort or an automatic rollback there is no previous declaration.
-    let is_left = service.previous.is_none() && service.rollout.as_ref()?.from == Some(task.template);
-    previous.or_else(|| service.release(task.template).filter(|_| is_left).map(|release| &*release.spec))
 }
 
 fn aliases_of(store: &Store, service: &Service) -> Vec<(NetworkId, String)> {

@@ -77,11 +77,12 @@ impl Manager {
         let holding = rollout.and_then(Rollout::holding);
         let is_on_trial =
             holding.is_some() && old.previous.as_deref().is_some_and(|before| !has_image(before));
+        let has_ports = old.previous.iter().chain([&old.spec]).any(|spec| !spec.ports.is_empty());
         ReleaseNote {
             // Those that the service declares are as it declares them next.
             canary: holding.filter(|policy| old.spec.update.canary.as_ref() != Some(policy)).cloned(),
             skips_unfinished: self.may_skip(old) || (is_on_trial && self.other_version().is_none()),
-            keeps_targets: !next.ports.is_empty() && self.other_version().is_none(),
+            keeps_targets: has_ports && self.other_version().is_none(),
             ..ReleaseNote::default()
         }
     }
@@ -117,8 +118,7 @@ impl Manager {
         if to.is_some() {
             self.same_versions("a way back to a release by its number")?;
         }
-        let note = ReleaseNote { skips_unfinished: false, keeps_targets: to.is_some(), ..note };
-        Ok(Command::RollbackService { id, to, note })
+        Ok(Command::RollbackService { id, to, note: ReleaseNote { skips_unfinished: false, ..note } })
     }
 
     pub(crate) fn steer(

@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     identity::Identity,
     rollout::CanaryPolicy,
+    route::IngressPort,
     service::{ServiceSpec, TemplateVersion},
     time::ClusterTime,
 };
@@ -52,7 +53,7 @@ impl fmt::Display for ReleaseResult {
 pub struct Release {
     /// The number of its template.
     pub number: TemplateVersion,
-    /// The whole declaration, as it was when it came; with the ports that it had last.
+    /// The whole declaration, as it was when it came.
     pub spec: Arc<ServiceSpec>,
     /// It brought this release's contents back.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -76,6 +77,19 @@ pub struct Release {
     /// Its pre-deploy hook has not succeeded: no replica has ever run it, and none may.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unprepared: bool,
+    /// The published ports just before it, if it gave one of them another target; else empty.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub former_ports: Vec<IngressPort>,
+}
+
+impl Release {
+    /// Where a port led before this release, if that gave it its target; else its target.
+    pub fn target_before(&self, port: &IngressPort) -> u16 {
+        // The port may have got another number or host since.
+        let leading_there = self.spec.ports.iter().filter(|own| own.target == port.target);
+        let own = leading_there.max_by_key(|own| own.clashes(port));
+        own.map_or(port.target, |own| own.target_among(&self.former_ports))
+    }
 }
 
 /// What comes with a change that makes a release, beside the declaration.
@@ -98,8 +112,8 @@ pub struct ReleaseNote {
     /// The leader says so once all managers know it: entries of before are applied as they were.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub skips_unfinished: bool,
-    /// Each release keeps the targets that its published ports had last, and a way back brings them
-    /// along. The leader says so once all managers know it, as above.
+    /// A release notes the [former ports](Release::former_ports), and a change that leaves the ports
+    /// alone leaves those of the way back alone too. The leader says so once all managers know it, as above.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub keeps_targets: bool,
 }

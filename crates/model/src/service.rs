@@ -1,6 +1,6 @@
 //! Services: what a user declares, and what the cluster keeps about it.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{borrow::Cow, collections::BTreeMap, sync::Arc, time::Duration};
 
 use serde::{Deserialize, Serialize};
 
@@ -306,6 +306,17 @@ impl Service {
     pub fn spec_with(&self, version: TemplateVersion) -> ServiceSpec {
         let template = self.template_of(version).map_or(&self.spec.template, |template| template);
         ServiceSpec { template: template.clone(), ..(*self.spec).clone() }
+    }
+
+    /// Its published ports, with the targets that replicas of this release listen on: what later
+    /// releases have changed of those is undone, and what was changed without a release stays.
+    pub fn ports_of(&self, number: TemplateVersion) -> Cow<'_, [IngressPort]> {
+        let mut ports = Cow::Borrowed(&self.spec.ports[..]);
+        let later = self.releases.iter().rev().take_while(|release| release.number > number);
+        for release in later.filter(|release| !release.former_ports.is_empty()) {
+            ports.to_mut().iter_mut().for_each(|port| port.target = release.target_before(port));
+        }
+        ports
     }
 
     /// A kept release.

@@ -334,7 +334,7 @@ impl Store {
     fn way_back(&self, id: ServiceId, to: Option<TemplateVersion>) -> Option<Cow<'_, ServiceSpec>> {
         let service = self.services.get(&id)?;
         let Some(number) = to else { return service.previous.as_deref().map(Cow::Borrowed) };
-        let (mode, ports) = (service.spec.mode, service.spec.ports.clone());
+        let (mode, ports) = (service.spec.mode, service.ports_of(number).into_owned());
         Some(Cow::Owned(ServiceSpec { mode, ports, ..(*service.release(number)?.spec).clone() }))
     }
 

@@ -10,7 +10,7 @@ use model::{
     node::NodeClass,
     request::{NodeChange, Request, Response},
     route::IngressPort,
-    service::{CanaryPolicy, Promotion, RolloutStep, ServiceSpec, TemplateVersion},
+    service::{CanaryPolicy, Promotion, RolloutStep, Service, ServiceSpec, TemplateVersion},
 };
 
 use crate::{
@@ -100,17 +100,29 @@ fn a_target_that_comes_with_a_release_is_for_its_replicas_alone() {
     lead_to(&mut world, [8080, 8080]);
     update(&mut world, 9090, Some("web:2"));
     lead_to(&mut world, [8080, 9090]);
-    // Only a label.
+    // A label, then another port.
     update(&mut world, 9090, None);
+    let service = world.store(crate::world::ONE).service_by_name("web").expect("declared");
+    let (expected, mut spec) = (service.generation, (*service.spec).clone());
+    spec.ports.push(IngressPort { published: 8081, target: 9100, http: None, proxy_protocol: false });
+    world.admin(Request::UpdateService { service: "web".into(), expected, spec: spec.into() });
+    world.run_for(Duration::from_secs(1));
+    lead_to(&mut world, [8080, 9090]);
     let steer = |step| Request::SteerRollout { service: "web".into(), release: None, step };
     world.admin(steer(RolloutStep::Abort));
     lead_to(&mut world, [8080, 8080]);
 
     update(&mut world, 9090, Some("web:3"));
     lead_to(&mut world, [8080, 9090]);
-    let (service, release) = ("web".into(), Some(TemplateVersion(1)));
-    world.admin(Request::ReturnTo { service, release, note: Box::default() });
-    lead_to(&mut world, [8080, 8080]);
+    // Release 1 came with the target that was a mistake; release 2 is the one that was aborted.
+    for (release, target) in [(1, 8080), (2, 9090)] {
+        let (service, release) = ("web".into(), Some(TemplateVersion(release)));
+        world.admin(Request::ReturnTo { service, release, note: Box::default() });
+        world.until("it is back", |world| {
+            world.store(crate::world::ONE).service_by_name("web").is_some_and(Service::is_rolled_out)
+        });
+        lead_to(&mut world, [target; 2]);
+    }
 }
 
 #[test]

@@ -16,7 +16,7 @@ use model::{
     task::{Fault, Task},
 };
 
-use super::service::{with_mode, with_ports};
+use super::service::{note_former_ports, with_mode, with_ports};
 use crate::{requests::Outcome, resolve::missing, write::Writer};
 
 /// Bytes kept of what routers saw.
@@ -53,7 +53,7 @@ impl Writer<'_> {
             return Err(Rejection::Conflict(message));
         }
         let mut way = match to {
-            Some(release) => self.way_to(&old, release, note)?,
+            Some(release) => self.way_to(&old, release)?,
             None => way_to_previous(&old)?,
         };
         // After a rollback on request the declaration that was left can be returned to.
@@ -71,12 +71,7 @@ impl Writer<'_> {
         Ok(())
     }
 
-    fn way_to(
-        &self,
-        old: &Service,
-        number: TemplateVersion,
-        note: &ReleaseNote,
-    ) -> Result<Return, Rejection> {
+    fn way_to(&self, old: &Service, number: TemplateVersion) -> Result<Return, Rejection> {
         let name = &old.spec.name;
         let Some(release) = old.release(number) else {
             let kept: Vec<String> = old.releases.iter().map(|release| release.number.0.to_string()).collect();
@@ -100,11 +95,7 @@ impl Writer<'_> {
                 number.0
             )));
         }
-        let mut ports = old.spec.ports.clone();
-        for port in ports.iter_mut().filter(|_| note.keeps_targets) {
-            port.target = port.target_among(&release.spec.ports);
-        }
-        let spec = with_ports(&with_mode(&release.spec, old.spec.mode), &ports);
+        let spec = with_ports(&with_mode(&release.spec, old.spec.mode), &old.ports_of(number));
         let left = ReleaseResult::RolledBack;
         Ok(Return { spec, of: Some(number), pin: pin.cloned(), previous: None, left })
     }
@@ -122,6 +113,10 @@ impl Writer<'_> {
         service.updated = self.at;
         self.settle(&mut service, old.template, way.left, message);
         self.begin_rollout(&mut service, RolloutState::RollingBack, note, way.of, message);
+        // Only managers that know former ports have noted any.
+        if old.releases.iter().any(|release| !release.former_ports.is_empty()) {
+            note_former_ports(&mut service, old);
+        }
         if let Some(pin) = way.pin {
             service.pins.insert(service.template, pin);
         }
@@ -321,6 +316,7 @@ impl Writer<'_> {
             result: ReleaseResult::Running,
             message: message.to_owned(),
             unprepared: service.rollout.as_ref().is_some_and(|rollout| rollout.hook.is_some()),
+            former_ports: Vec::new(),
         }));
         let most = service.spec.update.history.clamp(1, MAX_HISTORY) as usize;
         let surplus = service.releases.len().saturating_sub(most);

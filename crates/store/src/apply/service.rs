@@ -108,19 +108,18 @@ impl Writer<'_> {
         fill_vacant(&mut service, old.spec.mode);
         if spec.template == old.spec.template {
             service.previous = old.previous.as_ref().map(|previous| with_mode(previous, spec.mode));
-            let changes_ports = spec.ports != old.spec.ports;
-            if changes_ports || !note.keeps_targets {
-                service.previous = service.previous.map(|previous| with_ports(&previous, &spec.ports));
-            }
-            let present = service.releases.last_mut().filter(|release| release.number == old.template);
-            if let Some(release) = present.filter(|_| changes_ports && note.keeps_targets) {
-                Arc::make_mut(release).spec = with_ports(&release.spec, &spec.ports);
+            if spec.ports != old.spec.ports || !note.keeps_targets {
+                let ports = service.ports_of(old.previous_template().unwrap_or(old.template)).into_owned();
+                service.previous = service.previous.map(|previous| with_ports(&previous, &ports));
             }
             self.finish(service, "updated without a change of its template".into());
         } else {
             service.previous = left_behind(&old, note);
             self.supersede(&mut service);
             self.begin_rollout(&mut service, RolloutState::Updating, note, None, "");
+            if note.keeps_targets {
+                note_former_ports(&mut service, &old);
+            }
             let message = format!("updated to template {}", service.template.0);
             self.rollout_event(&service, message.clone());
             self.finish(service, message);
@@ -292,6 +291,14 @@ pub(super) fn with_ports(spec: &Arc<ServiceSpec>, ports: &[IngressPort]) -> Arc<
         return spec.clone();
     }
     Arc::new(ServiceSpec { ports: ports.to_vec(), ..(**spec).clone() })
+}
+
+/// Writes the ports of before into the newest release, if that gives one of them another target.
+pub(super) fn note_former_ports(service: &mut Service, old: &Service) {
+    let moves = service.spec.ports.iter().any(|port| port.target_among(&old.spec.ports) != port.target);
+    if let Some(release) = service.releases.last_mut().filter(|_| moves) {
+        Arc::make_mut(release).former_ports.clone_from(&old.spec.ports);
+    }
 }
 
 fn being_removed(service: &Service) -> Rejection {
