@@ -168,8 +168,8 @@ fn production_is_changed_from_the_protected_default_branch_only_and_taken_back_w
     );
 }
 
-/// Runs a job of a merge request with an `orchctl` that lists `services` and whose `deploy` ends with
-/// `code`; the job's exit code, and the changes that it asked for.
+/// Runs a job of a merge request with an `orchctl` that lists `services` and whose `deploy` ends
+/// with `code`; the job's exit code, and the changes that it asked for.
 fn review(name: &str, services: &str, code: i32) -> (Option<i32>, String) {
     let job = job(&include(&["orch.gitlab-ci.yml", "review.gitlab-ci.yml"]), name);
     let orchctl = format!(

@@ -43,7 +43,8 @@ const CLEARING: Duration = Duration::from_secs(1);
 const SETTLING: usize = 64;
 /// Why nothing is relayed any more when nobody listens.
 const GONE: &str = "the agent ends";
-/// The only events of containers asked for: health checks alone would otherwise send six for each check.
+/// The only events of containers asked for: health checks alone would otherwise send six for each
+/// check.
 const ACTIONS: [&str; 7] = ["create", "start", "kill", "die", "oom", "health_status", "destroy"];
 
 /// Keeps the agent informed until it goes away: `EngineUp`, `EngineListed`, changes, `EngineDown`, and all over again.

@@ -73,7 +73,8 @@ pub enum ServiceCommand {
         /// To this release, as `service history` numbers it
         #[arg(long, value_name = "RELEASE")]
         to: Option<u64>,
-        /// Do nothing if the newest release is a way back already, such as after a failed one; with --to, a way back to that one
+        /// Do nothing if the newest release is a way back already, such as after a failed one; with
+        /// --to, a way back to that one
         #[arg(long)]
         once: bool,
         /// What brings it, kept in the history: the URL of a CI job

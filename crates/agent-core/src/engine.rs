@@ -250,7 +250,8 @@ pub enum EngineErrorKind {
     PortTaken,
     /// A bind mount's source does not exist.
     MountMissing,
-    /// Another orchestrator's container of the same service still writes to a volume; it is waited for.
+    /// Another orchestrator's container of the same service still writes to a volume; it is waited
+    /// for.
     VolumeInUse,
     /// The engine cannot make a container of this declaration; trying again will not help.
     Invalid,

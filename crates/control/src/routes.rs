@@ -51,7 +51,8 @@ pub fn service_route(store: &Store, service: &Service) -> Option<ServiceRoute> {
     })
 }
 
-/// Where the published ports lead in a task; empty unless it is of a release that listens elsewhere.
+/// Where the published ports lead in a task; empty unless it is of a release that listens
+/// elsewhere.
 fn former_targets(store: &Store, service: &Service, task: &Task) -> Vec<u16> {
     match service.ports_of(task.template) {
         Cow::Owned(ports) if ports != service.spec.ports && !store.is_current(task) => {

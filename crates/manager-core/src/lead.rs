@@ -141,7 +141,8 @@ const ONLY_MANAGER_GRACE: Duration = Duration::from_secs(8);
 
 /// For so long after an election a node that is not connected is taken to be on its way.
 pub(crate) const NODES_CONNECT: Duration = Duration::from_secs(15);
-/// For so long a question to several nodes waits for the last one, which may have died with the leader.
+/// For so long a question to several nodes waits for the last one, which may have died with the
+/// leader.
 pub(crate) const LAST_NODE_CONNECTS: Duration = Duration::from_secs(3);
 
 /// Ids of new tasks come from the member's seeded generator.

@@ -95,8 +95,8 @@ pub struct Endpoint {
     /// Its container's addresses in the service's networks, for `tasks.NAME`.
     #[serde(default)]
     pub addresses: Vec<NetworkAddress>,
-    /// Where each of the service's [`ports`](ServiceRoute::ports) leads in its container, while it is
-    /// of a release that listens elsewhere. Empty: to their targets.
+    /// Where each of the service's [`ports`](ServiceRoute::ports) leads in its container, while it
+    /// is of a release that listens elsewhere. Empty: to their targets.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub targets: Vec<u16>,
 }

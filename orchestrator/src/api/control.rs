@@ -558,8 +558,8 @@ struct Leader {
 }
 
 impl Leader {
-    /// Waits for a stream of it to begin. A refusal is its first item, in which `reply` finds it. That
-    /// becomes the error, since only the manager that was asked first tries again.
+    /// Waits for a stream of it to begin. A refusal is its first item, in which `reply` finds it.
+    /// That becomes the error, since only the manager that was asked first tries again.
     async fn stream<T: Send + 'static>(
         self,
         call: &Call,

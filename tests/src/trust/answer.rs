@@ -44,8 +44,8 @@ impl Answer {
         Answer { verdict: Verdict::Allowed, refused: false, said: String::new() }
     }
 
-    /// Asks until somebody decides, as clients do: a busy machine causes elections, and a new leader
-    /// puts off for 15 s what needs a node that is not back. The last answer if nobody does.
+    /// Asks until somebody decides, as clients do: a busy machine causes elections, and a new
+    /// leader puts off for 15 s what needs a node that is not back. The last answer if nobody does.
     pub fn decided(mut ask: impl FnMut() -> Answer) -> Answer {
         let probe = || Some(ask()).filter(|answer| answer.verdict != Verdict::Undecided);
         wait::until_every(ASK_AGAIN, "a decision", DECISION, probe).unwrap_or_else(|_| ask())

@@ -110,8 +110,8 @@ impl Control {
     }
 }
 
-/// The frames that follow a plan. When the stream breaks, as with the leader's end, each source that
-/// is still open ends with the reason: else a part of a log would pass for all of it.
+/// The frames that follow a plan. When the stream breaks, as with the leader's end, each source
+/// that is still open ends with the reason: else a part of a log would pass for all of it.
 fn frames_or_ends(
     sources: &[LogSource],
     items: Answers<LogsReply>,
