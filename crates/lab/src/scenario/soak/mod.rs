@@ -99,10 +99,11 @@ impl Soak<'_> {
     fn live(&self) -> Result<Outcome> {
         let client = Client::of(self.cluster.ctl().config(), &self.cluster.address(0))?;
         let fleet = Fleet::new(self.cluster, &client, self.options.agents)?;
+        let samples = Samples::new(self.cluster, self.options.agents)?;
         let (end, ended) = watch::channel(false);
         std::thread::scope(|scope| {
             let agents = scope.spawn(|| fleet.live(ended));
-            let lived = self.with_agents(&client, &fleet.tally, &agents);
+            let lived = self.with_agents(&client, &fleet.tally, &agents, samples);
             end.send_replace(true);
             let agents = joined(agents);
             let outcome = lived?;
@@ -115,6 +116,7 @@ impl Soak<'_> {
         client: &Client,
         tally: &Tally,
         agents: &ScopedJoinHandle<'_, Result<()>>,
+        samples: Samples,
     ) -> Result<Outcome> {
         self.cluster.ask("every simulated agent to be ready", 2 * PATIENCE, || {
             (agents.is_finished() || missing(client).is_ok_and(|missing| missing.is_empty())).then_some(())
@@ -133,7 +135,7 @@ impl Soak<'_> {
             let starts = scope.spawn(|| neighbour::probe(self.cluster, self.pause(), &over));
             let changes = scope.spawn(|| load::change(self.cluster, self.options.agents, &over));
             let workers = || starts.is_finished() || changes.is_finished() || agents.is_finished();
-            let samples = meanwhile::work(&over, || self.sample(begun, workers));
+            let samples = meanwhile::work(&over, || self.sample(samples, begun, workers));
             let (starts, changes) = (joined(starts), joined(changes));
             anyhow::Ok((samples?, starts?, changes?))
         })?;
@@ -161,8 +163,12 @@ impl Soak<'_> {
     }
 
     /// Samples until the time is over or somebody asks for the end; ends early when a worker did.
-    fn sample(&self, begun: Instant, a_worker_ended: impl Fn() -> bool) -> Result<Samples> {
-        let mut samples = Samples::new(self.cluster);
+    fn sample(
+        &self,
+        mut samples: Samples,
+        begun: Instant,
+        a_worker_ended: impl Fn() -> bool,
+    ) -> Result<Samples> {
         let over = || a_worker_ended() || self.stop.load(Ordering::Relaxed);
         while begun.elapsed() < self.span() && !over() {
             samples.take(self.cluster)?;

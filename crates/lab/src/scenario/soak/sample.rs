@@ -44,6 +44,8 @@ pub struct Series {
     who: String,
     kind: &'static Kind,
     values: Vec<f64>,
+    /// It may grow to this from any lower value.
+    expected: f64,
 }
 
 /// Everything that was sampled.
@@ -53,13 +55,23 @@ pub struct Samples {
 }
 
 impl Samples {
-    /// None yet.
-    pub fn new(cluster: &Cluster) -> Self {
+    /// None yet; to be made before the `simulated` agents come.
+    ///
+    /// # Errors
+    /// A manager is gone.
+    pub fn new(cluster: &Cluster, simulated: usize) -> Result<Self> {
+        // On a starved machine the simulated agents, which share a thread, reach the leader late.
+        let idle = cluster.managers().iter().map(usage::descriptors).collect::<Result<Vec<f64>>>()?;
+        let with_sessions = idle.into_iter().fold(0.0, f64::max) + simulated as f64;
         let agents = cluster.nodes().iter().map(|node| node.agent().name().to_owned());
         let series = std::iter::once("manager".to_owned()).chain(agents).flat_map(|who| {
-            KINDS.iter().map(move |kind| Series { who: who.clone(), kind, values: Vec::new() })
+            KINDS.iter().map(move |kind| {
+                let has_sessions = who == "manager" && kind.name == "descriptors";
+                let expected = if has_sessions { with_sessions } else { 0.0 };
+                Series { who: who.clone(), kind, values: Vec::new(), expected }
+            })
         });
-        Self { series: series.collect(), rounds: 0 }
+        Ok(Self { series: series.collect(), rounds: 0 })
     }
 
     /// Looks at all of them.
@@ -108,7 +120,7 @@ impl Series {
 
     fn grew(&self) -> bool {
         let (before, after) = self.quarters();
-        after > before * (1.0 + self.kind.share) + self.kind.amount
+        after > before.max(self.expected) * (1.0 + self.kind.share) + self.kind.amount
     }
 
     fn row(&self) -> String {
@@ -129,7 +141,16 @@ mod tests {
     use super::*;
 
     fn grew(kind: &'static Kind, values: impl Iterator<Item = f64>) -> bool {
-        Series { who: "m1".to_owned(), kind, values: values.collect() }.grew()
+        Series { who: "m1".to_owned(), kind, values: values.collect(), expected: 0.0 }.grew()
+    }
+
+    #[test]
+    fn sessions_that_come_late_are_no_leak_and_more_than_those_is_one() {
+        let grows_to = |last: f64| {
+            let values = vec![45.0, 45.0, 60.0, last];
+            Series { who: "manager".to_owned(), kind: &KINDS[1], values, expected: 85.0 }.grew()
+        };
+        assert!(!grows_to(88.0) && grows_to(100.0));
     }
 
     #[test]
