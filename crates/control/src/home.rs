@@ -27,8 +27,8 @@ pub(crate) enum Home {
     /// There.
     At { node: NodeId, volume: String },
     /// Several nodes have a volume of that name, or another one than where it ran: nobody knows
-    /// which is meant.
-    Unclear { nodes: Vec<NodeId>, volume: String },
+    /// which is meant. `one_each`: each of several replicas may have had one.
+    Unclear { nodes: Vec<NodeId>, volume: String, one_each: bool },
 }
 
 fn volumes(template: &TaskTemplate) -> impl Iterator<Item = &str> {
@@ -71,7 +71,7 @@ pub(crate) fn of(store: &Store, service: &Service, template: &TaskTemplate, slot
         // What another node has may have been restored there, or be of long ago.
         return match nodes.is_empty() {
             true => Home::At { node, volume: named(volume) },
-            false => Home::Unclear { nodes, volume: named(volume) },
+            false => Home::Unclear { nodes, volume: named(volume), one_each: false },
         };
     }
     match nodes[..] {
@@ -88,7 +88,7 @@ pub(crate) fn of(store: &Store, service: &Service, template: &TaskTemplate, slot
             }
         }
         [node] => Home::At { node, volume: named(volume) },
-        _ => Home::Unclear { nodes, volume: named(volume) },
+        _ => Home::Unclear { nodes, volume: named(volume), one_each: service.slots().nth(1).is_some() },
     }
 }
 
@@ -190,7 +190,7 @@ impl Home {
             Home::At { node, volume } => {
                 Some(format!("waits for node {}, which has volume {volume}", node_name(store, *node)))
             }
-            Home::Unclear { nodes, volume } => {
+            Home::Unclear { nodes, volume, one_each } => {
                 let names: Vec<String> = nodes.iter().map(|node| node_name(store, *node)).collect();
                 let who = match &names[..] {
                     [name] => {
@@ -198,7 +198,13 @@ impl Home {
                     }
                     _ => format!("nodes {} have a volume {volume}", names.join(" and ")),
                 };
-                Some(format!("{who}: orchctl volume set-home {volume} NODE"))
+                let others = match one_each {
+                    true => {
+                        ", for all replicas; if each node is to go on with its own, make the service global"
+                    }
+                    false => "",
+                };
+                Some(format!("{who}: orchctl volume set-home {volume} NODE{others}"))
             }
         }
     }

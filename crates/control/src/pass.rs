@@ -285,11 +285,7 @@ impl Pass<'_> {
             (_, Slot::Node(node)) => Some(node),
             (Home::Open { .. }, Slot::Replica(_)) => None,
             (Home::Unclear { .. }, _) => {
-                let mut message = home.waits(self.store).unwrap_or_default();
-                if fill.service.slots().nth(1).is_some() {
-                    message +=
-                        ", for all replicas; if each node is to go on with its own, make the service global";
-                }
+                let message = home.waits(self.store).unwrap_or_default();
                 return Err(PendingReason { message, ..PendingReason::default() });
             }
         };

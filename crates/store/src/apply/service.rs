@@ -1,7 +1,8 @@
 //! Services: declarations, templates, pins.
 //!
 //! `previous` always is the declaration before the last change of the *template*; scaling, and published ports that are changed
-//! alone, are written into both, so that a rollback returns to the older contents and keeps the present rest. The templates kept are those that tasks
+//! alone, are written into both, so that a rollback returns to the older contents and keeps the present rest,
+//! but for targets that came with a release ([`Service::ports_of`]). The templates kept are those that tasks
 //! carry, the newest one, and the one that a rollback would return to; the pins are those of the templates and of all kept
 //! releases: a rollback asks no registry (invariant I12).
 
