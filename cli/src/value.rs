@@ -160,6 +160,8 @@ impl LongPort {
             ("try-timeout", _) => self.http().try_timeout = duration(value)?,
             ("slow-start", _) => self.http().slow_start = duration(value)?,
             ("trusted-proxy", _) => self.http().trusted_proxies.push(network(value)?),
+            ("redirect-https", "" | "true") => self.http().redirect_https = Some(443),
+            ("redirect-https", _) => self.http().redirect_https = Some(port_number(value)?),
             ("backend", _) => self.http().backend = backend(value)?,
             ("log", _) => self.http().log = share(value)?,
             ("log-mask", _) => {
@@ -176,7 +178,7 @@ impl LongPort {
                 return Err(format!(
                     "unknown part \"{key}\"; known are published=, target=, protocol=, mode=host, proxy-protocol, http, \
                      sticky, host=, path=, timeout=, try-timeout=, slow-start=, \
-                     trusted-proxy=, backend=, log=, log-mask=, log-query and tls="
+                     trusted-proxy=, backend=, log=, log-mask=, log-query, tls= and redirect-https"
                 ));
             }
         }
@@ -528,6 +530,10 @@ mod tests {
         let expected = IngressPort { http: Some(http), ..ingress(80, 8080) };
         let long = "published=80,target=8080,http,host=a.example,path=/b,sticky";
         assert_eq!(port(long), Ok(Published::Ingress(expected.into())));
+        for (text, to) in [("80:8080,redirect-https", 443), ("80:8080,redirect-https=8443", 8443)] {
+            let http = Some(HttpPort { redirect_https: Some(to), ..HttpPort::default() });
+            assert_eq!(port(text), Ok(Published::Ingress(IngressPort { http, ..ingress(80, 8080) }.into())));
+        }
         let secured = HttpPort { tls: Some(PortTls::of_secret("web-tls")), ..HttpPort::default() };
         let expected = IngressPort { http: Some(secured), ..ingress(443, 8080) };
         assert_eq!(port("443:8080,tls=web-tls"), Ok(Published::Ingress(expected.clone().into())));

@@ -404,7 +404,9 @@ pub fn endpoints(view: &EndpointsView) -> String {
         let nodes: Vec<&str> = view.ingress.iter().map(|(name, _)| name.as_str()).collect();
         let http = port.http.as_ref().map(|http| {
             let hosts = if http.hosts.is_empty() { "any host".to_owned() } else { http.hosts.join(", ") };
-            format!(", {hosts}, path {}{}", http.path, if http.sticky { ", sticky" } else { "" })
+            let sticky = if http.sticky { ", sticky" } else { "" };
+            let redirect = http.redirect_https.map(|port| format!(", redirects to HTTPS on port {port}"));
+            format!(", {hosts}, path {}{sticky}{}", http.path, redirect.unwrap_or_default())
         });
         let nodes = if nodes.is_empty() { "no node that is up".to_owned() } else { nodes.join(", ") };
         lines.push(format!("port     {}{} on {nodes}", ingress_port(port), http.unwrap_or_default()));

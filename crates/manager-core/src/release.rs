@@ -229,7 +229,7 @@ fn is_more_than_memory(mount: &Mount) -> bool {
 }
 
 /// What a declaration says that managers of an earlier version could not keep.
-fn newer_fields(spec: &ServiceSpec) -> [(bool, &'static str); 26] {
+fn newer_fields(spec: &ServiceSpec) -> [(bool, &'static str); 27] {
     let container = &spec.template.container;
     let probes = &container.probes;
     let http = || spec.ports.iter().filter_map(|port| port.http.as_ref());
@@ -260,6 +260,7 @@ fn newer_fields(spec: &ServiceSpec) -> [(bool, &'static str); 26] {
         (probes.declared().any(|(_, probe)| probe.parallel > 0), "a probe that asks several at once"),
         (http().any(|http| http.slow_start != slow_start), "another slow start"),
         (http().any(|http| !http.trusted_proxies.is_empty()), "a trusted proxy"),
+        (http().any(|http| http.redirect_https.is_some()), "a redirect to HTTPS"),
         (!container.runtime.is_default(), "a setting of names, the kernel or the log driver"),
         (
             container.mounts.iter().any(|mount| matches!(mount.source, MountSource::Remote { .. })),

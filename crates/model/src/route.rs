@@ -207,6 +207,10 @@ pub struct HttpPort {
     pub slow_start: Duration,
     /// Its certificate. `None`: plain HTTP.
     pub tls: Option<PortTls>,
+    /// A request that came without TLS gets 308 to the same host and path on this port, with
+    /// `https`. One that a trusted proxy received with TLS is passed on. `None`: all are.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub redirect_https: Option<u16>,
     /// What the replicas speak on the target port.
     pub backend: Backend,
     /// One of so many requests is written to the access log of the node that it came to; 0: none, 1: all.
@@ -261,6 +265,7 @@ impl Default for HttpPort {
             trusted_proxies: Vec::new(),
             slow_start: SLOW_START,
             tls: None,
+            redirect_https: None,
             backend: Backend::Http1,
             log: 0,
             log_mask: vec![LOG_MASK.to_owned()],

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use mesh::control::AgentFrame;
 use model::id::{ServiceId, TaskId};
-use model::route::HttpPort;
+use model::route::{HttpPort, IngressPort};
 use tests::wait;
 
 use super::backend::Backend;
@@ -279,6 +279,31 @@ fn what_a_trusted_proxy_says_of_the_client_is_passed_on() {
     for expected in ["x-forwarded-for: 192.0.2.7", "x-forwarded-proto: https"] {
         assert!(head.lines().any(|line| line == expected), "{expected}: {head}");
     }
+}
+
+#[test]
+fn a_port_that_redirects_passes_on_only_what_came_with_tls() {
+    let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+    let backend = Backend::start(1, target);
+    let redirecting = |to: u16, proxy: &str| {
+        let trusted_proxies = vec![proxy.parse().unwrap()];
+        let settings = HttpPort { redirect_https: Some(to), trusted_proxies, ..HttpPort::default() };
+        config(IngressPort { http: Some(settings), ..http(port, target) }, &[1])
+    };
+    let ask = |told: &str| Client::connect(port).unwrap().ask("POST", "/a%20b?c=d", told, "body").unwrap();
+    let with_tls = "X-Forwarded-Proto: https\r\n";
+
+    mesh.serve(&redirecting(443, "192.0.2.0/24"));
+    for answer in [ask(""), ask(with_tls)] {
+        assert_eq!(
+            (answer.status, answer.header("location")),
+            (308, Some("https://ispyb.example/a%20b?c=d"))
+        );
+    }
+    mesh.serve(&redirecting(8443, "127.0.0.0/8"));
+    assert_eq!(ask("").header("location"), Some("https://ispyb.example:8443/a%20b?c=d"));
+    assert_eq!(backend.requests(), 0);
+    assert_eq!(ask(with_tls).status, 200, "behind a proxy that ends TLS it would never end");
 }
 
 #[test]

@@ -27,7 +27,7 @@ use super::{
     http2::{conn::Http2Conn, replica::Http2Exchange},
     pool::since,
     pump,
-    reply::{Reply, Unrouted, found, in_words},
+    reply::{Reply, Unrouted, found, in_words, to_https},
     state::Arrival,
     tries::{Failed, Tries},
     upload::Upload,
@@ -90,6 +90,11 @@ where
     let (service, mut note) = match find(&table, arrival.port, asked) {
         Ok(route) => {
             let (service, mut note) = (route.service.id, note(arrival, route, asked));
+            if let Some(port) = route.settings.redirect_https.filter(|_| !asked.secure) {
+                let host = rules::without_port(asked.request.host());
+                let redirect = to_https(host, port, asked.request.target());
+                return refuse(client, service, redirect, asked, &mut note).await;
+            }
             if route.service.endpoints.is_empty() {
                 return refuse(client, service, Unrouted::NoReplica.refusal(), asked, &mut note).await;
             }

@@ -30,6 +30,22 @@ pub fn refuse(status: StatusCode, sentence: &'static str) -> Reply {
     response
 }
 
+/// Sends a client to the same host, path and query with TLS on `port`. With 308 it keeps its
+/// method and body. 400 for a request without a host, as HTTP/1.0 allows.
+pub fn to_https(host: &str, port: u16, target: &str) -> Reply {
+    let host = if host.contains(':') { format!("[{host}]") } else { host.to_owned() };
+    let port = if port == 443 { String::new() } else { format!(":{port}") };
+    // The target of `OPTIONS *` is no path.
+    let target = if target.starts_with('/') { target } else { "/" };
+    let location = HeaderValue::try_from(format!("https://{host}{port}{target}"));
+    let Some(location) = location.ok().filter(|_| !host.is_empty()) else {
+        return refuse(StatusCode::BAD_REQUEST, "this service wants HTTPS, and the request names no host\n");
+    };
+    let mut response = refuse(StatusCode::PERMANENT_REDIRECT, "this service wants HTTPS\n");
+    response.headers_mut().insert(header::LOCATION, location);
+    response
+}
+
 /// Why a request is not for any replica.
 #[derive(Debug, Clone, Copy)]
 pub enum Unrouted {

@@ -97,6 +97,13 @@ fn http_port(problems: &mut Problems, path: &str, http: &HttpPort) {
             )
         });
     }
+    if let Some(port) = http.redirect_https {
+        let path = format!("{path}.redirect_https");
+        problems.ensure(port != 0, &path, || "0; write 1 to 65535".into());
+        problems.ensure(http.tls.is_none(), path, || {
+            "this port has TLS itself; write it at a second one without, such as 80".into()
+        });
+    }
     if let Some(tls) = &http.tls {
         certificate(problems, &format!("{path}.tls"), tls);
         let fits = |host: &String| !host.starts_with('*') && host.len() <= MAX_HOST;
