@@ -11,7 +11,7 @@ use model::{
     sealed::{Clear, DataKeys, KeyId},
     service::{Service, ServiceSpec},
     template,
-    validate::{Problem, validate_certificate, validate_template},
+    validate::{Problem, validate_certificate, validate_certificate_dates, validate_template},
 };
 use seal::{Of, Place, SealError};
 
@@ -62,6 +62,11 @@ impl Manager {
             let message = format!("only updates to Labels are allowed: {kind} {name} has another value");
             return Err(ApiError::new(ErrorCode::Invalid, message));
         } else {
+            // Nodes would present it within seconds, and no client would connect any more.
+            let problems = is_certificate.then(|| validate_certificate_dates(value, self.now.wall));
+            if let Some(problems) = problems.filter(|problems| !problems.is_empty()) {
+                return Err(problems.into());
+            }
             let number = newest.number + 1;
             self.sealed_version(&spec, number, value)?
         };

@@ -30,7 +30,9 @@ pub use cluster::{
     MAX_TOKEN_TTL, MAX_TOKEN_USES, validate_address, validate_facts, validate_node_change,
     validate_node_spec, validate_request, validate_settings, validate_token,
 };
-pub use item::{validate_certificate, validate_item, validate_template, validate_value};
+pub use item::{
+    validate_certificate, validate_certificate_dates, validate_item, validate_template, validate_value,
+};
 pub use job::validate_cron;
 pub use lint::lint_service;
 pub use policy::validate_policy;

@@ -354,6 +354,29 @@ fn a_ports_certificate_goes_to_the_nodes_that_answer_on_it_in_its_newest_version
 }
 
 #[test]
+fn a_certificate_that_clients_would_refuse_for_its_dates_replaces_none_that_a_port_presents() {
+    // It is 2027 in this world.
+    let valid = |from: i32, until: i32| {
+        let (key, mut about) = (rcgen::KeyPair::generate().unwrap(), rcgen::CertificateParams::default());
+        about.not_before = rcgen::date_time_ymd(from, 1, 1);
+        about.not_after = rcgen::date_time_ymd(until, 1, 1);
+        about.self_signed(&key).unwrap().pem() + &key.serialize_pem()
+    };
+    let mut world = World::new(81);
+    let ended = valid(2025, 2026);
+    create(&mut world, "web-tls", &ended);
+    declare(&mut world, certified("web-tls")).expect("declared");
+    assert_eq!(update(&mut world, "web-tls", &ended).0, 1, "the same again, as a pipeline brings it");
+    for (pem, why) in [(valid(2024, 2025), "ended on Jan  1"), (valid(2028, 2029), "valid only from")] {
+        let (kind, name, value) = (ItemKind::Secret, "web-tls".into(), Clear::new(pem));
+        let update = Request::UpdateItem { kind, name, value, same: false, except: Vec::new() };
+        let refused = world.insist(admin(), update).expect_err("refused");
+        assert!(told(&refused).contains(why), "{refused:?}");
+    }
+    assert_eq!(update(&mut world, "web-tls", &valid(2027, 2028)).0, 2);
+}
+
+#[test]
 fn a_certificate_is_there_and_whole_for_as_long_as_a_port_presents_it() {
     let mut world = World::new(80);
     let missing = declare(&mut world, certified("web-tls")).expect_err("there is none");

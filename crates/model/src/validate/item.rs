@@ -12,6 +12,7 @@ use crate::{
     problems::{Problem, Problems, labels},
     sealed::Clear,
     template, text,
+    time::WallTime,
 };
 
 /// Secrets and configs of one container, each kind.
@@ -55,8 +56,8 @@ pub fn validate_template(value: &Clear) -> Vec<Problem> {
     problems.0
 }
 
-/// All that is wrong with a value that a published port presents as its certificate. Whether the key is that of the certificate is found
-/// out by the nodes, which go on with the version before if it is not.
+/// All that is wrong with a value that a published port presents as its certificate. Nodes go on with the version before if they
+/// find more.
 pub fn validate_certificate(value: &Clear) -> Vec<Problem> {
     let mut problems = Problems::default();
     let text = std::str::from_utf8(value.reveal()).unwrap_or_default();
@@ -76,6 +77,25 @@ pub fn validate_certificate(value: &Clear) -> Vec<Problem> {
     });
     if let Some(why) = unusable(value.reveal()) {
         problems.add("value", why);
+    }
+    problems.0
+}
+
+/// Whether clients would refuse this certificate at `now` for its dates. It may begin up to a
+/// minute later, as clocks differ. Nothing is said of what cannot be read.
+pub fn validate_certificate_dates(value: &Clear, now: WallTime) -> Vec<Problem> {
+    let mut problems = Problems::default();
+    if let Ok(der) = CertificateDer::from_pem_slice(value.reveal())
+        && let Ok((_, certificate)) = x509_parser::parse_x509_certificate(&der)
+    {
+        let (begins, ends) = (certificate.validity().not_before, certificate.validity().not_after);
+        let now = i64::try_from(now.0 / 1_000_000).unwrap_or_default();
+        problems.ensure(now <= ends.timestamp(), "value", || {
+            format!("its certificate ended on {ends}; the present one stays")
+        });
+        problems.ensure(begins.timestamp() <= now + 60, "value", || {
+            format!("its certificate is valid only from {begins}; bring it then")
+        });
     }
     problems.0
 }
