@@ -9,6 +9,7 @@ use model::{
     id::NodeId,
     node::{Availability, Node, NodeClass, NodeState},
     request::Waiting,
+    route::{IngressPort, PortTls},
     service::{Mode, Promotion, RolloutState, Service, Slot},
     task::{DesiredState, Health, PULLING, Task, TaskState},
     time::ClusterTime,
@@ -439,10 +440,22 @@ fn traffic(store: &Store, service: &Service) -> Vec<String> {
         lines
             .push("traffic: no node of class server is up, so that nobody answers on published ports".into());
     }
-    for node in store.nodes().filter(ready).filter(|node| !node.facts.problems.is_empty()) {
-        lines.push(format!("traffic: on node {}: {}", node.facts.hostname, node.facts.problems.join("; ")));
+    for node in store.nodes().filter(ready) {
+        let problems = node.facts.problems.iter().map(String::as_str);
+        let own: Vec<&str> = problems.filter(|problem| !is_of_others(problem, &route.ports)).collect();
+        if !own.is_empty() {
+            lines.push(format!("traffic: on node {}: {}", node.facts.hostname, own.join("; ")));
+        }
     }
     lines
+}
+
+/// Whether a node's problem is one of a certificate that none of these ports presents.
+fn is_of_others(problem: &str, ports: &[IngressPort]) -> bool {
+    let named = problem.strip_prefix("the certificate ").and_then(|rest| rest.split(' ').next());
+    // Certificates that are files of the nodes are not always named.
+    let may_be = |tls: &PortTls| tls.secret().is_none_or(|secret| Some(secret) == named);
+    named.is_some() && !ports.iter().filter_map(IngressPort::tls).any(may_be)
 }
 
 fn summary(store: &Store, service: &Service) -> String {

@@ -8,6 +8,7 @@ use model::{
     id::MemberId,
     item::{FileMount, ItemKind, ItemSpec, NewVersion},
     node::{Facts, NodeSpec},
+    route::{HttpPort, IngressPort, PortTls},
     sealed::{KeyId, Sealed},
     service::{Mode, ServiceSpec},
 };
@@ -56,4 +57,24 @@ fn replicas_with_a_secret_are_placed_where_it_can_be_kept_and_wait_elsewhere_wit
     assert_eq!(world.healthy(web), 3);
     assert!(world.store.tasks_of_service(web).all(|task| task.node == Some(newer)));
     assert_eq!(world.store.tasks_on_node(older).count(), 0);
+}
+
+#[test]
+fn a_service_is_told_of_its_own_certificates_only() {
+    let mut world = world();
+    let id = world.join(facts("a", 1_000, 1 << 30), NodeSpec::default());
+    let node = world.store.node(id).expect("joined").clone();
+    let problems = ["the certificate db ended", "port 80 is taken"].map(str::to_owned).to_vec();
+    let facts = Facts { problems, ..node.facts };
+    world.must(Command::NodeFacts { id, incarnation: node.incarnation, facts });
+    for (name, published, tls) in [("plain", 80, None), ("secured", 443, Some(PortTls::of_secret("db")))] {
+        let mut spec = ServiceSpec { name: name.into(), ..ServiceSpec::default() };
+        spec.template.container.image = "web:1".into();
+        let http = Some(HttpPort { tls, ..HttpPort::default() });
+        spec.ports = vec![IngressPort { published, target: 80, http, proxy_protocol: false }];
+        world.create(spec);
+        let why = control::explain(&world.store, name).join("\n");
+        assert!(why.contains("port 80 is taken"), "{why}");
+        assert_eq!(why.contains("the certificate db"), name == "secured", "{why}");
+    }
 }
