@@ -292,6 +292,29 @@ fn new_value_in_a_stack_comes_and_goes_with_the_release_of_its_deployment() {
 }
 
 #[test]
+fn a_job_of_a_stack_runs_again_for_a_config_and_a_left_out_profile_changes_nothing() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let (ctl, file) = (cluster.ctl(), cluster.dir().join("compose.yaml"));
+    let deploy = |script: &str, password: &str, more: &[&str]| {
+        let idle = "image: 'app:1', volumes: ['data:/data'], deploy: { replicas: 1 }";
+        let text = format!(
+            "services:\n  db: {{ {idle} }}\n  backup: {{ {idle}, profiles: [tools] }}\n  \
+             migrate: {{ image: 'app:1', configs: [sql], secrets: [pw], deploy: {{ mode: replicated-job }} }}\n\
+             volumes: {{ data: }}\nconfigs: {{ sql: {{ content: {script} }} }}\nsecrets: {{ pw: {{ content: {password} }} }}\n"
+        );
+        std::fs::write(&file, text).expect("written");
+        let words = ["stack", "deploy", "--detach", "-c", file.to_str().expect("text"), "app"];
+        ctl.ok(&[&words, more].concat()).expect("deployed");
+        ctl.ok(&["service", "inspect", "app_migrate"]).expect("shown")
+    };
+    deploy("one", "one", &["--profile", "tools"]);
+    let declared = ctl.ok(&["stack", "export", "app"]).expect("declarations");
+    assert!(deploy("one", "two", &[]).contains("app_pw version 1"), "not for a password");
+    assert_eq!(ctl.ok(&["stack", "export", "app"]).expect("declarations"), declared);
+    assert!(deploy("two", "two", &[]).contains("app_sql version 2"));
+}
+
+#[test]
 fn a_rollback_leaves_no_stack_between_two_deployments() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
     let (ctl, file) = (cluster.ctl(), cluster.dir().join("compose.yaml"));

@@ -336,9 +336,10 @@ fn planned(
             .filter(|(_, is_new)| *is_new)
             .map(|(file, _)| format!("+ {} {}", file.kind, file.name)),
     );
-    lines.extend(
-        values.iter().map(|what| format!("~ {what}: another value; the replicas that mount it are replaced")),
-    );
+    lines.extend(values.iter().map(|what| {
+        let jobs = if what.starts_with("config") { ", and jobs run again" } else { "" };
+        format!("~ {what}: another value; the replicas that mount it are replaced{jobs}")
+    }));
     for service in &plan.services {
         let name = short(&service.name, &stack.name);
         match service.change {

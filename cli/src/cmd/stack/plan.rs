@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::{
     cron::CronSpec,
     hash::Fnv,
-    item::ItemKind,
+    item::{FileMount, ItemKind},
     job::JobState,
     network::NetworkSpec,
     request::ItemView,
@@ -184,9 +184,9 @@ impl Plan {
             let has_its_image = |other: &ServiceSpec| other.template.container.image == *image;
             present.outdated.contains(&spec.name) || (spec.job.is_some() && outdated.any(has_its_image))
         };
-        let services = stack.services.iter();
+        let services = stack.services.iter().map(|spec| sharing_with_left_out(spec, stack, present));
         let services =
-            services.map(|spec| service(spec, present.service(&spec.name), is_outdated(spec), newest, now));
+            services.map(|spec| service(&spec, present.service(&spec.name), is_outdated(&spec), newest, now));
         Self {
             networks: stack.networks.iter().filter(is_new).cloned().collect(),
             files: stack.files.iter().map(|file| (file.clone(), !known(file))).collect(),
@@ -200,6 +200,21 @@ impl Plan {
     pub fn changes_services(&self) -> bool {
         !self.crons.is_empty() || self.services.iter().any(|service| service.change != Change::Same)
     }
+}
+
+/// A service of a profile that is not asked for goes on, and so does the sharing of its volumes.
+fn sharing_with_left_out(spec: &ServiceSpec, stack: &Stack, present: &Present) -> ServiceSpec {
+    let services = present.services.iter().filter(|service| stack.left_out.contains(&service.spec.name));
+    let is_left_out = |cron: &&CronSpec| stack.left_out.iter().any(|name| cron_name(name) == cron.name);
+    let crons = present.crons.iter().filter(is_left_out).map(|cron| &cron.job);
+    let others = services.map(|service| &service.spec).chain(crons);
+    let theirs = others.flat_map(|other| &other.template.container.mounts).filter(|mount| mount.shared);
+    let mut spec = spec.clone();
+    for mount in &mut spec.template.container.mounts {
+        mount.shared |=
+            mount.exclusive_volume().is_some() && theirs.clone().any(|it| it.source == mount.source);
+    }
+    spec
 }
 
 fn surplus(stack: &Stack, present: &Present) -> Surplus {
@@ -268,8 +283,14 @@ fn service(
             after: Some("running".into()),
         });
     }
-    // A job does not run again for a new value alone.
-    if present.job.is_none() || !fields.is_empty() {
+    // A job runs again for another config, which may be its script, but not for a new password alone.
+    let is_new_config = |mount: &FileMount| {
+        mount.version.zip(newest(ItemKind::Config, &mount.name)).is_some_and(|(old, new)| old != new)
+    };
+    if present.job.is_none()
+        || !fields.is_empty()
+        || spec.template.container.configs.iter().any(is_new_config)
+    {
         for (kind, mount) in spec.template.container.files_mut() {
             let Some((old, new)) =
                 mount.version.zip(newest(kind, &mount.name)).filter(|(old, new)| old != new)
