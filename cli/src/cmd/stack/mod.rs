@@ -370,7 +370,7 @@ fn effect_of(effect: &Result<Preview, String>) -> String {
         tasks.iter().map(place).collect::<Vec<_>>().join(", ")
     };
     match effect {
-        Err(refusal) => format!("would be refused: {refusal}"),
+        Err(refusal) => format!("would be refused to you: {refusal}"),
         Ok(Preview { replaced, stopped, .. }) => match (&replaced[..], &stopped[..]) {
             ([], []) => "no replica is replaced".to_owned(),
             (replaced, []) => format!("replaces replica {}", list(replaced)),
