@@ -435,6 +435,14 @@ pub fn ulimit(text: &str) -> Result<Ulimit, Wrong> {
 /// # Errors
 /// A quote is not closed.
 pub fn words(text: &str) -> Result<Vec<String>, Wrong> {
+    words_with(text, |escaped| escaped)
+}
+
+/// The same, where `unescape` says what a letter behind a backslash stands for.
+///
+/// # Errors
+/// A quote is not closed.
+pub fn words_with(text: &str, unescape: fn(char) -> char) -> Result<Vec<String>, Wrong> {
     let mut words = Vec::new();
     let mut word: Option<String> = None;
     let mut quote = None;
@@ -443,7 +451,7 @@ pub fn words(text: &str) -> Result<Vec<String>, Wrong> {
         match (quote, letter) {
             (Some(open), _) if letter == open => quote = None,
             (Some('\''), _) => word.get_or_insert_default().push(letter),
-            (_, '\\') => word.get_or_insert_default().extend(letters.next()),
+            (_, '\\') => word.get_or_insert_default().extend(letters.next().map(unescape)),
             (Some(_), _) => word.get_or_insert_default().push(letter),
             (None, '\'' | '"') => {
                 quote = Some(letter);

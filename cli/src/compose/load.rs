@@ -121,6 +121,9 @@ fn document(
             for service in mappings(included.get_mut("services")) {
                 service.entry(VARIABLES).or_insert_with(|| serde_json::json!(theirs));
             }
+            for kind in ["configs", "secrets"] {
+                mappings(included.get_mut(kind)).for_each(|source| take_variable(source, &theirs));
+            }
             whole = merge("", whole, included);
         }
         notes.remark("include", Verdict::Honoured);
@@ -150,6 +153,16 @@ fn document(
     Ok(merge("", whole, Value::Object(tree)))
 }
 
+/// Gives a secret or config of an included file the value of the variable that it names.
+fn take_variable(source: &mut Map<String, Value>, variables: &BTreeMap<String, String>) {
+    if let Some(value) =
+        source.get("environment").and_then(Value::as_str).and_then(|name| variables.get(name))
+    {
+        source.remove("environment");
+        source.insert("content".to_owned(), value.clone().into());
+    }
+}
+
 fn parse(
     file: &Path,
     variables: &BTreeMap<String, String>,
@@ -164,8 +177,26 @@ fn parse(
     };
     let text = text.map_err(|error| Failure::file("read", file, &error))?;
     note_unset(&text, variables, notes);
-    let parsed = serde_saphyr::from_str_multiple_with_options(&tags_as_keys(&text), yaml(variables));
-    parsed.map_err(|error| Failure::invalid(format!("{}: {error}", file.display())))
+    let mut text = tags_as_keys(&text);
+    loop {
+        let error = match serde_saphyr::from_str_multiple_with_options(&text, yaml(variables)) {
+            Ok(documents) => return Ok(documents),
+            Err(error) => error,
+        };
+        text = with_quotes(&text, &error)
+            .ok_or_else(|| Failure::invalid(format!("{}: {error}", file.display())))?;
+    }
+}
+
+/// The file with quotes around the value that the parser refused as too large a number. The id of
+/// a commit, such as `1234e567`, is a text to Compose.
+fn with_quotes(text: &str, error: &serde_saphyr::Error) -> Option<String> {
+    let serde_saphyr::Error::NonFiniteFloat { value, location } = error.without_snippet() else {
+        return None;
+    };
+    let (at, _) = text.char_indices().nth(location.span().offset().try_into().ok()?)?;
+    let (before, rest) = text.split_at(at);
+    Some(format!("{before}'{value}'{}", rest.strip_prefix(value.as_str())?))
 }
 
 /// Puts variables into a text that is no YAML.
@@ -448,9 +479,11 @@ fn merge_lists(key: &str, base: Vec<Value>, over: Vec<Value>) -> Vec<Value> {
 fn place(key: &str, value: &Value) -> String {
     let of = |name: &str| value.get(name).and_then(scalar);
     let text = scalar(value);
+    let directory = |path: &str| path.trim_end_matches('/').to_owned();
     match (key, text) {
-        ("volumes", Some(text)) => text.split(':').nth(1).unwrap_or(&text).to_owned(),
-        ("volumes", None) => of("target").unwrap_or_default(),
+        ("volumes", Some(text)) => directory(text.split(':').nth(1).unwrap_or(&text)),
+        ("volumes", None) => directory(&of("target").unwrap_or_default()),
+        ("tmpfs", Some(text)) => directory(text.split(':').next().unwrap_or_default()),
         ("secrets" | "configs", text) => {
             let target = text.or(of("target")).or(of("source")).unwrap_or_default();
             let directory = if key == "secrets" { "/run/secrets" } else { "/" };

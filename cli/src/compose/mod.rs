@@ -292,7 +292,11 @@ fn convert(mut tree: Section<'_>, mut known: Known) -> Stack {
         .into_iter()
         .map(|(name, section)| service::convert(&name, section, &known, &mut said))
         .collect();
-    let service::Said { complete, mut crons, links } = said;
+    let service::Said { complete, mut crons, may_end, links } = said;
+    for name in may_end.iter().filter(|name| specs.iter().all(|spec| !spec.needs.contains(name))) {
+        let how = "without it a container that ends is started again, as in Swarm; write \"no\" to run it once, or always";
+        notes.remark(&format!("services.{}.restart", short(name, &known.stack)), Verdict::Mapped(how.into()));
+    }
     links.iter().for_each(|link| name_as(link, &mut specs));
     share_volumes(&mut specs, &known.stack, notes);
     let files =
@@ -407,7 +411,7 @@ fn files(
     for (name, mut section) in sections {
         let notes = section.notes;
         let (in_cluster, is_external) = named(&name, &mut section, known);
-        let path = section.at("file");
+        let path = section.at(if section.has("environment") { "environment" } else { "file" });
         let from_file = section
             .text("file")
             .map(|file| std::fs::read(&file).map_err(|error| format!("cannot read {file}: {error}")));

@@ -40,6 +40,8 @@ pub(super) struct Said {
     pub complete: BTreeSet<String>,
     /// Those with a schedule, each with the declaration of its jobs by name.
     pub crons: Vec<CronSpec>,
+    /// Those that say nothing of restarts, and nothing that only a server would say.
+    pub may_end: Vec<String>,
     /// Who calls whom how.
     pub links: Vec<[String; 3]>,
 }
@@ -50,6 +52,9 @@ pub(super) fn convert(name: &str, mut section: Section<'_>, known: &Known, said:
     spec.labels.insert(NAMESPACE.to_owned(), known.stack.clone());
     // A deployment that fails goes back as a whole; Docker's own default leaves it half done.
     spec.update.failure_action = FailureAction::Rollback;
+    if !["restart", "deploy", "ports", "expose", "healthcheck", OWN].iter().any(|key| section.has(key)) {
+        said.may_end.push(spec.name.clone());
+    }
     restart(&mut section, &mut spec.template.restart);
     resources(&mut section, &mut spec);
     if let Some(deploy) = section.section("deploy") {
@@ -406,14 +411,29 @@ fn start(section: &mut Section<'_>, container: &mut ContainerSpec) {
     }
 }
 
-/// A text is split as a shell would.
+/// A text is split as Compose does it (`findings/compose-command-is-not-split-as-by-a-shell.sh`).
 fn command(section: &mut Section<'_>, key: &str) -> Vec<String> {
     match section.take(key) {
         None => Vec::new(),
         Some(Value::Array(words)) => section.all_texts(key, &words),
         Some(text) => {
-            let words = value::words(&scalar(&text).unwrap_or_default());
-            section.notes.check(&section.at(key), words).unwrap_or_default()
+            let (path, text) = (section.at(key), scalar(&text).unwrap_or_default());
+            let words = value::words_with(&text, |escaped| match escaped {
+                'n' => '\n',
+                't' => '\t',
+                other => other,
+            });
+            let words = section.notes.check(&path, words).unwrap_or_default();
+            let is_bare = |sign: &&str| {
+                words.iter().any(|word| word == sign) && text.split_whitespace().any(|word| word == *sign)
+            };
+            if let Some(sign) = ["&&", "||", "|", ";", "&", ">", ">>", "<"].into_iter().find(is_bare) {
+                let how = format!(
+                    "no shell reads it: {sign} and the rest are arguments, which Compose leaves out; write sh -c '…'"
+                );
+                section.notes.remark(&path, Verdict::Mapped(how));
+            }
+            words
         }
     }
 }

@@ -463,7 +463,12 @@ fn files_of_variables_see_the_project_the_service_and_those_before_them() {
     let stack = stack(&["c.yaml"], &files).unwrap();
     assert_eq!(env_of(&stack, "lab_web"), "C=3 G=b H=dot P=$2y$10 Q=r W=a\\n's X=dota Y=dota3 Z=b");
     assert_eq!(env_of(&stack, "lab_part"), "PW=theirs U=theirs");
-    assert!(stack.remarks.iter().all(|remark| remark.verdict == Verdict::Honoured), "{:?}", stack.remarks);
+    assert!(
+        stack
+            .remarks
+            .iter()
+            .all(|remark| remark.path.ends_with("restart") || remark.verdict == Verdict::Honoured)
+    );
 }
 
 #[test]
@@ -616,4 +621,57 @@ fn a_mapping_in_place_of_a_flags_text_is_refused() {
 
 fn stack_of(text: &str) -> Result<Stack, Failure> {
     stack(&["compose.yaml"], &[("compose.yaml", text)])
+}
+
+#[test]
+fn values_that_look_like_numbers_are_what_they_are_to_compose() {
+    let text = "# é\nservices:\n  a:\n    image: a:1\n    environment:\n      A: 1234e567\n      B: 0089\n      C: 12e3\n      \
+                D: 1.50\n      E: 9e999\n      F: ${F}\n      G: ${G}\n";
+    let stack = stack(&["c.yaml"], &[("c.yaml", text), (".env", "F=1234e567\nG=0089\n")]).unwrap();
+    let values: Vec<&str> = stack.services[0].template.container.env.values().map(String::as_str).collect();
+    assert_eq!(values, ["1234e567", "89", "12000", "1.5", "9e999", "1234e567", "0089"]);
+}
+
+#[test]
+fn a_command_has_the_line_ends_of_compose_and_is_told_that_no_shell_reads_it() {
+    let text = r#"
+services:
+  a: { image: 'a:1', command: 'sh -c "printf ''a\nb\tc'' > conf && run"' }
+  b:
+    image: b:1
+    command: migrate 'a\nb' && run
+"#;
+    let stack = one(text);
+    let args = |name| &service(&stack, name).template.container.args;
+    assert_eq!(args("lab_a")[2], "printf 'a\nb\tc' > conf && run");
+    assert_eq!(args("lab_b")[1], "a\\nb");
+    assert_eq!(verdict(&stack, "services.a.command"), &Verdict::Honoured);
+    assert!(matches!(verdict(&stack, "services.b.command"), Verdict::Mapped(how) if how.contains("sh -c")));
+}
+
+#[test]
+fn a_later_file_replaces_what_is_mounted_at_the_same_place() {
+    let base = "services: { a: { image: 'a:1', tmpfs: ['/t:size=1m'], volumes: ['/srv/one:/data'] } }";
+    let over = "services: { a: { tmpfs: ['/t:size=2m'], volumes: ['/srv/two:/data/'] } }";
+    let stack = stack(&["a.yaml", "b.yaml"], &[("a.yaml", base), ("b.yaml", over)]).unwrap();
+    let [data, tmpfs] = &stack.services[0].template.container.mounts[..] else { panic!("two mounts") };
+    assert_eq!(data.source, MountSource::Bind("/srv/two".into()));
+    assert!(matches!(&tmpfs.source, MountSource::Tmpfs(tmpfs) if tmpfs.size == 2 << 20), "{tmpfs:?}");
+}
+
+#[test]
+fn a_secret_of_an_included_file_has_the_variables_of_that_project() {
+    let part = "services: { a: { image: 'a:1', secrets: [pw] } }\nsecrets: { pw: { environment: PW } }";
+    let files = [("c.yaml", "include: [sub/c.yaml]"), ("sub/c.yaml", part), ("sub/.env", "PW=abc\n")];
+    assert_eq!(stack(&["c.yaml"], &files).unwrap().files[0].value, b"abc");
+    assert_eq!(stack(&["c.yaml"], &files[..2]).unwrap_err().problems[0].path, "secrets.pw.environment");
+}
+
+#[test]
+fn what_may_be_meant_to_run_once_is_told_that_it_is_started_again() {
+    let text = "services:\n  db: { image: 'db:1' }\n  web: { image: 'web:1', ports: ['8080:80'] }\n  \
+                seed: { image: 'seed:1', depends_on: [db] }\n  once: { image: 'seed:1', restart: 'no' }\n";
+    let told = one(text).remarks.into_iter().filter(|remark| remark.verdict != Verdict::Honoured);
+    let told: Vec<String> = told.map(|remark| remark.path).filter(|path| path.ends_with("restart")).collect();
+    assert_eq!(told, ["services.seed.restart"]);
 }

@@ -143,6 +143,7 @@ fn unnamed(target: &str, path: &str, service: &Section<'_>, known: &Known) -> Mo
     let place: String =
         target.chars().map(|letter| if letter.is_ascii_alphanumeric() { letter } else { '-' }).collect();
     let name = known.scoped(&format!("{short}{place}"));
-    service.notes.remark(path, Verdict::Mapped(format!("the volume is called {name}, and stays")));
+    let how = format!("the volume is called {name}, and stays; replicas on one node share it");
+    service.notes.remark(path, Verdict::Mapped(how));
     MountSource::Volume(name)
 }
