@@ -209,7 +209,8 @@ impl Executor {
                     let began = Instant::now();
                     let answer = crate::probe::ask(engine, *request).await;
                     probes.took(container, began.elapsed());
-                    drop(events.send(Event::Probed { probe, answer }).await);
+                    let told = answer.map(|answer| Event::Probed { probe, answer });
+                    drop(events.send(told.unwrap_or(Event::ProbeSkipped { probe })).await);
                 });
             }
             Action::KeepFiles { task, files } => {

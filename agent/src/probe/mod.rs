@@ -8,24 +8,27 @@ mod http;
 
 use std::net::SocketAddrV4;
 
-use agent_core::probes::ProbeRequest;
+use agent_core::{engine::EngineCall, probes::ProbeRequest};
 use futures_util::future::try_join_all;
 use model::probe::Check;
-use tokio::net::TcpStream;
+use tokio::{net::TcpStream, time::timeout};
 
 use crate::engine::Engine;
 
-/// Asks, and says what was wrong with the answer.
-///
-/// # Errors
-/// The container did not answer in time, or not as the check wants; in words.
-pub async fn ask(engine: Engine, request: ProbeRequest) -> Result<(), String> {
+/// Asks; an error says in words that the container did not answer in time, or not as the check
+/// wants. `None`: the question goes through the engine, and that does not answer.
+pub async fn ask(engine: Engine, request: ProbeRequest) -> Option<Result<(), String>> {
     let limit = request.timeout;
     let answers = (0..request.parallel).map(|_| answer(&engine, &request));
-    match tokio::time::timeout(limit, try_join_all(answers)).await {
+    let answer = match timeout(limit, try_join_all(answers)).await {
         Ok(answers) => answers.map(drop),
         Err(_elapsed) => Err(format!("{}: no answer within {limit:?}", name(&request.check))),
+    };
+    // Containers serve on while their engine hangs; else all of them would fail at once.
+    if answer.is_err() && matches!(request.check, Check::Exec(_)) {
+        timeout(limit, engine.call(EngineCall::Ping)).await.ok()?.ok()?;
     }
+    Some(answer)
 }
 
 async fn answer(engine: &Engine, request: &ProbeRequest) -> Result<(), String> {

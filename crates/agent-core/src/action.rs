@@ -117,7 +117,7 @@ pub enum Action {
         /// What is still open after this time is to be cut; `None`: the end of its container does that.
         cut_after: Option<Duration>,
     },
-    /// Ask a container. Answered by `Probed`, no later than the request's timeout and a little.
+    /// Ask a container. Answered by `Probed` or `ProbeSkipped`, within twice the request's timeout.
     Probe {
         /// Names the question; never reused.
         probe: u64,

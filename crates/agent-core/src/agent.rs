@@ -204,7 +204,8 @@ impl Agent {
             Event::MeshSaw(seen) => self.mesh_saw(seen),
             Event::MeshCounted { span, services } => self.mesh_counted(span, services),
             Event::MeshDrained { task } => self.mesh_drained(task),
-            Event::Probed { probe, answer } => self.probed(probe, answer, now),
+            Event::Probed { probe, answer } => self.probed(probe, Some(answer), now),
+            Event::ProbeSkipped { probe } => self.probed(probe, None, now),
             Event::FilesKept { task, outcome } => self.files_kept(task, outcome),
             Event::CertificateKept { secret, version, outcome } => {
                 self.certificate_kept(&secret, version, outcome);

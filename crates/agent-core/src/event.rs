@@ -92,6 +92,11 @@ pub enum Event {
         /// Which.
         task: TaskId,
     },
+    /// A probe that runs a program did not reach its container, since the engine does not answer.
+    ProbeSkipped {
+        /// As chosen by `Probe`.
+        probe: u64,
+    },
     /// A container answered a probe well, or did not and why.
     Probed {
         /// As chosen by `Probe`.

@@ -337,18 +337,18 @@ impl Agent {
         self.timers.extend(wake.into_iter().map(|at| (at, id)));
     }
 
-    /// A container answered, or did not.
-    pub(crate) fn probed(&mut self, probe: u64, answer: Result<(), String>, now: Instant) {
-        let Some(Asked { task: id, container, kind }) = self.probes.remove(&probe) else { return };
+    /// A container answered, or did not; `None`: it could not be asked.
+    pub(crate) fn probed(&mut self, probe: u64, answer: Option<Result<(), String>>, now: Instant) {
+        let Some(Asked { task: id, container: name, kind }) = self.probes.remove(&probe) else { return };
         let Some(task) = self.tasks.get_mut(&id) else { return };
         let Some(spec) = task.assignment.as_ref().map(|assignment| assignment.container.clone()) else {
             return;
         };
-        let Some(container) = task.containers.get_mut(&container) else { return };
+        let Some(container) = task.containers.get_mut(&name) else { return };
         // The engine's verdict is from the time of the start, and changes only with its next check.
         let is_early = kind == Kind::Startup && container.health == Health::Unhealthy;
-        let answer =
-            answer.and_then(|()| if is_early { Err(unfit_because(&container.check)) } else { Ok(()) });
+        let with_check = |()| if is_early { Err(unfit_because(&container.check)) } else { Ok(()) };
+        let answer = answer.map(|answer| answer.and_then(with_check));
         let (Some(probing), Some(probe)) = (&mut container.probing, of_kind(&spec.probes, kind)) else {
             return;
         };
@@ -357,11 +357,12 @@ impl Agent {
         track.under_way = false;
         let (asked, waited) = (track.at, now.since(track.at));
         match answer {
-            Ok(()) => track.succeeded(probe),
+            None => {}
+            Some(Ok(())) => track.succeeded(probe),
             // The agent itself stood still: it was not the container that did not answer.
-            Err(_) if waited > probe.timeout() * 2 + STANDSTILL => {}
-            Err(last) if kind == Kind::Startup && asked >= deadline => track.gave_up(limit, &last),
-            Err(said) => {
+            Some(Err(_)) if waited > probe.timeout() * 2 + STANDSTILL => {}
+            Some(Err(last)) if kind == Kind::Startup && asked >= deadline => track.gave_up(limit, &last),
+            Some(Err(said)) => {
                 // A database may be recovering, for hours; only a start-up probe could tell.
                 track.overdue = asked >= deadline && (spec.probes.startup.is_some() || !spec.writes_data());
                 track.failed(probe, said);

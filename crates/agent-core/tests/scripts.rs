@@ -190,6 +190,10 @@ fn command(world: &mut World, words: &[&str]) {
         }
         "probe-ok" => world.answer_probe(words[1], Ok(())),
         "probe-fails" => world.answer_probe(words[1], Err(words[2..].join(" "))),
+        "probe-skipped" => {
+            let (probe, _) = world.probes.pop_front().unwrap();
+            world.feed(Event::ProbeSkipped { probe });
+        }
         "destroy" => {
             let container = world.container_of(number(1)).unwrap();
             let call = agent_core::engine::EngineCall::Remove { container, keep: None };

@@ -149,6 +149,11 @@ impl World {
                 let latency = self.rng.range(100, self.knobs.fsync_us.max(200)) * 1_000;
                 self.later_agent(node, latency, AgentInput::Stored);
             }
+            // All its probes run programs, through the engine.
+            Action::Probe { probe, request } if self.nodes[node].engine.power != Power::Up => {
+                let after = u64::try_from(request.timeout.as_nanos() * 2).expect("seconds");
+                self.later_agent(node, after, AgentInput::Core(Input::ProbeSkipped { probe }));
+            }
             Action::Probe { probe, request } => {
                 let calm = self.faults.healed_at.is_some();
                 let (after, answer) = self.nodes[node].engine.probe(&request, calm, at);
