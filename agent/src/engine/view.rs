@@ -46,11 +46,19 @@ fn status(state: ContainerState, now: OffsetDateTime) -> ContainerStatus {
     let started = state.started_at.as_deref().and_then(moment);
     let finished = state.finished_at.as_deref().and_then(moment);
     match state.status.unwrap_or(Status::EMPTY) {
-        Status::RUNNING | Status::PAUSED | Status::RESTARTING => ContainerStatus::Running {
-            check: state.health.as_ref().map(failed_check).unwrap_or_default(),
-            health: health(state.health.and_then(|health| health.status)),
-            running_for: started.map_or(Duration::ZERO, |started| between(started, now)),
-        },
+        status @ (Status::RUNNING | Status::PAUSED | Status::RESTARTING) => {
+            let checks = state.health.unwrap_or_default();
+            let (health, check) = match (status, health(checks.status)) {
+                (Status::PAUSED, _) => (Health::Unready, "it is paused (docker pause)".to_owned()),
+                // findings/docker-pause-makes-unhealthy.sh
+                (_, Health::Unhealthy) if checks.failing_streak == Some(0) => {
+                    (Health::Unready, "it was paused, and waits for its next health check".to_owned())
+                }
+                (_, health) => (health, failed_check(&checks)),
+            };
+            let running_for = started.map_or(Duration::ZERO, |started| between(started, now));
+            ContainerStatus::Running { health, check, running_for }
+        }
         Status::CREATED => ContainerStatus::Created,
         Status::EXITED | Status::DEAD | Status::REMOVING | Status::STOPPING | Status::EMPTY => {
             ContainerStatus::Ended {

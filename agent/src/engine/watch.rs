@@ -45,7 +45,8 @@ const SETTLING: usize = 64;
 const GONE: &str = "the agent ends";
 /// The only events of containers asked for: health checks alone would otherwise send six for each
 /// check.
-const ACTIONS: [&str; 7] = ["create", "start", "kill", "die", "oom", "health_status", "destroy"];
+const ACTIONS: [&str; 9] =
+    ["create", "start", "kill", "die", "oom", "health_status", "pause", "unpause", "destroy"];
 
 /// Keeps the agent informed until it goes away: `EngineUp`, `EngineListed`, changes, `EngineDown`, and all over again.
 pub async fn watch(engine: Engine, ours: Ours, kept: Keeper, events: mpsc::Sender<Event>) {
@@ -293,6 +294,7 @@ fn change(message: EventMessage) -> Option<ContainerChange> {
         "kill" => Change::Signalled,
         "oom" => Change::OutOfMemory,
         "destroy" => Change::Destroyed,
+        "pause" | "unpause" => Change::Health(Health::Unready),
         "die" => {
             Change::Died { code: attributes.get("exitCode").and_then(|code| code.parse().ok()).unwrap_or(-1) }
         }

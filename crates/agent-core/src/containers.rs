@@ -93,7 +93,7 @@ impl Agent {
                     container.health = health;
                     container.overtaken = true;
                     // The event does not carry what the check printed, and without that nobody can mend it.
-                    container.doubted |= health == Health::Unhealthy;
+                    container.doubted |= matches!(health, Health::Unhealthy | Health::Unready);
                 }
             }
         }

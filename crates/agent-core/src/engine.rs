@@ -179,9 +179,10 @@ pub enum ContainerStatus {
     Created,
     /// Its process runs (or is paused).
     Running {
-        /// The health check's word.
+        /// The health check's word; unready for a pause.
         health: Health,
-        /// What the check printed when it last failed: one line, at most [`MAX_CHECK_OUTPUT`] bytes. Empty unless unhealthy.
+        /// What the check printed when it last failed: one line, at most [`MAX_CHECK_OUTPUT`] bytes. Empty unless unhealthy
+        /// or unready.
         check: String,
         /// How long it has run.
         running_for: Duration,
@@ -224,7 +225,7 @@ pub enum Change {
         /// 128 + n for signal n.
         code: i64,
     },
-    /// The health check changed its mind.
+    /// The health check changed its mind. Unready: it was paused, or is no longer.
     Health(Health),
     /// It was removed.
     Destroyed,

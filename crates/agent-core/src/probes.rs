@@ -197,7 +197,8 @@ impl Container {
         if self.health == Health::Unhealthy && self.has_started() {
             return (Health::Unhealthy, unfit_because(&self.check));
         }
-        let Some(probing) = &self.probing else { return (self.health, String::new()) };
+        let why = if self.health == Health::Unready { self.check.clone() } else { String::new() };
+        let Some(probing) = &self.probing else { return (self.health, why) };
         if let Some(startup) = probing.track(Kind::Startup) {
             match startup.verdict {
                 Some(true) => {}
@@ -222,7 +223,7 @@ impl Container {
             Some((track, _)) => return (Health::Starting, said("readiness", &track.because)),
         }
         match self.health {
-            Health::Starting => (Health::Starting, String::new()),
+            Health::Starting | Health::Unready => (self.health, why),
             _ => (Health::Healthy, String::new()),
         }
     }

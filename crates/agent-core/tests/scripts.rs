@@ -178,7 +178,11 @@ fn command(world: &mut World, words: &[&str]) {
         "health" => {
             let container = world.container_of(number(1)).unwrap();
             let labels = world.engine.containers[&container].labels;
-            let health = if words[2] == "unhealthy" { Health::Unhealthy } else { Health::Healthy };
+            let health = match words[2] {
+                "unhealthy" => Health::Unhealthy,
+                "unready" => Health::Unready,
+                _ => Health::Healthy,
+            };
             let checked = world.engine.containers.get_mut(&container).unwrap();
             (checked.health, checked.check) = (health, words[3..].join(" "));
             let change = agent_core::engine::Change::Health(health);

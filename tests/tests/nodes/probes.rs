@@ -1,7 +1,10 @@
 //! What the node's agent asks the containers itself, and what follows from the answers.
 
+use std::time::Duration;
+
 use tests::cluster::view::Task;
-use tests::image::MIMIC_1;
+use tests::image::{MIMIC_1, MIMIC_CHECKED};
+use tests::wait;
 
 use super::{PATIENCE, Site};
 
@@ -42,6 +45,29 @@ fn replica_that_answers_200_with_an_exception_takes_no_traffic_and_is_not_restar
     site.tell(&broken, "/mend");
     site.cluster.wait_healthy("web", 2, PATIENCE).expect("ready again");
     assert_eq!(site.ids("web"), ids);
+}
+
+#[test]
+fn replica_is_not_restarted_for_an_engine_that_hangs_or_pauses_it() {
+    let Some(site) = Site::start("engine in the way") else { return };
+    let engine = site.host().engine();
+    site.create("asked", 1, &["--probe-liveness", "exec:/mimic check,interval=500ms,failures=3"]);
+    site.create("checked", 1, &["--health-interval", "3s", MIMIC_CHECKED]);
+    let ids = [site.ids("asked"), site.ids("checked")];
+    site.cluster.wait_healthy("checked", 1, PATIENCE).expect("healthy");
+
+    engine.docker(&["pause", &ids[1][0]]).expect("paused");
+    let task = site.wait_task("one that is not ready", "checked", |task| task.message.contains("is paused"));
+    assert_eq!(task.health, "unready");
+    engine.docker(&["unpause", &ids[1][0]]).expect("it goes on");
+    site.cluster.wait_healthy("checked", 1, PATIENCE).expect("healthy again");
+    assert_eq!(site.ids("checked"), ids[1]);
+
+    engine.freeze().expect("frozen");
+    let is_fit = || site.cluster.tasks("asked").expect("tasks").iter().all(|task| task.health != "unhealthy");
+    wait::steadily("no verdict after three timeouts", Duration::from_secs(9), is_fit).expect("none");
+    engine.thaw().expect("thawed");
+    site.stays("asked", &ids[0]);
 }
 
 #[test]
