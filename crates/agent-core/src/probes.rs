@@ -98,11 +98,11 @@ pub(crate) struct Probing {
 impl Probing {
     /// `missed`: attempts before it that failed in a row. Each gives this one more time: containers that start together miss their
     /// deadline together, and would do so for ever.
-    /// `was_ready`: it was found running, and has had clients.
-    fn new(probes: &Probes, missed: u32, was_ready: bool, now: Instant) -> Self {
+    /// `past`: the probes that it has behind it, as one that was found running.
+    fn new(probes: &Probes, missed: u32, past: [Option<Kind>; 2], now: Instant) -> Self {
         let limit = probes.start_deadline() * (1 + missed.min(MOST_EXTENSIONS));
         let kinds = [Kind::Startup, Kind::WarmUp, Kind::Readiness, Kind::Liveness];
-        let kinds = kinds.into_iter().filter(|kind| !(was_ready && *kind == Kind::WarmUp));
+        let kinds = kinds.into_iter().filter(|kind| !past.contains(&Some(*kind)));
         let declared = kinds.filter_map(|kind| {
             let probe = of_kind(probes, kind)?;
             // A process that has just started is seldom past all use.
@@ -307,9 +307,9 @@ impl Agent {
             return;
         };
         let address = container.addresses.first().map(|(_, address)| *address);
-        let was_ready = container.was_ready;
-        let probing =
-            container.probing.get_or_insert_with(|| Probing::new(&spec.probes, missed, was_ready, now));
+        let past =
+            [(task.started == *name).then_some(Kind::Startup), container.was_ready.then_some(Kind::WarmUp)];
+        let probing = container.probing.get_or_insert_with(|| Probing::new(&spec.probes, missed, past, now));
         let mut wake = Vec::new();
         let gated: Vec<bool> = probing.tracks.iter().map(|track| probing.is_gated(track.kind)).collect();
         for (track, gated) in probing.tracks.iter_mut().zip(gated) {
@@ -370,6 +370,11 @@ impl Agent {
             }
         }
         track.schedule(probe, now);
+        if kind == Kind::Startup && track.verdict == Some(true) && !task.leaving {
+            // Nothing waits for this write: if it is lost, the next agent asks once more.
+            task.started = name;
+            self.pending.records.insert(id);
+        }
         self.dirty.insert(id);
     }
 }

@@ -44,6 +44,10 @@ pub struct TaskRecord {
     /// none. It may be recovering, and the next agent must not take it for one that has failed.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub starting: String,
+    /// The engine's id of the container whose start-up probe has succeeded; empty when there is
+    /// none. What that asks for may be gone since, and the next agent must not ask again.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub started: String,
 }
 
 /// One durable change; all of it or nothing.

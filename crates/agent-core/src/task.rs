@@ -102,6 +102,8 @@ pub(crate) struct Task {
     pub resumed: bool,
     /// See [`TaskRecord::starting`].
     pub starting: String,
+    /// See [`TaskRecord::started`].
+    pub started: String,
     /// The wait before its container is stopped.
     pub drain: Drain,
     /// The end of its lease, as far as this life of the agent knows; see [`crate::lease`].
@@ -131,7 +133,7 @@ impl Task {
         }
         task.assignment = Some(assignment);
         task.prepare = Prepare::again(&record.observed.image);
-        (task.observed, task.starting) = (record.observed, record.starting);
+        (task.observed, task.starting, task.started) = (record.observed, record.starting, record.started);
         // Whether it still runs only the engine can tell.
         if task.observed.state == TaskState::Running {
             (task.observed.state, task.observed.health) = (TaskState::Assigned, Health::None);
@@ -164,6 +166,7 @@ impl Task {
             unsaved: false,
             resumed: false,
             starting: String::new(),
+            started: String::new(),
             drain: Drain::NotBegun,
             leased_until: None,
         }
@@ -176,6 +179,7 @@ impl Task {
             failures: self.history.failures,
             restarts: self.history.restarts.iter().map(|at| now.since(*at)).collect(),
             starting: self.starting.clone(),
+            started: self.started.clone(),
         }
     }
 
