@@ -1,8 +1,9 @@
 //! What is left of attempts whose containers are gone: the last lines that each printed, and what its diagnosis brought.
 //!
 //! A crash loop removes its containers, so that it never fills a disk; why the attempt before the last one failed is still worth knowing.
-//! Bounded: [`OF_A_TASK`] attempts of a task, [`FILES`] files in all, [`MAX_FILE`] bytes each. Nothing depends on these files; what
-//! cannot be written or read is said in the log and left.
+//! Bounded: [`OF_A_TASK`] attempts of a task, [`FILES`] files in all, [`MAX_FILE`] bytes each, and
+//! [`DIAGNOSES`] of [`MAX_DIAGNOSIS`]. Nothing depends on these files; what cannot be written or read is
+//! said in the log and left.
 
 use std::{
     collections::BTreeMap,
@@ -22,10 +23,14 @@ pub const DIRECTORY: &str = "attempts";
 pub const LINES: u32 = 200;
 /// Attempts of one task, the newest ones: as many as its record names.
 const OF_A_TASK: usize = MAX_ATTEMPTS_KEPT;
-/// Files of all tasks, the newest ones.
+/// Files with output of all tasks, the newest ones.
 const FILES: usize = 512;
 /// Bytes of one file.
 const MAX_FILE: usize = 64 << 10;
+/// Bytes of a diagnosis: a JVM's threads are hundreds of thousands.
+const MAX_DIAGNOSIS: usize = 2 << 20;
+/// Diagnoses of all tasks, the newest ones.
+const DIAGNOSES: usize = 32;
 
 /// Begins a file whose lines may not be all; an empty line, which every version skips.
 const CUT: &[u8] = b"\n";
@@ -92,7 +97,7 @@ impl Attempts {
         let name = format!("{}.{}.{}", attempt.task, attempt.number, what.suffix());
         let path = self.directory.join(name);
         let mut file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
-        file.write_all(&encode(lines))?;
+        file.write_all(&encode(lines, if what == What::Output { MAX_FILE } else { MAX_DIAGNOSIS }))?;
         self.prune(attempt.task)
     }
 
@@ -127,13 +132,18 @@ impl Attempts {
         numbers.sort_unstable();
         numbers.dedup();
         let oldest = numbers.len().checked_sub(OF_A_TASK).map_or(0, |surplus| numbers[surplus]);
-        let (old, mut rest): (Vec<_>, Vec<_>) =
+        let (mut old, rest): (Vec<_>, Vec<_>) =
             files.drain(..).partition(|(found, _)| found.task == task && found.number < oldest);
-        let surplus = rest.len().saturating_sub(FILES);
-        if surplus > 0 {
-            rest.sort_by_key(|(_, path)| written(path));
+        let (output, diagnoses): (Vec<_>, Vec<_>) =
+            rest.into_iter().partition(|(found, _)| found.what == What::Output);
+        for (mut files, most) in [(output, FILES), (diagnoses, DIAGNOSES)] {
+            let surplus = files.len().saturating_sub(most);
+            if surplus > 0 {
+                files.sort_by_cached_key(|(_, path)| written(path));
+            }
+            old.extend(files.drain(..surplus));
         }
-        for (_, path) in old.iter().chain(&rest[..surplus]) {
+        for (_, path) in &old {
             fs::remove_file(path)?;
         }
         Ok(())
@@ -163,11 +173,11 @@ impl Found {
 }
 
 /// Each line after `o` or `e` for its stream.
-fn encode(lines: &[Line]) -> Vec<u8> {
+fn encode(lines: &[Line], most: usize) -> Vec<u8> {
     let mut size = 0;
     let fits = |line: &&Line| {
         size += line.text.len() + 2;
-        size <= MAX_FILE
+        size <= most
     };
     let mut last: Vec<&Line> = lines.iter().rev().take_while(fits).collect();
     last.reverse();
@@ -228,6 +238,19 @@ mod tests {
         let lines = &kept[&12].output;
         assert_eq!(lines.last(), long.last());
         assert_eq!(lines.len(), MAX_FILE / 101);
+    }
+
+    #[test]
+    fn the_threads_of_a_large_server_are_kept_whole_and_few_of_them() {
+        let place = tempfile::tempdir().unwrap();
+        let attempts = Attempts::new(place.path());
+        let threads: Vec<Line> = (0..10_000).map(|number| line(&format!("{number:>99}"))).collect();
+        attempts.keep(attempt(TASK, 1), What::Diagnosis, &threads).unwrap();
+        assert!(attempts.of(TASK)[&1].diagnosis == threads);
+        for task in 100..100 + DIAGNOSES as u64 {
+            attempts.keep(attempt(TaskId(task), 1), What::Diagnosis, &threads[..1]).unwrap();
+        }
+        assert_eq!(attempts.files().unwrap().len(), DIAGNOSES);
     }
 
     #[test]

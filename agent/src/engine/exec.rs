@@ -14,8 +14,9 @@ use super::{
     view,
 };
 
-/// Bytes of the output that are kept while it runs: the last ones. A JVM's threads are tens of thousands.
-const MAX_OUTPUT: usize = 64 << 10;
+/// Bytes of the output that are kept while it runs: the last ones. A JVM's threads are hundreds of
+/// thousands.
+pub(super) const MAX_OUTPUT: usize = 1 << 20;
 
 /// How a program ended.
 #[derive(Debug)]

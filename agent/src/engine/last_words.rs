@@ -13,6 +13,7 @@ use tokio::time::timeout;
 use super::{
     Engine,
     error::{Doing, sorted},
+    exec::MAX_OUTPUT,
 };
 use crate::attempts::{self, Line, What};
 
@@ -20,6 +21,8 @@ use crate::attempts::{self, Line, What};
 const WITHIN: Duration = Duration::from_secs(5);
 /// Bytes of one of them, so that a long one leaves room for those before it.
 const LONGEST: usize = 16 << 10;
+/// Lines of a diagnosis, the last ones: with their times they fit into its file.
+const MOST_REPORTED: usize = 20_000;
 
 impl Engine {
     /// Keeps the last lines of a container that is about to be removed. What cannot be read or written is only said.
@@ -93,8 +96,11 @@ fn lines((stderr, bytes): &(bool, Bytes)) -> impl Iterator<Item = Line> {
 /// A diagnosis as lines of standard error, each with the present time like a line of the engine's.
 fn report(command: &str, end: &str, printed: &[u8]) -> Vec<Line> {
     let now = OffsetDateTime::now_utc().format(&Rfc3339).unwrap_or_default();
-    let head = format!("diagnosis: {command} {end}");
     let texts = printed.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii_end);
-    let texts = std::iter::once(head.as_bytes()).chain(texts.filter(|text| !text.is_empty()));
+    let texts: Vec<&[u8]> = texts.filter(|text| !text.is_empty()).collect();
+    let first = texts.len().saturating_sub(MOST_REPORTED);
+    let cut = if first > 0 || printed.len() >= MAX_OUTPUT { "; its first lines are left out" } else { "" };
+    let head = format!("diagnosis: {command} {end}{cut}");
+    let texts = std::iter::once(head.as_bytes()).chain(texts[first..].iter().copied());
     texts.map(|text| Line { stderr: true, text: [now.as_bytes(), b" ", text].concat() }).collect()
 }

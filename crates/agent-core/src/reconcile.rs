@@ -153,7 +153,9 @@ fn due(task: &Task, call: Call, now: Instant) -> Step {
 
 fn wind_down(task: &Task, now: Instant) -> Step {
     if let Some((id, container)) = task.containers.iter().find(|(_, c)| c.phase == Phase::Running) {
-        return paused(task, stop(id, container), now);
+        let ask = task.is_diagnosed_at_stop(id) && !container.diagnosed;
+        let call = if ask { Call::Diagnose { container: id.clone() } } else { stop(id, container) };
+        return paused(task, call, now);
     }
     match tidy(task, now) {
         Step::Idle if task.leaving && task.containers.is_empty() => Step::Forget,

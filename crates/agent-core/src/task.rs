@@ -230,6 +230,13 @@ impl Task {
         self.spec()?.probes.diagnosis.as_ref()
     }
 
+    /// Whether a container that the managers stop is asked too. Readiness often fails before
+    /// liveness, and what hangs would be replaced without a trace.
+    pub(crate) fn is_diagnosed_at_stop(&self, container: &str) -> bool {
+        let is_unready = self.containers.get(container).is_some_and(|it| it.fitness().0 == Health::Unready);
+        is_unready && !self.leaving && self.diagnosis().is_some() && self.lease().is_none()
+    }
+
     /// Its start is a time of its own: somebody declared a probe for its end.
     pub(crate) fn starts_slowly(&self) -> bool {
         self.spec().is_some_and(|spec| spec.probes.startup.is_some())

@@ -344,9 +344,14 @@ impl Agent {
         self.actions.push_back(Action::Engine { op: self.next_op, call: engine_call });
     }
 
-    /// A task that is no longer wanted waits neither for its image nor for a diagnosis.
+    /// A task that is no longer wanted waits neither for its image nor for the diagnosis of an
+    /// unhealthy container.
     fn cancel_useless(&mut self, id: TaskId) {
         let Some(task) = self.tasks.get_mut(&id).filter(|task| !task.is_wanted()) else { return };
+        if matches!(&task.op, Some((_, Call::Diagnose { container })) if task.is_diagnosed_at_stop(container))
+        {
+            return;
+        }
         if let Some((op, Call::Pull | Call::Diagnose { .. } | Call::Remedy { .. } | Call::Switch { .. })) =
             task.op
         {
