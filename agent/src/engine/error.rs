@@ -69,7 +69,9 @@ pub fn sorted(doing: Doing, error: &DockerError) -> EngineError {
         DockerError::IOError { .. }
         | DockerError::HyperResponseError { .. }
         | DockerError::HyperLegacyError { .. }
-        | DockerError::SocketNotFoundError(_) => (Kind::Unavailable, chain(error)),
+        | DockerError::SocketNotFoundError(_) => {
+            (Kind::Unavailable, format!("the engine cannot be reached: {}", chain(error)))
+        }
         other => (Kind::Other, chain(other)),
     };
     EngineError { kind, message }

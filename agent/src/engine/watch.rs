@@ -4,7 +4,7 @@
 //! subscription asks for events from just before the listing on; what both say twice does no harm.
 
 use std::{
-    collections::{BTreeSet, HashMap},
+    collections::{BTreeSet, HashMap, HashSet},
     sync::atomic::Ordering,
     time::Duration,
 };
@@ -261,12 +261,18 @@ async fn relay_containers(
     kept: &Keeper,
     events: &mpsc::Sender<Event>,
 ) -> String {
+    // The engine's flag stays for a container's life, so it is news only where no event said it.
+    let mut told_of_memory = HashSet::new();
     loop {
         match changes.next().await {
             Some(Ok(Told { message, out_of_memory, cause })) => {
                 let Some(ended) = change(message) else { continue };
-                if ended.change == Change::Started {
-                    kept.follow(&ended.id);
+                let out_of_memory = out_of_memory && !told_of_memory.contains(&ended.id);
+                match ended.change {
+                    Change::Started => kept.follow(&ended.id),
+                    Change::OutOfMemory => drop(told_of_memory.insert(ended.id.clone())),
+                    Change::Destroyed => drop(told_of_memory.remove(&ended.id)),
+                    _ => {}
                 }
                 let causes =
                     out_of_memory.then_some(Change::OutOfMemory).into_iter().chain(cause.map(Change::Cause));

@@ -27,7 +27,8 @@ pub(crate) struct Container {
     pub health: Health,
     /// What the health check said when it failed.
     pub check: String,
-    pub out_of_memory: bool,
+    /// When the kernel last killed one of its processes for memory.
+    pub out_of_memory: Option<Instant>,
     /// The engine has sent it a signal.
     pub signalled: bool,
     /// What its log names as the cause of its end, or of why it is not well.
@@ -70,7 +71,7 @@ impl Container {
             started: None,
             health: Health::None,
             check: String::new(),
-            out_of_memory: false,
+            out_of_memory: None,
             signalled: false,
             cause: None,
             examined: false,

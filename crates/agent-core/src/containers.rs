@@ -77,7 +77,7 @@ impl Agent {
             Change::Started => task.event_started(&id, labels.attempt),
             Change::Died { code } => task.event_died(&id, code, context),
             Change::Destroyed => task.gone(&id, context),
-            Change::OutOfMemory => task.event_out_of_memory(&id),
+            Change::OutOfMemory => task.event_out_of_memory(&id, now),
             Change::Signalled => {
                 if let Some(container) = task.containers.get_mut(&id) {
                     container.signalled = true;

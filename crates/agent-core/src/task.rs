@@ -29,6 +29,10 @@ use crate::{
 /// After this time the next slow starter begins beside one that has still not started: it may never do so.
 const WARMUP_TURN: Duration = Duration::from_secs(120);
 
+/// For so long after the kernel has killed a process for memory, that explains its container's end.
+/// A busy engine takes seconds to tell of an end.
+const MEMORY_EXPLAINS: Duration = Duration::from_secs(20);
+
 /// What every change of the picture may use.
 pub(crate) struct Context<'a> {
     pub now: Instant,
@@ -362,15 +366,22 @@ impl Task {
         let Some(container) = self.containers.get(id) else { return };
         let ran = container.started.map_or(Duration::ZERO, |started| context.now.since(started));
         let killed = code == 137 || container.cause.as_ref().is_some_and(|cause| cause.killed);
-        let exit = Exit { code, oom: container.out_of_memory && killed, message: String::new() };
+        let lacked_memory =
+            container.out_of_memory.is_some_and(|at| context.now.since(at) <= MEMORY_EXPLAINS);
+        let mut exit = Exit { code, oom: lacked_memory && killed, message: String::new() };
+        // A start script ends with a code of its own when its JVM was killed.
+        if lacked_memory && !killed && code != 0 {
+            let child = exit::words(&Exit { oom: true, ..exit.clone() }, self.spec());
+            exit.message = format!("one of its processes was {child}; {}", exit::words(&exit, self.spec()));
+        }
         self.ended(id, exit, ran, false, context);
     }
 
     /// The kernel killed a process of it for memory, as the event stream says. A busy engine says
     /// so after the end: then what was remembered of that gets its cause.
-    pub(crate) fn event_out_of_memory(&mut self, id: &str) {
+    pub(crate) fn event_out_of_memory(&mut self, id: &str, now: Instant) {
         if let Some(container) = self.containers.get_mut(id) {
-            container.out_of_memory = true;
+            container.out_of_memory = Some(now);
         }
         let unexplained =
             |attempt: &Attempt| attempt.container == id && attempt.exit.code == 137 && !attempt.exit.oom;
@@ -412,8 +423,8 @@ impl Task {
         // A database ends with 0 when its machine is shut down, and has not completed anything.
         let is_unfinished =
             |own: &Assignment| own.is_replica && own.restart.condition == RestartCondition::OnFailure;
-        let interrupted =
-            (away || container.signalled) && self.assignment.as_ref().is_some_and(is_unfinished);
+        let may_be_stopped = away || container.signalled;
+        let interrupted = may_be_stopped && self.assignment.as_ref().is_some_and(is_unfinished);
         container.phase = Phase::Ended;
         container.ports.clear();
         if attempt != self.attempt || self.leaving || self.observed.state.is_terminal() {
@@ -424,7 +435,7 @@ impl Task {
         let unleased = (exit.code == 137 || !away) && self.lacks_lease(context.now);
         let message = match unleased {
             true => "no manager renewed its lease".to_owned(),
-            false => unhealthy.unwrap_or_else(|| self.cause(&exit, named)),
+            false => unhealthy.unwrap_or_else(|| self.cause(&exit, named, may_be_stopped)),
         };
         let exit = Exit { message, ..exit };
         self.remember(Attempt { number: attempt, container: id.to_owned(), ran, exit });
@@ -436,7 +447,7 @@ impl Task {
     }
 
     /// Why a container ended. What the kernel killed for memory has no better cause.
-    fn cause(&self, exit: &Exit, named: Option<Cause>) -> String {
+    fn cause(&self, exit: &Exit, named: Option<Cause>, may_be_stopped: bool) -> String {
         if !exit.message.is_empty() {
             return exit.message.clone();
         }
@@ -444,7 +455,7 @@ impl Task {
             assignment.restart.condition == RestartCondition::Any && self.is_wanted()
         };
         let unasked = exit.code == 0 && !exit.oom && self.assignment.as_ref().is_some_and(runs_for_ever);
-        let asked = if unasked { ", though nobody stopped it" } else { "" };
+        let asked = if unasked && !may_be_stopped { ", though nobody stopped it" } else { "" };
         let end = exit::words(exit, self.spec()) + asked;
         match named.filter(|_| !exit.oom) {
             Some(cause) => format!("{}; {end}", cause.message),
