@@ -243,18 +243,18 @@ fn task_waits(store: &Store, service: &Service, task: &Task) -> Option<String> {
         let name = &node.facts.hostname;
         return Some(format!("is in an unknown state: the container engine of node {name} does not answer"));
     }
+    let needed =
+        || needs::missing(store, service).map_or_else(String::new, |why| format!("; it needs {why}"));
     match (task.observed.state, task.observed.health) {
         (TaskState::Assigned | TaskState::Preparing | TaskState::Starting, _)
             if !matches!(&*task.observed.message, "" | PULLING) =>
         {
             Some(format!("has not started yet{}", with_cause(task)))
         }
-        (TaskState::CrashLoop, _) => Some(format!("ends again and again{}", with_cause(task))),
+        (TaskState::CrashLoop, _) => Some(format!("ends again and again{}{}", with_cause(task), needed())),
         (TaskState::Running, Health::Unhealthy) => Some(format!("is unhealthy{}", with_cause(task))),
         (TaskState::Running, Health::Unready) => {
-            let needed =
-                needs::missing(store, service).map_or_else(String::new, |why| format!("; it needs {why}"));
-            Some(format!("is not ready{}{needed}", with_cause(task)))
+            Some(format!("is not ready{}{}", with_cause(task), needed()))
         }
         (TaskState::Running, Health::Starting) if !task.observed.message.is_empty() => {
             Some(format!("has not started yet{}", with_cause(task)))
