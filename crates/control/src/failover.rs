@@ -222,7 +222,7 @@ pub(crate) fn waits(store: &Store, service: &Service) -> Option<String> {
     let lost = of(store, service)?;
     let moving = moving(store, &lost.volume).filter(|moving| moving.from == lost.node);
     if let Some(moving) = moving.filter(|moving| moving.is_under_way()) {
-        return Some(format!("node {} is taking over", node_name(store, moving.to)));
+        return Some(format!("node {} is taking over{}", node_name(store, moving.to), last_try(moving)));
     }
     let left = lost.due.since(store.time());
     if !left.is_zero() {
@@ -238,6 +238,10 @@ pub(crate) fn waits(store: &Store, service: &Service) -> Option<String> {
         return Some(format!("node {} could not take over: {problem}", node_name(store, *to)));
     }
     successor(store, &lost, &[]).err().map(|why| format!("no other node can take over: {why}"))
+}
+
+fn last_try(moving: &VolumeMove) -> String {
+    if moving.last_try.is_empty() { String::new() } else { format!("; last try: {}", moving.last_try) }
 }
 
 /// Whether the service is a secondary that must not start with what its home has.
@@ -273,9 +277,9 @@ pub(crate) fn happened(store: &Store, volume: &Volume) -> Option<Waiting> {
     let left = if failover.backup.is_some() { "What was written later" } else { "The former data" };
     let why = match moved.is_under_way() {
         // Its service is scaled to 0 meanwhile, so that no replica tells of it.
-        true => moved
-            .secondary()
-            .map(|_| format!("its secondary on node {to} is taking over from node {lost}"))?,
+        true => moved.secondary().map(|_| {
+            format!("its secondary on node {to} is taking over from node {lost}{}", last_try(moved))
+        })?,
         false => format!(
             "node {to} took over from node {lost}: {data}. {left} is on node {lost} only; when nobody needs it: \
              orchctl volume rm {name} --node {lost} --confirm {name}"

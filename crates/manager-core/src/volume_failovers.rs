@@ -94,6 +94,7 @@ impl Manager {
             step,
             services,
             problem: String::new(),
+            last_try: String::new(),
             failover,
         })
     }

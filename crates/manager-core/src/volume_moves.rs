@@ -142,8 +142,8 @@ impl Manager {
                     let (name, node) = (&service.spec.name, self.node_name(to));
                     return Err(conflict(format!("service {name} could not start on node {node}: {lack}")));
                 }
-                let (step, services, problem) = (MoveStep::Copy, Vec::new(), String::new());
-                VolumeMove { from, to, replace, step, services, problem, failover: None }
+                let (step, (services, problem, last_try)) = (MoveStep::Copy, Default::default());
+                VolumeMove { from, to, replace, step, services, problem, last_try, failover: None }
             }
         };
         Ok(Command::MoveVolume { volume, moving: Box::new(moving) })
@@ -382,8 +382,12 @@ impl Manager {
             if let Some(lead) = &mut self.lead {
                 lead.volume_moves.steps.insert(volume.to_owned(), again);
             }
+            if moving.last_try != *why {
+                self.note_move(volume.to_owned(), VolumeMove { last_try: why.clone(), ..moving });
+            }
             return self.act(Action::EndData { volume: volume.to_owned() });
         }
+        moving.last_try.clear();
         moving.step = if problem.is_some() { MoveStep::Done } else { next(&moving) };
         let is_back = self.is_ready(moving.from) && !moving.is_in_place();
         if moving.failover.is_some() && problem.is_some() && !is_back {

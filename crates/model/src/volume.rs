@@ -70,6 +70,9 @@ pub struct VolumeMove {
     pub services: Vec<(ServiceId, u32)>,
     /// Why it came to nothing, once it is done; empty: it did not.
     pub problem: String,
+    /// Why the present step of a failover has failed and is tried again; empty: it has not.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub last_try: String,
     /// Set when `from` is lost, and something else takes the place of its data.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub failover: Option<VolumeFailover>,

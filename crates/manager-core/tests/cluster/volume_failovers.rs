@@ -250,6 +250,7 @@ fn failover_goes_on_once_the_secondary_is_stopped_whatever_fails_or_is_declared(
     work(&mut world, "fail over", false);
     world.run_for(Duration::from_secs(10));
     assert!(!world.store(ONE).tasks().any(|task| runs(task, other)), "its files are being taken");
+    assert!(why(&mut world).contains("last try: as it may be"), "{}", why(&mut world));
     work(&mut world, "fail over", true);
     runs_on(&mut world, "db", other);
 }

@@ -167,6 +167,15 @@ impl Writer<'_> {
             Some(_) => moving.step == MoveStep::Promote,
             None => matches!(moving.step, MoveStep::Copy | MoveStep::Choose | MoveStep::Clear),
         };
+        let is_told_again = |before: &VolumeMove| {
+            let last_try = before.last_try.clone();
+            last_try != moving.last_try && *before == VolumeMove { last_try, ..moving.clone() }
+        };
+        if before.is_some_and(is_told_again) {
+            spec.moving = Some(Box::new(moving.clone()));
+            self.put_cluster(cluster);
+            return Ok(Answer::Done);
+        }
         if before.map_or(!begins, |before| before.step >= moving.step) {
             let message = format!("the move of volume {volume} has come further meanwhile");
             return Err(Rejection::Conflict(message));
