@@ -85,10 +85,8 @@ impl From<String> for Cut {
 /// Adds the likely cause to an error about a file system that cannot be written.
 fn with_unit_hint(mut error: String) -> String {
     if error.to_lowercase().contains("read-only file system") {
-        error.push_str(
-            "\nthe agent's unit writes only to ReadWritePaths= that were there at its start: name the directory \
-             with `systemctl edit orch-agent`, and restart it",
-        );
+        // Short, since the audit keeps 256 bytes.
+        error.push_str("; add it to ReadWritePaths= (`systemctl edit orch-agent`) and restart the agent");
     }
     error
 }

@@ -228,9 +228,18 @@ impl Restic {
 
     /// What restic said last, without what is secret.
     pub fn why(&self, stderr: &[u8]) -> String {
-        let mut text = String::from_utf8_lossy(stderr).trim().to_owned();
+        let text = String::from_utf8_lossy(stderr);
+        // Some errors come with Go's stack: a line for each function, and one for its file.
+        let is_frame = |line: &&str| {
+            line.starts_with('\t')
+                || ["github.com/", "main.", "runtime."].iter().any(|it| line.starts_with(it))
+        };
+        let mut text = text.trim().lines().filter(|line| !is_frame(line)).collect::<Vec<_>>().join("\n");
         if let Some((cause, _)) = text.split_once("\nIs there a repository") {
-            text = format!("{cause}\nis the repository there, and was `restic init` run?");
+            text = match cause.contains("unknown authority") {
+                true => format!("{cause}\nadd that authority to the trust store of this node's machine"),
+                false => format!("{cause}\nis the repository there, and was `restic init` run?"),
+            };
         }
         text = super::with_unit_hint(text);
         for (name, value) in &self.variables {
@@ -285,6 +294,19 @@ mod tests {
             assert!(of(&format!("{right}{wrong}\n")).is_err(), "{wrong}");
         }
         assert!(of("RESTIC_REPOSITORY=/mnt/nas").is_err_and(|why| why.contains("RESTIC_PASSWORD")));
+    }
+
+    #[test]
+    fn the_cause_is_told_and_not_the_stack() {
+        let restic = of("RESTIC_REPOSITORY=/mnt/nas\nRESTIC_PASSWORD=swordfish\n")
+            .unwrap_or_else(|why| panic!("{why}"));
+        let stack =
+            "github.com/restic/restic/internal/restic.newLock\n\tinternal/restic/lock.go:112\n".repeat(20);
+        let told = restic.why(format!("mkdir locks: read-only file system\n{stack}").as_bytes());
+        assert!(
+            told.starts_with("restic: mkdir locks: read-only file system; add it to ReadWritePaths="),
+            "{told}"
+        );
     }
 
     #[test]
