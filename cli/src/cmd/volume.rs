@@ -123,9 +123,10 @@ async fn rows(client: &Client) -> Result<Vec<Row>, Failure> {
     let of_node = |view: &NodeView| {
         let (node, users, homes) = (view.node.clone(), &users, &homes);
         let is_node = |id: &NodeId| nodes.iter().any(|view| view.node.id == *id);
-        let is_news = |moving: &VolumeMove| {
-            moving.from == node.id
-                && (moving.is_under_way() || !moving.problem.is_empty() || moving.failover.is_some())
+        let is_news = |name: &String, moving: &VolumeMove| {
+            // After a secondary's failover the lost node may be its home again, with a new copy.
+            let is_left = moving.failover.is_some() && homes.get(name) != Some(&node.id);
+            moving.from == node.id && (moving.is_under_way() || !moving.problem.is_empty() || is_left)
         };
         let is_old = |name: &String| homes.get(name).is_some_and(|home| *home != node.id && is_node(home));
         let row = |name: &String| Row {
@@ -141,7 +142,7 @@ async fn rows(client: &Client) -> Result<Vec<Row>, Failure> {
             backup_problem: owner(name).map(|volume| volume.spec.backup_problem.clone()).unwrap_or_default(),
             moving: owner(name)
                 .and_then(|volume| volume.spec.moving.clone())
-                .filter(|moving| is_news(moving)),
+                .filter(|moving| is_news(name, moving)),
         };
         node.facts.volumes.iter().map(row).collect::<Vec<_>>()
     };
