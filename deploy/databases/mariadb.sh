@@ -83,4 +83,16 @@ complete)
     received=$(echo "$status" | sed -n 's/^ *Gtid_IO_Pos: //p')
     has_applied "$received" || { echo "it does not apply what it has received" >&2; exit 1; }
     ;;
+dump)
+    exec mariadb-dump --no-defaults --user=root --socket=/tmp/mariadb.sock --single-transaction \
+        --routines --events --databases app
+    ;;
+restore) own ;;
+verify)
+    until own -e 'DO 1' 2>/dev/null; do sleep 1; done
+    # It has no network, so no secondary would ever acknowledge a commit.
+    own -e 'SET GLOBAL rpl_semi_sync_master_enabled = OFF'
+    own
+    own -e "SELECT CONCAT(count(*), ' tables') FROM information_schema.tables WHERE table_schema = 'app'"
+    ;;
 esac

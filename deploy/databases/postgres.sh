@@ -61,4 +61,13 @@ ready)
         [ "$(ask -c 'SELECT status FROM pg_stat_wal_receiver')" = streaming ]
     ;;
 complete) [ -e /tmp/caught-up ] || { echo "it has not caught up with its primary" >&2; exit 1; } ;;
+dump) exec pg_dump --clean --if-exists app ;;
+restore) exec psql --no-psqlrc --quiet --single-transaction --set ON_ERROR_STOP=1 app ;;
+verify)
+    # It has no network, so no secondary would ever acknowledge a commit.
+    export PGOPTIONS='-c synchronous_commit=local'
+    until sh "$0" ready; do sleep 1; done
+    sh "$0" restore >&2
+    ask -c "SELECT count(*) || ' tables' FROM pg_stat_user_tables" app
+    ;;
 esac

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, ensure};
 use tests::binaries::workspace;
 use tests::cluster::Node;
 use tests::command::run;
@@ -58,12 +58,7 @@ impl Client {
 impl Stage {
     /// Hurts the node of the `primary` or the `secondary`.
     pub fn fail_over(&self, role: &str, fault: Fault) -> Result<Vec<Figure>> {
-        let stack = format!("{}-pair", self.database.name);
-        let witness = self.cluster.dir().join(&stack);
-        if !witness.exists() {
-            fs::create_dir(&witness)?;
-            self.deploy(&stack)?;
-        }
+        let (stack, witness) = self.pair()?;
         let node = self.place(&format!("{stack}_{role}"), None)?;
         let (mut client, first) = (self.client(), self.first_number());
         if role == "secondary" {
@@ -91,6 +86,34 @@ impl Stage {
         let overlap: u64 = overlaps.lines().map(str::parse::<u64>).sum::<Result<_, _>>()?;
         let told = format!("{overlap} ms with two primaries in {} starts", overlaps.lines().count());
         Ok(vec![away, Figure::judged(told, overlap == 0)])
+    }
+
+    /// A verified backup of the primary, a mistake, and the way back, as the page has them.
+    pub fn drop_table_of_pair(&self) -> Result<Vec<Figure>> {
+        let (ctl, volume) = (self.cluster.ctl(), format!("{}_primary", self.pair()?.0));
+        let row = self.first_number();
+        self.insist(&format!("insert into stored values ({row})"))?;
+        let commands = ["--hook", "sh /database.sh dump", "--verify", "sh /database.sh verify"];
+        ctl.ok(&[&["volume", "set", &volume], &commands[..]].concat())?;
+        let began = Instant::now();
+        let made = ctl.ok(&["volume", "backup", &volume, "--timeout", "4m"])?;
+        let verified = Figure::new("backed up and verified in", began.elapsed());
+        ensure!(made.contains("1 tables"), "{made}");
+        self.insist("drop table if exists stored")?;
+        ctl.ok(&["volume", "restore", &volume, "--hook", "sh /database.sh restore", "--confirm", &volume])?;
+        self.note(&[row], &self.insist("select number from stored")?);
+        Ok(vec![verified])
+    }
+
+    /// The stack's name and the directory in which primaries note their starts; deploys it once.
+    fn pair(&self) -> Result<(String, PathBuf)> {
+        let stack = format!("{}-pair", self.database.name);
+        let witness = self.cluster.dir().join(&stack);
+        if !witness.exists() {
+            fs::create_dir(&witness)?;
+            self.deploy(&stack)?;
+        }
+        Ok((stack, witness))
     }
 
     fn deploy(&self, stack: &str) -> Result<()> {

@@ -8,6 +8,8 @@ services:
       - sh
       - -ec
       - |
+        # The one that verifies a backup has none of the node's directories.
+        mkdir -p /witness
         exec 9>/witness/lock
         began=$$(date +%s%3N)
         if flock -n 9; then echo 0; else flock 9; echo $$(($$(date +%s%3N) - began + 1)); fi >>/witness/overlaps
