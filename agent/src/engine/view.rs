@@ -52,7 +52,7 @@ fn status(state: ContainerState, now: OffsetDateTime) -> ContainerStatus {
                 (Status::PAUSED, _) => (Health::Unready, "it is paused (docker pause)".to_owned()),
                 // findings/docker-pause-makes-unhealthy.sh
                 (_, Health::Unhealthy) if checks.failing_streak == Some(0) => {
-                    (Health::Unready, "it was paused, and waits for its next health check".to_owned())
+                    (Health::Unready, "its health check was suspended, as by a pause, and has not run since".to_owned())
                 }
                 (_, health) => (health, failed_check(&checks)),
             };
