@@ -28,6 +28,16 @@ pub struct Executed {
 }
 
 impl Engine {
+    /// Returns when the engine and its containerd have answered: for its version the engine asks
+    /// that too, and for a ping it does not. It starts programs for it, so this is not cheap.
+    ///
+    /// # Errors
+    /// The engine cannot be asked.
+    pub async fn ping_runtime(&self) -> Result<(), EngineError> {
+        let version = async { self.client().await?.version().await };
+        version.await.map(drop).map_err(|error| sorted(Doing::Use, &error))
+    }
+
     /// Runs a program in a container, as the container's user, and waits for its end. When the caller stops waiting, the program goes
     /// on: engines have no way to end it.
     ///

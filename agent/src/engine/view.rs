@@ -51,9 +51,10 @@ fn status(state: ContainerState, now: OffsetDateTime) -> ContainerStatus {
             let (health, check) = match (status, health(checks.status)) {
                 (Status::PAUSED, _) => (Health::Unready, "it is paused (docker pause)".to_owned()),
                 // findings/docker-pause-makes-unhealthy.sh
-                (_, Health::Unhealthy) if checks.failing_streak == Some(0) => {
-                    (Health::Unready, "its health check was suspended, as by a pause, and has not run since".to_owned())
-                }
+                (_, Health::Unhealthy) if checks.failing_streak == Some(0) => (
+                    Health::Unready,
+                    "its health check was suspended, as by a pause, and has not run since".to_owned(),
+                ),
                 (_, health) => (health, failed_check(&checks)),
             };
             let running_for = started.map_or(Duration::ZERO, |started| between(started, now));

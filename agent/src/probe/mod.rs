@@ -6,7 +6,7 @@ mod exec;
 mod grpc;
 mod http;
 
-use std::net::SocketAddrV4;
+use std::{net::SocketAddrV4, time::Duration};
 
 use agent_core::{engine::EngineCall, probes::ProbeRequest};
 use futures_util::future::try_join_all;
@@ -15,20 +15,26 @@ use tokio::{net::TcpStream, time::timeout};
 
 use crate::engine::Engine;
 
+/// The least time that an engine has to show that it answers.
+const ENGINE_ANSWERS: Duration = Duration::from_secs(1);
+
 /// Asks; an error says in words that the container did not answer in time, or not as the check
 /// wants. `None`: the question goes through the engine, and that does not answer.
 pub async fn ask(engine: Engine, request: ProbeRequest) -> Option<Result<(), String>> {
     let limit = request.timeout;
     let answers = (0..request.parallel).map(|_| answer(&engine, &request));
-    let answer = match timeout(limit, try_join_all(answers)).await {
-        Ok(answers) => answers.map(drop),
-        Err(_elapsed) => Err(format!("{}: no answer within {limit:?}", name(&request.check))),
-    };
+    let answers = timeout(limit, try_join_all(answers)).await;
     // Containers serve on while their engine hangs; else all of them would fail at once.
-    if answer.is_err() && matches!(request.check, Check::Exec(_)) {
-        timeout(limit, engine.call(EngineCall::Ping)).await.ok()?.ok()?;
+    if matches!(request.check, Check::Exec(_)) {
+        let limit = limit.max(ENGINE_ANSWERS);
+        match &answers {
+            Ok(Ok(_)) => {}
+            Ok(Err(_)) => drop(timeout(limit, engine.call(EngineCall::Ping)).await.ok()?.ok()?),
+            Err(_elapsed) => timeout(limit, engine.ping_runtime()).await.ok()?.ok()?,
+        }
     }
-    Some(answer)
+    let late = || Err(format!("{}: no answer within {limit:?}", name(&request.check)));
+    Some(answers.map_or_else(|_elapsed| late(), |answers| answers.map(drop)))
 }
 
 async fn answer(engine: &Engine, request: &ProbeRequest) -> Result<(), String> {

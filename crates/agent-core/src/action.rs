@@ -117,7 +117,8 @@ pub enum Action {
         /// What is still open after this time is to be cut; `None`: the end of its container does that.
         cut_after: Option<Duration>,
     },
-    /// Ask a container. Answered by `Probed` or `ProbeSkipped`, within twice the request's timeout.
+    /// Ask a container. Answered by `Probed` or `ProbeSkipped`, within twice the request's timeout
+    /// and a second.
     Probe {
         /// Names the question; never reused.
         probe: u64,

@@ -68,6 +68,11 @@ fn replica_is_not_restarted_for_an_engine_that_hangs_or_pauses_it() {
     wait::steadily("no verdict after three timeouts", Duration::from_secs(9), is_fit).expect("none");
     engine.thaw().expect("thawed");
     site.stays("asked", &ids[0]);
+
+    engine.freeze_containerd().expect("frozen");
+    wait::steadily("no verdict without containerd", Duration::from_secs(9), is_fit).expect("none");
+    engine.thaw_containerd().expect("thawed");
+    site.stays("asked", &ids[0]);
 }
 
 #[test]
