@@ -2,7 +2,8 @@
 
 use model::{
     cluster::Member,
-    request::{JoinerView, MemberStatus, Request},
+    node::NodeState,
+    request::{JoinerView, MemberStatus, NodeView, Request},
 };
 
 use super::{Session, context, network};
@@ -74,8 +75,10 @@ pub async fn run(session: &Session, command: ManagerCommand) -> Result<Code, Fai
         ManagerCommand::Remove { manager } => {
             let members = members(&client).await?;
             let Member { id, name, address, .. } = find(&members, &manager)?;
+            let nodes: Vec<NodeView> = client.ask(Request::ListNodes).await?;
             client.change(Request::RemoveMember(*id)).await?;
             session.print(id, || format!("manager {name} ({id}) was removed"));
+            warn_of_absent(&nodes);
             // It may have been the only one that this context knows. Its successor may have its
             // address.
             let is_vacant =
@@ -86,6 +89,19 @@ pub async fn run(session: &Session, command: ManagerCommand) -> Result<Code, Fai
         }
     }
     Ok(Code::DONE)
+}
+
+/// A node finds new managers only through one that it knows.
+fn warn_of_absent(nodes: &[NodeView]) {
+    let away = nodes.iter().map(|view| &view.node).filter(|node| node.state == NodeState::Down);
+    let names: Vec<&str> = away.map(|node| node.facts.hostname.as_str()).collect();
+    if !names.is_empty() {
+        output::warn(format!(
+            "nodes that are down know only the managers of before: {}. Keep one of those until they are back, or \
+             write the new ones into their agent.toml",
+            names.join(", ")
+        ));
+    }
 }
 
 async fn pending(client: &Client) -> Result<Vec<JoinerView>, Failure> {
