@@ -7,20 +7,29 @@
 use std::{
     cell::RefCell,
     io,
-    pin::Pin,
+    pin::{Pin, pin},
     task::{Context, Poll, ready},
+    time::Duration,
 };
 
+use futures_util::future::select;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::TcpStream,
+    time::{Sleep, sleep, timeout},
 };
 
-use super::{dial::Transport, splice};
+use super::{
+    dial::Transport,
+    splice::{self, Forwarded},
+};
 
 /// Uploads and archives are longer than this, pages and queries are not.
 const BULK: u64 = 256 * 1024;
 const SCRATCH: usize = 64 * 1024;
+/// An end that takes nothing more may have said why, such as "packet too large". That is passed on
+/// for so long: the other end may only read once its own write has failed.
+const LAST_ANSWER: Duration = Duration::from_secs(2);
 
 thread_local! {
     static BUFFER: RefCell<Box<[u8]>> = RefCell::new(vec![0; SCRATCH].into_boxed_slice());
@@ -42,6 +51,17 @@ enum State {
     Moving,
     Closing,
     Closed,
+    /// Its receiver takes nothing more.
+    Refused,
+}
+
+/// Both directions.
+#[derive(Debug, Default)]
+struct Halves {
+    there: Half,
+    back: Half,
+    /// Set once one end takes nothing more.
+    deadline: Option<Pin<Box<Sleep>>>,
 }
 
 /// Carries everything between a client's socket and a backend until both have ended.
@@ -49,23 +69,26 @@ enum State {
 /// # Errors
 /// One of them broke.
 pub async fn join_socket(client: &mut TcpStream, backend: &mut Transport) -> io::Result<()> {
-    let (mut there, mut back) = (Half::default(), Half::default());
+    let mut halves = Halves::default();
     let is_socket = matches!(backend, Transport::Socket(_));
     let is_over = std::future::poll_fn(|cx| {
-        let forth = there.poll(cx, client, backend)?;
-        let aback = back.poll(cx, backend, client)?;
-        if forth.is_ready() && aback.is_ready() {
+        if halves.poll(cx, client, backend)?.is_ready() {
             return Poll::Ready(io::Result::Ok(true));
         }
+        let Halves { there, back, .. } = &halves;
         let is_bulk = there.moved.max(back.moved) >= BULK && there.is_clear() && back.is_clear();
         if is_socket && is_bulk { Poll::Ready(Ok(false)) } else { Poll::Pending }
     })
     .await?;
     match backend {
         Transport::Socket(backend) if !is_over => {
-            let forth = splice_half(&there, client, backend);
-            let aback = splice_half(&back, backend, client);
-            tokio::try_join!(forth, aback).map(drop)
+            let forth = pin!(splice_half(&halves.there, client, backend));
+            let aback = pin!(splice_half(&halves.back, backend, client));
+            let (first, other) = select(forth, aback).await.factor_first();
+            match first? {
+                Forwarded::All => other.await.map(drop),
+                Forwarded::Refused => Box::pin(timeout(LAST_ANSWER, other)).await?.map(drop),
+            }
         }
         _ => Ok(()),
     }
@@ -80,19 +103,34 @@ where
     A: AsyncRead + AsyncWrite + Unpin,
     B: AsyncRead + AsyncWrite + Unpin,
 {
-    let (mut there, mut back) = (Half::default(), Half::default());
-    std::future::poll_fn(|cx| {
-        let forth = there.poll(cx, one, other)?;
-        let aback = back.poll(cx, other, one)?;
-        if forth.is_ready() && aback.is_ready() { Poll::Ready(Ok(())) } else { Poll::Pending }
-    })
-    .await
+    let mut halves = Halves::default();
+    std::future::poll_fn(|cx| halves.poll(cx, one, other)).await
 }
 
-async fn splice_half(half: &Half, from: &TcpStream, to: &TcpStream) -> io::Result<()> {
+async fn splice_half(half: &Half, from: &TcpStream, to: &TcpStream) -> io::Result<Forwarded> {
     match half.state {
-        State::Closed => Ok(()),
+        State::Closed => Ok(Forwarded::All),
+        State::Refused => Ok(Forwarded::Refused),
         State::Moving | State::Closing => splice::forward(from, to).await,
+    }
+}
+
+impl Halves {
+    fn poll<A, B>(&mut self, cx: &mut Context<'_>, one: &mut A, other: &mut B) -> Poll<io::Result<()>>
+    where
+        A: AsyncRead + AsyncWrite + Unpin,
+        B: AsyncRead + AsyncWrite + Unpin,
+    {
+        let forth = self.there.poll(cx, one, other)?;
+        let aback = self.back.poll(cx, other, one)?;
+        if forth.is_ready() && aback.is_ready() {
+            return Poll::Ready(Ok(()));
+        }
+        if self.there.state == State::Refused || self.back.state == State::Refused {
+            ready!(self.deadline.get_or_insert_with(|| Box::pin(sleep(LAST_ANSWER))).as_mut().poll(cx));
+            return Poll::Ready(Err(io::ErrorKind::TimedOut.into()));
+        }
+        Poll::Pending
     }
 }
 
@@ -108,14 +146,14 @@ impl Half {
     {
         loop {
             match self.state {
-                State::Closed => return Poll::Ready(Ok(())),
+                State::Closed | State::Refused => return Poll::Ready(Ok(())),
                 State::Closing => {
-                    ready!(Pin::new(&mut *to).poll_shutdown(cx)).or_else(already_gone)?;
-                    self.state = State::Closed;
+                    let closed = ready!(Pin::new(&mut *to).poll_shutdown(cx)).or_else(already_gone);
+                    self.state = if closed.is_ok() { State::Closed } else { State::Refused };
                 }
                 State::Moving if self.kept.is_empty() => {
                     if self.poll_move(cx, from, to)?.is_pending() {
-                        return self.poll_flush(cx, to);
+                        ready!(self.poll_flush(cx, to));
                     }
                     if self.moved >= BULK && self.kept.is_empty() && self.state == State::Moving {
                         // Looked at from outside: the rest may go another way.
@@ -123,7 +161,7 @@ impl Half {
                         return Poll::Pending;
                     }
                 }
-                State::Moving => ready!(self.poll_rest(cx, to))?,
+                State::Moving => ready!(self.poll_rest(cx, to)),
             }
         }
     }
@@ -144,9 +182,12 @@ impl Half {
             }
             self.moved += bytes.len() as u64;
             self.unflushed = true;
-            let taken = match Pin::new(to).poll_write(cx, bytes)? {
-                Poll::Ready(0) => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
-                Poll::Ready(taken) => taken,
+            let taken = match Pin::new(to).poll_write(cx, bytes) {
+                Poll::Ready(Ok(0) | Err(_)) => {
+                    self.state = State::Refused;
+                    return Poll::Ready(Ok(()));
+                }
+                Poll::Ready(Ok(taken)) => taken,
                 Poll::Pending => 0,
             };
             if taken < bytes.len() {
@@ -158,28 +199,25 @@ impl Half {
     }
 
     /// Writes what was kept.
-    fn poll_rest<B: AsyncWrite + Unpin>(&mut self, cx: &mut Context<'_>, to: &mut B) -> Poll<io::Result<()>> {
-        while self.written < self.kept.len() {
-            let taken = ready!(Pin::new(&mut *to).poll_write(cx, &self.kept[self.written..]))?;
-            if taken == 0 {
-                return Poll::Ready(Err(io::ErrorKind::WriteZero.into()));
+    fn poll_rest<B: AsyncWrite + Unpin>(&mut self, cx: &mut Context<'_>, to: &mut B) -> Poll<()> {
+        while self.written < self.kept.len() && self.state != State::Refused {
+            match ready!(Pin::new(&mut *to).poll_write(cx, &self.kept[self.written..])) {
+                Ok(0) | Err(_) => self.state = State::Refused,
+                Ok(taken) => self.written += taken,
             }
-            self.written += taken;
         }
         self.kept = Vec::new();
-        Poll::Ready(Ok(()))
+        Poll::Ready(())
     }
 
-    /// Nothing more to read at the moment: what TLS or a multiplexer holds back goes out now.
-    fn poll_flush<B: AsyncWrite + Unpin>(
-        &mut self,
-        cx: &mut Context<'_>,
-        to: &mut B,
-    ) -> Poll<io::Result<()>> {
-        if self.unflushed {
-            ready!(Pin::new(to).poll_flush(cx))?;
-            self.unflushed = false;
+    /// Nothing more to read at the moment: what TLS or a multiplexer holds back goes out now. Ready
+    /// only when that is refused.
+    fn poll_flush<B: AsyncWrite + Unpin>(&mut self, cx: &mut Context<'_>, to: &mut B) -> Poll<()> {
+        if self.unflushed && ready!(Pin::new(to).poll_flush(cx)).is_err() {
+            self.state = State::Refused;
+            return Poll::Ready(());
         }
+        self.unflushed = false;
         Poll::Pending
     }
 }
@@ -230,6 +268,28 @@ mod tests {
     #[tokio::test]
     async fn the_end_of_one_half_is_carried_over_while_the_other_goes_on() {
         check(1_000).await;
+    }
+
+    #[tokio::test]
+    async fn what_a_server_said_before_it_closed_on_an_upload_arrives() {
+        for read_first in [1, 4 * BULK].repeat(5) {
+            let (mut outside, mut client) = pair().await;
+            let (backend, mut server) = pair().await;
+            let carried =
+                async move { drop(join_socket(&mut client, &mut Transport::Socket(backend)).await) };
+            let refused = async move {
+                server.read_exact(&mut vec![0; read_first as usize]).await.unwrap();
+                sleep(Duration::from_millis(20)).await;
+                server.write_all(b"too large").await.unwrap();
+            };
+            let asked = async {
+                while outside.write_all(&[0; SCRATCH]).await.is_ok() {}
+                let mut answer = [0; 9];
+                outside.read_exact(&mut answer).await.map(|_| answer)
+            };
+            let ((), (), answer) = tokio::join!(carried, refused, asked);
+            assert_eq!(&answer.unwrap(), b"too large");
+        }
     }
 
     #[tokio::test]

@@ -11,11 +11,20 @@ use tokio::{io::Interest, net::TcpStream};
 /// Fewer turns than the default of 64 KiB; an unprivileged process may not always have it.
 const PIPE: usize = 512 * 1024;
 
+/// How a direction has ended.
+#[derive(Debug)]
+pub enum Forwarded {
+    /// With its sender's end.
+    All,
+    /// Its receiver takes nothing more.
+    Refused,
+}
+
 /// Moves everything until the end of `from`, then closes the sending half of `to`.
 ///
 /// # Errors
-/// One of the connections broke.
-pub async fn forward(from: &TcpStream, to: &TcpStream) -> io::Result<()> {
+/// `from` broke.
+pub async fn forward(from: &TcpStream, to: &TcpStream) -> io::Result<Forwarded> {
     let (outlet, inlet) = pipe_with(PipeFlags::CLOEXEC | PipeFlags::NONBLOCK)?;
     // A smaller pipe only takes more turns.
     let size = fcntl_setpipe_size(&inlet, PIPE).unwrap_or(64 * 1024);
@@ -25,10 +34,12 @@ pub async fn forward(from: &TcpStream, to: &TcpStream) -> io::Result<()> {
             break;
         }
         while held > 0 {
-            held -= empty(&outlet, to, held).await?;
+            let Ok(taken) = empty(&outlet, to, held).await else { return Ok(Forwarded::Refused) };
+            held -= taken;
         }
     }
-    rustix::net::shutdown(to, rustix::net::Shutdown::Write).or_else(already_gone)
+    rustix::net::shutdown(to, rustix::net::Shutdown::Write).or_else(already_gone)?;
+    Ok(Forwarded::All)
 }
 
 async fn fill(from: &TcpStream, inlet: &OwnedFd, size: usize) -> io::Result<usize> {
