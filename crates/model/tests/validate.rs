@@ -442,6 +442,7 @@ fn http_ports_of_the_ingress_nodes_say_what_their_log_writes() {
         (http.tls, http.redirect_https) = (Some(model::route::PortTls::of_secret("web-tls")), Some(443));
     };
     check("ports[0].http.redirect_https", "has TLS itself", http(circle));
+    check("ports[0].http.redirect_https", "to itself", http(|http| http.redirect_https = Some(80)));
     check("ports[0].http.log", "1/1000000", http(|http| http.log = 1_000_001));
     for mask in ["", "/", "rest", "rest/x*", "rest//*", "rest/*?a", "r%65st/*"] {
         let bad = move |spec: &mut ServiceSpec| {

@@ -41,6 +41,11 @@ pub(super) fn ports(problems: &mut Problems, path: &str, ports: &[IngressPort], 
         );
         if let Some(http) = &port.http {
             http_port(problems, &format!("{path}.http"), http);
+            // A proxy in front may have the same number with TLS.
+            let is_own = http.redirect_https == Some(port.published) && http.trusted_proxies.is_empty();
+            problems.ensure(!is_own || http.tls.is_some(), format!("{path}.http.redirect_https"), || {
+                format!("port {} would redirect to itself; is tls= missing?", port.published)
+            });
         }
         if let Some(earlier) = ports[..position].iter().position(|earlier| earlier.clashes(port)) {
             problems.add(
