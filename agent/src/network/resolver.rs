@@ -15,8 +15,6 @@ use model::{hash::Fnv, route::NetworkRoute, runtime::Runtime};
 
 /// Below the agent's directory.
 pub const DIRECTORY: &str = "resolvers";
-/// The C library asks no more.
-const MOST: usize = 3;
 
 /// The file that a container in these networks gets as its `/etc/resolv.conf`. It stays, since the
 /// container may start again after the machine has.
@@ -56,7 +54,9 @@ fn text(gateways: &[String], host: &str, runtime: &Runtime) -> String {
     let own = own.into_iter().filter(|(_, words)| !words.is_empty());
     let kept = host.lines().map(str::trim).filter(is_kept).map(str::to_owned);
     let kept = kept.chain(own.map(|(key, words)| format!("{key} {words}")));
-    let servers = gateways.iter().take(MOST).map(|gateway| format!("nameserver {gateway}"));
+    // The first one knows the names of all. musl asks every server at once, and of a name that two
+    // networks have would take whichever answer comes first.
+    let servers = gateways.iter().take(1).map(|gateway| format!("nameserver {gateway}"));
     let has_ndots = runtime.dns_options.iter().any(|option| option.starts_with("ndots:"));
     let ndots = (!has_ndots).then(|| "options ndots:0".to_owned());
     let lines: Vec<String> = servers.chain(kept).chain(ndots).collect();
@@ -87,6 +87,6 @@ mod tests {
         let own = Runtime { dns_options: vec!["ndots:1".into()], ..Runtime::default() };
         assert_eq!(text(&[], "", &own), "options ndots:1\n");
         let four: Vec<String> = (1..5).map(|number| format!("10.128.{number}.1")).collect();
-        assert_eq!(text(&four, "", &Runtime::default()).matches("nameserver").count(), 3);
+        assert_eq!(text(&four, "", &Runtime::default()).matches("nameserver").count(), 1);
     }
 }

@@ -20,7 +20,7 @@ pub enum NetworkCommand {
         /// A label
         #[arg(long, short, value_name = "KEY=VALUE", value_parser = crate::value::pair)]
         label: Vec<(String, String)>,
-        /// Its containers reach nothing outside their networks
+        /// Its containers reach nothing but their networks and their own node
         #[arg(long)]
         internal: bool,
         /// New services with its labels are in it, unless they name other networks

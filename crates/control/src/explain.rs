@@ -421,7 +421,7 @@ fn traffic(store: &Store, service: &Service) -> Vec<String> {
             lines.push(format!("traffic: slot {} takes none: {why}", slot_name(store, task.slot)));
         }
     }
-    for network in names {
+    for &network in &names {
         for name in service.spec.names_in(network) {
             let others = store.found_as(network, name).filter(|other| {
                 other.name != service.spec.name
@@ -434,6 +434,10 @@ fn traffic(store: &Store, service: &Service) -> Vec<String> {
                 )
             }));
         }
+    }
+    let is_inside = !names.is_empty() && routes::networks_of(store, service).all(|it| it.spec.internal);
+    if is_inside && !service.spec.template.container.ports.is_empty() {
+        lines.push("traffic: its networks are internal, so that its own node opens no port for it".into());
     }
     let ready = |node: &&Node| node.state == NodeState::Ready;
     if !route.ports.is_empty() && !store.nodes().filter(ready).any(routes::is_ingress) {

@@ -61,6 +61,7 @@ pub fn resolve(
     }
     let others = table.networks.iter().filter(|other| table.is_member(asker, &other.route));
     let mut networks = std::iter::once(network).chain(others);
+    let is_inside = networks.clone().all(|network| network.route.internal);
     let name = name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase();
     let found = match name.strip_prefix("tasks.") {
         Some(service) => networks
@@ -75,7 +76,7 @@ pub fn resolve(
             Reply::Addresses { addresses, ttl }
         }
         Some(_) => Reply::Nothing,
-        None if is_ours(&name) => Reply::Unknown,
+        None if is_inside || is_ours(&name) || is_reverse_of(network, table, &name) => Reply::Unknown,
         None => Reply::Forward,
     }
 }
@@ -84,6 +85,16 @@ pub fn resolve(
 fn is_ours(name: &str) -> bool {
     !name.is_empty() && !name.contains('.')
         || name.strip_prefix("tasks.").is_some_and(|rest| !rest.contains('.'))
+}
+
+/// Whether it asks for the name of an address in one of our networks. Servers that look up their
+/// clients would wait for the site's resolvers, which cannot know it.
+fn is_reverse_of(asked: &Network, table: &Table, name: &str) -> bool {
+    let reversed = name.strip_suffix(".in-addr.arpa").and_then(|rest| rest.parse::<Ipv4Addr>().ok());
+    reversed.map(|reversed| reversed.octets()).is_some_and(|[.., second, first]| {
+        let mut networks = std::iter::once(asked).chain(&table.networks);
+        networks.any(|network| network.route.base.octets().starts_with(&[first, second]))
+    })
 }
 
 fn rotated(addresses: &[Ipv4Addr], random: u64) -> Vec<Ipv4Addr> {
@@ -101,19 +112,23 @@ mod tests {
     use crate::table::Name;
 
     fn check(name: &str, kind: Kind, asker: [u8; 4], random: u64) -> Reply {
+        resolve(&Table::default(), &network(false), Ipv4Addr::from(asker), name, kind, random)
+    }
+
+    fn network(internal: bool) -> Network {
         let route = NetworkRoute {
             network: NetworkId(1),
             name: "back".into(),
             base: Ipv4Addr::new(10, 20, 0, 0),
             number: 3,
-            internal: false,
+            internal,
         };
         let ispyb = Name {
             address: Some(Ipv4Addr::new(10, 20, 255, 1)),
             tasks: (2..5).map(|last| Ipv4Addr::new(10, 20, 3, last)).collect(),
         };
         let names = BTreeMap::from([("ispyb".to_owned(), ispyb)]);
-        resolve(&Table::default(), &Network { route, names }, Ipv4Addr::from(asker), name, kind, random)
+        Network { route, names }
     }
 
     const HERE: [u8; 4] = [10, 20, 3, 9];
@@ -148,6 +163,15 @@ mod tests {
         assert_eq!(check("tasks.mariadb", Kind::A, HERE, 0), Reply::Unknown);
         assert_eq!(check("www.example.org", Kind::A, HERE, 0), Reply::Forward);
         assert_eq!(check("", Kind::Other, HERE, 0), Reply::Forward);
+    }
+
+    #[test]
+    fn nothing_is_asked_outside_of_our_addresses_or_from_an_internal_network() {
+        assert_eq!(check("1.7.20.10.in-addr.arpa.", Kind::Other, HERE, 0), Reply::Unknown);
+        assert_eq!(check("20.10.0.192.in-addr.arpa.", Kind::Other, HERE, 0), Reply::Forward);
+        let ask = |name| resolve(&Table::default(), &network(true), HERE.into(), name, Kind::A, 0);
+        assert_eq!(ask("www.example.org"), Reply::Unknown);
+        assert!(matches!(ask("ispyb"), Reply::Addresses { .. }));
     }
 
     #[test]

@@ -22,7 +22,7 @@ pub struct NetworkSpec {
     pub name: String,
     /// Free labels.
     pub labels: BTreeMap<String, String>,
-    /// Its containers reach nothing outside their networks.
+    /// Its containers reach nothing but their networks and their own node.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub internal: bool,
     /// A new service that has all of its labels and names no network is in it: the default network of a

@@ -204,7 +204,7 @@ impl Server {
             Some(kind) => {
                 names::resolve(&table, network, asker, &question.name(), kind, self.proxy.random.next())
             }
-            None if network.route.contains(asker) => Reply::Forward,
+            None if network.route.contains(asker) && !network.route.internal => Reply::Forward,
             None => Reply::Refused,
         }
     }
