@@ -7,6 +7,7 @@
 
 use agent_core::engine::{EngineError, EngineErrorKind as Kind};
 use bollard::errors::Error as DockerError;
+use model::container::without_passwords;
 
 /// What was being done; the same status means different things.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -74,7 +75,8 @@ pub fn sorted(doing: Doing, error: &DockerError) -> EngineError {
         }
         other => (Kind::Other, chain(other)),
     };
-    EngineError { kind, message }
+    // Of a share that cannot be mounted the engine quotes the options, and everybody reads this.
+    EngineError { kind, message: without_passwords(&message).into_owned() }
 }
 
 fn of_status(doing: Doing, status: u16, message: &str) -> Kind {
@@ -135,6 +137,18 @@ pub fn chain(error: &(dyn std::error::Error + 'static)) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_password_of_a_share_is_in_no_message() {
+        let told = |options: &str| {
+            let message = format!("failed to mount local volume: data: {options}: connection refused");
+            sorted(Doing::Use, &DockerError::DockerResponseServerError { status_code: 500, message }).message
+        };
+        assert!(
+            told("user=ann,password=a b,,c:d").ends_with("user=ann,password=(hidden): connection refused")
+        );
+        assert!(told("pass=x,vers=3.0").ends_with("pass=(hidden),vers=3.0: connection refused"));
+    }
 
     fn check(doing: Doing, status_code: u16, message: &str, expected: Kind) {
         let error = DockerError::DockerResponseServerError { status_code, message: message.to_owned() };

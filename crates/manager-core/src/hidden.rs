@@ -1,10 +1,10 @@
 //! What of an answer is for some readers only: the values of environment variables, where passwords lie, are shown to those who may
-//! change what has them. Everybody else reads the names.
+//! change what has them. Everybody else reads the names. The same holds for passwords of mounts.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::sync::Arc;
 
 use model::{
-    container::HIDDEN,
+    container::{ContainerSpec, HIDDEN},
     cron::Cron,
     identity::Identity,
     release::Release,
@@ -61,20 +61,25 @@ fn conceal_cron(cron: &mut Cron) {
 }
 
 fn conceal_spec(spec: &mut Arc<ServiceSpec>) {
-    if !spec.template.container.env.is_empty() {
+    if may_hide(&spec.template.container) {
         let spec = Arc::make_mut(spec);
-        conceal(&mut spec.template.container.env);
+        conceal(&mut spec.template.container);
         // Earlier builds kept the values in the one, and guesses can be tested against the other.
         spec.labels.retain(|key, _| key != DOCKER_LABEL && key != model::stack::DIGEST);
     }
 }
 
 fn conceal_template(template: &mut Arc<TaskTemplate>) {
-    if !template.container.env.is_empty() {
-        conceal(&mut Arc::make_mut(template).container.env);
+    if may_hide(&template.container) {
+        conceal(&mut Arc::make_mut(template).container);
     }
 }
 
-fn conceal(env: &mut BTreeMap<String, String>) {
-    env.values_mut().for_each(|value| HIDDEN.clone_into(value));
+fn may_hide(container: &ContainerSpec) -> bool {
+    !container.env.is_empty() || container.mounts.iter().any(|mount| mount.source.concealed() != mount.source)
+}
+
+fn conceal(container: &mut ContainerSpec) {
+    container.env.values_mut().for_each(|value| HIDDEN.clone_into(value));
+    container.mounts.iter_mut().for_each(|mount| mount.source = mount.source.concealed());
 }

@@ -1,7 +1,8 @@
 //! What a container is made of: everything an agent needs besides the task's identity.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{borrow::Cow, collections::BTreeMap, sync::LazyLock, time::Duration};
 
+use regex::Regex;
 use serde::{Deserialize, Serialize};
 
 use crate::{
@@ -15,8 +16,18 @@ use crate::{
     signature::ImageSignature,
 };
 
-/// What stands for the value of an environment variable where whoever reads a declaration may not see it.
+/// What stands for the value of an environment variable, or for a password of a mount, where whoever
+/// reads a declaration may not see it.
 pub const HIDDEN: &str = "(hidden)";
+
+/// Options of a mount, or a message that quotes them, with [`HIDDEN`] for the passwords in them.
+pub fn without_passwords(text: &str) -> Cow<'_, str> {
+    // mount.cifs takes two commas for one in a password; an engine's error goes on after ": ".
+    static PASSWORD: LazyLock<Regex> = LazyLock::new(|| {
+        Regex::new(r"(?-u:\b)(pass(?:word|wd)?2?|secret)=(?:,,|[^,:]|:[^ ,])*").expect("a pattern")
+    });
+    if text.contains('=') { PASSWORD.replace_all(text, format!("$1={HIDDEN}")) } else { text.into() }
+}
 
 /// A container's declaration. Zero or empty means "the image's or the engine's default", unless a field says otherwise.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -263,6 +274,19 @@ pub struct Tmpfs {
 }
 
 impl MountSource {
+    /// As those see it who may not change its service: with [`HIDDEN`] for its passwords.
+    pub fn concealed(&self) -> Self {
+        let mut source = self.clone();
+        if let Self::Remote { options, .. } = &mut source {
+            for (name, value) in options {
+                let name = name.to_ascii_lowercase();
+                let is_secret = ["pass", "secret", "token", "key"].iter().any(|word| name.contains(word));
+                *value = if is_secret { HIDDEN.to_owned() } else { without_passwords(value).into_owned() };
+            }
+        }
+        source
+    }
+
     /// The usual path of an engine's socket.
     pub const DOCKER_SOCKET: &str = "/var/run/docker.sock";
 

@@ -308,10 +308,15 @@ async fn diff(session: &Session, stack: &Stack, exit_code: bool) -> Result<Code,
     Ok(if exit_code && changes { Code::ERROR } else { Code::DONE })
 }
 
-/// Takes variables whose values are hidden from this user to be as declared; whether there are any.
+/// Takes values that are hidden from this user to be as declared; whether there are such variables.
 fn assume_hidden(known: &mut Service, declared: &ServiceSpec) -> bool {
-    let env = &mut Arc::make_mut(&mut known.spec).template.container.env;
-    let mut hidden = env.iter_mut().filter(|(_, value)| *value == HIDDEN).peekable();
+    let container = &mut Arc::make_mut(&mut known.spec).template.container;
+    for (known, declared) in container.mounts.iter_mut().zip(&declared.template.container.mounts) {
+        if known.source == declared.source.concealed() {
+            known.source = declared.source.clone();
+        }
+    }
+    let mut hidden = container.env.iter_mut().filter(|(_, value)| *value == HIDDEN).peekable();
     let has_hidden = hidden.peek().is_some();
     for (name, value) in hidden {
         if let Some(declared) = declared.template.container.env.get(name) {

@@ -5,6 +5,7 @@ use std::time::Duration;
 use model::{
     access::{UserChange, UserSpec, Verb},
     command::Answer,
+    container::{Mount, MountSource},
     cron::CronSpec,
     id::{MemberId, UserId},
     identity::Identity,
@@ -204,6 +205,11 @@ fn with_password(name: &str, force: u64) -> ServiceSpec {
     for label in [model::stack::DIGEST, model::validate::DOCKER_LABEL] {
         spec.labels.insert(label.into(), "made of hunter2".into());
     }
+    let options =
+        [("type", "cifs"), ("o", "user=shop,password=hunter2")].map(|(k, v)| (k.into(), v.into())).into();
+    let source = MountSource::Remote { name: "nas".into(), driver: "local".into(), options };
+    let share = Mount { source, target: "/nas".into(), read_only: true, cache: false, shared: false };
+    spec.template.container.mounts.push(share);
     spec
 }
 
