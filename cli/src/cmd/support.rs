@@ -1,15 +1,22 @@
 //! `support-bundle`: what somebody who helps from afar asks for, in one file that holds no secret.
 //!
 //! Everything comes through the API that everybody uses, so that nothing is in it that its owner may not read. What is known to
-//! hold passwords is replaced by `(hidden)`: environments, command lines, checks, hooks and labels of containers.
+//! hold passwords is replaced by `(hidden)`: environments, command lines, checks, hooks and labels of containers,
+//! options of mounts and log drivers, queries, and all of an address behind its host.
 
 use std::{
-    fs::OpenOptions, io::Write as _, os::unix::fs::OpenOptionsExt as _, path::PathBuf, time::Duration,
+    fs::OpenOptions, io::Write as _, os::unix::fs::OpenOptionsExt as _, path::PathBuf, sync::LazyLock,
+    time::Duration,
 };
 
 use flate2::{Compression, write::GzEncoder};
 use http::Method;
-use model::{container::HIDDEN, printable::printable, request::Request};
+use model::{
+    container::{HIDDEN, without_passwords},
+    printable::printable,
+    request::Request,
+};
+use regex::Regex;
 use serde_json::{Value, json};
 use tokio::{process::Command, time::timeout};
 
@@ -22,7 +29,7 @@ use crate::{
 };
 
 /// Fields whose texts are hidden wherever they stand, with all below them. Names of variables and labels stay.
-const HIDES: [&str; 16] = [
+const HIDES: [&str; 17] = [
     model::stack::DIGEST,
     model::validate::DOCKER_LABEL,
     "env",
@@ -39,6 +46,7 @@ const HIDES: [&str; 16] = [
     "remedy",
     "hook",
     "verify",
+    "options",
 ];
 /// Services whose releases are told, and pages of each list.
 const MOST_SERVICES: usize = 200;
@@ -163,7 +171,8 @@ impl Bundle {
         match said {
             Ok(said) if !said.stdout.is_empty() => {
                 let text = printable(&String::from_utf8_lossy(&said.stdout)).into_owned();
-                self.files.push(("journal.txt".into(), text.into()));
+                let lines: Vec<String> = text.lines().map(without_secrets).collect();
+                self.files.push(("journal.txt".into(), lines.join("\n").into()));
             }
             _ => {
                 let why = "no daemon of this machine writes to its journal, or you may not read it";
@@ -215,6 +224,7 @@ async fn list(client: &Client, path: &str) -> Result<Vec<Value>, Failure> {
 fn hide(tree: &mut Value, hides: bool) {
     match tree {
         Value::String(text) if hides => HIDDEN.clone_into(text),
+        Value::String(text) => *text = without_secrets(text),
         Value::Array(items) => items.iter_mut().for_each(|item| hide(item, hides)),
         Value::Object(fields) => {
             // A container's labels configure proxies, also with passwords.
@@ -223,6 +233,14 @@ fn hide(tree: &mut Value, hides: bool) {
                 hide(value, hides || HIDES.contains(&&**name) || (is_container && name == "labels"));
             }
         }
-        Value::String(_) | Value::Number(_) | Value::Bool(_) | Value::Null => {}
+        Value::Number(_) | Value::Bool(_) | Value::Null => {}
     }
+}
+
+/// A text without what may be secret in addresses and options; messages quote those too.
+fn without_secrets(text: &str) -> String {
+    static SECRET: LazyLock<Regex> = LazyLock::new(|| {
+        Regex::new(r#"(?<host>https?://[^/\s"]+/)[^\s"]+|(?<query>/[^\s?]*\?)[^\s"]+"#).expect("a pattern")
+    });
+    SECRET.replace_all(&without_passwords(text), format!("${{host}}${{query}}{HIDDEN}")).into_owned()
 }

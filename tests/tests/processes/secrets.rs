@@ -121,8 +121,14 @@ fn a_support_bundle_tells_all_but_what_is_secret() {
     let create = ["service", "create", "--detach", "--name"];
     let image = ["--pre-deploy", &check, "registry.example/web:1", CANARY];
     ctl.ok(&[&create[..], &["control"], &flags, &image].concat()).expect("a service");
-    let probed = ["probed", "--probe-liveness", &header, "registry.example/web:1"];
-    ctl.ok(&[&create[..], &probed].concat()).expect("another one");
+    let query = format!("http:8080/health?token={CANARY}");
+    let share = format!(
+        "source=nas,target=/d,volume-opt=type=cifs,volume-opt=device=//nas/x,volume-opt=o=password={CANARY}"
+    );
+    let probed = ["probed", "--probe-liveness", &header, "--probe-readiness", &query, "--mount", &share];
+    ctl.ok(&[&create[..], &probed, &["registry.example/web:1"]].concat()).expect("another one");
+    ctl.ok(&["alert", "set", "chat", "--webhook", &format!("https://127.0.0.1:9/hooks/{CANARY}")])
+        .expect("an alert");
     let job = [
         "cron",
         "set",
