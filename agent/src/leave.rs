@@ -66,7 +66,7 @@ pub async fn leave(args: Leave) -> Result<()> {
             ours.node
         ),
     }
-    println!("forget the node with: orchctl node rm {}", ours.node);
+    println!("unless this machine was a copy of that node, forget it: orchctl node rm --force {}", ours.node);
     Ok(())
 }
 

@@ -11,7 +11,7 @@ use std::{
 use model::{
     id::NodeId,
     node::{Availability, NodeClass, NodeState},
-    request::{MemberStatus, NodeChange, NodeView, Request, ServiceRow},
+    request::{ClusterStatus, MemberStatus, NodeChange, NodeView, Request, ServiceRow},
 };
 
 use super::{
@@ -177,6 +177,9 @@ impl Maintenance<'_> {
         if let Some(manager) = &machine.manager {
             may_restart(self.client, manager.member.id).await?;
         }
+        if let Some(node) = node {
+            has_no_copy(self.client, &node.facts.hostname).await?;
+        }
         let well = self.services(true).await?;
         // A paused node has replicas, too; one that somebody drained stays so.
         let takes_tasks = node.filter(|node| node.spec.availability != Availability::Drain);
@@ -320,4 +323,13 @@ impl Maintenance<'_> {
 
 async fn needs_reboot(host: &Host) -> Result<bool, Failure> {
     Ok(!host.run(NEEDS_REBOOT, &[]).await?.is_empty())
+}
+
+/// A machine with a copy of a node's identity would take its place while it reboots.
+async fn has_no_copy(client: &Client, node: &str) -> Result<(), Failure> {
+    let status: ClusterStatus = client.ask(Request::GetStatus).await?;
+    let what = format!("node {node}");
+    let copy =
+        status.waiting.into_iter().find(|it| it.what == what && it.why.contains("a copy of its identity"));
+    copy.map_or(Ok(()), |copy| Err(Failure::error(format!("nothing was done: {}", copy.why))))
 }
