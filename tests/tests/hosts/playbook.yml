@@ -1,4 +1,4 @@
-# Run by ssh.rs, twice.
+# Run by ssh.rs, checked and then twice.
 - hosts: all
   gather_facts: false
   roles: [orch.cluster.agent]

@@ -212,10 +212,10 @@ fn by_ansible(site: &Site, programs: &Path) {
         "orch_managers": [site.lab().host(0).address()],
         "orch_labels": { "beamline": "id30" },
     });
-    for changes in [true, false] {
+    for (check, changes) in [(true, true), (false, true), (false, false)] {
         let mut command = site.lab().switch().command("python3");
         command.arg(ansible.join("bin/ansible-playbook")).args(["-i", "h3,", "-u", "root"]);
-        command.args(["-e", &variables.to_string()]);
+        command.args(["-e", &variables.to_string()]).args(check.then_some("--check"));
         command.arg(tests::binaries::workspace().join("tests/tests/hosts/playbook.yml"));
         command.env("PYTHONPATH", &ansible).env("ANSIBLE_COLLECTIONS_PATH", &home);
         command.env("HOME", &home).env("LC_ALL", "C.UTF-8").env("ORCH_CONFIG", site.config());

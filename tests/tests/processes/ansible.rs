@@ -30,8 +30,8 @@ fn playbook_says_what_it_would_change_changes_it_once_and_takes_it_back() {
     cluster.ctl().ok(&words).expect("a certificate");
     let compose = home.join("compose.yaml");
     // The preview engine has no networks, so no replica of it can start.
-    let stack = format!("services: {{ api: {{ image: \"{MIMIC_1}\", deploy: {{ replicas: 0 }} }} }}");
-    fs::write(&compose, stack).expect("written");
+    let idle = format!("{{ image: \"{MIMIC_1}\", deploy: {{ replicas: 0 }} }}");
+    fs::write(&compose, format!("services: {{ api: {idle}, old: {idle} }}")).expect("written");
 
     let variables = serde_json::json!({
         "ansible_python_interpreter": "{{ ansible_playbook_python }}",
@@ -54,14 +54,16 @@ fn playbook_says_what_it_would_change_changes_it_once_and_takes_it_back() {
     };
     let checked = play(&["--check", "--diff"]);
     assert!(
-        checked.contains("changed=4") && checked.contains("+    \"value\": \"workers = 4\""),
+        checked.contains("changed=5") && checked.contains("+    \"value\": \"workers = 4\""),
         "{checked}"
     );
     let services = || cluster.ctl().ok(&["service", "ls", "--quiet"]).expect("services").lines().count();
     assert_eq!(services(), 0, "a check changes nothing");
-    for (state, changed) in [("present", 4), ("present", 0), ("absent", 4), ("absent", 0)] {
+    for (state, changed) in [("present", 4), ("present", 1), ("present", 0), ("absent", 4), ("absent", 0)] {
         let said = play(&["-e", &format!("state={state}")]);
         assert!(said.contains(&format!("changed={changed} ")), "{state}: {said}");
+        // From the second play on one service is to be pruned, and nothing else changes.
+        fs::write(&compose, format!("services: {{ api: {idle} }}")).expect("written");
     }
     assert_eq!(services(), 0);
 }

@@ -23,7 +23,19 @@
         name: app
         files: ["{{ compose }}"]
         orchctl: "{{ orchctl }}"
+        prune: true
         state: "{{ state }}"
+    - name: a service with what a check has not made
+      when: ansible_check_mode
+      orch.cluster.orch_service:
+        name: later
+        declaration:
+          template: { container: "{{ {'image': image} | combine(item) }}" }
+      loop: [{ configs: [{ name: ispyb }] }, { networks: [shop] }]
+    - name: a kind that there is not
+      orch.cluster.orch_object: { kind: service, name: web, state: absent }
+      register: misspelt
+      failed_when: "'there is no service;' not in misspelt.msg | default('')"
     - name: a node
       orch.cluster.orch_node:
         name: "{{ node }}"

@@ -300,11 +300,11 @@ async fn diff(session: &Session, stack: &Stack, exit_code: bool) -> Result<Code,
             Err(failure) => return Err(failure),
         }
     }
+    let changes = plan.changes_services() || !plan.networks.is_empty() || !values.is_empty();
     let told = serde_json::json!({
-        "services": plan.services, "crons": plan.crons, "values": values, "effects": effects, "surplus": plan.surplus,
+        "changes": changes, "services": plan.services, "crons": plan.crons, "values": values, "effects": effects, "surplus": plan.surplus,
     });
     session.print(&told, || planned(stack, &plan, &values, &effects));
-    let changes = plan.changes_services() || !plan.networks.is_empty() || !values.is_empty();
     Ok(if exit_code && changes { Code::ERROR } else { Code::DONE })
 }
 

@@ -2,6 +2,7 @@
 
 import json
 import os
+import re
 import time
 from urllib.error import HTTPError
 from urllib.parse import quote
@@ -50,6 +51,10 @@ class Manager:
                     return None
                 problem = read_problem(error)
                 why = problem["detail"]
+                if self.module.check_mode and names_what_is_missing(problem):
+                    # An earlier task of the play would have made it.
+                    self.module.warn("not checked: " + why)
+                    self.module.exit_json(changed=True, replaced=[])
                 if error.code != 503:
                     self.module.fail_json(msg=why, code=problem.get("code"), problems=problem.get("problems"))
             except OSError as error:
@@ -74,6 +79,13 @@ class Manager:
             before, after = foreseen["before"], foreseen["after"]
             result["diff"] = {"before": before or {}, "after": after or {}}
         return result
+
+
+def names_what_is_missing(problem):
+    """Whether all that is wrong with a declaration is that a secret, config or network is not there."""
+    wrong = [one["message"] for one in problem.get("problems") or []] or [problem["detail"]]
+    missing = r'there is no (secret|config)\b|network "[^"]*" does not exist'
+    return all(re.search(missing, message) for message in wrong)
 
 
 def read_problem(error):

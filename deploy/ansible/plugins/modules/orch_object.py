@@ -72,8 +72,11 @@ def main():
     )
     asked = module.params
     module.no_log_values.update(secrets_of(asked["kind"], asked["declaration"]))
-    is_present = asked["state"] == "present"
-    module.exit_json(**Manager(module).declare(asked["kind"], asked["name"], asked["declaration"], is_present))
+    manager, is_present = Manager(module), asked["state"] == "present"
+    paths = [kind["path"] for kind in manager.ask("GET", "/v1")["kinds"]]
+    if asked["kind"] not in paths:
+        module.fail_json(msg="kind: there is no %s; there are %s" % (asked["kind"], ", ".join(paths)))
+    module.exit_json(**manager.declare(asked["kind"], asked["name"], asked["declaration"], is_present))
 
 
 if __name__ == "__main__":

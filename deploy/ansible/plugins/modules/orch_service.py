@@ -62,11 +62,10 @@ def wait_until_healthy(module, manager, name):
         rollout = service["rollout"] or {"state": "done"}
         if rollout["state"] in ("paused", "rolled-back"):
             module.fail_json(msg="the release is %s: %s" % (rollout["state"], rollout.get("message", "")))
-        healthy = [
-            task
-            for task in view["tasks"]
-            if task["desired"] == "running" and task["healthy_since"] and task["template"] == service["template"]
-        ]
+        healthy = [task for task in view["tasks"] if task["desired"] == "running" and task["healthy_since"]]
+        # A release that goes back to the same containers keeps them, with their older number.
+        if rollout["state"] != "done" or rollout.get("target") != service["template"]:
+            healthy = [task for task in healthy if task["template"] == service["template"]]
         is_over = rollout["state"] in ("done", "awaiting-promotion")
         if is_over and len(healthy) >= view["wanted"] or rollout["state"] == "awaiting-promotion":
             return

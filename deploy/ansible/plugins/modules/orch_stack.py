@@ -1,6 +1,8 @@
 #!/usr/bin/python
 """An application from its Compose files."""
 
+import json
+
 from ansible.module_utils.basic import AnsibleModule
 
 DOCUMENTATION = r"""
@@ -62,25 +64,25 @@ def main():
     asked = module.params
     program = [asked["orchctl"]] + (["--context", asked["context"]] if asked["context"] else [])
 
-    def stack(words, differs=None):
+    def stack(words):
         code, out, err = module.run_command(program + ["stack"] + words)
-        if code not in (0, differs):
+        if code:
             module.fail_json(msg=err.strip() or out.strip(), rc=code)
-        return code, out
+        return out
 
     if asked["state"] == "absent":
-        is_there = asked["name"] in stack(["ls", "--quiet"])[1].split()
+        is_there = asked["name"] in stack(["ls", "--quiet"]).split()
         if is_there and not module.check_mode:
             stack(["rm", asked["name"]])
         module.exit_json(changed=is_there)
 
     files = [word for file in asked["files"] for word in ("-c", file)]
-    code, plan = stack(["diff", "--exit-code"] + files + [asked["name"]], differs=1)
-    if code and not module.check_mode:
-        stack(["deploy", "--quiet"] + ["--prune"] * asked["prune"] + files + [asked["name"]])
-    result = {"changed": bool(code)}
+    plan = json.loads(stack(["diff", "--json"] + files + [asked["name"]]))
+    result = {"changed": plan["changes"] or (asked["prune"] and any(plan["surplus"].values()))}
     if module._diff:
-        result["diff"] = {"prepared": plan}
+        result["diff"] = {"prepared": stack(["diff"] + files + [asked["name"]])}
+    if result["changed"] and not module.check_mode:
+        stack(["deploy", "--quiet"] + ["--prune"] * asked["prune"] + files + [asked["name"]])
     module.exit_json(**result)
 
 

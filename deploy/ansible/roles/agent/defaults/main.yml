@@ -4,7 +4,8 @@ orch_programs: /usr/lib/orch
 orch_package: ""
 # Managers, any of them, as HOST[:PORT].
 orch_managers: []
-# server, or workstation for a machine that people switch off.
+# server, or workstation for a machine that people switch off. Class and labels count when it joins;
+# the module orch_node changes them later.
 orch_class: server
 orch_labels: {}
 # The program on the machine that runs Ansible; its context has to be an admin's.

@@ -55,4 +55,24 @@
     creates: /var/lib/orch-agent/identity.json
 
 - name: Start the agent, now and with the machine
+  # A check has not copied the unit.
+  when: orch_identity.stat.exists or not ansible_check_mode
   ansible.builtin.systemd_service: { name: orch-agent, state: started, enabled: true, daemon_reload: true }
+
+- name: See which node it is
+  when: orch_identity.stat.exists
+  # The file has the node's key too.
+  ansible.builtin.command:
+    argv: [sed, -nE, 's/.*"node": *"([^"]+)".*/\1/p', /var/lib/orch-agent/identity.json]
+  register: orch_node_id
+  changed_when: false
+  check_mode: false
+
+- name: Ask the managers whether they know it; if it was removed, stop its agent and run `orch-agent leave`
+  when: orch_identity.stat.exists
+  delegate_to: localhost
+  become: false
+  ansible.builtin.command:
+    argv: ["{{ orchctl }}", node, inspect, "{{ orch_node_id.stdout }}"]
+  changed_when: false
+  check_mode: false
