@@ -50,11 +50,12 @@ fn status(state: ContainerState, now: OffsetDateTime) -> ContainerStatus {
             let checks = state.health.unwrap_or_default();
             let (health, check) = match (status, health(checks.status)) {
                 (Status::PAUSED, _) => (Health::Unready, "it is paused (docker pause)".to_owned()),
-                // findings/docker-pause-makes-unhealthy.sh
-                (_, Health::Unhealthy) if checks.failing_streak == Some(0) => (
-                    Health::Unready,
-                    "its health check was suspended, as by a pause, and has not run since".to_owned(),
-                ),
+                // So it stays after a pause until the next check, with no failure counted: the last
+                // check holds (findings/docker-pause-makes-unhealthy.sh).
+                (_, Health::Unhealthy) if checks.failing_streak == Some(0) => {
+                    let has_passed = checks.log.iter().flatten().any(|check| check.exit_code == Some(0));
+                    (if has_passed { Health::Healthy } else { Health::Starting }, String::new())
+                }
                 (_, health) => (health, failed_check(&checks)),
             };
             let running_for = started.map_or(Duration::ZERO, |started| between(started, now));
@@ -164,6 +165,21 @@ mod tests {
         let mounts =
             vec![mount(Some("db".into()), "/db"), mount(Some("0a".repeat(32)), "/own"), mount(None, "/bind")];
         assert_eq!(&*anonymous_volumes(mounts), "/own");
+    }
+
+    #[test]
+    fn a_pause_makes_unready_and_leaves_the_last_verdict() {
+        let health = |state: &str, streak: u32, last: i64| {
+            let checks = serde_json::json!({ "Status": "unhealthy", "FailingStreak": streak, "Log": [{ "ExitCode": last }] });
+            let state = serde_json::from_value(serde_json::json!({ "Status": state, "Health": checks }));
+            let found = status(state.unwrap(), OffsetDateTime::UNIX_EPOCH);
+            let ContainerStatus::Running { health, .. } = found else { panic!("{found:?}") };
+            health
+        };
+        assert_eq!(health("paused", 0, 0), Health::Unready);
+        assert_eq!(health("running", 0, 0), Health::Healthy);
+        assert_eq!(health("running", 0, 1), Health::Starting);
+        assert_eq!(health("running", 3, 1), Health::Unhealthy);
     }
 
     #[test]
