@@ -1,9 +1,8 @@
 //! What is left of attempts whose containers are gone: the last lines that each printed, and what its diagnosis brought.
 //!
 //! A crash loop removes its containers, so that it never fills a disk; why the attempt before the last one failed is still worth knowing.
-//! Bounded: [`OF_A_TASK`] attempts of a task, [`FILES`] files in all, [`MAX_FILE`] bytes each, and
-//! [`DIAGNOSES`] of [`MAX_DIAGNOSIS`]. Nothing depends on these files; what cannot be written or read is
-//! said in the log and left.
+//! Bounded: [`OF_A_TASK`] attempts of a task, [`FILES`] files and [`MAX_BYTES`] in all. Nothing depends
+//! on these files; what cannot be written or read is said in the log and left.
 
 use std::{
     collections::BTreeMap,
@@ -23,14 +22,14 @@ pub const DIRECTORY: &str = "attempts";
 pub const LINES: u32 = 200;
 /// Attempts of one task, the newest ones: as many as its record names.
 const OF_A_TASK: usize = MAX_ATTEMPTS_KEPT;
-/// Files with output of all tasks, the newest ones.
+/// Files of all tasks, the newest ones.
 const FILES: usize = 512;
 /// Bytes of one file.
 const MAX_FILE: usize = 64 << 10;
 /// Bytes of a diagnosis: a JVM's threads are hundreds of thousands.
 const MAX_DIAGNOSIS: usize = 2 << 20;
-/// Diagnoses of all tasks, the newest ones.
-const DIAGNOSES: usize = 32;
+/// Bytes of all files, the newest ones.
+const MAX_BYTES: u64 = 64 << 20;
 
 /// Begins a file whose lines may not be all; an empty line, which every version skips.
 const CUT: &[u8] = b"\n";
@@ -132,26 +131,27 @@ impl Attempts {
         numbers.sort_unstable();
         numbers.dedup();
         let oldest = numbers.len().checked_sub(OF_A_TASK).map_or(0, |surplus| numbers[surplus]);
-        let (mut old, rest): (Vec<_>, Vec<_>) =
+        let (old, rest): (Vec<_>, Vec<_>) =
             files.drain(..).partition(|(found, _)| found.task == task && found.number < oldest);
-        let (output, diagnoses): (Vec<_>, Vec<_>) =
-            rest.into_iter().partition(|(found, _)| found.what == What::Output);
-        for (mut files, most) in [(output, FILES), (diagnoses, DIAGNOSES)] {
-            let surplus = files.len().saturating_sub(most);
-            if surplus > 0 {
-                files.sort_by_cached_key(|(_, path)| written(path));
-            }
-            old.extend(files.drain(..surplus));
-        }
-        for (_, path) in &old {
+        let mut rest: Vec<_> = rest.iter().map(|(_, path)| (written(path), path)).collect();
+        rest.sort_unstable_by(|one, other| other.cmp(one));
+        let mut bytes = 0;
+        let fits = |((_, size), _): &&((SystemTime, u64), _)| {
+            bytes += size;
+            bytes <= MAX_BYTES
+        };
+        let kept = rest.iter().take(FILES).take_while(fits).count();
+        for path in old.iter().map(|(_, path)| path).chain(rest[kept..].iter().map(|(_, path)| *path)) {
             fs::remove_file(path)?;
         }
         Ok(())
     }
 }
 
-fn written(path: &Path) -> SystemTime {
-    fs::metadata(path).and_then(|meta| meta.modified()).unwrap_or(SystemTime::UNIX_EPOCH)
+/// When a file was written, and its bytes.
+fn written(path: &Path) -> (SystemTime, u64) {
+    let about = fs::metadata(path).and_then(|meta| Ok((meta.modified()?, meta.len())));
+    about.unwrap_or((SystemTime::UNIX_EPOCH, 0))
 }
 
 /// What a file's name says.
@@ -241,16 +241,16 @@ mod tests {
     }
 
     #[test]
-    fn the_threads_of_a_large_server_are_kept_whole_and_few_of_them() {
+    fn the_threads_of_a_large_server_are_kept_whole_within_the_bound_of_all_files() {
         let place = tempfile::tempdir().unwrap();
         let attempts = Attempts::new(place.path());
         let threads: Vec<Line> = (0..10_000).map(|number| line(&format!("{number:>99}"))).collect();
         attempts.keep(attempt(TASK, 1), What::Diagnosis, &threads).unwrap();
         assert!(attempts.of(TASK)[&1].diagnosis == threads);
-        for task in 100..100 + DIAGNOSES as u64 {
-            attempts.keep(attempt(TaskId(task), 1), What::Diagnosis, &threads[..1]).unwrap();
+        for task in 100..170 {
+            attempts.keep(attempt(TaskId(task), 1), What::Diagnosis, &threads).unwrap();
         }
-        assert_eq!(attempts.files().unwrap().len(), DIAGNOSES);
+        assert_eq!(attempts.files().unwrap().len() as u64, MAX_BYTES / 1_010_001);
     }
 
     #[test]

@@ -237,8 +237,11 @@ impl Task {
     /// Whether a container that the managers stop is asked too. Readiness often fails before
     /// liveness, and what hangs would be replaced without a trace.
     pub(crate) fn is_diagnosed_at_stop(&self, container: &str) -> bool {
-        let is_unready = self.containers.get(container).is_some_and(|it| it.fitness().0 == Health::Unready);
-        is_unready && !self.leaving && self.diagnosis().is_some() && self.lease().is_none()
+        let is_sick = |it: &Container| matches!(it.fitness().0, Health::Unready | Health::Unhealthy);
+        self.containers.get(container).is_some_and(is_sick)
+            && !self.leaving
+            && self.diagnosis().is_some()
+            && self.lease().is_none()
     }
 
     /// Its start is a time of its own: somebody declared a probe for its end.

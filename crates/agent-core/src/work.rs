@@ -150,7 +150,9 @@ impl Agent {
     fn must_wait(&mut self, id: TaskId, call: &Call, now: Instant) -> Result<(), Option<Instant>> {
         let Some(task) = self.tasks.get_mut(&id) else { return Ok(()) };
         match call {
-            Call::Stop { .. } if !task.is_wanted() => self.drained(id, now).map_err(Some),
+            Call::Stop { .. } | Call::Diagnose { .. } if !task.is_wanted() => {
+                self.drained(id, now).map_err(Some)
+            }
             // The engine does little at once: removals would slow the starts of the same rollout.
             Call::Remove { .. } if task.is_over() && self.starts.is_busy() => {
                 let latest = *task.removal_due.get_or_insert(now + REMOVAL_WAIT);
@@ -344,8 +346,8 @@ impl Agent {
         self.actions.push_back(Action::Engine { op: self.next_op, call: engine_call });
     }
 
-    /// A task that is no longer wanted waits neither for its image nor for the diagnosis of an
-    /// unhealthy container.
+    /// A task that is no longer wanted waits neither for its image nor for a remedy, and for a
+    /// diagnosis only where one is asked for at a stop.
     fn cancel_useless(&mut self, id: TaskId) {
         let Some(task) = self.tasks.get_mut(&id).filter(|task| !task.is_wanted()) else { return };
         if matches!(&task.op, Some((_, Call::Diagnose { container })) if task.is_diagnosed_at_stop(container))
