@@ -24,7 +24,7 @@ pub const HIDDEN: &str = "(hidden)";
 pub fn without_passwords(text: &str) -> Cow<'_, str> {
     // mount.cifs takes two commas for one in a password; an engine's error goes on after ": ".
     static PASSWORD: LazyLock<Regex> = LazyLock::new(|| {
-        Regex::new(r"(?-u:\b)(pass(?:word|wd)?2?|secret)=(?:,,|[^,:]|:[^ ,])*").expect("a pattern")
+        Regex::new(r"(?-u:\b)(pass(?:word|wd)?2?|secret)=(?:,,|[^,:]|:+[^ ,])*").expect("a pattern")
     });
     if text.contains('=') { PASSWORD.replace_all(text, format!("$1={HIDDEN}")) } else { text.into() }
 }
@@ -274,6 +274,11 @@ pub struct Tmpfs {
 }
 
 impl MountSource {
+    /// Whether it has [`HIDDEN`] in place of a password.
+    pub fn is_concealed(&self) -> bool {
+        matches!(self, Self::Remote { options, .. } if options.values().any(|value| value.contains(HIDDEN)))
+    }
+
     /// As those see it who may not change its service: with [`HIDDEN`] for its passwords.
     pub fn concealed(&self) -> Self {
         let mut source = self.clone();
@@ -281,7 +286,12 @@ impl MountSource {
             for (name, value) in options {
                 let name = name.to_ascii_lowercase();
                 let is_secret = ["pass", "secret", "token", "key"].iter().any(|word| name.contains(word));
-                *value = if is_secret { HIDDEN.to_owned() } else { without_passwords(value).into_owned() };
+                // Unlike in a message, ": " ends no password here.
+                let joined = value.replace(": ", ":");
+                let concealed = without_passwords(&joined);
+                if is_secret || concealed != joined {
+                    *value = if is_secret { HIDDEN.to_owned() } else { concealed.into_owned() };
+                }
             }
         }
         source

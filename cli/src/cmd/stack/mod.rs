@@ -403,7 +403,9 @@ async fn drift(session: &Session, stack: &str) -> Result<Code, Failure> {
     for row in services(&client, stack).await? {
         let (view, _) = crate::wait::view(&client, row.service.id.to_string()).await?;
         let service = view.service;
-        if service.spec.template.container.env.values().any(|value| value == HIDDEN) {
+        let container = &service.spec.template.container;
+        let is_concealed = container.mounts.iter().any(|mount| mount.source.is_concealed());
+        if is_concealed || container.env.values().any(|value| value == HIDDEN) {
             let name = &service.spec.name;
             let message = format!("service {name} can be compared only by those who may see its environment");
             return Err(Failure::new(Code::DENIED, message));

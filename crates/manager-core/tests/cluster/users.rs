@@ -206,7 +206,7 @@ fn with_password(name: &str, force: u64) -> ServiceSpec {
         spec.labels.insert(label.into(), "made of hunter2".into());
     }
     let options =
-        [("type", "cifs"), ("o", "user=shop,password=hunter2")].map(|(k, v)| (k.into(), v.into())).into();
+        [("type", "cifs"), ("o", "user=shop,password=a: hunter2")].map(|(k, v)| (k.into(), v.into())).into();
     let source = MountSource::Remote { name: "nas".into(), driver: "local".into(), options };
     let share = Mount { source, target: "/nas".into(), read_only: true, cache: false, shared: false };
     spec.template.container.mounts.push(share);

@@ -3,7 +3,7 @@
 use std::net::IpAddr;
 
 use crate::{
-    container::MountSource,
+    container::{HIDDEN, MountSource},
     problems::Problems,
     runtime::{HOST_GATEWAY, LogDriver, Runtime},
     text::{self, quote},
@@ -95,6 +95,9 @@ pub(super) fn remote_volume(problems: &mut Problems, path: &str, source: &MountS
     problems.judge(format!("{path}.name"), text::volume_name(name));
     problems.judge(format!("{path}.driver"), text::volume_name(driver));
     problems.at_most(options.len(), MAX_LIST, format!("{path}.options"), "options");
+    problems.ensure(!source.is_concealed(), format!("{path}.options"), || {
+        format!("{HIDDEN} stands for a password that you may not see; write the password")
+    });
     if driver != "local" {
         return;
     }
