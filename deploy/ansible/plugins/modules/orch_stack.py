@@ -78,7 +78,9 @@ def main():
 
     files = [word for file in asked["files"] for word in ("-c", file)]
     plan = json.loads(stack(["diff", "--json"] + files + [asked["name"]]))
-    result = {"changed": plan["changes"] or (asked["prune"] and any(plan["surplus"].values()))}
+    # Secrets, configs and networks may have to stay for a rollback; they go with a later deployment.
+    has_surplus = bool(plan["surplus"]["services"] or plan["surplus"]["crons"])
+    result = {"changed": plan["changes"] or (asked["prune"] and has_surplus)}
     if module._diff:
         result["diff"] = {"prepared": stack(["diff"] + files + [asked["name"]])}
     if result["changed"] and not module.check_mode:
