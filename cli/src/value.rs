@@ -280,6 +280,25 @@ pub fn network_use(text: &str) -> (String, Vec<String>) {
     (network, aliases)
 }
 
+/// What stands between commas. As with docker, a field between double quotes may have commas itself.
+fn fields(mut text: &str) -> Result<Vec<&str>, Wrong> {
+    let mut fields = Vec::new();
+    loop {
+        let (field, rest) = match text.strip_prefix('"') {
+            None => text.split_once(',').map_or((text, None), |(field, rest)| (field, Some(rest))),
+            Some(quoted) => match quoted.split_once("\",") {
+                Some((field, rest)) => (field, Some(rest)),
+                None => {
+                    (quoted.strip_suffix('"').ok_or("a quote is not closed before a comma or the end")?, None)
+                }
+            },
+        };
+        fields.push(field);
+        let Some(rest) = rest else { return Ok(fields) };
+        text = rest;
+    }
+}
+
 /// Reads `type=bind,src=/data,dst=/data,ro`; the type is `volume` when it is not said.
 ///
 /// # Errors
@@ -289,7 +308,7 @@ pub fn mount(text: &str) -> Result<Mount, Wrong> {
     let (mut read_only, mut cache, mut shared) = (false, false, false);
     let (mut size, mut mode) = (0, 0);
     let (mut driver, mut options) = (None, BTreeMap::new());
-    for field in text.split(',') {
+    for field in fields(text)? {
         let (key, value) = field.split_once('=').map_or((field, None), |(key, value)| (key, Some(value)));
         match (key, value) {
             ("type", Some(value)) => kind = value,
@@ -302,7 +321,14 @@ pub fn mount(text: &str) -> Result<Mount, Wrong> {
             ("shared", None | Some("true" | "1")) => shared = true,
             ("shared", Some("false" | "0")) => shared = false,
             ("volume-driver", Some(value)) => driver = Some(value.to_owned()),
-            ("volume-opt", Some(value)) => options.extend([pair(value)?]),
+            ("volume-opt", Some(value)) => {
+                let (name, value) = pair(value)?;
+                if options.insert(name.clone(), value).is_some() {
+                    return Err(format!(
+                        "volume-opt {name} is there twice; write \"volume-opt={name}=A,B\" with the quotes"
+                    ));
+                }
+            }
             ("tmpfs-size", Some(value)) => size = bytes(value)?,
             ("tmpfs-mode", Some(value)) => mode = octal(value)?,
             _ => {
@@ -606,6 +632,14 @@ mod tests {
         assert_eq!(bind, expected);
         assert_eq!(mount("source=data,target=/d").unwrap().source, MountSource::Volume("data".into()));
         assert!(mount("source=data,target=/d,shared").unwrap().shared);
+        for share in
+            [r#"src=n,"volume-opt=o=addr=nas,rw",dst=/d"#, r#"src=n,dst=/d,"volume-opt=o=addr=nas,rw""#]
+        {
+            let MountSource::Remote { options, .. } = mount(share).unwrap().source else { panic!("{share}") };
+            assert_eq!(options["o"], "addr=nas,rw");
+        }
+        assert!(mount("src=n,dst=/d,volume-opt=o=rw,volume-opt=o=soft").unwrap_err().contains("twice"));
+        assert!(mount(r#"src=n,dst=/d,"volume-opt=o=rw"#).unwrap_err().contains("quote"));
         assert!(mount("type=bind,source=/data,target=/d,shared").unwrap_err().contains("only a volume"));
         let memory = MountSource::Tmpfs(Tmpfs { size: 64 << 20, mode: 0o1777, ..Tmpfs::default() });
         assert_eq!(mount("type=tmpfs,dst=/t,tmpfs-size=64m,tmpfs-mode=1777").unwrap().source, memory);

@@ -138,7 +138,8 @@ pub struct CreateLists {
     /// Spread over the values of a label, such as spread=node.labels.rack
     #[arg(long, value_name = "spread=ATTRIBUTE")]
     pub placement_pref: Vec<String>,
-    /// Mount, such as type=bind,src=/data,dst=/data,ro
+    /// Mount, such as type=bind,src=/data,dst=/data,ro; a part with commas stands in quotes:
+    /// "volume-opt=o=addr=nas,rw"
     ///
     /// A volume (type=volume,src=NAME) stays on its node and has one writer there. `shared` allows more, `cache` says that it may be lost
     #[arg(long)]
