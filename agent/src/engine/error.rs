@@ -147,6 +147,7 @@ mod tests {
         assert!(
             told("user=ann,password=a b,,c:d").ends_with("user=ann,password=(hidden): connection refused")
         );
+        assert!(told("user=ann%x,PASSWORD=y").contains("user=ann%(hidden),PASSWORD=(hidden): "));
         assert!(told("pass=x,vers=3.0").ends_with("pass=(hidden),vers=3.0: connection refused"));
     }
 

@@ -29,7 +29,7 @@ use crate::{
 };
 
 /// Fields whose texts are hidden wherever they stand, with all below them. Names of variables and labels stay.
-const HIDES: [&str; 17] = [
+const HIDES: [&str; 16] = [
     model::stack::DIGEST,
     model::validate::DOCKER_LABEL,
     "env",
@@ -46,7 +46,6 @@ const HIDES: [&str; 17] = [
     "remedy",
     "hook",
     "verify",
-    "options",
 ];
 /// Services whose releases are told, and pages of each list.
 const MOST_SERVICES: usize = 200;
@@ -230,6 +229,12 @@ fn hide(tree: &mut Value, hides: bool) {
             // A container's labels configure proxies, also with passwords.
             let is_container = fields.contains_key("image");
             for (name, value) in fields.iter_mut() {
+                if let (false, "options", Value::Object(options)) = (hides, name.as_str(), &mut *value) {
+                    // What is mounted, and where logs go, is what a helper asks first.
+                    let tells = |name: &str| matches!(name, "type" | "device") || name.ends_with("-address");
+                    options.iter_mut().for_each(|(name, value)| hide(value, !tells(name)));
+                    continue;
+                }
                 hide(value, hides || HIDES.contains(&&**name) || (is_container && name == "labels"));
             }
         }

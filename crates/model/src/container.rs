@@ -22,11 +22,24 @@ pub const HIDDEN: &str = "(hidden)";
 
 /// Options of a mount, or a message that quotes them, with [`HIDDEN`] for the passwords in them.
 pub fn without_passwords(text: &str) -> Cow<'_, str> {
-    // mount.cifs takes two commas for one in a password; an engine's error goes on after ": ".
+    // mount.cifs takes NAME%PASSWORD too, and two commas for one; an engine's error goes on after ": ".
     static PASSWORD: LazyLock<Regex> = LazyLock::new(|| {
-        Regex::new(r"(?-u:\b)(pass(?:word|wd)?2?|secret)=(?:,,|[^,:]|:+[^ ,])*").expect("a pattern")
+        let before = r"(?i-u:\b(?:pass(?:word|wd)?2?=|secret=|user(?:name)?=[\w.@/\\-]*%))";
+        Regex::new(&format!("({before})(?:,,|[^,:]|:+[^ ,])*")).expect("a pattern")
     });
-    if text.contains('=') { PASSWORD.replace_all(text, format!("$1={HIDDEN}")) } else { text.into() }
+    if text.contains('=') { PASSWORD.replace_all(text, format!("${{1}}{HIDDEN}")) } else { text.into() }
+}
+
+/// The value of a volume's option, with [`HIDDEN`] for what may be a password.
+pub fn concealed_option(name: &str, value: &str) -> String {
+    let name = name.to_ascii_lowercase();
+    if ["pass", "secret", "token", "key"].iter().any(|word| name.contains(word)) {
+        return HIDDEN.to_owned();
+    }
+    // Unlike in a message, ": " ends no password here.
+    let joined = value.replace(": ", ":");
+    let concealed = without_passwords(&joined);
+    if concealed == joined { value.to_owned() } else { concealed.into_owned() }
 }
 
 /// A container's declaration. Zero or empty means "the image's or the engine's default", unless a field says otherwise.
@@ -283,16 +296,7 @@ impl MountSource {
     pub fn concealed(&self) -> Self {
         let mut source = self.clone();
         if let Self::Remote { options, .. } = &mut source {
-            for (name, value) in options {
-                let name = name.to_ascii_lowercase();
-                let is_secret = ["pass", "secret", "token", "key"].iter().any(|word| name.contains(word));
-                // Unlike in a message, ": " ends no password here.
-                let joined = value.replace(": ", ":");
-                let concealed = without_passwords(&joined);
-                if is_secret || concealed != joined {
-                    *value = if is_secret { HIDDEN.to_owned() } else { concealed.into_owned() };
-                }
-            }
+            options.iter_mut().for_each(|(name, value)| *value = concealed_option(name, value));
         }
         source
     }

@@ -10,6 +10,7 @@ use std::{collections::BTreeMap, fmt, time::Duration};
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    container::concealed_option,
     declared::{Declaration, Declared},
     id::{NodeId, ServiceId},
     problems::{Problems, labels},
@@ -495,8 +496,9 @@ impl fmt::Display for DataWork {
             DataTask::List => f.write_str("snapshots")?,
             DataTask::Inspect | DataTask::Remove { .. } | DataTask::SetAside => f.write_str("the volume")?,
             DataTask::Create(made) => {
-                let options: Vec<String> =
-                    made.options.iter().map(|(name, value)| format!("{name}={value}")).collect();
+                let told =
+                    |(name, value): (&String, &String)| format!("{name}={}", concealed_option(name, value));
+                let options: Vec<String> = made.options.iter().map(told).collect();
                 write!(f, "the volume with options {}", options.join(" "))?;
             }
             DataTask::Adopt { from } => write!(f, "the files of volume {from}")?,

@@ -154,7 +154,7 @@ fn a_support_bundle_tells_all_but_what_is_secret() {
         assert!(told.contains(name), "{told}");
     }
     let text = command::run(Command::new("tar").args(["-xzOf", &file])).expect("its contents");
-    for present in ["\"control\"", "PASSWORD", "nightly", "orch_raft_term", "reg.example"] {
+    for present in ["\"control\"", "PASSWORD", "nightly", "orch_raft_term", "reg.example", "//nas/x"] {
         assert!(text.contains(present), "{present} is not in it");
     }
     assert!(
