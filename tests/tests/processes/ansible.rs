@@ -7,7 +7,7 @@ use std::process::Command;
 use tests::binaries::workspace;
 use tests::cluster::{Cluster, Plan};
 use tests::command::run;
-use tests::image::MIMIC_1;
+use tests::image::{MIMIC_1, MIMIC_FAILING};
 use tests::python::packages;
 use tests::require::{Need, can_run};
 
@@ -36,6 +36,7 @@ fn playbook_says_what_it_would_change_changes_it_once_and_takes_it_back() {
     let variables = serde_json::json!({
         "ansible_python_interpreter": "{{ ansible_playbook_python }}",
         "image": MIMIC_1,
+        "failing": MIMIC_FAILING,
         "compose": compose,
         "orchctl": cluster.ctl().program(),
         "node": cluster.node(0).agent().name(),
@@ -66,4 +67,5 @@ fn playbook_says_what_it_would_change_changes_it_once_and_takes_it_back() {
         fs::write(&compose, format!("services: {{ api: {idle} }}")).expect("written");
     }
     assert_eq!(services(), 0);
+    play(&["-e", "on_failure=rollback"]);
 }

@@ -18,6 +18,19 @@
           mode: { replicated: 2 }
           template: { container: { image: "{{ image }}" } }
         state: "{{ state }}"
+    - name: a release that fails, and the declaration of before
+      when: on_failure is defined
+      orch.cluster.orch_service:
+        name: web
+        declaration:
+          labels: { app: mx }
+          mode: { replicated: 2 }
+          update: { failure_action: "{{ on_failure }}" }
+          template: { container: { image: "{{ item }}" } }
+        wait: 60
+      loop: ["{{ image }}", "{{ failing }}", "{{ failing }}", "{{ image }}"]
+      register: released
+      failed_when: (released.failed | default(false)) != (item == failing)
     - name: a stack
       orch.cluster.orch_stack:
         name: app

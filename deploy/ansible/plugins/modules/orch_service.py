@@ -2,6 +2,7 @@
 """A service."""
 
 import time
+from urllib.parse import quote
 
 from ansible.module_utils.basic import AnsibleModule
 from ansible_collections.orch.cluster.plugins.module_utils.manager import ARGUMENTS, Manager
@@ -53,13 +54,17 @@ replaced:
 """
 
 
-def wait_until_healthy(module, manager, name):
-    """Follows the release to its end."""
+def wait_until_healthy(module, manager, name, earlier):
+    """Follows the release to its end. `earlier`: the service's rollout before this task."""
     deadline = time.monotonic() + module.params["wait"]
     while True:
         view = manager.ask("GET", "/v1/services/" + name)
         service = view["service"]
         rollout = service["rollout"] or {"state": "done"}
+        is_earlier = all(rollout.get(field) == earlier.get(field) for field in ("state", "target", "started"))
+        if rollout["state"] == "rolled-back" and is_earlier:
+            # An earlier release failed, and what it went back to is what is declared now.
+            rollout["state"] = "done"
         if rollout["state"] in ("paused", "rolled-back"):
             module.fail_json(msg="the release is %s: %s" % (rollout["state"], rollout.get("message", "")))
         healthy = [task for task in view["tasks"] if task["desired"] == "running" and task["healthy_since"]]
@@ -88,9 +93,10 @@ def main():
     )
     manager, name = Manager(module), module.params["name"]
     is_present = module.params["state"] == "present"
+    before = manager.ask("GET", "/v1/services/" + quote(name, safe=""), missing_ok=True)
     result = manager.declare("services", name, module.params["declaration"], is_present)
     if is_present and module.params["wait"] and not module.check_mode:
-        wait_until_healthy(module, manager, name)
+        wait_until_healthy(module, manager, name, before and before["service"]["rollout"] or {})
     module.exit_json(**result)
 
 

@@ -13,7 +13,7 @@
   register: orch_copied
 
 - name: Install the package
-  when: orch_copied is changed
+  when: orch_copied is changed and not ansible_check_mode
   block:
     - name: Run the package manager
       ansible.builtin.command:
