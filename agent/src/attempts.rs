@@ -1,8 +1,8 @@
 //! What is left of attempts whose containers are gone: the last lines that each printed, and what its diagnosis brought.
 //!
 //! A crash loop removes its containers, so that it never fills a disk; why the attempt before the last one failed is still worth knowing.
-//! Bounded: [`OF_A_TASK`] attempts of a task, [`FILES`] files and [`MAX_BYTES`] in all. Nothing depends
-//! on these files; what cannot be written or read is said in the log and left.
+//! Bounded: [`OF_A_TASK`] attempts of a task, [`FILES`] files and [`MAX_BYTES`] in all. Nothing
+//! depends on these files; what cannot be written or read is said in the log and left.
 
 use std::{
     collections::BTreeMap,

@@ -280,7 +280,8 @@ pub fn network_use(text: &str) -> (String, Vec<String>) {
     (network, aliases)
 }
 
-/// What stands between commas. As with docker, a field between double quotes may have commas itself.
+/// What stands between commas. As with docker, a field between double quotes may have commas
+/// itself.
 fn fields(mut text: &str) -> Result<Vec<&str>, Wrong> {
     let mut fields = Vec::new();
     loop {

@@ -1,8 +1,9 @@
 //! `support-bundle`: what somebody who helps from afar asks for, in one file that holds no secret.
 //!
 //! Everything comes through the API that everybody uses, so that nothing is in it that its owner may not read. What is known to
-//! hold passwords is replaced by `(hidden)`: environments, command lines, checks, hooks and labels of containers,
-//! options of mounts and log drivers, queries, and all of an address behind its host.
+//! hold passwords is replaced by `(hidden)`: environments, command lines, checks, hooks and labels
+//! of containers, options of mounts and log drivers, queries, and all of an address behind its
+//! host.
 
 use std::{
     fs::OpenOptions, io::Write as _, os::unix::fs::OpenOptionsExt as _, path::PathBuf, sync::LazyLock,

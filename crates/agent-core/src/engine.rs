@@ -181,8 +181,8 @@ pub enum ContainerStatus {
     Running {
         /// The health check's word; unready for a pause.
         health: Health,
-        /// What the check printed when it last failed: one line, at most [`MAX_CHECK_OUTPUT`] bytes. Empty unless unhealthy
-        /// or unready.
+        /// What the check printed when it last failed: one line, at most [`MAX_CHECK_OUTPUT`]
+        /// bytes. Empty unless unhealthy or unready.
         check: String,
         /// How long it has run.
         running_for: Duration,

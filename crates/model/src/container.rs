@@ -16,13 +16,14 @@ use crate::{
     signature::ImageSignature,
 };
 
-/// What stands for the value of an environment variable, or for a password of a mount, where whoever
-/// reads a declaration may not see it.
+/// What stands for the value of an environment variable, or for a password of a mount, where
+/// whoever reads a declaration may not see it.
 pub const HIDDEN: &str = "(hidden)";
 
 /// Options of a mount, or a message that quotes them, with [`HIDDEN`] for the passwords in them.
 pub fn without_passwords(text: &str) -> Cow<'_, str> {
-    // mount.cifs takes NAME%PASSWORD too, and two commas for one; an engine's error goes on after ": ".
+    // mount.cifs takes NAME%PASSWORD too, and two commas for one; an engine's error goes on after
+    // ": ".
     static PASSWORD: LazyLock<Regex> = LazyLock::new(|| {
         let before = r"(?i-u:\b(?:pass(?:word|wd)?2?=|secret=|user(?:name)?=[\w.@/\\-]*%))";
         Regex::new(&format!("({before})(?:,,|[^,:]|:+[^ ,])*")).expect("a pattern")

@@ -283,7 +283,8 @@ fn service(
             after: Some("running".into()),
         });
     }
-    // A job runs again for another config, which may be its script, but not for a new password alone.
+    // A job runs again for another config, which may be its script, but not for a new password
+    // alone.
     let is_new_config = |mount: &FileMount| {
         mount.version.zip(newest(ItemKind::Config, &mount.name)).is_some_and(|(old, new)| old != new)
     };

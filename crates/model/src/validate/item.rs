@@ -56,8 +56,8 @@ pub fn validate_template(value: &Clear) -> Vec<Problem> {
     problems.0
 }
 
-/// All that is wrong with a value that a published port presents as its certificate. Nodes go on with the version before if they
-/// find more.
+/// All that is wrong with a value that a published port presents as its certificate. Nodes go on
+/// with the version before if they find more.
 pub fn validate_certificate(value: &Clear) -> Vec<Problem> {
     let mut problems = Problems::default();
     let text = std::str::from_utf8(value.reveal()).unwrap_or_default();
