@@ -5,6 +5,7 @@
 //! depends on these files; what cannot be written or read is said in the log and left.
 
 use std::{
+    cmp::Reverse,
     collections::BTreeMap,
     fs::{self, DirBuilder, OpenOptions},
     io::{self, Write as _},
@@ -24,7 +25,7 @@ pub const LINES: u32 = 200;
 const OF_A_TASK: usize = MAX_ATTEMPTS_KEPT;
 /// Files of all tasks, the newest ones.
 const FILES: usize = 512;
-/// Bytes of one file.
+/// Bytes of one file with output.
 const MAX_FILE: usize = 64 << 10;
 /// Bytes of a diagnosis: a JVM's threads are hundreds of thousands.
 const MAX_DIAGNOSIS: usize = 2 << 20;
@@ -131,18 +132,16 @@ impl Attempts {
         numbers.sort_unstable();
         numbers.dedup();
         let oldest = numbers.len().checked_sub(OF_A_TASK).map_or(0, |surplus| numbers[surplus]);
-        let (old, rest): (Vec<_>, Vec<_>) =
-            files.drain(..).partition(|(found, _)| found.task == task && found.number < oldest);
-        let mut rest: Vec<_> = rest.iter().map(|(_, path)| (written(path), path)).collect();
-        rest.sort_unstable_by(|one, other| other.cmp(one));
-        let mut bytes = 0;
-        let fits = |((_, size), _): &&((SystemTime, u64), _)| {
-            bytes += size;
-            bytes <= MAX_BYTES
-        };
-        let kept = rest.iter().take(FILES).take_while(fits).count();
-        for path in old.iter().map(|(_, path)| path).chain(rest[kept..].iter().map(|(_, path)| *path)) {
-            fs::remove_file(path)?;
+        files.sort_by_cached_key(|(_, path)| Reverse(written(path).0));
+        let (mut count, mut bytes) = (0, 0);
+        for (found, path) in files {
+            let is_old = found.task == task && found.number < oldest;
+            if !is_old {
+                (count, bytes) = (count + 1, bytes + written(&path).1);
+            }
+            if is_old || count > FILES || bytes > MAX_BYTES {
+                fs::remove_file(path)?;
+            }
         }
         Ok(())
     }

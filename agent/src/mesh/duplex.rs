@@ -279,7 +279,8 @@ mod tests {
                 async move { drop(join_socket(&mut client, &mut Transport::Socket(backend)).await) };
             let refused = async move {
                 server.read_exact(&mut vec![0; read_first as usize]).await.unwrap();
-                sleep(Duration::from_millis(20)).await;
+                // A socket that is closed with unread bytes resets its connection.
+                server.peek(&mut [0]).await.unwrap();
                 server.write_all(b"too large").await.unwrap();
             };
             let asked = async {

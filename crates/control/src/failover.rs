@@ -168,7 +168,7 @@ pub(crate) fn unprotected(store: &Store, service: &Service) -> Option<Waiting> {
     let own = store.replicas_of_service(service.id).find(|task| out_of_rotation(store, task).is_none())?;
     let why = match healthy_peer(store, service) {
         Ok(Peer { node, volume, .. }) if own.node == Some(node) => {
-            format!("it is on the same node: orchctl volume move {volume} --to NODE")
+            format!("{}: orchctl volume move {volume} --to NODE", Waiting::SAME_NODE)
         }
         found => found.err()?,
     };

@@ -405,9 +405,10 @@ impl Manager {
         let waiting = |(node, double): (&NodeId, &Double)| {
             let name = &self.store.node(*node)?.facts.hostname;
             let why = format!(
-                "another machine, {}, has a copy of its identity and is refused. There: orch-agent leave, then orch-agent join \
+                "another machine, {}, {} and is refused. There: orch-agent leave, then orch-agent join \
                  with a fresh token",
-                double.hostname
+                double.hostname,
+                Waiting::HAS_COPY
             );
             let since = self.time_before(now.since(double.since));
             Some(Waiting { what: format!("node {name}"), why, since })

@@ -91,10 +91,10 @@ fn is_ours(name: &str) -> bool {
 /// clients would wait for the site's resolvers, which cannot know it.
 fn is_reverse_of(asked: &Network, table: &Table, name: &str) -> bool {
     let reversed = name.strip_suffix(".in-addr.arpa").and_then(|rest| rest.parse::<Ipv4Addr>().ok());
-    reversed.map(|reversed| reversed.octets()).is_some_and(|[.., second, first]| {
-        let mut networks = std::iter::once(asked).chain(&table.networks);
-        networks.any(|network| network.route.base.octets().starts_with(&[first, second]))
-    })
+    let Some(address) = reversed.map(|it| Ipv4Addr::from_bits(it.to_bits().swap_bytes())) else {
+        return false;
+    };
+    std::iter::once(asked).chain(&table.networks).any(|network| network.route.contains(address))
 }
 
 fn rotated(addresses: &[Ipv4Addr], random: u64) -> Vec<Ipv4Addr> {

@@ -11,7 +11,7 @@ use std::{
 use model::{
     id::NodeId,
     node::{Availability, NodeClass, NodeState},
-    request::{ClusterStatus, MemberStatus, NodeChange, NodeView, Request, ServiceRow},
+    request::{ClusterStatus, MemberStatus, NodeChange, NodeView, Request, ServiceRow, Waiting},
 };
 
 use super::{
@@ -329,7 +329,6 @@ async fn needs_reboot(host: &Host) -> Result<bool, Failure> {
 async fn has_no_copy(client: &Client, node: &str) -> Result<(), Failure> {
     let status: ClusterStatus = client.ask(Request::GetStatus).await?;
     let what = format!("node {node}");
-    let copy =
-        status.waiting.into_iter().find(|it| it.what == what && it.why.contains("a copy of its identity"));
+    let copy = status.waiting.into_iter().find(|it| it.what == what && it.why.contains(Waiting::HAS_COPY));
     copy.map_or(Ok(()), |copy| Err(Failure::error(format!("nothing was done: {}", copy.why))))
 }

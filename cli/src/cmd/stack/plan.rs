@@ -205,8 +205,7 @@ impl Plan {
 /// A service of a profile that is not asked for goes on, and so does the sharing of its volumes.
 fn sharing_with_left_out(spec: &ServiceSpec, stack: &Stack, present: &Present) -> ServiceSpec {
     let services = present.services.iter().filter(|service| stack.left_out.contains(&service.spec.name));
-    let is_left_out = |cron: &&CronSpec| stack.left_out.iter().any(|name| cron_name(name) == cron.name);
-    let crons = present.crons.iter().filter(is_left_out).map(|cron| &cron.job);
+    let crons = present.crons.iter().filter(|cron| is_left_out(stack, cron)).map(|cron| &cron.job);
     let others = services.map(|service| &service.spec).chain(crons);
     let theirs = others.flat_map(|other| &other.template.container.mounts).filter(|mount| mount.shared);
     let mut spec = spec.clone();
@@ -215,6 +214,11 @@ fn sharing_with_left_out(spec: &ServiceSpec, stack: &Stack, present: &Present) -
             mount.exclusive_volume().is_some() && theirs.clone().any(|it| it.source == mount.source);
     }
     spec
+}
+
+/// Whether a cron is of a profile that is not asked for.
+fn is_left_out(stack: &Stack, cron: &CronSpec) -> bool {
+    stack.left_out.iter().any(|name| cron_name(name) == cron.name)
 }
 
 fn surplus(stack: &Stack, present: &Present) -> Surplus {
@@ -236,7 +240,7 @@ fn surplus(stack: &Stack, present: &Present) -> Surplus {
             .crons
             .iter()
             .filter(|cron| !stack.crons.iter().any(|wanted| wanted.name == cron.name))
-            .filter(|cron| !stack.left_out.iter().any(|name| cron_name(name) == cron.name))
+            .filter(|cron| !is_left_out(stack, cron))
             .map(|cron| cron.name.clone())
             .collect(),
         networks: own.filter(|name| !networks.contains(name.as_str())).cloned().collect(),

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use model::{
     cluster::ObjectKind,
-    request::{ClusterStatus, Request, ServiceRow},
+    request::{ClusterStatus, Request, ServiceRow, Waiting},
     volume::{MoveStep, Volume, VolumeMove},
 };
 
@@ -54,7 +54,7 @@ pub(super) async fn run(session: &Session, client: &Client, wanted: Move) -> Res
     starts(client, &name, &moved).await?;
     // Not refused: with two nodes there is no other way for the two to change places.
     let waiting = client.ask::<ClusterStatus>(Request::GetStatus).await.map(|status| status.waiting);
-    for waiting in waiting.unwrap_or_default().iter().filter(|it| it.why.contains("is on the same node")) {
+    for waiting in waiting.unwrap_or_default().iter().filter(|it| it.why.contains(Waiting::SAME_NODE)) {
         output::warn(format!("{}: {}", waiting.what, waiting.why));
     }
     session.print(&target.id, || format!("{name} is on {host}; the other node keeps its old copy"));

@@ -66,6 +66,13 @@ pub struct Waiting {
     pub since: ClusterTime,
 }
 
+impl Waiting {
+    /// Stands in `why` of a node while another machine claims to be it.
+    pub const HAS_COPY: &str = "has a copy of its identity";
+    /// Stands in `why` of a primary that shares a node with its secondary.
+    pub const SAME_NODE: &str = "it is on the same node";
+}
+
 /// `orchctl status`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
