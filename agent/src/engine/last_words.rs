@@ -1,11 +1,15 @@
 //! What a container says before it goes: its last lines, and what it answers when it is asked what it does.
 
-use std::time::Duration;
+use std::{
+    future::{pending, ready},
+    pin::pin,
+    time::Duration,
+};
 
 use agent_core::engine::{AttemptId, EngineError, OpOutcome};
 use bollard::{errors::Error as DockerError, query_parameters::KillContainerOptionsBuilder};
 use bytes::Bytes;
-use futures_util::{StreamExt, TryStreamExt};
+use futures_util::{Stream, StreamExt, TryStreamExt, future::select};
 use model::probe::{Diagnosis, DiagnosisBy};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 use tokio::time::timeout;
@@ -14,12 +18,15 @@ use super::{
     Engine,
     error::{Doing, sorted},
     exec::MAX_OUTPUT,
+    logs::stamped,
 };
 use crate::attempts::{self, Line, What};
 
 /// For the last lines of a container; it is removed with or without them.
 const WITHIN: Duration = Duration::from_secs(5);
-/// Bytes of one of them, so that a long one leaves room for those before it.
+/// A process that has answered a signal and then prints nothing for so long has said all.
+const SILENCE: Duration = Duration::from_secs(1);
+/// Bytes of one of the last lines, so that a long one leaves room for those before it.
 const LONGEST: usize = 16 << 10;
 /// Lines of a diagnosis, the last ones: with their times they fit into its file.
 const MOST_REPORTED: usize = 20_000;
@@ -49,10 +56,22 @@ impl Engine {
             DiagnosisBy::Signal(signal) => {
                 let options = KillContainerOptionsBuilder::new().signal(signal).build();
                 let client = self.client().await.map_err(using)?;
+                let since = OffsetDateTime::now_utc();
                 client.kill_container(container, Some(options)).await.map_err(using)?;
+                // Its successor waits meanwhile. A declared time is kept: it may write to a file.
+                let printed = async {
+                    if diagnosis.within.is_zero()
+                        && let Ok(log) = self.log(container, true, Some(1), None).await
+                    {
+                        let is_new = |(_, line): &(bool, Bytes)| stamped(line).0 >= Some(since);
+                        fall_silent(log.filter(|line| ready(line.as_ref().is_ok_and(is_new)))).await;
+                    } else {
+                        pending().await
+                    }
+                };
                 // A process that the signal ends has nothing more to print.
                 let mut end = client.wait_container(container, None);
-                let _ = timeout(diagnosis.within(), end.next()).await;
+                let _ = timeout(diagnosis.within(), select(pin!(printed), end.next())).await;
             }
             DiagnosisBy::Exec(command) => {
                 let mut printed = Vec::new();
@@ -83,6 +102,15 @@ impl Engine {
     }
 }
 
+/// Returns when a line has come, and then none for [`SILENCE`]; never if none comes.
+async fn fall_silent(lines: impl Stream) {
+    let mut lines = pin!(lines);
+    if lines.next().await.is_none() {
+        pending().await
+    }
+    while let Ok(Some(_)) = timeout(SILENCE, lines.next()).await {}
+}
+
 fn using(error: DockerError) -> EngineError {
     sorted(Doing::Use, &error)
 }
@@ -103,4 +131,20 @@ fn report(command: &str, end: &str, printed: &[u8]) -> Vec<Line> {
     let head = format!("diagnosis: {command} {end}{cut}");
     let texts = std::iter::once(head.as_bytes()).chain(texts[first..].iter().copied());
     texts.map(|text| Line { stderr: true, text: [now.as_bytes(), b" ", text].concat() }).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::stream;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn silence_ends_an_answer_that_has_begun_and_no_other() {
+        let mut read = 0;
+        let lines = stream::iter(0..3).then(|_| tokio::time::sleep(SILENCE / 2)).inspect(|()| read += 1);
+        fall_silent(lines.chain(stream::pending())).await;
+        assert_eq!(read, 3);
+        assert!(timeout(SILENCE * 3 / 2, fall_silent(stream::pending::<()>())).await.is_err());
+    }
 }

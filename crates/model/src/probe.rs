@@ -68,7 +68,8 @@ impl Probes {
 pub struct Diagnosis {
     /// What.
     pub by: DiagnosisBy,
-    /// How long the program may take; after a signal, how long the process has to print. Zero = 5 s.
+    /// How long the program may take; after a signal, how long the process has to print. Zero =
+    /// 5 s, and no longer than a second after the last line that a signal brings.
     #[serde(default)]
     pub within: Duration,
 }
