@@ -22,7 +22,7 @@ const CHAOS: [&str; 6] = ["chaos", "--short", "--rounds", "4", "--seed", "45433"
 /// A minute of what takes hours: that it runs, and that nothing grows at once.
 const SOAK: [&str; 7] = ["scenario", "soak", "--debug", "--hours", "0.015", "--agents", "60"];
 /// What a Java application with a database has to live through without help, on two nodes.
-const JAVA: [&str; 4] = ["scenario", "java", "--debug", "--short"];
+const JAVA: [&str; 5] = ["scenario", "java", "--debug", "--short", "--tries=3"];
 /// A disk that hangs and a node that falls silent, while clients write and ask.
 const HALF_DEAD: [&str; 5] = ["scenario", "half-dead", "--debug", "--short", "--tries=3"];
 /// What the dashboard says of faults that sites have.
