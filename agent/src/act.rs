@@ -166,7 +166,7 @@ impl Executor {
                 }
                 for (task, record) in &write.records {
                     let observed = &record.observed;
-                    tracing::info!(%task, state = %observed.state, attempt = observed.attempt, cause = %observed.message, "a task ended");
+                    tracing::info!(%task, state = %observed.state, attempt = observed.attempt, cause = %observed.message, "a task changed");
                 }
                 self.memory.write(sequence, *write);
             }
