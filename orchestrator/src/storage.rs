@@ -14,7 +14,7 @@ use std::{
 use anyhow::{Context, Result};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use manager_core::{LogRecord, Persist, Recovered, SnapshotBlob, SpaceState};
-use wal::{Batch, FileDisk, OpenError, Options, Record, Space, Tended, Wal, WalError};
+use wal::{Batch, FileDisk, OpenError, Options, Record, SnapshotMeta, Space, Tended, Wal, WalError};
 
 /// After so long without work the writer says that the last batch is durable and prepares the next segment.
 const IDLE: Duration = Duration::from_millis(20);
@@ -284,14 +284,13 @@ impl<R: FnMut(Written)> Writer<R> {
 
     fn install(&mut self, persist: Persist) -> Result<(), WalError> {
         let sequence = persist.sequence;
-        let Persist { hard_state, snapshot, truncate_from, entries, .. } = persist;
+        let Persist { hard_state, snapshot, truncate_from, entries, reset_log, .. } = persist;
         let blob = snapshot.expect("checked by the caller");
         if self.wal.snapshot().is_none_or(|old| old.index < blob.index) {
-            match self.write_snapshot(&blob, hard_state.clone()) {
-                Err(WalError::NoSpace) if self.wal.use_reserve()? => {
-                    self.write_snapshot(&blob, hard_state.clone())?;
-                }
-                other => other?,
+            let meta = SnapshotMeta { index: blob.index, term: blob.term };
+            let parts = [&snapshot_head(&blob)[..], &blob.bytes];
+            if self.wal.store_snapshot(meta, &parts, hard_state.clone(), !reset_log)?.is_none() {
+                tracing::warn!(index = blob.index, "no room for a snapshot: the log is not cut for now");
             }
         }
         let rest = Persist {
@@ -304,14 +303,6 @@ impl<R: FnMut(Written)> Writer<R> {
             must_sync: true,
         };
         self.append_all(&[batch_of(rest)], sequence)
-    }
-
-    fn write_snapshot(&mut self, blob: &SnapshotBlob, hard_state: Option<Bytes>) -> Result<(), WalError> {
-        let mut writer = self.wal.begin_snapshot(blob.index, blob.term)?;
-        writer.write(&snapshot_head(blob))?;
-        writer.write(&blob.bytes)?;
-        self.wal.install_snapshot(writer.finish()?, hard_state)?;
-        Ok(())
     }
 
     fn look_at_space(&mut self) {

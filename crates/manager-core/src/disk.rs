@@ -51,6 +51,9 @@ const LOOK_AGAIN: Duration = Duration::from_millis(100);
 /// What another manager said of its disk counts so long; it repeats it every second.
 const HEARSAY: Duration = Duration::from_secs(3);
 
+/// What it means that the leader has used up its reserve.
+const STALLED: &str = "changes are refused, and lost replicas are not replaced until there is room";
+
 /// What is wrong with a manager's disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
@@ -309,6 +312,12 @@ impl Manager {
         soon && !self.could_lead(DiskTrouble::Full).is_empty()
     }
 
+    /// Why nothing is decided, for `why`, if that is for want of room.
+    pub(crate) fn stalled(&self) -> Option<String> {
+        let stalls = self.space == SpaceState::Exhausted && self.node.leader() == Some(self.config.member);
+        stalls.then(|| format!("the leader's disk is full: {STALLED}"))
+    }
+
     /// Managers whose disks do not serve, for the status.
     pub(crate) fn disks_waiting(&self) -> Vec<Waiting> {
         let now = self.now.mono;
@@ -321,6 +330,7 @@ impl Manager {
             let (trouble, since) = of(member.id)?;
             let effect = match (leads(member.id), trouble) {
                 (false, _) => "it does not lead while another manager can",
+                (true, DiskTrouble::Full) if self.stalled().is_some() => STALLED,
                 (true, DiskTrouble::Full) => "changes are refused, and no other manager can take the lead",
                 (true, _) => "changes wait for it, and no other manager can take the lead",
             };

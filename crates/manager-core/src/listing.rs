@@ -50,7 +50,7 @@ pub(crate) enum Question {
     Nodes,
     Node(Reference),
     Status(Result<Box<ClusterStatus>, ApiError>),
-    Explain { reference: Reference, failed: Vec<String> },
+    Explain { reference: Reference, failed: Vec<String>, stalled: Option<String> },
 }
 
 impl Manager {
@@ -63,9 +63,11 @@ impl Manager {
             Request::ListNodes => Question::Nodes,
             Request::GetNode(reference) => Question::Node(reference.clone()),
             Request::GetStatus => Question::Status(self.cluster_status().map(Box::new)),
-            Request::Explain(reference) => {
-                Question::Explain { reference: reference.clone(), failed: self.failed_requests(reference) }
-            }
+            Request::Explain(reference) => Question::Explain {
+                reference: reference.clone(),
+                failed: self.failed_requests(reference),
+                stalled: self.stalled(),
+            },
             _ => return None,
         })
     }
@@ -113,8 +115,11 @@ impl Listing {
                 status.waiting.splice(..0, control::waiting(&store.seen_at(self.time)));
                 Response::Status(status)
             }
-            Question::Explain { reference, failed } => {
-                let sentences = control::explain(&store.seen_at(self.time), reference);
+            Question::Explain { reference, failed, stalled } => {
+                let mut sentences = control::explain(&store.seen_at(self.time), reference);
+                if !sentences.is_empty() {
+                    sentences.splice(..0, stalled.clone());
+                }
                 Response::Explanation([sentences, failed.clone()].concat())
             }
         };

@@ -7,7 +7,7 @@ use std::{collections::VecDeque, sync::Arc};
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use manager_core::{LogRecord, Persist, Recovered, SnapshotBlob, SpaceState};
-use wal::{Batch, Disk, MemDisk, OpenError, Options, Record, Space, Tended, Wal, WalError};
+use wal::{Batch, Disk, MemDisk, OpenError, Options, Record, SnapshotMeta, Space, Tended, Wal, WalError};
 
 /// What a manager's process holds of its disk.
 pub(crate) struct Writer {
@@ -130,12 +130,10 @@ impl Writer {
         let mut hard_state = step.hard_state;
         if let Some(blob) = step.snapshot {
             self.flush(batches)?;
-            let state = hard_state.take();
-            let reset = match self.install(&blob, state.clone()) {
-                Err(WalError::NoSpace) if self.wal.use_reserve()? => self.install(&blob, state)?,
-                installed => installed?,
-            };
-            if step.reset_log && !reset && self.wal.last().index > blob.index {
+            let meta = SnapshotMeta { index: blob.index, term: blob.term };
+            let parts = [&encode_snapshot(&blob)[..]];
+            let stored = self.wal.store_snapshot(meta, &parts, hard_state.take(), !step.reset_log)?;
+            if step.reset_log && stored == Some(false) && self.wal.last().index > blob.index {
                 truncate_from = Some(blob.index + 1);
             }
         }
@@ -148,13 +146,6 @@ impl Writer {
         }
         batches.push(batch);
         Ok(())
-    }
-
-    fn install(&mut self, blob: &SnapshotBlob, hard_state: Option<Bytes>) -> Result<bool, WalError> {
-        let mut writer = self.wal.begin_snapshot(blob.index, blob.term)?;
-        writer.write(&encode_snapshot(blob))?;
-        let finished = writer.finish()?;
-        self.wal.install_snapshot(finished, hard_state)
     }
 
     fn flush(&mut self, batches: &mut Vec<Batch>) -> Result<(), DiskError> {

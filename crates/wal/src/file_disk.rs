@@ -10,6 +10,9 @@ use rustix::fs::{FlockOperation, flock, statvfs};
 
 use crate::disk::{Disk, DiskFile};
 
+/// Fewer than a segment, a snapshot and the reserve need, with their unfinished forms.
+const FEW_INODES: u64 = 8;
+
 /// Log and snapshots hold sealed secrets and the cluster's state: nobody but the daemon's user reads them.
 const FILE_MODE: u32 = 0o600;
 
@@ -82,6 +85,10 @@ impl Disk for FileDisk {
 
     fn free_bytes(&self) -> io::Result<u64> {
         let stat = statvfs(&self.root)?;
+        // Without inodes no segment can be made. File systems that have no limit count none.
+        if stat.f_files > 0 && stat.f_favail < FEW_INODES {
+            return Ok(0);
+        }
         Ok(stat.f_bavail.saturating_mul(stat.f_frsize))
     }
 

@@ -236,6 +236,40 @@ impl Wal {
         Ok(reset)
     }
 
+    /// Writes and records a snapshot of these parts, as [`Wal::install_snapshot`] does. `None`: the
+    /// disk is full and it was given up.
+    ///
+    /// That happens only to one that `is_optional`, because the log holds all that it does: the
+    /// reserve is kept for what cannot be done without.
+    ///
+    /// # Errors
+    /// `NoSpace`: the reserve did not help. Otherwise as [`Wal::begin_snapshot`].
+    pub fn store_snapshot(
+        &mut self,
+        meta: SnapshotMeta,
+        parts: &[&[u8]],
+        hard_state: Option<bytes::Bytes>,
+        is_optional: bool,
+    ) -> Result<Option<bool>, WalError> {
+        let write = |wal: &mut Self| {
+            let mut writer = wal.begin_snapshot(meta.index, meta.term)?;
+            parts.iter().try_for_each(|part| writer.write(part))?;
+            writer.finish()
+        };
+        let is_in_log = self.state.term_at(meta.index) == Some(meta.term) && hard_state.is_none();
+        let FinishedSnapshot { mark } = match write(self) {
+            Err(WalError::NoSpace) if is_optional && is_in_log => return Ok(None),
+            Err(WalError::NoSpace) if self.use_reserve()? => write(self)?,
+            written => written?,
+        };
+        match self.install_snapshot(FinishedSnapshot { mark }, hard_state.clone()) {
+            Err(WalError::NoSpace) if self.use_reserve()? => {
+                self.install_snapshot(FinishedSnapshot { mark }, hard_state).map(Some)
+            }
+            installed => installed.map(Some),
+        }
+    }
+
     /// Opens the latest snapshot for reading; `None` when there is none.
     pub fn read_snapshot(&self) -> Result<Option<SnapshotReader>, WalError> {
         self.poison.check()?;

@@ -207,6 +207,23 @@ fn a_snapshot_that_does_not_fit_is_given_up_and_the_log_goes_on() {
 }
 
 #[test]
+fn only_a_snapshot_that_is_needed_gets_the_reserve() {
+    let disk = MemDisk::new();
+    let options = Options { reserve_bytes: 64 << 10, ..small() };
+    let (mut wal, _) = Wal::open(Arc::new(disk.clone()), options).expect("a new log");
+    wal.append(&entries(vec![record(1, 1, 100)])).expect("a healthy disk");
+    tend_fully(&mut wal).expect("a healthy disk");
+    disk.set_capacity(Some(180 << 10));
+    let state = vec![7; disk.free_bytes().expect("known") as usize + 1];
+    let mut store = |index, is_optional| {
+        let stored = wal.store_snapshot(SnapshotMeta { index, term: 1 }, &[&state], None, is_optional);
+        (stored.expect("no reason to end"), wal.space() == Space::Reserve)
+    };
+    assert_eq!(store(1, true), (None, false));
+    assert_eq!(store(9, false), (Some(true), true), "the leader's");
+}
+
+#[test]
 fn a_disk_too_full_for_a_new_log_says_so() {
     let disk = MemDisk::new();
     disk.set_capacity(Some(20 << 10));

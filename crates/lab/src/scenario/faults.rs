@@ -173,6 +173,14 @@ fn disk(stage: &Stage) -> Result<Vec<Figure>> {
     let manager = stage.cluster.manager(0);
     stage.disk.fill(host_of(manager))?;
     let named = stage.named(&[manager.name(), "its disk is nearly full"], Instant::now())?;
+    // Its log has room of its own, and the snapshot that it takes at the start can wait.
+    manager.stop()?;
+    stage.disk.fill(host_of(manager))?;
+    manager.start()?;
+    stage.cluster.ask("a manager that says so after its restart", PATIENCE, || {
+        let status = stage.cluster.ctl().say(&["status"]).all();
+        status.contains("its disk is nearly full: changes are refused, and").then_some(())
+    })?;
     stage.disk.empty(host_of(manager))?;
     Ok(named)
 }

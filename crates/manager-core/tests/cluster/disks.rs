@@ -205,3 +205,18 @@ fn full_disks_everywhere_refuse_changes_and_keep_a_leader() {
     world.crash(id);
     world.until("one of the others leads", |world| world.leader().is_some_and(|next| next != id));
 }
+
+#[test]
+fn leader_without_its_reserve_says_that_nothing_is_replaced() {
+    let mut world = World::of_three(9);
+    world.create("web", 1);
+    for id in world.hosts.keys().copied().collect::<Vec<_>>() {
+        world.feed(id, Event::Space(SpaceState::Exhausted));
+    }
+    world.run_for(10 * SECOND);
+    let id = leader(&world);
+    let name = format!("manager {}", world.store(id).member(id).expect("known").name);
+    assert!(waiting(&mut world, &name).is_some_and(|why| why.contains("not replaced")));
+    let why = format!("{:?}", world.insist(admin(), Request::Explain("web".into())));
+    assert!(why.contains("the leader's disk is full"), "{why}");
+}
