@@ -34,14 +34,28 @@ impl Ledger {
                     fs::remove_file(&mark)?;
                     return Ok(Opened { ledger, set_aside: None });
                 }
-                Err(LedgerError::Busy) => {
+                Err(error) if is_no_damage(&error) => {
                     fs::remove_file(&mark)?;
-                    return Err(LedgerError::Busy);
+                    return Err(error);
                 }
                 Err(error) => return start_anew(directory, &mark, error.to_string()),
             }
         }
         start_anew(directory, &mark, format!("opening it ended the process {FATAL_TRIES} times"))
+    }
+}
+
+/// Whether the ledger may well open later: another process has it, or the machine lacks something.
+fn is_no_damage(error: &LedgerError) -> bool {
+    /// ENFILE and EMFILE, which have no kind.
+    const NO_DESCRIPTORS: [Option<i32>; 2] = [Some(23), Some(24)];
+    match error {
+        LedgerError::Io(error) | LedgerError::Storage(sled::Error::Io(error)) => {
+            use io::ErrorKind::{OutOfMemory, QuotaExceeded, ReadOnlyFilesystem, StorageFull};
+            matches!(error.kind(), StorageFull | QuotaExceeded | ReadOnlyFilesystem | OutOfMemory)
+                || NO_DESCRIPTORS.contains(&error.raw_os_error())
+        }
+        error => matches!(error, LedgerError::Busy),
     }
 }
 

@@ -107,6 +107,17 @@ fn a_ledger_that_does_not_open_is_set_aside_and_an_empty_one_takes_its_place() {
 }
 
 #[test]
+fn a_full_disk_is_no_damage() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("ledger");
+    fs::create_dir(&path).unwrap();
+    std::os::unix::fs::symlink("/dev/full", path.join("conf")).unwrap();
+    let error = Ledger::open(&path).map(drop).unwrap_err();
+    assert!(error.to_string().contains("No space left"), "{error}");
+    assert_eq!(fs::read_dir(directory.path()).unwrap().count(), 1, "nothing is set aside or marked");
+}
+
+#[test]
 fn a_ledger_whose_opening_ended_the_process_time_and_again_is_set_aside() {
     let directory = tempfile::tempdir().unwrap();
     write(&open(directory.path()), &[(1, "a")]);
