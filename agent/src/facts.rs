@@ -3,20 +3,25 @@
 use std::{
     collections::BTreeMap,
     net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket},
+    path::{Path, PathBuf},
     time::Duration,
 };
 
 use agent_core::event::{Event, Part};
-use model::node::Facts;
+use model::node::{FULL_DISK, Facts};
 use tokio::sync::mpsc;
 
 use crate::{
     cdi::Devices,
     config::{Config, MESH_PORT},
+    engine::Engine,
 };
 
 /// Between two looks at what may change while the agent runs.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
+/// A disk with less is full.
+const FEW_BYTES: u64 = 16 << 20;
+const FEW_INODES: u64 = 100;
 
 /// How this node's mesh is reached, as far as the configuration says.
 #[derive(Debug, Clone)]
@@ -64,23 +69,29 @@ impl MeshAddress {
 }
 
 /// Tells the agent whenever the machine has other devices or another address than `facts` says, and
-/// which specifications of devices are wrong.
+/// which specifications of devices are wrong, and whether the disk of `state` or of the engine is
+/// full.
 pub async fn watch(
     mut facts: Facts,
     devices: Option<Devices>,
     address: MeshAddress,
+    (state, engine): (PathBuf, Engine),
     events: mpsc::Sender<Event>,
 ) {
-    let mut told = Vec::new();
+    let mut told = BTreeMap::<Part, Vec<String>>::new();
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
         let (devices, address, before) = (devices.clone(), address.clone(), facts.mesh.clone());
-        let look =
-            move || (devices.as_ref().map(Devices::list).unwrap_or_default(), address.advertised(before));
-        let Ok(((devices, problems), mesh)) = tokio::task::spawn_blocking(look).await else { continue };
-        if problems != told {
-            told.clone_from(&problems);
-            if events.send(Event::Problems { of: Part::Devices, problems }).await.is_err() {
+        let disks = [("agent", Some(state.clone())), ("engine", engine.root().map(PathBuf::from))];
+        let look = move || {
+            let full = disks.iter().filter_map(|(whose, directory)| full_disk(whose, directory.as_ref()?));
+            let devices = devices.as_ref().map(Devices::list).unwrap_or_default();
+            (devices, address.advertised(before), full.collect())
+        };
+        let Ok(((devices, wrong), mesh, full)) = tokio::task::spawn_blocking(look).await else { continue };
+        for (of, problems) in [(Part::Devices, wrong), (Part::Disks, full)] {
+            let is_news = told.insert(of, problems.clone()).unwrap_or_default() != problems;
+            if is_news && events.send(Event::Problems { of, problems }).await.is_err() {
                 return;
             }
         }
@@ -92,6 +103,21 @@ pub async fn watch(
             }
         }
     }
+}
+
+/// What a directory's disk lacks, if it is next to full. Without figures: they would change at
+/// every look.
+fn full_disk(whose: &str, directory: &Path) -> Option<String> {
+    let disk = rustix::fs::statvfs(directory).ok()?;
+    // File systems that have no limit count none.
+    let lacks = if disk.f_blocks > 0 && disk.f_bavail.saturating_mul(disk.f_frsize) < FEW_BYTES {
+        "is full"
+    } else if disk.f_files > 0 && disk.f_favail < FEW_INODES {
+        "has no inodes left"
+    } else {
+        return None;
+    };
+    Some(format!("{FULL_DISK}{whose} {lacks}"))
 }
 
 /// The address that this machine has towards another: connecting a datagram socket sends nothing.

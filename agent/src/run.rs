@@ -194,7 +194,8 @@ impl Daemon {
             keepers.spawn(collector.shipper(store, directory.path(), &facts.hostname)?.run());
         }
         keepers.spawn(engine::watch(engine.clone(), ours, kept.clone(), sender.clone()));
-        keepers.spawn(facts::watch(facts, own_devices, mesh_address, sender.clone()));
+        let disks = (directory.path().to_owned(), engine.clone());
+        keepers.spawn(facts::watch(facts, own_devices, mesh_address, disks, sender.clone()));
         keepers.spawn(sharing::serve(engine.clone(), directory.path().to_owned()));
         let probes = Probes::default();
         if let Some(listener) = metrics {

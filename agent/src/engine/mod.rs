@@ -184,7 +184,8 @@ impl Engine {
         *self.0.root.lock().unwrap_or_else(PoisonError::into_inner) = root;
     }
 
-    fn root(&self) -> Option<String> {
+    /// Where it keeps images and containers, once it has said so.
+    pub fn root(&self) -> Option<String> {
         self.0.root.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 

@@ -147,6 +147,8 @@ pub enum Part {
     Certificates,
     /// The specifications of its devices.
     Devices,
+    /// The disks of the agent and of the engine.
+    Disks,
 }
 
 /// What the engine says of itself.

@@ -7,7 +7,7 @@ use std::{collections::BTreeSet, ops::Range, time::Duration};
 use model::{
     alert::Delivery,
     id::NodeId,
-    node::{Availability, Node, NodeClass, NodeState},
+    node::{Availability, FULL_DISK, Node, NodeClass, NodeState},
     request::Waiting,
     route::{IngressPort, PortTls},
     service::{Mode, Promotion, RolloutState, Service, Slot},
@@ -176,7 +176,11 @@ fn global_without_nodes(store: &Store, service: &Service) -> Option<Waiting> {
 fn waiting_node(store: &Store, node: &Node) -> Option<Waiting> {
     let what = format!("node {}", node.facts.hostname);
     let why = match (node.state, node.spec.availability) {
-        (NodeState::Down, _) => format!("down: {}", node.message),
+        (NodeState::Down, _) => match node.facts.problems.iter().find(|it| it.starts_with(FULL_DISK)) {
+            // An agent that cannot store ends.
+            Some(full) => format!("down: {}; it last said that {full}", node.message),
+            None => format!("down: {}", node.message),
+        },
         (NodeState::Joining, _) => "joined, but its agent has not connected yet".into(),
         // Other problems follow from this one.
         (NodeState::Ready, _) if !node.facts.engine_ok => "its container engine does not answer".into(),
@@ -446,6 +450,7 @@ fn traffic(store: &Store, service: &Service) -> Vec<String> {
     }
     for node in store.nodes().filter(ready) {
         let problems = node.facts.problems.iter().map(String::as_str);
+        let problems = problems.filter(|problem| !problem.starts_with(FULL_DISK));
         let own: Vec<&str> = problems.filter(|problem| !is_of_others(problem, &route.ports)).collect();
         if !own.is_empty() {
             lines.push(format!("traffic: on node {}: {}", node.facts.hostname, own.join("; ")));

@@ -13,6 +13,9 @@ use crate::{
     time::ClusterTime,
 };
 
+/// How those [problems](Facts::problems) begin that tell of a full disk.
+pub const FULL_DISK: &str = "the disk of its ";
+
 /// Whether a node takes tasks.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -1,6 +1,7 @@
 //! Containers that end, hang, or eat too much.
 
 use tests::image::{MIMIC_1, MIMIC_CHECKED};
+use tests::small_disk::SmallDisk;
 use tests::wait;
 
 use super::{PATIENCE, Site};
@@ -127,4 +128,22 @@ fn failed_health_check_is_told_in_its_own_words() {
     };
     println!("{}", told(&["ps"]));
     println!("{}", told(&["why", "web"]));
+}
+
+#[test]
+fn node_says_that_its_disk_is_full_until_there_is_room() {
+    let Some(site) = Site::start("full disk") else { return };
+    let agent = site.node().agent();
+    agent.stop().expect("stopped");
+    let disk = SmallDisk::under(site.host(), agent.dir(), 64 << 20).expect("a disk");
+    agent.start().expect("again");
+    site.create("web", 1, &[]);
+    let says = |is_full: bool| {
+        let look = || site.ok(&["why", site.node().name()]).contains("the disk of its agent is full");
+        site.cluster.ask("a word on its disk", PATIENCE, || (look() == is_full).then_some(())).expect("said");
+    };
+    disk.fill(site.host()).expect("full");
+    says(true);
+    disk.empty(site.host()).expect("room");
+    says(false);
 }
