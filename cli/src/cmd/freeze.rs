@@ -1,6 +1,6 @@
 //! `freeze …`
 
-use std::path::Path;
+use std::{collections::BTreeMap, path::Path};
 
 use jiff::{SignedDuration, Timestamp, tz::TimeZone};
 use model::{
@@ -59,7 +59,7 @@ fn horizon(now: Timestamp, weeks: u32) -> Result<Timestamp, String> {
 fn events(
     path: &Path,
     only: Option<&str>,
-    zone: &TimeZone,
+    zone: Option<&TimeZone>,
     span: (Timestamp, Timestamp),
 ) -> Result<Vec<Window>, String> {
     let text = match path.as_os_str() == "-" {
@@ -86,8 +86,13 @@ fn spec(set: FreezeSet) -> Result<FreezeSpec, String> {
     let zone = window::zone(set.tz.as_deref()).map_err(|wrong| format!("--tz: {wrong}"))?;
     let now = Timestamp::now();
     let windows = if let Some(path) = &set.calendar {
-        events(path, set.events.as_deref(), &zone, (now, horizon(now, set.weeks)?))
-            .map_err(|wrong| format!("--calendar: {wrong}"))?
+        events(
+            path,
+            set.events.as_deref(),
+            set.tz.is_some().then_some(&zone),
+            (now, horizon(now, set.weeks)?),
+        )
+        .map_err(|wrong| format!("--calendar: {wrong}"))?
     } else if set.weekly.is_empty() {
         vec![window::once(set.from.as_deref(), set.until.as_deref(), set.span, &zone, now)?]
     } else {
@@ -98,5 +103,11 @@ fn spec(set: FreezeSet) -> Result<FreezeSpec, String> {
         windows.sort();
         windows
     };
-    Ok(FreezeSpec { name: set.name, nodes: set.nodes.into_iter().collect(), windows, reason: set.reason })
+    let mut nodes = BTreeMap::new();
+    for (key, value) in set.nodes {
+        if nodes.insert(key.clone(), value.clone()).is_some_and(|other| other != value) {
+            return Err(format!("--nodes: no node has two values of {key}; set one freeze for each"));
+        }
+    }
+    Ok(FreezeSpec { name: set.name, nodes, windows, reason: set.reason })
 }

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 
 use calcard::{
-    common::timezone::Tz,
+    common::{PartialDateTime, timezone::Tz},
     icalendar::{
-        ICalendar, ICalendarComponent, ICalendarComponentType, ICalendarProperty, ICalendarStatus,
-        ICalendarValue, dates::TimeOrDelta,
+        ICalendar, ICalendarComponent, ICalendarComponentType, ICalendarEntry, ICalendarParameterName,
+        ICalendarPeriod, ICalendarProperty, ICalendarStatus, ICalendarValue, dates::TimeOrDelta,
+        timezone::TzResolver,
     },
 };
-use jiff::{SignedDuration, Timestamp, tz::TimeZone};
+use jiff::{Timestamp, tz::TimeZone};
 use model::freeze::Window;
 
 use super::{Wrong, window::point};
@@ -19,38 +20,51 @@ const MAX_TIMES: usize = 20_000;
 /// A schedule of a whole site has a few thousand events.
 const MAX_EVENTS: usize = 10_000;
 
-/// The windows of a calendar's events that are not over and begin before `horizon`, merged where they meet. `only`: of those whose
-/// title has this in it. Times without a zone are in `zone`.
+/// The windows of a calendar's events that are not over and begin before `horizon`, merged where
+/// they meet. `only`: of those whose title has this in it. Times without a zone are in `zone`, or
+/// else in this machine's; those in a zone that only the file knows are in `zone`.
 ///
 /// # Errors
 /// It is no calendar, an event of it has no time that can be read, or a series repeats too often.
 pub fn windows(
     text: &str,
     only: Option<&str>,
-    zone: &TimeZone,
+    zone: Option<&TimeZone>,
     (now, horizon): (Timestamp, Timestamp),
 ) -> Result<Vec<Window>, Wrong> {
     let calendar = ICalendar::parse(text).map_err(|_| "it is no iCalendar file (RFC 5545)".to_owned())?;
+    let zones = Zones { known: calendar.build_tz_resolver(), default: zone };
     let mut windows = Vec::new();
     for series in series(&calendar, only)? {
-        let name = series.iter().find_map(|number| calendar.components.get(*number)).map(title);
-        let name = name.unwrap_or_default();
-        let dates = alone(&calendar, &series).expand_dates(Tz::Floating, MAX_TIMES);
-        if let Some(wrong) = dates.errors.first() {
-            return Err(format!("event \"{name}\": {:?}", wrong.error));
+        let events = || series.iter().map(|number| &calendar.components[*number]);
+        let first = events().min_by_key(|event| event.has_property(&ICalendarProperty::RecurrenceId));
+        let name = first.map(title).unwrap_or_default();
+        let wrong = |wrong: Wrong| format!("event \"{name}\": {wrong}");
+        let start = first.and_then(|event| event.property(&ICalendarProperty::Dtstart));
+        let zone = zones.of(start).map_err(wrong)?;
+        let mut alone = alone(&calendar, &series);
+        for number in &series {
+            zones.on_wall_clock(&mut alone.components[*number], &zone).map_err(wrong)?;
+        }
+        let dates = alone.expand_dates(Tz::Floating, MAX_TIMES);
+        if let Some(error) = dates.errors.first() {
+            return Err(wrong(format!("{:?}", error.error)));
         }
         let mut last = None;
         for event in &dates.events {
-            let seconds = event.start.timestamp();
-            let floating = matches!(event.start.timezone(), Tz::Floating);
-            let end = match &event.end {
-                TimeOrDelta::Time(end) => end.timestamp(),
-                TimeOrDelta::Delta(span) => seconds.saturating_add(span.num_seconds()),
+            let component = &calendar.components[event.comp_id as usize];
+            let start = event.start.timestamp();
+            let (end, exact) = match &event.end {
+                TimeOrDelta::Time(end) => (end.timestamp(), 0),
+                TimeOrDelta::Delta(span) => (start.saturating_add(span.num_seconds()), hours_of(component)),
             };
-            let time = |seconds| in_zone(seconds, floating.then_some(zone)).ok_or("an event is too far away");
-            let (from, until) = (time(seconds)?, time(end)?);
+            let time = |seconds: i64, more: i64| {
+                let time = zone.instant(seconds).and_then(|at| Timestamp::from_second(at + more).ok());
+                time.ok_or_else(|| wrong("it is too far away".to_owned()))
+            };
+            let (from, until) = (time(start, 0)?, time(end.saturating_sub(exact), exact)?);
             last = last.max(Some(from));
-            if until > from && until > now && from < horizon {
+            if is_wanted(component, only) && until > from && until > now && from < horizon {
                 windows.push(Window { from: point(from), until: point(until) });
             }
         }
@@ -60,6 +74,91 @@ pub fn windows(
     }
     windows.sort();
     Ok(merged(windows))
+}
+
+/// The time zones of a calendar. calcard gets times without them: it refuses those of the nights
+/// when clocks change, and reads `UNTIL` as a local time (findings/calcard-ends-a-series-early.sh).
+struct Zones<'a> {
+    known: TzResolver<&'a str>,
+    default: Option<&'a TimeZone>,
+}
+
+/// One that a calendar names, by calcard's database, which needs none on this machine; or one of
+/// this machine.
+#[derive(Clone, PartialEq)]
+enum Zone {
+    Named(Tz),
+    Local(TimeZone),
+}
+
+impl Zone {
+    /// Seconds by which its clocks are ahead of UTC, so many seconds after 1970.
+    fn offset(&self, at: i64) -> Option<i64> {
+        match self {
+            Self::Local(zone) => Some(zone.to_offset(Timestamp::from_second(at).ok()?).seconds().into()),
+            Self::Named(zone) => {
+                let time = PartialDateTime::from_utc_timestamp(at).to_date_time_with_tz(Tz::UTC)?;
+                Some(time.with_timezone(zone).naive_local().and_utc().timestamp() - at)
+            }
+        }
+    }
+
+    /// When its clocks show what those of UTC show at `shown`. A time that comes twice or is left
+    /// out has the offset from before the change (RFC 5545, 3.3.5).
+    fn instant(&self, shown: i64) -> Option<i64> {
+        const DAY: i64 = 86_400;
+        let offsets = [self.offset(shown - DAY)?, self.offset(shown + DAY)?];
+        let fitting = offsets.into_iter().find(|offset| self.offset(shown - offset) == Some(*offset));
+        Some(shown - fitting.unwrap_or(offsets[0]))
+    }
+}
+
+impl Zones<'_> {
+    /// The zone in which a property's times are written.
+    fn of(&self, entry: Option<&ICalendarEntry>) -> Result<Zone, Wrong> {
+        let first = entry.and_then(|entry| entry.values.first()?.as_partial_date_time());
+        let default = self.default.cloned().map(Zone::Local);
+        match entry.and_then(ICalendarEntry::tz_id) {
+            _ if first.is_some_and(|time| time.tz_hour.is_some()) => Ok(Zone::Named(Tz::UTC)),
+            None => Ok(default.unwrap_or_else(|| Zone::Local(TimeZone::system()))),
+            Some(id) => (self.known.resolve(id).map(Zone::Named).or(default))
+                .ok_or_else(|| format!("its time zone \"{id}\" is not known: say with --tz which one it is")),
+        }
+    }
+
+    /// Writes all times of an event as the clocks of `zone` show them, and without a zone.
+    fn on_wall_clock(&self, event: &mut ICalendarComponent, zone: &Zone) -> Result<(), Wrong> {
+        for entry in &mut event.entries {
+            let own = if entry.tz_id().is_some() { self.of(Some(entry))? } else { zone.clone() };
+            entry.params.retain(|parameter| parameter.name != ICalendarParameterName::Tzid);
+            let times = entry.values.iter_mut().flat_map(|value| match value {
+                ICalendarValue::PartialDateTime(time) => vec![&mut **time],
+                ICalendarValue::RecurrenceRule(rule) => rule.until.iter_mut().collect(),
+                ICalendarValue::Period(ICalendarPeriod::Range { start, end }) => vec![start, end],
+                ICalendarValue::Period(ICalendarPeriod::Duration { start, .. }) => vec![start],
+                _ => Vec::new(),
+            });
+            for time in times.filter(|time| time.hour.is_some() && (time.tz_hour.is_some() || own != *zone)) {
+                let Some(written) = time.to_date_time_with_tz(Tz::Floating) else { continue };
+                let written = written.timestamp();
+                let at = if time.tz_hour.is_some() { Some(written) } else { own.instant(written) };
+                // Some programs say "for ever" with the last second of the year 9999.
+                let shown = at.and_then(|at| Some(at + zone.offset(at)?)).unwrap_or(written);
+                *time = PartialDateTime::from_naive_timestamp(shown);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// The seconds of an event's `DURATION` that pass whatever the clocks do: all but its days.
+fn hours_of(event: &ICalendarComponent) -> i64 {
+    match event.property(&ICalendarProperty::Duration).and_then(|entry| entry.values.first()) {
+        Some(ICalendarValue::Duration(span)) if !span.neg => {
+            3600 * i64::from(span.hours) + 60 * i64::from(span.minutes) + i64::from(span.seconds)
+        }
+        _ => 0,
+    }
 }
 
 /// Which events belong together: each alone, and the changed times of a series with it. Each is read by itself, so that none takes the
@@ -93,25 +192,11 @@ fn alone(calendar: &ICalendar, series: &[usize]) -> ICalendar {
         {
             component.component_type = ICalendarComponentType::VAlarm;
             component.entries.clear();
-        } else if cancelled {
-            // It stays as the exception that it is, and lasts no time.
-            component.entries.retain(|entry| {
-                !matches!(entry.name, ICalendarProperty::Dtend | ICalendarProperty::Duration)
-            });
         }
         // Of which version an event is does not matter: the file has one.
         component.entries.retain(|entry| entry.name != ICalendarProperty::Sequence);
     }
     alone
-}
-
-/// A point in time; of a time without a zone, its digits in `zone`.
-fn in_zone(seconds: i64, zone: Option<&TimeZone>) -> Option<Timestamp> {
-    let time = Timestamp::UNIX_EPOCH.checked_add(SignedDuration::from_secs(seconds)).ok()?;
-    match zone {
-        None => Some(time),
-        Some(zone) => Some(time.to_zoned(TimeZone::UTC).datetime().to_zoned(zone.clone()).ok()?.timestamp()),
-    }
 }
 
 fn is_wanted(component: &ICalendarComponent, only: Option<&str>) -> bool {
@@ -158,7 +243,7 @@ mod tests {
         let told =
             |at: model::time::ClusterTime| Timestamp::from_microsecond(at.0 as i64).unwrap().to_string();
         let horizon = "2027-11-23T12:00:00Z".parse().unwrap();
-        let windows = windows(text, only, &zone, (now, horizon))?;
+        let windows = windows(text, only, Some(&zone), (now, horizon))?;
         Ok(windows.into_iter().map(|window| (told(window.from), told(window.until))).collect())
     }
 
@@ -204,6 +289,60 @@ mod tests {
         assert!(seminars.contains(&moved), "{:?}", &seminars[..3]);
         let often = text.replace("FREQ=DAILY\r", "FREQ=MINUTELY\r");
         assert!(read(&often, Some("seminar")).unwrap_err().contains("repeats more than"));
+    }
+
+    /// A calendar of events with one UID; their windows, by month, day and hour in UTC.
+    fn series_of(events: &[&str], only: Option<&str>) -> Vec<String> {
+        let event = |lines: &&str| format!("BEGIN:VEVENT UID:a {lines} END:VEVENT ");
+        let text = format!("BEGIN:VCALENDAR {}END:VCALENDAR ", events.iter().map(event).collect::<String>());
+        let text = text.replace(' ', "\r\n").replace('@', ";TZID=Europe/Paris:2027");
+        let windows = read(&text, only).unwrap();
+        windows.iter().map(|(from, until)| format!("{} {}", &from[5..13], &until[5..13])).collect()
+    }
+
+    #[test]
+    fn times_are_those_of_rfc_5545_when_zones_differ_and_clocks_change() {
+        let cases: [(&str, &[&str]); 8] = [
+            (
+                "DTSTART@0112T080000 DTEND@0113T080000 RRULE:FREQ=WEEKLY;UNTIL=20270119T070000Z",
+                &["01-12T07 01-13T07", "01-19T07 01-20T07"],
+            ),
+            (
+                "DTSTART@0112T080000 DURATION:PT1H RRULE:FREQ=YEARLY;UNTIL=99991231T235959Z",
+                &["01-12T07 01-12T08"],
+            ),
+            (
+                "DTSTART@0327T080000 DURATION:PT1H RRULE:FREQ=DAILY;COUNT=3 EXDATE:20270328T060000Z",
+                &["03-27T07 03-27T08", "03-29T06 03-29T07"],
+            ),
+            ("DTSTART@1031T020000 DTEND@1031T080000", &["10-31T00 10-31T07"]),
+            ("DTSTART@0327T080000 DTEND@0328T020000", &["03-27T07 03-28T01"]),
+            ("DTSTART@1029T080000 DURATION:P3D", &["10-29T06 11-01T07"]),
+            ("DTSTART@1029T080000 DURATION:PT72H", &["10-29T06 11-01T06"]),
+            ("DTSTART@0112T080000 DTEND;TZID=America/New_York:20270112T080000", &["01-12T07 01-12T13"]),
+        ];
+        for (event, expected) in cases {
+            assert_eq!(series_of(&[event], None), expected, "{event}");
+        }
+    }
+
+    #[test]
+    fn one_time_of_a_series_is_cancelled_or_somebody_elses() {
+        let events = [
+            "SUMMARY:id23 DTSTART@0110T080000 DTEND@0110T100000 RRULE:FREQ=DAILY;COUNT=3",
+            "SUMMARY:id23 RECURRENCE-ID@0111T080000 DTSTART@0111T080000 STATUS:CANCELLED",
+            "SUMMARY:id30 RECURRENCE-ID:20270112T070000Z DTSTART@0112T080000 DTEND@0112T100000",
+        ];
+        assert_eq!(series_of(&events, Some("id23")), ["01-10T07 01-10T09"]);
+        assert_eq!(series_of(&events, Some("id30")), ["01-12T07 01-12T09"]);
+    }
+
+    #[test]
+    fn a_zone_that_only_the_file_knows_has_to_be_named() {
+        let text = CALENDAR.replace("Europe/Paris", "Customized Time Zone");
+        assert_eq!(read(&text, None), read(CALENDAR, None));
+        let refusal = windows(&text, None, None, (Timestamp::MIN, Timestamp::MAX)).unwrap_err();
+        assert!(refusal.contains("Customized Time Zone") && refusal.contains("--tz"), "{refusal}");
     }
 
     #[test]

@@ -85,7 +85,8 @@ pub fn weekly(text: &str, weeks: u32, zone: &TimeZone, now: Timestamp) -> Result
     let windows = (-1..i64::from(weeks))
         .map(|week| Some(Window { from: at(week, from)?, until: at(week + i64::from(wraps), until)? }));
     let windows: Vec<Window> = windows.collect::<Option<_>>().ok_or_else(wrong)?;
-    Ok(windows.into_iter().filter(|window| window.until > point(now)).collect())
+    // One may fall into the hour that clocks leave out.
+    Ok(windows.into_iter().filter(|window| window.until > point(now).max(window.from)).collect())
 }
 
 /// Days after Monday, and the time of that day.
@@ -121,6 +122,14 @@ mod tests {
 
     fn seconds(at: ClusterTime) -> String {
         Timestamp::from_microsecond(at.0 as i64).unwrap().to_string()
+    }
+
+    #[test]
+    fn a_week_whose_hour_the_clocks_leave_out_has_no_window() {
+        let now: Timestamp = "2027-03-20T12:00:00Z".parse().unwrap();
+        let windows = weekly("Sun 02:00-Sun 03:00", 3, &paris(), now).unwrap();
+        let starts: Vec<String> = windows.iter().map(|window| seconds(window.from)).collect();
+        assert_eq!(starts, ["2027-03-21T01:00:00Z", "2027-04-04T00:00:00Z"]);
     }
 
     #[test]
