@@ -99,9 +99,9 @@ pub struct ComposeFiles {
     /// Bring the services of this profile too, * for all; may be repeated, or in COMPOSE_PROFILES
     #[arg(long, value_name = "PROFILE")]
     pub profile: Vec<String>,
-    /// Variables, in place of those of .env beside the first file
+    /// Variables, in place of those of .env beside the first file; may be repeated
     #[arg(long, value_name = "FILE")]
-    pub env_file: Option<PathBuf>,
+    pub env_file: Vec<PathBuf>,
     /// The stack's name; without it the one in the files, or their directory's
     pub stack: Option<String>,
 }

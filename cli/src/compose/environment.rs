@@ -18,7 +18,8 @@ pub(super) fn read(
     section: &mut Section<'_>,
     variables: &BTreeMap<String, String>,
 ) -> BTreeMap<String, String> {
-    let own = section.pairs("environment").into_iter().filter_map(|pair| passed_on(pair, variables));
+    let pairs = section.pairs("environment");
+    let own = pairs.iter().filter_map(|pair| passed_on(pair.clone(), variables));
     let own: BTreeMap<String, String> = own.collect();
     let named = own.clone().into_iter().chain(variables.clone()).collect();
     let mut all = BTreeMap::new();
@@ -26,6 +27,8 @@ pub(super) fn read(
         let path = format!("{}[{position}]", section.at("env_file"));
         all.extend(env_entry(file, &path, &named, &all, section.notes));
     }
+    // One that is named and not set is not set.
+    all.retain(|name, _| pairs.iter().all(|(own, _)| own != name));
     all.extend(own);
     all
 }

@@ -7,13 +7,15 @@
 use std::{
     collections::{BTreeMap, HashMap},
     path::{Path, PathBuf},
-    sync::{LazyLock, OnceLock},
+    sync::OnceLock,
 };
 
-use regex::Regex;
 use serde_json::{Map, Value};
 
-use super::section::{Notes, Verdict, pair, scalar};
+use super::{
+    section::{Notes, Verdict, pair, scalar},
+    tags::{self, OVERRIDE, RESET, Tree, at, untagged},
+};
 use crate::exit::Failure;
 
 /// Files that include files, and services that extend services.
@@ -29,9 +31,8 @@ const BY_NAME: [&str; 6] = ["services", "volumes", "networks", "secrets", "confi
 /// Lists of which one value may stand alone.
 const LISTS: [&str; 6] = ["dns", "dns_opt", "dns_search", "env_file", "label_file", "tmpfs"];
 
-/// Tags of a value: take the key away, and take this in place of what is below.
-const RESET: &str = "!reset";
-const OVERRIDE: &str = "!override";
+/// What an entry of `include` may say.
+const INCLUDE: [&str; 3] = ["path", "project_directory", "env_file"];
 
 /// The key under which a service of an included file carries that project's variables.
 const VARIABLES: &str = "x-included-variables";
@@ -42,11 +43,7 @@ pub fn read(
     variables: &BTreeMap<String, String>,
     notes: &Notes,
 ) -> Result<Map<String, Value>, Failure> {
-    let mut whole = Value::Object(Map::new());
-    for file in files {
-        whole = merge("", whole, one(file, files[0].parent(), variables, notes, 0)?);
-    }
-    match untagged(whole) {
+    match project(files, None, variables, notes, 0)? {
         Value::Object(tree) => Ok(tree),
         _ => Err(Failure::invalid("a Compose file is a mapping")),
     }
@@ -62,29 +59,29 @@ pub fn included_variables(tree: &mut Map<String, Value>) -> BTreeMap<String, BTr
     services.filter_map(own).collect()
 }
 
-/// Tags that had nothing below them to take away or to replace.
-fn untagged(value: Value) -> Value {
-    let Value::Object(tree) = value else { return value };
-    let kept = tree.into_iter().filter(|(key, _)| !key.ends_with(RESET));
-    let plain = |key: String| key.strip_suffix(OVERRIDE).map(str::to_owned).unwrap_or(key);
-    Value::Object(kept.map(|(key, value)| (plain(key), untagged(value))).collect())
-}
-
-/// A file with all that it includes and extends. Its relative paths start at `project`, or beside it.
-fn one(
-    file: &Path,
-    project: Option<&Path>,
+/// Files with all that they include and extend. Their relative paths start at `directory`, or beside
+/// the first.
+fn project(
+    files: &[PathBuf],
+    directory: Option<&Path>,
     variables: &BTreeMap<String, String>,
     notes: &Notes,
     depth: usize,
 ) -> Result<Value, Failure> {
-    if depth > MAX_DEPTH {
-        return Err(Failure::invalid(format!("{}: files include each other in a circle", file.display())));
+    let directory = directory.or_else(|| files.first()?.parent()).unwrap_or(Path::new(""));
+    let mut whole = Value::Object(Map::new());
+    for file in files {
+        if depth > MAX_DEPTH {
+            return Err(Failure::invalid(format!(
+                "{}: files include each other in a circle",
+                file.display()
+            )));
+        }
+        for tree in parse(file, variables, notes)? {
+            whole = untagged(merge("", whole, document(tree, directory, variables, notes, depth)?));
+        }
     }
-    let directory = project.or(file.parent()).unwrap_or(Path::new(""));
-    parse(file, variables, notes)?.into_iter().try_fold(Value::Object(Map::new()), |whole, tree| {
-        Ok(merge("", whole, document(tree, directory, variables, notes, depth)?))
-    })
+    Ok(whole)
 }
 
 /// One of a file's YAML documents.
@@ -96,39 +93,37 @@ fn document(
     depth: usize,
 ) -> Result<Value, Failure> {
     let mut whole = Value::Object(Map::new());
-    for included in as_list(tree.remove("include")) {
+    for (position, included) in as_list(tree.remove("include")).into_iter().enumerate() {
         let of = |key: &str| as_list(included.get(key).cloned());
         let paths = if included.is_object() { of("path") } else { vec![included.clone()] };
         let paths: Vec<PathBuf> = paths.iter().filter_map(scalar).map(|path| directory.join(path)).collect();
-        let project = of("project_directory").first().and_then(scalar).map(|path| directory.join(path));
-        let project = project.as_deref().or_else(|| paths.first()?.parent());
+        let wrong = |why: String| Failure::invalid(format!("include[{position}]: {why}"));
+        only_keys(&included, &INCLUDE).map_err(wrong)?;
+        let first = paths.first().ok_or_else(|| wrong("it names no path".to_owned()))?;
+        let home = of("project_directory").first().and_then(scalar).map(|path| directory.join(path));
+        let home = home.as_deref().or(first.parent());
         let mut env_files: Vec<PathBuf> =
             of("env_file").iter().filter_map(scalar).map(|path| directory.join(path)).collect();
         if env_files.is_empty() {
-            let usual = project.map(|directory| directory.join(".env"));
+            let usual = home.map(|directory| directory.join(".env"));
             env_files.extend(usual.filter(|path| path.exists()));
         }
         // Theirs are only defaults below those of whoever includes them.
-        let mut theirs = BTreeMap::new();
-        for path in &env_files {
-            theirs.extend(super::env_file(path, variables, &theirs.clone(), notes)?);
+        let theirs = super::with_defaults(variables.clone(), &env_files, notes)?;
+        let mut included = project(&paths, home, &theirs, notes, depth + 1)?;
+        // It does not name the project that includes it.
+        included.as_object_mut().map(|tree| tree.remove("name"));
+        for service in mappings(included.get_mut("services")) {
+            service.entry(VARIABLES).or_insert_with(|| serde_json::json!(theirs));
         }
-        theirs.extend(variables.clone());
-        for path in &paths {
-            let mut included = one(path, project, &theirs, notes, depth + 1)?;
-            // It does not name the project that includes it.
-            included.as_object_mut().map(|tree| tree.remove("name"));
-            for service in mappings(included.get_mut("services")) {
-                service.entry(VARIABLES).or_insert_with(|| serde_json::json!(theirs));
-            }
-            for kind in ["configs", "secrets"] {
-                mappings(included.get_mut(kind)).for_each(|source| take_variable(source, &theirs));
-            }
-            whole = merge("", whole, included);
+        for kind in ["configs", "secrets"] {
+            mappings(included.get_mut(kind)).for_each(|source| take_variable(source, &theirs));
         }
+        note_namesakes(&whole, &included, notes);
+        whole = merge("", included, whole);
         notes.remark("include", Verdict::Honoured);
     }
-    if let Some(Value::Object(services)) = tree.get_mut("services") {
+    if let Some(Value::Object(services)) = at(&mut tree, "services") {
         let known = services.clone();
         for (name, service) in services.iter_mut() {
             let extended = extend(service.take(), &known, directory, variables, notes, 0);
@@ -137,11 +132,11 @@ fn document(
         }
     }
     for kind in ["configs", "secrets"] {
-        for source in mappings(tree.get_mut(kind)) {
-            absolute(source.get_mut("file"), directory);
+        for source in mappings(at(&mut tree, kind)) {
+            absolute(at(source, "file"), directory);
         }
     }
-    for options in mappings(tree.get_mut("volumes")).filter_map(|volume| volume.get_mut("driver_opts")) {
+    for options in mappings(at(&mut tree, "volumes")).filter_map(|volume| at(volume, "driver_opts")) {
         if options
             .get("o")
             .and_then(scalar)
@@ -150,7 +145,36 @@ fn document(
             absolute(options.get_mut("device"), directory);
         }
     }
-    Ok(merge("", whole, Value::Object(tree)))
+    Ok(on_top(whole, Value::Object(tree)))
+}
+
+/// As [`merge`], and the tags of `over` still hold for the files before this one.
+fn on_top(base: Value, over: Value) -> Value {
+    let mut merged = merge("", untagged(base), over.clone());
+    tags::restore(&mut merged, &over);
+    merged
+}
+
+/// Refuses a mapping that has other keys than these, and `x-` ones.
+fn only_keys(value: &Value, known: &[&str]) -> Result<(), String> {
+    let mut keys = value.as_object().into_iter().flat_map(Map::keys);
+    let unknown = keys.find(|key| !known.contains(&key.as_str()) && !key.starts_with("x-"));
+    unknown.map_or(Ok(()), |key| Err(format!("there is no key {key}, only {}", known.join(", "))))
+}
+
+/// Tells of services that two included projects define, each in its way.
+fn note_namesakes(earlier: &Value, later: &Value, notes: &Notes) {
+    let own = |service: &Value| {
+        let mut service = service.as_object()?.clone();
+        service.remove(VARIABLES);
+        Some(service)
+    };
+    for (name, service) in later["services"].as_object().into_iter().flatten() {
+        if own(&earlier["services"][name]).is_some_and(|first| Some(first) != own(service)) {
+            let why = "two included files define it: they are one service, with the first one's values";
+            notes.remark(&format!("include: services.{name}"), Verdict::Ignored(why.to_owned()));
+        }
+    }
 }
 
 /// Gives a secret or config of an included file the value of the variable that it names.
@@ -175,12 +199,16 @@ fn parse(
         (true, None) => std::io::read_to_string(std::io::stdin()).inspect(|text| _ = STDIN.set(text.clone())),
         (false, _) => std::fs::read_to_string(file),
     };
-    let text = text.map_err(|error| Failure::file("read", file, &error))?;
+    let mut text = text.map_err(|error| Failure::file("read", file, &error))?;
     note_unset(&text, variables, notes);
-    let mut text = tags_as_keys(&text);
+    let mapping = |Tree(tree)| match tree {
+        Value::Object(tree) => Ok(tree),
+        _ => Err(Failure::invalid(format!("{}: a Compose file is a mapping", file.display()))),
+    };
     loop {
-        let error = match serde_saphyr::from_str_multiple_with_options(&text, yaml(variables)) {
-            Ok(documents) => return Ok(documents),
+        let error = match serde_saphyr::from_str_multiple_with_options::<Tree, Vec<_>>(&text, yaml(variables))
+        {
+            Ok(documents) => return documents.into_iter().map(mapping).collect(),
             Err(error) => error,
         };
         text = with_quotes(&text, &error)
@@ -230,15 +258,6 @@ fn note_unset(text: &str, variables: &BTreeMap<String, String>, notes: &Notes) {
     }
 }
 
-/// Writes `ports: !override [...]` as `ports!override: [...]`, since the parser's values have no tags.
-fn tags_as_keys(text: &str) -> String {
-    static TAGGED: LazyLock<Regex> = LazyLock::new(|| {
-        let pattern = r#"(?<quote>["']?):(?<before>\s+(&\S+\s+)?)(?<tag>!reset|!override)(?<end>\s|$)"#;
-        Regex::new(pattern).expect("a pattern")
-    });
-    TAGGED.replace_all(text, "${tag}${quote}:${before}${end}").into_owned()
-}
-
 /// Variables that are asked for and have neither a value nor a default.
 fn unset(text: &str, variables: &BTreeMap<String, String>) -> Vec<String> {
     let mut found = Vec::new();
@@ -285,14 +304,17 @@ fn extend(
     if depth > MAX_DEPTH {
         return Err("services extend each other in a circle".into());
     }
+    only_keys(&base, &["service", "file"])?;
     let (name, file) = match &base {
         Value::Object(base) => (base.get("service").and_then(scalar), base.get("file").and_then(scalar)),
         other => (scalar(other), None),
     };
     let name = name.ok_or("it names no service")?;
+    let among =
+        |known: &Map<String, Value>| known.get(&name).or(known.get(&format!("{name}{OVERRIDE}"))).cloned();
     let found = match file {
         None => {
-            let base = known.get(&name).cloned().ok_or_else(|| format!("there is no service {name}"))?;
+            let base = among(known).ok_or_else(|| format!("there is no service {name}"))?;
             extend(base, known, directory, variables, notes, depth + 1)?
         }
         Some(file) => {
@@ -301,14 +323,14 @@ fn extend(
             let trees = parse(&file, variables, notes).map_err(|error| error.message)?;
             let (directory, mut found) = (file.parent().unwrap_or(directory), None);
             for known in trees.iter().filter_map(|tree| tree.get("services")?.as_object()) {
-                let Some(base) = known.get(&name) else { continue };
-                let base = extend(base.clone(), known, directory, variables, notes, depth + 1)?;
-                found = Some(merge("", found.unwrap_or_else(|| Map::new().into()), base));
+                let Some(base) = among(known) else { continue };
+                let base = extend(base, known, directory, variables, notes, depth + 1)?;
+                found = Some(on_top(found.unwrap_or_else(|| Map::new().into()), base));
             }
             found.ok_or(format!("there is no service {name}"))?
         }
     };
-    Ok(merge("", found, Value::Object(service)))
+    Ok(on_top(found, Value::Object(service)))
 }
 
 /// Makes paths absolute, and mappings of what may be either, so that they can be merged.
@@ -423,7 +445,7 @@ fn merge(key: &str, base: Value, over: Value) -> Value {
                 && is_either(&over)
                 && base.is_array() != over.is_array() =>
         {
-            merge(key, by_name(base), by_name(over))
+            merge(key, by_name(key, base), by_name(key, over))
         }
         // Options are those of one driver.
         (base, over) if key == "logging" && other_driver(&base, &over) => over,
@@ -455,9 +477,14 @@ fn merge(key: &str, base: Value, over: Value) -> Value {
     }
 }
 
-fn by_name(value: Value) -> Value {
+/// The long form of a list of names.
+fn by_name(key: &str, value: Value) -> Value {
     let Value::Array(names) = value else { return value };
-    Value::Object(names.iter().filter_map(scalar).map(|name| (name, Value::Null)).collect())
+    let about = match key {
+        "depends_on" => serde_json::json!({ "condition": "service_started", "required": true }),
+        _ => Value::Null,
+    };
+    Value::Object(names.iter().filter_map(scalar).map(|name| (name, about.clone())).collect())
 }
 
 fn other_driver(base: &Value, over: &Value) -> bool {
@@ -469,8 +496,17 @@ fn other_driver(base: &Value, over: &Value) -> bool {
 fn merge_lists(key: &str, base: Vec<Value>, over: Vec<Value>) -> Vec<Value> {
     let mut list: Vec<Value> = Vec::new();
     for value in base.into_iter().chain(over) {
-        list.retain(|known| place(key, known) != place(key, &value));
-        list.push(value);
+        let known = list.iter().position(|known| place(key, known) == place(key, &value));
+        match known {
+            // Their order says whose variables count.
+            Some(known) if key == "env_file" => list[known] = value,
+            _ => {
+                if let Some(known) = known {
+                    list.remove(known);
+                }
+                list.push(value);
+            }
+        }
     }
     list
 }
@@ -483,6 +519,7 @@ fn place(key: &str, value: &Value) -> String {
     match (key, text) {
         ("volumes", Some(text)) => directory(text.split(':').nth(1).unwrap_or(&text)),
         ("volumes", None) => directory(&of("target").unwrap_or_default()),
+        ("env_file", None) => of("path").unwrap_or_default(),
         ("tmpfs", Some(text)) => directory(text.split(':').next().unwrap_or_default()),
         ("secrets" | "configs", text) => {
             let target = text.or(of("target")).or(of("source")).unwrap_or_default();

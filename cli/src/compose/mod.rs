@@ -17,6 +17,7 @@ mod load;
 mod port;
 mod section;
 mod service;
+mod tags;
 #[cfg(test)]
 mod tests;
 mod volume;
@@ -60,8 +61,8 @@ pub struct Options {
     pub profiles: BTreeSet<String>,
     /// Variables of the environment, which go before those of `.env`.
     pub variables: BTreeMap<String, String>,
-    /// Read in place of `.env` beside the first file.
-    pub env_file: Option<PathBuf>,
+    /// Read in place of `.env` beside the first file, later ones on top of earlier ones.
+    pub env_files: Vec<PathBuf>,
 }
 
 /// What files say, in the cluster's words.
@@ -207,11 +208,27 @@ fn variables(options: &Options, notes: &Notes) -> Result<BTreeMap<String, String
     if !options.name.is_empty() {
         variables.insert(PROJECT.to_owned(), options.name.clone());
     }
-    if let Some(path) = options.env_file.clone().or(beside) {
-        variables =
-            env_file(&path, &variables, &BTreeMap::new(), notes)?.into_iter().chain(variables).collect();
+    let files = if options.env_files.is_empty() { beside.as_slice() } else { &options.env_files };
+    variables = with_defaults(variables, files, notes)?;
+    // That may have named a file elsewhere, which has its own.
+    let named = variables.get("COMPOSE_FILE").and_then(|named| std::env::split_paths(named).next());
+    let named = named.filter(|_| options.files.is_empty() && options.env_files.is_empty());
+    let beside = named.map(|file| file.with_file_name(".env")).filter(|path| path.exists());
+    with_defaults(variables, beside.as_slice(), notes)
+}
+
+/// `variables`, and below them those of files, later ones on top of earlier ones.
+fn with_defaults(
+    variables: BTreeMap<String, String>,
+    files: &[PathBuf],
+    notes: &Notes,
+) -> Result<BTreeMap<String, String>, Failure> {
+    let mut all = BTreeMap::new();
+    for path in files {
+        all.extend(env_file(path, &variables, &all, notes)?);
     }
-    Ok(variables)
+    all.extend(variables);
+    Ok(all)
 }
 
 /// Reads a file of variables, whose values may name others: `variables`, else those of the lines

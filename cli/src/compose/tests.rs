@@ -487,6 +487,71 @@ fn a_later_file_starts_its_paths_at_the_first_one_and_replaces_what_means_the_sa
 }
 
 #[test]
+fn tags_count_through_aliases_and_extends_and_for_one_file_only() {
+    let base = "services: { web: { image: 'web:1', ports: ['80:80'] } }";
+    let extended = "{ extends: { file: b.yaml, service: b }, ports: !override ['81:81'] }";
+    let cases: [(String, &[u16]); 8] = [
+        (format!("services: {{ web: {extended} }}"), &[81]),
+        ("x-no: &no !reset []\nservices: { web: { ports: *no } }".into(), &[]),
+        ("services:\n  web:\n    ports: # ours\n      !override ['81:81']".into(), &[81]),
+        (
+            "x-no: &no { ports: !reset [] }\nservices: { web: { <<: *no, ports: ['81:81'] } }".into(),
+            &[80, 81],
+        ),
+        ("services: !override { b: { image: 'b:1', ports: ['81:81'] }, web: { extends: b } }".into(), &[81]),
+        (
+            "services: { b: !override { image: 'b:1', ports: ['81:81'] }, web: { extends: b } }".into(),
+            &[80, 81],
+        ),
+        (
+            "services: { web: !override { image: 'w:1', ports: !override ['81:81'] } }\n---\n\
+             services: { web: { ports: ['82:82'] } }"
+                .into(),
+            &[81, 82],
+        ),
+        ("services:\n  web:\n    ports: !reset\n    init: !override true".into(), &[]),
+    ];
+    for (over, expected) in cases {
+        let other = "services: { b: { ports: ['89:89'] } }";
+        let over = over.replace("image: 'b:1',", "image: 'b:1', profiles: [''],");
+        let files = [("a.yaml", base), ("over.yaml", &over), ("b.yaml", other)];
+        let stack = stack(&["a.yaml", "over.yaml"], &files).expect(&over);
+        let ports: Vec<u16> = service(&stack, "lab_web").ports.iter().map(|port| port.published).collect();
+        assert_eq!(ports, expected, "{over}");
+    }
+    let text = one("services: { web: { image: 'w:1', environment: { H: 'type: !reset now' } } }");
+    assert_eq!(env_of(&text, "lab_web"), "H=type: !reset now");
+}
+
+#[test]
+fn a_later_file_keeps_the_order_of_env_files_and_resets_a_condition() {
+    let base = "services:\n  db: { image: 'db:1' }\n  web:\n    image: web:1\n    environment: [N]\n    \
+                env_file: [a.env, b.env, { path: none.env }]\n    \
+                depends_on: { db: { condition: service_completed_successfully } }\n";
+    let over =
+        "services: { web: { env_file: [a.env, { path: none.env, required: false }], depends_on: [db] } }";
+    let files = [("c.yaml", base), ("o.yaml", over), ("a.env", "A=a\nN=a\n"), ("b.env", "A=b\n")];
+    let stack = stack(&["c.yaml", "o.yaml"], &files).unwrap();
+    assert_eq!(env_of(&stack, "lab_web"), "A=b");
+    assert!(service(&stack, "lab_db").job.is_none());
+}
+
+#[test]
+fn mistakes_in_include_and_extends_are_told() {
+    let refusal = |text| stack(&["c.yaml"], &[("c.yaml", text)]).unwrap_err().to_string();
+    assert!(refusal("include: [{ paht: db.yaml }]").contains("include[0]: there is no key paht"));
+    assert!(refusal("services: { a: { extends: { service: b, fiel: b.yaml } } }").contains("no key fiel"));
+    let files = [
+        ("c.yaml", "include: [one.yaml, two.yaml]"),
+        ("one.yaml", "services: { db: { image: 'db:1' } }"),
+        ("two.yaml", "services: { db: { image: 'db:2' } }"),
+    ];
+    let stack = stack(&["c.yaml"], &files).unwrap();
+    assert_eq!(service(&stack, "lab_db").template.container.image, "db:1");
+    assert!(matches!(verdict(&stack, "include: services.db"), Verdict::Ignored(_)));
+}
+
+#[test]
 fn tags_count_however_they_are_written() {
     let base = "services:\n  web: { image: 'web:1', ports: ['80:80'], labels: { a.b: 1, c: 2 } }\n---\n";
     for ports in [

@@ -111,7 +111,7 @@ fn options(files: &ComposeFiles) -> compose::Options {
         name: files.stack.clone().unwrap_or_default(),
         profiles: files.profile.iter().cloned().collect(),
         variables: std::env::vars().collect(),
-        env_file: files.env_file.clone(),
+        env_files: files.env_file.clone(),
     }
 }
 
