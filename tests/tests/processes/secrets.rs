@@ -304,7 +304,7 @@ fn a_job_of_a_stack_runs_again_for_a_config_and_a_left_out_profile_changes_nothi
     let deploy = |script: &str, password: &str, more: &[&str]| {
         let idle = "image: 'app:1', volumes: ['data:/data'], deploy: { replicas: 1 }";
         let text = format!(
-            "services:\n  db: {{ {idle} }}\n  backup: {{ {idle}, profiles: [tools] }}\n  \
+            "services:\n  db: {{ {idle} }}\n  backup: {{ {idle}, configs: [sql], profiles: [tools] }}\n  \
              migrate: {{ image: 'app:1', configs: [sql], secrets: [pw], deploy: {{ mode: replicated-job }} }}\n\
              volumes: {{ data: }}\nconfigs: {{ sql: {{ content: {script} }} }}\nsecrets: {{ pw: {{ content: {password} }} }}\n"
         );
@@ -318,6 +318,20 @@ fn a_job_of_a_stack_runs_again_for_a_config_and_a_left_out_profile_changes_nothi
     assert!(deploy("one", "two", &[]).contains("app_pw version 1"), "not for a password");
     assert_eq!(ctl.ok(&["stack", "export", "app"]).expect("declarations"), declared);
     assert!(deploy("two", "two", &[]).contains("app_sql version 2"));
+    assert!(ctl.ok(&["service", "inspect", "app_backup"]).expect("shown").contains("app_sql version 1"));
+}
+
+#[test]
+fn what_a_refused_first_deployment_leaves_is_removed() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let (ctl, file) = (cluster.ctl(), cluster.dir().join("compose.yaml"));
+    let text = "services: { web: { image: 'app:1', configs: [c], cap_add: [NET_ADMIN] } }\n\
+                configs: { c: { content: one } }";
+    std::fs::write(&file, text).expect("written");
+    assert_eq!(ctl.say(&["stack", "deploy", "-c", file.to_str().expect("text"), "app"]).code, 4);
+    ctl.ok(&["stack", "rm", "app"]).expect("removed");
+    assert_eq!(ctl.ok(&["config", "ls", "--quiet"]).expect("listed").trim(), "");
+    assert!(ctl.say(&["stack", "rm", "app"]).err.contains("there is no stack"));
 }
 
 #[test]

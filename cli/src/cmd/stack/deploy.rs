@@ -387,7 +387,7 @@ async fn removal_denied(client: &Client, service: &str) -> Result<Option<Failure
 /// has to have that value already.
 pub(super) fn new_value(stack: &Stack, present: &Present, file: &StackFile) -> Request {
     let (kind, name, value) = (file.kind, file.name.clone(), Clear::new(file.value.clone()));
-    let except = stack.services.iter().map(|spec| spec.name.clone()).collect();
+    let except = stack.services.iter().map(|spec| &spec.name).chain(&stack.left_out).cloned().collect();
     Request::UpdateItem { kind, name, value, same: present.is_foreign(&stack.name, file), except }
 }
 
@@ -645,10 +645,13 @@ pub(super) async fn remove(session: &Session, stacks: &[String]) -> Result<Code,
     let client = session.client()?;
     for stack in stacks {
         // With the jobs of its crons, which would go on to their end.
-        let rows = services(&client, stack).await?;
+        let rows = services(&client, stack).await;
         let present = present(&client, stack).await?;
         let own = present.networks_of(stack).cloned();
         let items = present.items.iter().filter(|item| is_of(stack, &item.spec.labels));
+        // A first deployment that was refused leaves only these.
+        let has_more = items.clone().next().is_some() || present.networks_of(stack).next().is_some();
+        let rows = if has_more && present.services.is_empty() { rows.unwrap_or_default() } else { rows? };
         let all = Surplus {
             services: rows.into_iter().map(|row| row.service.spec.name.clone()).collect(),
             crons: present.crons.iter().map(|cron| cron.name.clone()).collect(),
