@@ -20,12 +20,12 @@ use crate::{certificates, failover};
 
 /// How a service is reached; `None` when nothing but its own node reaches it. Linear in the number of its tasks.
 pub fn service_route(store: &Store, service: &Service) -> Option<ServiceRoute> {
-    let addresses: Vec<NetworkAddress> = networks_of(store, service)
-        .filter_map(|network| {
-            Some(NetworkAddress { network: network.id, address: network.address_of(service.id)? })
-        })
-        .collect();
-    if service.spec.ports.is_empty() && addresses.is_empty() {
+    let address_in = |network: &Network| {
+        Some(NetworkAddress { network: network.id, address: network.address_of(service.id)? })
+    };
+    let mut addresses: Vec<NetworkAddress> = networks_of(store, service).filter_map(address_in).collect();
+    let had_networks = || service.templates.values().any(|it| !it.container.networks.is_empty());
+    if service.spec.ports.is_empty() && addresses.is_empty() && !had_networks() {
         return None;
     }
     let mut endpoints: Vec<Endpoint> = store
@@ -41,6 +41,15 @@ pub fn service_route(store: &Store, service: &Service) -> Option<ServiceRoute> {
         })
         .collect();
     endpoints.sort_by_key(|endpoint| endpoint.task);
+    // It leaves a network with its last replica there, which a freeze may hold for days.
+    for own in endpoints.iter().flat_map(|endpoint| &endpoint.addresses) {
+        if addresses.iter().all(|known| known.network != own.network) {
+            addresses.extend(store.network(own.network).and_then(address_in));
+        }
+    }
+    if service.spec.ports.is_empty() && addresses.is_empty() {
+        return None;
+    }
     Some(ServiceRoute {
         service: service.id,
         name: service.spec.name.clone(),

@@ -135,6 +135,22 @@ fn a_container_in_two_networks_finds_the_names_of_both_whichever_comes_first() {
 }
 
 #[test]
+fn a_replica_that_a_freeze_keeps_in_its_network_keeps_its_name_there() {
+    let Some(site) = Site::start("frozen", 2) else { return };
+    site.ok(&["network", "create", "old"]);
+    site.ok(&["network", "create", "new"]);
+    let on = |node: usize| format!("node.hostname=={}", site.cluster.node(node).name());
+    site.create("web", 1, &["--network", "old", "--constraint", &on(0)]);
+    site.ok(&["freeze", "set", "beam", "--for", "1h"]);
+    site.ok(&["service", "update", "--detach", "--network-rm", "old", "--network-add", "new", "web"]);
+    site.create("client", 1, &["--network", "old", "--constraint", &on(1)]);
+    told(&site, "client", &["get", "web:8080", "/version"]);
+    site.ok(&["freeze", "rm", "beam"]);
+    let is_gone = || inside(&site, "client", &["resolve", "web"]).is_err().then_some(());
+    site.cluster.ask("its name to go", PATIENCE, is_gone).expect("gone");
+}
+
+#[test]
 fn the_pool_can_be_changed_and_a_machine_that_joins_says_what_it_uses_of_it() {
     let Some(site) = Site::start("pool", 1) else { return };
     assert!(
