@@ -168,16 +168,9 @@ impl Manager {
         Ok(Arc::new(spec))
     }
 
-    /// A declaration that names no network is in the default one of its labels. What was declared before
-    /// stays in the default one that it had, or without, so that no other change moves it.
+    /// A declaration that names no network is in the default one of its labels.
     pub(crate) fn in_a_network(&self, spec: Arc<ServiceSpec>, old: Option<&ServiceSpec>) -> Arc<ServiceSpec> {
-        let container = &spec.template.container;
-        if !container.networks.is_empty() || container.security.network_host {
-            return spec;
-        }
-        let may_have = |name: &String| old.is_none_or(|old| old.template.container.networks.contains(name));
-        let mut defaults = self.store.default_networks(&spec.labels).into_iter();
-        let Some(network) = defaults.find(|network| may_have(&network.spec.name)) else { return spec };
+        let Some(network) = self.store.default_network(&spec, old) else { return spec };
         let mut spec = (*spec).clone();
         spec.template.container.networks = vec![network.spec.name.clone()];
         Arc::new(spec)

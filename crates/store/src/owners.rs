@@ -108,10 +108,15 @@ impl Store {
 
     /// The services that are found by a name in a network, which ignores case as DNS does.
     pub fn found_as<'a>(&'a self, network: &'a str, name: &'a str) -> impl Iterator<Item = &'a ServiceSpec> {
-        let ids = self.network_by_name(network).into_iter().flat_map(|network| network.addresses.keys());
         let is_called =
             move |spec: &&ServiceSpec| spec.names_in(network).any(|own| own.eq_ignore_ascii_case(name));
-        ids.filter_map(|id| self.service(*id)).map(|service| &*service.spec).filter(is_called)
+        self.services_in(network).filter(is_called)
+    }
+
+    /// The services that have an address in a network.
+    pub fn services_in(&self, network: &str) -> impl Iterator<Item = &ServiceSpec> + use<'_> {
+        let ids = self.network_by_name(network).into_iter().flat_map(|network| network.addresses.keys());
+        ids.filter_map(|id| self.service(*id)).map(|service| &*service.spec)
     }
 
     /// The services that would lose requests to a published port.

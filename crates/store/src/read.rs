@@ -16,7 +16,7 @@ use model::{
     network::Network,
     node::{Node, NodeClass, Patience},
     registry::{DefaultRegistry, ImageName, Registry},
-    service::{Service, Slot, TaskTemplate, TemplateVersion},
+    service::{Service, ServiceSpec, Slot, TaskTemplate, TemplateVersion},
     task::Task,
     time::ClusterTime,
 };
@@ -259,6 +259,17 @@ impl Store {
         let mut found: Vec<&Network> = self.networks().filter(is_theirs).collect();
         found.sort_by_key(|network| Reverse(network.spec.labels.len()));
         found
+    }
+
+    /// The network of a declaration that names none. What was declared before, as `old`, stays in
+    /// the default one that it had, or without, so that no other change moves it.
+    pub fn default_network(&self, spec: &ServiceSpec, old: Option<&ServiceSpec>) -> Option<&Network> {
+        let container = &spec.template.container;
+        if !container.networks.is_empty() || container.security.network_host {
+            return None;
+        }
+        let may_have = |name: &String| old.is_none_or(|old| old.template.container.networks.contains(name));
+        self.default_networks(&spec.labels).into_iter().find(|network| may_have(&network.spec.name))
     }
 
     /// All networks, by id.

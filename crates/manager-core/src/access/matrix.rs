@@ -324,6 +324,7 @@ fn foreign() -> Vec<Row> {
         harmless("another's network", "AO", update(in_network("shop", None))),
         harmless("a shared network", "AOT", update(in_network("front", None))),
         harmless("another's name", "AO", update(in_network("front", Some("shop")))),
+        harmless("a name of the site", "AO", update(in_network("front", Some("ldap.example.org")))),
         harmless("a path of another's host", "AO", update(at_path("/shop/login"))),
         harmless("a path of one's own", "AOT", update(at_path("/ispyb"))),
         changing("another's volume", "AO", Request::put(Object::Volume(volume("shop", "ispyb")))),

@@ -5,6 +5,8 @@
 //! what its declaration named before. What belongs to the site (directories, devices, ports, labels of nodes,
 //! images, power over a node) takes grants instead: see `model::policy::host` and `model::policy::admit`.
 
+use std::collections::BTreeSet;
+
 use super::decide::Person;
 use model::{
     container::ContainerSpec,
@@ -14,6 +16,7 @@ use model::{
     service::{ServiceSpec, TaskTemplate},
     share::{Resource, ResourceKind},
 };
+use store::Owner;
 
 /// One name in a declaration.
 #[derive(Debug, PartialEq, Eq)]
@@ -131,10 +134,24 @@ impl Person<'_> {
             return Ok(());
         }
         let had = old.map(names).unwrap_or_default();
-        let mut news = names(new).into_iter().filter(|name| !had.contains(name));
-        news.try_for_each(|name| match name {
+        let mut all = names(new);
+        let default = self.store.default_network(new, old);
+        all.extend(default.map(|network| Name::Host { network: &network.spec.name, name: &new.name }));
+        all.into_iter().filter(|name| !had.contains(name)).try_for_each(|name| match name {
             Name::File(kind, name) => self.uses_item("mount", kind, name),
             Name::Certificate(name) => self.uses_item("present", ItemKind::Secret, name),
+            // It would go before the name server's answer, for all who are in the network.
+            Name::Host { network, name }
+                if self.store.asks_owners()
+                    && name.contains('.')
+                    && name != new.name
+                    && self.is_guest(network) =>
+            {
+                self.refuse(
+                    &format!("be called \"{name}\" in another team's network \"{network}\""),
+                    "operator",
+                )
+            }
             // Versions up to 0.2 asked for nothing else.
             name if self.store.asks_owners() => self.foreign(&name).map_or(Ok(()), |foreign| {
                 let team =
@@ -171,13 +188,26 @@ impl Person<'_> {
             Name::Network(name) => self.of_others("join", Resource::new(ResourceKind::Network, name)),
             Name::Host { network, name } => {
                 let doing = format!("be called \"{name}\" in network \"{network}\" as is");
-                beside(doing, Box::new(self.store.found_as(network, name)))
+                // Whoever is in it asks for the names of all its networks there.
+                let others = self.store.services_in(network).filter(|member| !self.has(Owner::of(member)));
+                let mut networks: BTreeSet<&str> = others
+                    .flat_map(|member| &member.template.container.networks)
+                    .map(String::as_str)
+                    .collect();
+                networks.insert(network);
+                beside(doing, Box::new(networks.into_iter().flat_map(|it| self.store.found_as(it, name))))
             }
             Name::Port(port) => {
                 let doing = format!("take requests on port {} from", port.published);
                 beside(doing, Box::new(self.store.losing_to(port)))
             }
         }
+    }
+
+    /// Whether a network is another team's.
+    fn is_guest(&self, network: &str) -> bool {
+        let owners = self.store.owners(&Resource::new(ResourceKind::Network, network));
+        owners.iter().any(|owner| !self.has(*owner))
     }
 
     /// Unless it is theirs, nobody's, or shared.

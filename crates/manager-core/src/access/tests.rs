@@ -706,7 +706,10 @@ fn a_cluster_that_asks_no_owners_and_a_share_let_a_team_name_what_is_anothers() 
         world.apply(Command::put(Object::Share(ShareSpec { name: resource.into(), with })));
     }
     let shared = foreign(&world);
-    assert_eq!(shared, ["UpdateService (another's)", "UpdateService (given away)"]);
+    assert_eq!(
+        shared,
+        ["UpdateService (another's)", "UpdateService (given away)", "UpdateService (a name of the site)"]
+    );
     let mut world = World::new();
     world.apply(Command::SetSettings(ClusterSettings { ownership: Ownership::Off, ..Default::default() }));
     let mx_again = world.user(&["team:app=mx"]);

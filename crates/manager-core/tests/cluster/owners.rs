@@ -14,6 +14,7 @@ use model::{
     request::{ErrorCode, Request, Response},
     service::{RestartCondition, ServiceSpec},
     session::{LogOptions, LogSearch},
+    share::ShareSpec,
 };
 
 use crate::world::{ONE, World, admin, spec, told};
@@ -104,6 +105,32 @@ fn a_service_that_goes_to_another_team_takes_its_volume_along_and_a_namesake_doe
     world.admin(Request::CreateService(with_volume("db", "other").into()));
     relabel(&mut world, "mx");
     assert!(may_mount(&mut world, &mal, "mal") && !may_mount(&mut world, &ann, "mx"));
+}
+
+#[test]
+fn a_guest_in_a_network_takes_no_name_that_its_members_find_elsewhere() {
+    let (mut world, [ann, mal]) = world(99);
+    for (name, default) in [("front", true), ("back", false)] {
+        let labels = [("app".to_owned(), "mx".to_owned())].into();
+        world.admin(Request::CreateNetwork(NetworkSpec {
+            name: name.into(),
+            labels,
+            default,
+            ..Default::default()
+        }));
+    }
+    world.admin(Request::put(Object::Share(ShareSpec { name: "network/front".into(), with: Vec::new() })));
+    let mut create = |who: &Identity, name: &str, networks: &[&str], alias: Option<&str>| {
+        let mut spec = of_team(name, if *who == ann { "mx" } else { "mal" });
+        spec.template.container.networks = networks.iter().map(|&network| network.into()).collect();
+        spec.aliases.extend(alias.map(|alias| ("front".to_owned(), vec![alias.to_owned()])));
+        world.insist(who.clone(), Request::CreateService(spec.into())).map(drop).map_err(|error| error.code)
+    };
+    create(&ann, "db", &["back"], None).expect("its own");
+    create(&ann, "web", &["front", "back"], Some("www.example.org")).expect("its own");
+    assert_eq!(create(&mal, "guest", &["front"], Some("db")), Err(ErrorCode::Denied));
+    create(&mal, "guest", &["front"], Some("cache")).expect("nobody's");
+    assert_eq!(create(&ann, "cache", &[], None), Err(ErrorCode::Denied), "in the default network too");
 }
 
 #[test]
