@@ -248,12 +248,13 @@ fn want(world: &mut World, task: u64, options: &[&str]) {
                 wanted.service_name = format!("service{id}");
             }
             ("standby", _) => wanted.desired = DesiredState::Standby,
-            ("switch", _) => {
+            ("switch", only) => {
                 let told = |what: &str| Diagnosis {
                     by: DiagnosisBy::Exec(vec![what.into()]),
                     within: Duration::ZERO,
                 };
                 (spec.on_standby, spec.on_resume) = (Some(told("pause")), Some(told("resume")));
+                spec.on_standby.take_if(|_| only == "resume");
             }
             ("warm-up", count) => {
                 let probe = Probe { successes: count.parse().unwrap(), ..probe("warm-up").unwrap() };
