@@ -18,6 +18,10 @@ pub(super) async fn ask(address: SocketAddrV4, service: &str) -> Result<(), Stri
         },
         Err(status) if status.code() == Code::Unimplemented => Err("it has no health service".to_owned()),
         Err(status) if status.code() == Code::NotFound => Err("it does not know this service".to_owned()),
+        // Only what went wrong on this side has one.
+        Err(status) if std::error::Error::source(&status).is_some() => {
+            Err("it closed the connection, or does not speak gRPC without TLS".to_owned())
+        }
         Err(status) => Err(crate::engine::chain(&status)),
     }
 }
