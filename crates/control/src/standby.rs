@@ -32,7 +32,7 @@ pub(crate) fn park(pass: &mut Pass<'_>, service: &Service, old: &Task, successor
         && is_healthy(pass.store, old)
         && node_of(pass.store, old).is_some_and(|node| node.facts.standby)
         && pass.store.has_one_version()
-        && has_connections(pass, service)
+        && has_connections(pass, service, service.spec.update.parallelism.into())
         && end(pass, service, old).is_ok();
     if keeps {
         pass.act(old.service, old.slot);
@@ -93,6 +93,9 @@ fn end(pass: &Pass<'_>, service: &Service, task: &Task) -> Result<Option<Cluster
     if !has_memory(pass, task) {
         return Err("its node has no memory to spare for it".into());
     }
+    if !has_connections(pass, service, 0) {
+        return Err("its service has no connections to spare for it".into());
+    }
     match rollout.state {
         RolloutState::Updating | RolloutState::AwaitingPromotion | RolloutState::RollingBack => Ok(None),
         RolloutState::RolledBack => Err("the rollback is over".into()),
@@ -114,10 +117,13 @@ fn has_memory(pass: &Pass<'_>, task: &Task) -> bool {
     held.filter_map(memory).sum::<u64>() <= node.facts.memory
 }
 
-/// Whether another one may keep its connections to databases beside those of the service's replicas.
-fn has_connections(pass: &Pass<'_>, service: &Service) -> bool {
+/// Whether the service's containers and so many more may all have their connections to databases.
+fn has_connections(pass: &Pass<'_>, service: &Service, coming: u64) -> bool {
+    // Counting for each that stands by takes long in a large service.
+    if pass.store.policies().is_empty() {
+        return true;
+    }
     let held = pass.store.replicas_of_service(service.id).filter(|task| task.may_have_container());
-    let coming = u64::from(service.spec.update.parallelism);
     policy::has_connections(pass.store.policies(), &service.spec, held.count() as u64 + coming)
 }
 

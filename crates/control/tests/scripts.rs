@@ -16,6 +16,7 @@ use model::{
     freeze::{FreezeSpec, Window},
     id::{NodeId, ServiceId, TaskId},
     node::{Availability, NodeClass},
+    policy::PolicySpec,
     service::{
         CanaryPolicy, Failover, FailureAction, Mode, Promotion, ReleaseNote, RolloutState, RolloutStep,
         ServiceSpec, Slot, TemplateVersion, UpdateOrder,
@@ -172,6 +173,11 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
             let (name, reason) = ((*name).into(), "users are here".into());
             let spec = FreezeSpec { name, nodes, windows: vec![window], reason };
             tell(world.commit(Command::put(Object::Freeze(spec))).0, output);
+        }
+        ["connections", most] => {
+            let mut spec = PolicySpec { name: "cap".into(), ..PolicySpec::default() };
+            spec.caps.connections = most.parse().expect(at);
+            tell(world.commit(Command::put(Object::Policy(spec.into()))).0, output);
         }
         ["thaw", name] => {
             tell(world.commit(Command::delete(ObjectKind::Freeze, *name)).0, output);
@@ -350,6 +356,7 @@ fn set(spec: &mut ServiceSpec, option: &str, at: &str) {
     let (key, value) = option.split_once('=').unwrap_or((option, ""));
     match key {
         "replicas" => spec.mode = Mode::Replicated(value.parse().expect(at)),
+        "connections" => spec.connections = value.parse().expect(at),
         "global" => spec.mode = Mode::Global,
         "image" => spec.template.container.image = value.into(),
         "cpu" => resources.cpu_reserve_millis = value.parse().expect(at),
