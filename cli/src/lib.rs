@@ -22,7 +22,7 @@ mod terminal;
 pub mod value;
 pub mod wait;
 
-use std::process::ExitCode;
+use std::{io::IsTerminal as _, process::ExitCode};
 
 use clap::Parser as _;
 
@@ -51,6 +51,11 @@ async fn run() -> u8 {
                 output::note(output::json::escaped(&failure.to_json().to_string()));
             } else {
                 output::note(format!("error: {failure}"));
+            }
+            // A shell goes on with its script, to the next deployment perhaps, unless the command
+            // ends by the signal. It says 130 of that too.
+            if failure.code == exit::Code::INTERRUPTED && std::io::stdin().is_terminal() {
+                let _ = signal_hook::low_level::emulate_default_handler(signal_hook::consts::SIGINT);
             }
             failure.code.0
         }
