@@ -13,7 +13,10 @@ use crossterm::{
     terminal::{self, Clear, ClearType, EnterAlternateScreen, LeaveAlternateScreen},
 };
 use model::request::{Reply, Request, Response};
-use tokio::sync::mpsc;
+use tokio::{
+    signal::unix::{SignalKind, signal},
+    sync::mpsc,
+};
 
 use super::{
     Seen,
@@ -50,6 +53,8 @@ impl Drop for Screen {
 /// What the reader has done so far.
 #[derive(Debug, Default)]
 struct View {
+    /// Columns of the terminal.
+    width: usize,
     seen: Option<Seen>,
     /// Why there is nothing newer.
     problem: Option<String>,
@@ -87,6 +92,8 @@ pub async fn show(client: Client, every: Duration) -> Result<Code, Failure> {
         Seen::ask(&client).await
     };
     let mut asking = Box::pin(next());
+    // The terminal is to be left as it was found.
+    let mut terminated = signal(SignalKind::terminate()).map_err(broken)?;
     loop {
         draw(&mut view).map_err(broken)?;
         tokio::select! {
@@ -97,6 +104,7 @@ pub async fn show(client: Client, every: Duration) -> Result<Code, Failure> {
                 }
                 asking = Box::pin(next());
             }
+            _ = terminated.recv() => return Ok(Code::DONE),
             event = keys.recv() => match event {
                 Some(Event::Key(key)) => match view.press(key) {
                     Wish::Nothing => {}
@@ -166,7 +174,8 @@ impl View {
     fn lines(&self) -> Vec<Line> {
         if let Some((name, sentences)) = &self.why {
             let line = |text: String, look| Line { text, look, about: None };
-            let sentences = sentences.iter().map(|text| line(text.clone(), Look::Plain));
+            let rows = sentences.iter().flat_map(|text| wrapped(text, self.width));
+            let sentences = rows.map(|text| line(text, Look::Plain));
             return std::iter::once(line(format!("why {name}"), Look::Title)).chain(sentences).collect();
         }
         self.seen.as_ref().map(|seen| page::lines(seen, &self.filter)).unwrap_or_default()
@@ -190,6 +199,7 @@ impl View {
 fn draw(view: &mut View) -> io::Result<()> {
     let (width, height) = terminal::size()?;
     let rows = usize::from(height).saturating_sub(1);
+    view.width = width.into();
     let (lines, chosen) = view.visible(rows);
     let mut out = io::stdout().lock();
     for row in 0..rows {
@@ -221,6 +231,20 @@ fn draw(view: &mut View) -> io::Result<()> {
     out.flush()
 }
 
+/// A sentence in rows of at most `width` characters; later ones are indented.
+fn wrapped(text: &str, width: usize) -> Vec<String> {
+    let mut rows = vec![String::new()];
+    let letters: Vec<char> = text.chars().collect();
+    let words = letters.split_inclusive(|letter| *letter == ' ');
+    for word in words.flat_map(|word| word.chunks(width.max(20) - 2)) {
+        match rows.last_mut().filter(|row| row.chars().count() + word.len() <= width.max(20)) {
+            Some(row) => row.extend(word),
+            None => rows.push("  ".chars().chain(word.iter().copied()).collect()),
+        }
+    }
+    rows
+}
+
 fn cut(text: &str, width: u16) -> String {
     model::printable::on_one_line(text).chars().take(width.into()).collect()
 }
@@ -228,6 +252,12 @@ fn cut(text: &str, width: u16) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_reason_is_shown_whole() {
+        let rows = wrapped("its readiness probe says: http://ispyb.example.org/status", 20);
+        assert_eq!(rows, ["its readiness probe ", "  says: ", "  http://ispyb.examp", "  le.org/status"]);
+    }
 
     fn press(view: &mut View, code: KeyCode) -> Wish {
         view.press(KeyEvent::new(code, KeyModifiers::NONE))
