@@ -45,12 +45,13 @@ pub async fn run(session: &Session, home: &Home, keep_data: bool) -> Result<Code
         leave(home).await?;
     }
     home.engine().stop().await?;
-    forget_context(session, home)?;
+    let context =
+        if forget_context(session, home)? { format!("the context {CONTEXT}, ") } else { String::new() };
     home.remove()?;
     let document = serde_json::json!({ "containers": removed.containers, "volumes": removed.volumes });
     session.print(&document, || {
         format!(
-            "removed {} containers, {} volumes, {} and the context {CONTEXT}",
+            "removed {} containers, {} volumes, {context}and {}",
             removed.containers,
             removed.volumes,
             home.dir().display()
@@ -71,17 +72,17 @@ async fn leave(home: &Home) -> Result<(), Failure> {
     Err(Failure::error(String::from_utf8_lossy(&output.stderr).trim().to_owned()))
 }
 
-/// Removes our context, if it is still ours, and returns to the one before.
-fn forget_context(session: &Session, home: &Home) -> Result<(), Failure> {
+/// Removes our context, if it is still ours, and returns to the one before; whether it was.
+fn forget_context(session: &Session, home: &Home) -> Result<bool, Failure> {
     let mut contexts = Contexts::load(&session.config)?;
     let ours = contexts.get(CONTEXT).is_ok_and(|context| context.cluster == home.cluster());
     if !ours {
-        return Ok(());
+        return Ok(false);
     }
     let was_current = contexts.current.as_deref() == Some(CONTEXT);
     contexts.remove(CONTEXT);
     if was_current {
         contexts.current = home.previous_context().filter(|name| contexts.get(name).is_ok());
     }
-    contexts.save(&session.config)
+    contexts.save(&session.config).map(|()| true)
 }

@@ -67,8 +67,9 @@ impl Engine {
         if !engine.is_preview {
             if preview && !is_new {
                 let dir = home.dir().display();
-                let advice = "orchctl dev down first, or give another --dir";
-                return Err(Failure::error(format!("the cluster in {dir} has a Docker Engine: {advice}")));
+                return Err(Failure::error(format!(
+                    "the cluster in {dir} has a Docker Engine: orchctl dev down first"
+                )));
             }
             if !preview {
                 let Err(error) = engine.connect().await else { return Ok(engine) };

@@ -49,6 +49,11 @@ pub async fn run(session: &Session, home: &Home, port: Option<u16>, preview: boo
         home.engine().stop().await?;
     }
     let node = started?;
+    if let Some(other) = std::env::var("ORCH_CONTEXT").ok().filter(|name| !["", CONTEXT].contains(&&**name)) {
+        output::note(format!(
+            "warning: commands still go to the context {other}, until you unset ORCH_CONTEXT"
+        ));
+    }
     let preview = engine.is_preview;
     let document = serde_json::json!({
         "dir": home.dir(), "context": CONTEXT, "node": node.node.id, "preview": preview,
