@@ -66,18 +66,14 @@ pub fn spec(update: &Update, current: &ServiceSpec) -> Result<(ServiceSpec, Vec<
     Ok((change.problems.finish_spec(spec)?, change.warnings))
 }
 
-/// A file says everything, except for the counter of forced updates when it does not mention it: leaving that at zero
-/// would replace every replica of a service that was once forced.
+/// A file says everything but what it [leaves to the cluster](file::Loaded::over).
 fn from_file(loaded: file::Loaded, current: &ServiceSpec, problems: &mut Problems) -> ServiceSpec {
-    let mut spec = loaded.spec;
+    let mut spec = loaded.over(current);
     if spec.name.is_empty() {
         spec.name.clone_from(&current.name);
     } else if spec.name != current.name {
         problems
             .add("name", format!("the file is for \"{}\", the service is \"{}\"", spec.name, current.name));
-    }
-    if !loaded.says_force {
-        spec.template.force = current.template.force;
     }
     spec
 }

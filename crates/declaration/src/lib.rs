@@ -80,6 +80,22 @@ pub struct Loaded {
     pub says_force: bool,
 }
 
+impl Loaded {
+    /// The declaration in place of `present`, with what it leaves to the cluster: the count of
+    /// forced updates, and the versions of secrets and configs, which a rollback may have chosen.
+    pub fn over(&self, present: &ServiceSpec) -> ServiceSpec {
+        let mut spec = self.spec.clone();
+        if !self.says_force {
+            spec.template.force = present.template.force;
+        }
+        for (kind, mount) in spec.template.container.files_mut() {
+            let mounted = present.template.container.mounts_item(kind, &mount.name).next();
+            mount.version = mount.version.or(mounted);
+        }
+        spec
+    }
+}
+
 /// Reads a declaration.
 ///
 /// # Errors

@@ -116,7 +116,7 @@ impl Kind {
         let mut problems = Problems::default();
         self.take_names(name, &mut tree, &mut problems);
         self.take_shown(&mut tree);
-        let leaves_suspension = self.is == Is::Cron && tree.get("suspended").is_none();
+        let left: Vec<_> = self.kept().iter().filter(|field| tree.get(field).is_none()).collect();
         let job = tree.as_object_mut().filter(|_| self.is == Is::Cron).and_then(|cron| cron.remove("job"));
         declaration::read_units(&mut tree, |path| self.unit(path), &mut problems);
         let mut whole = match self.whole(tree.clone()) {
@@ -140,10 +140,17 @@ impl Kind {
         if matches!(self.is, Is::Item(_)) {
             take_value(&mut whole, &mut problems);
         }
-        if leaves_suspension {
-            whole["suspended"].take();
-        }
+        left.into_iter().for_each(|field| whole[field] = Value::Null);
         problems.finish(whole)
+    }
+
+    /// The fields that stay as they are when a declaration leaves them out.
+    fn kept(&self) -> &'static [&'static str] {
+        match self.is {
+            Is::Cron => &["suspended"],
+            Is::Item(_) => &["labels", "template"],
+            _ => &[],
+        }
     }
 
     /// Every declaration may say its kind, and its name as `name`.
@@ -273,6 +280,13 @@ impl Kind {
     pub fn fill(&self, wanted: &mut Value, present: Option<&Value>) {
         let none = json!({});
         let present = present.unwrap_or(&none);
+        if matches!(self.is, Is::Item(_)) {
+            for (field, default) in [("labels", json!({})), ("template", json!(false))] {
+                if wanted[field].is_null() {
+                    wanted[field] = present.get(field).cloned().unwrap_or(default);
+                }
+            }
+        }
         match self.is {
             Is::User if wanted["disabled"].is_null() => {
                 wanted["disabled"] = (present["disabled"] == true).into();

@@ -124,7 +124,10 @@ pub async fn why(caller: Caller, Path((kind, name)): Path<(String, String)>, _: 
     if !matches!(&*kind, "services" | "nodes" | "tasks") {
         return Err(missing(&kind, "explanations"));
     }
-    let sentences: Vec<String> = caller.look(Question::Explain(name)).await?.try_into()?;
+    let sentences: Vec<String> = caller.look(Question::Explain(name.clone())).await?.try_into()?;
+    if sentences.is_empty() {
+        return Err(missing(&kind, &name));
+    }
     Ok(Json(json!({ "sentences": sentences })).into_response())
 }
 
@@ -139,8 +142,13 @@ pub async fn availability(
     mut caller: Caller,
     Path(node): Path<String>,
     _: Params<Nothing>,
+    headers: HeaderMap,
     given: Body,
 ) -> Result<StatusCode, Refusal> {
+    if expected(&headers)?.is_some() {
+        let kind = Kind::of("nodes")?;
+        kind.check(&headers, &node, kind.find(&caller, &node, true).await?.as_ref())?;
+    }
     let given = serde_json::from_value(body(&mut caller, given).await?);
     let Available { availability } = given.map_err(|error| invalid(format!("the body: {error}")))?;
     // As with orchctl, replicas that no other node can take are not stopped.

@@ -109,7 +109,8 @@ pub async fn put(
     {
         return Err(invalid(format!("kind: the body is for a {kind}, the path for a service")));
     }
-    let declaration::Loaded { mut spec, says_force } = declaration::read(tree)?;
+    let mut loaded = declaration::read(tree)?;
+    let spec = &mut loaded.spec;
     if spec.name.is_empty() {
         spec.name.clone_from(&name);
     } else if spec.name != name {
@@ -122,12 +123,10 @@ pub async fn put(
         }
         let before = find(&caller, &name, true).await?.map(|view| view.service);
         check(&headers, &name, before.as_ref().map(declared_at))?;
+        let spec = before.as_ref().map_or_else(|| loaded.spec.clone(), |service| loaded.over(&service.spec));
         let change = match &before {
             None => Question::CreateService(spec.clone().into()),
             Some(service) => {
-                if !says_force {
-                    spec.template.force = service.spec.template.force;
-                }
                 let (service, expected) = (name.clone(), service.generation);
                 Question::UpdateService { service, expected, spec: spec.clone().into() }
             }
@@ -260,7 +259,13 @@ pub async fn restart((mut caller, Path(name), _, headers): Verb, given: Body) ->
     let Nothing {} = serde_json::from_value(body(&mut caller, given).await?)
         .map_err(|error| invalid(format!("the body: {error}")))?;
     let view = find(&caller, &name, true).await?.ok_or_else(|| missing("services", &name))?;
-    check(&headers, &name, Some(declared_at(&view.service)))?;
+    if let Err(refusal) = check(&headers, &name, Some(declared_at(&view.service))) {
+        return if is_done(&caller, view.service).await {
+            accepted(&caller, &name).await
+        } else {
+            Err(refusal)
+        };
+    }
     if view.service.rollout.as_ref().is_some_and(Rollout::is_held) {
         let message = format!(
             "release {} of {name} is paused or with its canaries, and a restart would be part of it: first abort, \

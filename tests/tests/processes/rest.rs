@@ -98,6 +98,31 @@ fn web(image: &str) -> Value {
 }
 
 #[test]
+fn a_declaration_leaves_versions_and_labels_of_secrets_to_the_cluster() {
+    let site = Site::start();
+    let post = |path, headers| site.ask(Method::POST, path, headers, &Value::Null).0;
+    assert_eq!(site.put("/secrets/pw", &json!({ "value": "good", "labels": { "app": "mx" } })).0, 201);
+    assert_eq!(site.put("/configs/app", &json!({ "value": "plain", "template": true })).0, 201);
+    let mut declared = web("registry.example/web:1");
+    declared["template"]["container"]["secrets"] = json!([{ "name": "pw" }]);
+    declared["template"]["container"]["configs"] = json!([{ "name": "app" }]);
+    assert_eq!(site.put("/services/web", &declared).0, 201);
+    assert_eq!(site.put("/secrets/pw", &json!({ "value": "bad" })).0, 200, "its labels stay");
+    assert_eq!(post("/services/web/rollback", &[]), 202);
+    let (_, tag, again) = site.put("/services/web", &site.get("/services/web?spec=true"));
+    assert_eq!(again["service"]["template"], 3, "the rollback is its last release");
+
+    let lacking = site.put("/configs/app", &json!({ "value": "{{ secret \"other\" }}" }));
+    assert!(
+        lacking.2.to_string().contains("service web mounts config app but not secret other"),
+        "{lacking:?}"
+    );
+    let headers = [("idempotency-key", "r1"), ("if-match", &*tag)];
+    assert_eq!([(); 2].map(|()| post("/services/web/restart", &headers)), [202; 2], "it happened once");
+    assert_eq!(site.ask(Method::GET, "/services/nobody/why", &[], &Value::Null).0, 404);
+}
+
+#[test]
 fn a_service_is_declared_read_changed_and_removed_over_http() {
     let site = Site::start();
     let first = web("registry.example/web:1");
