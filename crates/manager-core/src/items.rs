@@ -82,15 +82,16 @@ impl Manager {
             );
             return Err(ApiError::new(ErrorCode::Conflict, message));
         }
-        // Nobody watches a cron's next run fail.
-        for cron in self.store.crons().filter(|_| !same) {
-            let container = &cron.spec.job.template.container;
-            let mounts = |kind, name| container.mounts_item(kind, name).next().is_some();
+        // Their next containers could not start.
+        let crons =
+            self.store.crons().filter(|_| !same).map(|cron| ("cron", &cron.spec.name, &cron.spec.job));
+        let services = self.store.services().filter(follows).filter(|service| service.job.is_none());
+        for (what, user, spec) in crons.chain(services.map(|it| ("service", &it.spec.name, &it.spec))) {
+            let mounts = |kind, name| spec.template.container.mounts_item(kind, name).next().is_some();
             let mut lacked = version.names.iter().filter(|secret| !mounts(ItemKind::Secret, secret));
             if let Some(secret) = lacked.next().filter(|_| mounts(kind, &name)) {
-                let cron = &cron.spec.name;
                 let message = format!(
-                    "cron {cron} mounts {kind} {name} but not secret {secret}, which is in it now: mount that first"
+                    "{what} {user} mounts {kind} {name} but not secret {secret}, which is in it now: mount that first"
                 );
                 return Err(ApiError::new(ErrorCode::Conflict, message));
             }

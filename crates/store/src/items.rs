@@ -95,8 +95,8 @@ fn user(service: &Service, kind: ItemKind, name: &str) -> Option<String> {
         releases.find(|release| release.spec.template.container.mounts_item(kind, name).next().is_some());
     match kept {
         Some(release) => Some(format!(
-            "service \"{of}\" keeps release {} that mounts it, so that it can be brought back; it is forgotten with the service, or \
-             as further releases come",
+            "service \"{of}\" keeps release {} that mounts it, so that it can be brought back; it is forgotten as further \
+             releases come, or with: orchctl deploy settle {of}",
             release.number.0
         )),
         None => {
