@@ -4,9 +4,11 @@ use std::collections::BTreeMap;
 
 use calcard::{
     common::{PartialDateTime, timezone::Tz},
+    datecalc::error::{RRuleError, ValidationError},
     icalendar::{
         ICalendar, ICalendarComponent, ICalendarComponentType, ICalendarEntry, ICalendarParameterName,
-        ICalendarPeriod, ICalendarProperty, ICalendarStatus, ICalendarValue, dates::TimeOrDelta,
+        ICalendarPeriod, ICalendarProperty, ICalendarStatus, ICalendarValue,
+        dates::{CalendarError, CalendarErrorType, TimeOrDelta},
         timezone::TzResolver,
     },
 };
@@ -19,6 +21,8 @@ use super::{Wrong, window::point};
 const MAX_TIMES: usize = 20_000;
 /// A schedule of a whole site has a few thousand events.
 const MAX_EVENTS: usize = 10_000;
+/// In seconds.
+const DAY: i64 = 86_400;
 
 /// The windows of a calendar's events that are not over and begin before `horizon`, merged where
 /// they meet. `only`: of those whose title has this in it. Times without a zone are in `zone`, or
@@ -42,12 +46,22 @@ pub fn windows(
         let wrong = |wrong: Wrong| format!("event \"{name}\": {wrong}");
         let start = first.and_then(|event| event.property(&ICalendarProperty::Dtstart));
         let zone = zones.of(start).map_err(wrong)?;
+        let is_of_days = first_time(start).is_some_and(|time| time.hour.is_none());
         let mut alone = alone(&calendar, &series);
         for number in &series {
-            zones.on_wall_clock(&mut alone.components[*number], &zone).map_err(wrong)?;
+            zones.on_wall_clock(&mut alone.components[*number], &zone, is_of_days).map_err(wrong)?;
         }
         let dates = alone.expand_dates(Tz::Floating, MAX_TIMES);
-        if let Some(error) = dates.errors.first() {
+        // Programs end a series before its start when all of its times were moved to another.
+        let is_empty = |error: &&CalendarError| {
+            matches!(
+                error.error,
+                CalendarErrorType::RRule(RRuleError::ValidationError(
+                    ValidationError::UntilBeforeStart { .. }
+                ))
+            )
+        };
+        if let Some(error) = dates.errors.iter().find(|error| !is_empty(error)) {
             return Err(wrong(format!("{:?}", error.error)));
         }
         let mut last = None;
@@ -106,7 +120,6 @@ impl Zone {
     /// When its clocks show what those of UTC show at `shown`. A time that comes twice or is left
     /// out has the offset from before the change (RFC 5545, 3.3.5).
     fn instant(&self, shown: i64) -> Option<i64> {
-        const DAY: i64 = 86_400;
         let offsets = [self.offset(shown - DAY)?, self.offset(shown + DAY)?];
         let fitting = offsets.into_iter().find(|offset| self.offset(shown - offset) == Some(*offset));
         Some(shown - fitting.unwrap_or(offsets[0]))
@@ -116,20 +129,30 @@ impl Zone {
 impl Zones<'_> {
     /// The zone in which a property's times are written.
     fn of(&self, entry: Option<&ICalendarEntry>) -> Result<Zone, Wrong> {
-        let first = entry.and_then(|entry| entry.values.first()?.as_partial_date_time());
         let default = self.default.cloned().map(Zone::Local);
         match entry.and_then(ICalendarEntry::tz_id) {
-            _ if first.is_some_and(|time| time.tz_hour.is_some()) => Ok(Zone::Named(Tz::UTC)),
+            _ if first_time(entry).is_some_and(|time| time.tz_hour.is_some()) => Ok(Zone::Named(Tz::UTC)),
             None => Ok(default.unwrap_or_else(|| Zone::Local(TimeZone::system()))),
-            Some(id) => (self.known.resolve(id).map(Zone::Named).or(default))
-                .ok_or_else(|| format!("its time zone \"{id}\" is not known: say with --tz which one it is")),
+            Some(id) => {
+                (self.known.resolve(id).filter(|zone| !is_guess(id, zone)).map(Zone::Named).or(default))
+                    .ok_or_else(|| {
+                        format!("its time zone \"{id}\" is not known: say with --tz which one it is")
+                    })
+            }
         }
     }
 
-    /// Writes all times of an event as the clocks of `zone` show them, and without a zone.
-    fn on_wall_clock(&self, event: &mut ICalendarComponent, zone: &Zone) -> Result<(), Wrong> {
+    /// Writes all times of an event as the clocks of `zone` show them, and without a zone. Of a
+    /// series `is_of_days` Outlook writes days as the midnights of its own zone: they stay days.
+    fn on_wall_clock(
+        &self,
+        event: &mut ICalendarComponent,
+        zone: &Zone,
+        is_of_days: bool,
+    ) -> Result<(), Wrong> {
         for entry in &mut event.entries {
-            let own = if entry.tz_id().is_some() { self.of(Some(entry))? } else { zone.clone() };
+            let own =
+                if entry.tz_id().is_some() && !is_of_days { self.of(Some(entry))? } else { zone.clone() };
             entry.params.retain(|parameter| parameter.name != ICalendarParameterName::Tzid);
             let times = entry.values.iter_mut().flat_map(|value| match value {
                 ICalendarValue::PartialDateTime(time) => vec![&mut **time],
@@ -143,12 +166,26 @@ impl Zones<'_> {
                 let written = written.timestamp();
                 let at = if time.tz_hour.is_some() { Some(written) } else { own.instant(written) };
                 // Some programs say "for ever" with the last second of the year 9999.
-                let shown = at.and_then(|at| Some(at + zone.offset(at)?)).unwrap_or(written);
+                let shown = match at {
+                    Some(at) if is_of_days && at % 900 == 0 => (at + DAY / 2).div_euclid(DAY) * DAY,
+                    at => at.and_then(|at| Some(at + zone.offset(at)?)).unwrap_or(written),
+                };
                 *time = PartialDateTime::from_naive_timestamp(shown);
             }
         }
         Ok(())
     }
+}
+
+/// Whether calcard only took the offset in a name such as `(UTC+01:00) Bruxelles`, which has no summer.
+fn is_guess(id: &str, zone: &Tz) -> bool {
+    id.starts_with('(')
+        && !id.starts_with("(UTC)")
+        && zone.name().is_some_and(|name| name.starts_with("Etc/"))
+}
+
+fn first_time(entry: Option<&ICalendarEntry>) -> Option<&PartialDateTime> {
+    entry?.values.first()?.as_partial_date_time()
 }
 
 /// The seconds of an event's `DURATION` that pass whatever the clocks do: all but its days.
@@ -302,7 +339,13 @@ mod tests {
 
     #[test]
     fn times_are_those_of_rfc_5545_when_zones_differ_and_clocks_change() {
-        let cases: [(&str, &[&str]); 8] = [
+        let cases: [(&str, &[&str]); 10] = [
+            ("DTSTART@0322T080000 DURATION:PT1H RRULE:FREQ=WEEKLY;UNTIL=20270321T225959Z", &[]),
+            (
+                "DTSTART;VALUE=DATE:20270109 DTEND;VALUE=DATE:20270110 RRULE:FREQ=WEEKLY;UNTIL=20270122T150000Z \
+                 EXDATE;TZID=Asia/Tokyo:20270116T000000",
+                &["01-08T23 01-09T23", "01-22T23 01-23T23"],
+            ),
             (
                 "DTSTART@0112T080000 DTEND@0113T080000 RRULE:FREQ=WEEKLY;UNTIL=20270119T070000Z",
                 &["01-12T07 01-13T07", "01-19T07 01-20T07"],
@@ -341,6 +384,9 @@ mod tests {
     fn a_zone_that_only_the_file_knows_has_to_be_named() {
         let text = CALENDAR.replace("Europe/Paris", "Customized Time Zone");
         assert_eq!(read(&text, None), read(CALENDAR, None));
+        let summer = CALENDAR.replace("202611", "202707");
+        let french = summer.replace("Europe/Paris", "\"(UTC+01:00) Bruxelles, Copenhague, Madrid, Paris\"");
+        assert_eq!(read(&french, Some("2345")), read(&summer, Some("2345")));
         let refusal = windows(&text, None, None, (Timestamp::MIN, Timestamp::MAX)).unwrap_err();
         assert!(refusal.contains("Customized Time Zone") && refusal.contains("--tz"), "{refusal}");
     }
