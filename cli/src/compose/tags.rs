@@ -62,7 +62,11 @@ impl<'de> Visitor<'de> for Reader {
 
 /// Without the tags that had nothing below them to take away or to replace.
 pub(super) fn untagged(value: Value) -> Value {
-    let Value::Object(tree) = value else { return value };
+    let tree = match value {
+        Value::Object(tree) => tree,
+        Value::Array(list) => return list.into_iter().map(untagged).collect(),
+        value => return value,
+    };
     let kept = tree.into_iter().filter(|(key, _)| !key.ends_with(RESET));
     let plain = |key: String| key.strip_suffix(OVERRIDE).map(str::to_owned).unwrap_or(key);
     Value::Object(kept.map(|(key, value)| (plain(key), untagged(value))).collect())

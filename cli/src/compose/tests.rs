@@ -490,7 +490,8 @@ fn a_later_file_starts_its_paths_at_the_first_one_and_replaces_what_means_the_sa
 fn tags_count_through_aliases_and_extends_and_for_one_file_only() {
     let base = "services: { web: { image: 'web:1', ports: ['80:80'] } }";
     let extended = "{ extends: { file: b.yaml, service: b }, ports: !override ['81:81'] }";
-    let cases: [(String, &[u16]); 8] = [
+    let cases: [(String, &[u16]); 9] = [
+        ("services: { web: { ports: [{ target: 81, published: !override 81 }] } }".into(), &[80, 81]),
         (format!("services: {{ web: {extended} }}"), &[81]),
         ("x-no: &no !reset []\nservices: { web: { ports: *no } }".into(), &[]),
         ("services:\n  web:\n    ports: # ours\n      !override ['81:81']".into(), &[81]),
