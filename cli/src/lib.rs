@@ -54,7 +54,8 @@ async fn run() -> u8 {
             }
             // A shell goes on with its script, to the next deployment perhaps, unless the command
             // ends by the signal. It says 130 of that too.
-            if failure.code == exit::Code::INTERRUPTED && std::io::stdin().is_terminal() {
+            let is_typed = std::io::stdin().is_terminal() || std::io::stderr().is_terminal();
+            if failure.code == exit::Code::INTERRUPTED && is_typed {
                 let _ = signal_hook::low_level::emulate_default_handler(signal_hook::consts::SIGINT);
             }
             failure.code.0

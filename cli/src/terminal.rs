@@ -3,10 +3,11 @@
 use std::io::{self, BufRead as _, IsTerminal as _, Write as _};
 
 use model::printable::printable;
-use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
+use rustix::process::{Signal, kill_current_process_group};
+use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, tcgetattr, tcsetattr};
 use zeroize::Zeroizing;
 
-use crate::exit::Failure;
+use crate::exit::{Code, Failure};
 
 /// A line from the terminal. `otherwise`: the flags that say it where there is none.
 ///
@@ -35,13 +36,23 @@ pub fn password(prompt: &str, from_stdin: bool) -> Result<Zeroizing<String>, Fai
     } else if stdin.is_terminal() {
         let shown = tcgetattr(&stdin).map_err(|error| unreadable(error.into()))?;
         let mut hidden = shown.clone();
-        hidden.local_modes.remove(LocalModes::ECHO);
+        // Ctrl-C ends the line and becomes a signal only when the terminal shows input again.
+        let interrupt = shown.special_codes[SpecialCodeIndex::VINTR];
+        hidden.local_modes.remove(LocalModes::ECHO | LocalModes::ISIG);
+        hidden.special_codes[SpecialCodeIndex::VEOL] = interrupt;
         ask(prompt)?;
         tcsetattr(&stdin, OptionalActions::Flush, &hidden).map_err(|error| unreadable(error.into()))?;
-        let read = stdin.lock().read_line(&mut text);
+        // One read of a terminal is one line, of at most 4,096 bytes.
+        let mut line = Zeroizing::new([0; 4096]);
+        let read = rustix::io::read(&stdin, &mut line[..]);
         let restored = tcsetattr(&stdin, OptionalActions::Flush, &shown);
         eprintln!();
-        read.and(restored.map(|()| 0).map_err(Into::into)).map_err(unreadable)?;
+        let line = &line[..restored.and(read).map_err(|error| unreadable(error.into()))?];
+        if line.last() == Some(&interrupt) {
+            let _ = kill_current_process_group(Signal::INT);
+            return Err(Failure::new(Code::INTERRUPTED, "interrupted"));
+        }
+        text.push_str(str::from_utf8(line).map_err(|error| unreadable(io::Error::other(error)))?);
     } else {
         return Err(Failure::invalid("there is no terminal to ask for the password: --password-stdin"));
     }

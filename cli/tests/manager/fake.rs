@@ -138,11 +138,16 @@ impl Site {
 
     /// Starts `orchctl` with these managers.
     pub fn start_with(&self, managers: &[&str], line: &str) -> Orchctl {
+        self.start_on(Stdio::null(), managers, line)
+    }
+
+    /// The same with this standard input.
+    pub fn start_on(&self, input: Stdio, managers: &[&str], line: &str) -> Orchctl {
         let child = tokio::process::Command::new(env!("CARGO_BIN_EXE_orchctl"))
             .args(line.split_whitespace())
             .env("ORCH_CONFIG", self.context(managers))
             .env_remove("ORCH_CONTEXT")
-            .stdin(Stdio::null())
+            .stdin(input)
             .stdout(Stdio::piped())
             .stderr(Stdio::piped())
             .kill_on_drop(true)

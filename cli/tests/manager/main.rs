@@ -4,6 +4,7 @@ mod dev;
 mod fake;
 mod objects;
 
+use std::process::Stdio;
 use std::sync::{
     Arc,
     atomic::{AtomicBool, Ordering},
@@ -195,9 +196,18 @@ async fn a_timeout_exits_7_and_says_that_the_change_goes_on() {
 
 #[tokio::test]
 async fn ctrl_c_exits_130_and_changes_nothing() {
+    interrupt(Stdio::null(), Some(130)).await;
+}
+
+#[tokio::test]
+async fn ctrl_c_at_a_terminal_ends_by_the_signal_so_that_a_script_ends_too() {
+    interrupt(std::fs::File::open("/dev/ptmx").expect("a terminal").into(), None).await;
+}
+
+async fn interrupt(input: Stdio, code: Option<i32>) {
     let site = Site::new();
     let manager = site.manager(Vec::new(), standing(|| view(TaskState::Starting))).await;
-    let mut orchctl = site.start(&manager, CREATE);
+    let mut orchctl = site.start_on(input, &[&manager.address], CREATE);
     let mut lines = BufReader::new(orchctl.stderr()).lines();
     let mut said = String::new();
     while let Some(line) = within(lines.next_line()).await.expect("readable") {
@@ -207,7 +217,7 @@ async fn ctrl_c_exits_130_and_changes_nothing() {
         }
         said.push_str(&line);
     }
-    assert_eq!(orchctl.end().await.code, Some(130));
+    assert_eq!(orchctl.end().await.code, code);
     assert!(said.contains("goes on"), "{said}");
     let changes = manager.asked().into_iter().filter(|(_, request)| !request.is_read()).count();
     assert_eq!(changes, 1, "nothing but the creation was sent");

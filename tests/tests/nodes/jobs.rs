@@ -175,6 +175,7 @@ fn run_prints_what_it_writes_and_ends_as_it_does() {
         .cluster
         .ctl()
         .command(&["run", "--name", "left", MIMIC_1])
+        .stdin(Stdio::null())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()

@@ -105,6 +105,7 @@ pub async fn show(client: Client, every: Duration) -> Result<Code, Failure> {
                 asking = Box::pin(next());
             }
             _ = terminated.recv() => return Ok(Code::DONE),
+            _ = tokio::signal::ctrl_c() => return Ok(Code::INTERRUPTED),
             event = keys.recv() => match event {
                 Some(Event::Key(key)) => match view.press(key) {
                     Wish::Nothing => {}
