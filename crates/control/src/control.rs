@@ -239,7 +239,8 @@ impl Control {
             let needs_address =
                 |service: &Service| service.spec.needs.iter().any(|need| address_of(need).is_some());
             let concerned = |service: &&Service| {
-                service.is_rolling() || home::is_declared(store, service) || needs_address(service)
+                let moves = service.is_rolling() || self.soft.moving.contains(&service.id);
+                moves || home::is_declared(store, service) || needs_address(service)
             };
             self.services.extend(store.services().filter(concerned).map(|service| (service.id, 0)));
         }

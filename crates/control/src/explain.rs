@@ -157,6 +157,9 @@ fn global_without_nodes(store: &Store, service: &Service) -> Option<Waiting> {
     if service.spec.mode != Mode::Global || service.job.is_some() || nodes == 0 || runs() {
         return None;
     }
+    if switched_off(store, service).next().is_some() {
+        return None;
+    }
     let constraints = &service.spec.template.placement.constraints;
     let fails = constraints.iter().filter_map(|constraint| {
         let failing = store.nodes().filter(|node| !constraint.admits(node)).count();
@@ -171,6 +174,24 @@ fn global_without_nodes(store: &Store, service: &Service) -> Option<Waiting> {
     let since =
         store.tasks_of_service(service.id).map(|task| task.since).fold(service.updated, ClusterTime::max);
     Some(Waiting { what: format!("service {}", service.spec.name), why, since })
+}
+
+/// The workstations that a global service is for and that are off, which is nobody's problem.
+fn switched_off<'a>(store: &'a Store, service: &'a Service) -> impl Iterator<Item = &'a Node> {
+    let is_global = service.spec.mode == Mode::Global && service.job.is_none();
+    store.nodes().filter(move |node| {
+        is_global
+            && (node.spec.class, node.state) == (NodeClass::Workstation, NodeState::Down)
+            && global::wants(&service.spec.template, node, true)
+    })
+}
+
+/// What follows later without anything being wrong.
+fn follows_later(store: &Store, service: &Service) -> impl Iterator<Item = String> {
+    let off: Vec<&str> = switched_off(store, service).map(|node| &*node.facts.hostname).collect();
+    let off = (!off.is_empty()).then(|| format!("workstations that are off: {}", off.join(", ")));
+    let frozen = frozen_behind(store, service).filter(|_| service.is_rolled_out());
+    off.into_iter().chain(frozen.map(|node| format!("the last release waits for {node}")))
 }
 
 fn waiting_node(store: &Store, node: &Node) -> Option<Waiting> {
@@ -333,6 +354,7 @@ fn explain_service(store: &Store, service: &Service) -> Vec<String> {
     let mut lines = vec![summary(store, service)];
     lines.extend(rollout_sentence(store, service).map(|why| format!("rollout: {why}")));
     lines.extend(standby(store, service));
+    lines.extend(follows_later(store, service));
     lines.extend(waiting_service(store, service).into_iter().filter(|w| !w.what.starts_with("rollout")).map(
         |waiting| {
             let age = store.time().since(waiting.since).as_secs();

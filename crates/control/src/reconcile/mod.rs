@@ -61,7 +61,7 @@ pub(crate) fn service(pass: &mut Pass<'_>, id: ServiceId, resume: u32) -> Option
                 Slot::Replica(_) | Slot::Node(_) => 0,
             });
         }
-        moves |= fill::slot(pass, service, slot);
+        moves |= fill::slot(pass, service, slot) || is_left_behind(pass, service, slot);
     }
     unready::restart_early(pass, service);
     moves |= unready::restart(pass, service);
@@ -86,10 +86,16 @@ pub(crate) fn slot(pass: &mut Pass<'_>, id: ServiceId, slot: Slot) -> bool {
             replicated::is_surplus(service, slot)
                 || fill::slot(pass, service, slot)
                 || unready::is_in(pass, service, slot)
+                || is_left_behind(pass, service, slot)
         }
         Some(_) => true,
         None => false,
     }
+}
+
+/// Whether a slot follows a rollout that has ended once its freeze is over: the updater waits for that.
+fn is_left_behind(pass: &Pass<'_>, service: &Service, slot: Slot) -> bool {
+    service.is_rolled_out() && slots::frozen(pass, service, slot).is_some()
 }
 
 /// The slots to look at: surplus ones first, then the wanted ones from replica `resume` on.

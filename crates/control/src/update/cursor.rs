@@ -182,6 +182,13 @@ fn hold(service: &Service, rollout: &Rollout, standings: &[Standing<'_>], now: C
             return give_up(service, rollout, standings, failure, now);
         }
         return match is_late(rollout, now) {
+            true if standings.iter().all(|standing| standing.held || standing.excluded) => give_up(
+                service,
+                rollout,
+                standings,
+                "no canary has run it: their node is down or paused",
+                now,
+            ),
             true => late(service, rollout, standings, now),
             false => Next::Wait(None),
         };

@@ -145,7 +145,9 @@ impl<'a> Standing<'a> {
         if is_healthy(pass.store, task) && is_same(self.stays, task) {
             // One that was there before is none that the rollout has brought.
             let brought = service.rollout.as_ref().filter(|rollout| task.created >= rollout.started);
-            let monitored = match brought.filter(|_| is_under_way(service)) {
+            // One that follows late has no way back but the old replica beside it.
+            let is_late = !self.leaves && self.goes.is_some_and(|old| !pass.store.is_current(old));
+            let monitored = match brought.filter(|_| is_under_way(service) || is_late) {
                 Some(_) => task.healthy_since.unwrap_or(task.since) + service.spec.watched(),
                 None => ClusterTime(0),
             };
