@@ -422,6 +422,7 @@ impl Task {
         let (attempt, unfit) = (container.attempt, container.unfit);
         let stable = if container.has_started() { ran } else { Duration::ZERO };
         let unhealthy = unfit.then(|| format!("unhealthy: {}", container.fitness().1));
+        let was_well = unfit && container.fitness().0 != Health::Unhealthy;
         let named = container.cause.clone();
         // A database ends with 0 when its machine is shut down, and has not completed anything.
         let is_unfinished =
@@ -435,7 +436,9 @@ impl Task {
         }
         let killed = named.as_ref().is_some_and(|cause| cause.killed);
         let failed = unfit || exit.oom || exit.code != 0 || killed || interrupted;
-        let unleased = (exit.code == 137 || !away) && self.lacks_lease(context.now);
+        // The next lease may have come while it was being stopped for want of one.
+        let unleased = (exit.code == 137 || !away) && self.lacks_lease(context.now)
+            || was_well && self.lease().is_some();
         let message = match unleased {
             true => "no manager renewed its lease".to_owned(),
             false => unhealthy.unwrap_or_else(|| self.cause(&exit, named, may_be_stopped)),

@@ -103,6 +103,18 @@ fn container_stops_before_its_lease_ends_and_starts_again_with_the_next_one() {
 }
 
 #[test]
+fn lease_that_comes_during_the_stop_is_still_the_cause_of_it() {
+    let mut world = assigned();
+    renew(&mut world);
+    let end = watched(&world).expect("a lease");
+    // The engine is slow to stop it.
+    world.advance(end.since(world.now) - Duration::from_secs(1));
+    renew(&mut world);
+    let (_, observed) = world.agent.tasks().next().expect("it is assigned");
+    assert_eq!(observed.attempts[0].exit.message, "no manager renewed its lease");
+}
+
+#[test]
 fn agent_that_begins_anew_neither_stops_nor_forgets_what_has_a_lease() {
     let mut world = assigned();
     renew(&mut world);
