@@ -68,7 +68,7 @@ pub fn spec(update: &Update, current: &ServiceSpec) -> Result<(ServiceSpec, Vec<
 
 /// A file says everything but what it [leaves to the cluster](file::Loaded::over).
 fn from_file(loaded: file::Loaded, current: &ServiceSpec, problems: &mut Problems) -> ServiceSpec {
-    let mut spec = loaded.over(current);
+    let mut spec = loaded.over(current, &[]);
     if spec.name.is_empty() {
         spec.name.clone_from(&current.name);
     } else if spec.name != current.name {

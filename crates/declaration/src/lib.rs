@@ -83,14 +83,16 @@ pub struct Loaded {
 impl Loaded {
     /// The declaration in place of `present`, with what it leaves to the cluster: the count of
     /// forced updates, and the versions of secrets and configs, which a rollback may have chosen.
-    pub fn over(&self, present: &ServiceSpec) -> ServiceSpec {
+    /// Those that `newest` names, as in `secret/db`, are left open.
+    pub fn over(&self, present: &ServiceSpec, newest: &[&str]) -> ServiceSpec {
         let mut spec = self.spec.clone();
         if !self.says_force {
             spec.template.force = present.template.force;
         }
         for (kind, mount) in spec.template.container.files_mut() {
             let mounted = present.template.container.mounts_item(kind, &mount.name).next();
-            mount.version = mount.version.or(mounted);
+            let is_open = newest.contains(&&*format!("{kind}/{}", mount.name));
+            mount.version = mount.version.or(mounted.filter(|_| !is_open));
         }
         spec
     }

@@ -118,6 +118,16 @@ pub struct Options {
     pub dry_run: bool,
 }
 
+/// How a declaration is taken.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+pub struct Declaring {
+    /// Say what it would do, and do nothing.
+    dry_run: bool,
+    /// Of a secret or config: services, with commas between them, that do not get its new value now.
+    except: String,
+}
+
 /// `GET /v1/{kind}/{name}/why`: why a service, node or task is as it is, the most telling sentence
 /// first.
 pub async fn why(caller: Caller, Path((kind, name)): Path<(String, String)>, _: Params<Nothing>) -> Answered {
@@ -162,7 +172,7 @@ pub async fn availability(
 pub async fn put(
     mut caller: Caller,
     Path((path, name)): Path<(String, String)>,
-    Params(options): Params<Options>,
+    Params(options): Params<Declaring>,
     headers: HeaderMap,
     declared: Body,
 ) -> Answered {
@@ -186,6 +196,9 @@ pub async fn put(
     {
         // Others may be as quick: where generations are kept, the cluster compares again.
         *generation = expected(&headers)?.and_then(Expected::generation);
+    }
+    if let Some(Question::UpdateItem { except, .. }) = changes.first_mut() {
+        *except = options.except.split_terminator(',').map(str::to_owned).collect();
     }
     if options.dry_run {
         let states = (present.map(|present| kind.shown(&present)), Some(kind.shown(&wanted)));

@@ -95,11 +95,21 @@ pub async fn release(
     answer(json!({ "release": release, "declaration": declared(place), "before": before }))
 }
 
+/// How a service's declaration is taken.
+#[derive(Debug, Default, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+pub struct Redeclaring {
+    /// Say what it would do, and do nothing.
+    dry_run: bool,
+    /// Of which it gets the newest versions, such as `secret/db,config/app`.
+    newest: String,
+}
+
 /// `PUT /v1/services/{name}`
 pub async fn put(
     mut caller: Caller,
     Path(name): Path<String>,
-    Params(options): Params<Options>,
+    Params(options): Params<Redeclaring>,
     headers: HeaderMap,
     declared: Body,
 ) -> Answered {
@@ -116,6 +126,7 @@ pub async fn put(
     } else if spec.name != name {
         return Err(invalid(format!("name: the body is for \"{}\", the path for \"{name}\"", spec.name)));
     }
+    let newest: Vec<&str> = options.newest.split_terminator(',').collect();
     for attempt in 0..ATTEMPTS {
         if attempt > 0 {
             // Under its key, the refusal before is the answer to the same request.
@@ -123,7 +134,9 @@ pub async fn put(
         }
         let before = find(&caller, &name, true).await?.map(|view| view.service);
         check(&headers, &name, before.as_ref().map(declared_at))?;
-        let spec = before.as_ref().map_or_else(|| loaded.spec.clone(), |service| loaded.over(&service.spec));
+        let spec = before
+            .as_ref()
+            .map_or_else(|| loaded.spec.clone(), |service| loaded.over(&service.spec, &newest));
         let change = match &before {
             None => Question::CreateService(spec.clone().into()),
             Some(service) => {

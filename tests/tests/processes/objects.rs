@@ -208,6 +208,38 @@ fn a_change_is_shown_before_it_is_made_and_what_is_left_over_goes_by_its_label_a
     assert_eq!((waited.code, &*waited.out), (0, "service/web changed"), "{}", waited.all());
 }
 
+#[test]
+fn a_service_and_the_values_that_it_mounts_make_one_release() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("a manager");
+    let ctl = cluster.ctl();
+    let files = |config: &str, value: &str, more: &str| {
+        let web = service("web", &format!("configs: [{{ name: {config} }}], {more}"));
+        format!(
+            "{web}---\nkind: config\nname: {config}\nlabels: {{ team: mx }}\ntemplate: true\nvalue: '{value}'\n\
+             ---\nkind: secret\nname: api\nvalue: key\n"
+        )
+    };
+    let has = |release: u64, version: u64| {
+        let web = ctl.json(&["service", "inspect", "web"]).expect("shown");
+        let web = web.get(0).unwrap_or(&web)["service"].clone();
+        let mounted = &web["spec"]["template"]["container"]["configs"][0]["version"];
+        assert_eq!((web["template"].as_u64(), mounted.as_u64()), (Some(release), Some(version)), "{web}");
+    };
+    apply(&cluster, &files("app", "one", ""));
+    assert!(apply(&cluster, &files("app", "two", "")).contains("service/web changed"));
+    has(2, 2);
+    let with_secret = files("app", "{{ secret \"api\" }}", "secrets: [{ name: api }]");
+    apply(&cluster, &with_secret);
+    has(3, 3);
+    ctl.ok(&["service", "rollback", "web"]).expect("back");
+    apply(&cluster, &with_secret);
+    has(5, 3);
+    assert!(!apply(&cluster, &with_secret).contains(" changed"));
+
+    let pruned = ctl.say_to(&["apply", "-f", "-", "--prune", "-l", "team=mx"], &files("renamed", "two", ""));
+    assert!(pruned.code == 0 && pruned.err.contains("config/app stays"), "{}", pruned.all());
+}
+
 /// A service of the team `mx` without replicas, with more fields of its container.
 fn service(name: &str, more: &str) -> String {
     let template = format!("{{ container: {{ image: 'registry.example/web:1', {more} }} }}");

@@ -1,12 +1,12 @@
 //! `apply` and `diff`: declarations from files, compared with what there is.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use http::{Method, StatusCode};
 use model::request::{ErrorCode, PreviewedTask};
 use serde_json::{Value, json};
 
-use super::{Kind, Told, declared, delete, kinds, named, unreadable};
+use super::{Kind, Told, declared, delete, escaped, kinds, named, unreadable};
 use crate::{
     args::{Apply, Files},
     client::Client,
@@ -24,8 +24,16 @@ const DIFFERENT: Code = Code(1);
 struct Step<'a> {
     kind: &'a Kind,
     document: Document,
+    /// What its request says besides, see [`together`].
+    query: String,
     /// `Err`: they cannot say before something is there that comes earlier.
     told: Result<Told, Failure>,
+}
+
+impl Step<'_> {
+    fn is_new(&self) -> bool {
+        self.told.as_ref().map_or(true, |told| told.change != "unchanged")
+    }
 }
 
 /// Makes what files declare true.
@@ -56,7 +64,7 @@ pub async fn apply(session: &Session, apply: Apply) -> Result<Code, Failure> {
     };
     let mut awaited = Vec::new();
     let all = steps.len();
-    for (place, Step { kind, document, told }) in steps.iter().enumerate() {
+    for (place, Step { kind, document, query, told }) in steps.iter().enumerate() {
         let change = match told {
             Ok(told) if apply.dry_run => told.change.as_str(),
             Ok(told) if told.change == "unchanged" => {
@@ -82,8 +90,9 @@ pub async fn apply(session: &Session, apply: Apply) -> Result<Code, Failure> {
                 } else {
                     None
                 };
-                let put =
-                    client.rest(Method::PUT, &kind.at(&document.name, ""), Some(&document.tree())).await;
+                let put = client
+                    .rest(Method::PUT, &kind.at(&document.name, &format!("?{query}")), Some(&document.tree()))
+                    .await;
                 let (status, _) = put.map_err(|failure| of(document, failure, all - place - 1))?;
                 if let Some(before) = before {
                     awaited.push((document.name.clone(), Expected { before, ..Expected::default() }));
@@ -99,7 +108,13 @@ pub async fn apply(session: &Session, apply: Apply) -> Result<Code, Failure> {
     arrival(session, &client, awaited).await?;
     for (place, (kind, name)) in surplus.iter().enumerate() {
         if !apply.dry_run {
-            delete::end(session, &client, kind, name).await?;
+            match delete::end(session, &client, kind, name).await {
+                Err(held) if is_kept_for_rollback(&held) => {
+                    output::warn(format!("{}/{name} stays: {held}", kind.kind));
+                    continue;
+                }
+                ended => ended?,
+            }
         } else if let Err(failure) = delete::check(&client, kind, name, &surplus[..place]).await {
             // What is applied before may end that.
             tell(kind, name, "unchecked");
@@ -112,6 +127,12 @@ pub async fn apply(session: &Session, apply: Apply) -> Result<Code, Failure> {
         json::print(&done);
     }
     Ok(Code::DONE)
+}
+
+/// Whether a removal is refused only for a release of before, which goes by itself in time.
+fn is_kept_for_rollback(failure: &Failure) -> bool {
+    let words = ["keeps release", "a way back of service", "but a rollback"];
+    failure.api == Some(ErrorCode::Conflict) && words.iter().any(|words| failure.message.contains(words))
 }
 
 /// Waits for services, each with what is expected of it.
@@ -151,7 +172,7 @@ pub async fn diff(session: &Session, files: Files) -> Result<Code, Failure> {
     let kinds = kinds(&client).await?;
     let steps = plan(&client, &kinds, documents).await?;
     let mut found = Vec::new();
-    for Step { kind, document, told } in steps {
+    for Step { kind, document, told, .. } in steps {
         let told = told.unwrap_or_else(|_| Told {
             change: "unchecked".into(),
             before: Value::Null,
@@ -187,6 +208,7 @@ async fn plan<'a>(
     kinds: &'a [Kind],
     documents: Vec<Document>,
 ) -> Result<Vec<Step<'a>>, Failure> {
+    let mounts = mounts(&documents);
     let mut steps: Vec<(usize, Document)> = Vec::new();
     for document in documents {
         let found = declared(kinds, &document)?;
@@ -197,19 +219,28 @@ async fn plan<'a>(
     let mut planned: Vec<Step<'a>> = Vec::new();
     for (place, document) in steps {
         let kind = &kinds[place];
-        let path = kind.at(&document.name, "?dry-run=true");
-        let told = match client.rest(Method::PUT, &path, Some(&document.tree())).await {
+        let query = together(&document, &mounts);
+        let path = kind.at(&document.name, &format!("?{query}&dry-run=true"));
+        let mut told = match client.rest(Method::PUT, &path, Some(&document.tree())).await {
             Ok((_, told)) => Ok(serde_json::from_value::<Told>(told).map_err(unreadable)?),
             Err(failure) if failure.api.is_some() => Err(failure),
             Err(failure) => return Err(of(&document, failure, 0)),
         };
-        planned.push(Step { kind, document, told });
+        // The managers do not have the new values yet that it will get.
+        let is_brought =
+            |step: &Step<'_>| mounts.contains(&(document.name.clone(), id(&step.document))) && step.is_new();
+        if let (Ok(told), "service") = (&mut told, &*document.kind)
+            && told.change == "unchanged"
+            && planned.iter().any(is_brought)
+        {
+            told.change = "changed".into();
+        }
+        planned.push(Step { kind, document, query, told });
     }
-    let is_new = |step: &Step<'_>| step.told.as_ref().map_or(true, |told| told.change != "unchanged");
     let mut is_last = vec![false; planned.len()];
     for (place, Step { document, told, .. }) in planned.iter().enumerate() {
         let Err(failure) = told else { continue };
-        let new = || planned.iter().enumerate().filter(|(_, step)| is_new(step));
+        let new = || planned.iter().enumerate().filter(|(_, step)| step.is_new());
         // Services are declared after their volumes and shares, unless those need them.
         let lacks_owner = matches!(failure.api, Some(ErrorCode::Denied | ErrorCode::NotFound));
         let awaited = new().find(|(_, step)| lacks_owner && is_owner(&step.document, document));
@@ -222,6 +253,40 @@ async fn plan<'a>(
     let mut ordered: Vec<_> = is_last.into_iter().zip(planned).collect();
     ordered.sort_by_key(|(is_last, _)| *is_last);
     Ok(ordered.into_iter().map(|(_, step)| step).collect())
+}
+
+/// Such as `config/app`.
+fn id(document: &Document) -> String {
+    format!("{}/{}", document.kind, document.name)
+}
+
+/// The services of the files, each with a secret or config that it mounts and whose value is in the
+/// files too. Jobs keep what they began with.
+fn mounts(documents: &[Document]) -> BTreeSet<(String, String)> {
+    let has_value = |tree: Value| !tree["value"].is_null() || !tree["value_base64"].is_null();
+    let valued: BTreeSet<String> = documents.iter().filter(|it| has_value(it.tree())).map(id).collect();
+    let mut all = BTreeSet::new();
+    for service in documents.iter().filter(|document| document.kind == "service") {
+        let mut tree = service.tree();
+        tree.as_object_mut().map(|fields| fields.remove("kind"));
+        // The managers say what is wrong with it.
+        let Ok(loaded) = declaration::read(tree) else { continue };
+        let files = loaded.spec.template.container.files().filter(|_| loaded.spec.job.is_none());
+        let files = files.map(|(kind, mount)| format!("{kind}/{}", mount.name));
+        all.extend(files.filter(|file| valued.contains(file)).map(|file| (service.name.clone(), file)));
+    }
+    all
+}
+
+/// The query that makes one release of a service's change and the new values of its files: they are
+/// stored without it, and it asks for the newest.
+fn together(document: &Document, mounts: &BTreeSet<(String, String)>) -> String {
+    let own = id(document);
+    let (key, others): (_, Vec<&str>) = match &*document.kind {
+        "service" => ("newest", mounts.iter().filter(|it| it.0 == document.name).map(|it| &*it.1).collect()),
+        _ => ("except", mounts.iter().filter(|it| it.1 == own).map(|it| &*it.0).collect()),
+    };
+    if others.is_empty() { String::new() } else { format!("{key}={}", escaped(&others.join(","))) }
 }
 
 /// Whether a volume or share is about what another document declares. That says whose it is, and
@@ -306,8 +371,9 @@ fn difference(told: &Told) -> Vec<String> {
         lines.extend(old.map(|value| format!("- {path}: {value}")));
         lines.extend(new.map(|value| format!("+ {path}: {value}")));
     }
-    if lines.is_empty() {
-        lines.push("another value, which is not shown".into());
+    if lines.is_empty() && told.change == "changed" {
+        let of = if told.after["template"].is_object() { " of a secret or config" } else { "" };
+        lines.push(format!("another value{of}, which is not shown"));
     }
     for (word, tasks) in [("replaces", &told.replaced), ("stops", &told.stopped)] {
         if !tasks.is_empty() {

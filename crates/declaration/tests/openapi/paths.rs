@@ -552,6 +552,16 @@ fn of_kind(schemas: &mut Schemas, kind: &Kind, paths: &mut Map<String, Value>) {
                 Some(json!({ "anyOf": [alone, change] })),
             )
             .answer("201", "It is new.", Some(alone.clone()));
+        let text = json!({ "type": "string" });
+        let put = match *path {
+            "services" => {
+                put.query("newest", text, "Of which it gets the newest versions: secret/db,config/app.")
+            }
+            "secrets" | "configs" => {
+                put.query("except", text, "Services that do not get the new value now: web,api.")
+            }
+            _ => put,
+        };
         let ends = |kind: &ObjectKind| kind.units().iter().any(|(_, unit)| *unit == Unit::Time);
         let put = match ObjectKind::ALL.iter().any(|kind| kind.path() == *path && ends(kind)) {
             true => put.answer("204", "Its time is over: it is gone already.", None),
