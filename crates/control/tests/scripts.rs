@@ -179,6 +179,11 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
             spec.caps.connections = most.parse().expect(at);
             tell(world.commit(Command::put(Object::Policy(spec.into()))).0, output);
         }
+        ["hook", name] => {
+            let rollout = world.store.service_by_name(name).and_then(|service| service.rollout.as_ref());
+            let hook = rollout.and_then(|rollout| rollout.hook.as_ref());
+            writeln!(output, "  {:?}", hook.map(|hook| &hook.command)).expect("text");
+        }
         ["thaw", name] => {
             tell(world.commit(Command::delete(ObjectKind::Freeze, *name)).0, output);
         }

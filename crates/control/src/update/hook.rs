@@ -44,6 +44,13 @@ pub(super) fn next(pass: &mut Pass<'_>, service: &Service, slots: usize) -> Opti
         let why = format!("the pre-deploy hook {}{}", task.observed.state, with_cause(task));
         return Some(cursor::give_up(service, rollout, &[], &why, pass.now));
     }
+    // Correcting a hook makes no new release.
+    if live.is_none() && rollout.hook != service.spec.update.pre_deploy {
+        return Some(Next::Change(Rollout {
+            hook: service.spec.update.pre_deploy.clone(),
+            ..rollout.clone()
+        }));
+    }
     if live.is_none()
         && let Some(until) = frozen(pass, service, rollout)
     {
