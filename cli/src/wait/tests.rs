@@ -154,6 +154,8 @@ fn a_rollout_under_way_is_waited_for_and_its_end_decides() {
     assert!(matches!(verdict(with(RolloutState::RolledBack), tasks()), Verdict::RolledBack(_)));
     let wanted = Expected { rollback: true, ..Expected::default() };
     assert_eq!(judged(with(RolloutState::RolledBack), tasks(), &wanted).verdict, Verdict::Converged);
+    let skipped = vec![task(1, 1, 1, TaskState::Running)];
+    assert_eq!(judged(with(RolloutState::RolledBack), skipped, &wanted).verdict, Verdict::Converged);
 }
 
 #[test]
