@@ -80,6 +80,9 @@ pub enum ServiceCommand {
         /// What brings it, kept in the history: the URL of a CI job
         #[arg(long, value_name = "URL")]
         job: Option<String>,
+        /// Also on frozen nodes, for this reason, which is kept
+        #[arg(long, value_name = "REASON")]
+        despite_freeze: Option<String>,
         /// Which migrations may stay.
         #[command(flatten)]
         migration: KeepMigration,

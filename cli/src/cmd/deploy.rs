@@ -74,8 +74,9 @@ async fn release(session: &Session, args: &DeployRelease) -> Result<Code, Failur
     loop {
         let (view, index) = wait::view(&client, reference.clone()).await?;
         let service = view.service;
-        // What a tag means now the managers find out.
-        if is_exact(image) && !matches!(present(&service, image), Present::Other) {
+        // What a tag means now, and whether a freeze holds the image back, the managers find out.
+        let is_known = is_exact(image) && args.despite_freeze.is_none();
+        if is_known && !matches!(present(&service, image), Present::Other) {
             return stay(session, &client, &service, (image, index), &args.flags).await;
         }
         let note = ReleaseNote {

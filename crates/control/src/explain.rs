@@ -587,11 +587,7 @@ fn holds_rollout(store: &Store, service: &Service) -> String {
 fn frozen_behind(store: &Store, service: &Service) -> Option<String> {
     let mut behind =
         store.replicas_of_service(service.id).filter(|task| task.is_active() && !store.is_current(task));
-    behind.find_map(|task| frozen_sentence(store, task.node?)).filter(|_| !goes_on(service))
-}
-
-fn goes_on(service: &Service) -> bool {
-    service.rollout.as_ref().is_some_and(|rollout| rollout.despite_freeze.is_some())
+    behind.find_map(|task| frozen_sentence(store, task.node?)).filter(|_| !service.overrides_freezes())
 }
 
 /// Whose freeze a node is in, and for how long; `None` when it is in none.

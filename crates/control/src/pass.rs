@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::{
     command::Decision,
     id::{CronId, NodeId, ServiceId, TaskId, TokenId},
+    node::Availability,
     node::NodeState,
     service::{Service, Slot, TemplateVersion},
     task::{Inheritance, PendingReason, Task},
@@ -257,6 +258,24 @@ impl Pass<'_> {
         PendingReason { message, ..PendingReason::default() }
     }
 
+    /// The frozen nodes, for a replica that is moved or drained: it goes there only if no other
+    /// node can take it.
+    fn frozen_for(&self, fill: &Fill<'_>) -> Vec<NodeId> {
+        let is_drained = |task: &Task| {
+            let node = task.node.and_then(|node| self.store.node(node));
+            node.is_some_and(|node| node.spec.availability == Availability::Drain)
+        };
+        if self.store.freezes().is_empty()
+            || !fill.previous.is_some_and(|task| task.moves || is_drained(task))
+        {
+            return Vec::new();
+        }
+        let nodes = self.store.nodes().map(|node| node.id);
+        let frozen: Vec<NodeId> =
+            nodes.filter(|node| self.store.freeze_of(*node, self.now).is_some()).collect();
+        if frozen.len() < self.store.node_count() { frozen } else { Vec::new() }
+    }
+
     /// Takes a place for a task that exists, or for one that gets its id with the place.
     fn place(&mut self, known: Option<TaskId>, fill: &Fill<'_>, avoid: &[NodeId]) -> Place {
         let template = fill.service.template_of(fill.version).expect("a wanted template is kept");
@@ -293,6 +312,8 @@ impl Pass<'_> {
             Home::Open { avoid: others } if !others.is_empty() => &[avoid, others].concat(),
             _ => avoid,
         };
+        let frozen = self.frozen_for(fill);
+        let avoid = if frozen.is_empty() { avoid } else { &[avoid, &frozen].concat() };
         let hook = fill.slot == Slot::HOOK;
         let want = Want { service: fill.service, version: fill.version, only, avoid, hook };
         let ids = &mut self.ids;

@@ -125,17 +125,19 @@ fn awaits_canaries(pass: &Pass<'_>, service: &Service, slot: Slot) -> bool {
 /// Until when a freeze holds a slot back: its task is on a node that is left alone, and the rollout is not one that goes on all the same.
 /// A slot without a task is nobody's beam time, one whose move has begun ends it, and one that waits for the canaries waits for them.
 pub(crate) fn frozen(pass: &Pass<'_>, service: &Service, slot: Slot) -> Option<ClusterTime> {
-    // It may have ended without the slot, whose node was off.
-    let is_over = service.is_rolled_out();
-    let rollout = service.rollout.as_ref().filter(|rollout| rollout.state.is_under_way() || is_over)?;
-    if rollout.despite_freeze.is_some() || pass.store.freezes().is_empty() || planted::is(Bug::FreezeIgnored)
-    {
+    // One that is over may have ended without the slot, whose node was off.
+    let state = service.rollout.as_ref()?.state;
+    let is_off = service.overrides_freezes() || pass.store.freezes().is_empty();
+    if is_off || state == RolloutState::Paused || planted::is(Bug::FreezeIgnored) {
         return None;
     }
     let tasks = || pass.store.tasks_of_slot(service.id, slot).filter(|task| task.is_active());
+    let is_forward = service.is_rolling() && state != RolloutState::RollingBack;
     let has_arrived =
-        |task: &Task| task.template == service.template || is_over && pass.store.is_current(task);
-    if tasks().any(has_arrived) || awaits_canaries(pass, service, slot) {
+        |task: &Task| task.template == service.template || (!is_forward && pass.store.is_current(task));
+    // Or a hot fix that fails would keep its service down for all of the beam time.
+    let is_rescued = state == RolloutState::RollingBack && !tasks().any(|task| task.observed.is_healthy());
+    if tasks().any(has_arrived) || is_rescued || awaits_canaries(pass, service, slot) {
         return None;
     }
     let nodes = tasks().filter_map(|task| task.node);

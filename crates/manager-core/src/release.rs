@@ -28,12 +28,13 @@ impl Manager {
         let service = self.store.resolve_service(reference)?;
         let (id, expected) = (service.id, service.generation);
         let again = service.spec.template.container.has_image(&image);
-        if again && !self.is_moved(service, &image)? {
+        let overtakes = note.despite_freeze.is_some() && self.waits_for_freeze(service);
+        if again && !overtakes && !self.is_moved(service, &image)? {
             // Applied, it changes nothing, and a retry is answered alike.
             let (spec, note) = (service.spec.clone(), ReleaseNote::default());
             return Ok(Command::UpdateService { id, expected, spec, note });
         }
-        if service.is_rolling() {
+        if service.is_rolling() && !overtakes {
             return Err(ApiError::new(ErrorCode::Conflict, busy(service, self.store.time())));
         }
         if note.canary.is_some() {
@@ -65,6 +66,15 @@ impl Manager {
         note.skips_unfinished =
             self.may_skip(service) && beyond.is_some_and(|(differs, _)| differs.is_empty());
         Ok(Command::UpdateService { id, expected, spec, note })
+    }
+
+    /// Whether a freeze keeps a replica from the newest release.
+    fn waits_for_freeze(&self, service: &Service) -> bool {
+        let (store, now) = (&self.store, self.cluster_time());
+        let behind =
+            store.replicas_of_service(service.id).filter(|task| task.is_active() && !store.is_current(task));
+        let is_frozen = behind.filter_map(|task| task.node).any(|node| store.freeze_of(node, now).is_some());
+        is_frozen && !service.overrides_freezes() && (service.is_rolling() || service.is_rolled_out())
     }
 
     /// What comes with a declaration. If it has an image that is on trial, the trial goes on: the

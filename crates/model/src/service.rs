@@ -402,6 +402,12 @@ impl Service {
         self.rollout.as_ref().is_some_and(|rollout| rollout.state.is_under_way())
     }
 
+    /// Whether its rollout goes on despite freezes. That ends with it: whoever follows later may
+    /// meet a freeze that nobody has thought of.
+    pub fn overrides_freezes(&self) -> bool {
+        self.rollout.as_ref().is_some_and(|rollout| rollout.despite_freeze.is_some()) && !self.is_rolled_out()
+    }
+
     /// Whether its last rollout is done or rolled back. Replicas that it passed over may be behind.
     pub fn is_rolled_out(&self) -> bool {
         let state = self.rollout.as_ref().map(|rollout| rollout.state);

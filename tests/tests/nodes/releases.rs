@@ -339,6 +339,11 @@ fn frozen_node_is_left_alone_until_its_freeze_ends_or_somebody_says_why_not() {
     let urgent = site.deploy(MIMIC_1, &["--despite-freeze", "the door is open"]);
     assert_eq!(urgent.code, 0, "{}", urgent.all());
     assert_eq!(site.versions(), ["1"]);
+    assert_eq!(site.deploy(MIMIC_2, &["--at-next-window"]).code, 0);
+    let pushed = site.deploy(MIMIC_2, &["--despite-freeze", "it cannot wait"]);
+    assert_eq!((pushed.code, site.versions()), (0, vec!["2".to_owned()]), "{}", pushed.all());
+    site.ok(&["service", "rollback", "--despite-freeze", "it was worse", "web"]);
+    assert_eq!(site.versions(), ["1"]);
     let ill = ["freeze", "set", "beam", "--weekly", "Someday 08:00-Mon 09:00"];
     let ill = site.cluster.ctl().say(&ill);
     assert!(ill.code == 2 && ill.err.contains("--weekly"), "{}", ill.all());

@@ -88,7 +88,7 @@ pub async fn rollback(
     session: &Session,
     service: String,
     (to, once, migration): (Option<TemplateVersion>, bool, KeepMigration),
-    job: Option<String>,
+    note: ReleaseNote,
     flags: &WaitFlags,
 ) -> Result<Code, Failure> {
     let client = session.client()?;
@@ -106,7 +106,7 @@ pub async fn rollback(
     } else {
         keeps_migrations(&service, to, migration)?;
         let (id, after) = (service.id.to_string(), once.then_some(service.template));
-        let note = ReleaseNote { job: job.unwrap_or_default(), after, ..ReleaseNote::default() };
+        let note = ReleaseNote { after, ..note };
         let request = match to.is_none() && note.is_empty() {
             true => Request::RollbackService(id.clone()),
             false => Request::ReturnTo { service: id.clone(), release: to, note: Box::new(note) },

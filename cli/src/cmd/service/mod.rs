@@ -4,7 +4,7 @@ mod change;
 
 use model::{
     request::{EndpointsView, Request, ServiceRow, TaskFilter},
-    service::TemplateVersion,
+    service::{ReleaseNote, TemplateVersion},
 };
 
 pub use change::{keeps_migrations, remove};
@@ -27,8 +27,9 @@ pub async fn run(session: &Session, command: ServiceCommand) -> Result<Code, Fai
     match command {
         ServiceCommand::Create(create) => change::create(session, &create).await,
         ServiceCommand::Update(update) => change::update(session, &update).await,
-        ServiceCommand::Rollback { service, to, once, job, migration, wait } => {
-            change::rollback(session, service, (to.map(TemplateVersion), once, migration), job, &wait).await
+        ServiceCommand::Rollback { service, to, once, job, despite_freeze, migration, wait } => {
+            let note = ReleaseNote { job: job.unwrap_or_default(), despite_freeze, ..ReleaseNote::default() };
+            change::rollback(session, service, (to.map(TemplateVersion), once, migration), note, &wait).await
         }
         ServiceCommand::History { service } => history(session, service).await,
         ServiceCommand::Rm { services, wait } => change::remove(session, &services, &wait).await,

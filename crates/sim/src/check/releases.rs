@@ -173,7 +173,10 @@ fn in_a_freeze(before: &Store, store: &Store, service: &Service) -> Option<Strin
         let old = || before.tasks_of_slot(service.id, new.slot);
         // A move that has begun is ended, also when its first try was rejected.
         let begun = old().any(|task| task.template == rollout.target);
-        let there = old().filter(|task| !begun && task.is_active());
+        // A way back does not wait with what is down.
+        let is_down =
+            |task: &&Task| rollout.state == RolloutState::RollingBack && !task.observed.is_healthy();
+        let there = old().filter(|task| !begun && task.is_active() && !is_down(task));
         let node = there.filter_map(|task| task.node).find_map(frozen)?;
         Some(format!(
             "slot {} moves to release {} although node {node} is frozen",
