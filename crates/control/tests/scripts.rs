@@ -180,8 +180,7 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
             tell(world.commit(Command::put(Object::Policy(spec.into()))).0, output);
         }
         ["hook", name] => {
-            let rollout = world.store.service_by_name(name).and_then(|service| service.rollout.as_ref());
-            let hook = rollout.and_then(|rollout| rollout.hook.as_ref());
+            let hook = world.store.service_by_name(name).and_then(|it| it.hook_of(it.template));
             writeln!(output, "  {:?}", hook.map(|hook| &hook.command)).expect("text");
         }
         ["thaw", name] => {

@@ -392,9 +392,10 @@ impl Service {
 
     /// The hook that the tasks of a release in [`Slot::HOOK`] run.
     pub fn hook_of(&self, version: TemplateVersion) -> Option<&Hook> {
-        let declared = self.release(version).and_then(|release| release.spec.update.pre_deploy.as_ref());
-        let awaited = || self.rollout.as_ref().filter(|rollout| rollout.target == version)?.hook.as_ref();
-        declared.or_else(awaited)
+        // That of the rollout may have been corrected since.
+        let awaited = self.rollout.as_ref().filter(|rollout| rollout.target == version);
+        let declared = || self.release(version)?.spec.update.pre_deploy.as_ref();
+        awaited.and_then(|rollout| rollout.hook.as_ref()).or_else(declared)
     }
 
     /// Whether a rollout is under way: it replaces, returns, or watches its canaries.
