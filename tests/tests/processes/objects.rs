@@ -236,6 +236,13 @@ fn a_service_and_the_values_that_it_mounts_make_one_release() {
     has(5, 3);
     assert!(!apply(&cluster, &with_secret).contains(" changed"));
 
+    // Without nodes a release of a replica does not end.
+    let on_trial = |value| files("app", value, "env: { A: b }").replace("replicated: 0", "replicated: 1");
+    apply(&cluster, &on_trial("one"));
+    ctl.ok(&["deploy", "pause", "web"]).expect("paused");
+    let refused = ctl.say_to(&["apply", "-f", "-"], &on_trial("two"));
+    assert!(refused.code == 5 && refused.err.contains("to every replica"), "{}", refused.all());
+
     let pruned = ctl.say_to(&["apply", "-f", "-", "--prune", "-l", "team=mx"], &files("renamed", "two", ""));
     assert!(pruned.code == 0 && pruned.err.contains("config/app stays"), "{}", pruned.all());
 }

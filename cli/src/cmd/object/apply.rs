@@ -220,23 +220,10 @@ async fn plan<'a>(
     for (place, document) in steps {
         let kind = &kinds[place];
         let query = together(&document, &mounts);
-        let path = kind.at(&document.name, &format!("?{query}&dry-run=true"));
-        let mut told = match client.rest(Method::PUT, &path, Some(&document.tree())).await {
-            Ok((_, told)) => Ok(serde_json::from_value::<Told>(told).map_err(unreadable)?),
-            Err(failure) if failure.api.is_some() => Err(failure),
-            Err(failure) => return Err(of(&document, failure, 0)),
-        };
-        // The managers do not have the new values yet that it will get.
-        let is_brought =
-            |step: &Step<'_>| mounts.contains(&(document.name.clone(), id(&step.document))) && step.is_new();
-        if let (Ok(told), "service") = (&mut told, &*document.kind)
-            && told.change == "unchanged"
-            && planned.iter().any(is_brought)
-        {
-            told.change = "changed".into();
-        }
+        let told = foretell(client, kind, &document, &query).await?;
         planned.push(Step { kind, document, query, told });
     }
+    judge_followers(client, &mut planned, &mounts).await?;
     let mut is_last = vec![false; planned.len()];
     for (place, Step { document, told, .. }) in planned.iter().enumerate() {
         let Err(failure) = told else { continue };
@@ -253,6 +240,49 @@ async fn plan<'a>(
     let mut ordered: Vec<_> = is_last.into_iter().zip(planned).collect();
     ordered.sort_by_key(|(is_last, _)| *is_last);
     Ok(ordered.into_iter().map(|(_, step)| step).collect())
+}
+
+/// What the managers say of a declaration: what it would do, or their refusal.
+///
+/// # Errors
+/// They cannot be asked.
+async fn foretell(
+    client: &Client,
+    kind: &Kind,
+    document: &Document,
+    query: &str,
+) -> Result<Result<Told, Failure>, Failure> {
+    let path = kind.at(&document.name, &format!("?{query}&dry-run=true"));
+    match client.rest(Method::PUT, &path, Some(&document.tree())).await {
+        Ok((_, told)) => Ok(Ok(serde_json::from_value(told).map_err(unreadable)?)),
+        Err(failure) if failure.api.is_some() => Ok(Err(failure)),
+        Err(failure) => Err(of(document, failure, 0)),
+    }
+}
+
+/// Services that change only by new values, which the managers do not have yet, count as changed.
+/// Each value is judged as if they followed it: it must not end the pause of a release.
+async fn judge_followers(
+    client: &Client,
+    steps: &mut [Step<'_>],
+    mounts: &BTreeSet<(String, String)>,
+) -> Result<(), Failure> {
+    let new: BTreeSet<String> =
+        steps.iter().filter(|step| step.is_new()).map(|step| id(&step.document)).collect();
+    let (changed, same): (BTreeSet<_>, BTreeSet<_>) =
+        mounts.iter().cloned().partition(|(service, _)| new.contains(&format!("service/{service}")));
+    for Step { kind, document, told, .. } in steps {
+        let own = id(document);
+        let mut followed = same.iter().filter(|(_, file)| new.contains(file));
+        if followed.clone().any(|(_, file)| *file == own) {
+            *told = foretell(client, kind, document, &together(document, &changed)).await?;
+        } else if let Ok(told) = told
+            && followed.any(|(service, _)| own == format!("service/{service}"))
+        {
+            told.change = "changed".into();
+        }
+    }
+    Ok(())
 }
 
 /// Such as `config/app`.
