@@ -29,9 +29,14 @@ impl Manager {
         let (id, expected) = (service.id, service.generation);
         let again = service.spec.template.container.has_image(&image);
         let overtakes = note.despite_freeze.is_some() && self.waits_for_freeze(service);
-        if again && !overtakes && !self.is_moved(service, &image)? {
-            // Applied, it changes nothing, and a retry is answered alike.
-            let (spec, note) = (service.spec.clone(), ReleaseNote::default());
+        if overtakes {
+            self.same_versions("overtaking a release that waits")?;
+        }
+        if again && !self.is_moved(service, &image)? {
+            // Applied, it makes no release, and a retry is answered alike.
+            let despite_freeze = note.despite_freeze.filter(|_| overtakes);
+            let (spec, note) =
+                (service.spec.clone(), ReleaseNote { despite_freeze, ..ReleaseNote::default() });
             return Ok(Command::UpdateService { id, expected, spec, note });
         }
         if service.is_rolling() && !overtakes {
@@ -64,17 +69,17 @@ impl Manager {
         // Its failure must not undo more than images: a pipeline may change nothing else.
         let beyond = self.store.beyond_image_of_return(service, None);
         note.skips_unfinished =
-            self.may_skip(service) && beyond.is_some_and(|(differs, _)| differs.is_empty());
+            self.may_skip(service) && (overtakes || beyond.is_some_and(|(differs, _)| differs.is_empty()));
         Ok(Command::UpdateService { id, expected, spec, note })
     }
 
-    /// Whether a freeze keeps a replica from the newest release.
+    /// Whether a freeze keeps a replica from the rollout that is under way.
     fn waits_for_freeze(&self, service: &Service) -> bool {
         let (store, now) = (&self.store, self.cluster_time());
         let behind =
             store.replicas_of_service(service.id).filter(|task| task.is_active() && !store.is_current(task));
         let is_frozen = behind.filter_map(|task| task.node).any(|node| store.freeze_of(node, now).is_some());
-        is_frozen && !service.overrides_freezes() && (service.is_rolling() || service.is_rolled_out())
+        is_frozen && !service.overrides_freezes() && service.is_rolling()
     }
 
     /// What comes with a declaration. If it has an image that is on trial, the trial goes on: the
@@ -122,6 +127,9 @@ impl Manager {
                  another release with --to"
             );
             return Err(ApiError::new(ErrorCode::Conflict, message));
+        }
+        if note.despite_freeze.is_some() && service.is_rolling() {
+            self.same_versions("overtaking a release that waits")?;
         }
         let earlier = || service.previous.is_none().then(|| Some(service.earlier()?.number))?;
         let to = to.or_else(earlier);

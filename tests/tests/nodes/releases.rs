@@ -342,7 +342,12 @@ fn frozen_node_is_left_alone_until_its_freeze_ends_or_somebody_says_why_not() {
     assert_eq!(site.deploy(MIMIC_2, &["--at-next-window"]).code, 0);
     let pushed = site.deploy(MIMIC_2, &["--despite-freeze", "it cannot wait"]);
     assert_eq!((pushed.code, site.versions()), (0, vec!["2".to_owned()]), "{}", pushed.all());
+    site.ok(&["service", "rollback", "--detach", "web"]);
     site.ok(&["service", "rollback", "--despite-freeze", "it was worse", "web"]);
+    // A hot fix that fails goes back to what ran, not to the release that waited.
+    site.ok(&["service", "update", "--detach", "--image", MIMIC_2, "--env-add", "A=1", "web"]);
+    let failed = site.deploy(tests::image::MIMIC_FAILING, &["--despite-freeze", "a guess"]);
+    assert_eq!(failed.code, 3, "{}", failed.all());
     assert_eq!(site.versions(), ["1"]);
     let ill = ["freeze", "set", "beam", "--weekly", "Someday 08:00-Mon 09:00"];
     let ill = site.cluster.ctl().say(&ill);

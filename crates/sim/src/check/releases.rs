@@ -174,8 +174,10 @@ fn in_a_freeze(before: &Store, store: &Store, service: &Service) -> Option<Strin
         // A move that has begun is ended, also when its first try was rejected.
         let begun = old().any(|task| task.template == rollout.target);
         // A way back does not wait with what is down.
-        let is_down =
-            |task: &&Task| rollout.state == RolloutState::RollingBack && !task.observed.is_healthy();
+        let is_down = |task: &&Task| {
+            rollout.state == RolloutState::RollingBack
+                && (!task.observed.is_healthy() || task.faulted.is_some())
+        };
         let there = old().filter(|task| !begun && task.is_active() && !is_down(task));
         let node = there.filter_map(|task| task.node).find_map(frozen)?;
         Some(format!(

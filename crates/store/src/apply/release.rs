@@ -46,6 +46,9 @@ impl Writer<'_> {
         let old = self.changeable(id)?;
         expect_newest(&old, note)?;
         if old.rollout.as_ref().is_some_and(|rollout| rollout.state == RolloutState::RollingBack) {
+            if to.is_none() && self.override_freezes(&old, note) {
+                return Ok(self.answer(id));
+            }
             let name = &old.spec.name;
             let message = format!(
                 "service \"{name}\" is being rolled back already; orchctl deploy pause {name} stops that"
@@ -62,6 +65,16 @@ impl Writer<'_> {
         self.attach_all(networks);
         self.return_to(&old, way, note, "rolled back on request");
         Ok(self.answer(id))
+    }
+
+    /// Lets the rollout that is under way go on despite freezes, if the note says why; whether it does.
+    pub(super) fn override_freezes(&mut self, old: &Service, note: &ReleaseNote) -> bool {
+        let rollout = old.rollout.as_ref().filter(|_| old.is_rolling() && note.despite_freeze.is_some());
+        let Some(rollout) = rollout else { return false };
+        // Its deadline lay behind the freeze.
+        let (despite_freeze, deadline) = (note.despite_freeze.clone(), None);
+        self.move_rollout(old, Rollout { despite_freeze, deadline, ..rollout.clone() });
+        true
     }
 
     /// An automatic rollback: the declaration that failed cannot be returned to by a hasty `rollback`; by its number it can.

@@ -97,6 +97,9 @@ impl Writer<'_> {
             ));
         }
         if *spec == old.spec {
+            if self.override_freezes(&old, note) {
+                return Ok(self.answer(id));
+            }
             return Ok(Answer::Service { id, generation: old.generation });
         }
         self.unclaimed_ports(id, spec)?;
