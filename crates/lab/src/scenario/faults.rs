@@ -177,9 +177,9 @@ fn disk(stage: &Stage) -> Result<Vec<Figure>> {
     manager.stop()?;
     stage.disk.fill(host_of(manager))?;
     manager.start()?;
-    stage.cluster.ask("a manager that says so after its restart", PATIENCE, || {
+    stage.cluster.ask("a manager with its reserve after a restart", PATIENCE, || {
         let status = stage.cluster.ctl().say(&["status"]).all();
-        status.contains("its disk is nearly full: changes are refused, and").then_some(())
+        status.contains("changes are refused, and no other manager").then_some(())
     })?;
     stage.disk.empty(host_of(manager))?;
     Ok(named)
