@@ -4,7 +4,7 @@
 #
 # Guess before: three times.
 # Seen on 2026-12-30 with calcard 0.3.14: two, and no error. UNTIL is compared with the wall clock,
-# so that east of Greenwich each such series loses its last time. The same series in London has three.
+# so that east of Greenwich each such series loses its last time. In London it has three.
 set -eu
 work=$(mktemp -d /var/tmp/finding.XXXXXX)
 trap 'rm -rf "$work"' EXIT

@@ -411,8 +411,8 @@ pub struct SpecFlags {
     /// What to run in a replica once it stands by, such as stopping its scheduled jobs: exec:PROGRAM ARGUMENT…[,within=5s]; none for none
     #[arg(long, value_name = "WHAT", help_heading = "Update")]
     pub on_standby: Option<String>,
-    /// What to run in it when a rollback takes it back. A restarted agent runs the hook that fits once
-    /// more in every replica, so both have to be harmless when repeated
+    /// What to run in it when a rollback takes it back. A restarted agent runs the hook that fits
+    /// once more in every replica, so both have to be harmless when repeated
     #[arg(long, value_name = "WHAT", help_heading = "Update")]
     pub on_resume: Option<String>,
     /// How long a whole update may take; 0 = what the other settings add up to

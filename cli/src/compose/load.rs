@@ -59,8 +59,8 @@ pub fn included_variables(tree: &mut Map<String, Value>) -> BTreeMap<String, BTr
     services.filter_map(own).collect()
 }
 
-/// Files with all that they include and extend. Their relative paths start at `directory`, or beside
-/// the first.
+/// Files with all that they include and extend. Their relative paths start at `directory`, or
+/// beside the first.
 fn project(
     files: &[PathBuf],
     directory: Option<&Path>,

@@ -177,7 +177,8 @@ impl Zones<'_> {
     }
 }
 
-/// Whether calcard only took the offset in a name such as `(UTC+01:00) Bruxelles`, which has no summer.
+/// Whether calcard only took the offset in a name such as `(UTC+01:00) Bruxelles`: that has no
+/// summer time.
 fn is_guess(id: &str, zone: &Tz) -> bool {
     id.starts_with('(')
         && !id.starts_with("(UTC)")

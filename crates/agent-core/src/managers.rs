@@ -187,7 +187,7 @@ impl Agent {
                 task.drain = Drain::NotBegun;
             }
             task.assignment = Some(assignment);
-            // Without a hook for this direction there is nothing to tell, and the other's is due again.
+            // This direction has no hook; the other's is due again.
             let stands_by = task.stands_by();
             if task.on_switch(stands_by).is_none() {
                 task.containers.values_mut().for_each(|container| container.told_standby = Some(stands_by));

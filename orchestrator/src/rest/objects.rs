@@ -124,7 +124,7 @@ pub struct Options {
 pub struct Declaring {
     /// Say what it would do, and do nothing.
     dry_run: bool,
-    /// Of a secret or config: services, with commas between them, that do not get its new value now.
+    /// Of a secret or config: services that do not get its new value now, such as `web,api`.
     except: String,
 }
 

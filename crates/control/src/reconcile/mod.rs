@@ -93,7 +93,7 @@ pub(crate) fn slot(pass: &mut Pass<'_>, id: ServiceId, slot: Slot) -> bool {
     }
 }
 
-/// Whether a slot follows a rollout that has ended once its freeze is over: the updater waits for that.
+/// Whether a slot follows a rollout that has ended once its freeze is over.
 fn is_left_behind(pass: &Pass<'_>, service: &Service, slot: Slot) -> bool {
     service.is_rolled_out() && slots::frozen(pass, service, slot).is_some()
 }

@@ -67,7 +67,8 @@ impl Writer<'_> {
         Ok(self.answer(id))
     }
 
-    /// Lets the rollout that is under way go on despite freezes, if the note says why; whether it does.
+    /// Lets the rollout that is under way go on despite freezes, if the note says why; whether it
+    /// does.
     pub(super) fn override_freezes(&mut self, old: &Service, note: &ReleaseNote) -> bool {
         let rollout = old.rollout.as_ref().filter(|_| old.is_rolling() && note.despite_freeze.is_some());
         let Some(rollout) = rollout else { return false };
