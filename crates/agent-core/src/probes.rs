@@ -151,11 +151,11 @@ impl Track {
         // A warm-up that began anew after each slow answer might never end.
         let right = if self.kind == Kind::WarmUp { self.right } else { 0 };
         (self.right, self.wrong) = (right, self.wrong.saturating_add(1));
-        // Every change of the reason costs a commit, so it is renewed ever less often. The first
-        // one is often just that nothing listens yet.
-        if self.wrong == probe.failures()
-            || (self.wrong / 2 > probe.failures() && self.wrong.is_power_of_two())
-        {
+        // Every change of the reason costs a commit, so it is renewed ever less often: the first
+        // is often just that nothing listens yet. The one for which a container is stopped stays.
+        let is_final = self.verdict == Some(false) && self.kind != Kind::Readiness;
+        let is_due = self.wrong / 2 > probe.failures() && self.wrong.is_power_of_two();
+        if self.wrong == probe.failures() || (is_due && !is_final) {
             self.because = bounded(said);
             // Start-up has a deadline, no count.
             if self.kind != Kind::Startup {
