@@ -173,12 +173,12 @@ fn in_a_freeze(before: &Store, store: &Store, service: &Service) -> Option<Strin
         let old = || before.tasks_of_slot(service.id, new.slot);
         // A move that has begun is ended, also when its first try was rejected.
         let begun = old().any(|task| task.template == rollout.target);
-        // A way back does not wait with what is down.
-        let is_down = |task: &&Task| {
-            rollout.state == RolloutState::RollingBack
-                && (!task.observed.is_healthy() || task.faulted.is_some())
+        // A way back does not wait with what is down, and changes nothing for what never left.
+        let is_free = |task: &&Task| {
+            let is_down = !task.observed.is_healthy() || task.faulted.is_some();
+            rollout.state == RolloutState::RollingBack && (is_down || before.is_current(task))
         };
-        let there = old().filter(|task| !begun && task.is_active() && !is_down(task));
+        let there = old().filter(|task| !begun && task.is_active() && !is_free(task));
         let node = there.filter_map(|task| task.node).find_map(frozen)?;
         Some(format!(
             "slot {} moves to release {} although node {node} is frozen",
