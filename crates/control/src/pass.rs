@@ -5,8 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::{
     command::Decision,
     id::{CronId, NodeId, ServiceId, TaskId, TokenId},
-    node::Availability,
-    node::NodeState,
+    node::{Availability, NodeState},
     service::{Service, Slot, TemplateVersion},
     task::{Inheritance, PendingReason, Task},
     time::ClusterTime,

@@ -135,8 +135,8 @@ pub(crate) fn frozen(pass: &Pass<'_>, service: &Service, slot: Slot) -> Option<C
     let is_forward = service.is_rolling() && state != RolloutState::RollingBack;
     let has_arrived =
         |task: &Task| task.template == service.template || (!is_forward && pass.store.is_current(task));
-    // Or a hot fix that fails would keep its service down for all of the beam time.
     let is_well = |task: &Task| task.observed.is_healthy() && task.faulted.is_none();
+    // Otherwise a hot fix that fails would keep its service down for all of the beam time.
     let is_rescued = state == RolloutState::RollingBack && !tasks().any(is_well);
     if tasks().any(has_arrived) || is_rescued || awaits_canaries(pass, service, slot) {
         return None;
