@@ -514,7 +514,6 @@ fn tags_count_through_aliases_and_extends_and_for_one_file_only() {
     ];
     for (over, expected) in cases {
         let other = "services: { b: { ports: ['89:89'] } }";
-        let over = over.replace("image: 'b:1',", "image: 'b:1', profiles: [''],");
         let files = [("a.yaml", base), ("over.yaml", &over), ("b.yaml", other)];
         let stack = stack(&["a.yaml", "over.yaml"], &files).expect(&over);
         let ports: Vec<u16> = service(&stack, "lab_web").ports.iter().map(|port| port.published).collect();

@@ -584,7 +584,7 @@ fn holds_rollout(store: &Store, service: &Service) -> String {
 }
 
 /// The freeze that keeps a replica from the newest release.
-fn frozen_behind(store: &Store, service: &Service) -> Option<String> {
+pub fn frozen_behind(store: &Store, service: &Service) -> Option<String> {
     let mut behind =
         store.replicas_of_service(service.id).filter(|task| task.is_active() && !store.is_current(task));
     behind.find_map(|task| frozen_sentence(store, task.node?)).filter(|_| !service.overrides_freezes())

@@ -48,7 +48,7 @@ mod writers;
 
 pub use balance::{Move, moves};
 pub use control::Control;
-pub use explain::{explain, frozen_sentence, is_given_up, keeps_slot, waiting};
+pub use explain::{explain, frozen_behind, frozen_sentence, is_given_up, keeps_slot, waiting};
 pub use fetches::{Fetch, Fetches};
 pub use home::excluded as excludes_home;
 pub use host_ports::host_port_clashes;

@@ -75,11 +75,8 @@ impl Manager {
 
     /// Whether a freeze keeps a replica from the rollout that is under way.
     fn waits_for_freeze(&self, service: &Service) -> bool {
-        let (store, now) = (&self.store, self.cluster_time());
-        let behind =
-            store.replicas_of_service(service.id).filter(|task| task.is_active() && !store.is_current(task));
-        let is_frozen = behind.filter_map(|task| task.node).any(|node| store.freeze_of(node, now).is_some());
-        is_frozen && !service.overrides_freezes() && service.is_rolling()
+        service.is_rolling()
+            && control::frozen_behind(&self.store.seen_at(self.cluster_time()), service).is_some()
     }
 
     /// What comes with a declaration. If it has an image that is on trial, the trial goes on: the

@@ -144,6 +144,10 @@ fn node_says_that_its_disk_is_full_until_there_is_room() {
     };
     disk.fill(site.host()).expect("full");
     says(true);
+    for command in ["status", "check"] {
+        let said = site.cluster.ctl().say(&[command]).all();
+        assert!(said.contains("the disk of its agent is full"), "{said}");
+    }
     disk.empty(site.host()).expect("room");
     says(false);
 }
