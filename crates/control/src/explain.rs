@@ -197,7 +197,7 @@ fn follows_later(store: &Store, service: &Service) -> impl Iterator<Item = Strin
 fn waiting_node(store: &Store, node: &Node) -> Option<Waiting> {
     let what = format!("node {}", node.facts.hostname);
     let why = match (node.state, node.spec.availability) {
-        (NodeState::Down, _) => match node.facts.problems.iter().find(|it| it.starts_with(FULL_DISK)) {
+        (NodeState::Down, _) => match node.facts.full_disk() {
             // An agent that cannot store ends.
             Some(full) => format!("down: {}; it last said that {full}", node.message),
             None => format!("down: {}", node.message),

@@ -109,6 +109,13 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
             let facts = model::node::Facts { engine_ok, engine_lost, ..node.facts };
             world.must(Command::NodeFacts { id, incarnation: node.incarnation, facts });
         }
+        ["disk", name, state @ ("full" | "free")] => {
+            let id = node(world, name);
+            let node = world.store.node(id).expect(at).clone();
+            let full = (*state == "full").then(|| format!("{}engine is full", model::node::FULL_DISK));
+            let facts = model::node::Facts { problems: full.into_iter().collect(), ..node.facts };
+            world.must(Command::NodeFacts { id, incarnation: node.incarnation, facts });
+        }
         [verb @ ("has" | "lacks"), name, volume] => {
             let id = node(world, name);
             let node = world.store.node(id).expect(at).clone();

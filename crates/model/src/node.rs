@@ -118,6 +118,11 @@ pub struct Facts {
 }
 
 impl Facts {
+    /// The problem that tells of a full disk.
+    pub fn full_disk(&self) -> Option<&String> {
+        self.problems.iter().find(|problem| problem.starts_with(FULL_DISK))
+    }
+
     /// Whether it is known to have no volume of this name. Agents of 0.2 tell of no volumes, and
     /// know no standby.
     pub fn lacks_volume(&self, name: &str) -> bool {

@@ -8,7 +8,8 @@
 //!
 //! Ranking: spread preferences first, then fewest tasks of the same service and template on the node (those of an older
 //! template are about to go, and a start-first rollout must not crowd the nodes that it emptied first), then fewest tasks in all, then the
-//! order in which nodes joined. Nodes on a task's avoid list come behind all others.
+//! order in which nodes joined. Nodes with a full disk come behind the others, and those on a task's
+//! avoid list behind all.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -27,6 +28,9 @@ pub(crate) struct Class {
     /// Nodes that pass the lasting filters: a change elsewhere cannot help.
     lasting: Arc<Bits>,
     root: Group,
+    /// Candidates with a full disk. They are not left out: an engine may have room that its file
+    /// system keeps for root.
+    last_resort: Option<Group>,
     /// [`ServiceLoad::changes`](super::load::ServiceLoad) as this class knows it.
     seen: u64,
     refusal: Option<PendingReason>,
@@ -51,9 +55,15 @@ impl Class {
             max_per_node: template.placement.max_per_node,
             foreign: false,
         };
-        let root = Group::new(nodes, &counts, candidates, &template.placement.spread);
+        let spread = &template.placement.spread;
+        let last_resort = candidates.intersects(&nodes.full_disk).then(|| {
+            let full = candidates.and(&nodes.full_disk);
+            candidates.drop_all(&full);
+            Group::new(nodes, &counts, full, spread)
+        });
+        let root = Group::new(nodes, &counts, candidates, spread);
         let seen = nodes.service(service.id).map_or(0, |load| load.changes);
-        Self { rules, lasting, root, seen, refusal: None }
+        Self { rules, lasting, root, last_resort, seen, refusal: None }
     }
 
     pub(crate) fn shape(&self) -> u32 {
@@ -77,9 +87,10 @@ impl Class {
     pub(crate) fn pick(&mut self, nodes: &Nodes, avoid: &[u32]) -> Option<u32> {
         self.rules.foreign = nodes.service(self.rules.service).map_or(0, |load| load.changes) != self.seen;
         // When all candidates are to be avoided, the one that refused longest ago comes first.
-        (0..avoid.len())
-            .find_map(|first| self.root.pick(nodes, &self.rules, &avoid[first..]))
-            .or_else(|| self.root.pick(nodes, &self.rules, &[]))
+        (0..=avoid.len()).find_map(|first| {
+            let pick = |group: &mut Group| group.pick(nodes, &self.rules, &avoid[first..]);
+            pick(&mut self.root).or_else(|| self.last_resort.as_mut().and_then(pick))
+        })
     }
 
     /// The caller placed the task that [`pick`](Self::pick) found a node for.

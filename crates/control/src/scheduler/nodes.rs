@@ -55,6 +55,8 @@ pub(crate) struct Nodes {
     pub(crate) files: Bits,
     /// Whose agents verify signatures of images.
     pub(crate) signatures: Bits,
+    /// Whose agents say that a disk is full.
+    pub(crate) full_disk: Bits,
     by_load: BTreeMap<u32, Level>,
     /// The nodes that pass the lasting filters of a list of constraints; forgotten when a node changes.
     lasting: BTreeMap<Vec<Constraint>, Arc<Bits>>,
@@ -147,6 +149,7 @@ impl Nodes {
         self.engine.set(number, node.facts.engine_ok);
         self.files.set(number, node.facts.files);
         self.signatures.set(number, node.facts.signatures);
+        self.full_disk.set(number, node.facts.full_disk().is_some());
         for (constraint, nodes) in &mut self.constraints {
             nodes.set(number, constraint.admits(node));
         }
@@ -165,7 +168,7 @@ impl Nodes {
         self.leave_load(number, 0);
         self.lasting.clear();
         let states = [&mut self.present, &mut self.ready, &mut self.active, &mut self.engine];
-        for set in states.into_iter().chain([&mut self.files, &mut self.signatures]) {
+        for set in states.into_iter().chain([&mut self.files, &mut self.signatures, &mut self.full_disk]) {
             set.remove(number);
         }
         self.constraints.values_mut().for_each(|nodes| nodes.remove(number));
