@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use model::{
     external::address_of,
     id::{CronId, NodeId, ServiceId, TaskId, TokenId},
-    service::{Service, Slot},
+    service::{Mode, Service, Slot},
     task::Task,
     time::ClusterTime,
 };
@@ -320,7 +320,8 @@ impl Control {
 }
 
 /// The services of which something is noted, in the order in which they get room that is short:
-/// services before jobs, so that an update does not lose its device to a queue; then the oldest.
+/// services before jobs, so that an update does not lose its device to a queue; global ones first,
+/// since their tasks can go nowhere else; then the oldest.
 fn in_turn(
     store: &Store,
     services: &BTreeMap<ServiceId, u32>,
@@ -331,9 +332,8 @@ fn in_turn(
     };
     let of_slots = std::iter::successors(slots.first(), next).map(|(id, _)| id);
     let mut ids: Vec<ServiceId> = services.keys().chain(of_slots).copied().collect();
-    ids.sort_by_cached_key(|id| {
-        (store.service(*id).map(|service| (service.job.is_some(), service.created)), *id)
-    });
+    let turn = |service: &Service| (service.job.is_some(), service.spec.mode != Mode::Global, service.created);
+    ids.sort_by_cached_key(|id| (store.service(*id).map(turn), *id));
     ids.dedup();
     ids
 }
