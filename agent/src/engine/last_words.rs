@@ -6,7 +6,7 @@ use std::{
     time::Duration,
 };
 
-use agent_core::engine::{AttemptId, EngineError, OpOutcome};
+use agent_core::engine::{AttemptId, EngineError, EngineErrorKind, OpOutcome};
 use bollard::{errors::Error as DockerError, query_parameters::KillContainerOptionsBuilder};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, TryStreamExt, future::select};
@@ -44,8 +44,10 @@ impl Engine {
         }
     }
 
-    /// Asks a container what it does, and keeps what a program prints. The program's end is not waited for beyond its time; neither that
-    /// nor its failure is an error.
+    /// Asks a container what it does, and keeps what a program prints.
+    ///
+    /// # Errors
+    /// The engine's, and [`EngineErrorKind::Invalid`] for a program that fails or does not end in time.
     pub(super) async fn diagnose(
         &self,
         container: &str,
@@ -76,12 +78,18 @@ impl Engine {
             DiagnosisBy::Exec(command) => {
                 let mut printed = Vec::new();
                 let ran = timeout(diagnosis.within(), self.run(container, command, &mut printed)).await;
+                let succeeded = matches!(ran, Ok(Ok(0)));
                 let end = match ran {
                     Ok(Ok(code)) => format!("ended with {code}"),
                     Ok(Err(error)) => return Err(using(error)),
                     Err(_) => format!("did not end within {:?}", diagnosis.within()),
                 };
-                self.keep(attempt, What::Diagnosis, report(&command.join(" "), &end, &printed)).await;
+                let command = command.join(" ");
+                self.keep(attempt, What::Diagnosis, report(&command, &end, &printed)).await;
+                if !succeeded {
+                    let message = format!("{command} {end}");
+                    return Err(EngineError { kind: EngineErrorKind::Invalid, message });
+                }
             }
         }
         Ok(OpOutcome::Done)

@@ -447,10 +447,10 @@ fn removed_container_leaves_its_last_lines_and_what_its_diagnosis_printed() {
         let diagnose = async |by: DiagnosisBy, within: u64| {
             let diagnosis = Diagnosis { by, within: Duration::from_millis(within) };
             let call = EngineCall::Diagnose { container: id.clone(), diagnosis, attempt };
-            assert_eq!(engine.call(call).await, Ok(OpOutcome::Done));
+            engine.call(call).await.map_err(|error| error.message)
         };
         let program = |words: &[&str]| DiagnosisBy::Exec(words.iter().map(ToString::to_string).collect());
-        diagnose(program(&["/no-such-program"]), 5_000).await;
+        diagnose(program(&["/no-such-program"]), 5_000).await.unwrap_err();
         let said = |what: What| {
             let kept = attempts.of(TaskId(70)).remove(&2).unwrap_or_default();
             let lines = if what == What::Output { kept.output } else { kept.diagnosis };
@@ -458,14 +458,15 @@ fn removed_container_leaves_its_last_lines_and_what_its_diagnosis_printed() {
         };
         let diagnosis = said(What::Diagnosis);
         assert!(diagnosis[0].contains("diagnosis: /no-such-program ended with 12"), "{diagnosis:?}");
-        diagnose(program(&["/mimic"]), 1).await;
+        diagnose(program(&["/mimic"]), 1).await.unwrap_err();
         let diagnosis = said(What::Diagnosis);
         assert!(diagnosis[0].contains("/mimic did not end within 1ms"), "{diagnosis:?}");
-        diagnose(program(&["/mimic"]), 5_000).await;
+        assert_eq!(diagnose(program(&["/mimic"]), 5_000).await.unwrap_err(), "/mimic ended with 1");
         let diagnosis = said(What::Diagnosis);
         assert!(diagnosis[0].contains("/mimic ended with 1"), "{diagnosis:?}");
         assert!(diagnosis.iter().any(|line| line.contains("cannot listen")), "{diagnosis:?}");
-        diagnose(DiagnosisBy::Signal("SIGTERM".to_owned()), 1_000).await;
+        diagnose(program(&["/mimic", "--help"]), 5_000).await.unwrap();
+        diagnose(DiagnosisBy::Signal("SIGTERM".to_owned()), 1_000).await.unwrap();
         engine.call(EngineCall::Remove { container: id.clone(), keep: Some(attempt) }).await.unwrap();
         let output = said(What::Output);
         assert!(output.iter().any(|line| line.starts_with("20") && line.contains("starting")), "{output:?}");

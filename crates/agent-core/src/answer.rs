@@ -126,7 +126,16 @@ fn failed(task: &mut Task, call: Call, error: &EngineError, context: &mut Contex
         // The readiness probe says whether it helped.
         Call::Remedy { .. } => {}
         // It serves as well as before.
-        Call::Switch { .. } => {}
+        Call::Switch { container, to_standby } => {
+            let Some(container) = task.containers.get_mut(container) else { return };
+            if error.kind == EngineErrorKind::Unavailable {
+                container.told_standby = None;
+                task.pause_until = Some(context.now + PAUSE);
+            } else {
+                let hook = if *to_standby { "on-standby" } else { "on-resume" };
+                container.hook_failure = format!("its {hook} hook failed: {}", error.message).into();
+            }
+        }
         // It stays unexplained.
         Call::Examine { .. } => {}
     }
@@ -197,6 +206,9 @@ pub(crate) fn begun(task: &mut Task, call: &Call, now: Instant) {
         Call::Switch { container, to_standby } => {
             if let Some(container) = task.containers.get_mut(container) {
                 container.told_standby = Some(*to_standby);
+                if *std::mem::take(&mut container.hook_failure) == task.observed.message {
+                    task.observed.message.clear();
+                }
             }
         }
         Call::Examine { container } => {

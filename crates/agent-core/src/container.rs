@@ -47,6 +47,8 @@ pub(crate) struct Container {
     pub remedied: Option<Instant>,
     /// It was told that it stands by, or takes requests; `None`: nobody knows.
     pub told_standby: Option<bool>,
+    /// How the hook that told it so has failed; empty if it has not.
+    pub hook_failure: Box<str>,
     /// It ran already when this agent first saw it.
     pub adopted: bool,
     /// It was adopted, and may have had clients before.
@@ -81,6 +83,7 @@ impl Container {
             diagnosed: false,
             remedied: None,
             told_standby: Some(false),
+            hook_failure: Box::default(),
             adopted: false,
             was_ready: false,
             probing: None,

@@ -85,7 +85,7 @@ fn run(task: &Task, now: Instant) -> Step {
                 let call = if ask { Call::Diagnose { container: id.clone() } } else { stop(id, container) };
                 paused(task, call, now)
             } else {
-                match switch(task, id, container).or_else(|| remedy(task, id, container, now)) {
+                match switch(task, id, container, now).or_else(|| remedy(task, id, container, now)) {
                     Some(step) => step,
                     None => tidy(task, now),
                 }
@@ -119,10 +119,10 @@ fn is_unexplained(container: &Container) -> bool {
 }
 
 /// What a container is told when it begins to stand by, or is taken back.
-fn switch(task: &Task, id: &str, container: &Container) -> Option<Step> {
+fn switch(task: &Task, id: &str, container: &Container, now: Instant) -> Option<Step> {
     let to_standby = task.stands_by();
     task.on_switch(to_standby).filter(|_| container.told_standby != Some(to_standby))?;
-    Some(Step::Do(Call::Switch { container: id.to_owned(), to_standby }))
+    Some(paused(task, Call::Switch { container: id.to_owned(), to_standby }, now))
 }
 
 /// What is done for a container that is not ready, again and again until it is.

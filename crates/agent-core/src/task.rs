@@ -554,6 +554,7 @@ impl Task {
         }
         let (id, (health, why), image) = (id.clone(), container.fitness(), container.image.clone());
         let (ports, unkept) = (container.ports.clone(), container.anonymous_volumes.clone());
+        let hook_failure = container.hook_failure.clone();
         let addresses = self
             .assignment
             .as_ref()
@@ -578,6 +579,9 @@ impl Task {
             observed.message = format!(
                 "{unkept}: the image's VOLUME begins empty after each restart; mount one to keep its data"
             );
+        }
+        if !hook_failure.is_empty() && matches!(health, Health::None | Health::Healthy) {
+            observed.message = hook_failure.into();
         }
         observed.attempt = self.attempt;
         observed.container = id;
