@@ -7,6 +7,7 @@ use model::{
     registry::{DefaultRegistry, tells_registry, where_from},
     service::ImagePin,
     session::{Assignment, FetchWish},
+    task::NO_IMAGE,
 };
 
 use crate::{
@@ -148,6 +149,8 @@ impl Prepare {
     /// Whether a pull comes before the create.
     pub(crate) fn needs_pull(&self, assignment: &Assignment) -> bool {
         match assignment.container.pull {
+            // No registry has anything else under a digest, and this one may be down.
+            PullPolicy::Always if matches!(assignment.pin, Some(ImagePin::Digest(_))) => self.missing,
             PullPolicy::Always => !self.pulled && Image::of(assignment).pullable().is_some(),
             PullPolicy::Missing => self.missing,
             PullPolicy::Never => false,
@@ -170,7 +173,7 @@ impl Prepare {
     /// The pull failed.
     pub(crate) fn pull_failed(&mut self, assignment: &Assignment, error: &EngineError) -> Failure {
         let image = Image::of(assignment).pullable().unwrap_or_else(|| (&assignment.container.image).into());
-        let message = format!("image {image}: {}", error.message);
+        let message = format!("{NO_IMAGE}{image}: {}", error.message);
         if self.begun.explains(error) {
             self.refused_alone += 1;
             return Failure::Retry(pull_pause(self.refused_alone));
@@ -198,9 +201,11 @@ impl Prepare {
         self.starts += 1;
         let wanted = Image::of(assignment);
         match wanted.pullable() {
-            None => Failure::Reject(format!("image {image} is not on this node, and {}", wanted.why_not())),
+            None => {
+                Failure::Reject(format!("{NO_IMAGE}{image} is not on this node, and {}", wanted.why_not()))
+            }
             Some(_) if self.starts >= START_TRIES => {
-                Failure::Reject(format!("image {image} is not there although it was pulled"))
+                Failure::Reject(format!("{NO_IMAGE}{image} is not there although it was pulled"))
             }
             Some(_) => {
                 self.missing = true;

@@ -235,7 +235,7 @@ pub enum PullPolicy {
     /// When the node does not have it.
     #[default]
     Missing,
-    /// Before every start; a pull that fails falls back to nothing.
+    /// Before every start, unless the tag was resolved to a digest that the node has.
     Always,
     /// Never: the image must be there.
     Never,

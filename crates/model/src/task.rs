@@ -35,6 +35,8 @@ impl DesiredState {
 
 /// What agents say of a task whose image is being pulled, as long as nothing has gone wrong.
 pub const PULLING: &str = "pulling the image";
+/// How the message of a task begins that was rejected because its node cannot get the image.
+pub const NO_IMAGE: &str = "image ";
 
 /// What is observed of a task. The states before [`Completed`](Self::Completed) may come and go with attempts; the
 /// terminal ones are final.
