@@ -1,6 +1,6 @@
 //! What a container's log names as the cause of its end, or of its silence, where the exit code says nothing.
 
-use std::{ops::ControlFlow, time::Duration};
+use std::{env::consts::ARCH, ops::ControlFlow, time::Duration};
 
 use agent_core::engine::Cause;
 use bollard::{Docker, errors::Error as DockerError, query_parameters::LogsOptionsBuilder};
@@ -20,6 +20,8 @@ const MAX_ERROR: usize = 160;
 const JAVA: &str = "java.lang.OutOfMemoryError";
 /// `standalone.sh` of WildFly and JBoss says `*** JBossAS process (77) received KILL signal ***`, and ends with 0.
 const JBOSS: (&str, &str, &str) = ("*** JBossAS process (", ") received ", " signal ***");
+/// What the container runtime prints when the kernel cannot run the first program.
+const NO_PROGRAM: (&str, &str) = ("exec ", ": exec format error");
 
 /// Reads the end of a container's log; `None` also when it cannot be read.
 pub(super) async fn in_log(client: &Docker, container: &str) -> Option<Cause> {
@@ -71,6 +73,11 @@ impl Found {
             let mut error = on_one_line(text[place..].trim_end());
             error.truncate(error.floor_char_boundary(MAX_ERROR));
             self.error = Some(error + &at.and_then(clock).unwrap_or_default());
+        }
+        if self.error.is_none() && text.starts_with(NO_PROGRAM.0) && text.trim_end().ends_with(NO_PROGRAM.1) {
+            self.error = Some(format!(
+                "exec format error: the image is not built for {ARCH}, or its script does not begin with #!"
+            ));
         }
         let (before, between, after) = JBOSS;
         let rest = text.split_once(before).and_then(|(_, rest)| rest.split_once(between));
@@ -127,6 +134,12 @@ mod tests {
         let both = ["2026-12-18T21:56:00Z java.lang.OutOfMemoryError: Metaspace", killed];
         let expected = "java.lang.OutOfMemoryError: Metaspace at 2026-12-18 21:56:00 UTC".to_owned();
         assert_eq!(cause(&both), Some((expected, true)));
+    }
+
+    #[test]
+    fn an_image_of_another_architecture_is_named_as_the_cause() {
+        let (message, _) = cause(&["2026-12-18T21:56:00Z exec /app: exec format error\r"]).expect("found");
+        assert!(message.contains(&format!("not built for {ARCH}")), "{message}");
     }
 
     #[test]
