@@ -177,7 +177,15 @@ fn verdict(
         return Verdict::Superseded;
     }
     match ours.map(|rollout| (rollout.state, rollout)) {
-        Some((RolloutState::Paused, rollout)) => return Verdict::Paused(failure(view, rollout, nodes)),
+        Some((RolloutState::Paused, rollout)) => {
+            let (name, why) = (&view.service.spec.name, failure(view, rollout, nodes));
+            return Verdict::Paused(match rollout.is_paused_rollback() {
+                true => format!(
+                    "{why}\nmend it and: orchctl deploy resume {name}; or: orchctl service rollback {name} --to NUMBER"
+                ),
+                false => format!("{why}\nmend it, or: orchctl service rollback {name}"),
+            });
+        }
         Some((RolloutState::RolledBack, rollout)) if !expected.rollback => {
             return Verdict::RolledBack(failure(view, rollout, nodes));
         }

@@ -405,12 +405,7 @@ fn conclude(verdicts: Vec<(String, Verdict)>) -> Result<bool, Failure> {
                 ));
             }
             Verdict::Paused(why) => {
-                return Err(Failure::new(
-                    Code::ROLLED_BACK,
-                    format!(
-                        "service {name} is not updated: {why}\nmend it, or: orchctl service rollback {name}"
-                    ),
-                ));
+                return Err(Failure::new(Code::ROLLED_BACK, format!("service {name} is not updated: {why}")));
             }
             Verdict::Superseded => {
                 let message = format!(

@@ -196,6 +196,7 @@ fn a_failed_rollout_names_the_task_and_its_exit() {
     for part in ["replica 2 did not become healthy", "ispyb.2", "h1", "JBoss did not start", "exit code 3"] {
         assert!(why.contains(part), "{part} in {why}");
     }
+    assert!(why.ends_with("orchctl service rollback ispyb"), "{why}");
 }
 
 #[test]
