@@ -21,6 +21,7 @@ use crate::{
     pass::{Key, Pass, Soft, Taken},
     plan::{IdSource, Plan},
     reap, reconcile,
+    reports::{FirstReports, NODES_CONNECT},
     scheduler::{
         Batch, Want,
         bits::Bits,
@@ -50,6 +51,8 @@ pub struct Control {
     room: Room,
     fetches: Fetches,
     began: ClusterTime,
+    /// `None`: no node is waited for any more.
+    first_reports: Option<FirstReports>,
 }
 
 impl Default for Control {
@@ -76,6 +79,7 @@ impl Control {
             room: Room::default(),
             fetches: Fetches::default(),
             began: ClusterTime::default(),
+            first_reports: None,
         }
     }
 
@@ -85,9 +89,15 @@ impl Control {
     }
 
     /// The same, for a leader that began then: its clock may have leapt before, and no lease has
-    /// ended by that.
+    /// ended by that. It has [`heard`](Self::heard) no node yet.
     pub fn began(self, began: ClusterTime) -> Self {
-        Self { began, ..self }
+        Self { began, first_reports: Some(FirstReports::default()), ..self }
+    }
+
+    /// The state has all that a node has told this leader. Returns whether something waited.
+    pub fn heard(&mut self, node: NodeId) -> bool {
+        let first = self.first_reports.as_mut();
+        first.is_some_and(|first| first.heard.insert(node) && !first.waiting.is_empty())
     }
 
     /// Whether a container of a service with a lease may still run.
@@ -138,8 +148,8 @@ impl Control {
 
     /// Forgets everything: the next decision looks at all of the store. For a new leader, and after a lost batch.
     pub fn mark_all(&mut self) {
-        let fetches = std::mem::take(&mut self.fetches);
-        *self = Self { fetches, began: self.began, ..Self::new() };
+        let Self { fetches, began, first_reports, .. } = std::mem::take(self);
+        *self = Self { fetches, began, first_reports, ..Self::new() };
     }
 
     /// The next batch of decisions.
@@ -154,11 +164,15 @@ impl Control {
         self.settle(store);
         self.take_changes(store);
         self.take_timers(now);
+        let waiting = self.first_reports.as_mut().map(|first| std::mem::take(&mut first.waiting));
+        waiting.into_iter().flatten().for_each(|key| self.note(key));
+        self.first_reports.take_if(|_| now >= self.began + NODES_CONNECT);
         self.look_at_dependents(store);
         let mut pass = Pass {
             store,
             now,
             began: self.began,
+            first_reports: self.first_reports.as_mut(),
             ids,
             nodes: &mut self.nodes,
             soft: &mut self.soft,
@@ -332,7 +346,8 @@ fn in_turn(
     };
     let of_slots = std::iter::successors(slots.first(), next).map(|(id, _)| id);
     let mut ids: Vec<ServiceId> = services.keys().chain(of_slots).copied().collect();
-    let turn = |service: &Service| (service.job.is_some(), service.spec.mode != Mode::Global, service.created);
+    let turn =
+        |service: &Service| (service.job.is_some(), service.spec.mode != Mode::Global, service.created);
     ids.sort_by_cached_key(|id| (store.service(*id).map(turn), *id));
     ids.dedup();
     ids

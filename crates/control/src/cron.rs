@@ -19,6 +19,8 @@ use planted::Bug;
 
 use crate::{
     pass::{Key, Pass},
+    reconcile::job::is_ending,
+    reports,
     schedule::Schedule,
 };
 
@@ -40,7 +42,10 @@ pub(crate) fn look(pass: &mut Pass<'_>, id: CronId) {
     if due > pass.now {
         return pass.wake(due, Key::Cron(id));
     }
-    if is_making_way(pass, cron, due) {
+    if store.running_jobs(cron).any(|job| reports::are_awaited(pass, job, Key::Cron(id))) {
+        return;
+    }
+    if is_making_way(pass, cron, due) || store.running_jobs(cron).any(|job| is_ending(pass, job)) {
         return pass.wake(pass.now + Duration::from_secs(1), Key::Cron(id));
     }
     let (due, next, step) = decide(pass, cron, due);

@@ -10,7 +10,7 @@
 //!
 //! Read in this order: [`plan`], `control`, `pass`, `slots`, `reconcile/`, `update/` with `fetches`,
 //! `scheduler/`, `standby`, `cron` with [`schedule`], then the small ones: `restart`, `enforce`,
-//! `balance`, `reap`, `stack`, [`certificates`], [`failover`], `explain` with `words`, `counted`,
+//! `reports`, `balance`, `reap`, `stack`, [`certificates`], [`failover`], `explain` with `words`, `counted`,
 //! [`liveness`].
 
 mod balance;
@@ -32,6 +32,7 @@ mod pass;
 pub mod plan;
 mod reap;
 mod reconcile;
+mod reports;
 mod restart;
 mod room;
 pub mod routes;
@@ -55,6 +56,7 @@ pub use host_ports::host_port_clashes;
 pub use liveness::Liveness;
 pub use needs::circle as needs_in_a_circle;
 pub use plan::{IdSource, MAX_DECISIONS, Plan};
+pub use reports::NODES_CONNECT;
 pub use room::{Stuck, disturbed, lacks, stuck};
 pub use volume_backup::{backup_is_due, backup_is_late};
 pub use words::with_cause;

@@ -19,6 +19,7 @@ use crate::{
     home::{self, Home},
     lease, needs,
     plan::{IdSource, MAX_DECISIONS},
+    reports::FirstReports,
     restart,
     scheduler::{Batch, Want, nodes::Nodes},
     standby, words,
@@ -80,6 +81,8 @@ pub(crate) struct Pass<'a> {
     pub(crate) now: ClusterTime,
     /// When this leader began.
     pub(crate) began: ClusterTime,
+    /// `None`: no node is waited for.
+    pub(crate) first_reports: Option<&'a mut FirstReports>,
     pub(crate) ids: &'a mut dyn IdSource,
     pub(crate) nodes: &'a mut Nodes,
     pub(crate) soft: &'a mut Soft,

@@ -84,6 +84,21 @@ fn run(name: &str, script: &str) -> String {
 fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut String) {
     match words {
         ["node", name, options @ ..] => add_node(world, name, options, at),
+        ["fetching"] => (world.control, world.fetches) = (control::Control::with_fetches(), true),
+        ["fetched"] => {
+            for fetch in world.control.fetches().open(&world.store) {
+                world.control.fetches().settled(fetch, Ok(()));
+                world.control.mark(&store::Change::Service(fetch.service));
+            }
+        }
+        ["elect"] => {
+            world.control = control::Control::new().began(world.now);
+            world.leader = Some((world.now, Vec::new()));
+        }
+        ["heard", name] => {
+            let id = node(world, name);
+            world.leader.as_mut().expect(at).1.push(id);
+        }
         ["down", name] => world.down(node(world, name)),
         ["up", name] => world.up(node(world, name)),
         ["drain", name] => availability(world, name, Availability::Drain),

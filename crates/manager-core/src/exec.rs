@@ -4,6 +4,7 @@
 //! Its input and output never pass the core: the agent opens a stream to this manager's shell, and the client has one too. The
 //! handle of the request stays open as long as both, so that the right to it is asked for again and again (see `held`).
 
+use control::NODES_CONNECT;
 use model::{
     audit::{About, MAX_TEXT, Note, Verdict, cut, holder},
     command::{Command, Rejection},
@@ -22,7 +23,7 @@ use crate::{
     Action, Manager,
     admit::not_found,
     audit::Asked,
-    lead::{LAST_NODE_CONNECTS, NODES_CONNECT},
+    lead::LAST_NODE_CONNECTS,
     manager::ByHandle,
     proposal::Purpose,
     session::{Open, State},

@@ -64,7 +64,7 @@ pub(crate) struct Lead {
     /// A batch of decisions is on its way.
     deciding: bool,
     /// Something changed since the last decision.
-    stale: bool,
+    pub(crate) stale: bool,
     decide_at: Option<Instant>,
     /// Nodes whose silence is being recorded.
     downing: BTreeSet<NodeId>,
@@ -139,8 +139,6 @@ const AFTER_REJECTION: Duration = Duration::from_millis(100);
 /// dialling those that are gone, and wait 2 s for each of up to four.
 const ONLY_MANAGER_GRACE: Duration = Duration::from_secs(8);
 
-/// For so long after an election a node that is not connected is taken to be on its way.
-pub(crate) const NODES_CONNECT: Duration = Duration::from_secs(15);
 /// For so long a question to several nodes waits for the last one, which may have died with the
 /// leader.
 pub(crate) const LAST_NODE_CONNECTS: Duration = Duration::from_secs(3);

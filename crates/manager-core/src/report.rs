@@ -135,6 +135,18 @@ impl Manager {
             for (command, purpose) in self.reports_of(connection) {
                 self.propose_own(command, purpose);
             }
+            self.note_heard(connection);
+        }
+    }
+
+    /// Tells the control loop when nothing that a node has reported is missing in the state.
+    pub(crate) fn note_heard(&mut self, connection: u64) {
+        if let (Some(lead), Some(session)) = (&mut self.lead, self.sessions.by_connection.get(&connection))
+            && matches!(session.state, State::Open(_))
+            && session.reports.is_empty()
+            && !session.observing
+        {
+            lead.stale |= lead.control.heard(session.node);
         }
     }
 
@@ -174,6 +186,7 @@ impl Manager {
             if !session.reports.is_empty() {
                 self.sessions.reporting.insert(connection);
             }
+            self.note_heard(connection);
         }
     }
 

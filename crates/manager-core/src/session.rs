@@ -535,6 +535,7 @@ impl Manager {
         self.act(Action::SendAgent { connection, message });
         self.tell_agent_of_authority(connection);
         self.take_reports(connection, hello.reports.clone());
+        self.note_heard(connection);
     }
 
     /// The time between two beats for a node that is welcomed now.

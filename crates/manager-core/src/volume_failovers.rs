@@ -11,7 +11,10 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use control::failover::{self, Lost};
+use control::{
+    NODES_CONNECT,
+    failover::{self, Lost},
+};
 use model::{
     exec::{Exec, Program, Work},
     id::NodeId,
@@ -48,6 +51,10 @@ impl Manager {
         let Some(lead) = &mut self.lead else { return };
         let failovers = &mut lead.volume_moves.failovers;
         failovers.any = !lost.is_empty();
+        // A node that is down in the state may have been back for long, while nobody led.
+        if now < lead.began + NODES_CONNECT {
+            return;
+        }
         failovers.failed.retain(|_, until| *until > now);
         let failed: Vec<(String, NodeId)> = failovers.failed.keys().cloned().collect();
         let rests = |volume: &Volume| !volume.spec.moving.as_deref().is_some_and(VolumeMove::is_under_way);

@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use control::{backup_is_due, backup_is_late, schedule::Schedule};
+use control::{NODES_CONNECT, backup_is_due, backup_is_late, schedule::Schedule};
 use model::{
     audit::{MAX_TEXT, cut},
     cluster::Object,
@@ -22,7 +22,7 @@ use model::{
     volume::{BackupPlan, DataTask, DataWork, Volume, VolumeMove, VolumeSpec},
 };
 
-use crate::{Action, Manager, exec::Opening, lead::NODES_CONNECT, proposal::Purpose};
+use crate::{Action, Manager, exec::Opening, proposal::Purpose};
 
 /// Schedules have minutes.
 const LOOK_EVERY: Duration = Duration::from_secs(10);

@@ -15,6 +15,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures_util::future::join_all;
 use manager_core::Event;
+use manager_core::NODES_CONNECT;
 use model::{
     alert::{Alert, AlertView},
     cluster::ObjectKind,
@@ -59,9 +60,9 @@ pub async fn run(control: Arc<Control>) {
     let caller = Caller::manager(control.clone());
     let mut standing = control.context.shared.standing.clone();
     while standing.wait_for(|standing| standing.is_leader).await.is_ok() {
-        let mut desks = BTreeMap::new();
+        let (mut desks, elected) = (BTreeMap::new(), Instant::now());
         while standing.borrow().is_leader {
-            if let Err(error) = look(&control, &caller, &mut desks).await {
+            if let Err(error) = look(&control, &caller, &mut desks, elected.elapsed()).await {
                 tracing::debug!(%error, "alerts are looked at again in a moment");
             }
             sleep(TICK).await;
@@ -69,11 +70,12 @@ pub async fn run(control: Arc<Control>) {
     }
 }
 
-/// Tells each receiver what it is to hear now.
+/// Tells each receiver what it is to hear now. `led`: for how long this manager has been the leader.
 async fn look(
     control: &Control,
     caller: &Caller,
     desks: &mut BTreeMap<String, Desk>,
+    led: Duration,
 ) -> Result<(), ApiError> {
     let views = alerts(caller).await?;
     desks.retain(|name, _| views.iter().any(|view| view.alert.spec.name == *name));
@@ -85,6 +87,8 @@ async fn look(
     for problem in &mut seen.problems {
         // As in a freeze: not told now, and not taken for over.
         problem.frozen |= silences.iter().any(|silence| silence.spec.covers(&problem.name, seen.time));
+        // It may have ended while nobody led: the nodes are only connecting.
+        problem.frozen |= led < NODES_CONNECT && seen.time.since(problem.since) > led;
     }
     // Side by side: one that does not answer holds no other up.
     let tells = views.into_iter().map(|view| {

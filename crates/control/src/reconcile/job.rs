@@ -104,6 +104,13 @@ fn slots<'a>(pass: &Pass<'a>, service: &Service) -> Vec<(Slot, SlotTasks<'a>)> {
     slots.into_iter().map(|slot| (slot, read(pass, service, slot))).collect()
 }
 
+/// Whether the next look at a job ends it.
+pub(crate) fn is_ending(pass: &Pass<'_>, service: &Service) -> bool {
+    let (Some(policy), Some(status)) = (&service.spec.job, &service.job) else { return false };
+    let is_open = !status.is_over() && !service.removing;
+    is_open && end(pass, service, &slots(pass, service), policy, status).is_some()
+}
+
 /// How a job that is not over yet has come to its end.
 fn end(
     pass: &Pass<'_>,

@@ -19,8 +19,8 @@ use model::{
 };
 
 use crate::{
-    pass::Pass,
-    reap,
+    pass::{Key, Pass},
+    reap, reports,
     slots::{self, wanted, wants},
     stack, unready, update,
 };
@@ -43,7 +43,8 @@ pub(crate) fn service(pass: &mut Pass<'_>, id: ServiceId, resume: u32) -> Option
         pass.soft.needed.entry(name.clone()).or_default().insert(id);
     }
     if let (Some(policy), Some(status)) = (&service.spec.job, &service.job) {
-        return job::job(pass, service, policy, status).then_some(0);
+        let waits = !status.is_over() && reports::are_awaited(pass, service, Key::Service(id));
+        return (!waits && job::job(pass, service, policy, status)).then_some(0);
     }
     stack::follow(pass, service);
     // A change of the service begins at 0 again; a look that goes on has been through all its tasks.
@@ -62,6 +63,13 @@ pub(crate) fn service(pass: &mut Pass<'_>, id: ServiceId, resume: u32) -> Option
             });
         }
         moves |= fill::slot(pass, service, slot) || is_left_behind(pass, service, slot);
+    }
+    let is_judged = moves
+        || slots::is_under_way(service)
+        || !service.spec.needs.is_empty()
+        || store.unready_tasks(id).next().is_some();
+    if is_judged && reports::are_awaited(pass, service, Key::Service(id)) {
+        return None;
     }
     unready::restart_early(pass, service);
     moves |= unready::restart(pass, service);

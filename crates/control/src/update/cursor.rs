@@ -92,6 +92,15 @@ pub(super) fn bounded(service: &Service, slots: usize, begin: ClusterTime) -> Op
     Some(Rollout { deadline, ..rollout.clone() })
 }
 
+/// A rollout cannot move while no manager leads. If its time ended then, it has all of it again from
+/// when this leader `began`.
+pub(super) fn renewed(service: &Service, slots: usize, began: ClusterTime) -> Option<Next> {
+    let rollout = service.rollout.as_ref().filter(|_| super::is_under_way(service))?;
+    rollout.deadline.filter(|deadline| *deadline < began && !waits_for_a_person(rollout))?;
+    let deadline = Some(began + bound::whole(service, rollout, slots));
+    Some(Next::Change(Rollout { deadline, ..rollout.clone() }))
+}
+
 fn fail(
     service: &Service,
     rollout: &Rollout,

@@ -2,7 +2,7 @@
 
 use model::{
     node::NodeClass,
-    service::{FailureAction, Mode, RolloutState, Service, Slot},
+    service::{FailureAction, Mode, Rollout, RolloutState, Service, Slot},
     task::{Attempt, DesiredState, Health, Task, TaskState},
     time::ClusterTime,
 };
@@ -131,7 +131,10 @@ impl<'a> Standing<'a> {
         let Some(task) = arrived else {
             let stuck = tasks.stopping.filter(|task| task.observed.state == TaskState::Stopping);
             if let Some(task) = stuck.filter(|_| tasks.active.is_empty()) {
-                self.expect_by(pass, task.since + policy.progress_deadline);
+                // The way back from a release that failed for it waits anew.
+                let rollout = service.rollout.as_ref().filter(|_| is_under_way(service));
+                let since = task.since.max(rollout.map(Rollout::begun).unwrap_or_default());
+                self.expect_by(pass, since + policy.progress_deadline);
                 let slot = words::slot_name(pass.store, self.slot);
                 self.failure =
                     self.overdue.then(|| format!("the old container of slot {slot} does not stop"));

@@ -35,6 +35,10 @@ pub struct World {
     pub control: Control,
     pub now: ClusterTime,
     pub ids: Counter,
+    /// When the leader began, and the nodes that it has heard; `None`: it has always led.
+    pub leader: Option<(ClusterTime, Vec<NodeId>)>,
+    /// Images are fetched before stops, of which only the leader knows.
+    pub fetches: bool,
     index: u64,
     next_node: u64,
     next_service: u64,
@@ -55,6 +59,8 @@ impl World {
             control: Control::new(),
             now: ClusterTime(1_000_000_000),
             ids: Counter(0),
+            leader: None,
+            fetches: false,
             index: 0,
             next_node: 0,
             next_service: 0,
@@ -153,6 +159,9 @@ impl World {
         let mut observed = task.observed.clone();
         change(&mut observed);
         observed.attempt = observed.attempt.max(1);
+        if observed.state == TaskState::Running {
+            observed.image = "sha256:1".into();
+        }
         let incarnation = self.store.node(node).expect("a known node").incarnation;
         let reports = vec![TaskReport { task: task.id, observed }];
         self.must(Command::Observe { node, incarnation, reports });
@@ -160,7 +169,15 @@ impl World {
 
     /// One plan, checked: a control loop without memory decides the same, and the kept view of the nodes is right.
     pub fn plan(&mut self) -> Plan {
+        if self.fetches {
+            self.control.fetches().open(&self.store);
+            return self.control.decide(&self.store, self.now, &mut self.ids);
+        }
         let mut twin = Control::new();
+        if let Some((began, heard)) = &self.leader {
+            twin = twin.began(*began);
+            heard.iter().for_each(|node| _ = (twin.heard(*node), self.control.heard(*node)));
+        }
         let theirs = twin.decide(&self.store, self.now, &mut self.ids.clone());
         let ours = self.control.decide(&self.store, self.now, &mut self.ids);
         assert_eq!(normal(&ours), normal(&theirs), "noted changes and a look at everything must agree");

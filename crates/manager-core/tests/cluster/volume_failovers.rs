@@ -95,6 +95,20 @@ fn service_goes_on_with_the_newest_verified_backup_and_says_how_old_it_is() {
 }
 
 #[test]
+fn node_that_came_back_while_no_manager_led_keeps_its_service() {
+    let (mut world, own, _) = world(331, None);
+    lose(&mut world, own);
+    world.run_for(AFTER / 2);
+    world.crash(ONE);
+    world.run_for(AFTER * 2);
+    world.restart(ONE);
+    world.run_for(Duration::from_secs(5));
+    world.away.remove(&own);
+    world.run_for(AFTER);
+    assert_eq!((volume(&world).spec.moving, &world.volume_work[..]), (None, &[][..]));
+}
+
+#[test]
 fn dump_is_read_by_the_service_before_it_gets_requests() {
     let (mut world, own, other) = world(322, Some("dump"));
     lose(&mut world, own);
