@@ -77,7 +77,7 @@ impl Fetches {
 
     /// What is wanted and not settled, of rollouts that are under way or left a replica behind.
     pub fn open(&mut self, store: &Store) -> Vec<Fetch> {
-        self.wanted.retain(|fetch, _| {
+        let is_needed = |fetch: &Fetch| {
             let is_behind =
                 |task: &Task| task.service == fetch.service && task.is_active() && !store.is_current(task);
             let needs_it = |service: &&Service| match service.is_rolled_out() {
@@ -87,8 +87,11 @@ impl Fetches {
             let rollout = store.service(fetch.service).filter(needs_it);
             let rollout = rollout.and_then(|service| service.rollout.as_ref());
             rollout.is_some_and(|rollout| (rollout.target, rollout.begun()) == (fetch.template, fetch.begun))
-        });
-        self.known.retain(|fetch, _| self.wanted.contains_key(fetch));
+        };
+        self.wanted.retain(|fetch, _| is_needed(fetch));
+        // Once the replica is stopped nothing is wanted there, and its successor has no node yet.
+        self.known
+            .retain(|fetch, came| self.wanted.contains_key(fetch) || (came.is_ok() && is_needed(fetch)));
         self.delayed.retain(|fetch, _| self.wanted.contains_key(fetch));
         self.wanted.keys().filter(|fetch| !self.known.contains_key(fetch)).copied().collect()
     }

@@ -7,7 +7,7 @@ use model::{
     id::{CronId, NodeId, ServiceId, TaskId, TokenId},
     node::{Availability, NodeState},
     service::{Service, Slot, TemplateVersion},
-    task::{Inheritance, PendingReason, Task},
+    task::{Inheritance, NO_IMAGE, PendingReason, Task, TaskState},
     time::ClusterTime,
 };
 use rustc_hash::FxHashMap;
@@ -278,6 +278,27 @@ impl Pass<'_> {
         if frozen.len() < self.store.node_count() { frozen } else { Vec::new() }
     }
 
+    /// A node that has run the image, once two others could not get it: the registry may have
+    /// deleted it, and the next rejection fails the release.
+    fn node_with_image(&self, fill: &Fill<'_>, avoid: &[NodeId]) -> Option<NodeId> {
+        if avoid.is_empty() {
+            return None;
+        }
+        let service = fill.service;
+        let image =
+            |version| Some((&service.template_of(version)?.container.image, service.pins.get(&version)));
+        let is_same = |task: &&Task| image(task.template) == image(fill.version);
+        let lacked = |task: &&Task| {
+            task.observed.state == TaskState::Rejected && task.observed.message.starts_with(NO_IMAGE)
+        };
+        self.store.tasks_of_slot(service.id, fill.slot).filter(is_same).filter(lacked).nth(1)?;
+        let ran = self.store.tasks_of_service(service.id).filter(is_same);
+        let nodes = ran.filter(|task| !task.observed.image.is_empty()).filter_map(|task| task.node);
+        nodes
+            .filter_map(|node| self.store.node(node))
+            .find_map(|node| (node.state == NodeState::Ready && !avoid.contains(&node.id)).then_some(node.id))
+    }
+
     /// Takes a place for a task that exists, or for one that gets its id with the place.
     fn place(&mut self, known: Option<TaskId>, fill: &Fill<'_>, avoid: &[NodeId]) -> Place {
         let template = fill.service.template_of(fill.version).expect("a wanted template is kept");
@@ -318,10 +339,11 @@ impl Pass<'_> {
         let avoid = if frozen.is_empty() { avoid } else { &[avoid, &frozen].concat() };
         let hook = fill.slot == Slot::HOOK;
         let want = Want { service: fill.service, version: fill.version, only, avoid, hook };
-        let ids = &mut self.ids;
         // Where the replica before was stopped for this one, its image was fetched.
         let before = fill.previous.and_then(|task| task.node).filter(|node| !avoid.contains(node));
         let near = before.filter(|node| !hook && self.fetches.has(fill.service, *node));
+        let near = near.or_else(|| self.node_with_image(fill, avoid));
+        let ids = &mut self.ids;
         if let (Some(_), None) = (near, only) {
             let near = Want { only: near, ..want };
             if let Ok(place) =
