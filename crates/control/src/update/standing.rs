@@ -229,7 +229,9 @@ impl<'a> Standing<'a> {
         let place = || self.place(pass, task);
         let message = words::with_cause(task);
         let rejections = restart::failures(task);
-        if rejections >= MAX_REJECTIONS {
+        // Whoever resumes a rollout has mended what they were about.
+        let is_anew = service.rollout.as_ref().is_none_or(|rollout| rollout.resumed <= Some(task.created));
+        if rejections >= MAX_REJECTIONS && is_anew {
             return Some(format!("{} was rejected {}{message}", place(), words::times(rejections)));
         }
         if let Some(early) = self.early_end(pass, service, task) {
