@@ -180,7 +180,10 @@ impl Manager {
                 Some(item) => {
                     let value = self.unseal(item, item.newest().number);
                     let wrong = value.map_or_else(|_| Vec::new(), |value| validate_certificate(&value));
-                    problems.extend(wrong.into_iter().map(|wrong| Problem { path: path.clone(), ..wrong }));
+                    problems.extend(wrong.into_iter().map(|wrong| Problem {
+                        path: path.clone(),
+                        message: format!("secret \"{name}\": {}", wrong.message),
+                    }));
                 }
             }
         }

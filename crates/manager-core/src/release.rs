@@ -18,6 +18,16 @@ use model::{
 
 use crate::Manager;
 
+/// The first few secrets and configs of which `next` has other versions, such as `config app 2 -> 3`.
+fn new_values(old: &ServiceSpec, next: &ServiceSpec) -> String {
+    let changed = next.template.container.files().filter_map(|(kind, mount)| {
+        let before = old.template.container.mounts_item(kind, &mount.name).next()?;
+        let version = mount.version.filter(|version| *version != before)?;
+        Some(format!("{kind} {} {before} -> {version}", mount.name))
+    });
+    changed.take(3).collect::<Vec<_>>().join(", ")
+}
+
 impl Manager {
     pub(crate) fn deploy(
         &self,
@@ -91,6 +101,7 @@ impl Manager {
             holding.is_some() && old.previous.as_deref().is_some_and(|before| !has_image(before));
         let has_ports = old.previous.iter().chain([&old.spec]).any(|spec| !spec.ports.is_empty());
         ReleaseNote {
+            job: new_values(&old.spec, next),
             // Those that the service declares are as it declares them next.
             canary: holding.filter(|policy| old.spec.update.canary.as_ref() != Some(policy)).cloned(),
             skips_unfinished: self.may_skip(old) || (is_on_trial && self.other_version().is_none()),

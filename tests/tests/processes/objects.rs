@@ -228,6 +228,8 @@ fn a_service_and_the_values_that_it_mounts_make_one_release() {
     apply(&cluster, &files("app", "one", ""));
     assert!(apply(&cluster, &files("app", "two", "")).contains("service/web changed"));
     has(2, 2);
+    let history = ctl.ok(&["service", "history", "web"]).expect("shown");
+    assert!(history.contains("config app 1 -> 2"), "{history}");
     let with_secret = files("app", "{{ secret \"api\" }}", "secrets: [{ name: api }]");
     apply(&cluster, &with_secret);
     has(3, 3);
@@ -240,11 +242,46 @@ fn a_service_and_the_values_that_it_mounts_make_one_release() {
     let on_trial = |value| files("app", value, "env: { A: b }").replace("replicated: 0", "replicated: 1");
     apply(&cluster, &on_trial("one"));
     ctl.ok(&["deploy", "pause", "web"]).expect("paused");
-    let refused = ctl.say_to(&["apply", "-f", "-"], &on_trial("two"));
-    assert!(refused.code == 5 && refused.err.contains("to every replica"), "{}", refused.all());
+    for files in [on_trial("two"), on_trial("two").replacen("team: mx", "team: mx, commit: b", 1)] {
+        let refused = ctl.say_to(&["apply", "-f", "-"], &files);
+        assert!(refused.code == 5 && refused.err.contains("to every replica"), "{}", refused.all());
+    }
 
     let pruned = ctl.say_to(&["apply", "-f", "-", "--prune", "-l", "team=mx"], &files("renamed", "two", ""));
     assert!(pruned.code == 0 && pruned.err.contains("config/app stays"), "{}", pruned.all());
+}
+
+#[test]
+fn new_values_are_shown_with_what_they_change_and_applied_in_an_order_that_works() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("a manager");
+    let diff = |files: &str| cluster.ctl().say_to(&["diff", "-f", "-"], files).all();
+    let files = |value: &str, secrets: &str| {
+        let mounts = format!("configs: [{{ name: app }}], secrets: [{secrets}]");
+        let web = service("web", &mounts).replace("replicated: 0", "replicated: 1");
+        format!(
+            "{web}---\nkind: config\nname: app\ntemplate: true\nvalue: '{value}'\n---\nkind: cron\nname: sync\n\
+             schedule: 12 4 * * *\njob:\n  job: {{}}\n  template:\n    restart: {{ condition: none }}\n    \
+             container: {{ image: 'registry.example/sync:1', {mounts} }}\n"
+        )
+    };
+    apply(&cluster, &files("one", ""));
+    let shown = diff(&files("two", ""));
+    assert!(shown.contains("replaces replica: 1"), "{shown}");
+
+    let with_secret =
+        files("{{ secret \"api\" }}", "{ name: api }") + "---\nkind: secret\nname: api\nvalue: key\n";
+    let shown = diff(&with_secret);
+    assert!(shown.contains("secrets[0].name: api") && !shown.contains("image"), "{shown}");
+    apply(&cluster, &with_secret);
+    assert_eq!(diff(&with_secret).trim(), "");
+
+    let presenting = |pem: &str| {
+        let port = "ports: [{ published: 8443, target: 80, http: { tls: { secret: pem } } }]";
+        format!("{}{port}\n---\nkind: secret\nname: pem\nvalue: {pem:?}\n", service("front", ""))
+    };
+    assert_eq!(cluster.ctl().say_to(&["apply", "-f", "-"], &presenting("no certificate")).code, 2);
+    let made = rcgen::generate_simple_self_signed(["front.example".to_owned()]).expect("made");
+    apply(&cluster, &presenting(&(made.cert.pem() + &made.signing_key.serialize_pem())));
 }
 
 /// A service of the team `mx` without replicas, with more fields of its container.

@@ -3,7 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use http::{Method, StatusCode};
-use model::request::{ErrorCode, PreviewedTask};
+use model::{
+    request::{ErrorCode, PreviewedTask},
+    service::Slot,
+};
 use serde_json::{Value, json};
 
 use super::{Kind, Told, declared, delete, escaped, kinds, named, unreadable};
@@ -173,13 +176,20 @@ pub async fn diff(session: &Session, files: Files) -> Result<Code, Failure> {
     let steps = plan(&client, &kinds, documents).await?;
     let mut found = Vec::new();
     for Step { kind, document, told, .. } in steps {
-        let told = told.unwrap_or_else(|_| Told {
-            change: "unchecked".into(),
-            before: Value::Null,
-            after: document.tree(),
-            replaced: Vec::new(),
-            stopped: Vec::new(),
-        });
+        let told = match told {
+            Ok(told) => told,
+            Err(_) => {
+                // What is not there, or may not be read, is shown whole.
+                let stored = client.rest(Method::GET, &kind.at(&document.name, "?spec=true"), None).await;
+                Told {
+                    change: "unchecked".into(),
+                    before: stored.map(|(_, tree)| tree).unwrap_or_default(),
+                    after: document.tree(),
+                    replaced: Vec::new(),
+                    stopped: Vec::new(),
+                }
+            }
+        };
         if told.change == "unchanged" {
             continue;
         }
@@ -231,11 +241,20 @@ async fn plan<'a>(
         // Services are declared after their volumes and shares, unless those need them.
         let lacks_owner = matches!(failure.api, Some(ErrorCode::Denied | ErrorCode::NotFound));
         let awaited = new().find(|(_, step)| lacks_owner && is_owner(&step.document, document));
+        // A config that names another secret waits for the crons that mount that from now on.
+        let is_cron = |step: &Step<'_>| {
+            step.kind.kind == "cron" && failure.message.starts_with(&format!("cron {} ", step.document.name))
+        };
+        let awaited = awaited.or_else(|| new().find(|(_, step)| document.kind == "config" && is_cron(step)));
         // Such as a service in a network that is declared beside it.
         let awaited =
             awaited.or_else(|| new().find(|(at, step)| *at < place && may_end(failure, &step.document)));
         let Some((at, _)) = awaited else { return Err(of(document, failure.clone(), 0)) };
-        is_last[place] = at > place || is_last[at];
+        is_last[place] |= at > place || is_last[at];
+        for (later, Step { document: user, .. }) in planned.iter().enumerate() {
+            let mounts_it = user.kind == "service" && mounts.contains(&(user.name.clone(), id(document)));
+            is_last[later] |= mounts_it && is_last[place];
+        }
     }
     let mut ordered: Vec<_> = is_last.into_iter().zip(planned).collect();
     ordered.sort_by_key(|(is_last, _)| *is_last);
@@ -269,8 +288,16 @@ async fn judge_followers(
 ) -> Result<(), Failure> {
     let new: BTreeSet<String> =
         steps.iter().filter(|step| step.is_new()).map(|step| id(&step.document)).collect();
+    // Labels and replicas make no release.
+    let is_released = |name: &str| {
+        let step = steps.iter().find(|step| step.kind.kind == "service" && step.document.name == name);
+        let told = step.and_then(|step| step.told.as_ref().ok());
+        told.is_none_or(|told| {
+            told.change != "unchanged" && told.before["template"] != told.after["template"]
+        })
+    };
     let (changed, same): (BTreeSet<_>, BTreeSet<_>) =
-        mounts.iter().cloned().partition(|(service, _)| new.contains(&format!("service/{service}")));
+        mounts.iter().cloned().partition(|(service, _)| is_released(service));
     for Step { kind, document, told, .. } in steps {
         let own = id(document);
         let mut followed = same.iter().filter(|(_, file)| new.contains(file));
@@ -280,9 +307,19 @@ async fn judge_followers(
             && followed.any(|(service, _)| own == format!("service/{service}"))
         {
             told.change = "changed".into();
+            told.replaced = replicas(client, &document.name).await?;
+            told.replaced.retain(|task| !told.stopped.contains(task));
         }
     }
     Ok(())
+}
+
+/// The replicas that a service has now.
+async fn replicas(client: &Client, service: &str) -> Result<Vec<PreviewedTask>, Failure> {
+    let (view, _) = wait::view(client, service.to_owned()).await?;
+    let name = |id| view.nodes.iter().find(|node| node.id == id).map(|node| node.name.clone());
+    let tasks = view.tasks.iter().filter(|task| task.is_active() && task.slot != Slot::HOOK);
+    Ok(tasks.map(|task| PreviewedTask { slot: task.slot, node: task.node.and_then(name) }).collect())
 }
 
 /// Such as `config/app`.
