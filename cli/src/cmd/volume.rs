@@ -100,6 +100,11 @@ pub async fn run(session: &Session, command: VolumeCommand) -> Result<Code, Fail
         VolumeCommand::Repository { secret } => {
             let mut settings = network::settings(&client).await?;
             if let Some(secret) = secret {
+                if secret.is_empty() {
+                    return Err(Failure::invalid(
+                        "SECRET is empty; a repository can be replaced, but not unset",
+                    ));
+                }
                 settings.volume_repository = secret;
                 client.change(Request::SetSettings(settings.clone())).await?;
                 data::try_repository(session, &client).await;

@@ -29,6 +29,8 @@ pub(crate) enum Home {
     /// Several nodes have a volume of that name, or another one than where it ran: nobody knows
     /// which is meant. `one_each`: each of several replicas may have had one.
     Unclear { nodes: Vec<NodeId>, volume: String, one_each: bool },
+    /// The home of `volume` is `node`, and the data of the template's volume `other` is `elsewhere`.
+    Apart { node: NodeId, volume: String, other: String, elsewhere: NodeId },
 }
 
 fn volumes(template: &TaskTemplate) -> impl Iterator<Item = &str> {
@@ -47,8 +49,14 @@ pub(crate) fn of(store: &Store, service: &Service, template: &TaskTemplate, slot
             .map_or(open, |first| of(store, service, template, Slot::Replica(first)));
     }
     let named = |volume: &str| volume.to_owned();
-    if let Some((volume, node)) = declared(store, template) {
-        return Home::At { node, volume: named(volume) };
+    if let Some((volume, node)) = declared(store, template).next() {
+        return match left_behind(store, template, node) {
+            None => Home::At { node, volume: named(volume) },
+            Some((other, UNKNOWN_HOME)) => Home::At { node: UNKNOWN_HOME, volume: named(other) },
+            Some((other, elsewhere)) => {
+                Home::Apart { node, volume: named(volume), other: named(other), elsewhere }
+            }
+        };
     }
     let last = last_of(store, service, template, slot);
     let is_removed = |node: NodeId| {
@@ -106,10 +114,24 @@ pub(crate) fn changing<'t>(store: &Store, template: &'t TaskTemplate) -> Option<
     })
 }
 
-/// What an administrator said of one of the template's volumes.
-fn declared<'t>(store: &Store, template: &'t TaskTemplate) -> Option<(&'t str, NodeId)> {
-    let homes = &store.cluster()?.settings.volume_homes;
-    volumes(template).find_map(|volume| Some((volume, *homes.get(volume)?)))
+/// What an administrator said of the template's volumes.
+fn declared<'t>(store: &Store, template: &'t TaskTemplate) -> impl Iterator<Item = (&'t str, NodeId)> {
+    volumes(template)
+        .filter_map(|volume| Some((volume, *store.cluster()?.settings.volume_homes.get(volume)?)))
+}
+
+/// A volume of the template that a container on `home` would not find, and the node that has it.
+/// What only a lost node has is not waited for: whoever names another home has given that up.
+fn left_behind<'t>(store: &Store, template: &'t TaskTemplate, home: NodeId) -> Option<(&'t str, NodeId)> {
+    let (homes, there) = (&store.cluster()?.settings.volume_homes, store.node(home)?);
+    volumes(template).find_map(|volume| {
+        let has = |node: &&Node| node.state == NodeState::Ready && node.facts.volumes.contains(volume);
+        let elsewhere = match homes.get(volume) {
+            Some(declared) => *declared,
+            None => there.facts.lacks_volume(volume).then(|| store.nodes().find(has))??.id,
+        };
+        (elsewhere != home).then_some((volume, elsewhere))
+    })
 }
 
 /// Why a declaration cannot take the place of a service's: its constraints exclude the node that has a replica's data.
@@ -121,15 +143,16 @@ pub fn excluded(store: &Store, service: &Service, new: &ServiceSpec) -> Option<S
         let broken = new.template.placement.constraints.iter().find(|constraint| !constraint.admits(place))?;
         let name = node_name(store, node);
         Some(format!(
-            "node {name} has volume {volume}, which this service uses, and {broken} excludes it; if the volume is elsewhere: \
-             orchctl volume set-home {volume} NODE"
+            "node {name} has volume {volume}, which this service uses, and {broken} excludes it; to take the data along, \
+             remove the constraints first, then orchctl volume move {volume} --to NODE; if it is elsewhere already: orchctl \
+             volume set-home {volume} NODE"
         ))
     })
 }
 
 /// Whether an administrator said where a volume of this service is.
 pub(crate) fn is_declared(store: &Store, service: &Service) -> bool {
-    declared(store, &service.spec.template).is_some()
+    declared(store, &service.spec.template).next().is_some()
 }
 
 /// Where the slot's newest container was that had one of the template's volumes.
@@ -155,12 +178,12 @@ fn last_of(store: &Store, service: &Service, template: &TaskTemplate, slot: Slot
 
 /// Why a task is not where its volume is; `None`: it is, or has none.
 pub(crate) fn moved(store: &Store, service: &Service, task: &Task) -> Option<String> {
-    let (volume, home) = declared(store, service.template_of(task.template)?)?;
+    let (volume, home) =
+        declared(store, service.template_of(task.template)?).find(|(_, home)| task.node != Some(*home))?;
     if home == UNKNOWN_HOME {
         return Some(unknown(volume));
     }
-    (task.node != Some(home))
-        .then(|| format!("the home of volume {volume} is node {}", node_name(store, home)))
+    Some(format!("the home of volume {volume} is node {}", node_name(store, home)))
 }
 
 fn unknown(volume: &str) -> String {
@@ -189,6 +212,14 @@ impl Home {
             )),
             Home::At { node, volume } => {
                 Some(format!("waits for node {}, which has volume {volume}", node_name(store, *node)))
+            }
+            Home::Apart { node, volume, other, elsewhere } => {
+                let [here, there] = [node, elsewhere].map(|node| node_name(store, *node));
+                Some(format!(
+                    "volume {volume} is on node {here}, and volume {other} on node {there}; scale the service to 0 and \
+                     orchctl volume move {other} --to {here}; or, to go on with what {here} has of it: orchctl volume \
+                     set-home {other} {here}"
+                ))
             }
             Home::Unclear { nodes, volume, one_each } => {
                 let names: Vec<String> = nodes.iter().map(|node| node_name(store, *node)).collect();

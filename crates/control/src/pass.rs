@@ -326,7 +326,7 @@ impl Pass<'_> {
             (Home::At { node, .. }, _) => Some(*node),
             (_, Slot::Node(node)) => Some(node),
             (Home::Open { .. }, Slot::Replica(_)) => None,
-            (Home::Unclear { .. }, _) => {
+            (Home::Unclear { .. } | Home::Apart { .. }, _) => {
                 let message = home.waits(self.store).unwrap_or_default();
                 return Err(PendingReason { message, ..PendingReason::default() });
             }

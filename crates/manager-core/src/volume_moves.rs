@@ -130,6 +130,13 @@ impl Manager {
                         self.node_name(to)
                     )));
                 }
+                if self.store.node(from).is_some_and(|node| node.state == NodeState::Down) {
+                    let [from, to] = [from, to].map(|node| self.node_name(node));
+                    return Err(conflict(format!(
+                        "node {from}, which has volume {volume}, is down; to go on from a backup: orchctl volume restore \
+                         {volume} --to {to}"
+                    )));
+                }
                 if let Some(taken) = self.volume(&copy_of(&volume)).map(|taken| &taken.spec) {
                     let (name, service) = (&taken.name, &taken.service);
                     return Err(conflict(format!(
@@ -140,7 +147,15 @@ impl Manager {
                 let users = self.users_of_move(&volume, None).map_err(conflict)?;
                 if let Some((service, lack)) = control::lacks(&self.store, &users, to) {
                     let (name, node) = (&service.spec.name, self.node_name(to));
-                    return Err(conflict(format!("service {name} could not start on node {node}: {lack}")));
+                    let advice = match lack.contains("constraint") {
+                        true => format!(
+                            "; remove that first: orchctl service update {name} --constraint-rm CONSTRAINT"
+                        ),
+                        false => String::new(),
+                    };
+                    return Err(conflict(format!(
+                        "service {name} could not start on node {node}: {lack}{advice}"
+                    )));
                 }
                 let (step, (services, problem, last_try)) = (MoveStep::Copy, Default::default());
                 VolumeMove { from, to, replace, step, services, problem, last_try, failover: None }
@@ -173,8 +188,9 @@ impl Manager {
                     && service.spec.template.container.volumes().any(|name| name != volume) =>
             {
                 Err(format!(
-                    "service {} would start without its other volumes: scale it to 0, and move each of them",
-                    service.spec.name
+                    "service {} would start without its other volumes: scale it to 0, and move each of {}",
+                    service.spec.name,
+                    service.spec.template.container.volumes().collect::<Vec<_>>().join(", ")
                 ))
             }
             Mode::Replicated(count) => Ok((service.id, count)),

@@ -48,7 +48,7 @@ pub(super) async fn run(session: &Session, client: &Client, wanted: Move) -> Res
     };
     if !moved.problem.is_empty() {
         let from = get_node(client, moved.from.to_string()).await?.node.facts.hostname;
-        let message = format!("{name} stays on {from}, and its services run there: {}", moved.problem);
+        let message = format!("{name} stays on {from}, with its services: {}", moved.problem);
         return Err(Failure::error(message));
     }
     starts(client, &name, &moved).await?;

@@ -74,7 +74,8 @@ impl Store {
         let why = match (users.next(), self.nodes().find(|node| node.facts.volumes.contains(name))) {
             (Some((kind, user, _)), _) => format!("{kind} \"{user}\" mounts it"),
             (None, Some(node)) => {
-                format!("its data lies on node {}; first: orchctl volume rm {name}", node.facts.hostname)
+                let node = &node.facts.hostname;
+                format!("its data lies on node {node}; first: orchctl volume rm {name} --node {node}")
             }
             (None, None) => return Ok(()),
         };
