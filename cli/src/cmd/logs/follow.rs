@@ -24,7 +24,8 @@ use super::{Kept, Printer, Style};
 use crate::{
     client::{Client, LogItem, LogStream, WatchItem},
     exit::{Code, Failure},
-    output, wait,
+    output::{self, progress::Progress},
+    wait,
 };
 
 /// Between two attempts to reach a source that broke; its node may be away for hours.
@@ -46,6 +47,8 @@ pub struct Subject {
     index: u64,
     /// Tasks that end are looked at as well: one that ends at once may never be told to run.
     ended: bool,
+    /// It is a whole job, whose logs end with it.
+    is_job: bool,
 }
 
 impl Subject {
@@ -67,7 +70,8 @@ pub async fn subject(client: &Client, of: &str) -> Result<Option<Subject>, Failu
             Err(failure) if failure.api == Some(ErrorCode::NotFound) => continue,
             other => other?,
         };
-        let subject = |slot| Subject { service: view.service.id, slot, index, ended: false };
+        let is_job = view.service.job.is_some() && slot.is_none();
+        let subject = |slot| Subject { service: view.service.id, slot, index, ended: is_job, is_job };
         return Ok(match slot {
             None => Some(subject(None)),
             Some(name) => slot_named(&view, name).map(|slot| subject(Some(slot))),
@@ -82,7 +86,7 @@ fn slot_named(view: &ServiceView, name: &str) -> Option<Slot> {
     name.parse().ok().map(Slot::Replica).or_else(of_node)
 }
 
-/// Follows until the service is removed.
+/// Follows until the service is removed, or the job is over.
 ///
 /// # Errors
 /// The watch was refused, or no manager can be reached.
@@ -96,13 +100,21 @@ pub async fn follow(
     client.wait_longer();
     let mut follower = Follower::new(client, options, printer);
     stream.into_iter().for_each(|stream| follower.take_first(stream));
-    follower.follow(subject).await.map(|()| Code::DONE)
+    let mut silent = Progress::new(true);
+    tokio::select! {
+        removed = follower.follow(subject) => removed?,
+        // A job that is gone is told by its event.
+        Ok(view) = wait::job(client, subject.service, subject.index, false, &mut silent), if subject.is_job => {
+            follower.finish(&view).await?;
+        }
+    }
+    Ok(Code::DONE)
 }
 
 /// Keeps the last lines of every task of a service that starts after an index of the log, for as long as it is polled: a task
 /// that a failed rollout stopped has no container any more, and its lines are gone with it.
 pub async fn keep(client: &Client, service: ServiceId, index: u64, kept: Kept) {
-    let subject = Subject { service, slot: None, index, ended: true };
+    let subject = Subject { service, slot: None, index, ended: true, is_job: false };
     let options = LogOptions { follow: true, timestamps: true, ..LogOptions::default() };
     // Lines are a help, not the matter: without them the deployment is followed all the same.
     let _ = follow(client, subject, options, None, Printer::keeping(kept)).await;
@@ -121,7 +133,7 @@ pub async fn until(
     done: impl Future<Output = Result<ServiceView, Failure>>,
 ) -> Result<ServiceView, Failure> {
     client.wait_longer();
-    let subject = Subject { service, slot: None, index, ended: true };
+    let subject = Subject { service, slot: None, index, ended: true, is_job: false };
     let options = LogOptions { follow: true, ..LogOptions::default() };
     let mut follower = Follower::new(client, options, Printer::new(style));
     let mut done = std::pin::pin!(done);
