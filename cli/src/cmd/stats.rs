@@ -15,6 +15,7 @@ use serde::Serialize;
 use super::Session;
 use crate::{
     args::Stats,
+    client::LogStream,
     exit::{Code, Failure},
     output::{self, json, rows::size, table::Table},
 };
@@ -44,14 +45,28 @@ struct Row {
 /// # Errors
 /// It was refused, or no node can be asked.
 pub async fn run(session: &Session, stats: Stats) -> Result<Code, Failure> {
-    let follow = !stats.no_stream;
-    let mut stream = session.client()?.logs(Request::Stats { of: stats.of, follow }).await?;
+    let (client, follow) = (session.client()?, !stats.no_stream);
+    loop {
+        let stream = client.logs(Request::Stats { of: stats.of.clone(), follow }).await?;
+        if let Some(code) = show(session, stream, follow).await? {
+            return Ok(code);
+        }
+        // After an election, or without a node, its tasks are found anew.
+        client.wait_longer();
+        tokio::select! {
+            () = tokio::time::sleep(EVERY) => {}
+            _ = tokio::signal::ctrl_c() => return Ok(Code::INTERRUPTED),
+        }
+    }
+}
+
+/// Prints what one stream brings; `None`: it is followed, and was cut.
+async fn show(session: &Session, mut stream: LogStream, follow: bool) -> Result<Option<Code>, Failure> {
     for source in &stream.plan {
         if let Some(why) = &source.missing {
             output::warn(format!("nothing from {}: {why}", source.node));
         }
     }
-    let mut is_cut = false;
     let mut open = stream.plan.iter().filter(|source| source.missing.is_none()).count();
     if open == 0 && !stream.plan.is_empty() {
         return Err(Failure::error("no node can be asked now"));
@@ -61,14 +76,22 @@ pub async fn run(session: &Session, stats: Stats) -> Result<Code, Failure> {
     turn.reset();
     while open > 0 {
         let item = tokio::select! {
-            item = stream.next() => item.map_err(|why| Failure::error(format!("the connection broke: {why}")))?,
+            item = stream.next() => item,
             _ = turn.tick(), if follow => {
                 print(session, &shown, true);
                 continue;
             }
-            _ = tokio::signal::ctrl_c() => return Ok(Code::INTERRUPTED),
+            _ = tokio::signal::ctrl_c() => return Ok(Some(Code::INTERRUPTED)),
         };
-        let Some(item) = item else { break };
+        let item = match item {
+            Ok(Some(item)) => item,
+            Ok(None) => break,
+            Err(why) if follow => {
+                output::warn(format!("the connection broke: {why}; asking again"));
+                return Ok(None);
+            }
+            Err(why) => return Err(Failure::error(format!("the connection broke: {why}"))),
+        };
         let node = stream.plan.get(item.source).map_or("", |source| &source.node);
         match item.frame {
             LogFrame::Data { bytes, .. } => {
@@ -82,18 +105,17 @@ pub async fn run(session: &Session, stats: Stats) -> Result<Code, Failure> {
                 open -= 1;
                 if let Some(why) = why {
                     output::warn(format!("nothing more from {node}: {why}"));
-                    is_cut = true;
+                    if follow {
+                        return Ok(None);
+                    }
                 }
             }
         }
     }
-    if follow && is_cut {
-        return Err(Failure::error("no node sends more"));
-    }
     if !follow {
         print(session, &shown, false);
     }
-    Ok(Code::DONE)
+    Ok(Some(Code::DONE))
 }
 
 fn rows(node: &str, earlier: &[Usage], used: Vec<Usage>) -> Vec<Row> {

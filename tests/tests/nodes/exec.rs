@@ -283,6 +283,21 @@ fn files_are_copied_both_ways_and_ports_are_reached() {
 }
 
 #[test]
+fn what_tasks_use_is_followed_over_a_restart_of_the_manager() {
+    let Some(site) = Site::with_shell("stats over a restart", 1, 1) else { return };
+    let mut command = site.cluster.ctl().command(&["stats", "--json"]);
+    let mut child = command.stdout(Stdio::piped()).spawn().expect("it starts");
+    let mut lines = BufReader::new(child.stdout.take().expect("piped")).lines().map_while(Result::ok);
+    assert!(lines.any(|line| line.contains("box.1")));
+    site.cluster.manager(0).kill().expect("killed");
+    site.cluster.manager(0).start().expect("started");
+    // More than were on their way.
+    assert_eq!(lines.filter(|line| line.contains("box.1")).take(3).count(), 3);
+    child.kill().expect("killed");
+    child.wait().expect("it ended");
+}
+
+#[test]
 fn what_tasks_use_is_told_by_their_nodes() {
     let Some(site) = Site::with_shell("what tasks use", 1, 2) else { return };
     let busy = ["exec", "box.1", "--", "sh", "-c", "echo ready; while :; do :; done"];
