@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use model::{
     node::NodeState,
-    request::{AuthorityView, Request},
+    request::{AuthorityView, ClusterStatus, Request},
 };
 use pki::CaCertificate;
 
@@ -68,8 +68,10 @@ async fn rotate(session: &Session, client: &Client, wait: &WaitFlags) -> Result<
     let mut progress = Progress::new(wait.quiet || wait.detach || session.global.json);
     let view = loop {
         let view = view(client).await?;
-        progress.show(&lines(&view));
-        // Whoever is away is not waited for.
+        let members = client.ask::<ClusterStatus>(Request::GetStatus).await.map(|status| status.members);
+        let away = members.unwrap_or_default().into_iter().filter(|member| !member.reachable);
+        progress.show(&lines(&view, &away.map(|away| away.member.name).collect::<Vec<_>>()));
+        // Nodes that are away are not waited for; without every manager it cannot be finished.
         let present = view.nodes.iter().filter(|node| node.state == NodeState::Ready).count();
         if wait.detach || view.managers.is_empty() && present == 0 {
             break view;
@@ -105,7 +107,8 @@ async fn finish(session: &Session, client: &Client, leave_behind: bool) -> Resul
     Ok(())
 }
 
-fn lines(view: &AuthorityView) -> Vec<Line> {
+/// `away`: the managers that the leader does not hear.
+fn lines(view: &AuthorityView, away: &[String]) -> Vec<Line> {
     let line = |label: &str, names: Vec<&str>| Line {
         label: label.to_owned(),
         text: if names.is_empty() {
@@ -116,8 +119,9 @@ fn lines(view: &AuthorityView) -> Vec<Line> {
         done: names.is_empty(),
     };
     let up = view.nodes.iter().filter(|node| node.state == NodeState::Ready);
-    vec![
-        line("managers", view.managers.iter().map(String::as_str).collect()),
-        line("nodes", up.map(|node| node.name.as_str()).collect()),
-    ]
+    let mut managers = line("managers", view.managers.iter().map(String::as_str).collect());
+    if let Some(name) = view.managers.iter().find(|name| away.contains(name)) {
+        managers.text += &format!("; {name} is away: start or remove it. The rotation goes on after Ctrl-C");
+    }
+    vec![managers, line("nodes", up.map(|node| node.name.as_str()).collect())]
 }

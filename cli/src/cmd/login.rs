@@ -108,13 +108,17 @@ pub fn end(session: &Session, flags: Logout) -> Result<Code, Failure> {
     Ok(Code::DONE)
 }
 
-/// Says that a login is over, by this machine's clock: the managers refuse it by theirs.
+/// Says that a login or a certificate is over, by this machine's clock: the managers refuse it by
+/// theirs.
 pub fn warn_of_end(context: &Context) {
-    let ended =
-        context.method.as_ref().and_then(|_| until(context).ok()).filter(|until| *until <= age::now());
-    if let Some(until) = ended {
-        output::warn(format!("this login ended at {}: orchctl login {}", age::date(until), context.name));
-    }
+    let Some(ended) = until(context).ok().filter(|until| *until <= age::now()).map(age::date) else { return };
+    output::warn(match context.method {
+        Some(_) => format!("this login ended at {ended}: orchctl login {}", context.name),
+        None => format!(
+            "the certificate of this context ended at {ended} and cannot be renewed any more. An admin makes \
+             another, or root on a manager with --socket: orchctl user certificate NAME"
+        ),
+    });
 }
 
 /// Where the cluster is, and how one logged in last time.

@@ -66,6 +66,7 @@ fn authority_is_replaced_with_a_manager_away_and_what_the_former_one_issued_ends
     // One manager is not waited for that is not there, so the command says at its deadline whom it waits for.
     let said = cluster.ctl().say(&["authority", "rotate", "--timeout", "5s"]);
     assert!(said.code == 7 && said.err.contains(cluster.manager(away).name()), "{said:?}");
+    assert!(said.all().contains("is away"), "{said:?}");
     assert_ne!(fingerprint(&cluster), first);
     let said = cluster.ctl().say(&["authority", "rotate"]);
     assert_eq!(said.code, CONFLICT, "one at a time: {said:?}");

@@ -150,6 +150,8 @@ fn a_user_renews_its_certificate_over_a_key_of_its_own_and_it_keeps_its_life() {
     });
     let said = expired.expect("it expires");
     assert!(said.err.contains("expired"), "{said:?}");
+    let said = ann.say(&["service", "ls"]);
+    assert!(said.err.contains("orchctl user certificate"), "{said:?}");
 }
 
 #[test]
