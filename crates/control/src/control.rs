@@ -334,8 +334,9 @@ impl Control {
 }
 
 /// The services of which something is noted, in the order in which they get room that is short:
-/// services before jobs, so that an update does not lose its device to a queue; global ones first,
-/// since their tasks can go nowhere else; then the oldest.
+/// services before jobs, so that an update does not lose its device to a queue; then the oldest.
+/// A global one comes first, since its task can go nowhere else, unless that waits already: it
+/// would take what an update has freed for its own successor.
 fn in_turn(
     store: &Store,
     services: &BTreeMap<ServiceId, u32>,
@@ -346,8 +347,10 @@ fn in_turn(
     };
     let of_slots = std::iter::successors(slots.first(), next).map(|(id, _)| id);
     let mut ids: Vec<ServiceId> = services.keys().chain(of_slots).copied().collect();
-    let turn =
-        |service: &Service| (service.job.is_some(), service.spec.mode != Mode::Global, service.created);
+    let turn = |service: &Service| {
+        let waits = || store.pending_tasks().any(|task| task.service == service.id);
+        (service.job.is_some(), service.spec.mode != Mode::Global || waits(), service.created)
+    };
     ids.sort_by_cached_key(|id| (store.service(*id).map(turn), *id));
     ids.dedup();
     ids
