@@ -278,6 +278,16 @@ impl Pass<'_> {
         if frozen.len() < self.store.node_count() { frozen } else { Vec::new() }
     }
 
+    /// Whether a replica is as well spread on the node of its predecessor as anywhere.
+    fn may_stay(&self, fill: &Fill<'_>, node: NodeId) -> bool {
+        let service = fill.service;
+        let is_beside =
+            |task: &Task| task.service == service.id && task.slot != fill.slot && task.is_active();
+        let has_preference =
+            service.slots().nth(1).is_some() && !service.spec.template.placement.spread.is_empty();
+        !has_preference && !self.store.tasks_on_node(node).any(is_beside)
+    }
+
     /// A node that has run the image, once two others could not get it: the registry may have
     /// deleted it, and the next rejection fails the release.
     fn node_with_image(&self, fill: &Fill<'_>, avoid: &[NodeId]) -> Option<NodeId> {
@@ -294,9 +304,12 @@ impl Pass<'_> {
         self.store.tasks_of_slot(service.id, fill.slot).filter(is_same).filter(lacked).nth(1)?;
         let ran = self.store.tasks_of_service(service.id).filter(is_same);
         let nodes = ran.filter(|task| !task.observed.image.is_empty()).filter_map(|task| task.node);
-        nodes
-            .filter_map(|node| self.store.node(node))
-            .find_map(|node| (node.state == NodeState::Ready && !avoid.contains(&node.id)).then_some(node.id))
+        nodes.filter_map(|node| self.store.node(node)).find_map(|node| {
+            (node.state == NodeState::Ready
+                && node.spec.availability == Availability::Active
+                && !avoid.contains(&node.id))
+            .then_some(node.id)
+        })
     }
 
     /// Takes a place for a task that exists, or for one that gets its id with the place.
@@ -341,7 +354,8 @@ impl Pass<'_> {
         let want = Want { service: fill.service, version: fill.version, only, avoid, hook };
         // Where the replica before was stopped for this one, its image was fetched.
         let before = fill.previous.and_then(|task| task.node).filter(|node| !avoid.contains(node));
-        let near = before.filter(|node| !hook && self.fetches.has(fill.service, *node));
+        let near = before
+            .filter(|node| !hook && self.fetches.has(fill.service, *node) && self.may_stay(fill, *node));
         let near = near.or_else(|| self.node_with_image(fill, avoid));
         let ids = &mut self.ids;
         if let (Some(_), None) = (near, only) {

@@ -6,7 +6,7 @@
 //! (`fetches.rs`): a new leader asks again, and the nodes answer at once. A refusal that will not
 //! change fails the release at once, anything else when a replica's whole time is over: no replica
 //! is stopped for an image that may never come. The successor then starts on the node that fetched,
-//! if there is room.
+//! if there is room and its service is no better spread elsewhere.
 //!
 //! With the image a node looks for the paths that the successor will mount, so that a mistyped one
 //! fails the release in the same way.
