@@ -49,14 +49,23 @@ pub(crate) fn of(store: &Store, service: &Service, template: &TaskTemplate, slot
             .map_or(open, |first| of(store, service, template, Slot::Replica(first)));
     }
     let named = |volume: &str| volume.to_owned();
-    if let Some((volume, node)) = declared(store, template).next() {
-        return match left_behind(store, template, node) {
+    // Replicas beside it have volumes of the same name, which are theirs.
+    let beside = || -> BTreeSet<NodeId> {
+        let others = store.replicas_of_service(service.id).filter(|task| task.slot != slot);
+        others.filter_map(|task| task.node).collect()
+    };
+    let at = |node: NodeId, volume: &str| {
+        let mut others = volumes(template).filter(|other| *other != volume);
+        match others.find_map(|other| Some((other, left_behind(store, other, node, beside)?))) {
             None => Home::At { node, volume: named(volume) },
             Some((other, UNKNOWN_HOME)) => Home::At { node: UNKNOWN_HOME, volume: named(other) },
             Some((other, elsewhere)) => {
                 Home::Apart { node, volume: named(volume), other: named(other), elsewhere }
             }
-        };
+        }
+    };
+    if let Some((volume, node)) = declared(store, template).next() {
+        return at(node, volume);
     }
     let last = last_of(store, service, template, slot);
     let is_removed = |node: NodeId| {
@@ -65,11 +74,10 @@ pub(crate) fn of(store: &Store, service: &Service, template: &TaskTemplate, slot
             && !store.tasks_of_slot(service.id, slot).any(Task::may_have_container)
     };
     if let Some(node) = last.filter(|node| !is_removed(*node)) {
-        return Home::At { node, volume: named(volume) };
+        let is_there = |name: &&str| store.node(node).is_some_and(|node| node.facts.volumes.contains(*name));
+        return at(node, volumes(template).find(is_there).unwrap_or(volume));
     }
-    // Replicas beside it have volumes of the same name, which are theirs.
-    let others = store.replicas_of_service(service.id).filter(|task| task.slot != slot);
-    let beside: BTreeSet<NodeId> = others.filter_map(|task| task.node).collect();
+    let beside = beside();
     // A new one may stand before the one that has data.
     let exists = |name: &&str| store.nodes().any(|node| node.facts.volumes.contains(*name));
     let volume = volumes(template).filter(|_| last.is_none()).find(exists).unwrap_or(volume);
@@ -78,7 +86,7 @@ pub(crate) fn of(store: &Store, service: &Service, template: &TaskTemplate, slot
     if let Some(node) = last {
         // What another node has may have been restored there, or be of long ago.
         return match nodes.is_empty() {
-            true => Home::At { node, volume: named(volume) },
+            true => at(node, volume),
             false => Home::Unclear { nodes, volume: named(volume), one_each: false },
         };
     }
@@ -95,7 +103,7 @@ pub(crate) fn of(store: &Store, service: &Service, template: &TaskTemplate, slot
                 avoid: beside.into_iter().chain(of_peer).chain(workstations.map(|node| node.id)).collect(),
             }
         }
-        [node] => Home::At { node, volume: named(volume) },
+        [node] => at(node, volume),
         _ => Home::Unclear { nodes, volume: named(volume), one_each: service.slots().nth(1).is_some() },
     }
 }
@@ -120,25 +128,33 @@ fn declared<'t>(store: &Store, template: &'t TaskTemplate) -> impl Iterator<Item
         .filter_map(|volume| Some((volume, *store.cluster()?.settings.volume_homes.get(volume)?)))
 }
 
-/// A volume of the template that a container on `home` would not find, and the node that has it.
-/// What only a lost node has is not waited for: whoever names another home has given that up.
-fn left_behind<'t>(store: &Store, template: &'t TaskTemplate, home: NodeId) -> Option<(&'t str, NodeId)> {
-    let (homes, there) = (&store.cluster()?.settings.volume_homes, store.node(home)?);
-    volumes(template).find_map(|volume| {
-        let has = |node: &&Node| node.state == NodeState::Ready && node.facts.volumes.contains(volume);
-        let elsewhere = match homes.get(volume) {
-            Some(declared) => *declared,
-            None => there.facts.lacks_volume(volume).then(|| store.nodes().find(has))??.id,
-        };
-        (elsewhere != home).then_some((volume, elsewhere))
-    })
+/// The node that has a volume which a container on `home` would not find. What only a lost node has
+/// is not waited for: whoever names another home has given that up.
+fn left_behind(
+    store: &Store,
+    volume: &str,
+    home: NodeId,
+    beside: impl Fn() -> BTreeSet<NodeId>,
+) -> Option<NodeId> {
+    let there = store.node(home)?;
+    if let Some(declared) = store.cluster()?.settings.volume_homes.get(volume) {
+        return Some(*declared).filter(|declared| *declared != home);
+    }
+    let beside = there.facts.lacks_volume(volume).then(beside)?;
+    let mut nodes = store.nodes().filter(|node| node.state == NodeState::Ready && !beside.contains(&node.id));
+    Some(nodes.find(|node| node.facts.volumes.contains(volume))?.id)
 }
 
-/// Why a declaration cannot take the place of a service's: its constraints exclude the node that has a replica's data.
+/// Why a declaration cannot take the place of a service's: its constraints exclude the node
+/// that has a replica's data, or it mounts a volume of another node.
 pub fn excluded(store: &Store, service: &Service, new: &ServiceSpec) -> Option<String> {
     let tasks = store.replicas_of_service(service.id).filter(|task| task.is_active());
     tasks.into_iter().find_map(|task| {
-        let Home::At { node, volume } = of(store, service, &new.template, task.slot) else { return None };
+        let (node, volume) = match of(store, service, &new.template, task.slot) {
+            Home::At { node, volume } => (node, volume),
+            apart @ Home::Apart { .. } if task.node.is_some() => return apart.waits(store),
+            _ => return None,
+        };
         let place = store.node(node)?;
         let broken = new.template.placement.constraints.iter().find(|constraint| !constraint.admits(place))?;
         let name = node_name(store, node);

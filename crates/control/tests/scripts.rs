@@ -229,6 +229,13 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
                 writeln!(output, "  {problem}").expect("text");
             }
         }
+        ["excluded", name, option] => {
+            let old = world.service(service(world, name));
+            let mut spec = (*old.spec).clone();
+            set(&mut spec, option, at);
+            let why = control::excludes_home(&world.store, old, &spec);
+            writeln!(output, "  {}", why.as_deref().unwrap_or("accepted")).expect("text");
+        }
         ["steer", name, step] => {
             let id = service(world, name);
             let step = match *step {

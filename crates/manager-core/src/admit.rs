@@ -165,8 +165,10 @@ impl Manager {
                 self.host_ports_are_free(Some(old), &spec)?;
                 let spec = self.pinned(self.plain(self.in_a_network(spec, Some(&old.spec)))?)?;
                 if let Some(why) = control::excludes_home(&self.store, old, &spec) {
-                    let path = "template.placement.constraints".to_owned();
-                    return Err(vec![Problem { path, message: why }].into());
+                    let has_same_mounts =
+                        old.spec.template.container.mounts == spec.template.container.mounts;
+                    let field = if has_same_mounts { "placement.constraints" } else { "container.mounts" };
+                    return Err(vec![Problem { path: format!("template.{field}"), message: why }].into());
                 }
                 let (id, spec) = (old.id, self.signed(spec.clone(), &spec.name, Some(old))?);
                 let note = self.note_of_update(old, &spec);
