@@ -114,7 +114,14 @@ impl<'a> Image<'a> {
 
     /// Whether what a registry says now counts, whatever is here.
     pub(crate) fn is_always_pulled(self) -> bool {
-        self.pull == PullPolicy::Always && self.pin.is_none() && self.pullable().is_some()
+        self.pull == PullPolicy::Always
+            && self.pin.is_none()
+            && !self.has_digest()
+            && self.pullable().is_some()
+    }
+
+    fn has_digest(self) -> bool {
+        matches!(self.pin, Some(ImagePin::Digest(_))) || self.name.contains('@')
     }
 
     /// Why it cannot be fetched, if it is not here and not [`pullable`](Self::pullable).
@@ -150,7 +157,7 @@ impl Prepare {
     pub(crate) fn needs_pull(&self, assignment: &Assignment) -> bool {
         match assignment.container.pull {
             // No registry has anything else under a digest, and this one may be down.
-            PullPolicy::Always if matches!(assignment.pin, Some(ImagePin::Digest(_))) => self.missing,
+            PullPolicy::Always if Image::of(assignment).has_digest() => self.missing,
             PullPolicy::Always => !self.pulled && Image::of(assignment).pullable().is_some(),
             PullPolicy::Missing => self.missing,
             PullPolicy::Never => false,
