@@ -1,9 +1,9 @@
 //! `stats`: what tasks use, from all nodes at once.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     io::{self, IsTerminal as _},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use model::{
@@ -22,6 +22,8 @@ use crate::{
 
 /// As often as nodes say it anew.
 const EVERY: Duration = Duration::from_secs(2);
+/// While some node fails, all are asked anew so often.
+const AGAIN: Duration = Duration::from_secs(20);
 /// Clears a terminal.
 const CLEAR: &[u8] = b"\x1b[H\x1b[2J";
 
@@ -46,49 +48,59 @@ struct Row {
 /// It was refused, or no node can be asked.
 pub async fn run(session: &Session, stats: Stats) -> Result<Code, Failure> {
     let (client, follow) = (session.client()?, !stats.no_stream);
-    loop {
-        let stream = client.logs(Request::Stats { of: stats.of.clone(), follow }).await?;
-        if let Some(code) = show(session, stream, follow).await? {
-            return Ok(code);
+    let mut told = BTreeSet::new();
+    let showing = async {
+        loop {
+            let stream = client.logs(Request::Stats { of: stats.of.clone(), follow }).await?;
+            if !show(session, stream, follow, &mut told).await? {
+                return Ok(Code::DONE);
+            }
+            client.wait_longer();
         }
-        // After an election, or without a node, its tasks are found anew.
-        client.wait_longer();
-        tokio::select! {
-            () = tokio::time::sleep(EVERY) => {}
-            _ = tokio::signal::ctrl_c() => return Ok(Code::INTERRUPTED),
-        }
+    };
+    tokio::select! {
+        code = showing => code,
+        _ = tokio::signal::ctrl_c() => Ok(Code::INTERRUPTED),
     }
 }
 
-/// Prints what one stream brings; `None`: it is followed, and was cut.
-async fn show(session: &Session, mut stream: LogStream, follow: bool) -> Result<Option<Code>, Failure> {
+/// Prints what one stream brings. Returns whether another one is to follow: after an election, or
+/// without a node, the tasks are found anew. `told`: the warnings so far.
+async fn show(
+    session: &Session,
+    mut stream: LogStream,
+    follow: bool,
+    told: &mut BTreeSet<String>,
+) -> Result<bool, Failure> {
+    let mut warn = |text: String| _ = told.insert(text.clone()).then(|| output::warn(text));
     for source in &stream.plan {
         if let Some(why) = &source.missing {
-            output::warn(format!("nothing from {}: {why}", source.node));
+            warn(format!("nothing from {}: {why}", source.node));
         }
     }
     let mut open = stream.plan.iter().filter(|source| source.missing.is_none()).count();
     if open == 0 && !stream.plan.is_empty() {
         return Err(Failure::error("no node can be asked now"));
     }
+    let (opened, mut is_cut) = (Instant::now(), false);
     let (mut shown, mut before) = (BTreeMap::new(), BTreeMap::new());
     let mut turn = tokio::time::interval(EVERY);
     turn.reset();
-    while open > 0 {
+    while open > 0 && !(follow && is_cut && opened.elapsed() > AGAIN) {
         let item = tokio::select! {
             item = stream.next() => item,
             _ = turn.tick(), if follow => {
                 print(session, &shown, true);
                 continue;
             }
-            _ = tokio::signal::ctrl_c() => return Ok(Some(Code::INTERRUPTED)),
         };
         let item = match item {
             Ok(Some(item)) => item,
             Ok(None) => break,
             Err(why) if follow => {
-                output::warn(format!("the connection broke: {why}; asking again"));
-                return Ok(None);
+                warn(format!("the connection broke: {why}; asking again"));
+                is_cut = true;
+                break;
             }
             Err(why) => return Err(Failure::error(format!("the connection broke: {why}"))),
         };
@@ -104,18 +116,19 @@ async fn show(session: &Session, mut stream: LogStream, follow: bool) -> Result<
             LogFrame::End(why) => {
                 open -= 1;
                 if let Some(why) = why {
-                    output::warn(format!("nothing more from {node}: {why}"));
-                    if follow {
-                        return Ok(None);
-                    }
+                    warn(format!("nothing more from {node}: {why}"));
+                    shown.remove(&item.source);
+                    is_cut = true;
                 }
             }
         }
     }
     if !follow {
         print(session, &shown, false);
+    } else if is_cut {
+        tokio::time::sleep(EVERY.saturating_sub(opened.elapsed())).await;
     }
-    Ok(Some(Code::DONE))
+    Ok(follow && is_cut)
 }
 
 fn rows(node: &str, earlier: &[Usage], used: Vec<Usage>) -> Vec<Row> {
