@@ -51,6 +51,7 @@ pub struct Control {
     room: Room,
     fetches: Fetches,
     began: ClusterTime,
+    after_outage: bool,
     /// `None`: no node is waited for any more.
     first_reports: Option<FirstReports>,
 }
@@ -79,6 +80,7 @@ impl Control {
             room: Room::default(),
             fetches: Fetches::default(),
             began: ClusterTime::default(),
+            after_outage: false,
             first_reports: None,
         }
     }
@@ -89,9 +91,11 @@ impl Control {
     }
 
     /// The same, for a leader that began then: its clock may have leapt before, and no lease has
-    /// ended by that. It has [`heard`](Self::heard) no node yet.
-    pub fn began(self, began: ClusterTime) -> Self {
-        Self { began, first_reports: Some(FirstReports::default()), ..self }
+    /// ended by that. It has [`heard`](Self::heard) no node yet. `last_entry`: the time of the
+    /// newest entry before it.
+    pub fn began(self, began: ClusterTime, last_entry: ClusterTime) -> Self {
+        let after_outage = began.since(last_entry) > NODES_CONNECT;
+        Self { began, after_outage, first_reports: Some(FirstReports::default()), ..self }
     }
 
     /// The state has all that a node has told this leader. Returns whether something waited.
@@ -148,8 +152,8 @@ impl Control {
 
     /// Forgets everything: the next decision looks at all of the store. For a new leader, and after a lost batch.
     pub fn mark_all(&mut self) {
-        let Self { fetches, began, first_reports, .. } = std::mem::take(self);
-        *self = Self { fetches, began, first_reports, ..Self::new() };
+        let Self { fetches, began, after_outage, first_reports, .. } = std::mem::take(self);
+        *self = Self { fetches, began, after_outage, first_reports, ..Self::new() };
     }
 
     /// The next batch of decisions.
@@ -172,6 +176,7 @@ impl Control {
             store,
             now,
             began: self.began,
+            after_outage: self.after_outage,
             first_reports: self.first_reports.as_mut(),
             ids,
             nodes: &mut self.nodes,

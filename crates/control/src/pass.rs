@@ -81,6 +81,8 @@ pub(crate) struct Pass<'a> {
     pub(crate) now: ClusterTime,
     /// When this leader began.
     pub(crate) began: ClusterTime,
+    /// Nothing was committed for a while before that: there may have been no leader.
+    pub(crate) after_outage: bool,
     /// `None`: no node is waited for.
     pub(crate) first_reports: Option<&'a mut FirstReports>,
     pub(crate) ids: &'a mut dyn IdSource,

@@ -92,12 +92,12 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
             }
         }
         ["elect"] => {
-            world.control = control::Control::new().began(world.now);
-            world.leader = Some((world.now, Vec::new()));
+            world.control = control::Control::new().began(world.now, world.store.time());
+            world.leader = Some((world.now, world.store.time(), Vec::new()));
         }
         ["heard", name] => {
             let id = node(world, name);
-            world.leader.as_mut().expect(at).1.push(id);
+            world.leader.as_mut().expect(at).2.push(id);
         }
         ["down", name] => world.down(node(world, name)),
         ["up", name] => world.up(node(world, name)),

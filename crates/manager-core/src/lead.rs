@@ -162,7 +162,7 @@ impl Manager {
         self.lead = Some(Lead {
             term: self.node.term(),
             began: self.now.mono,
-            control: Control::with_fetches().began(self.stamps.peek(self.now)),
+            control: Control::with_fetches().began(self.stamps.peek(self.now), self.store.time()),
             liveness,
             dirty: Dirty::default(),
             pins: Pins::default(),

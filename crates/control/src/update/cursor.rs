@@ -8,6 +8,7 @@ use model::{
 use planted::Bug;
 
 use super::{bound, standing::Standing};
+use crate::pass::Pass;
 
 /// Follows the number of replicas that a rollout has passed over, in its message.
 const SKIPPED: &str = " skipped because their node is down or paused";
@@ -92,13 +93,14 @@ pub(super) fn bounded(service: &Service, slots: usize, begin: ClusterTime) -> Op
     Some(Rollout { deadline, ..rollout.clone() })
 }
 
-/// A rollout cannot move while no manager leads. If its time ended then, it has all of it again from
-/// when this leader `began`.
-pub(super) fn renewed(service: &Service, slots: usize, began: ClusterTime) -> Option<Next> {
+/// A rollout cannot move while no manager leads. After an outage, or if its time ended during an
+/// election, it has all of it again from when this leader began.
+pub(super) fn renewed(pass: &Pass<'_>, service: &Service, slots: usize) -> Option<Next> {
     let rollout = service.rollout.as_ref().filter(|_| super::is_under_way(service))?;
-    rollout.deadline.filter(|deadline| *deadline < began && !waits_for_a_person(rollout))?;
-    let deadline = Some(began + bound::whole(service, rollout, slots));
-    Some(Next::Change(Rollout { deadline, ..rollout.clone() }))
+    let known = rollout.deadline.filter(|known| pass.after_outage || *known < pass.began)?;
+    let deadline = pass.began + bound::whole(service, rollout, slots);
+    (rollout.begun() < pass.began && known < deadline && !waits_for_a_person(rollout))
+        .then(|| Next::Change(Rollout { deadline: Some(deadline), ..rollout.clone() }))
 }
 
 fn fail(

@@ -77,7 +77,7 @@ pub(crate) fn advance(pass: &mut Pass<'_>, service: &Service) {
         }
         pass.stop_beside(surplus, standing.stays.or(standing.goes), "its slot keeps the healthier task");
     }
-    let renewed = cursor::renewed(service, standings.len(), pass.began);
+    let renewed = cursor::renewed(pass, service, standings.len());
     let next =
         renewed.or_else(|| hook::next(pass, service, standings.len())).unwrap_or_else(|| match cursor::next(
             service, &standings, pass.now,

@@ -35,8 +35,8 @@ pub struct World {
     pub control: Control,
     pub now: ClusterTime,
     pub ids: Counter,
-    /// When the leader began, and the nodes that it has heard; `None`: it has always led.
-    pub leader: Option<(ClusterTime, Vec<NodeId>)>,
+    /// When the leader began, the time of the entry before, and the nodes that it has heard.
+    pub leader: Option<(ClusterTime, ClusterTime, Vec<NodeId>)>,
     /// Images are fetched before stops, of which only the leader knows.
     pub fetches: bool,
     index: u64,
@@ -174,8 +174,8 @@ impl World {
             return self.control.decide(&self.store, self.now, &mut self.ids);
         }
         let mut twin = Control::new();
-        if let Some((began, heard)) = &self.leader {
-            twin = twin.began(*began);
+        if let Some((began, last_entry, heard)) = &self.leader {
+            twin = twin.began(*began, *last_entry);
             heard.iter().for_each(|node| _ = (twin.heard(*node), self.control.heard(*node)));
         }
         let theirs = twin.decide(&self.store, self.now, &mut self.ids.clone());

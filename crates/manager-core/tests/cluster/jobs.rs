@@ -7,10 +7,11 @@ use model::{
     container::{Mount, MountSource},
     cron::{CronSpec, Overlap, RunState},
     item::{FileMount, ItemKind, ItemSpec},
-    job::JobPolicy,
+    job::{JobPolicy, JobState},
     request::{ErrorCode, Request},
     sealed::Clear,
     service::{RestartPolicy, ServiceSpec},
+    task::TaskState,
     time::ClusterTime,
 };
 
@@ -65,6 +66,36 @@ fn every_minute_makes_one_job_although_each_time_the_leader_dies_just_then() {
     // Without a node the first job goes on, and those that are due meanwhile are left out.
     assert_eq!((runs[0].state, runs[1].state), (RunState::Running, RunState::Skipped));
     assert_eq!(store.services().filter(|service| service.job.is_some()).count(), 1);
+}
+
+#[test]
+fn job_is_judged_as_soon_as_its_node_has_reported_to_a_leader_that_was_away() {
+    for (reported, expected) in
+        [(TaskState::Completed, JobState::Complete), (TaskState::Running, JobState::Failed)]
+    {
+        let mut world = World::new(29);
+        let node = world.join_node();
+        let mut spec = job("sums");
+        spec.job = Some(JobPolicy { deadline: Duration::from_secs(40), ..JobPolicy::default() });
+        world.admin(Request::CreateService(spec.into()));
+        world.until("it runs", |world| world.store(ONE).tasks().any(|task| task.observed.is_healthy()));
+        world.away.insert(node);
+        world.crash(ONE);
+        world
+            .agents
+            .get_mut(&node)
+            .expect("an agent")
+            .states
+            .values_mut()
+            .for_each(|state| *state = reported);
+        world.run_for(Duration::from_secs(80));
+        world.restart(ONE);
+        world.run_for(Duration::from_secs(2));
+        world.away.remove(&node);
+        world.run_for(Duration::from_secs(2));
+        let job = world.store(ONE).service_by_name("sums").and_then(|job| job.job.as_ref());
+        assert_eq!(job.map(|job| job.state), Some(expected));
+    }
 }
 
 #[test]
