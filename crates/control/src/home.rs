@@ -3,7 +3,7 @@
 //!
 //! Nothing is stored for that but what an administrator said: the home of a slot's volumes is the
 //! node where it last had a container, or may have one; before its first one, the node that has a
-//! volume of that name. So what ran before this rule stays where it is.
+//! volume of that name, or is about to make it for another service. So what ran before this rule stays where it is.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +11,7 @@ use model::{
     cluster::UNKNOWN_HOME,
     id::NodeId,
     node::{Node, NodeClass, NodeState},
-    service::{Service, ServiceSpec, Slot, TaskTemplate},
+    service::{Mode, Service, ServiceSpec, Slot, TaskTemplate},
     task::{Task, TaskState},
     volume::MoveStep,
 };
@@ -43,10 +43,8 @@ pub(crate) fn of(store: &Store, service: &Service, template: &TaskTemplate, slot
     let (Slot::Replica(_), Some(volume)) = (slot, volumes(template).next()) else { return open };
     if slot == Slot::HOOK {
         // Elsewhere it would migrate an empty volume.
-        return service
-            .slots()
-            .next()
-            .map_or(open, |first| of(store, service, template, Slot::Replica(first)));
+        let first = Slot::Replica(service.slots().next().unwrap_or(1));
+        return if service.spec.mode == Mode::Global { open } else { of(store, service, template, first) };
     }
     let named = |volume: &str| volume.to_owned();
     // Replicas beside it have volumes of the same name, which are theirs.
@@ -56,7 +54,7 @@ pub(crate) fn of(store: &Store, service: &Service, template: &TaskTemplate, slot
     };
     let at = |node: NodeId, volume: &str| {
         let mut others = volumes(template).filter(|other| *other != volume);
-        match others.find_map(|other| Some((other, left_behind(store, other, node, beside)?))) {
+        match others.find_map(|other| Some((other, left_behind(store, service, other, node, beside)?))) {
             None => Home::At { node, volume: named(volume) },
             Some((other, UNKNOWN_HOME)) => Home::At { node: UNKNOWN_HOME, volume: named(other) },
             Some((other, elsewhere)) => {
@@ -79,10 +77,13 @@ pub(crate) fn of(store: &Store, service: &Service, template: &TaskTemplate, slot
     }
     let beside = beside();
     // A new one may stand before the one that has data.
-    let exists = |name: &&str| store.nodes().any(|node| node.facts.volumes.contains(*name));
+    let exists = |name: &&str| !holders(store, service, name).is_empty();
     let volume = volumes(template).filter(|_| last.is_none()).find(exists).unwrap_or(volume);
-    let has = |node: &&Node| !beside.contains(&node.id) && node.facts.volumes.contains(volume);
-    let nodes: Vec<NodeId> = store.nodes().filter(has).map(|node| node.id).collect();
+    let all = holders(store, service, volume);
+    let mut nodes: Vec<NodeId> = all.difference(&beside).copied().collect();
+    if nodes.is_empty() && last.is_none() && reads(store, template, volume) {
+        nodes.extend(all.first().or(beside.first()));
+    }
     if let Some(node) = last {
         // What another node has may have been restored there, or be of long ago.
         return match nodes.is_empty() {
@@ -128,10 +129,42 @@ fn declared<'t>(store: &Store, template: &'t TaskTemplate) -> impl Iterator<Item
         .filter_map(|volume| Some((volume, *store.cluster()?.settings.volume_homes.get(volume)?)))
 }
 
+/// The nodes that have a volume, or are about to make it for another service.
+fn holders(store: &Store, service: &Service, volume: &str) -> BTreeSet<NodeId> {
+    let is_user = |other: &&Service| {
+        other.id != service.id
+            && other.spec.mode != Mode::Global
+            && volumes(&other.spec.template).any(|it| it == volume)
+    };
+    let makes = |other: &Service, task: &Task| {
+        let Some(template) = other.template_of(task.template).filter(|_| task.is_active()) else {
+            return false;
+        };
+        let is_writer = template.container.mounts.iter().any(|mount| mount.exclusive_volume().is_some());
+        // Only a writer waits for a lost node on which it may have begun.
+        volumes(template).any(|it| it == volume) && (is_writer || !is_on_lost_node(store, task))
+    };
+    let tasks = store
+        .services()
+        .filter(is_user)
+        .flat_map(|other| store.tasks_of_service(other.id).filter(move |task| makes(other, task)));
+    let has = store.nodes().filter(|node| node.facts.volumes.contains(volume));
+    has.map(|node| node.id).chain(tasks.filter_map(|task| task.node)).collect()
+}
+
+/// Whether a template only reads a volume that some service writes: a copy of its own would stay
+/// empty.
+pub(crate) fn reads(store: &Store, template: &TaskTemplate, volume: &str) -> bool {
+    let writes = |template: &TaskTemplate| template.container.writes_volume(volume);
+    let is_writer = |other: &Service| other.spec.mode != Mode::Global && writes(&other.spec.template);
+    !writes(template) && store.services().any(is_writer)
+}
+
 /// The node that has a volume which a container on `home` would not find. What only a lost node has
 /// is not waited for: whoever names another home has given that up.
 fn left_behind(
     store: &Store,
+    service: &Service,
     volume: &str,
     home: NodeId,
     beside: impl Fn() -> BTreeSet<NodeId>,
@@ -140,9 +173,9 @@ fn left_behind(
     if let Some(declared) = store.cluster()?.settings.volume_homes.get(volume) {
         return Some(*declared).filter(|declared| *declared != home);
     }
-    let beside = there.facts.lacks_volume(volume).then(beside)?;
-    let mut nodes = store.nodes().filter(|node| node.state == NodeState::Ready && !beside.contains(&node.id));
-    Some(nodes.find(|node| node.facts.volumes.contains(volume))?.id)
+    let all = there.facts.lacks_volume(volume).then(|| holders(store, service, volume))?;
+    let is_ready = |node: &NodeId| store.node(*node).is_some_and(|node| node.state == NodeState::Ready);
+    all.difference(&beside()).copied().find(is_ready).filter(|_| !all.contains(&home))
 }
 
 /// Why a declaration cannot take the place of a service's: its constraints exclude the node

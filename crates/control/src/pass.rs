@@ -6,7 +6,7 @@ use model::{
     command::Decision,
     id::{CronId, NodeId, ServiceId, TaskId, TokenId},
     node::{Availability, NodeState},
-    service::{Service, Slot, TemplateVersion},
+    service::{Mode, Service, Slot, TaskTemplate, TemplateVersion},
     task::{Inheritance, NO_IMAGE, PendingReason, Task, TaskState},
     time::ClusterTime,
 };
@@ -95,6 +95,8 @@ pub(crate) struct Pass<'a> {
     pub(crate) acted: FxHashMap<(ServiceId, Slot), u32>,
     /// Services whose replacements this plan has moved forward.
     pub(crate) advanced: BTreeSet<ServiceId>,
+    /// The volumes of the tasks that this plan has placed, each with the last such service.
+    pub(crate) placed_volumes: BTreeMap<String, ServiceId>,
 }
 
 /// A place that was taken for a task, or why there is none.
@@ -337,7 +339,33 @@ impl Pass<'_> {
             return Err(PendingReason { message: held.why, ..PendingReason::default() });
         }
         let home = home::of(self.store, fill.service, template, fill.slot);
-        let only = match (&home, fill.slot) {
+        let (id, store) = (fill.service.id, self.store);
+        let volumes = || template.container.volumes().filter(|_| fill.service.spec.mode != Mode::Global);
+        let follows = |volume: &&str| {
+            let other = self.placed_volumes.get(*volume);
+            other.is_some_and(|other| *other != id || home::reads(store, template, volume))
+        };
+        // The state does not show yet where this plan has put the others.
+        if let (Home::Open { .. }, Some(volume)) = (&home, volumes().find(follows)) {
+            let message = format!("waits until the other users of volume {volume} have their node");
+            self.wake(self.now, Key::Slot(id, fill.slot));
+            return Err(PendingReason { message, ..PendingReason::default() });
+        }
+        let place = self.place_at(known, fill, template, &home, avoid)?;
+        self.placed_volumes.extend(volumes().map(|volume| (volume.to_owned(), id)));
+        Ok(place)
+    }
+
+    /// As [`place`](Self::place), where nothing is waited for but a node.
+    fn place_at(
+        &mut self,
+        known: Option<TaskId>,
+        fill: &Fill<'_>,
+        template: &TaskTemplate,
+        home: &Home,
+        avoid: &[NodeId],
+    ) -> Place {
+        let only = match (home, fill.slot) {
             (Home::At { node, .. }, _) => Some(*node),
             (_, Slot::Node(node)) => Some(node),
             (Home::Open { .. }, Slot::Replica(_)) => None,
@@ -346,7 +374,7 @@ impl Pass<'_> {
                 return Err(PendingReason { message, ..PendingReason::default() });
             }
         };
-        let avoid = match &home {
+        let avoid = match home {
             Home::Open { avoid: others } if !others.is_empty() => &[avoid, others].concat(),
             _ => avoid,
         };

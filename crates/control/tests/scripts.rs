@@ -402,10 +402,10 @@ fn set(spec: &mut ServiceSpec, option: &str, at: &str) {
             spec.template.container.ports =
                 vec![PortSpec { target: 80, published, protocol: Default::default() }];
         }
-        "volume" | "cache" | "shared" => spec.template.container.mounts.push(Mount {
+        "volume" | "cache" | "shared" | "reads" => spec.template.container.mounts.push(Mount {
             source: MountSource::Volume(value.into()),
             target: "/data".into(),
-            read_only: false,
+            read_only: key == "reads",
             cache: key == "cache",
             shared: key == "shared",
         }),

@@ -188,6 +188,12 @@ impl ContainerSpec {
         self.volume_names().any(|own| own == name)
     }
 
+    /// Whether it may write to a volume of its node.
+    pub fn writes_volume(&self, name: &str) -> bool {
+        let is_it = |mount: &Mount| matches!(&mount.source, MountSource::Volume(own) if own == name);
+        self.mounts.iter().any(|mount| is_it(mount) && !mount.read_only)
+    }
+
     /// How long a replica may stay not ready until it is replaced; `None`: for ever.
     pub fn restart_unready(&self) -> Option<Duration> {
         let after = self.probes.restart_after.unwrap_or(Duration::from_secs(300));

@@ -147,6 +147,22 @@ fn service_is_not_moved_away_from_its_other_volume() {
     world.run_for(std::time::Duration::from_secs(30));
     let refused = world.insist(admin(), ask(Some(other))).expect_err("one would be empty");
     assert!(refused.message.contains("without its other volumes"), "{refused:?}");
+
+    // Stopped it may, and whatever the other node has of the second volume is not taken for it.
+    let own = world.store(ONE).nodes().find(|node| node.id != other).expect("a node").clone();
+    world.say(
+        own.id,
+        AgentMessage::Facts(Facts { volumes: ["data".into(), "logs".into()].into(), ..own.facts }),
+    );
+    world.admin(Request::ScaleServices(vec![("db".into(), 0)]));
+    world.run_for(std::time::Duration::from_secs(5));
+    world.admin(ask(Some(other)));
+    while moving(&world).is_under_way() {
+        work(&mut world, "copy", true);
+        world.run_for(std::time::Duration::from_secs(5));
+    }
+    let homes = &world.store(ONE).cluster().expect("founded").settings.volume_homes;
+    assert_eq!([homes.get("data"), homes.get("logs")], [Some(&other), Some(&own.id)]);
 }
 
 #[test]

@@ -95,6 +95,7 @@ impl Writer<'_> {
         for task in tasks {
             self.lose(task, "its node was removed");
         }
+        self.keep_homes_of(id);
         self.remove_node(id);
         self.node_event(&node, ObjectChange::Removed, "removed; its certificate is refused from now on");
         Ok(Answer::Node { id, generation: self.generation })

@@ -215,6 +215,10 @@ impl Writer<'_> {
             homes.insert(volume.to_owned(), home);
             // The two change places. From the lost node the secondary fails over in turn.
             homes.extend(moving.secondary().map(|secondary| (secondary.to_owned(), other)));
+            // What its services mount besides stays: an old copy on the other node is not meant.
+            let containers = || self.store.services().map(|service| &service.spec.template.container);
+            let is_beside = |name: &str| containers().any(|it| it.has_volume(volume) && it.has_volume(name));
+            self.declare_home(&mut cluster, moving.from, is_beside);
         }
         self.put_cluster(cluster);
         for (service, replicas) in &moving.services {
@@ -231,6 +235,36 @@ impl Writer<'_> {
 }
 
 impl Writer<'_> {
+    /// Makes a node the home of those of its volumes that are `wanted` and have none. Not of a global
+    /// service's: every node has its own.
+    fn declare_home(&self, cluster: &mut Cluster, node: NodeId, wanted: impl Fn(&str) -> bool) {
+        let global = || self.store.services().filter(|service| service.spec.mode == Mode::Global);
+        let is_global = |name: &str| global().any(|service| service.spec.template.container.has_volume(name));
+        let volumes = self.store.node(node).into_iter().flat_map(|node| &node.facts.volumes);
+        for name in volumes.filter(|name| wanted(name) && !is_global(name)) {
+            cluster.settings.volume_homes.entry(name.clone()).or_insert(node);
+        }
+    }
+
+    /// Remembers what a node that is being removed alone has, and somebody misses: crons and new
+    /// services would begin with an empty volume, and its backups would replace the good ones.
+    pub(crate) fn keep_homes_of(&mut self, node: NodeId) {
+        let Some(old) = self.store.cluster() else { return };
+        let store = &*self.store;
+        let is_missed = |name: &str| {
+            let specs = store.services().map(|it| &it.spec).chain(store.crons().map(|it| &it.spec.job));
+            let mut mounted = specs.flat_map(|spec| spec.template.container.volumes());
+            let is_backed_up = old.volumes.iter().any(|it| it.spec.name == name && it.spec.backup.is_some());
+            (is_backed_up || mounted.any(|it| it == name))
+                && !store.nodes().any(|other| other.id != node && other.facts.volumes.contains(name))
+        };
+        let mut cluster = old.clone();
+        self.declare_home(&mut cluster, node, is_missed);
+        if cluster.settings != old.settings {
+            self.put_cluster(cluster);
+        }
+    }
+
     fn is_still_lost(&self, volume: &str, moving: &VolumeMove) -> Result<(), Rejection> {
         if self.store.nodes.get(&moving.from).is_some_and(|node| node.state == NodeState::Ready) {
             return Err(Rejection::Conflict(format!("the node that has volume {volume} is back")));
