@@ -25,6 +25,10 @@ fn conflict(message: String) -> ApiError {
     ApiError::new(ErrorCode::Conflict, message)
 }
 
+fn writes(service: &Service, volume: &str) -> bool {
+    service.spec.template.container.writes_volume(volume)
+}
+
 impl Manager {
     /// Chooses the node that works on a volume's data, and the container that its hook runs in.
     ///
@@ -119,7 +123,8 @@ impl Manager {
         let has: BTreeSet<NodeId> = has.map(|node| node.id).collect();
         let nodes = match home {
             Some(home) => BTreeSet::from([*home]),
-            None if used.is_empty() => has,
+            // A reader may have a copy of its own that nobody ever wrote to.
+            None if !self.users_of(volume).any(|(service, _)| writes(service, volume)) => &has | &used,
             None => used,
         };
         let is_ready =
@@ -165,15 +170,20 @@ impl Manager {
     /// Where a hook runs: whoever may change a volume need not be welcome in every container that uses it. A declared hook runs in the
     /// service that the volume belongs to, as its declaration was judged.
     fn task_for_hook(&self, identity: &Identity, volume: &str, on: NodeId) -> Result<TaskId, ApiError> {
+        let owner = self.volume(volume).map_or("", |volume| &volume.spec.service);
+        let mut users: Vec<_> = self.users_of(volume).filter(|(_, task)| task.node == Some(on)).collect();
+        users.sort_by_key(|(service, _)| (service.spec.name != owner, !writes(service, volume)));
         let mut refusal = None;
-        for (service, task) in self.users_of(volume).filter(|(_, task)| task.node == Some(on)) {
+        for (service, task) in users {
             let allowed = match identity {
-                Identity::Manager(_)
-                    if self.volume(volume).is_some_and(|it| it.spec.service == service.spec.name) =>
-                {
-                    Ok(())
+                Identity::Manager(_) if service.spec.name == owner => Ok(()),
+                Identity::Manager(_) => {
+                    let user = &service.spec.name;
+                    return Err(conflict(format!(
+                        "its hook or verification runs in its owner, service {owner}, and only {user} runs with it; after a \
+                         renaming, apply `orchctl get volume {volume} -o yaml` with service: {user}"
+                    )));
                 }
-                Identity::Manager(_) => continue,
                 _ => self.may_run_hook(identity, &service.spec_with(task.template)),
             };
             match allowed {
