@@ -107,20 +107,26 @@ impl Networks {
         // One that was removed and declared again has the same name, and another bridge.
         let names = |network: &NetworkRoute| (plan::engine_name(network), plan::bridge_name(network));
         let wanted: Vec<(String, String)> = wanted.iter().map(names).collect();
-        let mut left = false;
+        let mut left = Vec::new();
         for found in engine.networks(self.0.ours).await? {
             if wanted.contains(&found) || !engine.remove_network(&found.0).await {
-                left = true;
+                left.push(found);
                 continue;
             }
             kernel::Kernel::open()?.remove_bridge(&found.1).await?;
             made.retain(|_, network| names(network) != found);
         }
+        // An agent may have ended between a network's removal and its bridge's.
+        for bridge in bridges(&[&plan::bridge_alias(self.0.ours.node)]) {
+            if !wanted.iter().chain(&left).any(|(_, name)| *name == bridge) {
+                kernel::Kernel::open()?.remove_bridge(&bridge).await?;
+            }
+        }
         // After a restart nothing counts as made while something stands in the way, and is in use.
         if made.is_empty() && wanted.is_empty() {
             rules::remove(self.0.ours.node).await?;
         }
-        Ok(left)
+        Ok(!left.is_empty())
     }
 
     /// Keeps the wanted networks whole for as long as the agent lives.
@@ -182,21 +188,23 @@ impl Networks {
     /// # Errors
     /// What could not be removed, in words.
     pub async fn remove_without_engine(&self) -> Result<(), String> {
-        let links = std::fs::read_dir("/sys/class/net").into_iter().flatten().flatten();
-        let bridges = links.filter(|link| link.path().join("bridge").is_dir());
-        let own = plan::bridge_alias(self.0.ours.node);
         // Those of earlier versions have no alias.
-        let bridges = bridges.filter(|bridge| {
-            let alias = std::fs::read_to_string(bridge.path().join("ifalias")).unwrap_or_default();
-            ["", &own].contains(&alias.trim())
-        });
-        for name in bridges.filter_map(|bridge| bridge.file_name().into_string().ok()) {
-            if plan::is_bridge_name(&name) {
-                kernel::Kernel::open()?.remove_bridge(&name).await?;
-            }
+        for name in bridges(&["", &plan::bridge_alias(self.0.ours.node)]) {
+            kernel::Kernel::open()?.remove_bridge(&name).await?;
         }
         rules::remove(self.0.ours.node).await
     }
+}
+
+/// The names of this machine's bridges for networks that have one of these aliases.
+fn bridges(aliases: &[&str]) -> Vec<String> {
+    let links = std::fs::read_dir("/sys/class/net").into_iter().flatten().flatten();
+    let named = links.filter_map(|link| {
+        let name = link.file_name().into_string().ok().filter(|name| plan::is_bridge_name(name))?;
+        let alias = std::fs::read_to_string(link.path().join("ifalias")).unwrap_or_default();
+        (link.path().join("bridge").is_dir() && aliases.contains(&alias.trim())).then_some(name)
+    });
+    named.collect()
 }
 
 #[cfg(test)]

@@ -204,6 +204,13 @@ fn a_node_that_leaves_without_its_engine_removes_its_own_bridges_alone() {
     assert!(own.contains("alias orch:"), "{own}");
     ip("link add or9aaaaaaaaa type bridge");
     ip("link set or9aaaaaaaaa alias orch:another");
+    // As an agent leaves it that ends right after the engine has removed the network.
+    let alias = own.split(' ').find(|word| word.starts_with("orch:")).expect("an alias");
+    ip("link add or9bbbbbbbbb type bridge");
+    ip(&format!("link set or9bbbbbbbbb alias {alias}"));
+    site.cluster
+        .ask("its own stray bridge to go", PATIENCE, || (ours().len() == 2).then_some(()))
+        .expect("gone");
 
     let node = site.cluster.node(0);
     node.agent().stop().expect("it ends");
