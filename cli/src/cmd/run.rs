@@ -31,7 +31,8 @@ pub async fn run(session: &Session, run: Run) -> Result<Code, Failure> {
         Some(service) => Some(as_it_runs(&wait::view(&client, service.clone()).await?.0.service)),
         None => None,
     };
-    let mut spec = spec::job::run(&run, like.as_ref(), &tail())?;
+    let tail = tail();
+    let mut spec = spec::job::run(&run, like.as_ref(), &tail)?;
     if let Some(like) = &like {
         // Only the labels that make it the team's: others would put it into a stack, or behind a proxy.
         for role in client.ask::<Whoami>(Request::Whoami).await?.roles {
@@ -43,7 +44,13 @@ pub async fn run(session: &Session, run: Run) -> Result<Code, Failure> {
         }
     }
     let name = spec.name.clone();
-    let (answer, index) = client.change(Request::CreateService(spec.clone().into())).await?;
+    let created = client.change(Request::CreateService(spec.clone().into())).await;
+    let (answer, index) = created.map_err(|mut failure| {
+        if name.ends_with(&tail) && failure.to_string().contains("orchctl policy set") {
+            failure.message += &format!("\na grant is for one name: run it again with --name {name}");
+        }
+        failure
+    })?;
     let id = made(&answer)?;
     if run.create.wait.detach {
         return job::begun(session, &client, (id, &name), index, &run.create.wait).await;

@@ -41,14 +41,14 @@ impl Manager {
         let verdict = |what: String, owner: Owner<'_>, spec: &ServiceSpec| {
             let teams = self.store.teams().filter(|team| owner.is_in(team)).cloned();
             let roles: Vec<UserRole> = teams.map(UserRole::Team).collect();
-            let team = roles.first()?.to_string();
+            let team = roles.first()?;
             let person = Person { store: &self.store, identity: &Identity::Anonymous, roles: &roles };
             let breach = |foreign: Foreign| Breach {
                 rule: "ownership".into(),
                 policy: String::new(),
                 path: String::new(),
                 message: format!("{team} may not {}", foreign.doing),
-                ask: format!("share it: orchctl share set {} --with {team}", foreign.resource),
+                ask: format!("share it: {}", foreign.share_command(&self.store, Some(team.clone()))),
             };
             let breaches: Vec<Breach> = person.foreign_names(spec).into_iter().map(breach).collect();
             (!breaches.is_empty())

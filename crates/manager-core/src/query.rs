@@ -180,9 +180,13 @@ impl Manager {
         let now = if self.lead.is_some() { self.stamps.peek(self.now) } else { self.store.time() };
         self.store.welcome_at(identity, now)?;
         if self.store.is_revoked(identity) && self.is_serving() && !asks_again {
-            let message = format!(
-                "{identity} is not (or no longer) of this cluster; join again, with a fresh token of orchctl token create"
-            );
+            let advice = match identity {
+                Identity::Manager(_) => {
+                    "remove its data directory and join again, with a fresh token of orchctl token create --role manager"
+                }
+                _ => "join again, with a fresh token of orchctl token create",
+            };
+            let message = format!("{identity} is not (or no longer) of this cluster; {advice}");
             return Err(ApiError::new(ErrorCode::Unauthenticated, message));
         }
         decide(&self.store, identity, request)

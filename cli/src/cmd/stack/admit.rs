@@ -105,7 +105,7 @@ pub(super) async fn ask_ahead(
         }
         (None, None) => return Ok(()),
     };
-    let message = format!("service {name}: {failure}; no service was changed");
+    let message = format!("service {name}: {failure}\nno service was changed");
     Err(Failure { message, problems: Vec::new(), ..failure })
 }
 

@@ -314,7 +314,7 @@ impl<'a> Person<'a> {
         let forgotten = self.forgotten_label(new).filter(|_| old.is_none());
         let role = forgotten.map_or_else(
             || wanted(new),
-            |label| format!("operator, or the label of your team: --label {label}"),
+            |label| format!("operator, or the label of your team: --label {label}, or in a Compose file below deploy.labels of every service"),
         );
         self.must(self.has(new), leaves, &role)?;
         let own: Vec<&Scope> = self.scopes().collect();

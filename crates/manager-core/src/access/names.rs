@@ -9,6 +9,7 @@ use std::collections::BTreeSet;
 
 use super::decide::Person;
 use model::{
+    access::UserRole,
     container::ContainerSpec,
     item::ItemKind,
     request::ApiError,
@@ -16,7 +17,7 @@ use model::{
     service::{ServiceSpec, TaskTemplate},
     share::{Resource, ResourceKind},
 };
-use store::Owner;
+use store::{Owner, Store};
 
 /// One name in a declaration.
 #[derive(Debug, PartialEq, Eq)]
@@ -124,6 +125,16 @@ pub(crate) struct Foreign {
     pub(crate) resource: Resource,
 }
 
+impl Foreign {
+    /// The command that shares it with a team too: a share that is set replaces the one before.
+    pub(crate) fn share_command(&self, store: &Store, team: Option<UserRole>) -> String {
+        let present =
+            store.share(&self.resource).into_iter().flat_map(|share| share.spec.with.iter().cloned());
+        let teams: String = present.chain(team).map(|team| format!(" --with {team}")).collect();
+        format!("orchctl share set {}{teams}", self.resource)
+    }
+}
+
 impl Person<'_> {
     /// Whether a declaration may name what it names in place of an old one.
     ///
@@ -154,10 +165,9 @@ impl Person<'_> {
             }
             // Versions up to 0.2 asked for nothing else.
             name if self.store.asks_owners() => self.foreign(&name).map_or(Ok(()), |foreign| {
-                let team =
-                    self.scopes().next().map_or_else(String::new, |team| format!(" --with team:{team}"));
-                let role =
-                    format!("operator, or its team's word: orchctl share set {}{team}", foreign.resource);
+                let team = self.scopes().find(|team| Owner::of(new).is_in(team)).or(self.scopes().next());
+                let command = foreign.share_command(self.store, team.cloned().map(UserRole::Team));
+                let role = format!("operator, or its team's word (`{command}`)");
                 self.refuse(&foreign.doing, &role)
             }),
             _ => Ok(()),

@@ -72,10 +72,13 @@ fn a_volume_outlives_its_service_and_stays_its_teams() {
     world.insist(ann.clone(), Request::RemoveService("db".into())).expect("its own");
     world.until("it is gone", |world| world.store(ONE).services().count() == 0);
     // The same name does not make it the same team.
+    let with = vec!["team:app=em".parse().expect("a team")];
+    world.admin(Request::put(Object::Share(ShareSpec { name: "volume/data".into(), with })));
     let stolen = world.insist(mal, Request::CreateService(with_volume("db", "mal").into()));
     let refusal = stolen.expect_err("another team's");
     assert_eq!(refusal.code, ErrorCode::Denied);
-    assert!(refusal.message.contains("orchctl share set volume/data --with team:app=mal"), "{refusal}");
+    let keeps_the_others = "orchctl share set volume/data --with team:app=em --with team:app=mal";
+    assert!(refusal.message.contains(keeps_the_others), "{refusal}");
     world.insist(ann, Request::CreateService(with_volume("db2", "mx").into())).expect("its own still");
 }
 

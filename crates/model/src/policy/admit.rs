@@ -396,7 +396,10 @@ impl<'a> Judge<'a> {
         at: String,
         message: String,
     ) {
-        let flag = format!("--grant-bind {path}{}", if read_only { ":ro" } else { "" });
+        // It is pasted into a shell.
+        let is_plain = path.chars().all(|letter| letter.is_alphanumeric() || "/._-:@+=,".contains(letter));
+        let word = if is_plain { path.to_owned() } else { format!("'{}'", path.replace('\'', r"'\''")) };
+        let flag = format!("--grant-bind {word}{}", if read_only { ":ro" } else { "" });
         let rule = if by.is_some() { "forbid.binds" } else { "grants.binds" };
         self.needs_grant((rule, &flag), by, at, message);
     }
