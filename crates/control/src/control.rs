@@ -186,7 +186,7 @@ impl Control {
             decisions: Vec::new(),
             acted: Default::default(),
             advanced: BTreeSet::new(),
-            placed_volumes: BTreeMap::new(),
+            placed_with_volumes: BTreeSet::new(),
         };
         while let Some(id) = self.tokens.pop_first() {
             reap::token(&mut pass, id);

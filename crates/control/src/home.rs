@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use model::{
     cluster::UNKNOWN_HOME,
     id::NodeId,
+    job::JobStatus,
     node::{Node, NodeClass, NodeState},
     service::{Mode, Service, ServiceSpec, Slot, TaskTemplate},
     task::{Task, TaskState},
@@ -17,7 +18,7 @@ use model::{
 };
 use store::Store;
 
-use crate::{reconcile::slot::is_on_lost_node, words::node_name};
+use crate::{reconcile::slot::is_on_lost_node, words::node_name, writers::share_a_node};
 
 /// Where a slot may have its next container.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -81,7 +82,7 @@ pub(crate) fn of(store: &Store, service: &Service, template: &TaskTemplate, slot
     let volume = volumes(template).filter(|_| last.is_none()).find(exists).unwrap_or(volume);
     let all = holders(store, service, volume);
     let mut nodes: Vec<NodeId> = all.difference(&beside).copied().collect();
-    if nodes.is_empty() && last.is_none() && reads(store, template, volume) {
+    if nodes.is_empty() && last.is_none() && is_common(store, service, template, volume) {
         nodes.extend(all.first().or(beside.first()));
     }
     if let Some(node) = last {
@@ -93,6 +94,20 @@ pub(crate) fn of(store: &Store, service: &Service, template: &TaskTemplate, slot
     }
     match nodes[..] {
         [] => {
+            let group = group(store, service);
+            // A primary and its secondary are never together.
+            let tied = group.iter().filter(|_| beside.is_empty() && service.spec.failover.is_none());
+            let others = tied.flat_map(|member| volumes(&member.spec.template));
+            for other in others.filter(|other| volumes(template).all(|own| own != *other)) {
+                let all = holders(store, service, other);
+                let node = all.first().filter(|_| all.len() == 1).and_then(|id| store.node(*id));
+                if let Some(node) =
+                    node.filter(|node| node.state == NodeState::Ready && admits(service, node))
+                {
+                    return Home::At { node: node.id, volume: named(other) };
+                }
+            }
+            let excluded = store.nodes().filter(|node| group[1..].iter().any(|other| !admits(other, node)));
             let workstations = store.nodes().filter(|node| node.spec.class == NodeClass::Workstation);
             let peer =
                 service.spec.failover.as_ref().and_then(|failover| store.service_by_name(&failover.peer));
@@ -100,9 +115,8 @@ pub(crate) fn of(store: &Store, service: &Service, template: &TaskTemplate, slot
                 .into_iter()
                 .flat_map(|peer| store.tasks_of_service(peer.id))
                 .filter_map(|task| task.node);
-            Home::Open {
-                avoid: beside.into_iter().chain(of_peer).chain(workstations.map(|node| node.id)).collect(),
-            }
+            let unsuited = workstations.chain(excluded).map(|node| node.id);
+            Home::Open { avoid: beside.into_iter().chain(of_peer).chain(unsuited).collect() }
         }
         [node] => at(node, volume),
         _ => Home::Unclear { nodes, volume: named(volume), one_each: service.slots().nth(1).is_some() },
@@ -129,13 +143,36 @@ fn declared<'t>(store: &Store, template: &'t TaskTemplate) -> impl Iterator<Item
         .filter_map(|volume| Some((volume, *store.cluster()?.settings.volume_homes.get(volume)?)))
 }
 
+fn admits(service: &Service, node: &Node) -> bool {
+    service.spec.template.placement.constraints.iter().all(|constraint| constraint.admits(node))
+}
+
+/// The other services that mount a volume and can be on one node with this one.
+fn users<'s>(store: &'s Store, service: &'s Service, volume: &'s str) -> impl Iterator<Item = &'s Service> {
+    store.services().filter(move |other| {
+        let is_over = other.removing || other.job.as_ref().is_some_and(JobStatus::is_over);
+        (other.id != service.id && other.spec.mode != Mode::Global && !is_over)
+            && volumes(&other.spec.template).any(|it| it == volume)
+            && share_a_node(store, &service.spec, &other.spec)
+    })
+}
+
+/// A service and those that have to be on its node: they share a volume with it, or with each other.
+pub(crate) fn group<'s>(store: &'s Store, service: &'s Service) -> Vec<&'s Service> {
+    let (mut group, mut next) = (vec![service], 0);
+    while let Some(member) = group.get(next).copied() {
+        for other in volumes(&member.spec.template).flat_map(|volume| users(store, member, volume)) {
+            if group.iter().all(|known| known.id != other.id) {
+                group.push(other);
+            }
+        }
+        next += 1;
+    }
+    group
+}
+
 /// The nodes that have a volume, or are about to make it for another service.
 fn holders(store: &Store, service: &Service, volume: &str) -> BTreeSet<NodeId> {
-    let is_user = |other: &&Service| {
-        other.id != service.id
-            && other.spec.mode != Mode::Global
-            && volumes(&other.spec.template).any(|it| it == volume)
-    };
     let makes = |other: &Service, task: &Task| {
         let Some(template) = other.template_of(task.template).filter(|_| task.is_active()) else {
             return false;
@@ -144,20 +181,22 @@ fn holders(store: &Store, service: &Service, volume: &str) -> BTreeSet<NodeId> {
         // Only a writer waits for a lost node on which it may have begun.
         volumes(template).any(|it| it == volume) && (is_writer || !is_on_lost_node(store, task))
     };
-    let tasks = store
-        .services()
-        .filter(is_user)
+    let tasks = users(store, service, volume)
         .flat_map(|other| store.tasks_of_service(other.id).filter(move |task| makes(other, task)));
     let has = store.nodes().filter(|node| node.facts.volumes.contains(volume));
     has.map(|node| node.id).chain(tasks.filter_map(|task| task.node)).collect()
 }
 
-/// Whether a template only reads a volume that some service writes: a copy of its own would stay
-/// empty.
-pub(crate) fn reads(store: &Store, template: &TaskTemplate, volume: &str) -> bool {
-    let writes = |template: &TaskTemplate| template.container.writes_volume(volume);
-    let is_writer = |other: &Service| other.spec.mode != Mode::Global && writes(&other.spec.template);
-    !writes(template) && store.services().any(is_writer)
+/// Whether the replicas of a template have a volume in common with another service, and no copies
+/// of their own.
+pub(crate) fn is_common(store: &Store, service: &Service, template: &TaskTemplate, volume: &str) -> bool {
+    let container = &template.container;
+    let is_exclusive = container.mounts.iter().any(|mount| mount.exclusive_volume() == Some(volume));
+    let may_meet = !container.writes_volume(volume) || template.placement.max_per_node == 0;
+    let writes = |other: &Service| {
+        container.writes_volume(volume) || other.spec.template.container.writes_volume(volume)
+    };
+    !is_exclusive && may_meet && users(store, service, volume).any(writes)
 }
 
 /// The node that has a volume which a container on `home` would not find. What only a lost node has

@@ -6,7 +6,7 @@ use model::{
     command::Decision,
     id::{CronId, NodeId, ServiceId, TaskId, TokenId},
     node::{Availability, NodeState},
-    service::{Mode, Service, Slot, TaskTemplate, TemplateVersion},
+    service::{Service, Slot, TaskTemplate, TemplateVersion},
     task::{Inheritance, NO_IMAGE, PendingReason, Task, TaskState},
     time::ClusterTime,
 };
@@ -95,8 +95,8 @@ pub(crate) struct Pass<'a> {
     pub(crate) acted: FxHashMap<(ServiceId, Slot), u32>,
     /// Services whose replacements this plan has moved forward.
     pub(crate) advanced: BTreeSet<ServiceId>,
-    /// The volumes of the tasks that this plan has placed, each with the last such service.
-    pub(crate) placed_volumes: BTreeMap<String, ServiceId>,
+    /// Services of which this plan has placed a task with a volume.
+    pub(crate) placed_with_volumes: BTreeSet<ServiceId>,
 }
 
 /// A place that was taken for a task, or why there is none.
@@ -339,21 +339,26 @@ impl Pass<'_> {
             return Err(PendingReason { message: held.why, ..PendingReason::default() });
         }
         let home = home::of(self.store, fill.service, template, fill.slot);
-        let (id, store) = (fill.service.id, self.store);
-        let volumes = || template.container.volumes().filter(|_| fill.service.spec.mode != Mode::Global);
-        let follows = |volume: &&str| {
-            let other = self.placed_volumes.get(*volume);
-            other.is_some_and(|other| *other != id || home::reads(store, template, volume))
-        };
+        let has_volumes =
+            template.container.volumes().next().is_some() && matches!(fill.slot, Slot::Replica(_));
         // The state does not show yet where this plan has put the others.
-        if let (Home::Open { .. }, Some(volume)) = (&home, volumes().find(follows)) {
-            let message = format!("waits until the other users of volume {volume} have their node");
-            self.wake(self.now, Key::Slot(id, fill.slot));
+        if has_volumes && matches!(home, Home::Open { .. }) && self.has_placed_beside(fill.service, template)
+        {
+            self.wake(self.now, Key::Slot(fill.service.id, fill.slot));
+            let message = "waits until the other users of its volumes have their node".to_owned();
             return Err(PendingReason { message, ..PendingReason::default() });
         }
         let place = self.place_at(known, fill, template, &home, avoid)?;
-        self.placed_volumes.extend(volumes().map(|volume| (volume.to_owned(), id)));
+        self.placed_with_volumes.extend(has_volumes.then_some(fill.service.id));
         Ok(place)
+    }
+
+    /// Whether this plan has placed a task with which a replica of this template has to be.
+    fn has_placed_beside(&self, service: &Service, template: &TaskTemplate) -> bool {
+        let (store, placed) = (self.store, &self.placed_with_volumes);
+        let is_common = |volume| home::is_common(store, service, template, volume);
+        (placed.contains(&service.id) && template.container.volumes().any(is_common))
+            || home::group(store, service)[1..].iter().any(|other| placed.contains(&other.id))
     }
 
     /// As [`place`](Self::place), where nothing is waited for but a node.

@@ -88,7 +88,7 @@ fn is_over(service: &Service) -> bool {
 }
 
 /// Whether a node could run both.
-fn share_a_node(store: &Store, one: &ServiceSpec, other: &ServiceSpec) -> bool {
+pub(crate) fn share_a_node(store: &Store, one: &ServiceSpec, other: &ServiceSpec) -> bool {
     let constraints = [one, other].map(|spec| &spec.template.placement.constraints);
     store.nodes().any(|node| constraints.into_iter().flatten().all(|constraint| constraint.admits(node)))
 }

@@ -66,6 +66,7 @@ impl<'a> Writer<'a> {
             self.changed(Change::Service(id));
             self.detach(id);
             self.trim_items_of(&old);
+            self.forget_homes_of(&old);
         }
     }
 

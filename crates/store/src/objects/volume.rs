@@ -4,7 +4,7 @@ use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
 
 use model::{
     access::Scope,
-    cluster::{Cluster, ObjectKind},
+    cluster::{Cluster, ObjectKind, UNKNOWN_HOME},
     command::{Answer, Rejection},
     event::ObjectChange,
     id::{NodeId, ServiceId},
@@ -235,13 +235,17 @@ impl Writer<'_> {
 }
 
 impl Writer<'_> {
-    /// Makes a node the home of those of its volumes that are `wanted` and have none. Not of a global
-    /// service's: every node has its own.
+    /// Makes a node the home of those of its volumes that are `wanted` and have none. Not of those
+    /// of which other nodes use their own.
     fn declare_home(&self, cluster: &mut Cluster, node: NodeId, wanted: impl Fn(&str) -> bool) {
-        let global = || self.store.services().filter(|service| service.spec.mode == Mode::Global);
-        let is_global = |name: &str| global().any(|service| service.spec.template.container.has_volume(name));
-        let volumes = self.store.node(node).into_iter().flat_map(|node| &node.facts.volumes);
-        for name in volumes.filter(|name| wanted(name) && !is_global(name)) {
+        let store = &*self.store;
+        let is_elsewhere = |task: &Task| task.is_active() && task.node.is_some_and(|other| other != node);
+        let is_per_node = |name: &str| {
+            let mut users = store.services().filter(|it| it.spec.template.container.has_volume(name));
+            users.any(|it| it.spec.mode == Mode::Global || store.tasks_of_service(it.id).any(is_elsewhere))
+        };
+        let volumes = store.node(node).into_iter().flat_map(|node| &node.facts.volumes);
+        for name in volumes.filter(|name| wanted(name) && !is_per_node(name)) {
             cluster.settings.volume_homes.entry(name.clone()).or_insert(node);
         }
     }
@@ -250,19 +254,39 @@ impl Writer<'_> {
     /// services would begin with an empty volume, and its backups would replace the good ones.
     pub(crate) fn keep_homes_of(&mut self, node: NodeId) {
         let Some(old) = self.store.cluster() else { return };
-        let store = &*self.store;
-        let is_missed = |name: &str| {
-            let specs = store.services().map(|it| &it.spec).chain(store.crons().map(|it| &it.spec.job));
-            let mut mounted = specs.flat_map(|spec| spec.template.container.volumes());
-            let is_backed_up = old.volumes.iter().any(|it| it.spec.name == name && it.spec.backup.is_some());
-            (is_backed_up || mounted.any(|it| it == name))
-                && !store.nodes().any(|other| other.id != node && other.facts.volumes.contains(name))
-        };
+        let is_alone =
+            |name: &str| !self.store.nodes().any(|it| it.id != node && it.facts.volumes.contains(name));
         let mut cluster = old.clone();
-        self.declare_home(&mut cluster, node, is_missed);
+        self.declare_home(&mut cluster, node, |name| self.is_missed(name) && is_alone(name));
         if cluster.settings != old.settings {
             self.put_cluster(cluster);
         }
+    }
+
+    /// Forgets that a removed node had volumes of a service that is gone, if nobody misses them and
+    /// no old copy could be taken for them: the name may be used anew.
+    pub(crate) fn forget_homes_of(&mut self, service: &Service) {
+        let Some(old) = self.store.cluster() else { return };
+        let is_lost = |name: &&str| {
+            let home = old.settings.volume_homes.get(*name);
+            home.is_some_and(|home| *home != UNKNOWN_HOME && self.store.node(*home).is_none())
+                && !self.is_missed(name)
+                && !self.store.nodes().any(|node| node.facts.volumes.contains(*name))
+        };
+        let lost: Vec<&str> = service.spec.template.container.volumes().filter(is_lost).collect();
+        if !lost.is_empty() {
+            let mut cluster = old.clone();
+            cluster.settings.volume_homes.retain(|name, _| !lost.contains(&name.as_str()));
+            self.put_cluster(cluster);
+        }
+    }
+
+    /// Whether a service or cron mounts a volume, or its backups are declared.
+    fn is_missed(&self, name: &str) -> bool {
+        let store = &*self.store;
+        let specs = store.services().map(|it| &it.spec).chain(store.crons().map(|it| &it.spec.job));
+        VolumeSpec::named(name, store).is_some_and(|volume| volume.spec.backup.is_some())
+            || specs.flat_map(|spec| spec.template.container.volumes()).any(|it| it == name)
     }
 
     fn is_still_lost(&self, volume: &str, moving: &VolumeMove) -> Result<(), Rejection> {
