@@ -187,16 +187,16 @@ fn holders(store: &Store, service: &Service, volume: &str) -> BTreeSet<NodeId> {
     has.map(|node| node.id).chain(tasks.filter_map(|task| task.node)).collect()
 }
 
-/// Whether the replicas of a template have a volume in common with another service, and no copies
-/// of their own.
+/// Whether the replicas of a template have one copy of a volume, and not one each: they only read
+/// it, or share it with another service.
 pub(crate) fn is_common(store: &Store, service: &Service, template: &TaskTemplate, volume: &str) -> bool {
-    let container = &template.container;
+    let (container, may_meet) = (&template.container, template.placement.max_per_node == 0);
+    let mut others = users(store, service, volume);
+    if !container.writes_volume(volume) {
+        return may_meet || others.any(|other| other.spec.template.container.writes_volume(volume));
+    }
     let is_exclusive = container.mounts.iter().any(|mount| mount.exclusive_volume() == Some(volume));
-    let may_meet = !container.writes_volume(volume) || template.placement.max_per_node == 0;
-    let writes = |other: &Service| {
-        container.writes_volume(volume) || other.spec.template.container.writes_volume(volume)
-    };
-    !is_exclusive && may_meet && users(store, service, volume).any(writes)
+    !is_exclusive && may_meet && others.next().is_some()
 }
 
 /// The node that has a volume which a container on `home` would not find. What only a lost node has

@@ -222,6 +222,40 @@ impl Site {
 }
 
 #[test]
+fn services_of_a_new_stack_that_share_volumes_run_on_one_node() {
+    if !can_run("nodes: shared volumes", &LAB) {
+        return;
+    }
+    let cluster = Cluster::start(Plan::lab(1, 2)).expect("a cluster");
+    cluster.load_mimic().expect("the mimic's images");
+    let last = cluster.node(1).name();
+    let file = cluster.dir().join("compose.yaml");
+    let text = format!(
+        "services:
+  app: {{ image: '{MIMIC_1}', volumes: ['static:/static'] }}
+  certbot: {{ image: '{MIMIC_1}', volumes: ['certs:/certs'] }}
+  nginx: {{ image: '{MIMIC_1}', volumes: ['static:/static:ro', 'certs:/certs:ro'], deploy: {{ replicas: 2 }} }}
+  dump: {{ image: '{MIMIC_1}', volumes: ['rows:/rows:ro'] }}
+  store:
+    image: '{MIMIC_1}'
+    volumes: ['rows:/rows']
+    deploy: {{ placement: {{ constraints: ['node.hostname=={last}'] }} }}
+volumes: {{ static: {{}}, certs: {{}}, rows: {{}} }}
+"
+    );
+    fs::write(&file, text).expect("written");
+    let deploy = ["stack", "deploy", "--timeout", "60s", "-c", file.to_str().expect("text"), "shop"];
+    cluster.ctl().ok(&deploy).expect("all of it runs");
+    let mut volumes: Vec<String> = Vec::new();
+    for node in cluster.nodes() {
+        let listed = node.engine().docker(&["volume", "ls", "--quiet"]).expect("listed");
+        volumes.extend(listed.lines().map(str::to_owned));
+    }
+    volumes.sort();
+    assert_eq!(volumes, ["shop_certs", "shop_rows", "shop_static"]);
+}
+
+#[test]
 fn service_from_a_swarm_finds_its_volume_and_waits_for_the_former_writer() {
     let Some(site) = Site::start("from a Swarm") else { return };
     let (ctl, engine) = (site.cluster.ctl(), site.node().engine());

@@ -1,6 +1,7 @@
 //! Carries out what has to change, as one release of the whole stack.
 
 use std::{
+    cmp::Reverse,
     sync::Arc,
     time::{SystemTime, UNIX_EPOCH},
 };
@@ -12,7 +13,7 @@ use model::{
     job::JobState,
     request::{ApiError, ErrorCode, Preview, Request},
     sealed::Clear,
-    service::{ImagePin, Mode, RolloutState, Service, ServiceSpec},
+    service::{ImagePin, Mode, RolloutState, Service, ServiceSpec, TaskTemplate},
 };
 
 use super::{
@@ -58,6 +59,9 @@ pub(super) async fn run(
     }
     // What only gives up replicas leaves room and quota for the others.
     plan.services.sort_by_key(|service| !shrinks(service, &present));
+    if present.services.is_empty() {
+        plan.services.sort_by_cached_key(|service| turn_for_volumes(&service.spec, stack));
+    }
     // A service that gets another name has to leave its volume, its ports and its room first.
     let created = || plan.services.iter().filter(|service| service.change == Change::Create);
     let is_in_the_way = |old: &&Service| {
@@ -171,6 +175,21 @@ pub(super) async fn run(
         });
     }
     Ok(Code::DONE)
+}
+
+/// The first user of a new volume decides its node, before the managers know the others. That is
+/// best one with constraints, none with several writers, which would spread, and one that ties most
+/// volumes together.
+fn turn_for_volumes(spec: &ServiceSpec, stack: &Stack) -> impl Ord + use<> {
+    let TaskTemplate { container, placement, .. } = &spec.template;
+    let others = || stack.services.iter().filter(|other| other.name != spec.name);
+    let is_common = |volume: &&str| others().any(|other| other.template.container.has_volume(volume));
+    let common: Vec<&str> = container.volumes().filter(is_common).collect();
+    let spreads =
+        spec.mode != Mode::Replicated(1) && common.iter().any(|volume| container.writes_volume(volume));
+    let turn =
+        (!common.is_empty()).then_some((placement.constraints.is_empty(), spreads, Reverse(common.len())));
+    (turn.is_none(), turn)
 }
 
 /// Whether a service keeps its template and gets fewer replicas.
