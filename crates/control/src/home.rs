@@ -3,7 +3,8 @@
 //!
 //! Nothing is stored for that but what an administrator said: the home of a slot's volumes is the
 //! node where it last had a container, or may have one; before its first one, the node that has a
-//! volume of that name, or is about to make it for another service. So what ran before this rule stays where it is.
+//! volume of that name, or is about to make it for another service. So what ran before this rule
+//! stays where it is.
 
 use std::collections::BTreeSet;
 
@@ -30,7 +31,7 @@ pub(crate) enum Home {
     /// Several nodes have a volume of that name, or another one than where it ran: nobody knows
     /// which is meant. `one_each`: each of several replicas may have had one.
     Unclear { nodes: Vec<NodeId>, volume: String, one_each: bool },
-    /// The home of `volume` is `node`, and the data of the template's volume `other` is `elsewhere`.
+    /// The home of `volume` is `node`, and the template's volume `other` is `elsewhere`.
     Apart { node: NodeId, volume: String, other: String, elsewhere: NodeId },
 }
 
@@ -83,7 +84,9 @@ pub(crate) fn of(store: &Store, service: &Service, template: &TaskTemplate, slot
     let all = holders(store, service, volume);
     let mut nodes: Vec<NodeId> = all.difference(&beside).copied().collect();
     if nodes.is_empty() && last.is_none() && is_common(store, service, template, volume) {
-        nodes.extend(all.first().or(beside.first()));
+        let makes_it = |task: &&Task| task.slot != slot && task.is_active() && !is_on_lost_node(store, task);
+        let about_to = || store.replicas_of_service(service.id).filter(makes_it).find_map(|task| task.node);
+        nodes.extend(all.first().copied().or_else(about_to));
     }
     if let Some(node) = last {
         // What another node has may have been restored there, or be of long ago.
@@ -93,34 +96,37 @@ pub(crate) fn of(store: &Store, service: &Service, template: &TaskTemplate, slot
         };
     }
     match nodes[..] {
-        [] => {
-            let group = group(store, service);
-            // A primary and its secondary are never together.
-            let tied = group.iter().filter(|_| beside.is_empty() && service.spec.failover.is_none());
-            let others = tied.flat_map(|member| volumes(&member.spec.template));
-            for other in others.filter(|other| volumes(template).all(|own| own != *other)) {
-                let all = holders(store, service, other);
-                let node = all.first().filter(|_| all.len() == 1).and_then(|id| store.node(*id));
-                if let Some(node) =
-                    node.filter(|node| node.state == NodeState::Ready && admits(service, node))
-                {
-                    return Home::At { node: node.id, volume: named(other) };
-                }
-            }
-            let excluded = store.nodes().filter(|node| group[1..].iter().any(|other| !admits(other, node)));
-            let workstations = store.nodes().filter(|node| node.spec.class == NodeClass::Workstation);
-            let peer =
-                service.spec.failover.as_ref().and_then(|failover| store.service_by_name(&failover.peer));
-            let of_peer = peer
-                .into_iter()
-                .flat_map(|peer| store.tasks_of_service(peer.id))
-                .filter_map(|task| task.node);
-            let unsuited = workstations.chain(excluded).map(|node| node.id);
-            Home::Open { avoid: beside.into_iter().chain(of_peer).chain(unsuited).collect() }
-        }
+        [] => of_new_volumes(store, service, template, beside),
         [node] => at(node, volume),
         _ => Home::Unclear { nodes, volume: named(volume), one_each: service.slots().nth(1).is_some() },
     }
+}
+
+/// The home of a slot whose volumes no node has yet. `beside`: the nodes of the other slots.
+fn of_new_volumes(
+    store: &Store,
+    service: &Service,
+    template: &TaskTemplate,
+    beside: BTreeSet<NodeId>,
+) -> Home {
+    let group = group(store, service);
+    // A primary and its secondary are never together.
+    let tied = group.iter().filter(|_| beside.is_empty() && service.spec.failover.is_none());
+    let others = tied.flat_map(|member| volumes(&member.spec.template));
+    for other in others.filter(|other| volumes(template).all(|own| own != *other)) {
+        let all = holders(store, service, other);
+        let only = all.first().filter(|_| all.len() == 1).and_then(|id| store.node(*id));
+        if let Some(node) = only.filter(|node| node.state == NodeState::Ready && admits(service, node)) {
+            return Home::At { node: node.id, volume: other.to_owned() };
+        }
+    }
+    let peer = service.spec.failover.as_ref().and_then(|failover| store.service_by_name(&failover.peer));
+    let of_peer =
+        peer.into_iter().flat_map(|peer| store.tasks_of_service(peer.id)).filter_map(|task| task.node);
+    let workstations = store.nodes().filter(|node| node.spec.class == NodeClass::Workstation);
+    let excluded = store.nodes().filter(|node| group[1..].iter().any(|other| !admits(other, node)));
+    let unsuited = workstations.chain(excluded).map(|node| node.id);
+    Home::Open { avoid: beside.into_iter().chain(of_peer).chain(unsuited).collect() }
 }
 
 /// A volume of the template whose home is about to change: what a new container wrote would be lost.
@@ -157,7 +163,8 @@ fn users<'s>(store: &'s Store, service: &'s Service, volume: &'s str) -> impl It
     })
 }
 
-/// A service and those that have to be on its node: they share a volume with it, or with each other.
+/// A service and those that have to be on its node: they share a volume with it, or with
+/// each other.
 pub(crate) fn group<'s>(store: &'s Store, service: &'s Service) -> Vec<&'s Service> {
     let (mut group, mut next) = (vec![service], 0);
     while let Some(member) = group.get(next).copied() {
