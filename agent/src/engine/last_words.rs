@@ -47,7 +47,7 @@ impl Engine {
     /// Asks a container what it does, and keeps what a program prints.
     ///
     /// # Errors
-    /// The engine's, and [`EngineErrorKind::Invalid`] for a program that fails or does not end in time.
+    /// The engine's, and [`EngineErrorKind::Invalid`] for a program that fails or is late.
     pub(super) async fn diagnose(
         &self,
         container: &str,

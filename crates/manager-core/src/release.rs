@@ -18,7 +18,8 @@ use model::{
 
 use crate::Manager;
 
-/// The first few secrets and configs of which `next` has other versions, such as `config app 2 -> 3`.
+/// The first few secrets and configs of which `next` has other versions, such as
+/// `config app 2 -> 3`.
 fn new_values(old: &ServiceSpec, next: &ServiceSpec) -> String {
     let changed = next.template.container.files().filter_map(|(kind, mount)| {
         let before = old.template.container.mounts_item(kind, &mount.name).next()?;

@@ -70,7 +70,7 @@ pub async fn run(control: Arc<Control>) {
     }
 }
 
-/// Tells each receiver what it is to hear now. `led`: for how long this manager has been the leader.
+/// Tells each receiver what it is to hear now. `led`: for how long this manager has led.
 async fn look(
     control: &Control,
     caller: &Caller,

@@ -8,8 +8,8 @@
 //!
 //! Ranking: spread preferences first, then fewest tasks of the same service and template on the node (those of an older
 //! template are about to go, and a start-first rollout must not crowd the nodes that it emptied first), then fewest tasks in all, then the
-//! order in which nodes joined. Nodes with a full disk come behind the others, and those on a task's
-//! avoid list behind all.
+//! order in which nodes joined. Nodes with a full disk come behind the others, and those on a
+//! task's avoid list behind all.
 
 use std::{collections::BTreeSet, sync::Arc};
 
