@@ -44,7 +44,7 @@ pub async fn join(args: &JoinArgs) -> Result<()> {
     let token: JoinToken = args.token.expose().parse().context("the join token")?;
     if token.role() != JoinRole::Manager {
         bail!(
-            "this token is for the role {}; a manager's comes from `orchctl token create --role manager`",
+            "this token admits the role {}; a manager's comes from `orchctl token create --role manager`",
             token.role()
         );
     }
