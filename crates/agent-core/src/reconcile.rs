@@ -105,7 +105,7 @@ fn run(task: &Task, now: Instant) -> Step {
 /// A writer of a volume that somebody else has stopped. That may be `docker restart`, which starts
 /// it again beside the next attempt; unless it is gone by then.
 fn may_come_back(task: &Task) -> Option<&String> {
-    let is_writer = task.spec()?.mounts.iter().any(|mount| mount.exclusive_volume().is_some());
+    let is_writer = task.spec()?.has_exclusive_volume();
     let waits = task.current().is_none_or(|(_, container)| container.phase == Phase::Created);
     let was_stopped = |c: &Container| c.phase == Phase::Ended && c.signalled && !c.unfit;
     let found = task.containers.iter().find(|(_, c)| was_stopped(c) && c.stop_failures < STOP_TRIES);

@@ -35,8 +35,7 @@ impl Fetch {
         let (Some(service), Some(node)) = (store.service(self.service), store.node(self.node)) else {
             return BTreeSet::new();
         };
-        let stays =
-            |template: &TaskTemplate| template.placement.constraints.iter().all(|rule| rule.admits(node));
+        let stays = |template: &TaskTemplate| template.placement.admits(node);
         let template =
             service.template_of(self.template).filter(|_| service.spec.update.pre_deploy.is_none());
         let mut binds: BTreeSet<&str> =

@@ -1,10 +1,10 @@
 //! Where the data of a replica lies. A named volume belongs to the node whose engine made it: its replica runs there, or waits, and
 //! never begins anew on an empty or an older copy.
 //!
-//! Nothing is stored for that but what an administrator said: the home of a slot's volumes is the
-//! node where it last had a container, or may have one; before its first one, the node that has a
-//! volume of that name, or is about to make it for another service. So what ran before this rule
-//! stays where it is.
+//! A home is stored only by an administrator, a move, a failover or the removal of a node. Otherwise
+//! it is the node where the slot last had a container, or may have one; before its first one, the
+//! node that has a volume of that name, or is about to make it for another service. So what ran
+//! before this rule stays where it is.
 
 use std::collections::BTreeSet;
 
@@ -116,7 +116,9 @@ fn of_new_volumes(
     for other in others.filter(|other| volumes(template).all(|own| own != *other)) {
         let all = holders(store, service, other);
         let only = all.first().filter(|_| all.len() == 1).and_then(|id| store.node(*id));
-        if let Some(node) = only.filter(|node| node.state == NodeState::Ready && admits(service, node)) {
+        if let Some(node) =
+            only.filter(|node| node.state == NodeState::Ready && service.spec.template.placement.admits(node))
+        {
             return Home::At { node: node.id, volume: other.to_owned() };
         }
     }
@@ -124,7 +126,9 @@ fn of_new_volumes(
     let of_peer =
         peer.into_iter().flat_map(|peer| store.tasks_of_service(peer.id)).filter_map(|task| task.node);
     let workstations = store.nodes().filter(|node| node.spec.class == NodeClass::Workstation);
-    let excluded = store.nodes().filter(|node| group[1..].iter().any(|other| !admits(other, node)));
+    let excluded = store
+        .nodes()
+        .filter(|node| group[1..].iter().any(|other| !other.spec.template.placement.admits(node)));
     let unsuited = workstations.chain(excluded).map(|node| node.id);
     Home::Open { avoid: beside.into_iter().chain(of_peer).chain(unsuited).collect() }
 }
@@ -147,10 +151,6 @@ pub(crate) fn changing<'t>(store: &Store, template: &'t TaskTemplate) -> Option<
 fn declared<'t>(store: &Store, template: &'t TaskTemplate) -> impl Iterator<Item = (&'t str, NodeId)> {
     volumes(template)
         .filter_map(|volume| Some((volume, *store.cluster()?.settings.volume_homes.get(volume)?)))
-}
-
-fn admits(service: &Service, node: &Node) -> bool {
-    service.spec.template.placement.constraints.iter().all(|constraint| constraint.admits(node))
 }
 
 /// The other services that mount a volume and can be on one node with this one.
@@ -184,7 +184,7 @@ fn holders(store: &Store, service: &Service, volume: &str) -> BTreeSet<NodeId> {
         let Some(template) = other.template_of(task.template).filter(|_| task.is_active()) else {
             return false;
         };
-        let is_writer = template.container.mounts.iter().any(|mount| mount.exclusive_volume().is_some());
+        let is_writer = template.container.has_exclusive_volume();
         // Only a writer waits for a lost node on which it may have begun.
         volumes(template).any(|it| it == volume) && (is_writer || !is_on_lost_node(store, task))
     };
@@ -258,7 +258,7 @@ fn last_of(store: &Store, service: &Service, template: &TaskTemplate, slot: Slot
     };
     // A node that fell silent may have started it since its last report, or may not have told of it
     // again since it registered anew. Readers and those who share a volume need not wait for it.
-    let is_writer = template.container.mounts.iter().any(|mount| mount.exclusive_volume().is_some());
+    let is_writer = template.container.has_exclusive_volume();
     let may_run = |task: &Task| {
         let is_silent = is_on_lost_node(store, task) || !task.is_active();
         is_writer && is_silent && (task.may_have_container() || task.observed.state == TaskState::Lost)

@@ -188,6 +188,11 @@ impl ContainerSpec {
         self.volume_names().any(|own| own == name)
     }
 
+    /// Whether it mounts a volume that only one container may write to.
+    pub fn has_exclusive_volume(&self) -> bool {
+        self.mounts.iter().any(|mount| mount.exclusive_volume().is_some())
+    }
+
     /// Whether it may write to a volume of its node.
     pub fn writes_volume(&self, name: &str) -> bool {
         let is_it = |mount: &Mount| matches!(&mount.source, MountSource::Volume(own) if own == name);

@@ -180,6 +180,13 @@ pub struct Placement {
     pub max_per_node: u32,
 }
 
+impl Placement {
+    /// Whether a node meets all constraints.
+    pub fn admits(&self, node: &Node) -> bool {
+        self.constraints.iter().all(|constraint| constraint.admits(node))
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

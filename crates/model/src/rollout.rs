@@ -74,9 +74,7 @@ impl ServiceSpec {
         }
         match self.update.order {
             UpdateOrder::StopFirst => return chosen(false, "declared"),
-            UpdateOrder::StartFirst
-                if container.mounts.iter().any(|mount| mount.exclusive_volume().is_some()) =>
-            {
+            UpdateOrder::StartFirst if container.has_exclusive_volume() => {
                 return chosen(false, "one container at a time writes to its volume");
             }
             UpdateOrder::StartFirst => return chosen(true, "declared"),
