@@ -146,7 +146,8 @@ async fn converse(dialled: Dialled, events: &mpsc::Sender<Event>) -> String {
 fn told(status: &Status, news: &News) -> String {
     let Some(error) = TlsError::in_chain(status) else { return status.message().to_owned() };
     match error {
-        TlsError::Refused(Refusal::UnknownCa) => news.disowned(),
+        // The second is what it says to several bridges that 0.2 made, each for one step only.
+        TlsError::Refused(Refusal::UnknownCa | Refusal::Certificate) => news.disowned(),
         TlsError::Refused(Refusal::Clock(_)) => news.outdated(),
         _ => {}
     }

@@ -8,6 +8,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use model::cluster::MAX_FORMER;
 use model::id::{ClusterId, TokenId};
 use model::identity::{CertName, Identity, JoinRole};
 use model::time::WallTime;
@@ -109,6 +110,8 @@ impl ClusterCa {
         let not_after = self.certificate.validity().not_after.min(wall_sum(now, CA_LIFETIME));
         params.not_after = utc(not_after);
         params.use_authority_key_identifier_extension = true;
+        // Whoever has missed several rotations verifies through the bridges of all of them.
+        params.is_ca = IsCa::Ca(BasicConstraints::Constrained(MAX_FORMER as u8 - 1));
         let bridge = params.signed_by(&key.0, &self.issuer).map_err(failed)?.pem();
         Ok((Self::from_pem(&own, &key.to_pem())?, bridge))
     }

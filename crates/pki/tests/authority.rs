@@ -293,7 +293,8 @@ fn no_secret_shows_in_debug_output() {
 fn a_successor_has_a_name_of_its_own_and_is_vouched_for() {
     let first = ca(1);
     let (second, bridge) = first.successor(now()).expect("a successor");
-    let (third, _) = second.successor(now()).expect("another one");
+    let (third, to_third) = second.successor(now()).expect("another one");
+    let (fourth, to_fourth) = third.successor(now()).expect("one more");
     assert_eq!([&first, &second, &third].map(|of| of.certificate().nth()), [1, 2, 3]);
     assert_eq!(second.cluster(), first.cluster());
     assert_ne!(second.fingerprint(), first.fingerprint());
@@ -308,16 +309,18 @@ fn a_successor_has_a_name_of_its_own_and_is_vouched_for() {
 
     let (anchor, bridge) = (der(first.certificate_pem()), der(&bridge));
     let anchor = webpki::anchor_from_trusted_cert(&anchor).expect("an anchor");
-    let leaf = webpki::EndEntityCert::try_from(&leaf).expect("a certificate");
-    let verified = |bridges: &[CertificateDer<'_>]| {
+    let verified = |leaf: &CertificateDer<'_>, bridges: &[CertificateDer<'_>]| {
+        let leaf = webpki::EndEntityCert::try_from(leaf).expect("a certificate");
         let time = rustls_pki_types::UnixTime::since_unix_epoch(Duration::from_micros(now().0));
         let algorithms = &[webpki::ring::ECDSA_P256_SHA256];
         let usage = webpki::KeyUsage::client_auth();
         let anchors = std::slice::from_ref(&anchor);
         leaf.verify_for_usage(algorithms, anchors, bridges, time, usage, None, None).is_ok()
     };
-    assert!(verified(&[bridge]), "who trusts the first one finds the way");
-    assert!(!verified(&[]));
+    let bridges = [bridge, der(&to_third), der(&to_fourth)];
+    assert!(verified(&leaf, &bridges[..1]), "who trusts the first one finds the way");
+    assert!(verified(&issue(&fourth, &node(), 6), &bridges), "also over all that are remembered");
+    assert!(!verified(&leaf, &[]));
 }
 
 #[test]

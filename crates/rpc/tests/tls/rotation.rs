@@ -80,3 +80,22 @@ async fn a_client_changes_whom_it_trusts_without_being_made_anew() {
     tls.trust("nothing").expect_err("no bundle");
     assert_eq!(within(ask(&server.channel(tls))).await.expect("an answer").serial, 2, "the last one stays");
 }
+
+/// An agent enrols again after this refusal too.
+#[tokio::test]
+async fn whoever_is_behind_with_more_bridges_than_they_allow_is_refused_for_its_certificate() {
+    let (mut old, mut bridges) = (Cluster::new(1), String::new());
+    for _ in 0..4 {
+        let (new, _, after) = old.rotated();
+        bridges.insert_str(0, after.strip_prefix(new.ca_pem()).expect("the authority, then the bridge"));
+        old = new;
+    }
+    let (new, _, after) = old.rotated();
+    let server = old.serve_with(manager(&new, &after)).await;
+    server.tls.trust(&after).expect("a bundle");
+    let own = format!("{}{bridges}", old.ca_pem());
+    let tls = ClientTls::mutual(&own, node(&old, &own)).expect("settings");
+    let status = within(ask(&server.channel(tls))).await.expect_err("it is shut out");
+    let refused = TlsError::in_chain(&status);
+    assert!(matches!(refused, Some(TlsError::Refused(Refusal::Certificate))), "{refused:?}");
+}
