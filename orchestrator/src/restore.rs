@@ -13,7 +13,7 @@ use ::backup::{Backup, Opener};
 use anyhow::{Context, Result, bail, ensure};
 use model::{id::ClusterId, time::ClusterTime};
 use pki::KeyAndCsr;
-use rpc::tls::{ClientTls, with_port};
+use rpc::tls::{ClientTls, TlsError, with_port};
 use tokio::time::timeout;
 use zeroize::Zeroizing;
 
@@ -134,8 +134,14 @@ async fn alone(managers: &[String], authority: &str, cluster: ClusterId) -> Resu
     let tls = ClientTls::anonymous(authority)?;
     let mut there = Vec::new();
     for address in managers {
-        if matches!(timeout(PATIENCE, tls.connect(address)).await, Ok(Ok(_))) {
-            there.push(address.as_str());
+        match timeout(PATIENCE, tls.connect(address)).await {
+            Ok(Ok(_)) => there.push(address.as_str()),
+            Ok(Err(TlsError::WrongCa | TlsError::BadCertificate { .. })) => bail!(
+                "something answers at {address} with an authority that this backup does not know. If that is cluster \
+                 {cluster} after several rotations, it still runs, and its nodes would not trust these managers. \
+                 --others-are-gone restores nevertheless"
+            ),
+            _ => {}
         }
     }
     ensure!(
