@@ -73,7 +73,10 @@ impl Manager {
         };
         let rotation = former.first().filter(|former| former.trusted);
         let tokens = self.store.deploy_tokens().iter();
-        let tokens = tokens.filter(|token| rotation.is_some_and(|of| token.created <= of.replaced));
+        // Older ones have ended with an earlier authority.
+        let since = former.get(1).map(|earlier| earlier.replaced).unwrap_or_default();
+        let tokens =
+            tokens.filter(|token| rotation.is_some_and(|of| (since..=of.replaced).contains(&token.created)));
         Ok(AuthorityView {
             certificate: certificate.clone(),
             former: former.iter().map(former_view).collect(),

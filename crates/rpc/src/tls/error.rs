@@ -48,8 +48,8 @@ pub enum TlsError {
     WrongCa,
     /// The join token belongs to another cluster, or an impostor answers.
     #[error(
-        "the other side does not present the authority with the join token's fingerprint {expected}: \
-         the token is of another cluster, or this is not its manager"
+        "the other side does not present the authority with the token's fingerprint {expected}: the token \
+         is of another cluster or of an authority that was replaced since, or this is not its manager"
     )]
     WrongFingerprint {
         /// What the token names, in hex.
