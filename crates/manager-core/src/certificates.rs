@@ -211,7 +211,13 @@ impl Manager {
         let Ok(version) = self.next_version(&name, account) else { return };
         let command = match version.number {
             1 => Command::CreateItem { spec: own(&name), version },
-            _ => Command::UpdateItem { kind: ItemKind::Secret, name, version, except: Vec::new() },
+            _ => Command::UpdateItem {
+                kind: ItemKind::Secret,
+                name,
+                version,
+                except: Vec::new(),
+                skipping: Vec::new(),
+            },
         };
         self.propose_own(command, Purpose::Nobody);
     }

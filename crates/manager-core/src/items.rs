@@ -96,8 +96,11 @@ impl Manager {
                 return Err(ApiError::new(ErrorCode::Conflict, message));
             }
         }
+        let skips = |service: &&Service| service.is_rolling() && self.may_skip(service);
+        let skipping =
+            self.store.services().filter(follows).filter(skips).map(|it| it.spec.name.clone()).collect();
         except.retain(|name| self.store.service_by_name(name).is_some());
-        Ok(Command::UpdateItem { kind, name, version, except })
+        Ok(Command::UpdateItem { kind, name, version, except, skipping })
     }
 
     pub(crate) fn remove_item(&self, kind: ItemKind, name: String) -> Result<Command, ApiError> {

@@ -113,7 +113,7 @@ impl Manager {
 
     /// Whether the way back from the next release may lead past the newest one, if that is not
     /// done. Not to the old value of a secret, which is to count no more.
-    fn may_skip(&self, service: &Service) -> bool {
+    pub(crate) fn may_skip(&self, service: &Service) -> bool {
         let secrets = &service.spec.template.container.secrets;
         let is_same = |previous: &Arc<ServiceSpec>| previous.template.container.secrets == *secrets;
         self.other_version().is_none() && service.previous.as_ref().is_some_and(is_same)

@@ -404,3 +404,24 @@ fn a_certificate_is_there_and_whole_for_as_long_as_a_port_presents_it() {
     world.until("the service is gone", |world| world.store(ONE).service_by_name("web").is_none());
     world.admin(remove());
 }
+
+#[test]
+fn a_new_value_does_not_make_an_unfinished_release_the_way_back() {
+    let mut world = World::new(82);
+    world.join_node();
+    create(&mut world, "password", VALUE);
+    declare(&mut world, mounting(&["password"])).expect("declared");
+    world.run_for(std::time::Duration::from_secs(30));
+    let web = |world: &World| world.store(ONE).service_by_name("web").expect("declared").clone();
+    let first = web(&world);
+    let mut spec = (*first.spec).clone();
+    spec.template.container.env.insert("ON".into(), "trial".into());
+    spec.update.monitor = std::time::Duration::from_secs(300);
+    world.admin(Request::UpdateService {
+        service: "web".into(),
+        expected: first.generation,
+        spec: spec.into(),
+    });
+    update(&mut world, "password", "another");
+    assert_eq!(web(&world).previous, Some(first.spec));
+}

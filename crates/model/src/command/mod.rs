@@ -474,6 +474,10 @@ pub enum Command {
         /// Services, by name, that keep their version.
         #[serde(default, skip_serializing_if = "Vec::is_empty")]
         except: Vec<String>,
+        /// Services, by name, whose way back leads past a release that is not done
+        /// ([`ReleaseNote::skips_unfinished`]).
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        skipping: Vec<String>,
     },
     /// Forget a secret or config with all its versions. Rejected while a service mounts it, or would after a way back.
     RemoveItem {

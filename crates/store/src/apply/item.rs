@@ -51,6 +51,7 @@ impl Writer<'_> {
         name: &str,
         version: &NewVersion,
         except: &[String],
+        skipping: &[String],
     ) -> Outcome {
         let mut item = (*self.item(kind, name)?).clone();
         let old = item.newest().number;
@@ -64,7 +65,7 @@ impl Writer<'_> {
         item.updated = self.at;
         self.put_item(item);
         let what = format!("{kind} {name} {old} -> {}", version.number);
-        let services = self.roll_services(kind, name, version.number, &what, except);
+        let services = self.roll_services(kind, name, version.number, &what, except, skipping);
         self.roll_crons(kind, name, version.number);
         self.trim_item(kind, name);
         self.item_event(kind, name, ObjectChange::Updated, format!("version {}", version.number));
@@ -146,6 +147,7 @@ impl Writer<'_> {
         number: u64,
         what: &str,
         except: &[String],
+        skipping: &[String],
     ) -> Vec<String> {
         let mounts = |service: &&Arc<Service>| {
             let container = &service.spec.template.container;
@@ -153,8 +155,9 @@ impl Writer<'_> {
             follows && container.mounts_item(kind, name).next().is_some()
         };
         let services: Vec<Arc<Service>> = self.store.services.values().filter(mounts).cloned().collect();
-        let note = ReleaseNote { job: what.to_owned(), ..ReleaseNote::default() };
         for old in &services {
+            let skips_unfinished = skipping.contains(&old.spec.name);
+            let note = ReleaseNote { job: what.to_owned(), skips_unfinished, ..ReleaseNote::default() };
             let mut service = (**old).clone();
             service.spec = old.spec.with_version(kind, name, number).into();
             service.updated = self.at;

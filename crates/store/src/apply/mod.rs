@@ -189,8 +189,8 @@ impl Writer<'_> {
             Command::BeginAudit => self.begin_audit(),
             Command::Audit(notes) => self.note_audit(notes),
             Command::CreateItem { spec, version } => self.create_item(spec, version),
-            Command::UpdateItem { kind, name, version, except } => {
-                self.update_item(*kind, name, version, except)
+            Command::UpdateItem { kind, name, version, except, skipping } => {
+                self.update_item(*kind, name, version, except, skipping)
             }
             Command::RemoveItem { kind, name } => self.remove_item_of(*kind, name),
             Command::AddKey { id, fingerprint } => self.add_key(*id, *fingerprint),

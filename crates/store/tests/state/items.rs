@@ -36,6 +36,7 @@ fn change(name: &str, number: u64, text: &str) -> Command {
         name: name.into(),
         version: version(number, 1, text),
         except: Vec::new(),
+        skipping: Vec::new(),
     }
 }
 
@@ -174,6 +175,7 @@ fn same_value_and_a_number_out_of_turn_change_nothing() {
         name: "db".into(),
         version: version(2, 7, "x"),
         except: Vec::new(),
+        skipping: Vec::new(),
     };
     conflict(world.refused(other), "the data key is 1");
     conflict(world.refused(make("db")), "exists already");

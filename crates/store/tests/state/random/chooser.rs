@@ -343,7 +343,7 @@ impl Chooser<'_> {
                 let spec = ItemSpec { kind, name, labels: [].into(), template: false };
                 Command::CreateItem { spec, version }
             }
-            3..=5 => Command::UpdateItem { kind, name, version, except: Vec::new() },
+            3..=5 => Command::UpdateItem { kind, name, version, except: Vec::new(), skipping: Vec::new() },
             6 => Command::RemoveItem { kind, name },
             7 => {
                 Command::AddKey { id: KeyId(last.0 + self.random.below(2)), fingerprint: self.random.next() }
