@@ -145,6 +145,7 @@ fn waiting_service(store: &Store, service: &Service) -> Vec<Waiting> {
     list.extend(global_without_nodes(store, service));
     list.extend(certificates::waiting(store, service));
     list.extend(failover::unprotected(store, service));
+    list.extend(home::reads_apart(store, service));
     list
 }
 
@@ -353,6 +354,10 @@ fn leased(store: &Store, service: &Service, task: &Task) -> Option<String> {
 fn explain_service(store: &Store, service: &Service) -> Vec<String> {
     let mut lines = vec![summary(store, service)];
     lines.extend(rollout_sentence(store, service).map(|why| format!("rollout: {why}")));
+    lines.extend(
+        home::stopped_for_move(store, service)
+            .map(|volume| format!("it is stopped until volume {volume} has moved")),
+    );
     lines.extend(standby(store, service));
     lines.extend(follows_later(store, service));
     lines.extend(waiting_service(store, service).into_iter().filter(|w| !w.what.starts_with("rollout")).map(

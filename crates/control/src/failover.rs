@@ -182,10 +182,8 @@ fn obstacle(store: &Store, service: &Service, volume: &str) -> Option<String> {
     if service.spec.mode != Mode::Replicated(1) {
         return Some("only a service with one replica can fail over".into());
     }
-    let writes = |other: &&Service| {
-        let mounts = &other.spec.template.container;
-        other.id != service.id && mounts.writes_data() && mounts.volumes().any(|name| name == volume)
-    };
+    let writes =
+        |other: &&Service| other.id != service.id && other.spec.template.container.writes_volume(volume);
     let other = store.services().find(writes)?;
     Some(format!("service {} may still write to volume {volume} there", other.spec.name))
 }

@@ -13,9 +13,10 @@ use model::{
     id::NodeId,
     job::JobStatus,
     node::{Node, NodeClass, NodeState},
+    request::Waiting,
     service::{Mode, Service, ServiceSpec, Slot, TaskTemplate},
     task::{Task, TaskState},
-    volume::MoveStep,
+    volume::{MoveStep, VolumeMove},
 };
 use store::Store;
 
@@ -43,11 +44,14 @@ fn volumes(template: &TaskTemplate) -> impl Iterator<Item = &str> {
 pub(crate) fn of(store: &Store, service: &Service, template: &TaskTemplate, slot: Slot) -> Home {
     let open = Home::Open { avoid: Vec::new() };
     let (Slot::Replica(_), Some(volume)) = (slot, volumes(template).next()) else { return open };
-    if slot == Slot::HOOK {
-        // Elsewhere it would migrate an empty volume.
-        let first = Slot::Replica(service.slots().next().unwrap_or(1));
-        return if service.spec.mode == Mode::Global { open } else { of(store, service, template, first) };
-    }
+    let first = Slot::Replica(service.slots().next().unwrap_or(1));
+    // Elsewhere a hook would migrate an empty volume: of the two, the one that is placed first decides.
+    let partner = match slot {
+        Slot::HOOK if service.spec.mode == Mode::Global => return open,
+        Slot::HOOK => Some(first),
+        _ => (slot == first).then_some(Slot::HOOK),
+    };
+    let slot = if slot == Slot::HOOK { first } else { slot };
     let named = |volume: &str| volume.to_owned();
     // Replicas beside it have volumes of the same name, which are theirs.
     let beside = || -> BTreeSet<NodeId> {
@@ -83,6 +87,13 @@ pub(crate) fn of(store: &Store, service: &Service, template: &TaskTemplate, slot
     let volume = volumes(template).filter(|_| last.is_none()).find(exists).unwrap_or(volume);
     let all = holders(store, service, volume);
     let mut nodes: Vec<NodeId> = all.difference(&beside).copied().collect();
+    if nodes.is_empty() && last.is_none() {
+        let mounts = |task: &Task| {
+            service.template_of(task.template).is_some_and(|it| it.container.has_volume(volume))
+        };
+        let mut tasks = partner.into_iter().flat_map(|slot| store.tasks_of_slot(service.id, slot));
+        nodes.extend(tasks.find_map(|task| task.node.filter(|_| task.is_active() && mounts(task))));
+    }
     if nodes.is_empty() && last.is_none() && is_common(store, service, template, volume) {
         let makes_it = |task: &&Task| task.slot != slot && task.is_active() && !is_on_lost_node(store, task);
         let about_to = || store.replicas_of_service(service.id).filter(makes_it).find_map(|task| task.node);
@@ -94,6 +105,11 @@ pub(crate) fn of(store: &Store, service: &Service, template: &TaskTemplate, slot
             true => at(node, volume),
             false => Home::Unclear { nodes, volume: named(volume), one_each: false },
         };
+    }
+    // Services that are tied to different nodes have a volume each.
+    let admits = |id: &NodeId| store.node(*id).is_some_and(|node| template.placement.admits(node));
+    if nodes.iter().filter(|node| admits(node)).count() == 1 {
+        nodes.retain(admits);
     }
     match nodes[..] {
         [] => of_new_volumes(store, service, template, beside),
@@ -116,9 +132,7 @@ fn of_new_volumes(
     for other in others.filter(|other| volumes(template).all(|own| own != *other)) {
         let all = holders(store, service, other);
         let only = all.first().filter(|_| all.len() == 1).and_then(|id| store.node(*id));
-        if let Some(node) =
-            only.filter(|node| node.state == NodeState::Ready && service.spec.template.placement.admits(node))
-        {
+        if let Some(node) = only.filter(|node| service.spec.template.placement.admits(node)) {
             return Home::At { node: node.id, volume: other.to_owned() };
         }
     }
@@ -178,20 +192,60 @@ pub(crate) fn group<'s>(store: &'s Store, service: &'s Service) -> Vec<&'s Servi
     group
 }
 
-/// The nodes that have a volume, or are about to make it for another service.
+/// The nodes that have a volume, or are about to make it for another service. For a reader only
+/// those of its writers, if any runs: other copies are old, or were made by a reader on every node.
 fn holders(store: &Store, service: &Service, volume: &str) -> BTreeSet<NodeId> {
+    let written = written_on(store, service, volume);
+    if !written.is_empty() {
+        return written;
+    }
     let makes = |other: &Service, task: &Task| {
-        let Some(template) = other.template_of(task.template).filter(|_| task.is_active()) else {
-            return false;
+        let Some(template) = other.template_of(task.template) else { return false };
+        let is_lost =
+            is_on_lost_node(store, task) && task.node.is_some_and(|node| store.node(node).is_some());
+        // Only a writer waits for a node on which it may have begun, lost or told to stop it.
+        let may_make = match template.container.has_exclusive_volume() {
+            true => task.is_active() || task.may_have_container(),
+            false => task.is_active() && !is_on_lost_node(store, task),
         };
-        let is_writer = template.container.has_exclusive_volume();
-        // Only a writer waits for a lost node on which it may have begun.
-        volumes(template).any(|it| it == volume) && (is_writer || !is_on_lost_node(store, task))
+        // A node may be lost before it has told of its new volumes.
+        let has_made = is_lost && !task.observed.container.is_empty();
+        (may_make || has_made) && volumes(template).any(|it| it == volume)
     };
     let tasks = users(store, service, volume)
         .flat_map(|other| store.tasks_of_service(other.id).filter(move |task| makes(other, task)));
     let has = store.nodes().filter(|node| node.facts.volumes.contains(volume));
     has.map(|node| node.id).chain(tasks.filter_map(|task| task.node)).collect()
+}
+
+/// The nodes on which other services write to a volume that this one only reads.
+fn written_on(store: &Store, service: &Service, volume: &str) -> BTreeSet<NodeId> {
+    let writes = |other: &Service, task: &Task| {
+        task.is_active()
+            && other.template_of(task.template).is_some_and(|it| it.container.writes_volume(volume))
+    };
+    let others =
+        users(store, service, volume).filter(|_| !service.spec.template.container.writes_volume(volume));
+    let tasks =
+        others.flat_map(|other| store.tasks_of_service(other.id).filter(move |task| writes(other, task)));
+    tasks.filter_map(|task| task.node).collect()
+}
+
+/// That a replica reads another copy of a volume than the one that is written to. It stays where it
+/// ran: 0.2 placed it so, or both copies were made at once.
+pub(crate) fn reads_apart(store: &Store, service: &Service) -> Option<Waiting> {
+    volumes(&service.spec.template).filter(|_| service.spec.mode != Mode::Global).find_map(|volume| {
+        let written = written_on(store, service, volume);
+        let there = node_name(store, *written.first().filter(|_| written.len() == 1)?);
+        let is_apart = |task: &&Task| task.is_active() && task.node.is_some_and(|node| !written.contains(&node));
+        let task = store.replicas_of_service(service.id).filter(is_apart).find(|task| store.is_current(task))?;
+        let why = format!(
+            "it reads the copy of volume {volume} on node {}, and the one on node {there} is written to; to read that \
+             one: orchctl volume set-home {volume} {there}",
+            node_name(store, task.node?)
+        );
+        Some(Waiting { what: format!("service {}", service.spec.name), why, since: task.since })
+    })
 }
 
 /// Whether the replicas of a template have one copy of a volume, and not one each: they only read
@@ -206,8 +260,8 @@ pub(crate) fn is_common(store: &Store, service: &Service, template: &TaskTemplat
     !is_exclusive && may_meet && others.next().is_some()
 }
 
-/// The node that has a volume which a container on `home` would not find. What only a lost node has
-/// is not waited for: whoever names another home has given that up.
+/// The node that has a volume which a container on `home` would not find. A lost node counts too:
+/// it may be back in a second.
 fn left_behind(
     store: &Store,
     service: &Service,
@@ -221,7 +275,7 @@ fn left_behind(
     }
     let all = there.facts.lacks_volume(volume).then(|| holders(store, service, volume))?;
     let is_ready = |node: &NodeId| store.node(*node).is_some_and(|node| node.state == NodeState::Ready);
-    all.difference(&beside()).copied().find(is_ready).filter(|_| !all.contains(&home))
+    all.difference(&beside()).copied().min_by_key(|node| !is_ready(node)).filter(|_| !all.contains(&home))
 }
 
 /// Why a declaration cannot take the place of a service's: its constraints exclude the node
@@ -234,6 +288,9 @@ pub fn excluded(store: &Store, service: &Service, new: &ServiceSpec) -> Option<S
             apart @ Home::Apart { .. } if task.node.is_some() => return apart.waits(store),
             _ => return None,
         };
+        if let Some(why) = used_elsewhere(store, service, new, (node, &volume)).filter(|_| task.node == Some(node)) {
+            return Some(why);
+        }
         let place = store.node(node)?;
         let broken = new.template.placement.constraints.iter().find(|constraint| !constraint.admits(place))?;
         let name = node_name(store, node);
@@ -243,6 +300,42 @@ pub fn excluded(store: &Store, service: &Service, new: &ServiceSpec) -> Option<S
              volume set-home {volume} NODE"
         ))
     })
+}
+
+/// That a declaration adds a volume which another service has, or is about to have, on another node
+/// than the one that a replica is tied to by a volume that it has already.
+fn used_elsewhere(
+    store: &Store,
+    service: &Service,
+    new: &ServiceSpec,
+    (node, tie): (NodeId, &str),
+) -> Option<String> {
+    let had = |volume: &str| service.spec.template.container.has_volume(volume);
+    let is_declared = |volume: &str| declared(store, &new.template).any(|(name, _)| name == volume);
+    let mut added = volumes(&new.template).filter(|volume| had(tie) && !had(volume) && !is_declared(volume));
+    added.find_map(|volume| {
+        let is_written = |other: &&Service| [new, &other.spec].iter().any(|it| it.template.container.writes_volume(volume));
+        users(store, service, volume).filter(is_written).find_map(|other| {
+            let nodes = || store.replicas_of_service(other.id).filter(|task| task.is_active()).filter_map(|task| task.node);
+            let there = nodes().next().filter(|_| nodes().all(|it| it != node))?;
+            let (name, [here, there]) = (&other.spec.name, [node, there].map(|node| node_name(store, node)));
+            Some(format!(
+                "service {name} uses volume {volume} on node {there}, and this one has volume {tie} on node {here}; first \
+                 bring the two together: orchctl volume move {tie} --to {there}"
+            ))
+        })
+    })
+}
+
+/// The volume for whose move a service has no replicas until the move ends.
+pub fn stopped_for_move<'s>(store: &'s Store, service: &'s Service) -> Option<&'s str> {
+    let stops = |moving: &VolumeMove| {
+        moving.is_under_way()
+            && moving.failover.is_none()
+            && moving.services.iter().any(|(id, _)| *id == service.id)
+    };
+    let mut all = store.cluster().filter(|_| service.spec.mode == Mode::Replicated(0))?.volumes.iter();
+    all.find(|volume| volume.spec.moving.as_deref().is_some_and(stops)).map(|volume| &*volume.spec.name)
 }
 
 /// Whether an administrator said where a volume of this service is.
@@ -281,6 +374,12 @@ pub(crate) fn moved(store: &Store, service: &Service, task: &Task) -> Option<Str
     Some(format!("the home of volume {volume} is node {}", node_name(store, home)))
 }
 
+/// Whether a volume has a declared home, and was removed there and everywhere else or never made.
+fn is_nowhere(store: &Store, volume: &str) -> bool {
+    store.cluster().is_some_and(|cluster| cluster.settings.volume_homes.contains_key(volume))
+        && store.nodes().all(|node| node.facts.lacks_volume(volume))
+}
+
 fn unknown(volume: &str) -> String {
     format!(
         "volume {volume} may have moved before the managers' restore or recovery; name the node with its newest copy: \
@@ -305,15 +404,23 @@ impl Home {
                 "volume {volume} was on node {node}, which was removed; name the node that has it or is to have it: \
                  orchctl volume set-home {volume} NODE"
             )),
+            Home::At { node, volume } if is_nowhere(store, volume) => Some(format!(
+                "waits for node {}, the home of volume {volume}, which no node has; for another one: orchctl volume \
+                 set-home {volume} NODE",
+                node_name(store, *node)
+            )),
             Home::At { node, volume } => {
                 Some(format!("waits for node {}, which has volume {volume}", node_name(store, *node)))
             }
             Home::Apart { node, volume, other, elsewhere } => {
                 let [here, there] = [node, elsewhere].map(|node| node_name(store, *node));
+                let mend = match store.node(*elsewhere).is_some_and(|node| node.state == NodeState::Ready) {
+                    true => format!("bring them together: orchctl volume move {other} --to {here}"),
+                    false => format!("wait for {there}, which is away, and move it then"),
+                };
                 Some(format!(
-                    "volume {volume} is on node {here}, and volume {other} on node {there}; scale the service to 0 and \
-                     orchctl volume move {other} --to {here}; or, to go on with what {here} has of it: orchctl volume \
-                     set-home {other} {here}"
+                    "volume {volume} is on node {here}, and volume {other} on node {there}; {mend}; or, to go on with \
+                     what {here} has of it: orchctl volume set-home {other} {here}"
                 ))
             }
             Home::Unclear { nodes, volume, one_each } => {

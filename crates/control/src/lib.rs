@@ -51,7 +51,7 @@ pub use balance::{Move, moves};
 pub use control::Control;
 pub use explain::{explain, frozen_behind, frozen_sentence, is_given_up, keeps_slot, waiting};
 pub use fetches::{Fetch, Fetches};
-pub use home::excluded as excludes_home;
+pub use home::{excluded as excludes_home, stopped_for_move};
 pub use host_ports::host_port_clashes;
 pub use liveness::Liveness;
 pub use needs::circle as needs_in_a_circle;

@@ -187,8 +187,12 @@ fn turn_for_volumes(spec: &ServiceSpec, stack: &Stack) -> impl Ord + use<> {
     let common: Vec<&str> = container.volumes().filter(is_common).collect();
     let spreads =
         spec.mode != Mode::Replicated(1) && common.iter().any(|volume| container.writes_volume(volume));
-    let turn =
-        (!common.is_empty()).then_some((placement.constraints.is_empty(), spreads, Reverse(common.len())));
+    let turn = (!common.is_empty()).then_some((
+        spec.failover.is_none(),
+        placement.constraints.is_empty(),
+        spreads,
+        Reverse(common.len()),
+    ));
     (turn.is_none(), turn)
 }
 

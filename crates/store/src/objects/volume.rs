@@ -47,6 +47,7 @@ impl Rules for VolumeSpec {
             return Err(Rejection::Conflict("the volume is on its way to another node".into()));
         }
         end_share(cluster, &Resource::new(ResourceKind::Volume, &spec.name));
+        cluster.settings.volume_homes.remove(&spec.name);
         Ok(())
     }
 
