@@ -105,7 +105,7 @@ pub struct VolumeCreate {
 }
 
 /// `volume set`
-#[derive(Debug, Args)]
+#[derive(Debug, Clone, Args)]
 pub struct VolumeSet {
     /// The volume
     pub name: String,

@@ -58,14 +58,15 @@ pub async fn run(session: &Session, command: NetworkCommand) -> Result<Code, Fai
     Ok(Code::DONE)
 }
 
-/// The cluster's settings, to be changed and sent back: without the homes of volumes, which a
-/// failover may change meanwhile.
+/// The cluster's settings, to be changed and sent back; only that change is made. Without the homes
+/// of volumes, which a failover may change meanwhile.
 ///
 /// # Errors
 /// They cannot be read.
 pub async fn settings(client: &Client) -> Result<ClusterSettings, Failure> {
     let settings = client.ask::<ClusterStatus>(Request::GetStatus).await?.settings;
-    Ok(ClusterSettings { volume_homes: BTreeMap::new(), ..settings })
+    let settings = ClusterSettings { volume_homes: BTreeMap::new(), ..settings };
+    Ok(ClusterSettings { read: Some(Box::new(settings.clone())), ..settings })
 }
 
 async fn views(client: &Client, request: Request) -> Result<Vec<NetworkView>, Failure> {

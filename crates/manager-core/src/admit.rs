@@ -31,7 +31,7 @@ use crate::{
     audit::{Asked, origin_of},
     exec::{Opening, end_of},
     issue::Issue,
-    proposal::Purpose,
+    proposal::{Purpose, Subject},
     query::Ask,
 };
 
@@ -79,7 +79,8 @@ impl Manager {
             .and_then(|()| self.has_room_in_state(&request))
             .and_then(|()| self.is_settled(&identity))
             .and_then(|()| self.is_resolved(&identity, &request));
-        let outcome = match allowed.and_then(|()| self.admit(handle, &identity, request, &asked)) {
+        let work = allowed.and_then(|()| self.admit(handle, &identity, request, &asked));
+        let outcome = match work.and_then(|work| self.need_not_wait(&work).map(|()| work)) {
             Ok(Work::Propose(command)) => match self.admits(&identity, &command) {
                 // A retry of what was admitted is answered as it was then: the log knows.
                 Err(refusal) if request_id.is_some() => {
@@ -128,6 +129,17 @@ impl Manager {
         if let Err(error) = outcome {
             self.refuse(&asked, error);
         }
+    }
+
+    /// # Errors
+    /// Something that ends by itself has to come first; clients ask again.
+    fn need_not_wait(&self, work: &Work) -> Result<(), ApiError> {
+        let Work::Propose(command) = work else { return Ok(()) };
+        // Settings that replace all others were not made of those.
+        if let Some(subject) = Subject::of(command).filter(|subject| *subject != Subject::Settings) {
+            self.proposals.has_no_change_of(&subject)?;
+        }
+        Ok(())
     }
 
     /// What the policies say to a command, with what only the leader knows.
@@ -446,6 +458,11 @@ impl Manager {
 
     /// Networks keep their addresses: the pool says only where the next ones come from.
     fn settings(&self, mut settings: ClusterSettings) -> Result<Command, ApiError> {
+        if let Some(read) = settings.read.take() {
+            self.proposals.has_no_change_of(&Subject::Settings)?;
+            let present = self.store.cluster().map_or(&*read, |cluster| &cluster.settings);
+            settings = settings.changed_since(&read, present);
+        }
         if !settings.volume_homes.is_empty() {
             self.same_versions("the home of a volume")?;
         }

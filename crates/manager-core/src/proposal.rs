@@ -11,6 +11,7 @@ use model::{
     command::{Answer, Command, Entry, Rejection},
     id::{MemberId, NodeId, UserId},
     identity::Identity,
+    item::ItemKind,
     request::{ApiError, ErrorCode, Reply, Response},
     time::ClusterTime,
 };
@@ -46,9 +47,9 @@ pub(crate) enum Purpose {
     Issue(Box<Issue>),
     /// A client that changes a user: until it is applied, what that user asks waits.
     ChangeUser { handle: u64, user: UserId },
-    /// A client whose declaration writes to these volumes or counts towards quotas: until it is
-    /// applied, the state shows neither.
-    Declare { handle: u64, volumes: Vec<String>, counted: Vec<Counted<'static>> },
+    /// A client whose declaration writes to these volumes, counts towards quotas or changes this
+    /// subject: until it is applied, the state shows none of that.
+    Declare { handle: u64, volumes: Vec<String>, counted: Vec<Counted<'static>>, subject: Option<Subject> },
     /// The control loop.
     Decide,
     /// An agent's registration.
@@ -97,6 +98,31 @@ impl Purpose {
     }
 }
 
+/// What the leader makes a command of as it is now: a second change has to wait until the first
+/// one is applied, or it would undo that or be rejected.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Subject {
+    Settings,
+    /// Their addresses.
+    Networks,
+    Node(NodeId),
+    Cron(String),
+    Item(ItemKind, String),
+}
+
+impl Subject {
+    pub(crate) fn of(command: &Command) -> Option<Self> {
+        Some(match command {
+            Command::SetSettings(_) => Self::Settings,
+            Command::CreateNetwork { .. } => Self::Networks,
+            Command::UpdateNode { id, .. } => Self::Node(*id),
+            Command::SetCron { spec, .. } => Self::Cron(spec.name.clone()),
+            Command::UpdateItem { kind, name, .. } => Self::Item(*kind, name.clone()),
+            _ => return None,
+        })
+    }
+}
+
 struct Queued {
     /// It gets its time when it is proposed.
     entry: Entry,
@@ -130,6 +156,19 @@ impl Proposals {
     /// Whether something of this purpose waits, or is on its way into the log.
     pub(crate) fn any(&self, is: impl Fn(&Purpose) -> bool) -> bool {
         self.purposes().any(is)
+    }
+
+    /// # Errors
+    /// A change of it is not applied yet; clients ask again.
+    pub(crate) fn has_no_change_of(&self, wanted: &Subject) -> Result<(), ApiError> {
+        if !self.any(|purpose| matches!(purpose, Purpose::Declare { subject: Some(it), .. } if it == wanted))
+        {
+            return Ok(());
+        }
+        Err(ApiError::new(
+            ErrorCode::Unavailable,
+            "another change of it is being made at this moment: ask again",
+        ))
     }
 
     /// Of all that is not applied yet, oldest first.

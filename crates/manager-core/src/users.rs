@@ -16,7 +16,7 @@ use crate::{
     Manager,
     access::{can, rights, roles},
     issue::Issue,
-    proposal::Purpose,
+    proposal::{Purpose, Subject},
 };
 
 impl Manager {
@@ -87,8 +87,9 @@ impl Manager {
         let volumes: Vec<String> =
             mounts.filter_map(|mount| Some(mount.exclusive_volume()?.to_owned())).collect();
         let counted = self.store.counted_of(command);
-        if !volumes.is_empty() || !counted.is_empty() {
-            return Purpose::Declare { handle, volumes, counted };
+        let subject = Subject::of(command);
+        if !volumes.is_empty() || !counted.is_empty() || subject.is_some() {
+            return Purpose::Declare { handle, volumes, counted, subject };
         }
         match command {
             Command::UpdateUser { id, .. } | Command::RemoveUser { id } => {

@@ -64,6 +64,36 @@ pub struct ClusterSettings {
     /// Whether declarations are asked whose it is what they name.
     #[serde(skip_serializing_if = "is_default")]
     pub ownership: Ownership,
+    /// In a request: the settings as its client has read them. Then only those change that differ
+    /// from these, and what somebody else has changed meanwhile stays. Never stored.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[cfg_attr(feature = "schema", schemars(skip))]
+    pub read: Option<Box<ClusterSettings>>,
+}
+
+impl ClusterSettings {
+    /// These where they differ from those that were `read`, and the `present` ones elsewhere.
+    pub fn changed_since(self, read: &Self, present: &Self) -> Self {
+        macro_rules! either {
+            ($($field:ident).+) => {
+                if self.$($field).+ == read.$($field).+ { &present.$($field).+ } else { &self.$($field).+ }.clone()
+            };
+        }
+        Self {
+            patience: Patience {
+                server: either!(patience.server),
+                workstation: either!(patience.workstation),
+            },
+            pool: either!(pool),
+            pulls: either!(pulls),
+            default_registry: either!(default_registry),
+            volume_repository: either!(volume_repository),
+            approve_managers: either!(approve_managers),
+            ownership: either!(ownership),
+            volume_homes: self.volume_homes,
+            read: None,
+        }
+    }
 }
 
 /// Whether a team's declaration may name only what is its team's or was granted to it: volumes, networks, other services' hosts and

@@ -189,6 +189,11 @@ pub fn former_of(volume: &str, at: u64) -> String {
     format!("{volume}.before-{at}")
 }
 
+/// Whether [`former_of`] may have made this name.
+pub fn is_former(name: &str) -> bool {
+    name.rsplit_once(".before-").is_some_and(|(_, at)| at.parse::<u64>().is_ok())
+}
+
 /// The volume that [`copy_of`] or [`former_of`] would make this name of.
 pub fn origin_of(name: &str) -> Option<&str> {
     name.strip_suffix(".moving").or_else(|| Some(name.rsplit_once(".before-")?.0))
@@ -263,6 +268,10 @@ impl VolumeSpec {
 impl Declaration for VolumeSpec {
     fn name(&self) -> &str {
         &self.name
+    }
+
+    fn has_generation(&self) -> bool {
+        true
     }
 
     fn check(&self, problems: &mut Problems) {

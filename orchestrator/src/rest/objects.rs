@@ -192,7 +192,7 @@ pub async fn put(
     kind.fill(&mut wanted, present.as_ref());
     let mut changes = kind.changes(&wanted, present.as_ref())?;
     if let Some(Question::Put { expected: generation, .. }) = changes.first_mut()
-        && matches!(kind.is, Is::Object(ObjectKind::Policy | ObjectKind::Issuer))
+        && matches!(kind.is, Is::Object(ObjectKind::Policy | ObjectKind::Issuer | ObjectKind::Volume))
     {
         // Others may be as quick: where generations are kept, the cluster compares again.
         *generation = expected(&headers)?.and_then(Expected::generation);

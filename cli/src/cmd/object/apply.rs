@@ -93,9 +93,12 @@ pub async fn apply(session: &Session, apply: Apply) -> Result<Code, Failure> {
                 } else {
                     None
                 };
-                let put = client
-                    .rest(Method::PUT, &kind.at(&document.name, &format!("?{query}")), Some(&document.tree()))
-                    .await;
+                let (path, tree) = (kind.at(&document.name, &format!("?{query}")), document.tree());
+                let mut put = client.rest(Method::PUT, &path, Some(&tree)).await;
+                // Somebody has made it at the same moment: now it is changed.
+                if put.as_ref().is_err_and(|failure| failure.api == Some(ErrorCode::AlreadyExists)) {
+                    put = client.rest(Method::PUT, &path, Some(&tree)).await;
+                }
                 let (status, _) = put.map_err(|failure| of(document, failure, all - place - 1))?;
                 if let Some(before) = before {
                     awaited.push((document.name.clone(), Expected { before, ..Expected::default() }));

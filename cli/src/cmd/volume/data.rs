@@ -5,9 +5,10 @@ use std::time::Duration;
 use model::{
     cluster::{Object, ObjectKind},
     exec::{Exec, Frame, Work},
-    request::{ExecPlace, Request},
+    request::{ErrorCode, ExecPlace, Request},
     volume::{
         BackedUp, BackupPlan, DataTask, DataWork, Restored, Snapshot, Volume, VolumeFacts, VolumeOptions,
+        VolumeSpec,
     },
 };
 use serde::de::DeserializeOwned;
@@ -22,6 +23,8 @@ use crate::{
 
 /// Letters of an id that tell snapshots apart.
 const SHORT: usize = 8;
+/// Others may change a volume between our reading and our writing; so often we look again.
+const ATTEMPTS: usize = 5;
 /// Restic itself tries a server that is away for minutes.
 const OPENS_WITHIN: Duration = Duration::from_secs(15);
 
@@ -163,21 +166,36 @@ pub(super) async fn restore(
     Ok(())
 }
 
-pub(super) async fn set(session: &Session, client: &Client, set: VolumeSet) -> Result<(), Failure> {
-    let VolumeSet { name, backup, zone, keep, hook, no_hook, verify, no_verify, no_backup } = set;
+/// # Errors
+/// Exit 5 when somebody has changed the volume since it was read.
+async fn change_plan(client: &Client, set: &VolumeSet) -> Result<VolumeSpec, Failure> {
+    let VolumeSet { name, backup, zone, keep, hook, no_hook, verify, no_verify, no_backup } = set.clone();
     let volumes: Vec<Volume> = client.ask(Request::List(ObjectKind::Volume)).await?;
     let known = volumes.into_iter().find(|volume| volume.spec.name == name);
     let missing =
         || Failure::invalid(format!("no service has mounted a volume {name} yet: create that first"));
-    let mut spec = known.ok_or_else(missing)?.spec;
+    let Volume { mut spec, generation, .. } = known.ok_or_else(missing)?;
     let mut plan = spec.backup.take().unwrap_or_default();
     plan.schedule = if no_backup { String::new() } else { backup.unwrap_or(plan.schedule) };
     plan.zone = zone.unwrap_or(plan.zone);
     plan.keep = keep.unwrap_or(plan.keep);
     plan.hook = hook.or(plan.hook).filter(|_| !no_hook);
     plan.verify = verify.or(plan.verify).filter(|_| !no_verify);
-    spec.backup = Some(plan.clone()).filter(|plan| *plan != BackupPlan::default());
-    client.change(Request::put(Object::Volume(spec.clone()))).await?;
+    spec.backup = Some(plan).filter(|plan| *plan != BackupPlan::default());
+    let object = Object::Volume(spec.clone());
+    client.change(Request::Put { object, expected: Some(generation), check: false }).await?;
+    Ok(spec)
+}
+
+pub(super) async fn set(session: &Session, client: &Client, set: VolumeSet) -> Result<(), Failure> {
+    let mut attempt = 1;
+    let spec = loop {
+        match change_plan(client, &set).await {
+            Err(failure) if failure.api == Some(ErrorCode::Conflict) && attempt < ATTEMPTS => attempt += 1,
+            done => break done?,
+        }
+    };
+    let (name, plan) = (&spec.name, spec.backup.clone().unwrap_or_default());
     session.print(&spec, || {
         let BackupPlan { schedule, zone, keep, hook, verify } = &plan;
         let when = match &**schedule {
