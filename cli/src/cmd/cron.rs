@@ -1,7 +1,7 @@
 //! `cron …`
 
 use model::{
-    cron::Cron,
+    cron::{Cron, CronSpec},
     request::Request,
     service::ServiceSpec,
     validate::{lint_service, validate_cron},
@@ -46,7 +46,7 @@ pub async fn run(session: &Session, command: CronCommand) -> Result<Code, Failur
 }
 
 async fn set(session: &Session, set: &CronSet) -> Result<(), Failure> {
-    let mut spec = spec::job::cron(set, ServiceSpec::default())?;
+    let spec = spec::job::cron(set, ServiceSpec::default())?;
     let problems = validate_cron(&spec);
     if !problems.is_empty() {
         return Err(problems.into());
@@ -54,10 +54,15 @@ async fn set(session: &Session, set: &CronSet) -> Result<(), Failure> {
     lint_service(&spec.job).iter().for_each(|advice| output::warn(advice.to_string()));
     let client = session.client()?;
     let name = spec.name.clone();
-    // Whoever suspended it had a reason.
-    spec.suspended |= crons(&client).await?.iter().any(|cron| cron.spec.name == name && cron.spec.suspended);
-    client.change(Request::SetCron(spec.into())).await?;
+    declare(&client, spec).await?;
     show(session, &client, &name).await
+}
+
+/// Declares a cron. One that is suspended stays so: whoever did that had a reason.
+pub(super) async fn declare(client: &Client, mut spec: CronSpec) -> Result<(), Failure> {
+    spec.suspended |=
+        crons(client).await?.iter().any(|cron| cron.spec.name == spec.name && cron.spec.suspended);
+    client.change(Request::SetCron(spec.into())).await.map(drop)
 }
 
 async fn suspend(session: &Session, name: String, suspended: bool) -> Result<(), Failure> {

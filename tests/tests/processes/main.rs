@@ -3,6 +3,7 @@
 
 mod alerts;
 mod ansible;
+mod at_once;
 mod audit;
 mod authority;
 mod backup;

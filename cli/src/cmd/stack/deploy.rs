@@ -7,13 +7,15 @@ use std::{
 };
 
 use model::{
+    command::Answer,
     container::{ContainerSpec, Mount, MountSource},
+    cron::CronSpec,
     id::ServiceId,
     item::ItemSpec,
     job::JobState,
     request::{ApiError, ErrorCode, Preview, Request},
     sealed::Clear,
-    service::{ImagePin, Mode, RolloutState, Service, ServiceSpec, TaskTemplate},
+    service::{ImagePin, Mode, RolloutState, Service, ServiceSpec, TaskTemplate, TemplateVersion},
 };
 
 use super::{
@@ -23,7 +25,7 @@ use super::{
 };
 use crate::{
     args::{KeepMigration, Logs, WaitFlags},
-    client::Client,
+    client::{Client, unexpected},
     cmd::{Session, logs, made, scale, service::keeps_migrations},
     compose::{Stack, StackFile},
     exit::{Code, Failure},
@@ -45,9 +47,19 @@ pub(super) async fn run(
 ) -> Result<Code, Failure> {
     let client = session.client()?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
-    let mut index = prepare(&client, stack, now).await?;
+    let mut attempt = 1;
+    let (mut index, stored) = loop {
+        // Another deployment or a removal may come between its reading and its writing.
+        let is_overtaken =
+            |it: &Failure| matches!(it.api, Some(ErrorCode::AlreadyExists | ErrorCode::NotFound));
+        match prepare(&client, stack, now).await {
+            Err(failure) if is_overtaken(&failure) && attempt < ATTEMPTS => attempt += 1,
+            done => break done?,
+        }
+    };
     // Only now it is known which values are new.
     let present = present_with_tags(&client, stack).await?;
+    are_newest(stack, &stored, &present)?;
     let mut plan = Plan::new(stack, &present, now);
     let mut targets = Vec::new();
     let mut changed = Vec::new();
@@ -99,7 +111,7 @@ pub(super) async fn run(
                 .iter()
                 .filter_map(|known| known.spreads_paused_image(&service.spec))
                 .for_each(output::warn);
-            let (id, at) = match send(&client, service, known).await {
+            let (id, (at, made)) = match send(&client, service, known).await {
                 Ok(sent) => sent,
                 Err(failure) => {
                     // A job is removed before its successor can be refused.
@@ -127,7 +139,7 @@ pub(super) async fn run(
             index = index.max(at);
             // Rollouts that went on before say nothing about this deployment.
             let before = known.and_then(|known| known.rollout.clone());
-            let expected = Expected { before, ..Expected::default() };
+            let expected = Expected { before, made, ..Expected::default() };
             targets.push(Target { id, name: service.name.clone(), expected });
             changed.push((id, Undo::of(service, known)));
         }
@@ -149,7 +161,9 @@ pub(super) async fn run(
     }
     // Only now: a release that is taken back needs what it had, and its crons as they were.
     for (cron, _) in &plan.crons {
-        client.change(Request::SetCron(cron.clone().into())).await?;
+        // Somebody may have suspended or resumed it during the release.
+        let declared = stack.crons.iter().any(|it| it.name == cron.name && it.suspended);
+        crate::cmd::cron::declare(&client, CronSpec { suspended: declared, ..cron.clone() }).await?;
     }
     if prune {
         remove_services(&client, &plan.surplus.services).await?;
@@ -178,8 +192,8 @@ pub(super) async fn run(
 }
 
 /// The first user of a new volume decides its node, before the managers know the others. That is
-/// best one with constraints, none with several writers, which would spread, and one that ties most
-/// volumes together.
+/// best one that fails over, which has to own the volume; then one with constraints, none with
+/// several writers, which would spread, and one that ties most volumes together.
 fn turn_for_volumes(spec: &ServiceSpec, stack: &Stack) -> impl Ord + use<> {
     let TaskTemplate { container, placement, .. } = &spec.template;
     let others = || stack.services.iter().filter(|other| other.name != spec.name);
@@ -330,9 +344,18 @@ async fn go_back(
 
 /// Makes the networks, and stores the values of secrets and configs. The stack's services do not
 /// follow those by themselves: each gets all that is new for it in one release, which can be taken
-/// back as one. Returns the log index of the last change.
-async fn prepare(client: &Client, stack: &Stack, now: u64) -> Result<u64, Failure> {
-    let present = present(client, &stack.name).await?;
+/// back as one. Returns the log index of the last change, and the version of each of its files.
+async fn prepare(client: &Client, stack: &Stack, now: u64) -> Result<(u64, Vec<u64>), Failure> {
+    let mut present = present(client, &stack.name).await?;
+    let is_in_the_way =
+        |old: &&Service| old.removing && stack.services.iter().any(|new| new.name == old.spec.name);
+    let leaving: Vec<ServiceId> = present.services.iter().filter(is_in_the_way).map(|old| old.id).collect();
+    if !leaving.is_empty() {
+        output::note(format!("services of stack {} are being removed; waiting for that", stack.name));
+        let mut progress = Progress::new(true);
+        wait::bounded(client, "their removal", wait::removal(client, &leaving, 0, &mut progress)).await?;
+        present = super::present(client, &stack.name).await?;
+    }
     present.keeps_networks(stack)?;
     for other in crate::cmd::cron::crons(client).await? {
         let name = &other.spec.name;
@@ -344,7 +367,7 @@ async fn prepare(client: &Client, stack: &Stack, now: u64) -> Result<u64, Failur
     }
     let plan = Plan::new(stack, &present, now);
     is_not_of_others(client, stack, &present).await?;
-    let mut index = 0;
+    let (mut index, mut stored) = (0, Vec::new());
     for network in plan.networks {
         client.change(Request::CreateNetwork(network)).await?;
     }
@@ -356,7 +379,7 @@ async fn prepare(client: &Client, stack: &Stack, now: u64) -> Result<u64, Failur
         } else {
             new_value(stack, &present, file)
         };
-        index = match client.change(request).await {
+        let (answer, at) = match client.change(request).await {
             Err(refusal)
                 if refusal.api == Some(ErrorCode::Invalid) && present.is_foreign(&stack.name, file) =>
             {
@@ -366,10 +389,29 @@ async fn prepare(client: &Client, stack: &Stack, now: u64) -> Result<u64, Failur
                      name, or write external: true"
                 )));
             }
-            changed => changed?.1,
+            changed => changed?,
         };
+        let Answer::Item { version, .. } = answer else { return Err(unexpected()) };
+        stored.push(version);
+        index = at;
     }
-    Ok(index)
+    Ok((index, stored))
+}
+
+/// # Errors
+/// Exit 5 when a secret or config has got a later version than the `stored` one: the services would
+/// have that beside the rest of these files.
+fn are_newest(stack: &Stack, stored: &[u64], present: &Present) -> Result<(), Failure> {
+    for (StackFile { kind, name, .. }, stored) in stack.files.iter().zip(stored) {
+        let item = present.items.iter().find(|item| (item.spec.kind, &item.spec.name) == (*kind, name));
+        if item.and_then(|item| item.versions.last()).is_some_and(|newest| newest.number > *stored) {
+            let message = format!(
+                "somebody else gives {kind} {name} another value at this moment; no service was changed"
+            );
+            return Err(ApiError::new(ErrorCode::Conflict, message).into());
+        }
+    }
+    Ok(())
 }
 
 /// A stack is only a label, so two teams that choose one name would share it, and neither could
@@ -449,15 +491,21 @@ impl Undo {
     }
 }
 
-/// Gives a service another declaration; returns the log index.
-async fn declare(client: &Client, id: ServiceId, spec: &Arc<ServiceSpec>) -> Result<u64, Failure> {
+/// Gives a service another declaration; returns the log index, and the release that it has made.
+async fn declare(
+    client: &Client,
+    id: ServiceId,
+    spec: &Arc<ServiceSpec>,
+) -> Result<(u64, Option<TemplateVersion>), Failure> {
     let mut attempt = 1;
     loop {
-        let expected = wait::view(client, id.to_string()).await?.0.service.generation;
+        let old = wait::view(client, id.to_string()).await?.0.service;
+        let made = (old.spec.template != spec.template).then_some(TemplateVersion(old.template.0 + 1));
+        let expected = old.generation;
         let request = Request::UpdateService { service: id.to_string(), expected, spec: spec.clone() };
         match client.change(request).await {
             Err(failure) if failure.api == Some(ErrorCode::Conflict) && attempt < ATTEMPTS => attempt += 1,
-            done => return Ok(done?.1),
+            done => return Ok((done?.1, made)),
         }
     }
 }
@@ -467,7 +515,7 @@ async fn send(
     client: &Client,
     service: &ServicePlan,
     known: Option<&Service>,
-) -> Result<(ServiceId, u64), Failure> {
+) -> Result<(ServiceId, (u64, Option<TemplateVersion>)), Failure> {
     let spec = Arc::new(service.spec.clone());
     if let (Change::Update, Some(known)) = (service.change, known) {
         return Ok((known.id, declare(client, known.id, &spec).await?));
@@ -476,7 +524,7 @@ async fn send(
         remove_services(client, std::slice::from_ref(&known.spec.name)).await?;
     }
     let (answer, index) = client.change(Request::CreateService(spec)).await?;
-    Ok((made(&answer)?, index))
+    Ok((made(&answer)?, (index, None)))
 }
 
 /// Undoes what a deployment did, as far as it can be undone; what cannot is said. Returns the services that
@@ -691,7 +739,11 @@ pub(super) async fn remove(session: &Session, stacks: &[String]) -> Result<Code,
         }
         remove_services(&client, &all.services).await?;
         for (_, request) in removals(&all) {
-            client.change(request).await?;
+            match client.change(request).await {
+                // Somebody else removes the stack too.
+                Err(gone) if gone.api == Some(ErrorCode::NotFound) => {}
+                removed => drop(removed?),
+            }
         }
     }
     session.print(stacks, || stacks.join("\n"));
@@ -726,8 +778,6 @@ async fn remove_services(client: &Client, names: &[String]) -> Result<(), Failur
 
 #[cfg(test)]
 mod tests {
-    use model::cron::CronSpec;
-
     use super::*;
 
     #[test]

@@ -1,0 +1,83 @@
+//! Two people or pipelines at the same moment. There is no node, so a release with replicas waits.
+
+use std::thread;
+
+use tests::cluster::{Cluster, Plan, ctl::Said};
+
+use crate::PATIENCE;
+
+/// Deploys a stack of a service and a cron with the image `app:VERSION`.
+fn deploy(cluster: &Cluster, stack: &str, (version, replicas): (u32, u32), more: &[&str]) -> Said {
+    let file = cluster.dir().join(format!("{stack}-{version}.yaml"));
+    let text = format!(
+        "services:\n  web: {{ image: 'app:{version}', configs: [c], deploy: {{ replicas: {replicas} }} }}\n  \
+         dump: {{ image: 'app:{version}', x-orch: {{ schedule: '0 3 * * *' }} }}\n\
+         configs: {{ c: {{ name: common, content: same }} }}"
+    );
+    std::fs::write(&file, text).expect("written");
+    cluster.ctl().say(&[&["stack", "deploy", "-c", file.to_str().expect("text"), stack], more].concat())
+}
+
+/// What the deployment of `app:2` says when something else happens during its release.
+fn deployed_beside(cluster: &Cluster, meanwhile: impl FnOnce()) -> Said {
+    assert_eq!(deploy(cluster, "app", (1, 0), &[]).code, 0);
+    thread::scope(|scope| {
+        let waiting = scope.spawn(|| deploy(cluster, "app", (2, 1), &["--timeout", "60s"]));
+        let shown = || cluster.ctl().ok(&["service", "ls"]).ok().filter(|list| list.contains("app:2"));
+        cluster.ask("its release", PATIENCE, shown).expect("it begins");
+        meanwhile();
+        waiting.join().expect("it ends")
+    })
+}
+
+#[test]
+fn a_deployment_that_another_one_replaces_has_not_succeeded() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let said = deployed_beside(&cluster, || assert_eq!(deploy(&cluster, "app", (3, 0), &[]).code, 0));
+    assert_eq!(said.code, 5, "{said:?}");
+}
+
+#[test]
+fn a_cron_that_is_suspended_during_a_deployment_stays_so() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let said = deployed_beside(&cluster, || {
+        cluster.ctl().ok(&["cron", "suspend", "app-dump"]).expect("suspended");
+        cluster.ctl().ok(&["scale", "app_web=0"]).expect("the release ends");
+    });
+    assert_eq!(said.code, 0, "{said:?}");
+    let cron = cluster.ctl().ok(&["cron", "inspect", "app-dump"]).expect("shown");
+    assert!(cron.contains("app:2") && cron.contains("suspended"), "{cron}");
+}
+
+#[test]
+fn first_deployments_get_their_networks_and_the_config_that_they_share() {
+    let cluster = &Cluster::start(Plan::loopback(1)).expect("one manager");
+    thread::scope(|scope| {
+        let all = ["a", "b", "c", "d"].map(|name| scope.spawn(move || deploy(cluster, name, (1, 0), &[])));
+        for said in all.map(|deploying| deploying.join().expect("it ends")) {
+            assert_eq!(said.code, 0, "{said:?}");
+        }
+    });
+}
+
+#[test]
+fn each_change_of_a_backup_plan_and_of_the_settings_holds() {
+    let cluster = &Cluster::start(Plan::loopback(1)).expect("one manager");
+    let create = "service create --name db --replicas 0 --mount type=volume,src=rows,dst=/rows app:1";
+    let run = move |line: &str| cluster.ctl().ok(&line.split(' ').collect::<Vec<_>>()).expect(line);
+    run(create);
+    let lines = [
+        "volume set rows --keep 11",
+        "volume set rows --zone Europe/Paris",
+        "volume set rows --hook dump",
+        "manager approval on",
+        "registry pulls 5",
+        "policy ownership off",
+    ];
+    thread::scope(|scope| lines.into_iter().for_each(|line| drop(scope.spawn(move || run(line)))));
+    let plan = run("get volume rows --json");
+    assert!(["11", "Europe/Paris", "dump"].iter().all(|value| plan.contains(value)), "{plan}");
+    let now =
+        ["manager approval", "registry pulls", "policy ownership"].map(|it| run(&format!("{it} --json")));
+    assert_eq!(now.map(|said| said.trim().to_owned()), ["true", "5", "\"off\""]);
+}
