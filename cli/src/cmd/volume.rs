@@ -12,7 +12,7 @@ use model::{
     node::NodeState,
     request::{ClusterStatus, NodeView, Request, ServiceRow},
     time::ClusterTime,
-    volume::{Volume, VolumeMove},
+    volume::{Volume, VolumeMove, is_former, origin_of},
 };
 use serde::Serialize;
 
@@ -179,6 +179,10 @@ fn note(row: &Row) -> String {
         )
     };
     let home = home.or_else(|| row.home_unknown.then(unclear));
+    let former = origin_of(&row.name).filter(|_| is_former(&row.name) && row.services.is_empty());
+    let home = home.or_else(|| {
+        former.map(|name| format!("what {name} had before a restore, move or failover replaced it"))
+    });
     let problem = Some(&row.backup_problem).filter(|problem| !problem.is_empty());
     let problem = problem.map(|problem| format!("the last backup failed: {problem}"));
     let moving = row.moving.as_ref().map(|moving| match (&*moving.problem, moving.is_under_way()) {

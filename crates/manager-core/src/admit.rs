@@ -139,7 +139,7 @@ impl Manager {
         if let Some(subject) = Subject::of(command).filter(|subject| *subject != Subject::Settings) {
             self.proposals.has_no_change_of(&subject)?;
         }
-        Ok(())
+        self.awaits_no_move(command)
     }
 
     /// What the policies say to a command, with what only the leader knows.

@@ -15,7 +15,7 @@ use model::{
     id::{NodeId, ServiceId},
     node::NodeState,
     request::{ApiError, ErrorCode, ExecEnd},
-    service::{Mode, Service},
+    service::{Mode, Service, Slot},
     task::{Task, TaskState},
     time::Instant,
     volume::{DataTask, DataWork, MoveStep, UsedBackup, VolumeMove, copy_of},
@@ -145,23 +145,60 @@ impl Manager {
                 }
                 self.not_frozen([from, to].into_iter(), "Move it afterwards")?;
                 let users = self.users_of_move(&volume, None).map_err(conflict)?;
-                if let Some((service, lack)) = control::lacks(&self.store, &users, to) {
-                    let (name, node) = (&service.spec.name, self.node_name(to));
-                    let advice = match lack.contains("constraint") {
-                        true => format!(
-                            "; remove that first: orchctl service update {name} --constraint-rm CONSTRAINT"
-                        ),
-                        false => String::new(),
-                    };
-                    return Err(conflict(format!(
-                        "service {name} could not start on node {node}: {lack}{advice}"
-                    )));
-                }
+                self.hinders(&users, to).map_or(Ok(()), |why| Err(conflict(why)))?;
                 let (step, (services, problem, last_try)) = (MoveStep::Copy, Default::default());
                 VolumeMove { from, to, replace, step, services, problem, last_try, failover: None }
             }
         };
         Ok(Command::MoveVolume { volume, moving: Box::new(moving) })
+    }
+
+    /// Why services cannot be stopped, and started on a node.
+    fn hinders(&self, users: &[(ServiceId, u32)], to: NodeId) -> Option<String> {
+        if let Some((service, lack)) = control::lacks(&self.store, users, to) {
+            let (name, node) = (&service.spec.name, self.node_name(to));
+            let advice = match lack.contains("constraint") {
+                true => {
+                    format!("; remove that first: orchctl service update {name} --constraint-rm CONSTRAINT")
+                }
+                false => String::new(),
+            };
+            return Some(format!("service {name} could not start on node {node}: {lack}{advice}"));
+        }
+        // Without replicas its release would be done, whatever it is worth.
+        let is_on_trial = |service: &&Service| service.is_rolling() && self.has_a_place(service);
+        let name = &users.iter().filter_map(|(id, _)| self.store.service(*id)).find(is_on_trial)?.spec.name;
+        Some(format!("a release of service {name} is under way: move the volume when it has ended"))
+    }
+
+    fn has_a_place(&self, service: &Service) -> bool {
+        self.store.tasks_of_service(service.id).any(|task| task.is_active() && task.node.is_some())
+    }
+
+    /// # Errors
+    /// A move has stopped a service that the command changes: its end would undo a count of 0, and a
+    /// release without replicas is done at once. Clients ask again.
+    pub(crate) fn awaits_no_move(&self, command: &Command) -> Result<(), ApiError> {
+        let stopped = |id: &ServiceId| {
+            let service = self.store.service(*id)?;
+            Some((service, control::stopped_for_move(&self.store, service)?))
+        };
+        let found = match command {
+            Command::ScaleServices(scales) => {
+                scales.iter().filter(|(_, count)| *count == 0).find_map(|(id, _)| stopped(id))
+            }
+            Command::UpdateService { id, spec, .. } if spec.mode == Mode::Replicated(0) => {
+                stopped(id).filter(|(old, _)| old.spec.template != spec.template)
+            }
+            Command::RollbackService { id, .. } => stopped(id),
+            _ => None,
+        };
+        let Some((service, volume)) = found else { return Ok(()) };
+        let message = format!(
+            "service {} is stopped until volume {volume} has moved: ask again then",
+            service.spec.name
+        );
+        Err(ApiError::new(ErrorCode::Unavailable, message))
     }
 
     /// Whether a volume's home is unknown, or its node holds back a writer from before a restore,
@@ -185,6 +222,7 @@ impl Manager {
         let replicas = |service: &Service| match service.spec.mode {
             Mode::Replicated(1..)
                 if secondary.is_none()
+                    && self.has_a_place(service)
                     && service.spec.template.container.volumes().any(|name| name != volume) =>
             {
                 Err(format!(
@@ -260,6 +298,13 @@ impl Manager {
             return self.act(Action::EndData { volume: other });
         }
         if let Some(why) = self.ends_early(volume, &moving) {
+            return self.step_is_over(volume, moving, Some(why));
+        }
+        // No task is placed from here on, but one that was may not have made its container yet.
+        if moving.step == MoveStep::CopyRest
+            && !is_begun
+            && let Some(why) = self.runs_once(volume, moving.from)
+        {
             return self.step_is_over(volume, moving, Some(why));
         }
         let waits = match moving.step {
@@ -352,6 +397,19 @@ impl Manager {
         Some(format!("service {} was started meanwhile", service.spec.name))
     }
 
+    /// That a job or a hook, which no move stops, mounts a volume on a node.
+    fn runs_once(&self, volume: &str, node: NodeId) -> Option<String> {
+        self.store.tasks_on_node(node).filter(|task| task.may_have_container()).find_map(|task| {
+            let service = self.store.service(task.service)?;
+            let what = match task.slot {
+                Slot::HOOK => "the pre-deploy hook of service",
+                _ => service.job.as_ref().map(|_| "job")?,
+            };
+            let mounts = service.template_of(task.template)?.container.has_volume(volume);
+            mounts.then(|| format!("{what} {} uses it: move it when that has ended", service.spec.name))
+        })
+    }
+
     /// That a service still has containers.
     fn stops(&self, moving: &VolumeMove) -> Option<String> {
         let mut tasks = moving.services.iter().flat_map(|(id, _)| self.store.tasks_of_service(*id));
@@ -375,9 +433,14 @@ impl Manager {
         let problem = match moving.step {
             MoveStep::Promote if !end.done => Some(format!("the secondary's hook failed: {}", end.outcome)),
             _ if !end.done => Some(end.outcome.clone()),
-            MoveStep::CopyRest => self.started(volume),
+            MoveStep::CopyRest => self.started(volume).or_else(|| self.hinders(&moving.services, moving.to)),
             MoveStep::Choose => self.choose_backup(volume, &mut moving, &end.snapshots).err(),
-            MoveStep::CatchUp | MoveStep::Promote => self.add_users(volume, &mut moving).err(),
+            MoveStep::CatchUp => {
+                let users = self.users_of_move(volume, None).unwrap_or_default();
+                let why = self.runs_once(volume, moving.from).or_else(|| self.hinders(&users, moving.to));
+                why.or_else(|| self.add_users(volume, &mut moving).err())
+            }
+            MoveStep::Promote => self.add_users(volume, &mut moving).err(),
             _ => None,
         };
         self.step_is_over(volume, moving, problem);

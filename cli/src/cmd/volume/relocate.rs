@@ -6,14 +6,15 @@ use std::time::Duration;
 
 use model::{
     cluster::ObjectKind,
-    request::{ClusterStatus, Request, ServiceRow, Waiting},
-    volume::{MoveStep, Volume, VolumeMove},
+    node::Facts,
+    request::{ClusterStatus, NodeView, Request, ServiceRow, Waiting},
+    volume::{MoveStep, Volume, VolumeMove, is_former, origin_of},
 };
 
 use super::Session;
 use crate::{
     client::Client,
-    cmd::get_node,
+    cmd::{cron::crons, get_node},
     exit::{Code, Failure},
     output::{self, progress::Progress},
     wait::{self, Target, converge::Expected},
@@ -57,7 +58,35 @@ pub(super) async fn run(session: &Session, client: &Client, wanted: Move) -> Res
     for waiting in waiting.unwrap_or_default().iter().filter(|it| it.why.contains(Waiting::SAME_NODE)) {
         output::warn(format!("{}: {}", waiting.what, waiting.why));
     }
+    // The move is done, whatever becomes of these questions.
+    drop(tell_of_the_rest(client, &name, &target.id.to_string()).await);
     session.print(&target.id, || format!("{name} is on {host}; the other node keeps its old copy"));
+    Ok(())
+}
+
+/// Names the copies that a node has set aside, and the volumes of crons that it lacks.
+async fn tell_of_the_rest(client: &Client, name: &str, node: &str) -> Result<(), Failure> {
+    let Facts { hostname: host, volumes, .. } = get_node(client, node.to_owned()).await?.node.facts;
+    for former in volumes.iter().filter(|other| is_former(other) && origin_of(other) == Some(name)) {
+        output::note(format!(
+            "{host} keeps what it had before as {former}: orchctl volume rm {former} --node {host} --confirm {former}"
+        ));
+    }
+    let nodes: Vec<NodeView> = client.ask(Request::ListNodes).await?;
+    let is_elsewhere = |other: &&str| {
+        *other != name
+            && !volumes.contains(*other)
+            && nodes.iter().any(|view| view.node.facts.volumes.contains(*other))
+    };
+    for cron in crons(client).await? {
+        let container = &cron.spec.job.template.container;
+        for other in container.volumes().filter(|_| container.has_volume(name)).filter(is_elsewhere) {
+            output::warn(format!(
+                "cron {} mounts volume {other} too, and waits until that follows: orchctl volume move {other} --to {host}",
+                cron.spec.name
+            ));
+        }
+    }
     Ok(())
 }
 
@@ -95,12 +124,13 @@ async fn starts(client: &Client, name: &str, moved: &VolumeMove) -> Result<(), F
         expected: Expected { before: row.service.rollout.clone(), ..Expected::default() },
     };
     let mut targets: Vec<Target> = rows.iter().filter(is_user).map(target).collect();
+    // Asked now: after a wait that took all the time there is none left for it.
+    let from = get_node(client, moved.from.to_string()).await?.node.facts.hostname;
     let mut progress = Progress::new(true);
     let waiting = wait::services(client, &mut targets, index, &mut progress);
     let started = wait::bounded(client, "the start of its services", waiting).await;
     if started.is_err() {
         // Some of them may have written there already: only a person can give that up.
-        let from = get_node(client, moved.from.to_string()).await?.node.facts.hostname;
         output::note(format!(
             "{name} has moved; back to its data of before: orchctl volume set-home {name} {from}"
         ));

@@ -285,3 +285,21 @@ fn failover_does_not_wait_for_the_backup_of_another_volume() {
     world.run_for(AFTER);
     world.until("it begins", |world| world.volume_work.iter().any(|work| work.verb == "list snapshots of"));
 }
+
+#[test]
+fn reader_with_a_volume_of_its_own_holds_no_failover_back() {
+    let (mut world, own, _) = world(349, None);
+    let mut spec = ServiceSpec {
+        name: "report".into(),
+        ..(*world.store(ONE).services().next().expect("db").spec).clone()
+    };
+    (spec.failover, spec.template.container.lease) = (None, None);
+    let mounts = &mut spec.template.container.mounts;
+    let source = MountSource::Volume("reports".into());
+    mounts.push(model::container::Mount { source, target: "/reports".into(), ..mounts[0].clone() });
+    mounts[0].read_only = true;
+    world.admin(Request::CreateService(Arc::new(spec)));
+    lose(&mut world, own);
+    world.run_for(AFTER * 2);
+    assert!(moving(&world).failover.is_some(), "{}", why(&mut world));
+}

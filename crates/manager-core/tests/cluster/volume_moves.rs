@@ -9,7 +9,7 @@ use model::{
     identity::Identity,
     node::{Availability, Facts},
     request::{ErrorCode, ExecEnd, NodeChange, Request},
-    service::Mode,
+    service::{Mode, ServiceSpec},
     session::AgentMessage,
     task::{DesiredState, Task, TaskState},
     volume::{DataTask, DataWork, MoveStep, Snapshot, VolumeMove, VolumeSpec},
@@ -254,4 +254,96 @@ fn volume_is_not_moved_while_it_is_restored() {
     world.run_for(std::time::Duration::from_secs(1));
     let refused = world.insist(admin(), ask(Some(other))).expect_err("half of it would be copied");
     assert!(refused.message.contains("is being restored"), "{refused:?}");
+}
+
+fn db(world: &World, change: impl FnOnce(&mut ServiceSpec)) -> Request {
+    let service = world.store(ONE).service_by_name("db").expect("declared");
+    let mut spec = (*service.spec).clone();
+    change(&mut spec);
+    Request::UpdateService { service: "db".into(), expected: service.generation, spec: spec.into() }
+}
+
+#[test]
+fn move_ends_when_its_services_could_no_longer_start_on_the_other_node() {
+    for copies_before in [1, 2] {
+        let (mut world, other) = world(321);
+        world.admin(ask(Some(other)));
+        (0..copies_before).for_each(|_| work(&mut world, "copy", true));
+        let change = NodeChange { availability: Some(Availability::Drain), ..NodeChange::default() };
+        world.until("the next copy", |world| !world.volume_work.is_empty());
+        world.admin(Request::UpdateNode { node: other.to_string(), change });
+        work(&mut world, "copy", true);
+        world.until("it is over", |world| !moving(world).is_under_way());
+        assert!(moving(&world).problem.contains("could not start"), "{:?}", moving(&world));
+        assert_eq!(replicas(&world), Mode::Replicated(1));
+    }
+}
+
+#[test]
+fn move_does_not_stop_a_service_whose_release_is_being_judged() {
+    let (mut world, other) = world(322);
+    world.admin(ask(Some(other)));
+    work(&mut world, "copy", true);
+    world.admin(db(&world, |spec| {
+        spec.template.force += 1;
+        spec.update.monitor = std::time::Duration::from_secs(300);
+    }));
+    world.run_for(std::time::Duration::from_secs(10));
+    work(&mut world, "copy", true);
+    world.until("it is over", |world| !moving(world).is_under_way());
+    assert!(moving(&world).problem.contains("a release of service db"), "{:?}", moving(&world));
+}
+
+#[test]
+fn what_the_end_of_a_move_would_undo_or_not_judge_waits_for_it() {
+    let (mut world, other) = world(323);
+    world.admin(ask(Some(other)));
+    (0..2).for_each(|_| work(&mut world, "copy", true));
+    world.until("they stop", |world| moving(world).step >= MoveStep::Stop);
+    let stop = || Request::ScaleServices(vec![("db".into(), 0)]);
+    for request in [stop(), db(&world, |spec| spec.template.force += 1)] {
+        let asked = world.ask(ONE, admin(), None, request);
+        world.until("an answer", |world| world.answer(asked).is_some());
+        let refused = world.answer(asked).cloned().expect("answered").expect_err("not now");
+        assert_eq!(refused.code, ErrorCode::Unavailable, "{refused:?}");
+    }
+    work(&mut world, "copy", true);
+    world.until("it is done", |world| !moving(world).is_under_way());
+    world.admin(stop());
+}
+
+#[test]
+fn volume_of_a_service_that_waits_anyway_is_moved_to_its_other_one() {
+    let (mut world, other) = world(324);
+    let own = world.store(ONE).nodes().find(|node| node.id != other).expect("a node").id;
+    world.admin(db(&world, |spec| {
+        let mounts = &mut spec.template.container.mounts;
+        let source = MountSource::Volume("logs".into());
+        mounts.push(Mount { source, target: "/logs".into(), ..mounts[0].clone() });
+    }));
+    world.run_for(std::time::Duration::from_secs(30));
+    let volume_homes = [("data".into(), own), ("logs".into(), other)].into();
+    let settings = world.store(ONE).cluster().expect("founded").settings.clone();
+    world.admin(Request::SetSettings(model::cluster::ClusterSettings { volume_homes, ..settings }));
+    world.run_for(std::time::Duration::from_secs(30));
+    world.admin(ask(Some(other)));
+    (0..3).for_each(|_| work(&mut world, "copy", true));
+    let runs = |world: &World| world.store(ONE).tasks().any(|task| task.node == Some(other));
+    world.until("it runs there", runs);
+}
+
+#[test]
+fn move_ends_when_a_job_may_still_write_to_the_volume() {
+    let (mut world, other) = world(325);
+    world.admin(ask(Some(other)));
+    work(&mut world, "copy", true);
+    let mut spec = (*world.store(ONE).service_by_name("db").expect("declared").spec).clone();
+    (spec.name, spec.job) = ("clean".into(), Some(Default::default()));
+    spec.template.restart = model::service::RestartPolicy::retries(0);
+    spec.template.container.mounts[0].shared = true;
+    world.admin(Request::CreateService(spec.into()));
+    world.run_for(std::time::Duration::from_secs(5));
+    work(&mut world, "copy", true);
+    world.until("it is over", |world| !moving(world).is_under_way());
+    assert!(moving(&world).problem.starts_with("job clean uses it"), "{:?}", moving(&world));
 }
