@@ -83,8 +83,10 @@ impl World {
         let members: Vec<_> = self.managers.iter().map(|host| host.member).collect();
         let pipeline =
             self.workload.pipelines.as_mut().and_then(|pipelines| pipelines.step(Self::operator()));
-        let of_data = self.databases.as_mut().zip(self.checks.frontier());
-        let of_data = of_data.map(|(databases, store)| (Self::operator(), databases.step(store)));
+        let of_data = self.checks.frontier().and_then(|store| {
+            let request = self.databases.as_mut().map(|databases| databases.step(store));
+            Some((Self::operator(), request.or_else(|| Some(self.application.as_mut()?.step(store)))?))
+        });
         let (identity, wish) = match pipeline.or(of_data) {
             Some((identity, request)) => {
                 self.workload.steps += 1;

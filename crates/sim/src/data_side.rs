@@ -278,8 +278,7 @@ impl World {
             }
             Some(task) => unreachable!("no manager asks for {task:?}"),
         }
-        let names = engine.volumes.keys().cloned().collect();
-        self.tell_in_order(part.node, agent_core::event::Event::EngineVolumes(names));
+        self.tell_of_volumes(part.node);
         Ok(())
     }
 }

@@ -44,6 +44,7 @@ impl World {
             let outcome = Err(EngineError { kind: EngineErrorKind::Other, message });
             return self.answer_call(node, &pending, outcome);
         }
+        let volumes = self.nodes[node].engine.volumes.len();
         match self.nodes[node].engine.effect(number, now) {
             Effect::Gone => {}
             Effect::Later(after) => self.queue.after(after, Event::Effect { node, call: number }),
@@ -58,8 +59,17 @@ impl World {
                 self.answer_call(node, &pending, outcome);
             }
         }
+        if self.nodes[node].engine.volumes.len() != volumes {
+            self.tell_of_volumes(node);
+        }
         self.end_leases(node);
         self.after_engine(node);
+    }
+
+    /// The agent hears which volumes its engine has.
+    pub(crate) fn tell_of_volumes(&mut self, node: usize) {
+        let names = self.nodes[node].engine.volumes.keys().cloned().collect();
+        self.tell_in_order(node, agent_core::event::Event::EngineVolumes(names));
     }
 
     /// What outlives the agent kills containers whose lease has ended, whether the engine answers

@@ -21,6 +21,8 @@ pub(crate) const TURN: Time = 2 * MS;
 
 /// One seed in so many has databases.
 const DATABASES: u64 = 12;
+/// One in so many has an application with shared volumes.
+const APPLICATIONS: u64 = 24;
 
 /// How hard a world is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -102,6 +104,8 @@ pub struct Knobs {
     pub leases: bool,
     /// All services have volumes, which are moved and fail over; nodes are lost for long.
     pub databases: bool,
+    /// In the place of the databases there is an application whose services share volumes.
+    pub application: bool,
     /// Operators ask for balance now and then.
     pub balance: bool,
     /// Two services are deployed, steered and returned to older releases.
@@ -170,6 +174,7 @@ impl Knobs {
         let policies = SimRng::new(seed, "policy knobs").permille(250);
         let knobs = Self {
             databases: false,
+            application: false,
             mixed,
             // Where nothing else happens to nodes, floors are watched.
             drains: if profile == FaultProfile::Calm && upkeep.permille(500) { 400 } else { 0 },
@@ -227,6 +232,10 @@ impl Knobs {
                 traffic.permille(250).then(|| *traffic.pick(&[40, 80, 150]).expect("not empty"))
             },
         };
+        if seed % APPLICATIONS == 2 {
+            let knobs = knobs.with_databases(&mut rng);
+            return Self { application: true, fault_secs: knobs.fault_secs / 2, ..knobs };
+        }
         if seed.is_multiple_of(DATABASES) { knobs.with_databases(&mut rng) } else { knobs }
     }
 

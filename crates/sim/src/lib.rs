@@ -7,14 +7,15 @@
 //! Read in this order: [`World`] in `world.rs`, `knobs`, `queue`, `rng`, `clock`, `network`; the
 //! hosts `manager`, `disk`, `agent`, `engine`, `router`; what they do, `manager_side`, `disk_side`,
 //! `agent_side`, `engine_side`, `router_side`, `data_side`; the people, `workload`, `deployers`,
-//! `guests`, `pipelines`, `exchanges`, `logins`, `jobs`, `databases`, `client`, `client_side`,
-//! `history`; `setup`, `faults`, `disk_faults`; then `check` and its invariants. `case` is one
+//! `guests`, `pipelines`, `exchanges`, `logins`, `jobs`, `databases`, `application`, `client`,
+//! `client_side`, `history`; `setup`, `faults`, `disk_faults`; then `check` and its invariants. `case` is one
 //! world to live through, `fleet` many, `gate` those with a planted bug; `shrink` makes a broken
 //! one small by what it `skip`s; `main.rs` is the command line. Beside all that, `counts` does
 //! fixed pieces of a manager's work whose cost is on record.
 
 mod agent;
 mod agent_side;
+mod application;
 mod case;
 mod check;
 mod client;

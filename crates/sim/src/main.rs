@@ -46,6 +46,9 @@ struct Seeds {
     /// Only seeds whose worlds have databases, which are moved and fail over
     #[arg(long, conflicts_with_all = ["seed", "kept", "trace"])]
     databases: bool,
+    /// Of those, only the ones with an application whose services share volumes
+    #[arg(long, requires = "databases")]
+    application: bool,
     /// Worlds at a time; as many as there are cores unless said otherwise
     #[arg(long)]
     jobs: Option<usize>,
@@ -175,7 +178,8 @@ fn seeds(options: &Seeds) -> bool {
         return (from..from + seeds).all(|seed| trace(&world(seed)));
     }
     let (kept, seeds) = if options.databases {
-        ((from..).filter(|seed| world(*seed).knobs.databases).take(seeds as usize).collect(), 0)
+        let is_wanted = |knobs: &sim::Knobs| knobs.databases && (knobs.application || !options.application);
+        ((from..).filter(|seed| is_wanted(&world(*seed).knobs)).take(seeds as usize).collect(), 0)
     } else {
         (if options.kept { kept_seeds() } else { Vec::new() }, seeds)
     };

@@ -13,6 +13,7 @@ use model::{
 
 use crate::{
     agent::NodeHost,
+    application::Application,
     check::Checks,
     client::Clients,
     data_side::DataWork,
@@ -231,6 +232,7 @@ pub struct World {
     pub(crate) guests: Option<Guests>,
     pub(crate) rotations: Option<Rotations>,
     pub(crate) databases: Option<Databases>,
+    pub(crate) application: Option<Application>,
     pub(crate) data: DataWork,
     pub(crate) faults: Faults,
     pub(crate) checks: Checks,
@@ -277,7 +279,8 @@ impl World {
             clients: Clients::new(SimRng::new(seed, "clients"), knobs.operators),
             guests: knobs.guests.then(|| Guests::new(seed)),
             rotations: knobs.rotations.then(|| Rotations::new(seed)),
-            databases: knobs.databases.then(|| Databases::new(seed, names.clone())),
+            databases: (knobs.databases && !knobs.application).then(|| Databases::new(seed, names.clone())),
+            application: knobs.application.then(|| Application::new(seed, names.clone())),
             data: DataWork::new(seed),
             workload: Workload::new(seed, names, &knobs),
             faults: Faults::new(SimRng::new(seed, "faults"), SimRng::new(seed, "disk faults")),
@@ -335,6 +338,7 @@ impl World {
             Event::Watchdog { node } => self.watchdog(node),
             Event::DataWork(id) => self.data_work(id),
             Event::TellEnd(end) => self.tell_end(end),
+            Event::WriteRows if self.knobs.application => self.write_files(),
             Event::WriteRows => self.write_rows(),
             Event::Think { operator } => self.think(operator),
             Event::Ask { operation, attempt, manager } => self.ask(operation, attempt, manager),

@@ -95,7 +95,12 @@ impl World {
         self.checks.doubles.since.retain(|slot, _| live.contains_key(slot));
         for ((service, slot), tasks) in live {
             let since = *self.checks.doubles.since.entry((service, slot)).or_insert(now);
-            let calm = tasks.values().all(|node| self.is_undisturbed(*node, BRIEFLY));
+            // A fault may last longer than that.
+            let is_there = |node: usize| {
+                let known = self.checks.frontier().and_then(|store| store.node(self.nodes[node].node));
+                known.is_some_and(|known| known.state != NodeState::Down) || !self.knobs.databases
+            };
+            let calm = tasks.values().all(|node| is_there(*node) && self.is_undisturbed(*node, BRIEFLY));
             let ids: Vec<TaskId> = tasks.keys().copied().collect();
             let is_wanted = |task: &TaskId| {
                 self.checks

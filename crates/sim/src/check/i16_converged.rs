@@ -179,7 +179,7 @@ impl World {
                     && node.spec.availability == Availability::Active
                     && node.facts.engine_ok
             };
-            let stuck = free && sound && store.nodes().any(takes);
+            let stuck = free && sound && !self.waits_for_an_operator(store) && store.nodes().any(takes);
             let what = || {
                 let (time, pending, inherited) = (store.time(), &task.pending, &task.inherited);
                 format!(

@@ -1,14 +1,20 @@
 //! I27: a database has one writer at a time, and that one has every row that was acknowledged;
 //! after a failover to a backup, every row of the backup that the state names. No move leaves a
-//! service stopped.
+//! service stopped. Services that share a volume have the copy with every acknowledged file.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use control::failover::moving;
-use model::{id::TaskId, service::Mode, volume::MoveStep};
+use model::{
+    id::TaskId,
+    node::{Availability, Node},
+    service::Mode,
+    volume::MoveStep,
+};
 use store::Store;
 
 use crate::{
+    application::VOLUMES,
     databases::{BACKED_UP, DATABASES},
     engine::Power,
     world::World,
@@ -26,7 +32,7 @@ pub(crate) struct Rows {
 impl World {
     /// The state has changed: a failover to a backup announces what is lost.
     pub(crate) fn follow_moves(&mut self, before: &Store, store: &Store) {
-        for name in DATABASES {
+        for name in DATABASES.into_iter().chain(VOLUMES) {
             let (old, new) = (moving(before, name), moving(store, name));
             let Some(new) = new.filter(|new| old != Some(new)) else { continue };
             let now = self.now();
@@ -89,6 +95,15 @@ impl World {
             let what = format!("{name} {what} on n{node} without {missing} rows that were acknowledged");
             self.violate("I27", what, vec![name.into()]);
         }
+    }
+
+    /// Whether the application's tasks may wait for what an operator did: a node is drained, or a
+    /// move may have taken a volume away from the others.
+    pub(crate) fn waits_for_an_operator(&self, store: &Store) -> bool {
+        let relocates = self.application.as_ref().is_some_and(|application| application.relocates);
+        let is_drained = |node: &Node| node.spec.availability != Availability::Active;
+        relocates
+            && (store.nodes().any(is_drained) || VOLUMES.iter().any(|name| moving(store, name).is_some()))
     }
 
     /// A client is told that its row is written.
