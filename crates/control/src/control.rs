@@ -285,8 +285,20 @@ impl Control {
         }
     }
 
-    /// What becomes of a service concerns those that need it.
+    /// What becomes of a service concerns those that need it, and those that wait for a volume.
     fn look_at_dependents(&mut self, store: &Store) {
+        if !self.soft.waiting_for_home.is_empty() {
+            // One that is gone may have had some.
+            let has_volumes = |id: &ServiceId| {
+                store.service(*id).is_none_or(|it| it.spec.template.container.volumes().next().is_some())
+            };
+            if self.services.keys().chain(self.slots.iter().map(|(service, _)| service)).any(has_volumes) {
+                let waiting = std::mem::take(&mut self.soft.waiting_for_home);
+                for id in waiting {
+                    self.services.entry(id).or_default();
+                }
+            }
+        }
         if self.soft.needed.is_empty() {
             return;
         }

@@ -145,7 +145,6 @@ fn waiting_service(store: &Store, service: &Service) -> Vec<Waiting> {
     list.extend(global_without_nodes(store, service));
     list.extend(certificates::waiting(store, service));
     list.extend(failover::unprotected(store, service));
-    list.extend(home::reads_apart(store, service));
     list
 }
 
@@ -358,6 +357,7 @@ fn explain_service(store: &Store, service: &Service) -> Vec<String> {
         home::stopped_for_move(store, service)
             .map(|volume| format!("it is stopped until volume {volume} has moved")),
     );
+    lines.extend(home::reads_apart(store, service));
     lines.extend(standby(store, service));
     lines.extend(follows_later(store, service));
     lines.extend(waiting_service(store, service).into_iter().filter(|w| !w.what.starts_with("rollout")).map(

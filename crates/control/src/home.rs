@@ -13,7 +13,6 @@ use model::{
     id::NodeId,
     job::JobStatus,
     node::{Node, NodeClass, NodeState},
-    request::Waiting,
     service::{Mode, Service, ServiceSpec, Slot, TaskTemplate},
     task::{Task, TaskState},
     volume::{MoveStep, VolumeMove},
@@ -106,10 +105,10 @@ pub(crate) fn of(store: &Store, service: &Service, template: &TaskTemplate, slot
             false => Home::Unclear { nodes, volume: named(volume), one_each: false },
         };
     }
-    // Services that are tied to different nodes have a volume each.
-    let admits = |id: &NodeId| store.node(*id).is_some_and(|node| template.placement.admits(node));
-    if nodes.iter().filter(|node| admits(node)).count() == 1 {
-        nodes.retain(admits);
+    if nodes.len() > 1 {
+        let own: Vec<NodeId> =
+            nodes.iter().copied().filter(|id| !is_of_others(store, service, volume, *id)).collect();
+        nodes = if own.is_empty() { nodes } else { own };
     }
     match nodes[..] {
         [] => of_new_volumes(store, service, template, beside),
@@ -177,6 +176,17 @@ fn users<'s>(store: &'s Store, service: &'s Service, volume: &'s str) -> impl It
     })
 }
 
+/// Whether a node's copy of a volume is another service's, which constraints keep away from this one.
+fn is_of_others(store: &Store, service: &Service, volume: &str, node: NodeId) -> bool {
+    let uses = |other: &Service| {
+        let TaskTemplate { container, placement, .. } = &other.spec.template;
+        (other.spec.mode != Mode::Global && container.writes_volume(volume))
+            && store.node(node).is_some_and(|node| placement.admits(node))
+            && !share_a_node(store, &service.spec, &other.spec)
+    };
+    store.services().any(uses)
+}
+
 /// A service and those that have to be on its node: they share a volume with it, or with
 /// each other.
 pub(crate) fn group<'s>(store: &'s Store, service: &'s Service) -> Vec<&'s Service> {
@@ -224,27 +234,27 @@ fn written_on(store: &Store, service: &Service, volume: &str) -> BTreeSet<NodeId
         task.is_active()
             && other.template_of(task.template).is_some_and(|it| it.container.writes_volume(volume))
     };
-    let others =
-        users(store, service, volume).filter(|_| !service.spec.template.container.writes_volume(volume));
-    let tasks =
-        others.flat_map(|other| store.tasks_of_service(other.id).filter(move |task| writes(other, task)));
+    if service.spec.template.container.writes_volume(volume) {
+        return BTreeSet::new();
+    }
+    let tasks = users(store, service, volume)
+        .flat_map(|other| store.tasks_of_service(other.id).filter(move |task| writes(other, task)));
     tasks.filter_map(|task| task.node).collect()
 }
 
 /// That a replica reads another copy of a volume than the one that is written to. It stays where it
-/// ran: 0.2 placed it so, or both copies were made at once.
-pub(crate) fn reads_apart(store: &Store, service: &Service) -> Option<Waiting> {
+/// ran: 0.2 placed it so, both copies were made at once, or they are one remote directory.
+pub(crate) fn reads_apart(store: &Store, service: &Service) -> Option<String> {
     volumes(&service.spec.template).filter(|_| service.spec.mode != Mode::Global).find_map(|volume| {
         let written = written_on(store, service, volume);
-        let there = node_name(store, *written.first().filter(|_| written.len() == 1)?);
-        let is_apart = |task: &&Task| task.is_active() && task.node.is_some_and(|node| !written.contains(&node));
-        let task = store.replicas_of_service(service.id).filter(is_apart).find(|task| store.is_current(task))?;
-        let why = format!(
-            "it reads the copy of volume {volume} on node {}, and the one on node {there} is written to; to read that \
-             one: orchctl volume set-home {volume} {there}",
-            node_name(store, task.node?)
-        );
-        Some(Waiting { what: format!("service {}", service.spec.name), why, since: task.since })
+        let there = *written.first().filter(|_| written.len() == 1)?;
+        let current = store.replicas_of_service(service.id).filter(|task| task.is_active() && store.is_current(task));
+        let here = current.filter_map(|task| task.node).find(|node| *node != there)?;
+        let [here, there] = [here, there].map(|node| node_name(store, node));
+        Some(format!(
+            "it reads volume {volume} on node {here}, and it is written to on node {there}; unless the two are one remote \
+             directory: orchctl volume set-home {volume} {there}"
+        ))
     })
 }
 
@@ -312,7 +322,15 @@ fn used_elsewhere(
 ) -> Option<String> {
     let had = |volume: &str| service.spec.template.container.has_volume(volume);
     let is_declared = |volume: &str| declared(store, &new.template).any(|(name, _)| name == volume);
-    let mut added = volumes(&new.template).filter(|volume| had(tie) && !had(volume) && !is_declared(volume));
+    // Somebody has made it there, such as for a remote directory, unless a reader on every node did.
+    let is_made = |volume: &str| {
+        let makes =
+            |it: &Service| it.spec.mode == Mode::Global && it.spec.template.container.has_volume(volume);
+        store.node(node).is_some_and(|node| node.facts.volumes.contains(volume))
+            && !store.services().any(makes)
+    };
+    let added = volumes(&new.template).filter(|volume| had(tie) && !had(volume));
+    let mut added = added.filter(|volume| !is_declared(volume) && !is_made(volume));
     added.find_map(|volume| {
         let is_written = |other: &&Service| [new, &other.spec].iter().any(|it| it.template.container.writes_volume(volume));
         users(store, service, volume).filter(is_written).find_map(|other| {

@@ -51,6 +51,8 @@ pub(crate) struct Soft {
     pub(crate) global: BTreeSet<ServiceId>,
     /// Services by the names of those that they need: what becomes of these concerns them.
     pub(crate) needed: BTreeMap<String, BTreeSet<ServiceId>>,
+    /// Services with a slot that waits for the home of its volumes, which their other users decide too.
+    pub(crate) waiting_for_home: BTreeSet<ServiceId>,
     /// Where tasks stand by, as they were last seen.
     pub(crate) standby: BTreeMap<(ServiceId, Slot), NodeId>,
     pub(crate) timers: BTreeSet<(ClusterTime, Key)>,
@@ -348,7 +350,11 @@ impl Pass<'_> {
             let message = "waits until the other users of its volumes have their node".to_owned();
             return Err(PendingReason { message, ..PendingReason::default() });
         }
-        let place = self.place_at(known, fill, template, &home, avoid)?;
+        let place = self.place_at(known, fill, template, &home, avoid);
+        if place.is_err() && !matches!(home, Home::Open { .. }) {
+            self.soft.waiting_for_home.insert(fill.service.id);
+        }
+        let place = place?;
         self.placed_with_volumes.extend(has_volumes.then_some(fill.service.id));
         Ok(place)
     }

@@ -192,7 +192,7 @@ pub(super) async fn run(
 }
 
 /// The first user of a new volume decides its node, before the managers know the others. That is
-/// best one that fails over, which has to own the volume; then one with constraints, none with
+/// best one with constraints, then one that fails over, which has to own the volume; none with
 /// several writers, which would spread, and one that ties most volumes together.
 fn turn_for_volumes(spec: &ServiceSpec, stack: &Stack) -> impl Ord + use<> {
     let TaskTemplate { container, placement, .. } = &spec.template;
@@ -202,8 +202,8 @@ fn turn_for_volumes(spec: &ServiceSpec, stack: &Stack) -> impl Ord + use<> {
     let spreads =
         spec.mode != Mode::Replicated(1) && common.iter().any(|volume| container.writes_volume(volume));
     let turn = (!common.is_empty()).then_some((
-        spec.failover.is_none(),
         placement.constraints.is_empty(),
+        spec.failover.is_none(),
         spreads,
         Reverse(common.len()),
     ));
