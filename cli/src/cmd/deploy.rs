@@ -14,7 +14,8 @@ use model::{
     registry::ImageName,
     request::{ErrorCode, Request, ServiceView},
     service::{
-        ImagePin, ReleaseNote, ReleaseResult, Rollout, RolloutState, RolloutStep, Service, TemplateVersion,
+        ImagePin, Mode, ReleaseNote, ReleaseResult, Rollout, RolloutState, RolloutStep, Service,
+        TemplateVersion,
     },
     task::Task,
 };
@@ -298,6 +299,9 @@ fn stopped(service: &Service, why: &str) -> Failure {
 fn finished(session: &Session, flags: &WaitFlags, service: &Service, state: &str) -> Code {
     let (name, number) = (&service.spec.name, service.template.0);
     let image = &service.spec.template.container.image;
+    if service.spec.mode == Mode::Replicated(0) {
+        output::warn(format!("{name} has no replicas: none has tried this image"));
+    }
     if session.global.json {
         json::print(&serde_json::json!({
             "id": service.id, "name": name, "release": number, "image": image, "state": state,

@@ -72,6 +72,13 @@ pub async fn finish(
     let waited = wait::bounded(client, "the change", waiting).await;
     progress.finish();
     let views = waited?;
+    let runs_nowhere = |view: &&ServiceView| {
+        let spec = &view.service.spec;
+        spec.mode == Mode::Global && spec.job.is_none() && !view.tasks.iter().any(|task| task.is_active())
+    };
+    for name in views.iter().filter(runs_nowhere).map(|view| &view.service.spec.name) {
+        output::warn(format!("{name} runs on no node: orchctl why {name}"));
+    }
     if session.global.json {
         json::print(&serde_json::json!({
             "index": index, "state": "converged", "services": views.iter().map(summary).collect::<Vec<_>>(),

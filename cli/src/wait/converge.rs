@@ -221,9 +221,11 @@ pub fn awaits_a_person(service: &Service) -> bool {
 /// What a person is told then.
 pub fn how_to_promote(service: &Service) -> String {
     let (name, number) = (&service.spec.name, service.template.0);
-    format!(
-        "{name}: the canaries of release {number} are good; the others follow on: orchctl deploy promote {name}"
-    )
+    let canaries = match service.spec.mode {
+        Mode::Replicated(0) => format!("it has no replicas, so no canary of release {number} has run"),
+        _ => format!("the canaries of release {number} are good"),
+    };
+    format!("{name}: {canaries}; the others follow on: orchctl deploy promote {name}")
 }
 
 fn waits_for_a_person(rollout: &Rollout) -> bool {

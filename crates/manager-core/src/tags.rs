@@ -5,7 +5,7 @@
 use model::{
     registry::tells_registry,
     request::{ApiError, Request},
-    service::{ImagePin, Service},
+    service::{ImagePin, Mode, Service},
     session::ManagerMessage,
     task::{Task, TaskState},
     validate::Problem,
@@ -64,7 +64,10 @@ impl Manager {
         });
         // Ids are those of an image store; the node that was asked runs the service, if any does.
         let runs = |task: &Task| task.template == service.template && &*task.observed.image == id;
+        // Without replicas nobody has asked what the tag means: the first one will.
+        let is_open = present.is_none() && service.spec.mode == Mode::Replicated(0);
         is_pinned
+            || is_open
             || service.spec.template.container.image.ends_with(id)
             || self.store.tasks_of_service(service.id).any(|task| task.is_active() && runs(task))
     }

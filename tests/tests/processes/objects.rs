@@ -364,3 +364,18 @@ fn a_viewer_is_told_of_no_change_in_variables_that_it_cannot_see() {
     let said = ctl.with_config(out.into()).say(&["stack", "diff", "-c", &file, "shop"]);
     assert!(said.out == "nothing to change" && said.err.contains("not compared"), "{said:?}");
 }
+
+#[test]
+fn what_nothing_has_run_is_not_called_good() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let warns = |line: &str, what: &str| {
+        let said = cluster.ctl().say(&line.split(' ').collect::<Vec<_>>());
+        assert!(said.code == 0 && said.all().contains(what), "{line}: {said:?}");
+    };
+    warns("service create --name all --mode global app:1", "all runs on no node");
+    warns("service create --name web --replicas 0 app:1", "");
+    warns("deploy web --image app:2", "none has tried this image");
+    warns("service update web --detach --image app:3 --replicas 2", "");
+    warns("service rollback web", "goes back to 0; to keep it: orchctl scale web=2");
+    warns("deploy web --image app:4 --canary 1 --manual", "no canary of release");
+}

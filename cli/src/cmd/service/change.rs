@@ -5,7 +5,7 @@ use std::sync::Arc;
 use model::{
     id::ServiceId,
     request::{ErrorCode, Request, ServiceView},
-    service::{ReleaseNote, Rollout, RolloutState, Service, ServiceSpec, TemplateVersion},
+    service::{Mode, ReleaseNote, Rollout, RolloutState, Service, ServiceSpec, TemplateVersion},
     validate::lint_service,
 };
 
@@ -105,6 +105,15 @@ pub async fn rollback(
         output::note(format!("{}: release {} is a way back already", service.spec.name, service.template.0));
     } else {
         keeps_migrations(&service, to, migration)?;
+        let before = service.previous.as_ref().filter(|_| to.is_none()).map(|previous| previous.mode);
+        if let (Some(Mode::Replicated(then)), Mode::Replicated(now)) = (before, service.spec.mode)
+            && then != now
+        {
+            let name = &service.spec.name;
+            output::warn(format!(
+                "the count came with the release and goes back to {then}; to keep it: orchctl scale {name}={now}"
+            ));
+        }
         let (id, after) = (service.id.to_string(), once.then_some(service.template));
         let note = ReleaseNote { after, ..note };
         let request = match to.is_none() && note.is_empty() {

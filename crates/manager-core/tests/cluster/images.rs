@@ -435,3 +435,17 @@ fn new_path_is_looked_for_only_where_the_replica_is_to_stay() {
     deploy(&mut world, "reg.example/app:2").expect("accepted");
     settled(&mut world);
 }
+
+#[test]
+fn same_tag_again_is_nothing_new_while_no_replica_has_had_it() {
+    let (mut world, node) = site(DefaultRegistry::Disabled, "other.example");
+    agent(&mut world, node).images.insert(OWN.into(), digest("7"));
+    create(&mut world, TAG);
+    let name = world.store(ONE).services().next().expect("a service").spec.name.clone();
+    world.admin(Request::ScaleServices(vec![(name, 0)]));
+    for _ in 0..2 {
+        deploy(&mut world, OWN).expect("accepted");
+        world.run_for(std::time::Duration::from_secs(30));
+    }
+    assert_eq!(release(&world).0, 2);
+}
