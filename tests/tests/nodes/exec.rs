@@ -200,7 +200,7 @@ fn a_command_is_refused_where_it_cannot_run_or_must_not() {
     site.declare("ill", &[SHELL, "sh", "-c", "exit 7"]);
     let said = site.cluster.ask("a task that does not run", PATIENCE, || {
         let said = ctl.say(&["exec", "ill.1", "--", "true"]);
-        said.err.contains("exit code 7").then_some(said)
+        said.err.contains("code 7").then_some(said)
     });
     let said = said.expect("why it does not run");
     assert!(said.code == CONFLICT && said.err.contains("since"), "{said:?}");
