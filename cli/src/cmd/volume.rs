@@ -11,6 +11,7 @@ use model::{
     id::NodeId,
     node::NodeState,
     request::{ClusterStatus, NodeView, Request, ServiceRow},
+    service::{Mode, ServiceSpec},
     time::ClusterTime,
     volume::{Volume, VolumeMove, is_former, origin_of},
 };
@@ -67,6 +68,21 @@ pub async fn run(session: &Session, command: VolumeCommand) -> Result<Code, Fail
             output::note(format!(
                 "services with volume {name} will run on {host}, with what that node has of it: nothing is copied"
             ));
+            let services: Vec<ServiceRow> = client.ask(Request::ListServices).await?;
+            let mounts = |spec: &&ServiceSpec| spec.template.container.has_volume(&name);
+            let users: Vec<&ServiceSpec> =
+                services.iter().map(|row| &*row.service.spec).filter(mounts).collect();
+            for spec in
+                users.iter().filter(|spec| spec.job.is_none() && spec.template.container.writes_volume(&name))
+            {
+                if let Mode::Replicated(count @ 2..) = spec.mode {
+                    output::warn(format!(
+                        "all {count} replicas of service {} will have this one copy, or wait: those on other nodes \
+                         are stopped and leave their own",
+                        spec.name
+                    ));
+                }
+            }
             let typed = match confirm {
                 Some(typed) => typed,
                 None => terminal::line("the volume's name, to go on: ", "--confirm NAME")?,
@@ -80,7 +96,10 @@ pub async fn run(session: &Session, command: VolumeCommand) -> Result<Code, Fail
             let volumes: Vec<Volume> = client.ask(Request::List(ObjectKind::Volume)).await?;
             match volumes.iter().find(|volume| volume.spec.name == name) {
                 Some(volume) => volume.spec.why_suspended().into_iter().for_each(output::note),
-                None => output::note(format!("no service has mounted a volume {name} yet")),
+                None if users.is_empty() => {
+                    output::note(format!("no service has mounted a volume {name} yet"))
+                }
+                None => {}
             }
             let document = serde_json::json!({ "volume": name, "node": home.id });
             session.print(&document, || format!("{name} is at home on {host}"));

@@ -80,6 +80,9 @@ pub(crate) fn cron(store: &Store, cron: &Cron) -> Vec<String> {
             Overlap::Replace => "what is due replaces it",
         };
         lines.push(format!("job {} goes on; {meanwhile}", running.join(", ")));
+        let mut tasks = store.running_jobs(cron).flat_map(|job| store.tasks_of_service(job.id));
+        let pending = tasks.find_map(|task| task.pending.as_ref().filter(|_| task.is_active()));
+        lines.extend(pending.map(|pending| format!("it has no node yet: {}", pending.message)));
     }
     let missed = match spec.missed {
         Missed::Skip => "left out".to_owned(),

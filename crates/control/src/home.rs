@@ -105,11 +105,7 @@ pub(crate) fn of(store: &Store, service: &Service, template: &TaskTemplate, slot
             false => Home::Unclear { nodes, volume: named(volume), one_each: false },
         };
     }
-    if nodes.len() > 1 {
-        let own: Vec<NodeId> =
-            nodes.iter().copied().filter(|id| !is_of_others(store, service, volume, *id)).collect();
-        nodes = if own.is_empty() { nodes } else { own };
-    }
+    narrow(store, service, template, volume, &mut nodes);
     match nodes[..] {
         [] => of_new_volumes(store, service, template, beside),
         [node] => at(node, volume),
@@ -174,6 +170,36 @@ fn users<'s>(store: &'s Store, service: &'s Service, volume: &'s str) -> impl It
             && volumes(&other.spec.template).any(|it| it == volume)
             && share_a_node(store, &service.spec, &other.spec)
     })
+}
+
+/// Of several nodes with a volume, keeps those that can be meant for a slot that has never run.
+fn narrow(store: &Store, service: &Service, template: &TaskTemplate, volume: &str, nodes: &mut Vec<NodeId>) {
+    let mut prefer = |is_meant: &dyn Fn(NodeId) -> bool| {
+        if nodes.len() > 1 && nodes.iter().any(|node| is_meant(*node)) {
+            nodes.retain(|node| is_meant(*node));
+        }
+    };
+    let admits = |id| store.node(id).is_some_and(|node| template.placement.admits(node));
+    let is_written = |node| {
+        store.tasks_on_node(node).filter(|task| task.is_active()).any(|task| {
+            let other = store.service(task.service).filter(|it| it.id != service.id && it.job.is_none());
+            other
+                .and_then(|it| it.template_of(task.template))
+                .is_some_and(|it| it.container.writes_volume(volume))
+        })
+    };
+    prefer(&|node| !is_of_others(store, service, volume, node));
+    prefer(&|node| admits(node) && is_written(node));
+    let Some(job) = &service.job else { return };
+    // Each run of a cron is a new service. Those of 0.2 went wherever their constraints let them.
+    prefer(&admits);
+    let cron = job.cron.as_ref().and_then(|run| store.cron(run.cron));
+    if let Some(cron) = cron.filter(|_| users(store, service, volume).all(|other| other.job.is_some())) {
+        let runs = cron.runs.iter().filter_map(|run| store.service(run.job.as_ref()?.0));
+        let tasks = runs.flat_map(|run| store.tasks_of_service(run.id));
+        let last = tasks.filter(|task| !task.observed.container.is_empty()).max_by_key(|task| task.created);
+        prefer(&|node| last.is_some_and(|task| task.node == Some(node)));
+    }
 }
 
 /// Whether a node's copy of a volume is another service's, which constraints keep away from this one.
@@ -384,6 +410,10 @@ fn last_of(store: &Store, service: &Service, template: &TaskTemplate, slot: Slot
 
 /// Why a task is not where its volume is; `None`: it is, or has none.
 pub(crate) fn moved(store: &Store, service: &Service, task: &Task) -> Option<String> {
+    // A global service has a volume on each node, and its task would be made there again.
+    if service.spec.mode == Mode::Global {
+        return None;
+    }
     let (volume, home) =
         declared(store, service.template_of(task.template)?).find(|(_, home)| task.node != Some(*home))?;
     if home == UNKNOWN_HOME {

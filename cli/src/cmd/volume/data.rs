@@ -172,8 +172,11 @@ async fn change_plan(client: &Client, set: &VolumeSet) -> Result<VolumeSpec, Fai
     let VolumeSet { name, backup, zone, keep, hook, no_hook, verify, no_verify, no_backup } = set.clone();
     let volumes: Vec<Volume> = client.ask(Request::List(ObjectKind::Volume)).await?;
     let known = volumes.into_iter().find(|volume| volume.spec.name == name);
-    let missing =
-        || Failure::invalid(format!("no service has mounted a volume {name} yet: create that first"));
+    let missing = || {
+        Failure::invalid(format!(
+            "no service has mounted a volume {name} yet: create that first, or update one that 0.2 has declared"
+        ))
+    };
     let Volume { mut spec, generation, .. } = known.ok_or_else(missing)?;
     let mut plan = spec.backup.take().unwrap_or_default();
     plan.schedule = if no_backup { String::new() } else { backup.unwrap_or(plan.schedule) };
