@@ -65,6 +65,8 @@ enum Step {
     Files {
         snapshot: String,
         beside: String,
+        /// Also when that has data or is in use.
+        replace: bool,
         in_place: AtomicBool,
     },
     /// Into the hook.
@@ -147,7 +149,12 @@ pub async fn prepare(engine: &Engine, work: &DataWork, container: Option<&str>) 
                     if !replace {
                         is_free(engine, &volume).await?;
                     }
-                    Step::Files { snapshot, beside: aside(&volume), in_place: false.into() }
+                    Step::Files {
+                        snapshot,
+                        beside: aside(&volume),
+                        replace: *replace,
+                        in_place: false.into(),
+                    }
                 }
             }
         }
@@ -206,11 +213,15 @@ pub async fn work(
             }
             answer(&to, &made).await
         }
-        (Step::Files { snapshot, beside, in_place }, _) => {
+        (Step::Files { snapshot, beside, replace, in_place }, _) => {
             let place = engine.make_volume(beside).await?;
             patiently(&to, restic.restore(snapshot, place.parent().unwrap_or(&place))).await??;
             // Restic syncs nothing.
             patiently(&to, sync(&place)).await??;
+            // A service may have been started meanwhile.
+            if !replace {
+                is_free(engine, volume).await?;
+            }
             let old = engine.make_volume(volume).await?;
             let users = engine.users_of_volume(volume).await?;
             let failed =

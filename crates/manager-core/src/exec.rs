@@ -44,6 +44,8 @@ struct Running {
     whose: String,
     /// The volume that it restores.
     restores: Option<String>,
+    /// The volume that it backs up.
+    backs_up: Option<String>,
 }
 
 impl Execs {
@@ -53,6 +55,12 @@ impl Execs {
         let restores = |running: &&Running| running.restores.as_deref() == Some(volume);
         let Some(Running { whose, .. }) = self.0.values().find(restores) else { return Ok(()) };
         Err(ApiError::new(ErrorCode::Conflict, format!("volume {volume} is being restored by {whose}")))
+    }
+
+    /// Who backs this volume up by hand.
+    pub(crate) fn backing_up(&self, volume: &str) -> Option<&str> {
+        let found = self.0.values().find(|running| running.backs_up.as_deref() == Some(volume));
+        found.map(|running| &*running.whose)
     }
 
     pub(crate) fn remove(&mut self, handle: u64) {
@@ -100,9 +108,7 @@ impl Manager {
         let (Some(node), Some(service)) = (task.node, service) else {
             return Err(not_found("service or task", of));
         };
-        let name = self.store.declared_name(service).to_owned();
-        let spec = ServiceSpec { name, ..ServiceSpec::clone(&service.spec_with(task.template)) };
-        self.store.admits_exec(identity, &spec, exec.work.user())?;
+        self.policies_allow(identity, task, &exec.work)?;
         if exec.despite_freeze.is_none() {
             let hint = "Whoever operates the cluster may say --despite-freeze REASON";
             self.not_frozen([node].into_iter(), hint)?;
@@ -111,6 +117,20 @@ impl Manager {
         let label = format!("{}.{}", service.spec.name, task.slot);
         let place = ExecPlace { stream: 0, task: task.id, label, on: node, node: hostname, chosen };
         Ok(Opening { identity: identity.clone(), exec, place })
+    }
+
+    /// # Errors
+    /// A policy forbids this work in this task.
+    pub(crate) fn policies_allow(
+        &self,
+        identity: &Identity,
+        task: &Task,
+        work: &Work,
+    ) -> Result<(), ApiError> {
+        let Some(service) = self.store.service(task.service) else { return Ok(()) };
+        let name = self.store.declared_name(service).to_owned();
+        let spec = ServiceSpec { name, ..ServiceSpec::clone(&service.spec_with(task.template)) };
+        Ok(self.store.admits_exec(identity, &spec, work.user())?)
     }
 
     /// The node that images are to be loaded on.
@@ -270,9 +290,14 @@ impl Manager {
             Work::Data(_) | Work::Load(_) => place.label.clone(),
             _ => place.task.to_string(),
         };
+        let data = match &exec.work {
+            Work::Data(work) => Some(work.task.clone()),
+            _ => None,
+        };
         let request = Request::Exec { of, exec };
         let agent = self.agent_of(Some(place.on)).map(|(connection, _)| connection);
         let connection = self.authorize(&identity, &request).and_then(|()| {
+            data.iter().try_for_each(|task| self.has_volume_to_itself(&place.label, task))?;
             let message = format!("node \"{}\" has just lost its connection", place.node);
             agent.ok_or_else(|| ApiError::new(ErrorCode::Conflict, message))
         });
@@ -287,12 +312,11 @@ impl Manager {
             Err(error) => return self.reply(handle, Err(error)),
         };
         let (stream, task): (u64, TaskId) = (self.next_id(), place.task);
-        let is_restore =
-            matches!(&exec.work, Work::Data(work) if matches!(work.task, DataTask::Restore { .. }));
-        let restores = is_restore.then(|| place.label.clone());
+        let restores = matches!(data, Some(DataTask::Restore { .. })).then(|| place.label.clone());
+        let backs_up = (data == Some(DataTask::Backup)).then(|| place.label.clone());
         self.act(Action::SendAgent { connection, message: ManagerMessage::OpenExec { stream, task, exec } });
         self.queries.lift_deadline(handle);
-        self.execs.0.insert(handle, Running { whose: holder(&identity), restores });
+        self.execs.0.insert(handle, Running { whose: holder(&identity), restores, backs_up });
         self.stream(handle, Response::Exec(Box::new(ExecPlace { stream, ..place })), false);
     }
 }

@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use model::{
+    exec::Work,
     identity::Identity,
     request::{ApiError, ErrorCode, Request},
     time::Instant,
@@ -42,8 +43,12 @@ impl OpenStreams {
 impl Manager {
     /// From now on a stream ends when its owner may not have it any more; says whether it is of such a one.
     pub(crate) fn hold(&mut self, handle: u64, identity: &Identity, request: &Request) -> bool {
-        let held =
-            matches!(identity, Identity::Deployer { .. } | Identity::User { .. } | Identity::Service { .. });
+        // Policies may forbid commands to admins too.
+        let held = matches!(request, Request::Exec { .. })
+            || matches!(
+                identity,
+                Identity::Deployer { .. } | Identity::User { .. } | Identity::Service { .. }
+            );
         if held {
             if self.held.open.is_empty() {
                 self.held.look_at = self.now.mono + LOOK_EVERY;
@@ -60,7 +65,14 @@ impl Manager {
         }
         (self.held.stale, self.held.look_at) = (false, self.now.mono + LOOK_EVERY);
         let refusal = |(handle, (identity, request)): (&u64, &(Identity, Request))| {
-            self.authorize(identity, request).err().map(|error| (*handle, error))
+            let allowed = self.authorize(identity, request).and_then(|()| match request {
+                Request::Exec { of, exec } if !matches!(exec.work, Work::Data(_) | Work::Load(_)) => {
+                    let task = of.parse().ok().and_then(|task| self.store.task(task));
+                    task.map_or(Ok(()), |task| self.policies_allow(identity, task, &exec.work))
+                }
+                _ => Ok(()),
+            });
+            allowed.err().map(|error| (*handle, error))
         };
         let refused: Vec<_> = self.held.open.iter().filter_map(refusal).collect();
         for (handle, error) in refused {

@@ -85,6 +85,9 @@ impl Manager {
                 "volume {volume} is on its way to node {to}: ask when it is there"
             )));
         }
+        if !is_own {
+            self.has_volume_to_itself(volume, &work.task)?;
+        }
         // What a lost node took with it is healed in beam time too.
         let heals = is_own && moving.is_some_and(|moving| moving.failover.is_some());
         if exec.despite_freeze.is_none() && !work.task.is_read() && !heals {
@@ -98,6 +101,25 @@ impl Manager {
         };
         let place = ExecPlace { stream: 0, task, label: volume.to_owned(), on, node, chosen: false };
         Ok(Opening { identity: identity.clone(), exec, place })
+    }
+
+    /// # Errors
+    /// A backup beside a restore or a removal would be of half of each, count as the newest one and
+    /// push a good one out. Clients ask again.
+    pub(crate) fn has_volume_to_itself(&self, volume: &str, task: &DataTask) -> Result<(), ApiError> {
+        let replaces = matches!(task, DataTask::Restore { .. } | DataTask::Remove { .. });
+        let later = |message| {
+            ApiError::new(ErrorCode::Unavailable, format!("{message}; ask again when that has ended"))
+        };
+        if replaces || *task == DataTask::Backup {
+            self.execs.not_restoring(volume).map_err(|busy| later(busy.message))?;
+        }
+        let is_scheduled = self.lead.as_ref().is_some_and(|lead| lead.volume_plans.is_running(volume));
+        let schedule = format!("its schedule (to end that: orchctl volume set {volume} --no-backup)");
+        match self.execs.backing_up(volume).or(is_scheduled.then_some(&*schedule)).filter(|_| replaces) {
+            Some(whom) => Err(later(format!("volume {volume} is being backed up by {whom}"))),
+            None => Ok(()),
+        }
     }
 
     pub(crate) fn plan(&self, volume: &str) -> Option<&BackupPlan> {

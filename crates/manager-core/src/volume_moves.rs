@@ -171,6 +171,12 @@ impl Manager {
         Some(format!("a release of service {name} is under way: move the volume when it has ended"))
     }
 
+    /// Why a service could no longer start on the node that has restored a backup for it.
+    fn could_not_take_over(&self, moving: &VolumeMove) -> Option<String> {
+        let (_, lack) = control::lacks(&self.store, &[(moving.failover.as_ref()?.service, 1)], moving.to)?;
+        Some(format!("its service could not start on node {}: {lack}", self.node_name(moving.to)))
+    }
+
     fn has_a_place(&self, service: &Service) -> bool {
         self.store.tasks_of_service(service.id).any(|task| task.is_active() && task.node.is_some())
     }
@@ -330,6 +336,12 @@ impl Manager {
         if self.store.cluster()?.settings.volume_homes.get(volume) == Some(&UNKNOWN_HOME) {
             return Some("the managers were restored or recovered".into());
         }
+        if let Some(failover) =
+            moving.failover.as_ref().filter(|it| it.secondary.is_none() && !moving.is_in_place())
+            && self.store.service(failover.service).is_none_or(|it| it.removing || it.spec.failover.is_none())
+        {
+            return Some("its service declares no failover any more".into());
+        }
         let (node, what) = match (self.is_ready(moving.from), &moving.failover) {
             // What a secondary's hook has done may be for good.
             (true, Some(_)) if moving.secondary().is_none() && !moving.is_in_place() => {
@@ -434,6 +446,8 @@ impl Manager {
             MoveStep::Promote if !end.done => Some(format!("the secondary's hook failed: {}", end.outcome)),
             _ if !end.done => Some(end.outcome.clone()),
             MoveStep::CopyRest => self.started(volume).or_else(|| self.hinders(&moving.services, moving.to)),
+            MoveStep::Restore => self.could_not_take_over(&moving),
+            MoveStep::Clear if used(&moving).is_some() => self.could_not_take_over(&moving),
             MoveStep::Choose => self.choose_backup(volume, &mut moving, &end.snapshots).err(),
             MoveStep::CatchUp => {
                 let users = self.users_of_move(volume, None).unwrap_or_default();

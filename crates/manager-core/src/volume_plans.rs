@@ -47,6 +47,10 @@ impl VolumePlans {
         self.running.take().map(|(name, ..)| name)
     }
 
+    pub(crate) fn is_running(&self, volume: &str) -> bool {
+        self.running.as_ref().is_some_and(|(name, ..)| name == volume)
+    }
+
     /// Forgets the backup of a volume; whether one was being made.
     pub(crate) fn ended(&mut self, volume: &str) -> bool {
         self.running.take_if(|(name, ..)| name == volume).is_some()
@@ -116,7 +120,9 @@ impl Manager {
         // The one that has waited longest: one that is always due must not keep the others out.
         let due = planned()
             .filter(|volume| !moves && !plans.failed.contains_key(&volume.spec.name))
-            .filter(|volume| backup_is_due(volume, time))
+            .filter(|volume| {
+                backup_is_due(volume, time) && self.execs.not_restoring(&volume.spec.name).is_ok()
+            })
             .min_by_key(|volume| volume.spec.backed_up);
         let Some(name) = due.map(|volume| volume.spec.name.clone()) else { return };
         let work = DataWork { task: DataTask::Backup, ..DataWork::default() };

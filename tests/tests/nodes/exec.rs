@@ -205,7 +205,14 @@ fn a_command_is_refused_where_it_cannot_run_or_must_not() {
     let said = said.expect("why it does not run");
     assert!(said.code == CONFLICT && said.err.contains("since"), "{said:?}");
 
-    site.ok(&["policy", "set", "no-shells", "--service", "box", "--forbid-exec"]);
+    std::thread::scope(|scope| {
+        let open = scope.spawn(|| ctl.say(&["exec", "box", "--", "sh", "-c", ": >/open; sleep 100"]));
+        let has_begun = || ctl.ok(&["exec", "box", "--", "sh", "-c", "test -e /open"]).ok();
+        site.cluster.ask("an open command", PATIENCE, has_begun).expect("it runs");
+        site.ok(&["policy", "set", "no-shells", "--service", "box", "--forbid-exec"]);
+        let ended = open.join().expect("it ends");
+        assert!(ended.err.contains("--grant-exec"), "{ended:?}");
+    });
     let forbidden = ctl.say(&["exec", "box", "--", "true"]);
     assert!(forbidden.code == DENIED && forbidden.err.contains("--grant-exec"), "{forbidden:?}");
     site.ok(&["policy", "rm", "no-shells"]);

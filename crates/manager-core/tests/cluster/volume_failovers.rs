@@ -7,7 +7,8 @@ use model::{
     cluster::Object,
     container::MountSource,
     id::NodeId,
-    request::{Request, Response},
+    node::Availability,
+    request::{NodeChange, Request, Response},
     service::{Failover, FailoverTo, ServiceSpec},
     task::{Task, TaskState},
     volume::{BackupPlan, MoveStep, Snapshot, VolumeSpec},
@@ -302,4 +303,26 @@ fn reader_with_a_volume_of_its_own_holds_no_failover_back() {
     lose(&mut world, own);
     world.run_for(AFTER * 2);
     assert!(moving(&world).failover.is_some(), "{}", why(&mut world));
+}
+
+#[test]
+fn failover_comes_to_nothing_when_it_is_called_off_or_its_node_is_paused_meanwhile() {
+    for is_called_off in [true, false] {
+        let (mut world, own, other) = world(350, None);
+        lose(&mut world, own);
+        work_of(&mut world, "list snapshots of", true, vec![snapshot("good", false, Some(true))]);
+        world.until("a node restores it", |world| !world.volume_work.is_empty());
+        if is_called_off {
+            let service = world.store(ONE).services().next().expect("db").clone();
+            let spec = Arc::new(ServiceSpec { failover: None, ..(*service.spec).clone() });
+            world.admin(Request::UpdateService { service: "db".into(), expected: service.generation, spec });
+        } else {
+            let change = NodeChange { availability: Some(Availability::Pause), ..NodeChange::default() };
+            world.admin(Request::UpdateNode { node: other.to_string(), change });
+            work(&mut world, "restore", true);
+        }
+        world.until("it is over", |world| !moving(world).is_under_way());
+        let homes = &world.store(ONE).cluster().expect("founded").settings.volume_homes;
+        assert_ne!(homes.get("data"), Some(&other), "{:?}", moving(&world));
+    }
 }

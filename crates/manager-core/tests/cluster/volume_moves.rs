@@ -347,3 +347,19 @@ fn move_ends_when_a_job_may_still_write_to_the_volume() {
     world.until("it is over", |world| !moving(world).is_under_way());
     assert!(moving(&world).problem.starts_with("job clean uses it"), "{:?}", moving(&world));
 }
+
+#[test]
+fn backup_and_restore_of_one_volume_do_not_run_together() {
+    let restore = || DataTask::Restore { snapshot: "latest".into(), replace: true };
+    for (first, second) in [(restore(), DataTask::Backup), (DataTask::Backup, restore())] {
+        let (mut world, _) = world(326);
+        let [_, later] = [first, second].map(|task| {
+            let work = Work::Data(Box::new(DataWork { task, ..DataWork::default() }));
+            let exec = Box::new(Exec { work, ..Exec::default() });
+            world.ask(ONE, admin(), None, Request::Exec { of: "data".into(), exec })
+        });
+        world.run_for(std::time::Duration::from_secs(1));
+        let refused = world.answer(later).cloned().expect("answered").expect_err("not now");
+        assert!(refused.message.starts_with("volume data is being"), "{refused:?}");
+    }
+}
