@@ -1,14 +1,18 @@
 //! `share …`
 
+use std::collections::BTreeSet;
+
 use model::{
     cluster::{Object, ObjectKind},
-    request::{Request, Response},
-    share::{Share, ShareSpec},
+    item::ItemKind,
+    request::{ItemView, Request, Response},
+    share::{Resource, Share, ShareSpec},
 };
 
 use super::{Session, delete};
 use crate::{
     args::ShareCommand,
+    client::Client,
     exit::{Code, Failure},
     output::{self, age, table::Table},
 };
@@ -42,9 +46,29 @@ pub async fn run(session: &Session, command: ShareCommand) -> Result<Code, Failu
                 client.ask::<Response>(Request::List(ObjectKind::Share)).await?.declared()?;
             session.list(&flags, &shares, |share| share.spec.name.clone(), || table(&shares))?;
         }
-        ShareCommand::Rm { resources } => delete(session, &client, ObjectKind::Share, &resources).await?,
+        ShareCommand::Rm { resources } => {
+            delete(session, &client, ObjectKind::Share, &resources).await?;
+            // It is removed, whatever becomes of this question.
+            drop(tell_of_guests(&client, &resources).await);
+        }
     }
     Ok(Code::DONE)
+}
+
+/// A new value does not lock out those who mount a secret already.
+async fn tell_of_guests(client: &Client, resources: &[String]) -> Result<(), Failure> {
+    let secrets: Vec<ItemView> = client.ask(Request::ListItems(ItemKind::Secret)).await?;
+    for ItemView { spec, versions, .. } in secrets {
+        let users: BTreeSet<String> = versions.into_iter().flat_map(|version| version.mounted_by).collect();
+        if resources.contains(&Resource::new(spec.kind, &spec.name).to_string()) && !users.is_empty() {
+            output::warn(format!(
+                "these mount secret {} and get its new values too, until it is taken out of them: {}",
+                spec.name,
+                Vec::from_iter(users).join(", ")
+            ));
+        }
+    }
+    Ok(())
 }
 
 fn teams(spec: &ShareSpec) -> String {
