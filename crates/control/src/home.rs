@@ -182,7 +182,8 @@ fn narrow(store: &Store, service: &Service, template: &TaskTemplate, volume: &st
     let admits = |id| store.node(id).is_some_and(|node| template.placement.admits(node));
     let is_written = |node| {
         store.tasks_on_node(node).filter(|task| task.is_active()).any(|task| {
-            let other = store.service(task.service).filter(|it| it.id != service.id && it.job.is_none());
+            let has_a_home = |it: &&Service| it.job.is_none() && it.spec.mode != Mode::Global;
+            let other = store.service(task.service).filter(|it| it.id != service.id).filter(has_a_home);
             other
                 .and_then(|it| it.template_of(task.template))
                 .is_some_and(|it| it.container.writes_volume(volume))
@@ -196,6 +197,7 @@ fn narrow(store: &Store, service: &Service, template: &TaskTemplate, volume: &st
     let cron = job.cron.as_ref().and_then(|run| store.cron(run.cron));
     if let Some(cron) = cron.filter(|_| users(store, service, volume).all(|other| other.job.is_some())) {
         let runs = cron.runs.iter().filter_map(|run| store.service(run.job.as_ref()?.0));
+        let runs = runs.filter(|run| run.spec.template.container.has_volume(volume));
         let tasks = runs.flat_map(|run| store.tasks_of_service(run.id));
         let last = tasks.filter(|task| !task.observed.container.is_empty()).max_by_key(|task| task.created);
         prefer(&|node| last.is_some_and(|task| task.node == Some(node)));
@@ -348,27 +350,23 @@ fn used_elsewhere(
 ) -> Option<String> {
     let had = |volume: &str| service.spec.template.container.has_volume(volume);
     let is_declared = |volume: &str| declared(store, &new.template).any(|(name, _)| name == volume);
-    // Somebody has made it there, such as for a remote directory, unless a reader on every node did.
-    let is_made = |volume: &str| {
-        let makes =
-            |it: &Service| it.spec.mode == Mode::Global && it.spec.template.container.has_volume(volume);
-        store.node(node).is_some_and(|node| node.facts.volumes.contains(volume))
-            && !store.services().any(makes)
+    let mut added = volumes(&new.template).filter(|volume| had(tie) && !had(volume) && !is_declared(volume));
+    let elsewhere = |other: &Service| {
+        let active = store.replicas_of_service(other.id).filter(|task| task.is_active());
+        let nodes: Vec<NodeId> = active.filter_map(|task| task.node).collect();
+        nodes.first().copied().filter(|_| !nodes.contains(&node))
     };
-    let added = volumes(&new.template).filter(|volume| had(tie) && !had(volume));
-    let mut added = added.filter(|volume| !is_declared(volume) && !is_made(volume));
-    added.find_map(|volume| {
-        let is_written = |other: &&Service| [new, &other.spec].iter().any(|it| it.template.container.writes_volume(volume));
-        users(store, service, volume).filter(is_written).find_map(|other| {
-            let nodes = || store.replicas_of_service(other.id).filter(|task| task.is_active()).filter_map(|task| task.node);
-            let there = nodes().next().filter(|_| nodes().all(|it| it != node))?;
-            let (name, [here, there]) = (&other.spec.name, [node, there].map(|node| node_name(store, node)));
-            Some(format!(
-                "service {name} uses volume {volume} on node {there}, and this one has volume {tie} on node {here}; first \
-                 bring the two together: orchctl volume move {tie} --to {there}"
-            ))
-        })
-    })
+    let (volume, other, there) = added.find_map(|volume| {
+        let writes = |spec: &ServiceSpec| spec.template.container.writes_volume(volume);
+        let mut others = users(store, service, volume).filter(|other| writes(new) || writes(&other.spec));
+        others.find_map(|other| Some((volume, &other.spec.name, elsewhere(other)?)))
+    })?;
+    let [here, there] = [node, there].map(|node| node_name(store, node));
+    Some(format!(
+        "service {other} uses volume {volume} on node {there}, and this one has volume {tie} on node {here}; first \
+         bring the two together: orchctl volume move {tie} --to {there}; or, if each node has {volume} from one \
+         server, add \"cache\" to the --mount"
+    ))
 }
 
 /// The volume for whose move a service has no replicas until the move ends.
