@@ -297,7 +297,7 @@ impl Manager {
         let request = Request::Exec { of, exec };
         let agent = self.agent_of(Some(place.on)).map(|(connection, _)| connection);
         let connection = self.authorize(&identity, &request).and_then(|()| {
-            data.iter().try_for_each(|task| self.has_volume_to_itself(&place.label, task))?;
+            data.iter().try_for_each(|task| self.has_volume_to_itself(&place.label, task, place.on))?;
             let message = format!("node \"{}\" has just lost its connection", place.node);
             agent.ok_or_else(|| ApiError::new(ErrorCode::Conflict, message))
         });

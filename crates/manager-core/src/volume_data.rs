@@ -86,7 +86,7 @@ impl Manager {
             )));
         }
         if !is_own {
-            self.has_volume_to_itself(volume, &work.task)?;
+            self.has_volume_to_itself(volume, &work.task, on)?;
         }
         // What a lost node took with it is healed in beam time too.
         let heals = is_own && moving.is_some_and(|moving| moving.failover.is_some());
@@ -104,20 +104,26 @@ impl Manager {
     }
 
     /// # Errors
-    /// A backup beside a restore or a removal would be of half of each, count as the newest one and
-    /// push a good one out. Clients ask again.
-    pub(crate) fn has_volume_to_itself(&self, volume: &str, task: &DataTask) -> Result<(), ApiError> {
+    /// A backup beside a restore or a removal `on` its node would be of half of each, count as the
+    /// newest one and push a good one out.
+    pub(crate) fn has_volume_to_itself(
+        &self,
+        volume: &str,
+        task: &DataTask,
+        on: NodeId,
+    ) -> Result<(), ApiError> {
         let replaces = matches!(task, DataTask::Restore { .. } | DataTask::Remove { .. });
-        let later = |message| {
-            ApiError::new(ErrorCode::Unavailable, format!("{message}; ask again when that has ended"))
-        };
-        if replaces || *task == DataTask::Backup {
-            self.execs.not_restoring(volume).map_err(|busy| later(busy.message))?;
+        let backup = DataWork { task: DataTask::Backup, ..DataWork::default() };
+        let is_other_copy = || self.node_with(volume, &backup).is_ok_and(|home| home != on);
+        if !replaces && *task != DataTask::Backup || is_other_copy() {
+            return Ok(());
         }
+        self.execs.not_restoring(volume)?;
         let is_scheduled = self.lead.as_ref().is_some_and(|lead| lead.volume_plans.is_running(volume));
-        let schedule = format!("its schedule (to end that: orchctl volume set {volume} --no-backup)");
+        let schedule =
+            format!("its schedule; this ends that within 10 s: orchctl volume set {volume} --no-backup");
         match self.execs.backing_up(volume).or(is_scheduled.then_some(&*schedule)).filter(|_| replaces) {
-            Some(whom) => Err(later(format!("volume {volume} is being backed up by {whom}"))),
+            Some(whom) => Err(conflict(format!("volume {volume} is being backed up by {whom}"))),
             None => Ok(()),
         }
     }
