@@ -13,7 +13,7 @@ use model::{
     request::{ClusterStatus, NodeView, Request, ServiceRow},
     service::{Mode, ServiceSpec},
     time::ClusterTime,
-    volume::{Volume, VolumeMove, is_former, origin_of},
+    volume::{Volume, VolumeMove, replaced_of},
 };
 use serde::Serialize;
 
@@ -72,17 +72,7 @@ pub async fn run(session: &Session, command: VolumeCommand) -> Result<Code, Fail
             let mounts = |spec: &&ServiceSpec| spec.template.container.has_volume(&name);
             let users: Vec<&ServiceSpec> =
                 services.iter().map(|row| &*row.service.spec).filter(mounts).collect();
-            for spec in
-                users.iter().filter(|spec| spec.job.is_none() && spec.template.container.writes_volume(&name))
-            {
-                if let Mode::Replicated(count @ 2..) = spec.mode {
-                    output::warn(format!(
-                        "all {count} replicas of service {} will have this one copy, or wait: those on other nodes \
-                         are stopped and leave their own",
-                        spec.name
-                    ));
-                }
-            }
+            users.iter().filter_map(|spec| loses_copies(spec, &name)).for_each(output::warn);
             let typed = match confirm {
                 Some(typed) => typed,
                 None => terminal::line("the volume's name, to go on: ", "--confirm NAME")?,
@@ -135,6 +125,18 @@ pub async fn run(session: &Session, command: VolumeCommand) -> Result<Code, Fail
         }
     }
     Ok(Code::DONE)
+}
+
+/// That a service has a copy of a volume for each replica, and one home would end that.
+fn loses_copies(spec: &ServiceSpec, volume: &str) -> Option<String> {
+    let Mode::Replicated(count @ 2..) = spec.mode else { return None };
+    (spec.job.is_none() && spec.template.container.writes_volume(volume)).then(|| {
+        format!(
+            "all {count} replicas of service {} will have this one copy, or wait: those on other nodes are \
+             stopped and leave their own",
+            spec.name
+        )
+    })
 }
 
 async fn rows(client: &Client) -> Result<Vec<Row>, Failure> {
@@ -198,7 +200,7 @@ fn note(row: &Row) -> String {
         )
     };
     let home = home.or_else(|| row.home_unknown.then(unclear));
-    let former = origin_of(&row.name).filter(|_| is_former(&row.name) && row.services.is_empty());
+    let former = replaced_of(&row.name).filter(|_| row.services.is_empty());
     let home = home.or_else(|| {
         former.map(|name| format!("what {name} had before a restore, move or failover replaced it"))
     });

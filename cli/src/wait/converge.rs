@@ -12,7 +12,9 @@ use std::{
 use model::{
     id::{NodeId, TaskId},
     request::ServiceView,
-    service::{Mode, Promotion, ReleaseResult, Rollout, RolloutState, Service, Slot, TemplateVersion},
+    service::{
+        Mode, Promotion, ReleaseResult, Rollout, RolloutState, Service, ServiceSpec, Slot, TemplateVersion,
+    },
     task::{DesiredState, Task, TaskState},
 };
 
@@ -40,6 +42,11 @@ pub struct Expected {
 }
 
 impl Expected {
+    /// The release that a declaration makes of a service, if it makes one.
+    pub fn release_of(old: &Service, spec: &ServiceSpec) -> Option<TemplateVersion> {
+        (old.spec.template != spec.template).then_some(TemplateVersion(old.template.0 + 1))
+    }
+
     /// Of a declaration that a service has already. A rollout of it that is paused has still not
     /// arrived.
     pub fn again(before: Option<Rollout>) -> Self {

@@ -1,6 +1,7 @@
-//! Streams that end with the right to them: what a user or a deploy token's bearer watches and reads ends within a second of the
-//! user, the role or the token, however that ends. A token's are held by the leader only; with the lead they end too, and
-//! the next leader verifies the token anew.
+//! Streams that end with the right to them: what a user or a deploy token's bearer watches and reads
+//! ends within a second of the user, the role or the token, however that ends; anybody's command in
+//! a task also when a policy forbids it. A token's are held by the leader only; with the lead they
+//! end too, and the next leader verifies the token anew.
 
 use std::time::Duration;
 

@@ -155,26 +155,24 @@ impl Manager {
 
     /// Why services cannot be stopped, and started on a node.
     fn hinders(&self, users: &[(ServiceId, u32)], to: NodeId) -> Option<String> {
-        if let Some((service, lack)) = control::lacks(&self.store, users, to) {
-            let (name, node) = (&service.spec.name, self.node_name(to));
-            let advice = match lack.contains("constraint") {
-                true => {
-                    format!("; remove that first: orchctl service update {name} --constraint-rm CONSTRAINT")
-                }
-                false => String::new(),
-            };
-            return Some(format!("service {name} could not start on node {node}: {lack}{advice}"));
-        }
-        // Without replicas its release would be done, whatever it is worth.
-        let is_on_trial = |service: &&Service| service.is_rolling() && self.has_a_place(service);
-        let name = &users.iter().filter_map(|(id, _)| self.store.service(*id)).find(is_on_trial)?.spec.name;
-        Some(format!("a release of service {name} is under way: move the volume when it has ended"))
+        self.cannot_start(users, to).or_else(|| {
+            // Without replicas its release would be done, whatever it is worth.
+            let is_on_trial = |service: &&Service| service.is_rolling() && self.has_a_place(service);
+            let service = users.iter().filter_map(|(id, _)| self.store.service(*id)).find(is_on_trial)?;
+            let name = &service.spec.name;
+            Some(format!("a release of service {name} is under way: move the volume when it has ended"))
+        })
     }
 
-    /// Why a service could no longer start on the node that has restored a backup for it.
-    fn could_not_take_over(&self, moving: &VolumeMove) -> Option<String> {
-        let (_, lack) = control::lacks(&self.store, &[(moving.failover.as_ref()?.service, 1)], moving.to)?;
-        Some(format!("its service could not start on node {}: {lack}", self.node_name(moving.to)))
+    /// What a node lacks for so many replicas of these services.
+    fn cannot_start(&self, users: &[(ServiceId, u32)], to: NodeId) -> Option<String> {
+        let (service, lack) = control::lacks(&self.store, users, to)?;
+        let (name, node) = (&service.spec.name, self.node_name(to));
+        let advice = match lack.contains("constraint") {
+            true => format!("; remove that first: orchctl service update {name} --constraint-rm CONSTRAINT"),
+            false => String::new(),
+        };
+        Some(format!("service {name} could not start on node {node}: {lack}{advice}"))
     }
 
     fn has_a_place(&self, service: &Service) -> bool {
@@ -446,8 +444,9 @@ impl Manager {
             MoveStep::Promote if !end.done => Some(format!("the secondary's hook failed: {}", end.outcome)),
             _ if !end.done => Some(end.outcome.clone()),
             MoveStep::CopyRest => self.started(volume).or_else(|| self.hinders(&moving.services, moving.to)),
-            MoveStep::Restore => self.could_not_take_over(&moving),
-            MoveStep::Clear if used(&moving).is_some() => self.could_not_take_over(&moving),
+            MoveStep::Restore | MoveStep::Clear if used(&moving).is_some() => {
+                moving.failover.as_ref().and_then(|it| self.cannot_start(&[(it.service, 1)], moving.to))
+            }
             MoveStep::Choose => self.choose_backup(volume, &mut moving, &end.snapshots).err(),
             MoveStep::CatchUp => {
                 let users = self.users_of_move(volume, None).unwrap_or_default();

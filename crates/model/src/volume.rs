@@ -189,14 +189,14 @@ pub fn former_of(volume: &str, at: u64) -> String {
     format!("{volume}.before-{at}")
 }
 
-/// Whether [`former_of`] may have made this name.
-pub fn is_former(name: &str) -> bool {
-    name.rsplit_once(".before-").is_some_and(|(_, at)| at.parse::<u64>().is_ok())
+/// The volume that [`former_of`] would make this name of.
+pub fn replaced_of(name: &str) -> Option<&str> {
+    Some(name.rsplit_once(".before-")?.0)
 }
 
 /// The volume that [`copy_of`] or [`former_of`] would make this name of.
 pub fn origin_of(name: &str) -> Option<&str> {
-    name.strip_suffix(".moving").or_else(|| Some(name.rsplit_once(".before-")?.0))
+    name.strip_suffix(".moving").or_else(|| replaced_of(name))
 }
 
 /// Letters of a snapshot's id that people read.

@@ -45,8 +45,7 @@ pub async fn update(session: &Session, update: &Update) -> Result<Code, Failure>
     let spec = Arc::new(spec);
     let (before, index) = send(&client, &seen, &spec).await?;
     seen.service.spreads_paused_image(&spec).iter().for_each(output::warn);
-    let is_release = spec.template != seen.service.spec.template;
-    let made = is_release.then_some(TemplateVersion(seen.service.template.0 + 1));
+    let made = Expected::release_of(&seen.service, &spec);
     let expected = match spec == seen.service.spec {
         true => Expected::again(before),
         false => Expected { before, made, ..Expected::default() },

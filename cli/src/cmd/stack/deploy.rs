@@ -111,7 +111,7 @@ pub(super) async fn run(
                 .iter()
                 .filter_map(|known| known.spreads_paused_image(&service.spec))
                 .for_each(output::warn);
-            let (id, (at, made)) = match send(&client, service, known).await {
+            let (id, at, made) = match send(&client, service, known).await {
                 Ok(sent) => sent,
                 Err(failure) => {
                     // A job is removed before its successor can be refused.
@@ -403,8 +403,7 @@ async fn prepare(client: &Client, stack: &Stack, now: u64) -> Result<(u64, Vec<u
 /// have that beside the rest of these files.
 fn are_newest(stack: &Stack, stored: &[u64], present: &Present) -> Result<(), Failure> {
     for (StackFile { kind, name, .. }, stored) in stack.files.iter().zip(stored) {
-        let item = present.items.iter().find(|item| (item.spec.kind, &item.spec.name) == (*kind, name));
-        if item.and_then(|item| item.versions.last()).is_some_and(|newest| newest.number > *stored) {
+        if present.newest(*kind, name) > Some(*stored) {
             let message = format!(
                 "somebody else gives {kind} {name} another value at this moment; no service was changed"
             );
@@ -500,7 +499,7 @@ async fn declare(
     let mut attempt = 1;
     loop {
         let old = wait::view(client, id.to_string()).await?.0.service;
-        let made = (old.spec.template != spec.template).then_some(TemplateVersion(old.template.0 + 1));
+        let made = Expected::release_of(&old, spec);
         let expected = old.generation;
         let request = Request::UpdateService { service: id.to_string(), expected, spec: spec.clone() };
         match client.change(request).await {
@@ -515,16 +514,17 @@ async fn send(
     client: &Client,
     service: &ServicePlan,
     known: Option<&Service>,
-) -> Result<(ServiceId, (u64, Option<TemplateVersion>)), Failure> {
+) -> Result<(ServiceId, u64, Option<TemplateVersion>), Failure> {
     let spec = Arc::new(service.spec.clone());
     if let (Change::Update, Some(known)) = (service.change, known) {
-        return Ok((known.id, declare(client, known.id, &spec).await?));
+        let (index, release) = declare(client, known.id, &spec).await?;
+        return Ok((known.id, index, release));
     }
     if let Some(known) = known {
         remove_services(client, std::slice::from_ref(&known.spec.name)).await?;
     }
     let (answer, index) = client.change(Request::CreateService(spec)).await?;
-    Ok((made(&answer)?, (index, None)))
+    Ok((made(&answer)?, index, None))
 }
 
 /// Undoes what a deployment did, as far as it can be undone; what cannot is said. Returns the services that

@@ -126,6 +126,12 @@ impl Surplus {
 }
 
 impl Present {
+    /// The number of the newest version of a secret or config.
+    pub fn newest(&self, kind: ItemKind, name: &str) -> Option<u64> {
+        let item = self.items.iter().find(|item| (item.spec.kind, &*item.spec.name) == (kind, name))?;
+        Some(item.versions.last()?.number)
+    }
+
     /// A service by its name.
     pub fn service(&self, name: &str) -> Option<&Service> {
         self.services.iter().find(|service| service.spec.name == name)
@@ -173,9 +179,7 @@ impl Plan {
         // What the files have now is the newest version; what is external stays as it is mounted.
         let newest = |kind: ItemKind, name: &str| {
             let file = stack.files.iter().find(|file| (file.kind, &*file.name) == (kind, name))?;
-            let item =
-                present.items.iter().find(|item| (item.spec.kind, &item.spec.name) == (kind, &file.name))?;
-            Some(item.versions.last()?.number)
+            present.newest(kind, &file.name)
         };
         // A migration runs again with the application whose image it has.
         let is_outdated = |spec: &ServiceSpec| {
