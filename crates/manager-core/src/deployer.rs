@@ -270,14 +270,21 @@ impl Manager {
 
     pub(crate) fn deploy_token_views(&self) -> Vec<DeployTokenView> {
         let now = if self.lead.is_some() { self.stamps.peek(self.now) } else { self.store.time() };
-        let view = |token: &DeployToken| DeployTokenView {
-            id: token.id,
-            spec: token.spec.clone(),
-            by: token.by.clone(),
-            created: token.created,
-            expires: token.expires,
-            expired: token.expires <= now,
-            used: token.used,
+        // A token pins the authority of its time.
+        let mut former = self.store.cluster().into_iter().flat_map(|cluster| &cluster.authority.former);
+        let ended = former.find(|former| !former.trusted).map(|former| former.replaced);
+        let view = |token: &DeployToken| {
+            let ended = ended.filter(|ended| token.created <= *ended);
+            let expires = ended.map_or(token.expires, |ended| ended.min(token.expires));
+            DeployTokenView {
+                id: token.id,
+                spec: token.spec.clone(),
+                by: token.by.clone(),
+                created: token.created,
+                expires,
+                expired: expires <= now,
+                used: token.used,
+            }
         };
         self.store.deploy_tokens().iter().map(view).collect()
     }

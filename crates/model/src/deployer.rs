@@ -133,7 +133,7 @@ pub struct DeployTokenView {
     pub by: Identity,
     /// When.
     pub created: ClusterTime,
-    /// When it ends.
+    /// When it ends, or when its authority was replaced, once that rotation is finished.
     pub expires: ClusterTime,
     /// It has ended.
     pub expired: bool,

@@ -100,6 +100,9 @@ fn authority_is_replaced_with_a_manager_away_and_what_the_former_one_issued_ends
     let said = deploy(&cluster, &old_token);
     assert_eq!(said.code, DENIED, "{said:?}");
     assert_eq!(deploy(&cluster, &new_token).code, 0);
+    let listed = cluster.ctl().ok(&["deploy-token", "ls"]).expect("listed");
+    let expired: Vec<&str> = listed.lines().filter(|line| line.contains("expired")).collect();
+    assert!(matches!(expired[..], [only] if only.starts_with("old ")), "{listed}");
     let directory = place.path().join("stranger");
     let words = ["join", "--dir", directory.to_str().expect("a path"), "--manager", &cluster.address(0)];
     let mut join = Command::new(cluster.manager(0).program());
