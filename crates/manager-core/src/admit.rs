@@ -466,6 +466,9 @@ impl Manager {
         if !settings.volume_homes.is_empty() {
             self.same_versions("the home of a volume")?;
         }
+        for (volume, home) in &settings.volume_homes {
+            self.execs.not_restoring_elsewhere(volume, *home)?;
+        }
         let repository = self.store.cluster().map(|cluster| &cluster.settings.volume_repository);
         if settings.volume_repository.is_empty() {
             settings.volume_repository = repository.cloned().unwrap_or_default();

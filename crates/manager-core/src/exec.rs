@@ -42,6 +42,7 @@ pub(crate) struct Execs(ByHandle<Running>);
 
 struct Running {
     whose: String,
+    on: NodeId,
     /// The volume that it restores.
     restores: Option<String>,
     /// The volume that it backs up.
@@ -55,6 +56,13 @@ impl Execs {
         let restores = |running: &&Running| running.restores.as_deref() == Some(volume);
         let Some(Running { whose, .. }) = self.0.values().find(restores) else { return Ok(()) };
         Err(ApiError::new(ErrorCode::Conflict, format!("volume {volume} is being restored by {whose}")))
+    }
+
+    /// # Errors
+    /// Somebody restores this volume on another node than `home`.
+    pub(crate) fn not_restoring_elsewhere(&self, volume: &str, home: NodeId) -> Result<(), ApiError> {
+        let is_elsewhere = |it: &Running| it.restores.as_deref() == Some(volume) && it.on != home;
+        if self.0.values().any(is_elsewhere) { self.not_restoring(volume) } else { Ok(()) }
     }
 
     /// Who backs this volume up by hand.
@@ -313,10 +321,14 @@ impl Manager {
         };
         let (stream, task): (u64, TaskId) = (self.next_id(), place.task);
         let restores = matches!(data, Some(DataTask::Restore { .. })).then(|| place.label.clone());
+        if restores.is_some() && matches!(&exec.work, Work::Data(work) if work.hook.is_some()) {
+            // Until it has ended well: a hook that fails or is cut off leaves a part of the data.
+            self.suspend_backups_of(place.on, vec![place.label.clone()]);
+        }
         let backs_up = (data == Some(DataTask::Backup)).then(|| place.label.clone());
         self.act(Action::SendAgent { connection, message: ManagerMessage::OpenExec { stream, task, exec } });
         self.queries.lift_deadline(handle);
-        self.execs.0.insert(handle, Running { whose: holder(&identity), restores, backs_up });
+        self.execs.0.insert(handle, Running { whose: holder(&identity), on: place.on, restores, backs_up });
         self.stream(handle, Response::Exec(Box::new(ExecPlace { stream, ..place })), false);
     }
 }

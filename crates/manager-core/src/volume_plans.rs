@@ -225,8 +225,11 @@ impl Manager {
             _ => return,
         };
         let home = self.node_with(&end.task, &DataWork { task: DataTask::Backup, ..DataWork::default() });
+        // What a restore proposed when it began may not be applied yet.
+        let may_differ =
+            suspended != spec.backup_suspended || end.verb == restore.verb() && spec.scheduled().is_some();
         // Where nobody knows its home, it had better rest.
-        if suspended != spec.backup_suspended && home.map_or(suspended, |home| home == node) {
+        if may_differ && home.map_or(suspended, |home| home == node) {
             let volume = end.task.clone();
             self.propose_own(Command::SuspendBackups { volume, suspended }, Purpose::Nobody);
         }

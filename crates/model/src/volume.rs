@@ -258,7 +258,7 @@ impl VolumeSpec {
         let name = &self.name;
         self.scheduled().filter(|_| self.backup_suspended).map(|_| {
             format!(
-                "its scheduled backups are suspended, since it was removed, lost or got another home; they go on after `orchctl volume restore {name}`, \
+                "its scheduled backups are suspended, since it was removed, lost, restored in part or got another home; they go on after `orchctl volume restore {name}`, \
                  or after `orchctl volume backup {name}` if the data there is right"
             )
         })

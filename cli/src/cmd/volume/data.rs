@@ -145,8 +145,13 @@ pub(super) async fn restore(
     let task = DataTask::Restore { snapshot, replace: confirm.is_some() };
     let (is_read, is_elsewhere) = (hook.is_some(), to.is_some() && hook.is_none());
     let work = DataWork { task, node: to, hook, order: None };
-    let (restored, ExecPlace { node, .. }): (Restored, _) =
-        ask(session, client, &name, work, despite_freeze).await?;
+    let asked = ask(session, client, &name, work, despite_freeze).await;
+    if is_read && asked.as_ref().is_err_and(|failure| failure.api.is_none()) {
+        let volumes: Vec<Volume> = client.ask(Request::List(ObjectKind::Volume)).await.unwrap_or_default();
+        let own = volumes.iter().filter(|volume| volume.spec.name == name);
+        own.filter_map(|volume| volume.spec.why_suspended()).for_each(output::warn);
+    }
+    let (restored, ExecPlace { node, .. }): (Restored, _) = asked?;
     if is_elsewhere {
         output::note(format!(
             "services that ran on another node use it after: orchctl volume set-home {name} {node}"

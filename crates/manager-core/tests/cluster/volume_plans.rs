@@ -14,7 +14,7 @@ use model::{
     session::AgentMessage,
     session::LogOptions,
     task::TaskState,
-    volume::{BackupPlan, Volume, VolumeSpec},
+    volume::{BackupPlan, DataTask, DataWork, Volume, VolumeSpec},
 };
 
 use crate::world::{ONE, World, admin, spec};
@@ -218,4 +218,26 @@ fn schedule_is_suspended_when_the_home_has_lost_the_volume() {
         }
         assert_eq!(volume(&world).spec.backup_suspended, is_suspended);
     }
+}
+
+#[test]
+fn schedule_is_suspended_from_the_start_of_a_restore_by_hook_until_one_has_ended_well() {
+    let mut world = world(309);
+    let home = world.store(ONE).nodes().next().expect("a node").id;
+    let task = DataTask::Restore { snapshot: "latest".into(), replace: true };
+    let work = DataWork { task, hook: Some("exec mariadb".into()), ..DataWork::default() };
+    let exec = Box::new(Exec { work: Work::Data(Box::new(work)), ..Exec::default() });
+    world.ask(ONE, admin(), Some(9_001), Request::Exec { of: "data".into(), exec });
+    world.run_for(Duration::from_secs(1));
+    let volume_homes = [("data".into(), world.join_node())].into();
+    let settings = world.store(ONE).cluster().expect("founded").settings.clone();
+    let refused = world.insist(admin(), Request::SetSettings(ClusterSettings { volume_homes, ..settings }));
+    assert!(refused.expect_err("it would restore the old copy").message.contains("is being restored"));
+    for done in [false, true] {
+        assert!(volume(&world).spec.backup_suspended);
+        let end = ExecEnd::new(admin(), "restore", "data");
+        let end = ExecEnd { volume: true, node: Some(home), done, outcome: "as it may be".into(), ..end };
+        world.insist(Identity::Manager(ONE), Request::NoteExec(Box::new(end))).expect("noted");
+    }
+    assert!(!volume(&world).spec.backup_suspended);
 }
