@@ -188,8 +188,10 @@ fn run_prints_what_it_writes_and_ends_as_it_does() {
     let said: Said = left.wait_with_output().expect("its output").into();
     assert!(said.code == 130 && said.err.contains("orchctl job wait left"), "{}", said.all());
     site.complete(&site.only("left"));
-    let followed = site.ok(&["logs", "--follow", "--no-prefix", "left"]);
-    assert_eq!(followed.matches(" starting, ").count(), 1, "it ends with the job: {followed}");
+    for of in ["left", "left.1"] {
+        let followed = site.ok(&["logs", "--follow", "--no-prefix", of]);
+        assert_eq!(followed.matches(" starting, ").count(), 1, "it ends with the job: {followed}");
+    }
     assert_eq!(site.say(&["job", "wait", "left"]).code, 0);
     assert!(site.ok(&["logs", "--no-prefix", "left"]).contains(" starting, "));
 }

@@ -47,7 +47,7 @@ pub struct Subject {
     index: u64,
     /// Tasks that end are looked at as well: one that ends at once may never be told to run.
     ended: bool,
-    /// It is a whole job, whose logs end with it.
+    /// It is a job, or a part of one, whose logs end with it.
     is_job: bool,
 }
 
@@ -70,7 +70,7 @@ pub async fn subject(client: &Client, of: &str) -> Result<Option<Subject>, Failu
             Err(failure) if failure.api == Some(ErrorCode::NotFound) => continue,
             other => other?,
         };
-        let is_job = view.service.job.is_some() && slot.is_none();
+        let is_job = view.service.job.is_some();
         let subject = |slot| Subject { service: view.service.id, slot, index, ended: is_job, is_job };
         return Ok(match slot {
             None => Some(subject(None)),
@@ -104,7 +104,8 @@ pub async fn follow(
     tokio::select! {
         removed = follower.follow(subject) => removed?,
         // A job that is gone is told by its event.
-        Ok(view) = wait::job(client, subject.service, subject.index, false, &mut silent), if subject.is_job => {
+        Ok(mut view) = wait::job(client, subject.service, subject.index, false, &mut silent), if subject.is_job => {
+            view.tasks.retain(|task| subject.has(task.service, task.slot));
             follower.finish(&view).await?;
         }
     }
