@@ -266,15 +266,20 @@ impl Pass<'_> {
         PendingReason { message, ..PendingReason::default() }
     }
 
-    /// The frozen nodes, for a replica that is moved or drained: it goes there only if no other
-    /// node can take it.
+    /// The frozen nodes, for a replica that is moved, drained or updated: it goes there only if no
+    /// other node can take it.
     fn frozen_for(&self, fill: &Fill<'_>) -> Vec<NodeId> {
         let is_drained = |task: &Task| {
             let node = task.node.and_then(|node| self.store.node(node));
             node.is_some_and(|node| node.spec.availability == Availability::Drain)
         };
+        // The next release would wait for the freeze.
+        let is_updated = |task: &Task| {
+            task.template != fill.version
+                && task.node.is_some_and(|node| self.store.freeze_of(node, self.now).is_none())
+        };
         if self.store.freezes().is_empty()
-            || !fill.previous.is_some_and(|task| task.moves || is_drained(task))
+            || !fill.previous.is_some_and(|task| task.moves || is_drained(task) || is_updated(task))
         {
             return Vec::new();
         }
