@@ -6,6 +6,7 @@ use std::{collections::BTreeSet, ops::Range, time::Duration};
 
 use model::{
     alert::Delivery,
+    compat,
     id::NodeId,
     node::{Availability, FULL_DISK, Node, NodeClass, NodeState},
     request::Waiting,
@@ -143,9 +144,29 @@ fn waiting_service(store: &Store, service: &Service) -> Vec<Waiting> {
     });
     list.extend(stuck);
     list.extend(global_without_nodes(store, service));
+    list.extend(served_without(store, service).map(|why| Waiting {
+        what: format!("{kind} {name}"),
+        why,
+        since: service.updated,
+    }));
     list.extend(certificates::waiting(store, service));
     list.extend(failover::unprotected(store, service));
     list
+}
+
+/// What of a service's ports and networks does not hold on nodes with agents of 0.2.
+fn served_without(store: &Store, service: &Service) -> Option<String> {
+    let is_old = |node: &&Node| node.state == NodeState::Ready && node.facts.has_old_agent();
+    let at_ingress = compat::unknown_to_old_ingress(&service.spec)
+        .and_then(|what| Some((store.nodes().filter(is_old).find(|node| routes::is_ingress(node))?, what)));
+    let at_replica = || {
+        routes::networks_of(store, service).find(|network| network.spec.internal)?;
+        let tasks = store.tasks_of_service(service.id).filter(|task| task.is_active());
+        Some((tasks.filter_map(|task| node_of(store, task)).find(is_old)?, "an internal network"))
+    };
+    let (node, what) = at_ingress.or_else(at_replica)?;
+    let host = &node.facts.hostname;
+    Some(format!("the agent of node {host} is too old for {what}, and goes without: orchctl upgrade"))
 }
 
 /// Why a global service runs nowhere: no task waits for a node, because there is one for each node
@@ -470,6 +491,7 @@ fn traffic(store: &Store, service: &Service) -> Vec<String> {
     if is_inside && !service.spec.template.container.ports.is_empty() {
         lines.push("traffic: its networks are internal, so that its own node opens no port for it".into());
     }
+    lines.extend(served_without(store, service).map(|why| format!("traffic: {why}")));
     let ready = |node: &&Node| node.state == NodeState::Ready;
     if !route.ports.is_empty() && !store.nodes().filter(ready).any(routes::is_ingress) {
         lines

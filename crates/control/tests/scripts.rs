@@ -17,6 +17,7 @@ use model::{
     id::{NodeId, ServiceId, TaskId},
     node::{Availability, NodeClass},
     policy::PolicySpec,
+    route::{HttpPort, IngressPort},
     service::{
         CanaryPolicy, Failover, FailureAction, Mode, Promotion, ReleaseNote, RolloutState, RolloutStep,
         ServiceSpec, Slot, TemplateVersion, UpdateOrder,
@@ -362,6 +363,7 @@ fn add_node(world: &mut World, name: &str, options: &[&str], at: &str) {
             ("memory", value) => facts.memory = value.parse().expect(at),
             ("arch", value) => facts.arch = value.into(),
             ("class", "workstation") => spec.class = NodeClass::Workstation,
+            ("agent", "old") => facts.standby = false,
             ("files", "kept") => facts.files = true,
             ("device", name) => {
                 facts.devices.insert(name.into());
@@ -394,6 +396,16 @@ fn set(spec: &mut ServiceSpec, option: &str, at: &str) {
         "image" => spec.template.container.image = value.into(),
         "cpu" => resources.cpu_reserve_millis = value.parse().expect(at),
         "memory" => resources.memory_reserve = value.parse().expect(at),
+        "shm" => spec.template.container.runtime.shm_size = value.parse().expect(at),
+        "redirect" => {
+            let http = HttpPort { redirect_https: Some(443), ..HttpPort::default() };
+            spec.ports.push(IngressPort {
+                published: 80,
+                target: 80,
+                http: Some(http),
+                proxy_protocol: false,
+            });
+        }
         "lease" => spec.template.container.lease = Some(duration(value, at)),
         "failover" => spec.failover = Some(Failover { after: duration(value, at), ..Failover::default() }),
         "counted" => spec.template.container.counted.extend([pair(value, at)]),

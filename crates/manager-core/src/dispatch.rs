@@ -7,7 +7,8 @@ use std::{
 };
 
 use model::{
-    container::ContainerSpec,
+    compat::unknown_to_old_agent,
+    container::{ContainerSpec, Mount, MountSource},
     hook::Hook,
     id::{NodeId, ServiceId, TaskId},
     service::{ImagePin, Slot},
@@ -19,9 +20,6 @@ use planted::Bug;
 use store::Store;
 
 use crate::{Action, Manager, files, parts, pins::PinState, session::State, signatures};
-
-/// The version of the conversation in which agents give containers a socket of the managers' Docker API.
-const DOCKER_API: u32 = 10;
 
 /// What may have changed since nodes were told last.
 #[derive(Default)]
@@ -171,14 +169,22 @@ impl Manager {
         }
         let PinState::Known(pin) = self.pin_for(task, connection, fresh) else { return Told::Later };
         let Some(mut assignment) = self.assignment(task, node, pin) else { return Told::Nothing };
+        // An agent of 0.2 could not read these mounts, nor anything else of the set then.
+        let is_new = |it: &Mount| matches!(it.source, MountSource::Remote { .. } | MountSource::DockerApi);
+        if assignment.container.mounts.iter().any(is_new) && self.is_beyond(task, node) {
+            if task.desired.has_container() {
+                return Told::Nothing;
+            }
+            Arc::make_mut(&mut assignment.container).mounts.clear();
+        }
         if fresh {
             assignment.ids = self.other_ids((task.service, task.template), node);
         }
         Told::Assignment(Box::new(assignment))
     }
 
-    /// Whether a task has secrets, configs, a word on its security, a signed image, a lease or a
-    /// socket of the managers, and its agent's program knows nothing of such: it must not start
+    /// Whether a task has secrets, configs, a word on its security, a signed image or a setting
+    /// that came after 0.2, and its agent's program knows nothing of such: it must not start
     /// without them, or unverified.
     fn is_beyond(&mut self, task: &Task, node: NodeId) -> bool {
         let Some((_, session)) = self.sessions.of_node(node) else { return false };
@@ -190,8 +196,7 @@ impl Manager {
             let container = &template.container;
             (protocol < files::PROTOCOL && (container.has_files() || !container.security.is_default()))
                 || (protocol < signatures::PROTOCOL && !container.signatures.is_empty())
-                || (protocol < LEASES_SINCE && container.lease.is_some())
-                || (protocol < DOCKER_API && container.has_docker_api())
+                || (protocol < LEASES_SINCE && unknown_to_old_agent(container).is_some())
         })
     }
 

@@ -6,13 +6,10 @@ use std::sync::Arc;
 
 use model::{
     command::Command,
-    container::{Mount, MountSource, Tmpfs},
+    compat,
     id::NodeId,
     request::{ApiError, ErrorCode},
-    route::HttpPort,
-    service::{
-        ReleaseNote, Rollout, RolloutStep, Service, ServiceSpec, TemplateVersion, UpdateOrder, UpdatePolicy,
-    },
+    service::{ReleaseNote, Rollout, RolloutStep, Service, ServiceSpec, TemplateVersion, UpdateOrder},
     time::ClusterTime,
 };
 
@@ -175,7 +172,7 @@ impl Manager {
 
     /// A declaration that every manager can read: until the last one is upgraded `auto` is written as what it comes to.
     pub(crate) fn plain(&self, spec: Arc<ServiceSpec>) -> Result<Arc<ServiceSpec>, ApiError> {
-        for (_, what) in newer_fields(&spec).into_iter().filter(|(is_used, _)| *is_used) {
+        if let Some(what) = compat::unknown_to_old_manager(&spec) {
             self.same_versions(what)?;
         }
         if let Some(way) = control::needs_in_a_circle(&self.store, &spec) {
@@ -186,12 +183,18 @@ impl Manager {
             let message = "update.order: start-first: the old and the new container would have the lease at once; write auto or stop-first";
             return Err(ApiError::new(ErrorCode::Invalid, message));
         }
-        if spec.update.order != UpdateOrder::Auto || self.other_version().is_none() {
+        if self.other_version().is_none() {
             return Ok(spec);
         }
         let start_first = spec.order().start_first;
         let mut spec = (*spec).clone();
-        spec.update.order = if start_first { UpdateOrder::StartFirst } else { UpdateOrder::StopFirst };
+        if spec.update.order == UpdateOrder::Auto {
+            spec.update.order = if start_first { UpdateOrder::StartFirst } else { UpdateOrder::StopFirst };
+        }
+        // It means the same, and a leader of 0.2 would refuse each change of the service otherwise.
+        for http in spec.ports.iter_mut().filter_map(|port| port.http.as_mut()) {
+            http.try_timeout = http.try_timeout.min(http.timeout);
+        }
         Ok(Arc::new(spec))
     }
 
@@ -241,63 +244,4 @@ fn busy(service: &Service, now: ClusterTime) -> String {
         release.spec.template.container.image,
         now.since(release.at).as_secs()
     )
-}
-
-fn is_more_than_memory(mount: &Mount) -> bool {
-    let MountSource::Tmpfs(tmpfs) = &mount.source else { return false };
-    *tmpfs != Tmpfs { size: tmpfs.size, mode: tmpfs.mode, ..Tmpfs::default() }
-}
-
-/// What a declaration says that managers of an earlier version could not keep.
-fn newer_fields(spec: &ServiceSpec) -> [(bool, &'static str); 27] {
-    let container = &spec.template.container;
-    let probes = &container.probes;
-    let http = || spec.ports.iter().filter_map(|port| port.http.as_ref());
-    let slow_start = HttpPort::default().slow_start;
-    [
-        (spec.job.is_some(), "a job"),
-        (!container.security.is_default() || spec.connections > 0, "a field that policies judge"),
-        (spec.update.canary.is_some(), "canaries"),
-        (
-            spec.update.max_errors != UpdatePolicy::default().max_errors,
-            "a bound of the errors that routers see",
-        ),
-        (container.mounts.iter().any(|mount| mount.cache), "a volume that is a cache"),
-        (container.mounts.iter().any(|mount| mount.shared), "a volume that is shared"),
-        (spec.update.standby != UpdatePolicy::default().standby, "another time to stand by"),
-        (!spec.needs.is_empty(), "a service that needs others"),
-        (spec.update.pre_deploy.is_some(), "a pre-deploy hook"),
-        (probes.remedy.is_some() || probes.restart_after.is_some(), "what helps a replica that is not ready"),
-        (probes.warm_up.is_some(), "a warm-up"),
-        (
-            container.on_standby.is_some() || container.on_resume.is_some(),
-            "what is run when a replica begins or ends to stand by",
-        ),
-        (
-            container.healthcheck.as_ref().is_some_and(|check| !check.start_interval.is_zero()),
-            "another interval of health checks at the start",
-        ),
-        (probes.declared().any(|(_, probe)| probe.parallel > 0), "a probe that asks several at once"),
-        (http().any(|http| http.slow_start != slow_start), "another slow start"),
-        (http().any(|http| !http.trusted_proxies.is_empty()), "a trusted proxy"),
-        (http().any(|http| http.redirect_https.is_some()), "a redirect to HTTPS"),
-        (!container.runtime.is_default(), "a setting of names, the kernel or the log driver"),
-        (
-            container.mounts.iter().any(|mount| matches!(mount.source, MountSource::Remote { .. })),
-            "a remote volume",
-        ),
-        (container.mounts.iter().any(is_more_than_memory), "a tmpfs with an owner or programs"),
-        (!container.log_files.is_empty(), "a log file"),
-        (container.has_docker_api(), "a socket of the managers' Docker API"),
-        (!spec.aliases.is_empty(), "another name in a network"),
-        (container.lease.is_some(), "a lease"),
-        (spec.failover.is_some(), "a failover"),
-        (!container.counted.is_empty(), "a device or a counted resource"),
-        (
-            spec.name.contains(|letter: char| {
-                !letter.is_ascii_lowercase() && !letter.is_ascii_digit() && letter != '-'
-            }),
-            "such a name",
-        ),
-    ]
 }

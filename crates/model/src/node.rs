@@ -123,10 +123,17 @@ impl Facts {
         self.problems.iter().find(|problem| problem.starts_with(FULL_DISK))
     }
 
-    /// Whether it is known to have no volume of this name. Agents of 0.2 tell of no volumes, and
-    /// know no standby.
+    /// Whether its agent is of 0.2 or before, which knew no standby.
+    pub fn has_old_agent(&self) -> bool {
+        !self.standby
+    }
+
+    /// Whether it is known to have no volume of this name. Agents of 0.2 tell of no volumes.
     pub fn lacks_volume(&self, name: &str) -> bool {
-        self.standby && self.engine_ok && self.volumes.len() < MAX_VOLUMES && !self.volumes.contains(name)
+        !self.has_old_agent()
+            && self.engine_ok
+            && self.volumes.len() < MAX_VOLUMES
+            && !self.volumes.contains(name)
     }
 
     /// The same with `known`'s values in the fields that 0.2 does not have.

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use model::{
+    compat::unknown_to_old_agent,
     container::Protocol,
     counted::Counts,
     id::ServiceId,
@@ -91,14 +92,17 @@ pub(crate) fn candidates(nodes: &mut Nodes, template: &TaskTemplate) -> Arc<Bits
     nodes.lasting(&template.placement.constraints, |nodes| lasting(nodes, template, None).nodes)
 }
 
-/// Removes the nodes that secrets, a lease, a signed image, a published port or the maximum per
-/// node exclude; reservations are checked node by node.
+/// Removes the nodes that secrets, a lease, a signed image, an old agent, a published port or the
+/// maximum per node exclude; reservations are checked node by node.
 pub(crate) fn narrow(nodes: &Nodes, candidates: &mut Bits, service: ServiceId, template: &TaskTemplate) {
     if template.container.has_files() || template.container.lease.is_some() {
         candidates.keep(&nodes.files);
     }
     if !template.container.signatures.is_empty() {
         candidates.keep(&nodes.signatures);
+    }
+    if unknown_to_old_agent(&template.container).is_some() {
+        candidates.keep(&nodes.upgraded);
     }
     for port in host_ports(template) {
         candidates.drop_all(&nodes.with_port(&port));
@@ -111,7 +115,7 @@ pub(crate) fn narrow(nodes: &Nodes, candidates: &mut Bits, service: ServiceId, t
 }
 
 /// The filters that depend on what runs, and on what few templates need: memory for secrets and
-/// leases, an agent that verifies, published port, maximum per node, CPU and memory reservations,
+/// leases, an agent that is new enough, published port, maximum per node, CPU and memory reservations,
 /// devices and counted resources.
 pub(crate) fn passing(nodes: &Nodes, filtered: &mut Filtered, service: ServiceId, template: &TaskTemplate) {
     if template.container.has_files() {
@@ -122,6 +126,9 @@ pub(crate) fn passing(nodes: &Nodes, filtered: &mut Filtered, service: ServiceId
     }
     if !template.container.signatures.is_empty() {
         filtered.keep(|| "whose agents do not verify signatures yet".into(), &nodes.signatures);
+    }
+    if let Some(what) = unknown_to_old_agent(&template.container) {
+        filtered.keep(|| format!("with an agent too old for {what} (orchctl upgrade)"), &nodes.upgraded);
     }
     for port in host_ports(template) {
         let taken = nodes.with_port(&port);

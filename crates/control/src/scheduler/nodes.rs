@@ -55,6 +55,8 @@ pub(crate) struct Nodes {
     pub(crate) files: Bits,
     /// Whose agents verify signatures of images.
     pub(crate) signatures: Bits,
+    /// Whose agents are newer than 0.2.
+    pub(crate) upgraded: Bits,
     /// Whose agents say that a disk is full.
     pub(crate) full_disk: Bits,
     by_load: BTreeMap<u32, Level>,
@@ -149,6 +151,7 @@ impl Nodes {
         self.engine.set(number, node.facts.engine_ok);
         self.files.set(number, node.facts.files);
         self.signatures.set(number, node.facts.signatures);
+        self.upgraded.set(number, !node.facts.has_old_agent());
         self.full_disk.set(number, node.facts.full_disk().is_some());
         for (constraint, nodes) in &mut self.constraints {
             nodes.set(number, constraint.admits(node));
@@ -168,7 +171,8 @@ impl Nodes {
         self.leave_load(number, 0);
         self.lasting.clear();
         let states = [&mut self.present, &mut self.ready, &mut self.active, &mut self.engine];
-        for set in states.into_iter().chain([&mut self.files, &mut self.signatures, &mut self.full_disk]) {
+        let abilities = [&mut self.files, &mut self.signatures, &mut self.upgraded, &mut self.full_disk];
+        for set in states.into_iter().chain(abilities) {
             set.remove(number);
         }
         self.constraints.values_mut().for_each(|nodes| nodes.remove(number));

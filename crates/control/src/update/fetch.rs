@@ -70,7 +70,7 @@ pub(super) fn judge(pass: &mut Pass<'_>, service: &Service, standings: &mut [Sta
     let fetches: BTreeSet<Fetch> = standings.iter().filter_map(wanted).collect();
     for standing in &mut *standings {
         if service.is_rolled_out() {
-            standing.awaits_image =
+            standing.awaits_node =
                 wanted(standing).is_some_and(|fetch| !pass.fetches.has(service, fetch.node));
         } else if let Some((node, why)) = wanted_refusal(pass, service, standing) {
             let name = words::node_name(pass.store, node);

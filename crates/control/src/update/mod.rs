@@ -38,7 +38,9 @@ mod standing;
 
 use model::{
     command::Decision,
-    service::{Mode, Service, Slot, UpdateOrder},
+    compat,
+    node::Node,
+    service::{FailureAction, Mode, Service, Slot, UpdateOrder},
     task::Task,
 };
 
@@ -65,6 +67,7 @@ pub(crate) fn advance(pass: &mut Pass<'_>, service: &Service) {
     let mut standings: Vec<Standing<'_>> =
         slots.into_iter().map(|slot| Standing::judge(pass, service, slot)).collect();
     fetch::judge(pass, service, &mut standings);
+    keep_on_old_agents(pass, service, &mut standings);
     tolerate(service, &mut standings);
     for at in standings.iter().flat_map(|standing| [standing.next_look, standing.frozen]).flatten() {
         pass.wake(at, Key::Service(service.id));
@@ -111,6 +114,31 @@ pub(crate) fn advance(pass: &mut Pass<'_>, service: &Service) {
         // Behind the others: they were decided on the generation that this one ends.
         let (service, expected) = (service.id, service.generation);
         pass.decisions.push(Decision::SetRollout { service, expected, rollout });
+    }
+}
+
+/// No replica is stopped for a successor that its node's agent is too old for and no other node
+/// can take: the release fails while it still runs.
+fn keep_on_old_agents(pass: &Pass<'_>, service: &Service, standings: &mut [Standing<'_>]) {
+    let template = &service.spec.template;
+    let Some(what) = compat::unknown_to_old_agent(&template.container) else { return };
+    let takes = |node: &Node| !node.facts.has_old_agent() && global::wants(template, node, false);
+    let is_tied = service.spec.mode == Mode::Global || template.container.volumes().next().is_some();
+    if !is_tied && pass.store.nodes().any(takes) {
+        return;
+    }
+    for standing in standings.iter_mut().filter(|standing| !standing.leaves) {
+        let node = standing.goes.and_then(|old| node_of(pass.store, old));
+        let Some(node) = node.filter(|node| node.facts.has_old_agent()) else { continue };
+        standing.awaits_node = true;
+        if is_under_way(service) && !standing.excluded && standing.frozen.is_none() {
+            let host = &node.facts.hostname;
+            standing.failure =
+                Some(format!("the agent of node {host} is too old for {what}: orchctl upgrade"));
+            if service.spec.update.failure_action == FailureAction::Continue {
+                standing.give_up();
+            }
+        }
     }
 }
 

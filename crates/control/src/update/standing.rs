@@ -62,7 +62,7 @@ pub(super) struct Standing<'a> {
     /// The rollout waits for the end of a freeze here.
     pub(super) frozen: Option<ClusterTime>,
     /// The rollout has ended without it, and its node does not have the new image yet.
-    pub(super) awaits_image: bool,
+    pub(super) awaits_node: bool,
     /// Not counted because its new template did not become healthy here.
     given_up: bool,
     /// The successor has had its time.
@@ -113,7 +113,7 @@ impl<'a> Standing<'a> {
             excluded: false,
             held: is_under_way(service) && keeps_its_own(pass, service, slot),
             frozen: frozen(pass, service, slot),
-            awaits_image: false,
+            awaits_node: false,
             given_up: false,
             overdue: false,
             failure: None,
@@ -304,7 +304,7 @@ impl<'a> Standing<'a> {
         let outdated = self.goes.is_some() || self.ended_outdated;
         outdated
             && self.stays.is_none()
-            && !self.awaits_image
+            && !self.awaits_node
             && !self.stopping
             && !self.completed
             && !self.acted

@@ -142,6 +142,7 @@ impl Agent {
             memory: 1 << 40,
             files: true,
             signatures: self.protocol >= 5,
+            standby: self.protocol >= PROTOCOL,
             mesh: self.mesh.clone(),
             ..Facts::default()
         }
