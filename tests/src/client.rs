@@ -230,6 +230,7 @@ pub fn message(request: &Request, deadline: Duration) -> Result<CallRequest> {
         request_id: if request.is_read() { 0 } else { u64::from_le_bytes(id).max(1) },
         stale: false,
         deadline_ms: u64::try_from(deadline.as_millis())?,
+        version: env!("CARGO_PKG_VERSION").to_owned(),
         ..CallRequest::default()
     })
 }

@@ -373,6 +373,7 @@ impl Client {
             stale: self.stale,
             deadline_ms: u64::try_from(left.min(ATTEMPT_LIMIT).as_millis()).unwrap_or(u64::MAX),
             job: self.job.clone(),
+            version: env!("CARGO_PKG_VERSION").to_owned(),
             ..CallRequest::default()
         }
     }

@@ -4,6 +4,7 @@
 pub mod exec;
 mod logs;
 mod merge;
+mod old_client;
 
 use std::{
     pin::Pin,
@@ -115,7 +116,13 @@ impl control_server::Control for Control {
                 "watches, backups, logs and commands have methods of their own",
             ));
         }
-        let reply = to_reply(self.once(&call).await);
+        let reply = to_reply(
+            async {
+                self.loses_nothing(&call).await?;
+                self.once(&call).await
+            }
+            .await,
+        );
         if call.place.is_some() {
             self.context.answered(call.peer.address().ip(), weight(&reply));
         }

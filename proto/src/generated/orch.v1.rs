@@ -26,6 +26,9 @@ pub struct CallRequest {
     /// Managers before 0.3 do not send it.
     #[prost(bytes = "bytes", tag = "8")]
     pub certificate: ::prost::bytes::Bytes,
+    /// The version of the client's program. Clients before 0.3 do not say it.
+    #[prost(string, tag = "9")]
+    pub version: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct CallReply {

@@ -1,5 +1,13 @@
 //! Policies as an admin and a team meet them: what is refused, with which words, and how it is granted.
 
+use std::time::Duration;
+
+use model::{
+    cluster::Object,
+    policy::PolicySpec,
+    request::{Request, Response},
+};
+use tests::client::{self, Client};
 use tests::cluster::{Cluster, Plan, ctl::Ctl};
 use tests::trust::attacks::policies::POWERS;
 
@@ -161,4 +169,30 @@ fn policies_outlive_the_leader_and_read_back_as_they_were_written() {
     );
     denied(ctl, &create("web", &[]), &["caps.memory", "a limit of memory"]);
     ctl.ok(&create("web", &["--limit-memory", "512m", "--publish", "8080:8080"])).expect("within all");
+}
+
+#[test]
+fn a_client_of_before_drops_no_setting_that_it_does_not_know() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("a manager");
+    let ctl = cluster.ctl();
+    let client = Client::of(ctl.config(), &cluster.address(0)).expect("a client");
+    let ask = |request: &Request, version: &str| {
+        let mut call = client::message(request, Duration::from_secs(30)).expect("a call");
+        call.version = version.into();
+        client::block_on(client.send(call)).map(|reply| reply.response).map_err(|error| error.to_string())
+    };
+    for (name, flags) in [("plain", &[][..]), ("newer", &["--shm-size", "128m"])] {
+        ctl.ok(&create(name, flags)).expect("created");
+        let Ok(Response::Service(view)) = ask(&Request::GetService(name.into()), "") else { panic!("read") };
+        let mut spec = (*view.service.spec).clone();
+        spec.template.container.runtime = Default::default();
+        let (service, expected) = (name.into(), view.service.generation);
+        let refusal = ask(&Request::UpdateService { service, expected, spec: spec.into() }, "").err();
+        assert_eq!(refusal.is_some_and(|it| it.contains("upgrade orchctl")), name == "newer");
+    }
+    ctl.ok(&["policy", "set", "closed", "--forbid-exec"]).expect("set");
+    let open =
+        Request::put(Object::Policy(PolicySpec { name: "closed".into(), ..PolicySpec::default() }.into()));
+    assert!(ask(&open, "").expect_err("it would allow commands").contains("upgrade orchctl"));
+    ask(&open, "0.3.0").expect("it is meant");
 }
