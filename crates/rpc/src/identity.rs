@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use model::identity::{CertName, Identity};
+use model::time::WallTime;
 use rustls_pki_types::CertificateDer;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Status};
@@ -42,6 +43,8 @@ pub struct PeerCertificate {
     pub name: CertName,
     /// The number under which it was issued, for revocation.
     pub serial: u64,
+    /// Its last second.
+    pub not_after: WallTime,
     /// All of it, for example to renew by proof of the same key.
     pub der: CertificateDer<'static>,
 }
@@ -151,11 +154,12 @@ impl PeerCertificate {
     /// # Errors
     /// The certificate names nobody, or more than one holder.
     pub(crate) fn read(der: CertificateDer<'static>) -> Result<Self, TlsError> {
-        let (name, serial) = {
+        let (name, serial, end) = {
             let (_, parsed) = X509Certificate::from_der(&der).map_err(nameless)?;
-            (single_name(&parsed)?, serial_of(&parsed)?)
+            (single_name(&parsed)?, serial_of(&parsed)?, parsed.validity().not_after.timestamp())
         };
-        Ok(Self { name, serial, der })
+        let not_after = WallTime(u64::try_from(end).unwrap_or(0).saturating_mul(1_000_000));
+        Ok(Self { name, serial, not_after, der })
     }
 }
 

@@ -221,9 +221,9 @@ impl Control {
         let proven = PrivateKey::from_der(key).is_ok_and(|key| key.is_of(certificate));
         let verified = self.verify(certificate).map_err(error_of)?;
         match verified {
-            Ok(LeafCertificate { name, serial, .. }) if proven => {
-                let der = certificate.to_vec().into();
-                return Ok(peer.with_certificate(PeerCertificate { name, serial, der }));
+            Ok(LeafCertificate { name, serial, validity, .. }) if proven => {
+                let (der, not_after) = (certificate.to_vec().into(), validity.not_after);
+                return Ok(peer.with_certificate(PeerCertificate { name, serial, not_after, der }));
             }
             Err(CertificateError::Clock(_)) => {}
             _ => {
@@ -360,6 +360,7 @@ impl Control {
         token: Option<Arc<DeployToken>>,
         raw: CallRequest,
     ) -> Result<Call, Status> {
+        self.context.has_not_expired(&peer)?;
         let admitted = self.context.admitted(&peer).map(drop);
         let certified = peer.identity();
         let from = peer.address().ip();

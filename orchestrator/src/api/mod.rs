@@ -19,13 +19,15 @@ use std::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering},
     },
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use model::{
     identity::Identity,
     request::{ApiError, ErrorCode},
+    time::WallTime,
 };
+use pki::Validity;
 use rpc::{auth_backoff::AuthBackoff, identity::Peer};
 use tokio::sync::{Semaphore, mpsc};
 use tonic::{Request, Status};
@@ -131,6 +133,27 @@ impl Context {
         Ok(identity)
     }
 
+    /// A connection outlives the certificate of its handshake. Those of daemons are renewed over it.
+    ///
+    /// # Errors
+    /// A person's has ended. The connection is then closed, so that a client with a newer
+    /// certificate shows that.
+    pub fn has_not_expired(&self, peer: &Peer) -> Result<(), Status> {
+        let who = peer.identity();
+        let is_person = matches!(who, Identity::User { .. } | Identity::Operator { .. });
+        let Some(certificate) = peer.certificate().filter(|_| is_person) else { return Ok(()) };
+        let validity = Validity { not_before: WallTime(0), not_after: certificate.not_after };
+        // In whole seconds, as at a handshake.
+        let now = crate::shared::now(Instant::now()).wall.0;
+        let Err(why) = validity.check(WallTime(now - now % 1_000_000)) else { return Ok(()) };
+        let closed = peer.clone();
+        tokio::spawn(async move {
+            tokio::time::sleep(LAST_ANSWER).await;
+            closed.disconnect();
+        });
+        Err(self.reject(peer.address().ip(), who, Status::unauthenticated(why.to_string())))
+    }
+
     /// Refuses a call before it is a request, and puts that on record.
     pub fn reject(&self, address: IpAddr, who: Identity, refusal: Status) -> Status {
         let _ = self.rejections.try_send(Refused::inside(address, who, &refusal));
@@ -173,6 +196,9 @@ impl Context {
         Ok(())
     }
 }
+
+/// How long a refusal may take to leave before its connection is closed.
+const LAST_ANSWER: Duration = Duration::from_secs(1);
 
 /// A refusal by this daemon while it ends.
 pub fn ending() -> ApiError {

@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 use std::process::Child;
 
+use model::request::Request;
+use tests::client::{Client, block_on};
 use tests::cluster::boot::set_managers;
 use tests::cluster::ctl::Ctl;
 use tests::cluster::{Cluster, Plan};
@@ -141,8 +143,13 @@ fn a_user_renews_its_certificate_over_a_key_of_its_own_and_it_keeps_its_life() {
     let (after, renewed) = (until(&ann), std::fs::read_to_string(ann.config()).expect("a file"));
     assert!(after >= before && after < before + 3_600_000_000, "{before} {after}");
     assert_ne!(file, renewed, "a new key and a new certificate");
-    site.cluster.ctl().ok(&["user", "update", "ann", "--ttl", "1s"]).expect("changed");
+    site.cluster.ctl().ok(&["user", "update", "ann", "--ttl", "5s"]).expect("changed");
     ann.ok(&["context", "renew"]).expect("renewed");
+    let kept = Client::of(ann.config(), &site.cluster.address(0)).expect("a client");
+    let asks = || block_on(kept.call(&Request::Whoami, PATIENCE)).map_err(|error| error.to_string());
+    asks().expect("it is valid");
+    let refusal = site.cluster.ask("the open connection's refusal", PATIENCE, || asks().err());
+    assert!(refusal.expect("it is refused").contains("was valid until"));
     let expired = site.cluster.ask("the certificate to expire", PATIENCE, || {
         let said = ann.say(&["service", "ls"]);
         // A connection that ends just then says less.
