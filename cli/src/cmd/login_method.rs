@@ -10,7 +10,7 @@ use crate::{
     args::{LoginMethodCommand, LoginMethodSet, Names},
     client::Client,
     exit::{Code, Failure},
-    output::logins,
+    output::{self, logins},
 };
 
 /// Runs a command about login methods.
@@ -33,7 +33,10 @@ pub async fn run(session: &Session, command: LoginMethodCommand) -> Result<Code,
         }
         LoginMethodCommand::Inspect { name } => show(session, &client, &name).await?,
         LoginMethodCommand::Rm(Names { names }) => {
+            let mut users = super::user::list(&client).await.unwrap_or_default();
+            users.retain(|user| user.origin.as_ref().is_some_and(|origin| names.contains(&origin.method)));
             remove(session, &client, &names, Request::RemoveLoginMethod).await?;
+            users.iter().filter_map(super::user::lifted_ban).for_each(output::warn);
         }
     }
     Ok(Code::DONE)

@@ -3,8 +3,10 @@
 use std::path::{Path, PathBuf};
 
 use model::{
-    access::{User, UserChange, UserSpec},
+    access::{User, UserChange, UserRole, UserSpec},
+    cluster::Token,
     command::Answer,
+    deployer::DeployTokenView,
     request::{Request, Response},
 };
 use pki::KeyAndCsr;
@@ -43,9 +45,19 @@ pub async fn run(session: &Session, command: UserCommand) -> Result<Code, Failur
             if change == UserChange::default() {
                 return Err(Failure::invalid("nothing to change: --role, --ttl, --disable or --enable"));
             }
+            let disables = change.disabled == Some(true);
             client.change(Request::UpdateUser { user: name.clone(), change }).await?;
             let user = find(&client, &name).await?;
             session.print(&user, || users::one(&user, age::now()));
+            if disables {
+                what_stays(&client, &user).await?.into_iter().for_each(output::warn);
+            }
+            if disables && user.origin.as_ref().is_some_and(|origin| origin.expires == user.created) {
+                output::warn(format!(
+                    "nobody is logged in as {name}: only logins with this name are kept out. If the person has \
+                     another one, such as a mail address, disable that too (orchctl user ls)"
+                ));
+            }
         }
         UserCommand::Certificate { user, out } => {
             let user = find(&client, &user).await?;
@@ -53,10 +65,50 @@ pub async fn run(session: &Session, command: UserCommand) -> Result<Code, Failur
             certify(session, &client, &user, &place).await?;
         }
         UserCommand::Rm { users } => {
+            let mut warnings = Vec::new();
+            // Who may not list them is refused the removal, and that is recorded.
+            for user in list(&client).await.unwrap_or_default() {
+                if users.iter().any(|reference| is_named(&user, reference)) {
+                    warnings.extend(what_stays(&client, &user).await.unwrap_or_default());
+                    warnings.extend(lifted_ban(&user));
+                }
+            }
             remove(session, &client, &users, Request::RemoveUser).await?;
+            warnings.into_iter().for_each(output::warn);
         }
     }
     Ok(Code::DONE)
+}
+
+/// The ways into the cluster that a user has made, and that do not end with the user.
+async fn what_stays(client: &Client, user: &User) -> Result<Vec<String>, Failure> {
+    let (name, own) = (&user.spec.name, user.identity());
+    let tokens: Vec<DeployTokenView> = client.ask(Request::ListDeployTokens).await?;
+    let tokens = tokens.into_iter().filter(|token| token.by == own && !token.expired);
+    let others = list(client).await?.into_iter().filter(|other| other.by == own && !other.disabled);
+    let made = (tokens.map(|token| ("deploy token", "deploy-token", token.spec.name)))
+        .chain(others.filter(|other| other.id != user.id).map(|other| ("user", "user", other.spec.name)));
+    let stays = |(kind, command, made)| {
+        format!("{kind} {made} was made by {name}, and stays valid: orchctl {command} rm {made}")
+    };
+    let mut lines: Vec<String> = made.map(stays).collect();
+    let joins: Vec<Token> = client.ask(Request::ListTokens).await?;
+    if user.spec.roles.contains(&UserRole::Admin) && joins.iter().any(|token| token.created >= user.created) {
+        lines.push(format!("join tokens that {name} may have made stay valid: orchctl token ls"));
+    }
+    Ok(lines)
+}
+
+/// That the removal of a disabled user lets the person log in again.
+pub(super) fn lifted_ban(user: &User) -> Option<String> {
+    let name = &user.spec.name;
+    (user.disabled && user.origin.is_some()).then(|| {
+        format!("{name} was disabled, and is kept out of logins no more; again: orchctl user update {name} --disable")
+    })
+}
+
+fn is_named(user: &User, reference: &str) -> bool {
+    user.spec.name == reference || user.id.to_string() == reference
 }
 
 async fn create(session: &Session, client: &Client, flags: UserCreate) -> Result<(), Failure> {
@@ -130,13 +182,12 @@ fn change(update: UserUpdate) -> UserChange {
     UserChange { roles: Some(role).filter(|roles| !roles.is_empty()), life: ttl, disabled }
 }
 
-async fn list(client: &Client) -> Result<Vec<User>, Failure> {
+pub(super) async fn list(client: &Client) -> Result<Vec<User>, Failure> {
     client.ask(Request::ListUsers).await
 }
 
 async fn find(client: &Client, reference: &str) -> Result<User, Failure> {
     let users = list(client).await?;
-    let is = |user: &User| user.spec.name == reference || user.id.to_string() == reference;
-    let found = users.into_iter().find(is);
+    let found = users.into_iter().find(|user| is_named(user, reference));
     found.ok_or_else(|| Failure::error(format!("user \"{reference}\" does not exist")))
 }

@@ -203,3 +203,16 @@ fn root_on_a_managers_machine_needs_no_certificate_and_makes_an_admin() {
     nobody.ok(&["context", "import", out.to_str().expect("a path")]).expect("imported");
     nobody.ok(&["token", "create", "--quiet"]).expect("an admin by a certificate");
 }
+
+#[test]
+fn what_a_removed_user_has_made_is_named() {
+    let site = Site::open(1);
+    let boss = site.user("boss", &["--role", "admin"]);
+    boss.ok(&["deploy-token", "create", "ci", "--service", "web", "--image", "registry.example/web"])
+        .expect("made");
+    boss.ok(&["token", "create"]).expect("made");
+    site.user("other", &["--role", "viewer"]);
+    let said = site.cluster.ctl().say(&["user", "rm", "boss"]);
+    assert!(said.err.contains("deploy-token rm ci") && said.err.contains("token ls"), "{said:?}");
+    assert!(said.code == 0 && !said.err.contains("other"), "{said:?}");
+}
