@@ -22,16 +22,25 @@ mod terminal;
 pub mod value;
 pub mod wait;
 
-use std::{io::IsTerminal as _, process::ExitCode};
+use std::{io::IsTerminal as _, process::ExitCode, time::Duration};
 
 use clap::Parser as _;
 
 /// Runs this process's command line. Here and not in the program, so that all of this is compiled once.
 ///
 /// Connections run on a thread of their own: they answer pings while a pager holds up the output.
-#[tokio::main(worker_threads = 1)]
-pub async fn main() -> ExitCode {
-    ExitCode::from(run().await)
+pub fn main() -> ExitCode {
+    let runtime = match tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build() {
+        Ok(runtime) => runtime,
+        Err(error) => {
+            output::note(format!("error: cannot start: {error}"));
+            return ExitCode::FAILURE;
+        }
+    };
+    let code = runtime.block_on(run());
+    // A read of standard input or the lookup of a name cannot be given up, and is not waited for.
+    runtime.shutdown_timeout(Duration::from_secs(1));
+    ExitCode::from(code)
 }
 
 async fn run() -> u8 {

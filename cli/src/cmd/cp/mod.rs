@@ -140,7 +140,9 @@ async fn bring(stream: ExecStream, from: End, path: String) -> Result<(), Failur
         },
     };
     drop(pieces);
-    outcome.and(reading.await.map_err(panicked)?)
+    // The reader may wait for standard input for ever.
+    outcome?;
+    reading.await.map_err(panicked)?
 }
 
 /// Sends an archive to its end. False when it broke off: then nothing tells the engine that it is whole.
