@@ -522,6 +522,8 @@ impl CoreLoop {
                     }
                     self.standing.send_modify(|s| {
                         (s.is_leader, s.term, s.leader) = (is_leader, term, leader);
+                        let since = || s.leaderless.unwrap_or_else(std::time::Instant::now);
+                        s.leaderless = leader.is_none().then(since);
                     });
                 }
                 Action::Notice(Notice { warning: true, text }) => tracing::warn!("{text}"),

@@ -28,6 +28,8 @@ pub struct Standing {
     pub term: u64,
     /// Who leads.
     pub leader: Option<MemberId>,
+    /// Since when nobody is known to lead.
+    pub leaderless: Option<std::time::Instant>,
     /// Where the other managers are.
     pub addresses: BTreeMap<MemberId, String>,
 }

@@ -323,7 +323,8 @@ impl Client {
         open: impl AsyncFn(ControlClient<Channel>, tonic::Request<CallRequest>) -> Result<T, Attempt>,
     ) -> Result<T, Failure> {
         let mut attempts = Attempts::new(&self.context, self.managers.len(), self.patience.get());
-        let payload = request.to_bytes();
+        let (payload, mut pause) = (request.to_bytes(), FIRST_PAUSE);
+        let deadline = Instant::now() + self.patience.get().max(DEFAULT_DEADLINE);
         loop {
             for _ in 0..self.managers.len() {
                 let envelope = self.envelope(payload.clone(), id, Duration::ZERO);
@@ -342,7 +343,11 @@ impl Client {
                 self.rotate();
             }
             attempts.round()?;
-            tokio::time::sleep(FIRST_PAUSE).await;
+            if Instant::now() >= deadline {
+                return Err(attempts.deadline(request.is_read()));
+            }
+            tokio::time::sleep(pause).await;
+            pause = (pause * 2).min(LONGEST_PAUSE);
         }
     }
 

@@ -91,7 +91,7 @@ impl Manager {
         }
     }
 
-    fn end_stream(&mut self, handle: u64, error: ApiError) {
+    pub(crate) fn end_stream(&mut self, handle: u64, error: ApiError) {
         self.held.remove(handle);
         self.watchers.remove(handle);
         self.reply(handle, Err(error));

@@ -228,7 +228,7 @@ impl Manager {
     }
 
     /// Who leads instead.
-    fn refer(&self) -> ApiError {
+    pub(crate) fn refer(&self) -> ApiError {
         match self.node.leader().filter(|leader| *leader != self.config.member) {
             Some(leader) => ApiError {
                 leader: Some(leader),

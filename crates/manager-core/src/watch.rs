@@ -20,6 +20,9 @@ const MANY_WATCHES: u32 = 50;
 /// About what it takes to send a watch one message.
 const PAUSE_PER_WATCH: Duration = Duration::from_micros(20);
 
+/// A manager that knows no leader for so long may be cut off from others that go on.
+const WITHOUT_LEADER: Duration = Duration::from_secs(5);
+
 struct Watch {
     after: Revision,
     until: Option<u64>,
@@ -38,6 +41,8 @@ pub(crate) struct Watchers {
     ends: Option<u64>,
     /// When they are told what they have not heard yet.
     pub(crate) due: Option<Instant>,
+    /// Since when no leader is known, while there are watches.
+    leaderless: Option<Instant>,
 }
 
 impl Watchers {
@@ -68,6 +73,7 @@ impl Manager {
 
     /// Sends every watch what is new. Free when nothing is.
     pub(crate) fn serve_watchers(&mut self) {
+        self.end_watches_without_leader();
         let newest = self.store.revision();
         let same = newest == self.watchers.served && !self.watchers.fresh;
         let ends = self.watchers.ends.is_some_and(|index| index <= self.node.applied());
@@ -87,6 +93,22 @@ impl Manager {
             self.end_watch(handle);
         }
         self.watchers.ends = self.watchers.open.values().filter_map(|watch| watch.until).min();
+    }
+
+    /// Their clients would take silence for calm. They resume at another manager, by revision.
+    fn end_watches_without_leader(&mut self) {
+        if self.watchers.open.is_empty() || self.node.leader().is_some() {
+            self.watchers.leaderless = None;
+            return;
+        }
+        if self.now.mono < *self.watchers.leaderless.get_or_insert(self.now.mono) + WITHOUT_LEADER {
+            return;
+        }
+        let ended: Vec<u64> =
+            self.watchers.open.iter().filter(|(_, watch)| !watch.stale).map(|(handle, _)| *handle).collect();
+        for handle in ended {
+            self.end_stream(handle, self.refer());
+        }
     }
 
     /// Ends a watch that has been told all that it asked for.

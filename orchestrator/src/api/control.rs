@@ -52,6 +52,8 @@ const DEFAULT_DEADLINE: Duration = Duration::from_secs(30);
 const MAX_DEADLINE: Duration = Duration::from_secs(600);
 /// Between two attempts while the leadership is in motion; a change of it ends the pause at once.
 const PAUSE: Duration = Duration::from_millis(100);
+/// Without a leader for longer, a majority is away, and the next moment is unlikely to bring one.
+const LONGEST_ELECTION: Duration = Duration::from_secs(10);
 /// Answers that wait for a slow reader of a watch; one that is behind by more is cut and resumes from its revision.
 const WATCH_QUEUE: usize = 256;
 /// Parts of a backup that wait for its reader; the one that makes them waits as well.
@@ -547,7 +549,11 @@ impl Control {
             return false;
         }
         let mut standing = self.context.shared.standing.clone();
-        standing.borrow_and_update();
+        // Whoever has named no deadline, such as the docker CLI, shows nothing while it waits.
+        let leaderless = standing.borrow_and_update().leaderless;
+        if call.raw.deadline_ms == 0 && leaderless.is_some_and(|since| since.elapsed() > LONGEST_ELECTION) {
+            return false;
+        }
         let _ = tokio::time::timeout(PAUSE, standing.changed()).await;
         true
     }

@@ -46,7 +46,7 @@ pub async fn read(
         )
         .into_response());
     };
-    let me: Whoami = caller.look(Question::Whoami).await?.try_into()?;
+    let me: Whoami = caller.see(Question::Whoami, false).await?.response.try_into()?;
     let by_browser = arrival.identity() == Identity::Anonymous;
     let identity = me.identity.to_string();
     Ok(Json(json!({ "identity": identity, "roles": me.roles, "rights": me.rights, "ends": by_browser }))

@@ -547,3 +547,15 @@ fn ages_are_told_as_of_now_although_nothing_is_logged_meanwhile() {
     let Response::Status(status) = world.admin(Request::GetStatus) else { panic!("a status") };
     assert!(status.time.since(status.waiting[0].since) >= Duration::from_secs(89), "{status:?}");
 }
+
+#[test]
+fn a_watch_ends_when_its_manager_is_cut_off() {
+    let mut world = World::of_three(77);
+    let watch = world.ask(ONE, admin(), None, Request::Watch { after: None, until: None });
+    world.run_for(Duration::from_secs(10));
+    assert!(world.replies[&watch].iter().all(Result::is_ok));
+    world.cut.insert(ONE);
+    world.run_for(Duration::from_secs(10));
+    let last = world.replies[&watch].last().expect("answers").as_ref();
+    assert_eq!(last.map_err(|error| error.code).err(), Some(ErrorCode::Unavailable));
+}
