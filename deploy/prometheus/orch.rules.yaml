@@ -36,6 +36,13 @@ groups:
         annotations:
           summary: The container engine of node {{ $labels.node }} does not answer.
           runbook: docs/monitoring.md#orchenginedown
+      - alert: OrchNodeProblem
+        expr: max by (node) (orch_node_problems) > 0 and max by (node) (orch_node_up) == 1
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: Node {{ $labels.node }} reports a problem.
+          runbook: docs/monitoring.md#orchnodeproblem
       - alert: OrchServiceDown
         expr: max by (service) (orch_service_replicas_ready) == 0 and max by (service) (orch_service_replicas_wanted) > 0
         for: 1m

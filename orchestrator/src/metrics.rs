@@ -244,6 +244,7 @@ fn nodes(registry: &mut Registry, views: &[NodeView]) {
     let up = gauge(registry, "node_up", "Whether a node answers", None);
     let active = gauge(registry, "node_takes_tasks", "Whether a node is neither paused nor drained", None);
     let engine = gauge(registry, "node_engine_up", "Whether a node's container engine answers", None);
+    let problems = gauge(registry, "node_problems", "What a node's agent cannot do at the moment", None);
     let workstation = gauge(registry, "node_is_workstation", "Whether being off is normal for a node", None);
     let tasks = gauge(registry, "node_tasks", "Tasks that a node has", None);
     let memory = gauge(registry, "node_memory", "Memory of a node", Some(Unit::Bytes));
@@ -255,6 +256,7 @@ fn nodes(registry: &mut Registry, views: &[NodeView]) {
         active.get_or_create(&labels).set((node.spec.availability == Availability::Active).into());
         workstation.get_or_create(&labels).set((node.spec.class == NodeClass::Workstation).into());
         engine.get_or_create(&labels).set(node.facts.engine_ok.into());
+        problems.get_or_create(&labels).set(number(node.facts.problems.len() as u64));
         tasks
             .get_or_create(&labels)
             .set(number(own.iter().filter(|task| task.may_have_container()).count() as u64));

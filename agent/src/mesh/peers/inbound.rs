@@ -30,6 +30,9 @@ use crate::mesh::{
 /// A header is sent with the stream's opening; whoever takes longer is broken.
 const HEAD: Duration = Duration::from_secs(5);
 
+/// Why a connection ends whose other node has fallen silent.
+const SILENT: &str = "no answer";
+
 /// Uses a connection after its handshake, until it ends.
 pub async fn run(proxy: Arc<ProxyState>, stream: TlsStream<TcpStream>, node: NodeId, dialled: bool) {
     let (conn, queue) = PeerConn::new(node, dialled);
@@ -43,9 +46,12 @@ pub async fn run(proxy: Arc<ProxyState>, stream: TlsStream<TcpStream>, node: Nod
     let watched = Watch::new(stream.get_ref().0).map(|watch| watch.run(&proxy, &conn));
     let ended = tokio::select! {
         ended = conn.drive(stream, queue, opened) => ended,
-        Some(()) = OptionFuture::from(watched) => Some("no answer".to_owned()),
+        Some(()) = OptionFuture::from(watched) => Some(SILENT.to_owned()),
     };
     proxy.peers.remove(&conn);
+    if ended.as_deref() == Some(SILENT) {
+        proxy.peers.fell_silent(node);
+    }
     tracing::info!(%node, reason = ended.unwrap_or_default(), "disconnected");
 }
 

@@ -1,7 +1,7 @@
 //! All connections with other nodes, by node.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     net::SocketAddr,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, Instant},
@@ -27,6 +27,10 @@ const CONNECT: Duration = Duration::from_millis(300);
 const MISSING: Duration = Duration::from_secs(15);
 /// The same for a node that only dials out: a workstation that is off is down after 30 s.
 const MISSING_OUTBOUND: Duration = Duration::from_secs(45);
+/// Connections that fall silent within this time have one cause.
+const TOGETHER: Duration = Duration::from_secs(3);
+/// So many stalls within so long are a problem.
+const STALLS: (usize, Duration) = (3, Duration::from_secs(60));
 /// Nodes in the text of that problem.
 const MAX_NAMED: usize = 3;
 
@@ -40,12 +44,53 @@ pub struct Peers {
     linked: Notify,
     /// Since when there is no connection with each node that has replicas for this one.
     missing: Mutex<BTreeMap<NodeId, Instant>>,
+    stalls: Mutex<BTreeMap<NodeId, Stalls>>,
+}
+
+/// The last times, oldest first, at which a connection with a node fell silent while another one
+/// did not. That is how a link behaves that loses large packets only.
+#[derive(Debug, Default)]
+struct Stalls(VecDeque<Instant>);
+
+impl Stalls {
+    fn note(&mut self, now: Instant) {
+        if self.0.back().is_none_or(|last| now - *last >= TOGETHER) {
+            self.0.push_back(now);
+            self.0.drain(..self.0.len().saturating_sub(STALLS.0));
+        }
+    }
+
+    fn are_many(&self, now: Instant) -> bool {
+        self.0.iter().filter(|time| now - **time < STALLS.1).count() >= STALLS.0
+    }
 }
 
 impl Peers {
-    /// Names the nodes whose replicas this one has not been able to reach for a while. To be asked
-    /// every few seconds.
+    /// Names the nodes whose replicas this one has not been able to reach for a while, or one whose
+    /// connections stall. To be asked every few seconds.
     pub fn problem(&self, table: &Table) -> Option<String> {
+        self.unreached(table).or_else(|| self.stalled(table))
+    }
+
+    fn stalled(&self, table: &Table) -> Option<String> {
+        let mut stalls = self.stalls.lock().unwrap_or_else(PoisonError::into_inner);
+        stalls.retain(|node, _| table.peers.contains_key(node));
+        let (node, _) = stalls.iter().find(|(_, stalls)| stalls.are_many(Instant::now()))?;
+        let name = &table.peers.get(node)?.name;
+        Some(format!(
+            "connections with {name} stall again and again: does the link lose large packets (MTU)?"
+        ))
+    }
+
+    /// A connection was removed because the other node answered no more on it.
+    pub(super) fn fell_silent(&self, node: NodeId) {
+        if self.is_reachable(node) {
+            let mut stalls = self.stalls.lock().unwrap_or_else(PoisonError::into_inner);
+            stalls.entry(node).or_default().note(Instant::now());
+        }
+    }
+
+    fn unreached(&self, table: &Table) -> Option<String> {
         // Two that only dial out never reach each other.
         let can_meet = |peer: &&PeerRoute| peer.mesh.is_some() || !table.outbound;
         let mut peers: Vec<&PeerRoute> = table.peers.values().filter(can_meet).collect();
@@ -168,5 +213,21 @@ impl Peers {
 
     pub(super) fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Vec<Arc<PeerConn>>>> {
         self.conns.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn stalls_count_once_for_each_time_and_not_for_ever() {
+        let began = Instant::now();
+        let at = |seconds| began + Duration::from_secs(seconds);
+        for (times, is_problem) in [([0, 10, 20], true), ([0, 1, 20], false)] {
+            let mut stalls = Stalls::default();
+            times.into_iter().for_each(|time| stalls.note(at(time)));
+            assert_eq!((stalls.are_many(at(30)), stalls.are_many(at(70))), (is_problem, false));
+        }
     }
 }
