@@ -90,6 +90,7 @@ pub fn waiting(store: &Store) -> Vec<Waiting> {
     list.extend(store.deliveries().iter().filter_map(undelivered));
     let volumes = || store.cluster().into_iter().flat_map(|cluster| &**cluster.volumes);
     list.extend(volumes().filter_map(|volume| volume_backup::late(store, volume)));
+    list.extend(volumes().filter_map(|volume| volume_backup::lost(store, volume)));
     list.extend(volumes().filter_map(|volume| failover::happened(store, volume)));
     let (all, mut kept, mut subjects) = (list.len(), 0, BTreeSet::new());
     list.retain(|waiting| {
@@ -388,7 +389,7 @@ fn explain_service(store: &Store, service: &Service) -> Vec<String> {
         },
     ));
     lines.extend(restarted(store, service));
-    lines.extend(failed_over(store, service));
+    lines.extend(lost_data(store, service));
     lines.extend(traffic(store, service));
     let newest = store.tasks_of_service(service.id).filter(|task| {
         task.observed.state.is_terminal() && !matches!(task.observed.state, TaskState::Stopped)
@@ -401,11 +402,13 @@ fn explain_service(store: &Store, service: &Service) -> Vec<String> {
 }
 
 /// Data that a lost node took with it.
-fn failed_over(store: &Store, service: &Service) -> Vec<String> {
+fn lost_data(store: &Store, service: &Service) -> Vec<String> {
     let volumes = store.cluster().into_iter().flat_map(|cluster| &**cluster.volumes);
     let own =
         |volume: &&Volume| service.spec.template.container.volumes().any(|name| name == volume.spec.name);
-    let lost = volumes.filter(own).filter_map(|volume| failover::happened(store, volume));
+    let told =
+        |volume| failover::happened(store, volume).into_iter().chain(volume_backup::lost(store, volume));
+    let lost = volumes.filter(own).flat_map(told);
     lost.map(|Waiting { what, why, .. }| format!("{what}: {why}")).collect()
 }
 

@@ -1,9 +1,14 @@
 //! When a volume's data is to be backed up, and when nobody should rely any more on what there is.
 
-use model::{request::Waiting, time::ClusterTime, volume::Volume};
+use std::time::Duration;
+
+use model::{request::Waiting, service::Service, time::ClusterTime, volume::Volume};
 use store::Store;
 
 use crate::schedule::Schedule;
+
+/// For how long the loss of a volume is told. It may have been meant, and nobody has to confirm that.
+const LOSS_IS_TOLD: Duration = Duration::from_secs(24 * 3600);
 
 /// The first two times at which a volume should be backed up, after its last good backup or its declaration.
 fn times(volume: &Volume) -> Option<(ClusterTime, ClusterTime)> {
@@ -46,6 +51,19 @@ pub(crate) fn late(store: &Store, volume: &Volume) -> Option<Waiting> {
         problem => format!("{last}; the last try: {problem}"),
     };
     Some(Waiting { what: format!("volume {name}"), why, since: since(volume) })
+}
+
+/// A volume that its home has lost within the last day, and that a service mounts.
+pub(crate) fn lost(store: &Store, volume: &Volume) -> Option<Waiting> {
+    let name = &volume.spec.name;
+    let since = volume.spec.lost.filter(|since| store.time() < *since + LOSS_IS_TOLD)?;
+    let mounts = |service: &&Service| service.spec.template.container.volumes().any(|own| own == name);
+    let service = &store.services().find(mounts).filter(|service| service.created < since)?.spec.name;
+    let why = format!(
+        "it was removed from its node, and service {service} has an empty one in its place; if that was not \
+         meant: orchctl volume restore {name}"
+    );
+    Some(Waiting { what: format!("volume {name}"), why, since })
 }
 
 #[cfg(test)]

@@ -321,9 +321,13 @@ impl Manager {
         };
         let (stream, task): (u64, TaskId) = (self.next_id(), place.task);
         let restores = matches!(data, Some(DataTask::Restore { .. })).then(|| place.label.clone());
-        if restores.is_some() && matches!(&exec.work, Work::Data(work) if work.hook.is_some()) {
+        let is_confirmed = matches!(data, Some(DataTask::Restore { replace: true, .. }));
+        if is_confirmed && matches!(&exec.work, Work::Data(work) if work.hook.is_some()) {
             // Until it has ended well: a hook that fails or is cut off leaves a part of the data.
-            self.suspend_backups_of(place.on, vec![place.label.clone()]);
+            self.suspend_backups_on(place.on, &place.label);
+        }
+        if let Some(lead) = self.lead.as_mut().filter(|_| matches!(data, Some(DataTask::Remove { .. }))) {
+            lead.volume_plans.removed.insert(place.label.clone());
         }
         let backs_up = (data == Some(DataTask::Backup)).then(|| place.label.clone());
         self.act(Action::SendAgent { connection, message: ManagerMessage::OpenExec { stream, task, exec } });

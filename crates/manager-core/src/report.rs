@@ -98,8 +98,9 @@ impl Manager {
         self.sessions.withheld.remove(&node);
         let Some(known) = self.store.node(node).map(|node| &node.facts) else { return facts };
         facts.keep_volumes_of(known);
-        let lost = known.volumes.iter().filter(|name| facts.lacks_volume(name)).cloned().collect();
-        self.suspend_backups_of(node, lost);
+        let lost: Vec<String> =
+            known.volumes.iter().filter(|name| facts.lacks_volume(name)).cloned().collect();
+        lost.into_iter().for_each(|volume| self.note_loss(node, volume));
         let Some(known) = self.store.node(node).map(|node| &node.facts) else { return facts };
         if !facts.standby || known.standby || self.other_version().is_none() {
             return facts;

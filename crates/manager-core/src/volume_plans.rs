@@ -4,7 +4,10 @@
 //! What runs and what failed is soft: a new leader begins what is due, also what the old one had begun. That a backup was good
 //! is in the log.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use control::{NODES_CONNECT, backup_is_due, backup_is_late, schedule::Schedule};
 use model::{
@@ -32,6 +35,8 @@ const AGAIN: Duration = Duration::from_secs(600);
 /// What a leader knows of the backups that it began.
 #[derive(Default)]
 pub(crate) struct VolumePlans {
+    /// Volumes that somebody has asked to remove, until their node tells that they are gone.
+    pub(crate) removed: BTreeSet<String>,
     look_at: Instant,
     /// Some volume has a plan: without one nobody is woken.
     any: bool,
@@ -190,6 +195,9 @@ impl Manager {
         let now = self.now.mono;
         let is_own = end.who == Identity::Manager(self.config.member);
         self.follow_data(end);
+        if let Some(lead) = self.lead.as_mut().filter(|_| !end.done) {
+            lead.volume_plans.removed.remove(&end.task);
+        }
         if end.verb != DataTask::Backup.verb() {
             if is_own {
                 self.move_went_on(end);
@@ -229,25 +237,44 @@ impl Manager {
         let may_differ =
             suspended != spec.backup_suspended || end.verb == restore.verb() && spec.scheduled().is_some();
         // Where nobody knows its home, it had better rest.
-        if may_differ && home.map_or(suspended, |home| home == node) {
+        let is_home = home.map_or(suspended, |home| home == node);
+        let is_back = is_home && spec.lost.is_some() && end.verb == restore.verb();
+        if may_differ && is_home {
             let volume = end.task.clone();
             self.propose_own(Command::SuspendBackups { volume, suspended }, Purpose::Nobody);
         }
+        if is_back {
+            self.propose_own(Command::NoteLoss { volume: end.task.clone(), lost: false }, Purpose::Nobody);
+        }
     }
 
-    /// Suspends the schedules of volumes that their home has `lost`, with its disk or by hand: its
-    /// engine makes empty ones, whose snapshots would take the place of the good ones.
-    pub(crate) fn suspend_backups_of(&mut self, node: NodeId, lost: Vec<String>) {
-        let work = DataWork { task: DataTask::Backup, ..DataWork::default() };
-        for volume in lost {
-            let Some(spec) = self.volume(&volume).map(|volume| &volume.spec) else { continue };
-            let is_replaced = spec.outdated || spec.moving.as_deref().is_some_and(VolumeMove::is_under_way);
-            let is_planned = spec.scheduled().is_some() && !spec.backup_suspended;
-            let is_home = self.node_with(&volume, &work).is_ok_and(|home| home == node);
-            if is_planned && is_home && !is_replaced && self.other_version().is_none() {
-                self.propose_own(Command::SuspendBackups { volume, suspended: true }, Purpose::Nobody);
-            }
+    /// A node no longer has a volume, by a new disk or by hand. If it is the volume's home, its
+    /// engine makes an empty one for the next container.
+    pub(crate) fn note_loss(&mut self, node: NodeId, volume: String) {
+        self.suspend_backups_on(node, &volume);
+        let was_asked = self.lead.as_mut().is_some_and(|lead| lead.volume_plans.removed.remove(&volume));
+        if !was_asked && self.kept_on(node, &volume).is_some() {
+            self.propose_own(Command::NoteLoss { volume, lost: true }, Purpose::Nobody);
         }
+    }
+
+    /// Suspends the schedule of a volume whose data on a node is none or a part, if that is its
+    /// home: its snapshots would take the place of the good ones.
+    pub(crate) fn suspend_backups_on(&mut self, node: NodeId, volume: &str) {
+        if self.kept_on(node, volume).is_some_and(|spec| spec.scheduled().is_some() && !spec.backup_suspended)
+        {
+            let volume = volume.to_owned();
+            self.propose_own(Command::SuspendBackups { volume, suspended: true }, Purpose::Nobody);
+        }
+    }
+
+    /// A volume whose home a node is and stays, once all managers can read notes about it.
+    fn kept_on(&self, node: NodeId, volume: &str) -> Option<&VolumeSpec> {
+        let spec = &self.volume(volume)?.spec;
+        let work = DataWork { task: DataTask::Backup, ..DataWork::default() };
+        let is_replaced = spec.outdated || spec.moving.as_deref().is_some_and(VolumeMove::is_under_way);
+        let is_home = self.node_with(volume, &work).is_ok_and(|home| home == node);
+        (is_home && !is_replaced && self.other_version().is_none()).then_some(spec)
     }
 
     /// Keeps what became of a backup; empty: it is good.

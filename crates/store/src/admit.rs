@@ -87,6 +87,7 @@ impl Store {
             | Command::NoteDelivery { .. }
             | Command::NoteBackup { .. }
             | Command::SuspendBackups { .. }
+            | Command::NoteLoss { .. }
             | Command::MoveVolume { .. }
             | Command::NoteCertificate { .. }
             | Command::ForgetCertificate { .. }

@@ -168,6 +168,13 @@ pub enum Command {
         /// `false`: it goes on.
         suspended: bool,
     },
+    /// Whether a volume counts as [lost](crate::volume::VolumeSpec::lost) from now on.
+    NoteLoss {
+        /// Its name.
+        volume: String,
+        /// `false`: it was restored.
+        lost: bool,
+    },
     /// A volume's way to another node begins, or has come further. Rejected when it has already.
     MoveVolume {
         /// The volume's name.

@@ -163,6 +163,7 @@ impl Subject {
             | Command::NoteDelivery { .. }
             | Command::NoteBackup { .. }
             | Command::SuspendBackups { .. }
+            | Command::NoteLoss { .. }
             | Command::NoteCertificate { value: None, .. }
             | Command::ForgetCertificate { .. }
             | Command::UseKey { .. }

@@ -54,8 +54,16 @@ impl Rules for VolumeSpec {
     /// A backup may have ended since the declaration was written.
     fn with_known(&self, old: Option<&Volume>) -> Cow<'_, Self> {
         let known = old.map(|old| old.spec.clone()).unwrap_or_default();
-        let Self { backed_up, backup_problem, backup_suspended, moving, outdated, .. } = known;
-        Cow::Owned(Self { backed_up, backup_problem, backup_suspended, moving, outdated, ..self.clone() })
+        let Self { backed_up, backup_problem, backup_suspended, lost, moving, outdated, .. } = known;
+        Cow::Owned(Self {
+            backed_up,
+            backup_problem,
+            backup_suspended,
+            lost,
+            moving,
+            outdated,
+            ..self.clone()
+        })
     }
 
     fn view(store: &Store) -> Response {
@@ -141,6 +149,13 @@ impl Writer<'_> {
     pub(crate) fn suspend_backups(&mut self, volume: &str, suspended: bool) -> Outcome {
         let mut cluster = (*self.cluster()?).clone();
         spec_of(&mut cluster, volume)?.backup_suspended = suspended;
+        self.put_cluster(cluster);
+        Ok(Answer::Done)
+    }
+
+    pub(crate) fn note_loss(&mut self, volume: &str, lost: bool) -> Outcome {
+        let mut cluster = (*self.cluster()?).clone();
+        spec_of(&mut cluster, volume)?.lost = lost.then_some(self.at);
         self.put_cluster(cluster);
         Ok(Answer::Done)
     }
