@@ -267,6 +267,16 @@ impl Engine {
                 kind: EngineErrorKind::Other,
                 message: format!("{kind} {} is not in this node's memory any more", mount.name),
             })?;
+            // A declaration names owners by their numbers in the container.
+            if let Some((user, group)) = self.remapped_root() {
+                let shifted = |first: u32, own: Option<u32>| Some(first.saturating_add(own.unwrap_or(0)));
+                let given =
+                    std::os::unix::fs::chown(&path, shifted(user, mount.uid), shifted(group, mount.gid));
+                given.map_err(|error| EngineError {
+                    kind: EngineErrorKind::Other,
+                    message: format!("{kind} {} cannot be given to its owner: {error}", mount.name),
+                })?;
+            }
             Ok(create::file(&path, mount.path(kind)))
         });
         mounts.collect()

@@ -147,6 +147,8 @@ fn network_mode(request: &ContainerRequest) -> Option<String> {
 fn security_opt(security: &Security) -> Vec<String> {
     let options = [
         (!security.new_privileges, "no-new-privileges"),
+        // An engine may be configured to forbid them where nothing is said.
+        (security.new_privileges, "no-new-privileges=false"),
         (security.seccomp_unconfined, "seccomp=unconfined"),
         (security.apparmor_unconfined, "apparmor=unconfined"),
     ];

@@ -23,6 +23,7 @@ mod docker_api;
 mod error;
 mod exec;
 mod follower;
+mod hidden;
 pub mod hold;
 mod images;
 mod last_words;
@@ -44,7 +45,7 @@ use std::{
     path::PathBuf,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
 };
 
@@ -100,6 +101,7 @@ struct Inner {
     devices: Devices,
     /// Where the engine keeps what is its, once it has said so.
     root: Mutex<Option<String>>,
+    remaps_users: AtomicBool,
     refused: Refused,
     images: Option<Images>,
 }
@@ -148,6 +150,7 @@ impl Engine {
             own: own.iter().filter_map(|path| Some(clean(path.canonicalize().ok()?.to_str()?))).collect(),
             devices,
             root: Mutex::new(None),
+            remaps_users: AtomicBool::new(false),
             refused: Refused::default(),
             images,
         }))
@@ -187,6 +190,14 @@ impl Engine {
     /// Where it keeps images and containers, once it has said so.
     pub fn root(&self) -> Option<String> {
         self.0.root.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+
+    /// With `userns-remap`: the user and the group of this machine that are root in containers. The
+    /// engine names its directory after them.
+    fn remapped_root(&self) -> Option<(u32, u32)> {
+        let root = self.root().filter(|_| self.0.remaps_users.load(Ordering::Relaxed))?;
+        let (user, group) = root.rsplit('/').next()?.split_once('.')?;
+        Some((user.parse().ok()?, group.parse().ok()?))
     }
 
     /// What no service gets.

@@ -28,6 +28,8 @@ pub const ISOLATED: &str = "orch-isolated";
 static ISOLATING: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
 /// The option that keeps containers of a bridge apart.
 const TALK: &str = "com.docker.network.bridge.enable_icc";
+/// The option of a network that says how large its packets may be, in bytes.
+const MTU: &str = "com.docker.network.driver.mtu";
 /// The option that names a bridge.
 const BRIDGE: &str = "com.docker.network.bridge.name";
 
@@ -41,8 +43,8 @@ impl Engine {
         let name = engine_name(network);
         let mut same = named(&client, &name).await?;
         if same.is_empty() {
-            match client.create_network(request(&name, network, ours)).await {
-                Ok(_) | Err(DockerError::DockerResponseServerError { status_code: 409, .. }) => {}
+            match create(&client, request(&name, network, ours)).await {
+                Ok(()) | Err(DockerError::DockerResponseServerError { status_code: 409, .. }) => {}
                 Err(error) => return Err(chain(&error)),
             }
             // Two at once: newer engines refuse the second, Docker 20.10 makes it, and then no
@@ -74,7 +76,7 @@ impl Engine {
                 labels: Some(ours.map(|(key, value)| (key.clone(), value.clone())).collect()),
                 ..NetworkCreateRequest::default()
             };
-            if let Err(error) = client.create_network(request).await {
+            if let Err(error) = create(&client, request).await {
                 tracing::debug!(error = chain(&error), "no network for containers that are in none");
             }
             same = named(&client, ISOLATED).await.ok()?;
@@ -150,6 +152,16 @@ impl Engine {
         }
         Ok(())
     }
+}
+
+/// The engine gives the `mtu` of its configuration to its default bridge alone. Where a site had to
+/// lower it, larger packets to other machines are lost.
+async fn create(client: &Docker, mut request: NetworkCreateRequest) -> Result<(), DockerError> {
+    let default = named(client, "bridge").await.unwrap_or_default().pop();
+    if let Some(mtu) = default.and_then(|default| default.options?.remove(MTU)) {
+        request.options.get_or_insert_default().insert(MTU.to_owned(), mtu);
+    }
+    client.create_network(request).await.map(drop)
 }
 
 /// The networks of exactly this name, always in the same order.

@@ -11,7 +11,7 @@ use std::{
 
 use agent_core::{
     engine::{Cause, Change, ContainerChange, ContainerView, EngineError, EngineErrorKind},
-    event::{EngineFacts, Event},
+    event::{EngineFacts, Event, Part},
 };
 use bollard::{
     Docker,
@@ -27,7 +27,7 @@ use tokio::{sync::mpsc, time::Instant};
 use super::{
     Engine, cause,
     error::{Doing, chain, sorted},
-    product, view,
+    hidden, product, view,
 };
 use crate::{kept::keeper::Keeper, ours::Ours};
 
@@ -52,13 +52,18 @@ const ACTIONS: [&str; 9] =
 pub async fn watch(engine: Engine, ours: Ours, kept: Keeper, events: mpsc::Sender<Event>) {
     let mut pause = PAUSE.0;
     let mut told = String::new();
+    let mut known = HashSet::new();
     loop {
-        let broken = match tokio::time::timeout(GREETING, engine.greet(ours)).await {
+        let greeting = async { all_listed(engine.greet(ours).await?, &known, &events).await };
+        let broken = match tokio::time::timeout(GREETING, greeting).await {
             Ok(Ok(greeting)) => {
                 told.clear();
+                known = greeting.containers.iter().map(|container| container.id.clone()).collect();
                 let began = Instant::now();
-                let (broken, ()) =
-                    tokio::join!(relay(&engine, greeting, &kept, &events), engine.end_former_verifiers(ours));
+                let (broken, ()) = tokio::join!(
+                    relay(&engine, greeting, (&kept, &mut known), &events),
+                    engine.end_former_verifiers(ours)
+                );
                 // An engine that breaks again at once is not asked more and more often.
                 if began.elapsed() > PAUSE.1 {
                     pause = PAUSE.0;
@@ -78,6 +83,21 @@ pub async fn watch(engine: Engine, ours: Ours, kept: Keeper, events: mpsc::Sende
         tokio::time::sleep(pause).await;
         pause = (pause * 2).min(PAUSE.1);
     }
+}
+
+/// # Errors
+/// One of the containers that were `known` before runs, and the engine does not list it.
+async fn all_listed(
+    greeting: Greeting,
+    known: &HashSet<String>,
+    events: &mpsc::Sender<Event>,
+) -> Result<Greeting, EngineError> {
+    let listed: HashSet<&String> = greeting.containers.iter().map(|container| &container.id).collect();
+    let unlisted: Vec<String> = known.iter().filter(|id| !listed.contains(id)).cloned().collect();
+    let problem = tokio::task::spawn_blocking(move || hidden::problem(&unlisted)).await.unwrap_or_default();
+    let problems = problem.iter().cloned().collect();
+    drop(events.send(Event::Problems { of: Part::Engine, problems }).await);
+    problem.map_or(Ok(greeting), |message| Err(EngineError { kind: EngineErrorKind::Unavailable, message }))
 }
 
 type Messages = stream::BoxStream<'static, Result<EventMessage, DockerError>>;
@@ -114,6 +134,8 @@ impl Engine {
         let facts = EngineFacts { volumes: named(listed.volumes), ..facts(&client, &info) };
         self.0.cpu_millis.store(facts.cpu_millis, Ordering::Relaxed);
         self.knows_root(info.docker_root_dir.as_deref());
+        let remaps_users = info.security_options.iter().flatten().any(|option| option == "name=userns");
+        self.0.remaps_users.store(remaps_users, Ordering::Relaxed);
         let mut changes = subscribe(&client, &info, ("container", &ACTIONS), ours.filters());
         let volumes = subscribe(&client, &info, ("volume", &["create", "destroy"]), HashMap::new());
         let mut meanwhile = Vec::new();
@@ -224,7 +246,12 @@ fn subscribe(
 }
 
 /// Tells the agent everything until the stream breaks; answers why it did.
-async fn relay(engine: &Engine, greeting: Greeting, kept: &Keeper, events: &mpsc::Sender<Event>) -> String {
+async fn relay(
+    engine: &Engine,
+    greeting: Greeting,
+    (kept, known): (&Keeper, &mut HashSet<String>),
+    events: &mpsc::Sender<Event>,
+) -> String {
     let Greeting { facts, containers, changes, volumes } = greeting;
     tracing::info!(version = %facts.version, api = %facts.api, containers = containers.len(), "the engine is ready");
     containers.iter().for_each(|container| kept.follow(&container.id));
@@ -234,7 +261,7 @@ async fn relay(engine: &Engine, greeting: Greeting, kept: &Keeper, events: &mpsc
         return GONE.to_owned();
     }
     tokio::select! {
-        broken = relay_containers(changes, kept, events) => broken,
+        broken = relay_containers(changes, kept, known, events) => broken,
         () = relay_volumes(engine, volumes, events) => GONE.to_owned(),
     }
 }
@@ -259,6 +286,7 @@ async fn relay_volumes(engine: &Engine, changes: Messages, events: &mpsc::Sender
 async fn relay_containers(
     mut changes: stream::BoxStream<'static, Result<Told, DockerError>>,
     kept: &Keeper,
+    known: &mut HashSet<String>,
     events: &mpsc::Sender<Event>,
 ) -> String {
     // The engine's flag stays for a container's life, so it is news only where no event said it.
@@ -269,9 +297,15 @@ async fn relay_containers(
                 let Some(ended) = change(message) else { continue };
                 let out_of_memory = out_of_memory && !told_of_memory.contains(&ended.id);
                 match ended.change {
-                    Change::Started => kept.follow(&ended.id),
+                    Change::Started => {
+                        known.insert(ended.id.clone());
+                        kept.follow(&ended.id);
+                    }
                     Change::OutOfMemory => drop(told_of_memory.insert(ended.id.clone())),
-                    Change::Destroyed => drop(told_of_memory.remove(&ended.id)),
+                    Change::Destroyed => {
+                        known.remove(&ended.id);
+                        told_of_memory.remove(&ended.id);
+                    }
                     _ => {}
                 }
                 let causes =

@@ -139,6 +139,8 @@ pub enum Event {
 /// A part of the node that may have problems of its own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Part {
+    /// The container engine.
+    Engine,
     /// The mesh process.
     Mesh,
     /// The networks' bridges, routes and rules.

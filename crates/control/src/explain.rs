@@ -8,7 +8,7 @@ use model::{
     alert::Delivery,
     compat,
     id::NodeId,
-    node::{Availability, FULL_DISK, Node, NodeClass, NodeState},
+    node::{Availability, FULL_DISK, HIDDEN_CONTAINERS, Node, NodeClass, NodeState},
     request::Waiting,
     route::{IngressPort, PortTls},
     service::{Mode, Promotion, RolloutState, Service, Slot},
@@ -226,7 +226,10 @@ fn waiting_node(store: &Store, node: &Node) -> Option<Waiting> {
         },
         (NodeState::Joining, _) => "joined, but its agent has not connected yet".into(),
         // Other problems follow from this one.
-        (NodeState::Ready, _) if !node.facts.engine_ok => "its container engine does not answer".into(),
+        (NodeState::Ready, _) if !node.facts.engine_ok => {
+            let hidden = node.facts.problems.iter().find(|problem| problem.starts_with(HIDDEN_CONTAINERS));
+            hidden.map_or("its container engine does not answer", |problem| problem).into()
+        }
         (NodeState::Ready, Availability::Drain) if node.facts.problems.is_empty() => {
             drain_sentence(store, node)?
         }

@@ -117,6 +117,9 @@ pub struct Facts {
     pub standby: bool,
 }
 
+/// Begins the problem of a node whose engine has lost sight of containers.
+pub const HIDDEN_CONTAINERS: &str = "containers run that its engine no longer lists";
+
 impl Facts {
     /// The problem that tells of a full disk.
     pub fn full_disk(&self) -> Option<&String> {

@@ -1,5 +1,11 @@
 //! The engine dies, restarts, freezes.
 
+use std::fs;
+
+use serde_json::json;
+use tests::command::run;
+use tests::image::MIMIC_1;
+
 use super::{CALM, PATIENCE, Site};
 
 /// An engine that keeps its containers when it is killed ends them when it starts again, unless it is told otherwise
@@ -73,4 +79,43 @@ impl Site {
     fn only_one_of(&self, service: &str) -> tests::cluster::containers::Container {
         self.running(service).into_iter().next().expect("a running container")
     }
+}
+
+fn configure(site: &Site, settings: serde_json::Value) {
+    fs::write(site.host().disk().join("daemon.json"), settings.to_string()).expect("a configuration");
+    site.host().engine().restart().expect("restarted");
+}
+
+#[test]
+fn container_that_its_engine_has_lost_sight_of_gets_no_successor() {
+    let Some(site) = Site::start("hidden containers") else { return };
+    configure(&site, json!({ "live-restore": true }));
+    site.create("web", 1, &[MIMIC_1]);
+    let (ids, engine) = (site.ids("web"), site.host().engine());
+    // As with another image store, which not every engine has.
+    let (known, aside) = (site.host().disk().join("docker/containers"), site.host().disk().join("aside"));
+    engine.stop().expect("stopped");
+    fs::rename(&known, &aside).expect("moved");
+    engine.start().expect("started");
+    let is_told = || site.ok(&["status"]).contains("its engine no longer lists").then_some(());
+    site.cluster.ask("the node's problem", PATIENCE, is_told).expect("it is told");
+    assert_eq!(engine.lines(&["ps", "--all", "--quiet"]).expect("listed"), [""; 0]);
+    engine.stop().expect("stopped");
+    fs::rename(&aside, &known).expect("moved back");
+    engine.start().expect("started");
+    let is_over = || site.ok(&["status"]).contains("nothing waits").then_some(());
+    site.cluster.ask("the problem's end", PATIENCE, is_over).expect("it is over");
+    site.stays("web", &ids);
+}
+
+#[test]
+fn settings_of_the_engine_leave_a_declaration_its_meaning() {
+    let Some(site) = Site::start("a configured engine") else { return };
+    configure(&site, json!({ "mtu": 1400, "no-new-privileges": true }));
+    site.ok(&["policy", "set", "grants", "--service", "web", "--grant-new-privileges"]);
+    site.create("web", 1, &["--security-opt", "no-new-privileges=false", MIMIC_1]);
+    let pid = site.node().engine().inspect(&site.only("web").id, "{{.State.Pid}}").expect("it runs");
+    let read = |path: &str| run(site.host().command("cat").arg(format!("/proc/{pid}/{path}"))).expect("read");
+    assert!(read("status").contains("NoNewPrivs:\t0"));
+    assert_eq!(read("root/sys/class/net/eth0/mtu").trim(), "1400");
 }
