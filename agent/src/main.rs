@@ -36,6 +36,7 @@ mod ours;
 mod probe;
 mod program;
 mod renew;
+mod resolvers;
 mod run;
 mod sharing;
 mod sock_diag;

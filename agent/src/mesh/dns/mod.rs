@@ -6,11 +6,10 @@
 //! hears nothing waits five for its next try. The first question of a container that the agent has
 //! not seen running yet may take one more.
 //!
-//! Reading order: `server` (sockets), `message` (questions and our answers), `forward` and `resolvers` (the others').
+//! Reading order: `server` (sockets), `message` (questions and our answers), `forward` (the others').
 
 mod forward;
 mod message;
-mod resolvers;
 mod server;
 
 use std::{
@@ -24,9 +23,8 @@ use mesh::Table;
 use model::id::NetworkId;
 use tokio_util::sync::CancellationToken;
 
-pub use resolvers::Resolvers;
-
 use super::proxy::ProxyState;
+use crate::resolvers::Resolvers;
 
 /// Where names are asked for.
 const PORT: u16 = 53;

@@ -22,8 +22,9 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{forward, message::Question, resolvers::Resolvers};
+use super::{forward, message::Question};
 use crate::mesh::{ports, proxy::ProxyState, sockets::Kind};
+use crate::resolvers::Resolvers;
 
 /// Questions of a network that are forwarded at a time; what comes beyond is dropped, and the
 /// asker asks again.
