@@ -2,13 +2,14 @@
 //!
 //! In come a request and the certificates that vouch for the server beside those of the machine; out
 //! goes an answer of bounded size, or why there is none, in words that a person can act on. Nothing is
-//! followed or sent twice here, and no proxy of the environment is used: a request may hold a login.
+//! followed or sent twice here, and the machine's proxy is not used unless `ORCH_HTTPS_PROXY` names it:
+//! a request may hold a login.
 //! Limits on time are the caller's, who knows what waits.
 
 use std::{error::Error as _, sync::Arc};
 
 use bytes::{Bytes, BytesMut};
-use reqwest::{StatusCode, header::HeaderMap, redirect::Policy};
+use reqwest::{ClientBuilder, NoProxy, Proxy, StatusCode, header::HeaderMap, redirect::Policy};
 use rustls::{CertificateError, ClientConfig, RootCertStore};
 use rustls_pki_types::{CertificateDer, pem::PemObject as _};
 
@@ -86,6 +87,20 @@ pub fn tls(trust: Trust<'_>) -> Result<ClientConfig, Error> {
 /// # Errors
 /// The declared certificates are damaged.
 pub fn client(authority: Option<&str>, user_agent: &str) -> Result<Client, Error> {
+    let proxy = std::env::var("ORCH_HTTPS_PROXY").ok().filter(|proxy| !proxy.is_empty());
+    client_through(proxy.as_deref(), authority, user_agent)
+}
+
+/// The same through a web proxy, for what is encrypted and not exempted by `NO_PROXY`.
+///
+/// # Errors
+/// As [`client`], or the proxy is no URL.
+pub fn client_through(
+    proxy: Option<&str>,
+    authority: Option<&str>,
+    user_agent: &str,
+) -> Result<Client, Error> {
+    let proxy = proxy.map(Proxy::https).transpose().map_err(|error| why(&error))?;
     let client = Client::builder()
         .tls_backend_preconfigured(tls(Trust::MachineAnd(authority))?)
         .user_agent(user_agent)
@@ -94,9 +109,9 @@ pub fn client(authority: Option<&str>, user_agent: &str) -> Result<Client, Error
         .pool_max_idle_per_host(0)
         .redirect(Policy::none())
         .retry(reqwest::retry::never())
-        .no_proxy()
-        .build();
-    client.map_err(|error| why(&error))
+        .no_proxy();
+    let through = |client: ClientBuilder, proxy: Proxy| client.proxy(proxy.no_proxy(NoProxy::from_env()));
+    proxy.into_iter().fold(client, through).build().map_err(|error| why(&error))
 }
 
 /// Asks, and reads an answer of so many bytes at most.

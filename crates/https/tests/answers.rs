@@ -100,3 +100,20 @@ async fn a_certificate_that_no_authority_can_help_says_what_is_wrong_with_it() {
     let authority = said(authority).await;
     assert!(authority.contains("CA:TRUE"), "{authority}");
 }
+
+#[tokio::test]
+async fn a_proxy_is_asked_for_a_tunnel_and_sees_no_request() {
+    let proxy = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("http://{}", proxy.local_addr().unwrap());
+    let heard = std::thread::spawn(move || {
+        let mut line = String::new();
+        let mut reader = std::io::BufReader::new(proxy.accept().unwrap().0);
+        std::io::BufRead::read_line(&mut reader, &mut line).unwrap();
+        line
+    });
+    let client = https::client_through(Some(&url), None, "test").unwrap();
+    https::ask(client.get("https://acme.invalid/directory"), 100).await.expect_err("it hangs up");
+    // Ends the wait of a proxy that was not asked.
+    drop(std::net::TcpStream::connect(url.trim_start_matches("http://")));
+    assert_eq!(heard.join().unwrap(), "CONNECT acme.invalid:443 HTTP/1.1\r\n");
+}
