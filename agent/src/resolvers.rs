@@ -36,16 +36,13 @@ impl Resolvers {
     }
 }
 
-/// A stub on loopback only stands for others: it is asked when there are no others.
+/// In the file's order, as the host asks them: one on loopback may know names that the others do not.
 fn parse(text: &str) -> Vec<IpAddr> {
     let named = text.lines().filter_map(|line| {
         let mut words = line.split_whitespace();
         (words.next()? == "nameserver").then(|| words.next()).flatten()?.parse().ok()
     });
-    let (stubs, others): (Vec<IpAddr>, Vec<IpAddr>) = named.partition(IpAddr::is_loopback);
-    let mut list = if others.is_empty() { stubs } else { others };
-    list.truncate(MOST);
-    list
+    named.take(MOST).collect()
 }
 
 #[cfg(test)]
@@ -53,10 +50,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_stub_is_asked_only_when_there_is_nobody_else() {
+    fn servers_are_asked_in_the_order_of_the_file() {
         let check = |text: &str| parse(text).iter().map(ToString::to_string).collect::<Vec<_>>();
         let both = "# mine\nnameserver 127.0.0.53\nnameserver 192.0.2.1\noptions edns0\nnameserver ::x\n";
-        assert_eq!(check(both), ["192.0.2.1"]);
+        assert_eq!(check(both), ["127.0.0.53", "192.0.2.1"]);
         assert_eq!(check("search example.org\nnameserver 127.0.0.53\n"), ["127.0.0.53"]);
         assert_eq!(check(""), [""; 0]);
     }

@@ -75,8 +75,20 @@ pub fn sorted(doing: Doing, error: &DockerError) -> EngineError {
         }
         other => (Kind::Other, chain(other)),
     };
+    let message = with_remedy(message);
     // Of a share that cannot be mounted the engine quotes the options, and everybody reads this.
     EngineError { kind, message: without_passwords(&message).into_owned() }
+}
+
+/// An engine's message with what an admin does about it, where that is not plain.
+pub fn with_remedy(message: String) -> String {
+    if !message.contains("No chain/target/match by that name") {
+        return message;
+    }
+    // In front, since messages are cut.
+    format!(
+        "the engine's packet rules are gone, as after `nft flush ruleset`: systemctl restart docker ({message})"
+    )
 }
 
 fn of_status(doing: Doing, status: u16, message: &str) -> Kind {

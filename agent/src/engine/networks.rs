@@ -45,7 +45,7 @@ impl Engine {
         if same.is_empty() {
             match create(&client, request(&name, network, ours)).await {
                 Ok(()) | Err(DockerError::DockerResponseServerError { status_code: 409, .. }) => {}
-                Err(error) => return Err(chain(&error)),
+                Err(error) => return Err(super::error::with_remedy(chain(&error))),
             }
             // Two at once: newer engines refuse the second, Docker 20.10 makes it, and then no
             // container can use either.

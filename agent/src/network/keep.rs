@@ -2,6 +2,7 @@
 
 use std::{
     net::{IpAddr, SocketAddr},
+    path::Path,
     sync::PoisonError,
     time::Duration,
 };
@@ -19,13 +20,16 @@ use tokio::{
 };
 
 use super::{Networks, REMEDY, kernel, plan, rules};
-use crate::engine::Engine;
+use crate::{engine::Engine, resolvers::Resolvers};
 
 /// An engine that is not there yet is no reason to wait.
 const ASK_ENGINE: Duration = Duration::from_secs(3);
 
 /// For a manager's name: a name server that is away holds no network back.
 const LOOKUP: Duration = Duration::from_secs(1);
+
+/// Where the machine's name servers are named: behind systemd's stub, in the second.
+const RESOLV_CONFS: [&str; 2] = ["/etc/resolv.conf", "/run/systemd/resolve/resolv.conf"];
 
 /// How often everything is looked at again: an admin's mistake lasts no longer.
 const MEND: Duration = Duration::from_secs(5);
@@ -81,6 +85,7 @@ impl Networks {
         let present = kernel::index(&name)?;
         if present.is_none() {
             self.refuse_managers(network).await?;
+            refuse_resolvers(network, &RESOLV_CONFS.map(Path::new))?;
         }
         kernel.refuse_overlap(network, present).await?;
         let alias = plan::bridge_alias(self.0.ours.node);
@@ -145,7 +150,7 @@ impl Networks {
                 // What is left of before may be what stands in the way.
                 let mended = made.and(self.tidy(&engine, &networks).await);
                 busy = mended != Ok(false);
-                let outcome = mended.map(drop);
+                let outcome = mended.and_then(|_| if networks.is_empty() { Ok(()) } else { forwards() });
                 if outcome != last {
                     let problems: Vec<String> = outcome.clone().err().into_iter().collect();
                     for problem in &problems {
@@ -196,6 +201,25 @@ impl Networks {
     }
 }
 
+/// A network with the address of a name server would take all names from this machine.
+fn refuse_resolvers(network: &NetworkRoute, files: &[&Path]) -> Result<(), String> {
+    let mut servers = files.iter().flat_map(|file| Resolvers::new(file).list());
+    let is_in = |server: &IpAddr| matches!(server, IpAddr::V4(ip) if base_of(*ip) == network.base);
+    servers.find(is_in).map_or(Ok(()), |server| {
+        Err(format!("its addresses, {}, hold the name server {server}; {REMEDY}", plan::whole(network)))
+    })
+}
+
+/// The engine turns forwarding on when it starts; `sysctl --system` may turn it off again.
+fn forwards() -> Result<(), String> {
+    match std::fs::read_to_string("/proc/sys/net/ipv4/ip_forward") {
+        Ok(value) if value.trim() == "0" => {
+            Err("containers reach no other machine: set net.ipv4.ip_forward to 1".to_owned())
+        }
+        _ => Ok(()),
+    }
+}
+
 /// The names of this machine's bridges for networks that have one of these aliases.
 fn bridges(aliases: &[&str]) -> Vec<String> {
     let links = std::fs::read_dir("/sys/class/net").into_iter().flatten().flatten();
@@ -209,10 +233,7 @@ fn bridges(aliases: &[&str]) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use std::{
-        path::Path,
-        sync::{Arc, Mutex},
-    };
+    use std::sync::{Arc, Mutex};
 
     use model::id::{ClusterId, NetworkId, NodeId};
 
@@ -220,7 +241,7 @@ mod tests {
     use crate::ours::Ours;
 
     #[tokio::test]
-    async fn network_that_holds_a_managers_address_is_not_made() {
+    async fn network_that_holds_the_address_of_a_manager_or_a_name_server_is_not_made() {
         let managers = Arc::new(Mutex::new(vec!["10.64.0.1:7420".into(), "10.128.0.10:7420".into()]));
         let networks =
             Networks::new(Ours { cluster: ClusterId(1), node: NodeId(1) }, Path::new(""), managers, 0);
@@ -231,5 +252,10 @@ mod tests {
         let refusal = networks.refuse_managers(&at(128)).await.unwrap_err();
         assert!(refusal.contains("the manager at 10.128.0.10:7420"), "{refusal}");
         assert_eq!(networks.refuse_managers(&at(129)).await, Ok(()));
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, "nameserver 10.130.0.53\n").unwrap();
+        let refusal = refuse_resolvers(&at(130), &[file.path()]).unwrap_err();
+        assert!(refusal.contains("the name server 10.130.0.53"), "{refusal}");
+        assert_eq!(refuse_resolvers(&at(129), &[file.path()]), Ok(()));
     }
 }

@@ -58,6 +58,10 @@ fn containers_reach_services_of_their_network_by_name_on_whatever_node() {
     flush.args(["flush", "ruleset"]);
     tests::command::run(&mut flush).expect("nft");
     told(&site, "near", &["get", "mariadb:8080", "/version"]);
+    let mut closed = site.host(0).command("sh");
+    tests::command::run(closed.args(["-c", "echo 0 > /proc/sys/net/ipv4/ip_forward"])).expect("set");
+    let is_told = || site.ok(&["status"]).contains("set net.ipv4.ip_forward to 1").then_some(());
+    site.cluster.ask("the node's problem", PATIENCE, is_told).expect("it is told");
     site.ok(&["service", "update", "far", "--detach", "--network-add", "name=shop,alias=NEAR"]);
     let why = site.ok(&["why", "near"]);
     assert!(why.contains("service far is called \"near\" in network shop too"), "{why}");

@@ -66,8 +66,15 @@ impl Names {
                 Ok(stop) => drop(running.insert(id, (gateway, stop))),
                 Err(error) => {
                     let name = &network.route.name;
-                    problems
-                        .push(format!("names in network {name} cannot be answered at {gateway}: {error}"));
+                    let hint = match error.kind() {
+                        std::io::ErrorKind::AddrInUse => {
+                            "; have this machine's name server listen on its own addresses only"
+                        }
+                        _ => "",
+                    };
+                    problems.push(format!(
+                        "names in network {name} cannot be answered at {gateway}: {error}{hint}"
+                    ));
                 }
             }
         }
