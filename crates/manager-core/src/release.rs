@@ -191,10 +191,7 @@ impl Manager {
         if spec.update.order == UpdateOrder::Auto {
             spec.update.order = if start_first { UpdateOrder::StartFirst } else { UpdateOrder::StopFirst };
         }
-        // It means the same, and a leader of 0.2 would refuse each change of the service otherwise.
-        for http in spec.ports.iter_mut().filter_map(|port| port.http.as_mut()) {
-            http.try_timeout = http.try_timeout.min(http.timeout);
-        }
+        compat::shorten_tries(&mut spec);
         Ok(Arc::new(spec))
     }
 

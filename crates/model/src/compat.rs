@@ -1,7 +1,7 @@
 //! What a declaration may say that programs of an earlier version do not know. They skip unknown
 //! fields in silence, so nothing of this may be left to them.
 //!
-//! Each function names the first such setting in words, or returns `None`.
+//! Each `unknown_to` function names the first such setting in words, or returns `None`.
 
 use crate::{
     container::{ContainerSpec, Mount, MountSource, Tmpfs},
@@ -100,4 +100,12 @@ pub fn unknown_to_old_manager(spec: &ServiceSpec) -> Option<&'static str> {
         (!spec.name.chars().all(is_plain), "such a name"),
     ]);
     others.or_else(|| unknown_to_old_client(spec))
+}
+
+/// Makes no try of a request longer than the whole, which means the same. Programs of 0.2 refuse a
+/// declaration with a longer one, such as today's default.
+pub fn shorten_tries(spec: &mut ServiceSpec) {
+    for http in spec.ports.iter_mut().filter_map(|port| port.http.as_mut()) {
+        http.try_timeout = http.try_timeout.min(http.timeout);
+    }
 }

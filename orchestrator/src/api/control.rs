@@ -118,13 +118,7 @@ impl control_server::Control for Control {
                 "watches, backups, logs and commands have methods of their own",
             ));
         }
-        let reply = to_reply(
-            async {
-                self.loses_nothing(&call).await?;
-                self.once(&call).await
-            }
-            .await,
-        );
+        let reply = to_reply(self.once_for_its_version(&call).await);
         if call.place.is_some() {
             self.context.answered(call.peer.address().ip(), weight(&reply));
         }

@@ -181,10 +181,13 @@ fn a_client_of_before_drops_no_setting_that_it_does_not_know() {
         call.version = version.into();
         client::block_on(client.send(call)).map(|reply| reply.response).map_err(|error| error.to_string())
     };
-    for (name, flags) in [("plain", &[][..]), ("newer", &["--shm-size", "128m"])] {
+    for (name, flags) in
+        [("plain", &["--publish", "published=80,target=8080,http"][..]), ("newer", &["--shm-size", "128m"])]
+    {
         ctl.ok(&create(name, flags)).expect("created");
         let Ok(Response::Service(view)) = ask(&Request::GetService(name.into()), "") else { panic!("read") };
         let mut spec = (*view.service.spec).clone();
+        assert!(spec.ports.iter().flat_map(|port| &port.http).all(|http| http.try_timeout <= http.timeout));
         spec.template.container.runtime = Default::default();
         let (service, expected) = (name.into(), view.service.generation);
         let refusal = ask(&Request::UpdateService { service, expected, spec: spec.into() }, "").err();

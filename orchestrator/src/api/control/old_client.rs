@@ -1,23 +1,35 @@
 //! An `orchctl` of 0.2 changes a service or a policy by reading it and sending it back whole,
 //! without the settings that it does not know.
 
+use std::sync::Arc;
+
 use model::{
     cluster::{Object, ObjectKind},
     compat,
-    request::{ApiError, Consistency, ErrorCode, Request, Response},
+    request::{ApiError, Consistency, ErrorCode, Reply, Request, Response},
 };
 
 use super::{Asker, Call, Control};
 
 impl Control {
+    /// The one answer to a call of any client.
+    pub(super) async fn once_for_its_version(&self, call: &Call) -> Result<Reply, ApiError> {
+        // A call that was handed on is looked at where it came in.
+        if !call.raw.version.is_empty() || !call.raw.on_behalf_of.is_empty() {
+            return self.once(call).await;
+        }
+        self.loses_nothing(call).await?;
+        let mut reply = self.once(call).await?;
+        if let Response::Service(view) = &mut reply.response {
+            compat::shorten_tries(Arc::make_mut(&mut view.service.spec));
+        }
+        Ok(reply)
+    }
+
     /// # Errors
     /// The call is such a change, and would drop a setting. What is changed after this look makes
     /// it fail by its generation.
-    pub(super) async fn loses_nothing(&self, call: &Call) -> Result<(), ApiError> {
-        // A call that was handed on has been looked at where it came in.
-        if !call.raw.version.is_empty() || !call.raw.on_behalf_of.is_empty() {
-            return Ok(());
-        }
+    async fn loses_nothing(&self, call: &Call) -> Result<(), ApiError> {
         let (name, read) = match &call.request {
             Request::UpdateService { service, spec, .. } => {
                 (&spec.name, Request::GetService(service.clone()))
