@@ -25,6 +25,9 @@ use crate::{
     task::Task,
 };
 
+/// Said of a container that runs on after the kernel has killed a process in it.
+const CHILD_KILLED: &str = "since its start the kernel has killed one of its processes: out of memory";
+
 /// A container that never answered well is asked so often, or as often as is declared.
 const STARTING_INTERVAL: Duration = Duration::from_millis(500);
 
@@ -191,6 +194,11 @@ impl Container {
             Some(cause) if matches!(health, Health::Unhealthy | Health::Unready) => {
                 (health, format!("{}; {why}", cause.message))
             }
+            // Behind what is wrong now: it may be long ago.
+            _ if self.out_of_memory.is_some() && !why.is_empty() => {
+                (health, format!("{why}; {CHILD_KILLED}"))
+            }
+            _ if self.out_of_memory.is_some() => (health, CHILD_KILLED.to_owned()),
             _ => (health, why),
         }
     }

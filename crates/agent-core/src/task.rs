@@ -373,7 +373,7 @@ impl Task {
             container.out_of_memory.is_some_and(|at| context.now.since(at) <= MEMORY_EXPLAINS);
         let mut exit = Exit { code, oom: lacked_memory && killed, message: String::new() };
         // A start script ends with a code of its own when its JVM was killed.
-        if lacked_memory && !killed && code != 0 {
+        if lacked_memory && !killed {
             let child = exit::words(&Exit { oom: true, ..exit.clone() }, self.spec());
             exit.message = format!("one of its processes was {child}; {}", exit::words(&exit, self.spec()));
         }
@@ -428,7 +428,9 @@ impl Task {
         let is_unfinished =
             |own: &Assignment| own.is_replica && own.restart.condition == RestartCondition::OnFailure;
         let may_be_stopped = away || container.signalled;
-        let interrupted = may_be_stopped && self.assignment.as_ref().is_some_and(is_unfinished);
+        // Nor has a start script whose program was killed for memory.
+        let starved = container.out_of_memory.is_some_and(|at| context.now.since(at) <= MEMORY_EXPLAINS);
+        let interrupted = (may_be_stopped || starved) && self.assignment.as_ref().is_some_and(is_unfinished);
         container.phase = Phase::Ended;
         container.ports.clear();
         if attempt != self.attempt || self.leaving || self.observed.state.is_terminal() {
@@ -572,15 +574,17 @@ impl Task {
         self.note_start(&id, health);
         let observed = &mut self.observed;
         if !why.is_empty() || !matches!(observed.health, Health::None | Health::Healthy) {
-            observed.message = why;
+            observed.message.clone_from(&why);
         }
-        // Not in place of why the last attempt ended.
-        if !unkept.is_empty() && matches!(health, Health::None | Health::Healthy) && observed.exit.is_none() {
+        let is_well = matches!(health, Health::None | Health::Healthy);
+        if !unkept.is_empty() && is_well {
+            let last_end = observed.exit.as_ref().map(|exit| format!("last end: {}; ", exit.message));
+            let before = if why.is_empty() { last_end.unwrap_or_default() } else { format!("{why}; ") };
             observed.message = format!(
-                "{unkept}: the image's VOLUME begins empty after each restart; mount one to keep its data"
+                "{before}{unkept}: the image's VOLUME begins empty after each restart; mount one to keep its data"
             );
         }
-        if !hook_failure.is_empty() && matches!(health, Health::None | Health::Healthy) {
+        if !hook_failure.is_empty() && is_well {
             observed.message = hook_failure.into();
         }
         observed.attempt = self.attempt;
