@@ -242,6 +242,13 @@ impl<'a> Standing<'a> {
             (TaskState::Failed, _) => Some(format!("{} failed{message}", place())),
             (TaskState::Running, Health::Unhealthy) => Some(format!("{} is unhealthy{message}", place())),
             (TaskState::Running, Health::Unready) => Some(format!("{} is not ready{message}", place())),
+            (TaskState::Running, Health::Starting) if self.overdue && message.is_empty() => {
+                let limit = service.spec.update.progress_deadline.as_secs();
+                Some(format!(
+                    "{} did not become healthy within {limit} s: its health check fails, or has a longer interval",
+                    place()
+                ))
+            }
             _ if self.overdue => {
                 let limit = service.spec.update.progress_deadline.as_secs();
                 let state = task.observed.state;
