@@ -57,6 +57,14 @@ pub fn draft(create: &Create, base: ServiceSpec) -> Result<(ServiceSpec, Problem
         }
     }
     flags::apply(&create.flags, &mut spec, &mut problems);
+    // As for docker, an empty entry point takes that of the image away.
+    let container = &mut spec.template.container;
+    if create.flags.entrypoint.is_some() && container.command.is_empty() {
+        container.command = std::mem::take(&mut container.args);
+        if container.command.is_empty() {
+            problems.add("--entrypoint", "an empty one needs a command after the image");
+        }
+    }
     Ok((spec, problems))
 }
 

@@ -584,3 +584,10 @@ fn one_of_several_ports_of_a_target_is_removed_and_what_else_goes_is_said() {
     assert!(after(&["--publish-add", "80:8080"]).1.contains("no longer has the route a.example"));
     assert!(after(&["--image", "web:1"]).1.contains("orchctl deploy web"));
 }
+
+#[test]
+fn empty_entry_point_takes_the_place_of_the_images() {
+    let spec = created(&["--name", "web", "--entrypoint", "", "web:1", "echo", "mine"]).expect("valid");
+    let container = spec.template.container;
+    assert_eq!((container.command, container.args.len()), (vec!["echo".into(), "mine".into()], 0));
+}
