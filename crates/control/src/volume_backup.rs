@@ -59,10 +59,12 @@ pub(crate) fn lost(store: &Store, volume: &Volume) -> Option<Waiting> {
     let since = volume.spec.lost.filter(|since| store.time() < *since + LOSS_IS_TOLD)?;
     let mounts = |service: &&Service| service.spec.template.container.volumes().any(|own| own == name);
     let service = &store.services().find(mounts).filter(|service| service.created < since)?.spec.name;
-    let why = format!(
-        "it was removed from its node, and service {service} has an empty one in its place; if that was not \
-         meant: orchctl volume restore {name}"
-    );
+    let way_back = match volume.spec.backed_up {
+        Some(_) => format!("; if that was not meant: orchctl volume restore {name} --confirm {name}"),
+        None => String::new(),
+    };
+    let why =
+        format!("it was removed from its node, so service {service} begins with an empty one{way_back}");
     Some(Waiting { what: format!("volume {name}"), why, since })
 }
 

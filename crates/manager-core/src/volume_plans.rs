@@ -238,7 +238,8 @@ impl Manager {
             suspended != spec.backup_suspended || end.verb == restore.verb() && spec.scheduled().is_some();
         // Where nobody knows its home, it had better rest.
         let is_home = home.map_or(suspended, |home| home == node);
-        let is_back = is_home && spec.lost.is_some() && end.verb == restore.verb();
+        let is_back =
+            is_home && spec.lost.is_some() && !suspended && !matches!(end.who, Identity::Manager(_));
         if may_differ && is_home {
             let volume = end.task.clone();
             self.propose_own(Command::SuspendBackups { volume, suspended }, Purpose::Nobody);

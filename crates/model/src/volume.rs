@@ -46,8 +46,8 @@ pub struct VolumeSpec {
     /// rests until it is restored or backed up there by hand. Written as the fields before.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub backup_suspended: bool,
-    /// When its home was found to be without it, unless it was restored since. Written as the fields
-    /// before.
+    /// When its home was found to be without it, unless somebody has restored it or backed it up
+    /// since. Written as the fields before.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lost: Option<ClusterTime>,
     /// Its way to another node: the one that is under way, or the last one. Written as the fields before.

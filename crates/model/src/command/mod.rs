@@ -172,7 +172,7 @@ pub enum Command {
     NoteLoss {
         /// Its name.
         volume: String,
-        /// `false`: it was restored.
+        /// `false`: its data is right again.
         lost: bool,
     },
     /// A volume's way to another node begins, or has come further. Rejected when it has already.
