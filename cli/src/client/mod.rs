@@ -324,7 +324,9 @@ impl Client {
     ) -> Result<T, Failure> {
         let mut attempts = Attempts::new(&self.context, self.managers.len(), self.patience.get());
         let (payload, mut pause) = (request.to_bytes(), FIRST_PAUSE);
-        let deadline = Instant::now() + self.patience.get().max(DEFAULT_DEADLINE);
+        // Whoever follows something waits for as long as managers answer.
+        let follows = self.patience.get() >= WAITING_PATIENCE;
+        let deadline = self.deadline.unwrap_or_else(|| Instant::now() + DEFAULT_DEADLINE);
         loop {
             for _ in 0..self.managers.len() {
                 let envelope = self.envelope(payload.clone(), id, Duration::ZERO);
@@ -343,7 +345,7 @@ impl Client {
                 self.rotate();
             }
             attempts.round()?;
-            if Instant::now() >= deadline {
+            if !follows && Instant::now() >= deadline {
                 return Err(attempts.deadline(request.is_read()));
             }
             tokio::time::sleep(pause).await;

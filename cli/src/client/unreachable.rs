@@ -12,6 +12,9 @@ use rpc::tls::TlsError;
 use super::{ATTEMPT_LIMIT, hedge::HEDGE};
 use crate::exit::{Code, Failure};
 
+/// For so long after a manager's last answer somebody is taken to be there.
+const BUSY_COUNTS: Duration = Duration::from_secs(60);
+
 /// The fruitless attempts of one call.
 pub struct Attempts {
     context: String,
@@ -22,7 +25,8 @@ pub struct Attempts {
     reasons: BTreeMap<String, String>,
     /// Addresses where only a person can help.
     hopeless: BTreeSet<String>,
-    busy: Option<ApiError>,
+    /// The last answer of a manager that could not decide, and when it came.
+    busy: Option<(ApiError, Instant)>,
 }
 
 impl Attempts {
@@ -41,7 +45,7 @@ impl Attempts {
 
     /// A manager answered that it cannot decide.
     pub fn busy(&mut self, error: ApiError) {
-        self.busy = Some(error);
+        self.busy = Some((error, Instant::now()));
     }
 
     /// A manager could not be asked.
@@ -71,7 +75,8 @@ impl Attempts {
     /// # Errors
     /// None could be reached for as long as we are patient.
     pub fn round(&self) -> Result<(), Failure> {
-        if self.busy.is_none() && self.began.elapsed() >= self.patience {
+        let is_answered = self.busy.as_ref().is_some_and(|(_, at)| at.elapsed() < BUSY_COUNTS);
+        if !is_answered && self.began.elapsed() >= self.patience {
             return Err(self.unreachable());
         }
         Ok(())
@@ -79,7 +84,7 @@ impl Attempts {
 
     /// The time is over.
     pub fn deadline(self, is_read: bool) -> Failure {
-        if let Some(error) = self.busy {
+        if let Some((error, _)) = self.busy {
             return error.into();
         }
         if !self.reasons.is_empty() {

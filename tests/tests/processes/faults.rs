@@ -200,3 +200,17 @@ fn a_watch_that_was_quiet_for_long_outlives_its_manager() {
     cluster.ctl().ok(&["network", "create", "later"]).expect("created");
     watch.wait_for_line("later", PATIENCE).expect("its event");
 }
+
+#[test]
+fn a_manager_without_a_majority_says_so_to_a_command_that_opens_a_stream() {
+    let cluster = Cluster::start(Plan::loopback(3)).expect("three managers");
+    tests::cluster::boot::set_managers(cluster.ctl().config(), &[cluster.address(0)]).expect("a context");
+    for index in [1, 2] {
+        cluster.manager(index).kill().expect("killed");
+    }
+    let is_told = || {
+        let said = cluster.ctl().say(&["--timeout", "2s", "logs", "web"]);
+        said.err.contains("no manager leads").then_some(())
+    };
+    tests::wait::until("the cause", PATIENCE, is_told).expect("it is told");
+}
