@@ -125,7 +125,9 @@ fn of_stream(doing: Doing, message: &str) -> Kind {
 /// `failed to resolve reference "X": X: not found`, as the containerd image store says of a tag
 /// that the registry does not have.
 fn is_unresolved(message: &str) -> bool {
-    message.contains("failed to resolve reference") && message.ends_with(": not found")
+    // The last two are Harbor's words.
+    let subjects = ["failed to resolve reference", "unknown: artifact ", "unknown: repository "];
+    says(message, &subjects) && message.ends_with(" not found")
 }
 
 fn says(message: &str, phrases: &[&str]) -> bool {
@@ -197,6 +199,7 @@ mod tests {
             (404, format!("manifest for {reference} not found: manifest unknown"), Kind::ImageMissing),
             (404, unresolved.clone(), Kind::ImageMissing),
             (500, unresolved, Kind::ImageMissing),
+            (500, "unknown: artifact lab/web@sha256:0 not found".to_owned(), Kind::ImageMissing),
             (404, "whatever an engine to come may say".to_owned(), Kind::ImageMissing),
             (404, format!("manifest for {unauthorized} not found"), Kind::ImageMissing),
             (

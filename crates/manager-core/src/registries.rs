@@ -309,6 +309,7 @@ impl Manager {
                 lead.registries.fresh.insert(image.clone(), (pin.clone(), now + FRESH));
             }
             (Some(image), Err(refusal)) => {
+                lead.registries.fresh.remove(image);
                 lead.registries.doubted.insert(image.clone(), (refusal.to_string(), now + DOUBT));
             }
             _ => {}

@@ -207,7 +207,7 @@ impl Store {
     pub fn registry_of(&self, image: &str) -> Option<&Registry> {
         let name = self.default_registry().complete(image)?.into_owned();
         let host = ImageName::parse(&name)?.host;
-        self.registries().iter().find(|registry| registry.spec.host == host)
+        self.registries().iter().find(|registry| registry.spec.host.eq_ignore_ascii_case(host))
     }
 
     /// The freeze that a node is in, and until when: of several the one that lasts longest.

@@ -80,7 +80,8 @@ impl<'a> Session<'a> {
     async fn greet(&mut self) -> Result<(), Refusal> {
         let answer = self.request(Method::GET, "/v2/").await?;
         match answer.status {
-            StatusCode::OK => Ok(()),
+            StatusCode::OK if values(&answer, "docker-distribution-api-version").next().is_some() => Ok(()),
+            StatusCode::OK => is_no_page(&answer),
             status => Err(self.refused(status, &answer)),
         }
     }
@@ -96,7 +97,10 @@ impl<'a> Session<'a> {
         // A refusal without a body does not say whether a registry speaks at all, nor a manifest without a digest what it is.
         let answer = self.request(Method::GET, &path).await?;
         match answer.status {
-            StatusCode::OK => Ok(digest_of(&answer.body)),
+            StatusCode::OK if is_manifest(&answer.body) => Ok(digest_of(&answer.body)),
+            StatusCode::OK => {
+                is_no_page(&answer).and(Err(Refusal::Unreachable("its answer is no manifest".into())))
+            }
             status => Err(self.refused(status, &answer)),
         }
     }
@@ -246,6 +250,18 @@ fn no_address(text: &str) -> Refusal {
 /// Every value of a header that may be there more than once.
 fn values<'a>(answer: &'a Answer, name: &str) -> impl Iterator<Item = &'a str> {
     answer.headers.get_all(name).into_iter().filter_map(|value| value.to_str().ok())
+}
+
+/// What stands before a registry may answer everything with 200 and a page for people.
+fn is_no_page(answer: &Answer) -> Result<(), Refusal> {
+    if answer.body.trim_ascii_start().first().is_none_or(|first| *first == b'{') {
+        return Ok(());
+    }
+    Err(Refusal::Unreachable("it answers with a web page, such as one of a login or of maintenance".into()))
+}
+
+fn is_manifest(body: &[u8]) -> bool {
+    serde_json::from_slice::<serde_json::Value>(body).is_ok_and(|tree| tree.get("schemaVersion").is_some())
 }
 
 fn is_digest(text: &str) -> bool {

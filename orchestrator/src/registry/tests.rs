@@ -79,10 +79,10 @@ fn tag_is_answered_by_the_head_or_by_the_hash_of_the_body() {
 
     let (host, seen) = serve(|_, request| match request[0].starts_with("HEAD") {
         true => "HTTP/1.1 200 OK\r\nDocker-Content-Digest: nonsense\r\n\r\n".into(),
-        false => http("200 OK", "", "{}"),
+        false => http("200 OK", "", r#"{"schemaVersion":2}"#),
     });
-    // The SHA-256 of "{}".
-    let hash = "sha256:44136fa355b3678a1146ad16f7e8649e94fb4fc21fe77e8310c060f61caaff8a";
+    // The SHA-256 of that body.
+    let hash = "sha256:bafebd36189ad3688b7b3915ea55d461e0bfcfbdde11e54b0a123999fb6be50f";
     assert_eq!(ask(&host, None, wish()), Ok(RegistryResponse::Digest(hash.to_owned())));
     let first = seen.recv().unwrap();
     assert_eq!(first[0], "HEAD /v2/mx/web/manifests/prod HTTP/1.1");
@@ -304,4 +304,17 @@ fn signatures_are_read_where_cosign_puts_them_and_what_is_none_is_left_out() {
     let large = format!(r#"{{"layers": [], "x": "{}"}}"#, "x".repeat(1 << 20));
     let (host, _seen) = with_signatures(&large, "{}");
     assert!(matches!(ask(&host, None, wish()), Err(RegistryRefusal::Unreachable(_))));
+}
+
+#[test]
+fn web_page_is_neither_a_registry_nor_a_manifest() {
+    let (host, _seen) = serve(|_, request| {
+        http("200 OK", "", if request[0].starts_with("HEAD") { "" } else { "<html>Sign in</html>" })
+    });
+    for wish in [RegistryRequest::LogIn, wish()] {
+        let answer = ask(&host, None, wish);
+        assert!(matches!(&answer, Err(RegistryRefusal::Unreachable(why)) if why.contains("web page")));
+    }
+    let (host, _seen) = serve(|_, _| http("200 OK", "", ""));
+    assert!(ask(&host, None, wish()).is_err(), "nor is nothing");
 }

@@ -449,3 +449,13 @@ fn same_tag_again_is_nothing_new_while_no_replica_has_had_it() {
     }
     assert_eq!(release(&world).0, 2);
 }
+
+#[test]
+fn what_a_registry_said_a_moment_ago_does_not_stand_for_an_answer_that_fails() {
+    let (mut world, node) = site(DefaultRegistry::Disabled, "reg.example");
+    create(&mut world, TAG);
+    deploy(&mut world, TAG).expect("nothing new");
+    world.registry = Some(|_| Err(manager_core::RegistryRefusal::Unreachable("503".into())));
+    agent(&mut world, node).resolves = false;
+    deploy(&mut world, TAG).expect_err("the tag may have moved");
+}

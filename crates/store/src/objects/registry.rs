@@ -47,7 +47,10 @@ impl Rules for RegistrySpec {
         let services = |host: &str| {
             let theirs = store.services().filter(|service| {
                 let image = default.complete(&service.spec.template.container.image);
-                image.as_deref().and_then(ImageName::parse).is_some_and(|name| name.host == host)
+                image
+                    .as_deref()
+                    .and_then(ImageName::parse)
+                    .is_some_and(|name| name.host.eq_ignore_ascii_case(host))
             });
             theirs.map(|service| service.spec.name.clone()).collect()
         };
