@@ -18,6 +18,9 @@ const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
 /// No try waits longer for its turn, so that a client with patience of its own (4 s to connect) still gets an answer.
 const LONGEST_WAIT: Duration = Duration::from_secs(2);
+/// A handshake waits less. Nobody knows yet whose it is, and a node behind the same address gives a
+/// manager one second in all: it would never come back.
+const LONGEST_HANDSHAKE_WAIT: Duration = Duration::from_millis(300);
 /// Without a further failure everything is forgotten after this.
 const MEMORY: Duration = Duration::from_secs(60);
 /// Addresses that are remembered, some 300 KiB; beyond, the one whose failure is the oldest is forgotten.
@@ -79,6 +82,11 @@ impl AuthBackoff {
         offence.next = now + wait + offence.pause();
         wait
     }
+
+    /// The same for a connection.
+    pub(crate) fn turn_of_handshake(&self, address: IpAddr, now: Instant) -> Duration {
+        self.turn(address, now).min(LONGEST_HANDSHAKE_WAIT)
+    }
 }
 
 /// Whom an address stands for: one machine has a whole /64 of IPv6.
@@ -122,6 +130,7 @@ mod tests {
         let waits: Vec<u64> = (0..4).map(|_| backoff.turn(GUEST, now).as_secs()).collect();
         assert_eq!(waits, [1, 2, 2, 2]);
         assert_eq!(backoff.turn(GUEST, now + Duration::from_secs(2)), Duration::from_secs(1));
+        assert!(backoff.turn_of_handshake(GUEST, now) < Duration::from_millis(500), "nodes wait a second");
     }
 
     #[test]

@@ -167,7 +167,7 @@ impl Incoming {
             place,
             cut,
         };
-        let wait = self.backoff.turn(address.ip(), Instant::now());
+        let wait = self.backoff.turn_of_handshake(address.ip(), Instant::now());
         if wait.is_zero() {
             self.handshakes.spawn(door.shake_hands(socket, address));
         } else if self.late.len() < LATE_HANDSHAKES {
@@ -233,7 +233,11 @@ impl Door {
         let result = cut.run_until_cancelled(self.accept(socket, address)).await;
         let result = result.unwrap_or(Err(TlsError::Crowded));
         if let Err(error) = &result {
-            tracing::info!(peer = %address, %error, "connection refused");
+            match error {
+                // As the health check of a load balancer does, every second.
+                TlsError::Closed => tracing::debug!(peer = %address, %error, "connection ended"),
+                _ => tracing::info!(peer = %address, %error, "connection refused"),
+            }
             if error.is_failed_proof() {
                 backoff.note(address.ip(), Instant::now());
                 if let Some(tell) = &refused {
