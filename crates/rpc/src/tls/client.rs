@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt;
 use std::io;
+use std::net::SocketAddr;
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::task::{Context, Poll};
@@ -18,6 +19,7 @@ use rustls_pki_types::{CertificateDer, ServerName};
 use socket2::SockRef;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
+use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -32,6 +34,8 @@ use super::{ALPN, CertReloader, TlsError, provider, roots_of, tune};
 /// For the address, TCP and TLS together. Two lost SYNs (1 s and 2 s) are survived; a machine that is gone is given up
 /// soon enough for the next manager to be tried.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(4);
+/// How long one address of a name is tried alone.
+const NEXT_ADDRESS: Duration = Duration::from_millis(250);
 
 /// Between two pings, from either end.
 pub const PING_INTERVAL: Duration = Duration::from_secs(5);
@@ -148,7 +152,7 @@ impl ClientTls {
         let unreachable =
             |error| TlsError::Unreachable { address: address.to_owned(), source: Arc::new(error) };
         let addresses = self.names.find(address).await.map_err(unreachable)?;
-        let socket = TcpStream::connect(&addresses[..]).await.map_err(unreachable)?;
+        let socket = connect_to_any(&addresses).await.map_err(unreachable)?;
         tune(&socket).map_err(unreachable)?;
         let name = ServerName::try_from(MANAGER_SERVER_NAME).expect("the managers' name is a DNS name");
         let presented = self.credentials.current();
@@ -165,6 +169,27 @@ impl ClientTls {
     fn new(config: ClientConfig, credentials: CertReloader) -> Self {
         let config = Arc::new(ArcSwap::from_pointee(config));
         Self { config, credentials, accepts_early: false, names: Names::default(), refusals: Arc::default() }
+    }
+}
+
+/// A name may stand for all managers, of which the first is silent: the next address is tried beside
+/// it after a moment (RFC 8305, section 5).
+async fn connect_to_any(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
+    if let [only] = addresses {
+        return TcpStream::connect(only).await;
+    }
+    let (mut rest, mut tries) = (addresses.iter().copied(), JoinSet::new());
+    let mut last = io::Error::other("the name has no address");
+    loop {
+        if let Some(address) = rest.next() {
+            tries.spawn(TcpStream::connect(address));
+        }
+        match timeout(NEXT_ADDRESS, tries.join_next()).await {
+            Ok(Some(Ok(Ok(socket)))) => return Ok(socket),
+            Ok(Some(Ok(Err(error)))) => last = error,
+            Ok(None) => return Err(last),
+            Ok(Some(Err(_))) | Err(_) => {}
+        }
     }
 }
 
@@ -283,6 +308,21 @@ pub(super) fn builder() -> Result<ConfigBuilder<ClientConfig, WantsVerifier>, Tl
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn a_silent_address_of_a_name_hides_no_other() {
+        // A listener whose queue is full answers no further connection.
+        let socket = tokio::net::TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+        let full = socket.listen(0).unwrap();
+        let silent = full.local_addr().unwrap();
+        let _queued = TcpStream::connect(silent).await.unwrap();
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let open = listener.local_addr().unwrap();
+        let connected = timeout(Duration::from_secs(60), connect_to_any(&[silent, open])).await.unwrap();
+        assert_eq!(connected.unwrap().peer_addr().unwrap(), open);
+        assert!(connect_to_any(&[]).await.is_err());
+    }
 
     #[test]
     fn a_host_without_a_port_gets_the_default_one() {
