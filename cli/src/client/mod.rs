@@ -402,6 +402,11 @@ impl Client {
         &self.managers[self.preferred.get()]
     }
 
+    /// The address that answered last.
+    pub fn address(&self) -> &str {
+        &self.current().address
+    }
+
     /// How many managers it may ask.
     pub fn manager_count(&self) -> usize {
         self.managers.len()

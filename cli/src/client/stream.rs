@@ -102,7 +102,7 @@ impl Watch<'_> {
                             }
                             attempts.busy(error);
                         }
-                        Attempt::Failed(status) => attempts.failed(self.address(), &status)?,
+                        Attempt::Failed(status) => attempts.failed(self.client.address().into(), &status)?,
                     },
                     Ok(None) => {}
                     Err(status) => self.broken(status, &mut attempts)?,
@@ -154,14 +154,10 @@ impl Watch<'_> {
 
     fn broken(&self, status: tonic::Status, attempts: &mut Attempts) -> Result<(), Failure> {
         match read_status(status) {
-            Attempt::Failed(status) => attempts.failed(self.address(), &status),
+            Attempt::Failed(status) => attempts.failed(self.client.address().into(), &status),
             Attempt::Busy(error) | Attempt::Refused(error) => Err(error.into()),
             Attempt::Answered(_) => Ok(()),
         }
-    }
-
-    fn address(&self) -> String {
-        self.client.current().address.clone()
     }
 }
 

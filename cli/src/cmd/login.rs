@@ -59,9 +59,13 @@ pub async fn run(session: &Session, flags: Login) -> Result<Code, Failure> {
     let Response::Joined { certificate, authority, cluster, managers, .. } = answer else {
         return Err(unexpected());
     };
-    let context = Context {
+    let mut managers: Vec<String> = managers.into_iter().map(|manager| manager.address).collect();
+    // A load balancer or a tunnel may be the only way from here.
+    let typed = Some(client.address().to_owned()).filter(|typed| !managers.contains(typed));
+    managers.extend(typed.clone());
+    let mut context = Context {
         name: name.clone(),
-        managers: managers.into_iter().map(|manager| manager.address).collect(),
+        managers,
         ca: authority,
         certificate,
         key: pair.key_pem(),
@@ -70,7 +74,12 @@ pub async fn run(session: &Session, flags: Login) -> Result<Code, Failure> {
         method: Some(offer.method),
         user,
     };
-    let me = whoami(session, &context).await?;
+    let client = Client::new(&context, &session.config, false, session.global.timeout)?;
+    let me: Whoami = client.ask(Request::Whoami).await?;
+    // Only then it comes first: Docker's clients get the first address, and cannot verify that one.
+    if typed.as_deref() == Some(client.address()) {
+        context.managers.rotate_right(1);
+    }
     let until = until(&context)?;
     contexts.put(context);
     if contexts.current.is_none() {
@@ -226,11 +235,6 @@ fn user(flags: &Login, last: Option<&str>) -> Result<String, Failure> {
         ("", None) => Err(Failure::invalid("nobody logs in without a name: --user NAME")),
         (user, _) => Ok(user.to_owned()),
     }
-}
-
-async fn whoami(session: &Session, context: &Context) -> Result<Whoami, Failure> {
-    let client = Client::new(context, &session.config, false, session.global.timeout)?;
-    client.ask(Request::Whoami).await
 }
 
 fn until(context: &Context) -> Result<ClusterTime, Failure> {

@@ -68,7 +68,8 @@ impl Site {
         let hint =
             inspected.lines().find(|line| line.contains("--ca-fingerprint")).expect("how people log in");
         let fingerprint = hint.rsplit(' ').next().expect("a fingerprint");
-        let (manager, user) = (self.cluster.address(0), user.to_owned());
+        // Its port with a leading zero: another address than the manager knows, as that of a tunnel.
+        let (manager, user) = (self.cluster.address(0).replace(':', ":0"), user.to_owned());
         let words = [
             "login",
             "--manager",
@@ -81,6 +82,9 @@ impl Site {
             "--force",
         ];
         let said = own.say_to(&words, &format!("{password}\n"));
+        assert!(
+            said.code != 0 || std::fs::read_to_string(own.config()).is_ok_and(|it| it.contains(&manager))
+        );
         (own, said)
     }
 
