@@ -121,6 +121,10 @@ fn is_of_another_site(request: &Request) -> bool {
     if changes && from.is_some_and(|from| !matches!(from, b"same-origin" | b"none")) {
         return true;
     }
+    // The browser knows better than `Host`, which a reverse proxy may have changed.
+    if from == Some(b"same-origin") {
+        return false;
+    }
     let Some(origin) = request.headers().get(ORIGIN) else { return false };
     let named = request.uri().authority().map(ToString::to_string);
     let host = named.or_else(|| Some(request.headers().get(HOST)?.to_str().ok()?.to_owned()));

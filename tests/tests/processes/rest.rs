@@ -459,7 +459,7 @@ fn a_browsers_login_counts_at_every_manager_with_both_of_its_halves_until_its_us
     let other = URL_SAFE_NO_PAD.encode(pki::PrivateKey::generate().expect("a key").to_der());
     assert_eq!([list(1, &[cookie]), list(1, &both[1..]), list(1, &[cookie, ("orch-key", &other)])], [401; 3]);
     let network = |from: &str| {
-        let headers = [&both[..], &[("sec-fetch-site", from)]].concat();
+        let headers = [&both[..], &[("sec-fetch-site", from), ("origin", "https://proxy.example")]].concat();
         ask(0, (Method::POST, "/services/web/restart"), &headers, json!({})).status().as_u16()
     };
     assert_eq!([network("same-site"), network("same-origin")], [403, 404], "a neighbour's page asks nothing");
