@@ -348,6 +348,7 @@ impl Client {
             if !follows && Instant::now() >= deadline {
                 return Err(attempts.deadline(request.is_read()));
             }
+            attempts.warn_if_long();
             tokio::time::sleep(pause).await;
             pause = (pause * 2).min(LONGEST_PAUSE);
         }

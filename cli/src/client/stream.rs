@@ -29,14 +29,12 @@ use tonic::{Streaming, transport::Channel};
 use super::{
     Attempt, Attempts, Client, FIRST_PAUSE, LONGEST_PAUSE, read_reply, read_status, silent, unexpected,
 };
-use crate::{exit::Failure, output};
+use crate::exit::Failure;
 
 /// While a watch finds no manager: longer than for a call, because a person or a change is waiting on it.
 const WATCH_PATIENCE: Duration = Duration::from_secs(60);
 /// What one attempt counts of it at most.
 const LONGEST_ROUND: Duration = Duration::from_secs(10);
-/// After so much of a search in which managers answer that nobody leads, the user is told.
-const WATCH_WARNS: Duration = Duration::from_secs(12);
 
 /// Frames for a program that wait for the network.
 const READ_AHEAD: usize = 4;
@@ -80,7 +78,7 @@ struct Watch<'a> {
 impl Watch<'_> {
     async fn next(&mut self) -> Result<WatchItem, Failure> {
         let mut attempts = Attempts::new(&self.client.context, self.client.managers.len(), Duration::ZERO);
-        let (mut pause, mut waited, mut has_warned) = (FIRST_PAUSE, Duration::ZERO, false);
+        let (mut pause, mut waited) = (FIRST_PAUSE, Duration::ZERO);
         loop {
             let began = Instant::now();
             if self.open.is_none() {
@@ -96,12 +94,7 @@ impl Watch<'_> {
                             continue;
                         }
                         Attempt::Refused(error) => return Err(error.into()),
-                        Attempt::Busy(error) => {
-                            if waited >= WATCH_WARNS && !std::mem::replace(&mut has_warned, true) {
-                                output::warn(format!("waiting for events: {}", error.message));
-                            }
-                            attempts.busy(error);
-                        }
+                        Attempt::Busy(error) => attempts.busy(error),
                         Attempt::Failed(status) => attempts.failed(self.client.address().into(), &status)?,
                     },
                     Ok(None) => {}
@@ -110,6 +103,7 @@ impl Watch<'_> {
                 self.open = None;
             }
             self.client.rotate();
+            attempts.warn_if_long();
             if waited >= WATCH_PATIENCE {
                 attempts.round()?;
             }

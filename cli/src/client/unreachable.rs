@@ -14,6 +14,8 @@ use crate::exit::{Code, Failure};
 
 /// For so long after a manager's last answer somebody is taken to be there.
 const BUSY_COUNTS: Duration = Duration::from_secs(60);
+/// Longer than a command waits that has no `--timeout` and follows nothing.
+const BUSY_IS_TOLD: Duration = Duration::from_secs(20);
 
 /// The fruitless attempts of one call.
 pub struct Attempts {
@@ -27,6 +29,8 @@ pub struct Attempts {
     hopeless: BTreeSet<String>,
     /// The last answer of a manager that could not decide, and when it came.
     busy: Option<(ApiError, Instant)>,
+    first_busy: Option<Instant>,
+    has_warned: bool,
 }
 
 impl Attempts {
@@ -40,11 +44,14 @@ impl Attempts {
             reasons: BTreeMap::new(),
             hopeless: BTreeSet::new(),
             busy: None,
+            first_busy: None,
+            has_warned: false,
         }
     }
 
     /// A manager answered that it cannot decide.
     pub fn busy(&mut self, error: ApiError) {
+        self.first_busy.get_or_insert_with(Instant::now);
         self.busy = Some((error, Instant::now()));
     }
 
@@ -80,6 +87,15 @@ impl Attempts {
             return Err(self.unreachable());
         }
         Ok(())
+    }
+
+    /// Tells the user, once, why a stream has not been opened for a while.
+    pub fn warn_if_long(&mut self) {
+        let Some((error, _)) = self.busy.as_ref().filter(|_| !self.has_warned) else { return };
+        if self.first_busy.is_some_and(|first| first.elapsed() >= BUSY_IS_TOLD) {
+            crate::output::warn(format!("waiting: {}", error.message));
+            self.has_warned = true;
+        }
     }
 
     /// The time is over.
