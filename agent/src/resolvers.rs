@@ -36,7 +36,7 @@ impl Resolvers {
     }
 }
 
-/// In the file's order, as the host asks them: one on loopback may know names that the others do not.
+/// In the file's order, as the host asks them: one on loopback may know other names.
 fn parse(text: &str) -> Vec<IpAddr> {
     let named = text.lines().filter_map(|line| {
         let mut words = line.split_whitespace();

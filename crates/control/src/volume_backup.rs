@@ -7,7 +7,7 @@ use store::Store;
 
 use crate::schedule::Schedule;
 
-/// For how long the loss of a volume is told. It may have been meant, and nobody has to confirm that.
+/// For how long the loss of a volume is told. It may have been meant.
 const LOSS_IS_TOLD: Duration = Duration::from_secs(24 * 3600);
 
 /// The first two times at which a volume should be backed up, after its last good backup or its declaration.

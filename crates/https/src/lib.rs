@@ -2,8 +2,8 @@
 //!
 //! In come a request and the certificates that vouch for the server beside those of the machine; out
 //! goes an answer of bounded size, or why there is none, in words that a person can act on. Nothing is
-//! followed or sent twice here, and the machine's proxy is not used unless `ORCH_HTTPS_PROXY` names it:
-//! a request may hold a login.
+//! followed or sent twice here, and the machine's proxy is not used unless `ORCH_HTTPS_PROXY` names
+//! it: a request may hold a login.
 //! Limits on time are the caller's, who knows what waits.
 
 use std::{error::Error as _, sync::Arc};

@@ -133,7 +133,7 @@ impl Context {
         Ok(identity)
     }
 
-    /// A connection outlives the certificate of its handshake. Those of daemons are renewed over it.
+    /// A connection outlives the certificate of its handshake. Daemons renew theirs over it.
     ///
     /// # Errors
     /// A person's has ended. The connection is then closed, so that a client with a newer

@@ -68,7 +68,7 @@ impl Site {
         let hint =
             inspected.lines().find(|line| line.contains("--ca-fingerprint")).expect("how people log in");
         let fingerprint = hint.rsplit(' ').next().expect("a fingerprint");
-        // Its port with a leading zero: another address than the manager knows, as that of a tunnel.
+        // Its port with a leading zero: an address that the manager does not know, as a tunnel's.
         let (manager, user) = (self.cluster.address(0).replace(':', ":0"), user.to_owned());
         let words = [
             "login",

@@ -6,7 +6,8 @@
 //! hears nothing waits five for its next try. The first question of a container that the agent has
 //! not seen running yet may take one more.
 //!
-//! Reading order: `server` (sockets), `message` (questions and our answers), `forward` (the others').
+//! Reading order: `server` (sockets), `message` (questions and our answers), `forward` (the
+//! others').
 
 mod forward;
 mod message;

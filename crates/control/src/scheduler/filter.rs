@@ -115,8 +115,8 @@ pub(crate) fn narrow(nodes: &Nodes, candidates: &mut Bits, service: ServiceId, t
 }
 
 /// The filters that depend on what runs, and on what few templates need: memory for secrets and
-/// leases, an agent that is new enough, published port, maximum per node, CPU and memory reservations,
-/// devices and counted resources.
+/// leases, an agent that is new enough, published port, maximum per node, CPU and memory
+/// reservations, devices and counted resources.
 pub(crate) fn passing(nodes: &Nodes, filtered: &mut Filtered, service: ServiceId, template: &TaskTemplate) {
     if template.container.has_files() {
         filtered.keep(|| "without memory for secrets".into(), &nodes.files);

@@ -172,8 +172,8 @@ impl ClientTls {
     }
 }
 
-/// A name may stand for all managers, of which the first is silent: the next address is tried beside
-/// it after a moment (RFC 8305, section 5).
+/// A name may stand for all managers, of which the first is silent: the next address is tried
+/// beside it after a moment (RFC 8305, section 5).
 async fn connect_to_any(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
     if let [only] = addresses {
         return TcpStream::connect(only).await;
