@@ -33,6 +33,10 @@ const WARMUP_TURN: Duration = Duration::from_secs(120);
 /// A busy engine takes seconds to tell of an end.
 const MEMORY_EXPLAINS: Duration = Duration::from_secs(20);
 
+fn has_just_lacked_memory(container: &Container, now: Instant) -> bool {
+    container.out_of_memory.is_some_and(|at| now.since(at) <= MEMORY_EXPLAINS)
+}
+
 /// What every change of the picture may use.
 pub(crate) struct Context<'a> {
     pub now: Instant,
@@ -369,8 +373,7 @@ impl Task {
         let Some(container) = self.containers.get(id) else { return };
         let ran = container.started.map_or(Duration::ZERO, |started| context.now.since(started));
         let killed = code == 137 || container.cause.as_ref().is_some_and(|cause| cause.killed);
-        let lacked_memory =
-            container.out_of_memory.is_some_and(|at| context.now.since(at) <= MEMORY_EXPLAINS);
+        let lacked_memory = has_just_lacked_memory(container, context.now);
         let mut exit = Exit { code, oom: lacked_memory && killed, message: String::new() };
         // A start script ends with a code of its own when its JVM was killed.
         if lacked_memory && !killed {
@@ -429,8 +432,9 @@ impl Task {
             |own: &Assignment| own.is_replica && own.restart.condition == RestartCondition::OnFailure;
         let may_be_stopped = away || container.signalled;
         // Nor has a start script whose program was killed for memory.
-        let starved = container.out_of_memory.is_some_and(|at| context.now.since(at) <= MEMORY_EXPLAINS);
-        let interrupted = (may_be_stopped || starved) && self.assignment.as_ref().is_some_and(is_unfinished);
+        let lacked_memory = has_just_lacked_memory(container, context.now);
+        let interrupted =
+            (may_be_stopped || lacked_memory) && self.assignment.as_ref().is_some_and(is_unfinished);
         container.phase = Phase::Ended;
         container.ports.clear();
         if attempt != self.attempt || self.leaving || self.observed.state.is_terminal() {

@@ -9,7 +9,7 @@
 use std::{error::Error as _, sync::Arc};
 
 use bytes::{Bytes, BytesMut};
-use reqwest::{ClientBuilder, NoProxy, Proxy, StatusCode, header::HeaderMap, redirect::Policy};
+use reqwest::{NoProxy, Proxy, StatusCode, header::HeaderMap, redirect::Policy};
 use rustls::{CertificateError, ClientConfig, RootCertStore};
 use rustls_pki_types::{CertificateDer, pem::PemObject as _};
 
@@ -100,8 +100,7 @@ pub fn client_through(
     authority: Option<&str>,
     user_agent: &str,
 ) -> Result<Client, Error> {
-    let proxy = proxy.map(Proxy::https).transpose().map_err(|error| why(&error))?;
-    let client = Client::builder()
+    let mut client = Client::builder()
         .tls_backend_preconfigured(tls(Trust::MachineAnd(authority))?)
         .user_agent(user_agent)
         .http1_only()
@@ -110,8 +109,11 @@ pub fn client_through(
         .redirect(Policy::none())
         .retry(reqwest::retry::never())
         .no_proxy();
-    let through = |client: ClientBuilder, proxy: Proxy| client.proxy(proxy.no_proxy(NoProxy::from_env()));
-    proxy.into_iter().fold(client, through).build().map_err(|error| why(&error))
+    if let Some(proxy) = proxy {
+        client =
+            client.proxy(Proxy::https(proxy).map_err(|error| why(&error))?.no_proxy(NoProxy::from_env()));
+    }
+    client.build().map_err(|error| why(&error))
 }
 
 /// Asks, and reads an answer of so many bytes at most.

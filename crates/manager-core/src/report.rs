@@ -102,7 +102,7 @@ impl Manager {
             known.volumes.iter().filter(|name| facts.lacks_volume(name)).cloned().collect();
         lost.into_iter().for_each(|volume| self.note_loss(node, volume));
         let Some(known) = self.store.node(node).map(|node| &node.facts) else { return facts };
-        if !facts.standby || known.standby || self.other_version().is_none() {
+        if facts.has_old_agent() || !known.has_old_agent() || self.other_version().is_none() {
             return facts;
         }
         self.sessions.withheld.insert(node, facts.clone());

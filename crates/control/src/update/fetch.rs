@@ -25,7 +25,7 @@ use std::{
 use model::{
     id::NodeId,
     node::NodeState,
-    service::{FailureAction, Rollout, RolloutState, Service, TemplateVersion},
+    service::{Rollout, RolloutState, Service, TemplateVersion},
     session::BIND_MISSING,
     task::{Task, TaskState},
     time::ClusterTime,
@@ -75,15 +75,13 @@ pub(super) fn judge(pass: &mut Pass<'_>, service: &Service, standings: &mut [Sta
         } else if let Some((node, why)) = wanted_refusal(pass, service, standing) {
             let name = words::node_name(pass.store, node);
             let image = &service.spec.template.container.image;
-            standing.failure = Some(match why.starts_with(BIND_MISSING) {
+            let why = match why.starts_with(BIND_MISSING) {
                 true => {
                     format!("node {name}: {why}; create it, or constrain the service to nodes that have it")
                 }
                 false => format!("node {name} cannot fetch {image}: {why}"),
-            });
-            if service.spec.update.failure_action == FailureAction::Continue {
-                standing.give_up();
-            }
+            };
+            standing.fail_ahead(service, why);
         }
     }
     let now = pass.now;

@@ -40,7 +40,7 @@ use model::{
     command::Decision,
     compat,
     node::Node,
-    service::{FailureAction, Mode, Service, Slot, UpdateOrder},
+    service::{Mode, Service, Slot, UpdateOrder},
     task::Task,
 };
 
@@ -133,11 +133,8 @@ fn keep_on_old_agents(pass: &Pass<'_>, service: &Service, standings: &mut [Stand
         standing.awaits_node = true;
         if is_under_way(service) && !standing.excluded && standing.frozen.is_none() {
             let host = &node.facts.hostname;
-            standing.failure =
-                Some(format!("the agent of node {host} is too old for {what}: orchctl upgrade"));
-            if service.spec.update.failure_action == FailureAction::Continue {
-                standing.give_up();
-            }
+            let why = format!("the agent of node {host} is too old for {what}: orchctl upgrade");
+            standing.fail_ahead(service, why);
         }
     }
 }

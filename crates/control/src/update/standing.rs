@@ -61,7 +61,8 @@ pub(super) struct Standing<'a> {
     pub(super) held: bool,
     /// The rollout waits for the end of a freeze here.
     pub(super) frozen: Option<ClusterTime>,
-    /// The rollout has ended without it, and its node does not have the new image yet.
+    /// Its node cannot run its successor yet: the agent is too old, or the rollout has ended without
+    /// it and the node lacks the new image.
     pub(super) awaits_node: bool,
     /// Not counted because its new template did not become healthy here.
     given_up: bool,
@@ -242,17 +243,15 @@ impl<'a> Standing<'a> {
             (TaskState::Failed, _) => Some(format!("{} failed{message}", place())),
             (TaskState::Running, Health::Unhealthy) => Some(format!("{} is unhealthy{message}", place())),
             (TaskState::Running, Health::Unready) => Some(format!("{} is not ready{message}", place())),
-            (TaskState::Running, Health::Starting) if self.overdue && message.is_empty() => {
-                let limit = service.spec.update.progress_deadline.as_secs();
-                Some(format!(
-                    "{} did not become healthy within {limit} s: its health check fails, or has a longer interval",
-                    place()
-                ))
-            }
             _ if self.overdue => {
                 let limit = service.spec.update.progress_deadline.as_secs();
-                let state = task.observed.state;
-                Some(format!("{} did not become healthy within {limit} s: it is {state}{message}", place()))
+                let why = match (task.observed.state, task.observed.health) {
+                    (TaskState::Running, Health::Starting) if message.is_empty() => {
+                        "its health check fails, or has a longer interval".to_owned()
+                    }
+                    (state, _) => format!("it is {state}{message}"),
+                };
+                Some(format!("{} did not become healthy within {limit} s: {why}", place()))
             }
             _ => None,
         }
@@ -316,6 +315,14 @@ impl<'a> Standing<'a> {
             && !self.completed
             && !self.acted
             && takes_new(pass, service, self.slot)
+    }
+
+    /// Fails the slot before its replica is stopped; under `continue` it is given up.
+    pub(super) fn fail_ahead(&mut self, service: &Service, why: String) {
+        self.failure = Some(why);
+        if continues(service) {
+            self.give_up();
+        }
     }
 }
 
