@@ -5,6 +5,7 @@ use std::{fs, time::Duration};
 use anyhow::{Context, Result, ensure};
 use manager_core::Knobs;
 use rpc::tls::MANAGER_PORT;
+use rustls_pki_types::ServerName;
 use serde::Deserialize;
 
 use crate::{backup::schedule::Schedule, dir::DataDir};
@@ -18,6 +19,8 @@ pub struct FileConfig {
     /// Where others reach this manager, `host:port`; default: what init or join was told. A change is announced to the
     /// cluster at the next start.
     pub address: Option<String>,
+    /// Further names or IP addresses in this manager's certificate, such as a load balancer's.
+    pub aliases: Vec<String>,
     /// Log level: error, warn, info, debug, trace, or a tracing filter.
     pub log: Option<String>,
     /// Log as JSON lines.
@@ -75,6 +78,10 @@ impl FileConfig {
         ensure!((5..=1000).contains(&election), "raft.election_ticks: {election} is outside of 5 to 1000");
         let entries = self.snapshot.entries.unwrap_or(10_000);
         ensure!(entries >= 100, "snapshot.entries: {entries} is below 100");
+        for alias in &self.aliases {
+            let is_host = ServerName::try_from(alias.as_str()).is_ok();
+            ensure!(is_host, "aliases: \"{alias}\" is no host name or IP address; write it without a port");
+        }
         self.backup.as_ref().map_or(Ok(()), Schedule::check)
     }
 
@@ -110,5 +117,7 @@ mod tests {
         assert!(toml::from_str::<FileConfig>("lisen = \"x\"").is_err());
         let config: FileConfig = toml::from_str("[raft]\ntick_ms = 1").expect("parses");
         assert!(config.check().expect_err("too short").to_string().contains("raft.tick_ms"));
+        let config: FileConfig = toml::from_str(r#"aliases = ["fd00::1", "orch:7420"]"#).expect("parses");
+        assert!(config.check().expect_err("a port").to_string().contains("aliases: \"orch:7420\""));
     }
 }

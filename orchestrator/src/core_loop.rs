@@ -207,9 +207,9 @@ impl CoreLoop {
             Input::Request { event, sink, token, unshown } => {
                 self.request(event, sink, token.as_deref(), unshown)?
             }
-            Input::OwnCertificate { member, identity, csr, answer } => {
+            Input::OwnCertificate { member, identity, aliases, csr, answer } => {
                 // Whoever asked may have gone.
-                let _ = answer.send(self.own_certificate(member, identity, &csr));
+                let _ = answer.send(self.own_certificate(member, identity, &aliases, &csr));
                 return None;
             }
             Input::RunsOneVersion { answer } => {
@@ -423,6 +423,7 @@ impl CoreLoop {
         &mut self,
         member: MemberId,
         identity: Identity,
+        aliases: &[String],
         csr: &str,
     ) -> Result<String, ApiError> {
         let store = self.manager.store();
@@ -442,7 +443,7 @@ impl CoreLoop {
             _ => CALL_LIFE,
         };
         let address = self.address_of(&name.identity);
-        let subject = Subject { name: &name, address: address.as_deref() };
+        let subject = Subject { name: &name, address: address.as_deref(), aliases };
         let issued = authority.issue(csr.as_bytes(), subject, life, wall, serial);
         issued.map_err(|error| internal(&error))
     }
@@ -590,7 +591,7 @@ impl CoreLoop {
         self.in_background(move || {
             let certificate = authority.map_err(|e| e.message).and_then(|authority| {
                 let name = model::identity::CertName { cluster: authority.cluster(), identity };
-                let subject = Subject { name: &name, address: address.as_deref() };
+                let subject = Subject { name: &name, address: address.as_deref(), aliases: &[] };
                 let issued = authority.issue(csr.as_bytes(), subject, life, wall, serial);
                 issued.map_err(|e| e.to_string())
             });

@@ -63,7 +63,7 @@ pub fn init(args: &InitArgs) -> Result<()> {
 
     let issue = |key: &KeyAndCsr, identity, life, nth| {
         let name = CertName { cluster, identity };
-        let subject = Subject { name: &name, address: Some(&address) };
+        let subject = Subject { name: &name, address: Some(&address), aliases: &[] };
         ca.issue(key.csr_pem.as_bytes(), subject, life, now(origin).wall, FIRST_OFFLINE_SERIAL + nth)
     };
 

@@ -142,6 +142,8 @@ pub enum Input {
         member: MemberId,
         /// For whom.
         identity: Identity,
+        /// Further hosts that a manager's certificate names.
+        aliases: Vec<String>,
         /// The certificate request, PEM.
         csr: String,
         /// Where the certificate, PEM, goes.

@@ -89,6 +89,6 @@ pub fn certify(
         .context("the authority's key does not open, and without it nobody can be admitted")?;
     let ca = ClusterCa::from_pem(&cluster.authority.certificate, std::str::from_utf8(authority.reveal())?)?;
     let name = CertName { cluster: cluster.id, identity: Identity::Manager(member) };
-    let subject = Subject { name: &name, address: Some(address) };
+    let subject = Subject { name: &name, address: Some(address), aliases: &[] };
     Ok(ca.issue(key.csr_pem.as_bytes(), subject, CERTIFICATE_LIFE, wall, FIRST_SERIAL + member.0)?)
 }

@@ -49,6 +49,8 @@ pub struct Renewal {
     pub credentials: CertReloader,
     /// Where this manager is.
     pub address: String,
+    /// Further hosts that its certificate names. The leader does not know them.
+    pub aliases: Vec<String>,
     /// Who it is.
     pub member: MemberId,
     /// The way to its core.
@@ -131,12 +133,12 @@ impl Renewal {
                             tracing::warn!(error, "no manager issues one; this one signs for itself");
                             self.own().await?
                         }
-                        issued => issued?,
+                        issued => self.with_aliases(issued?).await?,
                     }
                 } else if self.is_of_another() {
                     tracing::warn!("the certificate is of a former authority; this manager signs for itself");
                     self.own().await?
-                } else if !leaf.serves(&self.address) {
+                } else if !leaf.serves(&self.address) || !self.has_aliases(&leaf) {
                     // Of an earlier release, or for the address before.
                     self.own().await?
                 } else {
@@ -149,6 +151,15 @@ impl Renewal {
         self.credentials.swap(self.pems.credentials()?);
         tracing::info!("renewed this manager's certificate");
         Ok(())
+    }
+
+    fn has_aliases(&self, leaf: &LeafCertificate) -> bool {
+        self.aliases.iter().all(|alias| leaf.names(alias))
+    }
+
+    /// One of its own in place of the leader's, if that lacks a name which clients verify.
+    async fn with_aliases(&self, issued: String) -> Result<String> {
+        if self.has_aliases(&LeafCertificate::from_pem(&issued)?) { Ok(issued) } else { self.own().await }
     }
 
     /// Whether the authority has not issued this manager's certificate.
@@ -171,8 +182,9 @@ impl Renewal {
 
     async fn own(&self) -> Result<String> {
         let (answer, answered) = oneshot::channel();
-        let (member, csr) = (self.member, self.csr()?);
-        let input = Input::OwnCertificate { member, identity: Identity::Manager(member), csr, answer };
+        let (member, aliases, csr) = (self.member, self.aliases.clone(), self.csr()?);
+        let input =
+            Input::OwnCertificate { member, identity: Identity::Manager(member), aliases, csr, answer };
         self.core.send(input).await.ok().context("this manager is shutting down")?;
         Ok(answered.await.context("this manager is shutting down")??)
     }

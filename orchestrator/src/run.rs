@@ -159,6 +159,7 @@ pub async fn run(root: &Path) -> Result<()> {
         connections,
         credentials,
         address: address.clone(),
+        aliases: file.aliases.clone(),
         member,
         core,
         shared,

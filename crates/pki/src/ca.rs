@@ -52,11 +52,13 @@ pub struct Subject<'a> {
     /// Where a manager is reached, `host:port`. Programs of others, such as Docker's client, verify the host that they
     /// dial; our own verify [`MANAGER_SERVER_NAME`] wherever a manager is.
     pub address: Option<&'a str>,
+    /// Further names or IP addresses by which such programs dial it, as a load balancer's.
+    pub aliases: &'a [String],
 }
 
 impl<'a> From<&'a CertName> for Subject<'a> {
     fn from(name: &'a CertName) -> Self {
-        Self { name, address: None }
+        Self { name, address: None, aliases: &[] }
     }
 }
 
@@ -257,7 +259,7 @@ fn authority_name(cluster: ClusterId) -> String {
 }
 
 fn leaf_params(
-    Subject { name, address }: Subject<'_>,
+    Subject { name, address, aliases }: Subject<'_>,
     now: WallTime,
     not_after: WallTime,
     serial: u64,
@@ -269,7 +271,8 @@ fn leaf_params(
     params.subject_alt_names = vec![uri_name(&name.to_string())?];
     if is_manager {
         params.subject_alt_names.push(SanType::DnsName(ia5(MANAGER_SERVER_NAME)?));
-        for host in address.map(host_of).into_iter().chain(OWN_HOSTS) {
+        let aliases = aliases.iter().map(String::as_str);
+        for host in address.map(host_of).into_iter().chain(aliases).chain(OWN_HOSTS) {
             let name = host.parse::<IpAddr>().map(SanType::IpAddress);
             params.subject_alt_names.push(name.or_else(|_| ia5(host).map(SanType::DnsName))?);
         }

@@ -194,7 +194,14 @@ impl LeafCertificate {
 
     /// Whether a client that verifies the host that it dials accepts it at `address` (`host:port`).
     pub fn serves(&self, address: &str) -> bool {
-        self.hosts.iter().any(|host| host == host_of(address))
+        self.names(host_of(address))
+    }
+
+    /// Whether it has this name or IP address.
+    pub fn names(&self, host: &str) -> bool {
+        let canonical =
+            host.parse::<IpAddr>().map_or_else(|_| host.to_owned(), |address| address.to_string());
+        self.hosts.contains(&canonical)
     }
 }
 

@@ -328,7 +328,7 @@ fn a_manager_is_also_called_what_others_dial_and_nobody_else_is() {
     let (ca, key) = (ca(1), KeyAndCsr::generate().expect("a request"));
     let manager = name(Identity::Manager(MemberId(1)));
     let serves = |name: &CertName, issued_at: &str, dialled: &str| {
-        let subject = Subject { name, address: Some(issued_at) };
+        let subject = Subject { address: Some(issued_at), ..name.into() };
         let leaf = ca.issue(key.csr_pem.as_bytes(), subject, DAY, now(), 5).expect("a certificate");
         LeafCertificate::from_pem(&leaf).expect("one of ours").serves(dialled)
     };

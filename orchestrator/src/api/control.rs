@@ -497,7 +497,7 @@ impl Control {
         let broken = |error: &dyn std::fmt::Display| Status::internal(error.to_string());
         let csr = KeyAndCsr::generate().map_err(|error| broken(&error))?.csr_pem;
         let (answer, answered) = oneshot::channel();
-        let input = Input::OwnCertificate { member: self.member, identity, csr, answer };
+        let input = Input::OwnCertificate { member: self.member, identity, aliases: Vec::new(), csr, answer };
         let core = self.context.inputs.of(Class::Raft);
         core.send(input).await.map_err(|_| status_of(ending()))?;
         let certificate = answered.await.map_err(|_| status_of(ending()))?.map_err(status_of)?;

@@ -1,14 +1,14 @@
 //! The cluster's objects as JSON, asked for by a program that knows HTTP and nothing of ours.
 
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
 use std::process::Stdio;
 use std::sync::Arc;
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use model::cluster::ObjectKind;
-use reqwest::{Client, Method, StatusCode};
+use reqwest::{Client, ClientBuilder, Method, StatusCode};
 use rustls::{ClientConfig, RootCertStore, crypto::ring};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _};
 use serde_json::{Value, json};
@@ -20,6 +20,10 @@ use super::PATIENCE;
 
 /// A client of the cluster in `certificates`; it shows one of its own, or nothing.
 fn client(certificates: &Path, shows: bool) -> Client {
+    builder(certificates, shows).build().expect("a client")
+}
+
+fn builder(certificates: &Path, shows: bool) -> ClientBuilder {
     let mut roots = RootCertStore::empty();
     for root in CertificateDer::pem_file_iter(certificates.join("ca.pem")).expect("the authority") {
         roots.add(root.expect("PEM")).expect("an authority");
@@ -34,7 +38,7 @@ fn client(certificates: &Path, shows: bool) -> Client {
     } else {
         config.with_no_client_auth()
     };
-    Client::builder().tls_backend_preconfigured(config).build().expect("a client")
+    Client::builder().tls_backend_preconfigured(config)
 }
 
 /// What came back: the status, the `ETag`, the body.
@@ -535,4 +539,29 @@ fn what_a_person_has_halted_is_not_let_go_in_passing() {
     assert!(is_suspended(&cron));
     cron["suspended"] = false.into();
     assert!(!is_suspended(&cron));
+}
+
+#[test]
+fn a_manager_is_verified_under_its_aliases_also_after_a_renewal() {
+    let Site { runtime, cluster, .. } = Site::start();
+    let (certificates, manager) = (cluster.dir().join("docker"), cluster.manager(0));
+    let address: SocketAddr = cluster.address(0).parse().expect("an address");
+    let is_verified = |name: &str| {
+        let client =
+            builder(&certificates, false).no_proxy().resolve(name, address).build().expect("a client");
+        let url = format!("https://{name}:{}/v1/docs", address.port());
+        runtime.block_on(async { client.get(url).send().await.is_ok() })
+    };
+    manager.stop().expect("stopped");
+    let settings = manager.dir().join("manager.toml");
+    let before = std::fs::read_to_string(&settings).unwrap_or_default();
+    std::fs::write(&settings, format!("aliases = [\"orch.example\"]\n{before}")).expect("written");
+    manager.start().expect("started");
+    cluster.ask("the alias", PATIENCE, || is_verified("orch.example").then_some(())).expect("verified");
+    assert!(!is_verified("other.example"));
+
+    cluster.ctl().ok(&["authority", "rotate"]).expect("rotated");
+    let dir = certificates.display().to_string();
+    cluster.ctl().ok(&["context", "docker", "--dir", &dir]).expect("the new authority");
+    assert!(is_verified("orch.example"));
 }
