@@ -56,6 +56,14 @@ impl Progress {
         }
     }
 
+    /// Prints a warning above the live picture, also where no progress is shown.
+    pub fn warn(&self, text: String) {
+        match self {
+            Self::Live(bar) => bar.suspend(|| super::warn(text)),
+            Self::Plain(_) | Self::Silent => super::warn(text),
+        }
+    }
+
     /// Ends here: what follows is for somebody else to show.
     pub fn retire(&mut self) {
         self.finish();

@@ -10,7 +10,9 @@ use std::{
 };
 
 use model::{
+    container::{ContainerSpec, PullPolicy},
     id::{NodeId, TaskId},
+    registry::{ImageName, tells_registry},
     request::ServiceView,
     service::{
         Mode, Promotion, ReleaseResult, Rollout, RolloutState, Service, ServiceSpec, Slot, TemplateVersion,
@@ -216,6 +218,22 @@ fn verdict(
         );
     }
     Verdict::Converged
+}
+
+/// A warning if a replica of the newest release has begun before anybody could say what its tag
+/// means. A digest that is recorded later replaces no replica.
+pub fn unpinned(view: &ServiceView) -> Option<String> {
+    let service = &view.service;
+    let (name, ContainerSpec { image, pull, .. }) = (&service.spec.name, &service.spec.template.container);
+    let is_tag = tells_registry(image) && ImageName::parse(image).is_some_and(|name| !name.is_digest());
+    let is_open = is_tag && *pull != PullPolicy::Never && !service.pins.contains_key(&service.template);
+    let has_begun = |task: &Task| task.template == service.template && !task.observed.image.is_empty();
+    (is_open && view.tasks.iter().any(has_begun)).then(|| {
+        format!(
+            "{name}: its registry did not say what {image} means, so a node may run an older image that it has \
+             under this tag. When the registry is back: orchctl service update --force {name}"
+        )
+    })
 }
 
 /// Whether its canaries are good, and nothing moves until somebody promotes them.

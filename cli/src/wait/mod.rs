@@ -110,6 +110,7 @@ pub async fn services(
     let ids: BTreeSet<ServiceId> = targets.iter().map(|target| target.id).collect();
     let mut nodes = Nodes::new();
     let mut restarted = converge::Restarted::default();
+    let mut warned = BTreeSet::new();
     until(
         client,
         index,
@@ -130,6 +131,9 @@ pub async fn services(
                 let is_steady = restarted.is_steady(&view, Instant::now());
                 let verdict =
                     if verdict == Verdict::Converged && !is_steady { Verdict::Working } else { verdict };
+                if let Some(warning) = converge::unpinned(&view).filter(|_| warned.insert(target.id)) {
+                    progress.warn(warning);
+                }
                 lines.extend(more);
                 verdicts.push((target.name.clone(), verdict));
                 views.push(view);

@@ -14,7 +14,7 @@ use model::{
     time::ClusterTime,
 };
 
-use super::converge::{Expected, Judgement, Nodes, Restarted, Verdict, judge, moved};
+use super::converge::{Expected, Judgement, Nodes, Restarted, Verdict, judge, moved, unpinned};
 
 fn service(replicas: u32) -> Service {
     let spec =
@@ -316,4 +316,21 @@ fn a_new_replica_that_has_crashed_has_to_run_for_the_monitor_time() {
     };
     let seen = [(1, 0), (2, 0), (3, 4), (3, 8), (3, 9)].map(|(attempt, seconds)| is_steady(attempt, seconds));
     assert_eq!(seen, [true, false, false, false, true]);
+}
+
+#[test]
+fn replica_that_began_before_its_tag_was_resolved_is_warned_of() {
+    let warns = |image: &str, runs: &str, pin: Option<ImagePin>| {
+        let (mut service, mut task) = (service(1), running(1, 1));
+        Arc::make_mut(&mut service.spec).template.container.image = image.into();
+        service.pins.extend(pin.map(|pin| (service.template, pin)));
+        task.observed.image = runs.into();
+        unpinned(&ServiceView { service, tasks: vec![task], nodes: Vec::new(), wanted: None }).is_some()
+    };
+    let exact = format!("reg.example/web@sha256:{}", "a".repeat(64));
+    assert!(warns("reg.example/web:prod", "sha256:1", None));
+    assert!(!warns("reg.example/web:prod", "sha256:1", Some(ImagePin::Digest(exact.clone()))));
+    assert!(!warns("reg.example/web:prod", "", None), "it has not begun");
+    assert!(!warns("web:prod", "sha256:1", None), "the nodes' own");
+    assert!(!warns(&exact, "sha256:1", None));
 }
