@@ -63,14 +63,18 @@ impl Engine {
         directory(client.create_volume(wanted).await.map_err(failed)?)
     }
 
-    /// Removes a volume with all that is in it.
+    /// Removes a volume with all that is in it, if it is there.
     ///
     /// # Errors
     /// A container has it, or the engine cannot be asked; in words.
     pub async fn remove_volume(&self, name: &str) -> Result<(), String> {
         let failed = |error| sorted(Doing::Use, &error).message;
         let client = self.client().await.map_err(failed)?;
-        client.remove_volume(name, None::<RemoveVolumeOptions>).await.map_err(failed)
+        let removed = client.remove_volume(name, None::<RemoveVolumeOptions>).await;
+        match removed.map_err(|error| sorted(Doing::Use, &error)) {
+            Err(error) if error.kind != EngineErrorKind::NotFound => Err(error.message),
+            _ => Ok(()),
+        }
     }
 
     /// What the engine knows of a volume; `None`: there is no such volume.

@@ -5,7 +5,9 @@
 //! before lies in the other volume, until somebody removes it.
 
 use std::{
+    os::fd::AsFd as _,
     path::{Path, PathBuf},
+    process::Stdio,
     sync::atomic::{AtomicBool, Ordering},
     time::Duration,
 };
@@ -13,18 +15,19 @@ use std::{
 use bytes::Bytes;
 use model::{
     exec::{Frame, MAX_DATA, Program},
-    volume::{BackedUp, DataOrder, DataTask, DataWork, LATEST, Restored, Snapshot},
+    id::ClusterId,
+    volume::{BackedUp, DataOrder, DataTask, DataWork, LATEST, Restored, Snapshot, unfinished_of},
 };
 use serde::{Deserialize, Serialize};
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
-    process::{Child, ChildStderr, ChildStdin, ChildStdout},
+    process::{Child, ChildStderr, ChildStdin, ChildStdout, Command},
     time::{Instant, interval_at, timeout},
 };
 
 use super::{
     Cut, ToClient,
-    restic::Restic,
+    restic::{Restic, only_vanished},
     volume::{aside, is_free, sync},
 };
 use crate::engine::{Attached, Engine, Output, VerifierId, exchange};
@@ -61,9 +64,12 @@ enum Step {
     List(Vec<Snapshot>),
     /// Of the directory; `None`: of what the hook writes.
     Backup(Option<PathBuf>),
-    /// Into this new volume, which takes the place of the old one.
+    /// Into a new volume, which takes the place of the old one.
     Files {
         snapshot: String,
+        /// Has the files until all are there, so that what a crash leaves is named for what it is.
+        unfinished: String,
+        /// Has the old files in the end.
         beside: String,
         /// Also when that has data or is in use.
         replace: bool,
@@ -99,6 +105,25 @@ enum Line {
 struct Fed {
     process: Child,
     input: ChildStdin,
+    /// Keeps the input open when the agent is killed, until it has killed the process.
+    guard: Child,
+}
+
+impl Fed {
+    fn new(mut process: Child) -> std::io::Result<Self> {
+        let (input, id) = process.stdin.take().zip(process.id()).ok_or(std::io::ErrorKind::BrokenPipe)?;
+        // Nothing is ever written to it: it reads until the agent is gone.
+        let mut guard = Command::new("sh");
+        guard.args(["-c", r#"read -r _; kill -KILL "$0""#, &id.to_string()]);
+        guard.stdin(Stdio::piped()).stdout(input.as_fd().try_clone_to_owned()?).stderr(Stdio::null());
+        Ok(Self { guard: guard.kill_on_drop(true).spawn()?, process, input })
+    }
+
+    /// Ends the input.
+    async fn finish(mut self) -> Child {
+        let _ = self.guard.kill().await;
+        self.process
+    }
 }
 
 /// A hook's program.
@@ -109,12 +134,17 @@ pub fn program(hook: &str, task: &DataTask) -> Program {
 
 /// Looks whether the work can be done, and changes nothing. `container`: that of the task that it
 /// is done in.
-pub async fn prepare(engine: &Engine, work: &DataWork, container: Option<&str>) -> Result<Ready, Cut> {
+pub async fn prepare(
+    engine: &Engine,
+    cluster: ClusterId,
+    work: &DataWork,
+    container: Option<&str>,
+) -> Result<Ready, Cut> {
     let DataOrder { volume, keep, verify, .. } = work.order.clone().unwrap_or_default();
     let verifier =
         |(command, like): (String, &str)| Verifier { id: VerifierId::new(), command, like: like.to_owned() };
     let verifier = verify.zip(container).map(verifier);
-    let restic = Restic::of(work.order.as_ref().unwrap_or(&DataOrder::default()))?;
+    let mut restic = Restic::of(work.order.as_ref().unwrap_or(&DataOrder::default()), cluster)?;
     if work.task == DataTask::List {
         // A node that lost its power in the middle of a backup has left its lock. Who may only read
         // leaves it there.
@@ -131,6 +161,7 @@ pub async fn prepare(engine: &Engine, work: &DataWork, container: Option<&str>) 
         DataTask::Restore { snapshot, replace } => {
             let found = choose(restic.snapshots().await?, snapshot, &volume)?;
             let (id, snapshot) = (short(&found.id), found.id.clone());
+            restic.lock_if_possible().await;
             match (found.dump, work.hook.is_some()) {
                 (true, false) => {
                     let message = format!(
@@ -149,12 +180,9 @@ pub async fn prepare(engine: &Engine, work: &DataWork, container: Option<&str>) 
                     if !replace {
                         is_free(engine, &volume).await?;
                     }
-                    Step::Files {
-                        snapshot,
-                        beside: aside(&volume),
-                        replace: *replace,
-                        in_place: false.into(),
-                    }
+                    let (beside, replace) = (aside(&volume), *replace);
+                    let unfinished = unfinished_of(&beside);
+                    Step::Files { snapshot, unfinished, beside, replace, in_place: false.into() }
                 }
             }
         }
@@ -169,11 +197,14 @@ fn short(id: &str) -> &str {
 
 fn choose(all: Vec<Snapshot>, wanted: &str, volume: &str) -> Result<Snapshot, Cut> {
     let fits = |snapshot: &Snapshot| match wanted {
-        LATEST => snapshot.verified != Some(false),
+        LATEST => snapshot.verified != Some(false) && !snapshot.foreign,
         _ => snapshot.id.starts_with(wanted),
     };
-    let which =
-        if wanted == LATEST && !all.is_empty() { "but those whose verification failed" } else { wanted };
+    let which = match wanted {
+        LATEST if all.iter().any(|snapshot| !snapshot.foreign) => "but those whose verification failed",
+        LATEST if !all.is_empty() => "but those of another cluster; name one with --snapshot",
+        _ => wanted,
+    };
     let missing =
         || Cut::Over(format!("volume {volume} has no snapshot {which}: orchctl volume snapshots {volume}"));
     all.into_iter().rfind(fits).ok_or_else(missing)
@@ -195,7 +226,9 @@ pub async fn work(
             let mut made = match (directory, hook) {
                 (Some(directory), _) => {
                     let place = place(directory)?;
-                    back_up(restic, restic.back_up(volume, Some(place), to_verify), &to).await?
+                    let mut process = restic.back_up(volume, Some(place), to_verify)?;
+                    let heard = follow(process.stdout.take(), process.stderr.take(), &to).await?;
+                    end(restic, process, heard, Some(place.0)).await?
                 }
                 (None, Some(hook)) => {
                     let process = restic.back_up(volume, None, to_verify);
@@ -209,15 +242,19 @@ pub async fn work(
             if *keep > 0
                 && let Err(why) = patiently(&to, restic.keep(*keep)).await?
             {
+                // Nobody listens to a scheduled backup.
+                tracing::warn!(volume, reason = why, "older snapshots are still there");
                 tell(&to, &format!("older snapshots are still there: {why}")).await?;
+                let _ = timeout(UNLOCKED_WITHIN, restic.unlock()).await;
             }
             answer(&to, &made).await
         }
-        (Step::Files { snapshot, beside, replace, in_place }, _) => {
-            let place = engine.make_volume(beside).await?;
-            patiently(&to, restic.restore(snapshot, place.parent().unwrap_or(&place))).await??;
+        (Step::Files { snapshot, unfinished, beside, replace, in_place }, _) => {
+            let new = engine.make_volume(unfinished).await?;
+            patiently(&to, restic.restore(snapshot, new.parent().unwrap_or(&new))).await??;
             // Restic syncs nothing.
-            patiently(&to, sync(&place)).await??;
+            patiently(&to, sync(&new)).await??;
+            let place = engine.make_volume(beside).await?;
             // A service may have been started meanwhile.
             if !replace {
                 is_free(engine, volume).await?;
@@ -226,7 +263,7 @@ pub async fn work(
             let users = engine.users_of_volume(volume).await?;
             let failed =
                 |error| Cut::Over(format!("the restored files could not take the volume's place: {error}"));
-            exchange(&place, &old).map_err(failed)?;
+            exchange(&new, &place).and_then(|()| exchange(&place, &old)).map_err(failed)?;
             in_place.store(true, Ordering::Relaxed);
             let restarted = users.len();
             // Whoever gives up now must not leave them with what is no longer the volume's.
@@ -256,11 +293,13 @@ pub async fn clean_up(engine: &Engine, ready: &Ready, has_failed: bool) {
     if let Some(verifier) = &ready.verifier {
         engine.end_verifier(&verifier.id).await;
     }
-    if let Step::Files { beside, in_place, .. } = &ready.step
-        && !in_place.load(Ordering::Relaxed)
-        && let Err(reason) = engine.remove_volume(beside).await
-    {
-        tracing::warn!(volume = beside, reason, "what was restored of a volume is left over");
+    if let Step::Files { unfinished, beside, in_place, .. } = &ready.step {
+        let beside = (!in_place.load(Ordering::Relaxed)).then_some(beside);
+        for volume in beside.into_iter().chain([unfinished]) {
+            if let Err(reason) = engine.remove_volume(volume).await {
+                tracing::warn!(volume, reason, "what was restored of a volume is left over");
+            }
+        }
     }
     // Only this node sees that the holder of the lock is dead; others would wait for half an hour.
     if has_failed && let Ok(Err(reason)) = timeout(UNLOCKED_WITHIN, ready.restic.unlock()).await {
@@ -319,16 +358,6 @@ fn place(directory: &Path) -> Result<(&Path, &str), Cut> {
     place.ok_or_else(|| Cut::Over("the volume has no directory".into()))
 }
 
-async fn back_up(
-    restic: &Restic,
-    process: Result<Child, String>,
-    to: &ToClient<'_>,
-) -> Result<BackedUp, Cut> {
-    let mut process = process?;
-    let heard = follow(process.stdout.take(), process.stderr.take(), to).await?;
-    end(restic, process, heard).await
-}
-
 async fn back_up_output(
     engine: &Engine,
     restic: &Restic,
@@ -338,8 +367,7 @@ async fn back_up_output(
 ) -> Result<BackedUp, Cut> {
     let mut process = process?;
     let (stdout, stderr) = (process.stdout.take(), process.stderr.take());
-    let input = process.stdin.take().ok_or_else(|| Cut::Over("restic reads nothing".into()))?;
-    let mut fed = Fed { process, input };
+    let mut fed = Fed::new(process).map_err(|error| Cut::Over(format!("restic cannot be fed: {error}")))?;
     let Attached { id, output, .. } = hook;
     let feeding = async move {
         let (mut said, mut some) = (Vec::new(), false);
@@ -351,7 +379,7 @@ async fn back_up_output(
             some = true;
             if fed.input.write_all(&bytes).await.is_err() {
                 // Restic has ended, and says why.
-                return Ok(fed.process);
+                return Ok(fed.finish().await);
             }
         }
         let code = engine.exit_code(id).await?;
@@ -360,12 +388,10 @@ async fn back_up_output(
                 if code == 0 { "wrote nothing".to_owned() } else { format!("ended with exit code {code}") };
             return Err(Cut::Over(format!("nothing was backed up: the hook {how}{}", line(&said))));
         }
-        let Fed { process, input } = fed;
-        drop(input);
-        Ok(process)
+        Ok(fed.finish().await)
     };
     let (process, heard) = tokio::try_join!(feeding, follow(stdout, stderr, to))?;
-    end(restic, process, heard).await
+    end(restic, process, heard, None).await
 }
 
 /// Reads what a backup says to its end: what it has made, and what it complained of.
@@ -399,14 +425,17 @@ async fn follow(
     Ok((made?, complaint))
 }
 
+/// `parent`: of the directory that it has read, if any.
 async fn end(
     restic: &Restic,
     mut process: Child,
     heard: (Option<BackedUp>, Vec<u8>),
+    parent: Option<&Path>,
 ) -> Result<BackedUp, Cut> {
     let status = process.wait().await.map_err(|error| Cut::Over(error.to_string()))?;
     match heard {
         (Some(made), _) if status.success() => Ok(made),
+        (Some(made), said) if parent.is_some_and(|parent| only_vanished(&said, parent)) => Ok(made),
         (Some(made), said) => {
             let why = restic.why(&said);
             // Else it would be the one that is restored, and take the place of a whole one.

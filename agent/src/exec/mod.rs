@@ -196,7 +196,8 @@ impl Execs {
         }
         let is_verified = work.order.as_ref().is_some_and(|order| order.verify.is_some());
         let container = if is_verified || work.hook.is_some() { Some(container?) } else { None };
-        let ready = self.within(bounds, data::prepare(engine, work, container.as_deref())).await?;
+        let preparing = data::prepare(engine, self.ours.cluster, work, container.as_deref());
+        let ready = self.within(bounds, preparing).await?;
         let mut hook = match work.hook.as_ref().filter(|_| work.task != DataTask::List).zip(container) {
             Some((hook, container)) => {
                 // Not given up half-way, as any other command.

@@ -1,10 +1,16 @@
 //! Restic as this node has it: the program that keeps snapshots in a repository, encrypted and without keeping the same bytes twice.
 
-use std::{io::ErrorKind, path::Path, process::Stdio};
+use std::{collections::BTreeSet, io::ErrorKind, path::Path, process::Stdio, time::Duration};
 
-use model::volume::{DataOrder, Snapshot};
+use model::{
+    id::ClusterId,
+    volume::{DataOrder, Snapshot},
+};
 use serde::Deserialize;
-use tokio::process::{Child, Command};
+use tokio::{
+    process::{Child, Command},
+    time::{Instant, sleep, timeout},
+};
 
 /// What a repository's secret may set, whole or as a beginning. Others could have restic run programs, as root.
 const VARIABLES: [&str; 10] = [
@@ -25,6 +31,13 @@ const DUMP: &str = "dump";
 /// Marks one that is to be verified and is not yet, and one that is.
 const UNVERIFIED: &str = "unverified";
 const VERIFIED: &str = "verified";
+/// Begins the tag that says which cluster made a snapshot.
+const CLUSTER: &str = "cluster:";
+/// Restic tries a server that refuses a lock for minutes.
+const LOCKS_WITHIN: Duration = Duration::from_secs(20);
+/// How long a change of tags waits for the backups and restores of others, and how often it tries.
+const OTHERS_END_WITHIN: Duration = Duration::from_secs(3600);
+const AGAIN: Duration = Duration::from_secs(5);
 /// Bytes of what restic says that are told on.
 const MAX_SAID: usize = 1_000;
 /// How often it says how far it is, in times a second.
@@ -33,8 +46,12 @@ const PROGRESS: &str = "0.1";
 /// A repository that can be asked.
 pub struct Restic {
     variables: Vec<(String, String)>,
-    /// The tag of the volume's snapshots: no others are touched.
+    /// The tag of the volume's snapshots.
     tag: String,
+    /// The tag of this cluster's. Only snapshots with both are ever removed.
+    cluster: String,
+    /// Reads do without a lock.
+    no_lock: bool,
 }
 
 #[derive(Deserialize)]
@@ -53,7 +70,7 @@ impl Restic {
     ///
     /// # Errors
     /// The secret does not say where it is, or says more than it may.
-    pub fn of(order: &DataOrder) -> Result<Self, String> {
+    pub fn of(order: &DataOrder, cluster: ClusterId) -> Result<Self, String> {
         let text = std::str::from_utf8(order.repository.reveal());
         let text = text.map_err(|_| "the repository's secret is no text".to_owned())?;
         let mut variables = Vec::new();
@@ -80,7 +97,15 @@ impl Restic {
                 return Err(format!("the repository's secret does not set {needed}"));
             }
         }
-        Ok(Self { variables, tag: format!("volume:{}", order.volume) })
+        let (tag, cluster) = (format!("volume:{}", order.volume), format!("{CLUSTER}{cluster}"));
+        Ok(Self { variables, tag, cluster, no_lock: false })
+    }
+
+    /// Prepares a restore. A lock keeps others from pruning meanwhile, but a repository that is
+    /// full, read-only or locked by a process that died can be read without one.
+    pub async fn lock_if_possible(&mut self) {
+        let locked = timeout(LOCKS_WITHIN, self.ask(&["cat", "config"])).await;
+        self.no_lock = !locked.is_ok_and(|locked| locked.is_ok());
     }
 
     /// The volume's snapshots, the oldest first.
@@ -91,7 +116,8 @@ impl Restic {
         let snapshot = |Found { id, time, hostname, tags, .. }| {
             let has = |wanted: &str| tags.iter().any(|tag| tag == wanted);
             let verified = (has(VERIFIED) || has(UNVERIFIED)).then(|| has(VERIFIED));
-            Snapshot { id, time, host: hostname, dump: has(DUMP), verified }
+            let foreign = tags.iter().any(|tag| tag.starts_with(CLUSTER) && *tag != self.cluster);
+            Snapshot { id, time, host: hostname, dump: has(DUMP), verified, foreign }
         };
         Ok(self.found().await?.into_iter().map(snapshot).collect())
     }
@@ -101,7 +127,7 @@ impl Restic {
         let said = self.ask(&["snapshots", "--no-lock", "--json", "--tag", &self.tag]).await?;
         // An empty repository is `null` to some versions.
         let found: Option<Vec<Found>> = serde_json::from_slice(&said).map_err(|error| error.to_string())?;
-        Ok(found.unwrap_or_default())
+        Ok(without_replaced(found.unwrap_or_default()))
     }
 
     /// Begins a backup: of a directory below another one, or of what it will read. `to_verify`: it
@@ -115,7 +141,7 @@ impl Restic {
         directory: Option<(&Path, &str)>,
         to_verify: bool,
     ) -> Result<Child, String> {
-        let mut command = self.command(&["backup", "--json", "--tag", &self.tag]);
+        let mut command = self.command(&["backup", "--json", "--tag", &self.tag, "--tag", &self.cluster]);
         if to_verify {
             command.args(["--tag", UNVERIFIED]);
         }
@@ -154,7 +180,7 @@ impl Restic {
     /// # Errors
     /// The repository cannot be written, or the snapshot is gone.
     pub async fn verified(&self, snapshot: &str) -> Result<String, String> {
-        self.ask(&["tag", "--remove", UNVERIFIED, "--add", VERIFIED, snapshot]).await?;
+        self.ask_alone(&["tag", "--remove", UNVERIFIED, "--add", VERIFIED, snapshot]).await?;
         // Some versions tell the beginning of a new snapshot's id.
         let is_it = |found: &Found| {
             [Some(&found.id), found.original.as_ref()]
@@ -171,7 +197,7 @@ impl Restic {
     /// # Errors
     /// The repository cannot be written.
     pub async fn unverified(&self, snapshot: &str) -> Result<(), String> {
-        self.ask(&["tag", "--add", UNVERIFIED, snapshot]).await.map(drop)
+        self.ask_alone(&["tag", "--add", UNVERIFIED, snapshot]).await
     }
 
     /// Forgets snapshots whose verification failed, but for the newest one: somebody may want to
@@ -180,7 +206,7 @@ impl Restic {
     /// # Errors
     /// Why they are still there.
     pub async fn forget_unverified(&self) -> Result<(), String> {
-        let tags = format!("{},{UNVERIFIED}", self.tag);
+        let tags = format!("{},{},{UNVERIFIED}", self.tag, self.cluster);
         self.ask(&["forget", "--tag", &tags, "--group-by", "", "--keep-last", "1"]).await.map(drop)
     }
 
@@ -190,8 +216,8 @@ impl Restic {
     /// # Errors
     /// Why they are still there.
     pub async fn keep(&self, newest: u32) -> Result<(), String> {
-        let newest = newest.to_string();
-        let args = ["forget", "--tag", &self.tag, "--group-by", "tags", "--keep-last", &newest, "--prune"];
+        let (newest, tags) = (newest.to_string(), format!("{},{}", self.tag, self.cluster));
+        let args = ["forget", "--tag", &tags, "--group-by", "tags", "--keep-last", &newest, "--prune"];
         self.ask(&args).await.map(drop)
     }
 
@@ -201,6 +227,18 @@ impl Restic {
     /// The repository cannot be written.
     pub async fn unlock(&self) -> Result<(), String> {
         self.ask(&["unlock"]).await.map(drop)
+    }
+
+    /// Asks for what needs the repository to itself, and waits until others are done with it.
+    async fn ask_alone(&self, args: &[&str]) -> Result<(), String> {
+        let until = Instant::now() + OTHERS_END_WITHIN;
+        loop {
+            match self.ask(args).await {
+                Err(why) if why.contains("already locked") && Instant::now() < until => sleep(AGAIN).await,
+                done => return done.map(drop),
+            }
+            self.unlock().await?;
+        }
     }
 
     async fn ask(&self, args: &[&str]) -> Result<Vec<u8>, String> {
@@ -222,6 +260,7 @@ impl Restic {
             Some(directory) => command.env("RESTIC_CACHE_DIR", &directory).env("TMPDIR", &directory),
             None => command.arg("--no-cache"),
         };
+        command.args(self.no_lock.then_some("--no-lock"));
         command.args(args).stdin(Stdio::null()).stderr(Stdio::piped()).kill_on_drop(true);
         command
     }
@@ -261,6 +300,32 @@ impl Restic {
     }
 }
 
+/// Leaves out snapshots whose tags were changed: an append-only repository keeps them beside their
+/// successors.
+fn without_replaced(mut found: Vec<Found>) -> Vec<Found> {
+    let replaced: BTreeSet<String> = found.iter().filter_map(|found| found.original.clone()).collect();
+    found.retain(|found| !replaced.contains(&found.id));
+    found
+}
+
+/// Whether all that a backup of a directory below `parent` complained of is files that were removed
+/// while it ran. Versions differ in how they tell the cause, but all name the file.
+pub fn only_vanished(stderr: &[u8], parent: &Path) -> bool {
+    #[derive(Deserialize)]
+    struct Complaint {
+        item: String,
+    }
+    let is_gone = |line: &str| {
+        let Ok(Complaint { item }) = serde_json::from_str(line) else { return false };
+        // Restic replaces what is no UTF-8, and no file has the name that comes of it.
+        !item.contains(char::REPLACEMENT_CHARACTER)
+            && parent.join(item).symlink_metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound)
+    };
+    let text = String::from_utf8_lossy(stderr);
+    let mut complaints = text.lines().filter(|line| line.contains(r#""message_type":"error""#)).peekable();
+    complaints.peek().is_some() && complaints.all(is_gone)
+}
+
 fn missing(error: std::io::Error) -> String {
     match error.kind() {
         ErrorKind::NotFound => "this node has no restic: install the package restic there".to_owned(),
@@ -275,11 +340,29 @@ mod tests {
     use super::*;
 
     fn of(secret: &str) -> Result<Restic, String> {
-        Restic::of(&DataOrder {
-            volume: "db".into(),
-            repository: Clear::new(secret.to_owned()),
-            ..DataOrder::default()
-        })
+        let repository = Clear::new(secret.to_owned());
+        Restic::of(&DataOrder { volume: "db".into(), repository, ..DataOrder::default() }, ClusterId(1))
+    }
+
+    #[test]
+    fn snapshot_whose_tags_were_changed_is_listed_once() {
+        let found = r#"[{"id":"a","time":"","hostname":""}, {"id":"b","time":"","hostname":""},
+            {"id":"c","time":"","hostname":"","original":"b"}]"#;
+        let found = without_replaced(serde_json::from_str(found).unwrap());
+        assert_eq!(found.iter().map(|found| &found.id).collect::<Vec<_>>(), ["a", "c"]);
+    }
+
+    #[test]
+    fn file_that_is_gone_is_not_missed_and_one_that_is_there_is() {
+        let parent = tempfile::tempdir().unwrap();
+        std::fs::write(parent.path().join("there"), "").unwrap();
+        let is_whole = |items: &[&str]| {
+            let line = |item| format!("{{\"message_type\":\"error\",\"error\":{{}},\"item\":\"{item}\"}}\n");
+            let said = items.iter().map(line).collect::<String>() + "Warning: at least one source file";
+            only_vanished(said.as_bytes(), parent.path())
+        };
+        assert!(is_whole(&["gone", "gone/too"]));
+        assert!(!is_whole(&["gone", "there"]) && !is_whole(&[]) && !is_whole(&["a\\ufffd"]));
     }
 
     #[test]

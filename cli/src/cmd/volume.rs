@@ -13,7 +13,7 @@ use model::{
     request::{ClusterStatus, NodeView, Request, ServiceRow},
     service::{Mode, ServiceSpec},
     time::ClusterTime,
-    volume::{Volume, VolumeMove, replaced_of},
+    volume::{UNFINISHED, Volume, VolumeMove, replaced_of},
 };
 use serde::Serialize;
 
@@ -114,8 +114,14 @@ pub async fn run(session: &Session, command: VolumeCommand) -> Result<Code, Fail
                         "SECRET is empty; a repository can be replaced, but not unset",
                     ));
                 }
-                settings.volume_repository = secret;
+                let before = std::mem::replace(&mut settings.volume_repository, secret);
                 client.change(Request::SetSettings(settings.clone())).await?;
+                if !before.is_empty() && before != settings.volume_repository {
+                    output::warn(format!(
+                        "if secret {before} names another repository, its snapshots are out of reach now, though \
+                         `volume ls` still shows their age: back each volume up"
+                    ));
+                }
                 data::try_repository(session, &client).await;
             }
             session.print(&settings.volume_repository, || match &*settings.volume_repository {
@@ -202,7 +208,10 @@ fn note(row: &Row) -> String {
     let home = home.or_else(|| row.home_unknown.then(unclear));
     let former = replaced_of(&row.name).filter(|_| row.services.is_empty());
     let home = home.or_else(|| {
-        former.map(|name| format!("what {name} had before a restore, move or failover replaced it"))
+        former.map(|name| match row.name.ends_with(UNFINISHED) {
+            true => format!("files of a restore that has not ended; it has not replaced {name}"),
+            false => format!("what {name} had before a restore, move or failover replaced it"),
+        })
     });
     let problem = Some(&row.backup_problem).filter(|problem| !problem.is_empty());
     let problem = problem.map(|problem| format!("the last backup failed: {problem}"));

@@ -202,7 +202,7 @@ pub fn backup(volume: &Volume, to: FailoverTo, all: &[Snapshot]) -> Result<UsedB
         ));
     }
     let good = |verified: Option<bool>| {
-        let mut same = all.iter().rev().filter(|snapshot| snapshot.dump == dump);
+        let mut same = all.iter().rev().filter(|snapshot| snapshot.dump == dump && !snapshot.foreign);
         same.find(|snapshot| snapshot.verified == verified)
     };
     let found = good(Some(true)).or_else(|| good(None).filter(|_| to == FailoverTo::AnyBackup));

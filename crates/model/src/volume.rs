@@ -193,6 +193,14 @@ pub fn former_of(volume: &str, at: u64) -> String {
     format!("{volume}.before-{at}")
 }
 
+/// Ends the name of a volume that has files of a restore which has not come to its end.
+pub const UNFINISHED: &str = ".unfinished";
+
+/// The name of the volume that a restore fills before it sets data aside under the name `former`.
+pub fn unfinished_of(former: &str) -> String {
+    format!("{former}{UNFINISHED}")
+}
+
 /// The volume that [`former_of`] would make this name of.
 pub fn replaced_of(name: &str) -> Option<&str> {
     Some(name.rsplit_once(".before-")?.0)
@@ -426,6 +434,9 @@ pub struct Snapshot {
     /// Whether the command that its volume declares for that ended well; `None`: there was none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub verified: Option<bool>,
+    /// Another cluster made it. It is restored only by its id, and never removed.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub foreign: bool,
 }
 
 /// A snapshot that was just made.

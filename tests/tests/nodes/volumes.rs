@@ -1,8 +1,9 @@
 //! The life of a volume's data: a program writes numbered lines, its volume is damaged, brought back from a snapshot and moved.
 
 use std::fs;
+use std::io::Write as _;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use tests::cluster::{Cluster, Node, Plan};
 use tests::command::run;
@@ -351,4 +352,95 @@ fn damaged_volume_comes_back_from_its_snapshot_with_every_row() {
 
     let audit = site.ok(&["audit", "ls", "--limit", "0"]);
     assert!(audit.contains("back up") && audit.contains("restore") && !audit.contains(PASSWORD), "{audit}");
+}
+
+/// A node whose service writes rows, and a repository in this directory.
+fn with_rows(test: &str) -> Option<(Site, tempfile::TempDir)> {
+    if !can_run(&format!("nodes: {test}"), &[&LAB[..], &[Need::Restic]].concat()) {
+        return None;
+    }
+    let site = Site { cluster: Cluster::start(Plan::lab(1, 1)).expect("a manager and a node") };
+    site.cluster.load(&shell_archive().expect("an image with a shell")).expect("loaded");
+    let mount = "type=volume,src=rows,dst=/data";
+    site.create("db", 1, &["--mount", mount, "--stop-grace-period", "1s", SHELL, "sh", "-c", WRITER]);
+    let directory = tempfile::tempdir().expect("a directory");
+    site.with_repository(directory.path());
+    Some((site, directory))
+}
+
+/// Restic with the repository in a directory.
+fn restic(directory: &Path, args: &[&str]) -> Command {
+    let mut command = Command::new("restic");
+    command.env("RESTIC_PASSWORD", PASSWORD).args(["--no-cache", "--repo"]).arg(directory.join("repository"));
+    command.arg("--quiet").args(args);
+    command
+}
+
+/// Whether an agent's restic changes tags in the repository in a directory.
+fn changes_tags(directory: &Path) -> bool {
+    let directory = directory.to_str().expect("text");
+    fs::read_dir("/proc").expect("processes").flatten().any(|process| {
+        let has =
+            |file, text| fs::read_to_string(process.path().join(file)).is_ok_and(|it| it.contains(text));
+        has("cmdline", "\0tag\0") && has("environ", directory)
+    })
+}
+
+#[test]
+fn agent_that_is_killed_leaves_no_snapshot_of_half_a_dump() {
+    let Some((site, directory)) = with_rows("half a dump") else { return };
+    let (ctl, agent) = (site.cluster.ctl(), site.node().agent());
+    // More than the pipes on its way hold: restic has read some of it.
+    let hook = "head -c 20000000 /dev/zero; : > /data/half; sleep 1000";
+    let mut backup = ctl.command(&["volume", "backup", "rows", "--hook", hook]).spawn().expect("orchctl");
+    let is_half = || ctl.say(&["exec", "db", "--", "sh", "-c", "test -e /data/half"]).code == 0;
+    wait::until_true("half a dump", PATIENCE, is_half).expect("it is written");
+    agent.kill().expect("killed");
+    assert!(!backup.wait().expect("it ends").success());
+    agent.start().expect("started");
+    // The lock goes with restic's own end, or with a listing after it was killed.
+    let locks = directory.path().join("repository/locks");
+    let has_ended = || {
+        ctl.say(&["volume", "snapshots", "rows"]).code == 0
+            && fs::read_dir(&locks).expect("locks").count() == 0
+    };
+    wait::until_true("an end of restic", PATIENCE, has_ended).expect("it ends");
+    assert_eq!(ctl.json(&["volume", "snapshots", "rows"]).expect("a list"), serde_json::json!([]));
+}
+
+#[test]
+fn repository_is_shared_with_another_cluster_and_read_when_it_takes_no_lock() {
+    let Some((site, directory)) = with_rows("a shared repository") else { return };
+    let (ctl, directory) = (site.cluster.ctl(), directory.path());
+    let theirs = ["backup", "--tag", "volume:rows", "--tag", "cluster:other", "--stdin"];
+    for _ in 0..2 {
+        let mut theirs = restic(directory, &theirs);
+        assert!(theirs.stdin(fs::File::open(directory.join("secret")).expect("a file")).status().is_ok());
+    }
+    let restore = ["volume", "restore", "rows", "--confirm", "rows"];
+    let refused = ctl.say(&restore);
+    assert!(refused.code != 0 && refused.err.contains("of another cluster"), "{refused:?}");
+
+    // Their next backup runs while ours is verified, and ends when ours has been refused a lock.
+    let mut theirs = restic(directory, &theirs).stdin(Stdio::piped()).spawn().expect("restic");
+    let locks = directory.join("repository/locks");
+    let is_locked = || fs::read_dir(&locks).expect("locks").count() > 0;
+    wait::until_true("their lock", PATIENCE, is_locked).expect("it is made");
+    site.ok(&["volume", "set", "rows", "--keep", "1", "--verify", CHECK]);
+    let least = site.wait_rows(1);
+    let mut backup = ctl.command(&["volume", "backup", "rows"]).spawn().expect("orchctl");
+    let tags = || changes_tags(directory);
+    wait::until_true("a change of tags", PATIENCE, tags).expect("it is tried");
+    wait::until_true("its end", PATIENCE, || !tags()).expect("it is refused");
+    theirs.stdin.take().expect("its input").write_all(b"row").expect("written");
+    assert!(theirs.wait().expect("it ends").success());
+    assert!(backup.wait().expect("it ends").success());
+    assert_eq!(site.ok(&["volume", "snapshots", "rows"]).matches("(another cluster)").count(), 3);
+
+    // As on a disk that is full.
+    fs::remove_dir(&locks).and_then(|()| fs::write(&locks, "")).expect("no directory");
+    site.ok(&["exec", "db", "--", "sh", "-c", "echo damage > /data/rows"]);
+    site.ok(&restore);
+    assert!(site.wait_rows(least) >= least);
+    assert_eq!(site.volumes(), 2, "its own, and what it had before");
 }

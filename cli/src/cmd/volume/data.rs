@@ -270,7 +270,7 @@ fn table(snapshots: &[Snapshot]) -> Table {
         table.row([
             short(&snapshot.id).to_owned(),
             snapshot.time.get(..19).unwrap_or(&snapshot.time).replace('T', " "),
-            snapshot.host.clone(),
+            snapshot.host.clone() + if snapshot.foreign { " (another cluster)" } else { "" },
             if snapshot.dump { "output of a hook".into() } else { "files".into() },
             match snapshot.verified {
                 None => "no".into(),

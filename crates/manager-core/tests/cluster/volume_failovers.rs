@@ -63,7 +63,14 @@ fn lose(world: &mut World, node: NodeId) {
 }
 
 fn snapshot(id: &str, dump: bool, verified: Option<bool>) -> Snapshot {
-    Snapshot { id: id.into(), time: "1970-01-01T00:00:00Z".into(), host: "n1".into(), dump, verified }
+    Snapshot {
+        id: id.into(),
+        time: "1970-01-01T00:00:00Z".into(),
+        host: "n1".into(),
+        dump,
+        verified,
+        foreign: false,
+    }
 }
 
 fn why(world: &mut World) -> String {
@@ -81,7 +88,8 @@ fn service_goes_on_with_the_newest_verified_backup_and_says_how_old_it_is() {
     assert_eq!(world.volume_work, [], "it may be back in time");
     assert!(why(&mut world).contains("another node takes over with a backup"));
     let seen = [("old", Some(true)), ("good", Some(true)), ("bad", Some(false)), ("copy", None)];
-    let seen = seen.map(|(id, verified)| snapshot(id, false, verified)).to_vec();
+    let mut seen = seen.map(|(id, verified)| snapshot(id, false, verified)).to_vec();
+    seen.push(Snapshot { foreign: true, ..snapshot("staging", false, Some(true)) });
     work_of(&mut world, "list snapshots of", true, seen);
     // Whoever leads next goes on there.
     world.until("a node restores it", |world| !world.volume_work.is_empty());
