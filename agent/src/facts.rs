@@ -2,8 +2,9 @@
 
 use std::{
     collections::BTreeMap,
-    net::{IpAddr, Ipv4Addr, SocketAddr, UdpSocket},
+    net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _, UdpSocket},
     path::{Path, PathBuf},
+    sync::{Arc, Mutex, PoisonError},
     time::Duration,
 };
 
@@ -23,49 +24,87 @@ const LOOK_EVERY: Duration = Duration::from_secs(10);
 const FEW_BYTES: u64 = 16 << 20;
 const FEW_INODES: u64 = 100;
 
-/// How this node's mesh is reached, as far as the configuration says.
+/// Any address beyond the default route will do: nothing is sent. This one is for examples (RFC 5737).
+const FAR_AWAY: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(203, 0, 113, 1)), 9);
+
+/// How this node's mesh is reached.
 #[derive(Debug, Clone)]
 pub struct MeshAddress {
     /// 0: it only dials out.
     port: u16,
     host: Option<String>,
-    listen: Option<IpAddr>,
-    managers: Vec<String>,
+    /// Stays as it is while the agent runs.
+    listen: IpAddr,
+    managers: Arc<Mutex<Vec<String>>>,
 }
 
 impl MeshAddress {
-    /// `managers`: without a configured address it has the one towards them.
-    pub fn new(config: &Config, managers: &[String]) -> Self {
-        Self {
+    /// With what it advertises at first. `managers`: all that the agent knows of; without a
+    /// configured address it has the one towards them. May wait for a name server.
+    pub fn new(config: &Config, managers: Arc<Mutex<Vec<String>>>) -> (Self, Option<String>) {
+        let mut address = Self {
             port: config.mesh_port.unwrap_or(MESH_PORT),
             host: config.mesh_address.clone(),
-            listen: config.listen_address,
-            managers: managers.to_vec(),
+            listen: config.listen_address.unwrap_or(Ipv6Addr::UNSPECIFIED.into()),
+            managers,
+        };
+        let first = address.advertised(None);
+        // A site that does not use IPv6 may have no firewall for it.
+        if config.listen_address.is_none() && !first.as_ref().is_some_and(|first| first.starts_with('[')) {
+            address.listen = Ipv4Addr::UNSPECIFIED.into();
         }
+        (address, first)
     }
 
     /// Where it listens.
     pub fn listen(&self) -> Option<String> {
-        let address = self.listen.unwrap_or(Ipv4Addr::UNSPECIFIED.into());
-        (self.port != 0).then(|| SocketAddr::from((address, self.port)).to_string())
+        (self.port != 0).then(|| SocketAddr::from((self.listen, self.port)).to_string())
     }
 
     /// Where others dial it; `None`: it only dials out. What was said `before` stays while the
     /// machine has that address, or no other. May wait for a name server.
-    pub fn advertised(&self, before: Option<String>) -> Option<String> {
+    fn advertised(&self, before: Option<String>) -> Option<String> {
+        let at = |address: IpAddr| SocketAddr::from((address, self.port)).to_string();
         if self.port == 0 {
             return None;
         }
         if let Some(host) = &self.host {
-            return Some(format!("{host}:{}", self.port));
+            return Some(host.parse().map_or_else(|_| format!("{host}:{}", self.port), at));
         }
-        let known = before.as_ref().and_then(|before| before.parse::<SocketAddr>().ok());
-        if known.is_some_and(|known| UdpSocket::bind((known.ip(), 0)).is_ok()) {
+        if !self.listen.is_unspecified() {
+            return Some(at(self.listen));
+        }
+        // Binding tells nothing where `ip_nonlocal_bind` is set, as it is beside keepalived.
+        let is_own =
+            |known: SocketAddr| !known.ip().is_loopback() && source_towards(known) == Some(known.ip());
+        if before.as_ref().is_some_and(|before| before.parse().is_ok_and(is_own)) {
             return before;
         }
-        let own = self.listen.or_else(|| self.managers.iter().find_map(|manager| address_towards(manager)));
-        own.map(|address| SocketAddr::from((address, self.port)).to_string()).or(before)
+        let managers = self.managers.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let sources = managers.iter().flat_map(|manager| sources_towards(manager));
+        best(sources.filter(|source| source.is_ipv4() || self.listen.is_ipv6())).map(at).or(before)
     }
+
+    /// What is wrong if it advertises this.
+    fn problem(&self, advertised: Option<&str>) -> Option<String> {
+        (self.port != 0 && advertised.is_none()).then(|| {
+            "its address is not known, so other nodes cannot dial it: set mesh_address in agent.toml"
+                .to_owned()
+        })
+    }
+}
+
+/// The address that others are most likely to reach: IPv4 before IPv6 before loopback.
+fn best(addresses: impl Iterator<Item = IpAddr>) -> Option<IpAddr> {
+    let mut others = Vec::new();
+    for address in addresses {
+        // The rest is not looked up.
+        if address.is_ipv4() && !address.is_loopback() {
+            return Some(address);
+        }
+        others.push(address);
+    }
+    others.into_iter().min_by_key(|address| (address.is_loopback(), address.is_ipv6()))
 }
 
 /// Tells the agent whenever the machine has other devices or another address than `facts` says, and
@@ -85,11 +124,13 @@ pub async fn watch(
         let disks = [("agent", Some(state.clone())), ("engine", engine.root().map(PathBuf::from))];
         let look = move || {
             let full = disks.iter().filter_map(|(whose, directory)| full_disk(whose, directory.as_ref()?));
-            let devices = devices.as_ref().map(Devices::list).unwrap_or_default();
-            (devices, address.advertised(before), full.collect())
+            let (devices, wrong) = devices.as_ref().map(Devices::list).unwrap_or_default();
+            let mesh = address.advertised(before);
+            let unknown = address.problem(mesh.as_deref()).into_iter().collect();
+            (devices, mesh, [(Part::Devices, wrong), (Part::Disks, full.collect()), (Part::Address, unknown)])
         };
-        let Ok(((devices, wrong), mesh, full)) = tokio::task::spawn_blocking(look).await else { continue };
-        for (of, problems) in [(Part::Devices, wrong), (Part::Disks, full)] {
+        let Ok((devices, mesh, problems)) = tokio::task::spawn_blocking(look).await else { continue };
+        for (of, problems) in problems {
             let is_news = told.insert(of, problems.clone()).unwrap_or_default() != problems;
             if is_news && events.send(Event::Problems { of, problems }).await.is_err() {
                 return;
@@ -120,10 +161,19 @@ fn full_disk(whose: &str, directory: &Path) -> Option<String> {
     Some(format!("{FULL_DISK}{whose} {lacks}"))
 }
 
+/// The addresses that this machine has towards a manager, `host:port`.
+fn sources_towards(manager: &str) -> Vec<IpAddr> {
+    let mut there: Vec<SocketAddr> = manager.to_socket_addrs().map(Iterator::collect).unwrap_or_default();
+    // Debian has a machine's own name mean 127.0.1.1 on it.
+    let is_own_name = manager.parse::<SocketAddr>().is_err() && !manager.starts_with("localhost:");
+    if is_own_name && there.iter().any(|there| there.ip().is_loopback()) {
+        there.push(FAR_AWAY);
+    }
+    there.into_iter().filter_map(source_towards).collect()
+}
+
 /// The address that this machine has towards another: connecting a datagram socket sends nothing.
-fn address_towards(manager: &str) -> Option<IpAddr> {
-    use std::net::ToSocketAddrs;
-    let there = manager.to_socket_addrs().ok()?.next()?;
+fn source_towards(there: SocketAddr) -> Option<IpAddr> {
     let here: SocketAddr = if there.is_ipv4() { ([0, 0, 0, 0], 0).into() } else { ([0u16; 8], 0).into() };
     let socket = UdpSocket::bind(here).ok()?;
     socket.connect(there).ok()?;
@@ -151,14 +201,42 @@ pub fn read(hostname: Option<&str>, labels: BTreeMap<String, String>) -> Facts {
 mod tests {
     use super::*;
 
+    fn of(config: &str, managers: &[&str]) -> (MeshAddress, Option<String>) {
+        let managers = managers.iter().map(|manager| (*manager).to_owned()).collect();
+        MeshAddress::new(&toml::from_str(config).unwrap(), Arc::new(Mutex::new(managers)))
+    }
+
     #[test]
     fn address_is_found_anew_when_the_machine_has_lost_it() {
-        let address = MeshAddress::new(&Config::default(), &["127.0.0.1:7420".into()]);
-        let after = |before: &str| address.advertised(Some(before.into())).unwrap();
-        assert_eq!(after("192.0.2.11:7421"), "127.0.0.1:7421");
-        assert_eq!(after("127.0.0.2:7421"), "127.0.0.2:7421");
-        let cut_off = MeshAddress::new(&Config::default(), &[]);
-        assert_eq!(cut_off.advertised(Some("192.0.2.11:7421".into())).unwrap(), "192.0.2.11:7421");
-        assert_eq!((cut_off.advertised(None), cut_off.listen().unwrap()), (None, "0.0.0.0:7421".into()));
+        let lost = || Some("198.51.100.11:7421".to_owned());
+        let (address, first) = of("", &[]);
+        assert_eq!((first, address.listen().unwrap()), (None, "0.0.0.0:7421".into()));
+        assert!(address.problem(None).is_some());
+        assert_eq!(address.advertised(lost()), lost());
+        // A manager that the agent hears of later.
+        address.managers.lock().unwrap().push("127.0.0.1:7420".into());
+        assert_eq!(address.advertised(lost()).unwrap(), "127.0.0.1:7421");
+    }
+
+    #[test]
+    fn it_listens_where_it_says_and_never_says_all_addresses() {
+        for (config, advertised, listen) in [
+            ("listen_address = '0.0.0.0'", "127.0.0.1:7421", "0.0.0.0:7421"),
+            ("listen_address = '::'", "127.0.0.1:7421", "[::]:7421"),
+            ("listen_address = '192.0.2.7'", "192.0.2.7:7421", "192.0.2.7:7421"),
+            ("mesh_address = 'fd00::7'", "[fd00::7]:7421", "[::]:7421"),
+            ("mesh_address = 'n1'", "n1:7421", "0.0.0.0:7421"),
+        ] {
+            let (address, first) = of(config, &["127.0.0.1:7420"]);
+            assert_eq!((first.unwrap(), address.listen().unwrap()), (advertised.into(), listen.into()));
+        }
+    }
+
+    #[test]
+    fn ipv4_comes_before_ipv6_and_both_before_loopback() {
+        let all = ["127.0.0.1", "fd00::7", "192.0.2.7"].map(|address| address.parse().unwrap());
+        for count in 1..=all.len() {
+            assert_eq!(best(all.into_iter().take(count)), Some(all[count - 1]));
+        }
     }
 }

@@ -127,7 +127,7 @@ impl Daemon {
         let mut labels: BTreeMap<_, _> = identity.labels.clone();
         labels.extend(config.labels.clone());
         let hostname = config.hostname.as_deref().or(identity.hostname.as_deref());
-        let mesh_address = MeshAddress::new(config, &configured);
+        let (mesh_address, advertised) = MeshAddress::new(config, addresses.clone());
         // A user that does not exist is told by the mesh process, which does not start then.
         let mesh_user = mesh::user_of(config.traffic_user.as_deref()).ok().flatten().map(|(user, _)| user);
         let files = Files::new(config.memory_dir.as_deref(), identity.node).with_mesh_user(mesh_user);
@@ -135,7 +135,7 @@ impl Daemon {
         // Those of an engine elsewhere are not this machine's.
         let own_devices = config.engine().starts_with("unix://").then(|| devices.clone());
         let facts = Facts {
-            mesh: mesh_address.advertised(None),
+            mesh: advertised,
             files: files.is_usable(),
             devices: own_devices.as_ref().map(|devices| devices.list().0).unwrap_or_default(),
             ..facts::read(hostname, labels)

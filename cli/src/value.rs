@@ -221,7 +221,14 @@ impl LongPort {
 /// A network such as 10.1.0.0/16, or one address.
 fn network(text: &str) -> Result<IpNet, Wrong> {
     let parsed = text.parse().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
-    parsed.map_err(|_| format!("\"{text}\" is no address or network, such as 10.1.0.5 or 10.1.0.0/16"))
+    match parsed {
+        // Clients of IPv4 are compared as such, whichever socket they come by.
+        Ok(IpNet::V6(network)) if network.addr().to_ipv4_mapped().is_some() => {
+            Err(format!("\"{text}\" would match no client: write it as IPv4, without ::ffff:"))
+        }
+        Ok(network) => Ok(network),
+        Err(_) => Err(format!("\"{text}\" is no address or network, such as 10.1.0.5 or 10.1.0.0/16")),
+    }
 }
 
 fn port_number(text: &str) -> Result<u16, Wrong> {

@@ -102,15 +102,21 @@ impl FileConfig {
     }
 }
 
-/// Where to listen for an address that others use: every address, on the same port.
+/// Where to listen for an address that others use: every one of its family, on the same port.
 pub fn listen_for(address: &str) -> String {
     let port = address.rsplit_once(':').map_or("", |(_, port)| port);
-    format!("0.0.0.0:{}", port.parse().unwrap_or(MANAGER_PORT))
+    let all = if address.starts_with('[') { "[::]" } else { "0.0.0.0" };
+    format!("{all}:{}", port.parse().unwrap_or(MANAGER_PORT))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn it_listens_in_the_family_of_its_address() {
+        assert_eq!(["m1:99", "[fd00::1]:99"].map(listen_for), ["0.0.0.0:99", "[::]:99"]);
+    }
 
     #[test]
     fn an_unknown_key_and_an_absurd_number_are_refused() {

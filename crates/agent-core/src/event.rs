@@ -151,6 +151,8 @@ pub enum Part {
     Devices,
     /// The disks of the agent and of the engine.
     Disks,
+    /// The address at which other nodes dial it.
+    Address,
 }
 
 /// What the engine says of itself.

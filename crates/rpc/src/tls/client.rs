@@ -48,6 +48,9 @@ pub const MANAGER_PORT: u16 = 7420;
 
 /// A manager's address with that port where none is written.
 pub fn with_port(address: &str) -> String {
+    if address.parse::<std::net::Ipv6Addr>().is_ok() {
+        return format!("[{address}]:{MANAGER_PORT}");
+    }
     let has_port = address.rsplit_once(':').is_some_and(|(host, port)| {
         port.parse::<u16>().is_ok() && (!host.contains(':') || host.ends_with(']'))
     });
@@ -330,5 +333,6 @@ mod tests {
         assert_eq!(with_port("m1.example:99"), "m1.example:99");
         assert_eq!(with_port("[::1]:99"), "[::1]:99");
         assert_eq!(with_port("[::1]"), "[::1]:7420");
+        assert_eq!(with_port("fd00::1"), "[fd00::1]:7420");
     }
 }
