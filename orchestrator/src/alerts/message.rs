@@ -93,6 +93,21 @@ impl Message {
             .written(now)
     }
 
+    /// With the id of one that may have arrived, if it has the same causes: their newest reasons
+    /// begin anew with each crash.
+    pub fn in_place_of(self, failed: Option<Self>) -> Self {
+        let causes = |of: &Self| {
+            of.new
+                .iter()
+                .map(|cause| (cause.kind.clone(), cause.name.clone(), cause.level))
+                .collect::<Vec<_>>()
+        };
+        match failed.filter(|failed| causes(failed) == causes(&self) && failed.over == self.over) {
+            Some(Self { id, .. }) => Self { id, ..self },
+            None => self,
+        }
+    }
+
     /// One that asks nothing of anybody.
     pub fn test(alert: &str) -> Self {
         let text = format!("This is a test of the alert \"{alert}\" of Orch: nothing is wrong.");
@@ -234,5 +249,7 @@ mod tests {
         );
         let ids = [news(), news(), Message::default()].map(|news| news.written(ClusterTime(1)).id);
         assert!(ids[0] == ids[1] && ids[1] != ids[2], "{ids:?}");
+        let after = |failed: Message| news().in_place_of(Some(Message { id: "first".into(), ..failed })).id;
+        assert_eq!([after(news()), after(message)], ["first", ""]);
     }
 }

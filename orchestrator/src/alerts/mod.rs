@@ -11,7 +11,11 @@ mod message;
 mod news;
 mod send;
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+    time::Duration,
+};
 
 use futures_util::future::join_all;
 use manager_core::Event;
@@ -37,6 +41,7 @@ use crate::{
 };
 use message::Message;
 use news::History;
+use send::{Refused, Sent};
 
 /// Between two looks.
 const TICK: Duration = Duration::from_secs(2);
@@ -44,6 +49,11 @@ const TICK: Duration = Duration::from_secs(2);
 const FIRST_PAUSE: Duration = Duration::from_secs(10);
 /// A receiver that is down for days is tried so often.
 const LONGEST_PAUSE: Duration = Duration::from_secs(600);
+/// For how long recipients that a mail server put off are tried, and for how many mails at once.
+const DEFERRED_FOR: Duration = Duration::from_secs(3600);
+const MAX_DEFERRED: usize = 32;
+/// Whoever asks for a test waits 10 s for the answer.
+const TEST_LIMIT: Duration = Duration::from_secs(8);
 /// From a note's proposal to its application.
 const NOTED: Duration = Duration::from_secs(2);
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
@@ -53,6 +63,27 @@ const LOOK_AGAIN: Duration = Duration::from_millis(50);
 struct Desk {
     history: History,
     pause: Option<(Duration, Instant)>,
+    /// The message whose last try failed. It may have arrived all the same.
+    failed: Option<Message>,
+    /// The oldest first.
+    deferred: VecDeque<Deferred>,
+}
+
+/// A mail that some of its recipients have, and others may take later.
+struct Deferred {
+    message: Message,
+    to: Vec<Refused>,
+    since: Instant,
+    again: Instant,
+}
+
+impl Deferred {
+    /// `None`: nobody is left.
+    fn of(message: Message, mut to: Vec<Refused>, since: Instant) -> Option<Self> {
+        to.retain(|refused| refused.is_transient);
+        let again = Instant::now() + since.elapsed().clamp(FIRST_PAUSE, LONGEST_PAUSE);
+        (!to.is_empty()).then_some(Self { message, to, since, again })
+    }
 }
 
 /// Sends for as long as it is polled, whenever this manager leads.
@@ -104,7 +135,13 @@ async fn look(
 }
 
 async fn tell(control: &Control, caller: &Caller, view: AlertView, seen: &Overview, desk: &mut Desk) {
-    let Some(news) = news::news(&view, &seen.problems, seen.time, &mut desk.history) else { return };
+    let Some(news) = news::news(&view, &seen.problems, seen.time, &mut desk.history) else {
+        desk.failed = None;
+        if let Some(problem) = send_deferred(control, &view.alert, &mut desk.deferred).await {
+            note(control, caller, AlertView { problem, ..view }).await;
+        }
+        return;
+    };
     if news.new.is_empty() && news.over.is_empty() {
         return note(control, caller, AlertView { told: news.told, ..view }).await;
     }
@@ -112,16 +149,22 @@ async fn tell(control: &Control, caller: &Caller, view: AlertView, seen: &Overvi
         return;
     }
     let message = Message::new(caller, &view.alert.spec.name, seen.time, &news).await;
+    let message = message.in_place_of(desk.failed.take());
     // Another manager may lead since the question.
     if !control.context.shared.standing.borrow().is_leader {
         return;
     }
-    let (told, problem) = match send(control, &view.alert, &message).await {
+    let sent = send(control, &view.alert, &message, None, send::limit(&view.alert.spec)).await;
+    let (told, problem) = match sent.and_then(taken) {
         Ok(refused) => {
             desk.pause = None;
-            (news.told, refused.unwrap_or_default())
+            let has_room = desk.deferred.len() < MAX_DEFERRED;
+            let problem = left_out(refused.iter().filter(|one| !(one.is_transient && has_room)));
+            desk.deferred.extend(Deferred::of(message, refused, Instant::now()).filter(|_| has_room));
+            (news.told, problem.unwrap_or_default())
         }
         Err(why) => {
+            desk.failed = Some(message);
             let pause = desk.pause.map_or(FIRST_PAUSE, |(last, _)| (last * 2).min(LONGEST_PAUSE));
             desk.pause = Some((pause, Instant::now() + pause));
             tracing::warn!(alert = view.alert.spec.name, why, "an alert cannot be delivered");
@@ -131,6 +174,32 @@ async fn tell(control: &Control, caller: &Caller, view: AlertView, seen: &Overvi
     if (&told, &problem) != (&view.told, &view.problem) {
         note(control, caller, AlertView { told, problem, ..view }).await;
     }
+}
+
+/// Tries the oldest deferred mail again, if it is time. Returns who will not get it, if anybody.
+async fn send_deferred(control: &Control, alert: &Alert, all: &mut VecDeque<Deferred>) -> Option<String> {
+    let Deferred { message, to, since, .. } = all.pop_front_if(|first| first.again <= Instant::now())?;
+    // The alert may have been given a receiver of another kind.
+    alert.spec.mail_server()?;
+    let sent = send(control, alert, &message, Some(&to), send::limit(&alert.spec)).await;
+    let refused = sent.map_or(to, |sent| sent.refused);
+    let has_time = since.elapsed() < DEFERRED_FOR;
+    let problem = left_out(refused.iter().filter(|one| !(one.is_transient && has_time)));
+    if let Some(rest) = Deferred::of(message, refused, since).filter(|_| has_time) {
+        all.push_front(rest);
+    }
+    problem
+}
+
+/// The recipients that were refused, or an error if they are all.
+fn taken(Sent { refused, is_taken }: Sent) -> Result<Vec<Refused>, String> {
+    if is_taken { Ok(refused) } else { Err(send::words(&refused)) }
+}
+
+/// That these recipients do not get a mail which others have.
+fn left_out<'a>(refused: impl IntoIterator<Item = &'a Refused>) -> Option<String> {
+    let words = send::words(refused);
+    (!words.is_empty()).then(|| format!("{words}; the others have it"))
 }
 
 async fn alerts(caller: &Caller) -> Result<Vec<AlertView>, ApiError> {
@@ -161,18 +230,23 @@ async fn note(control: &Control, caller: &Caller, view: AlertView) {
     }
 }
 
-/// Sends a message, with the secret that the alert names. Returns which addresses of a mail were
-/// refused, if others took it.
+/// Sends a message as [`send::send`] does, with the secret that the alert names.
 ///
 /// # Errors
 /// Why it was not taken, in words without the secret.
-async fn send(control: &Control, alert: &Alert, message: &Message) -> Result<Option<String>, String> {
+async fn send(
+    control: &Control,
+    alert: &Alert,
+    message: &Message,
+    only: Option<&[Refused]>,
+    limit: Duration,
+) -> Result<Sent, String> {
     let secret = match &alert.spec.secret {
         Some(name) => Some(secret(control, name).await?),
         None => None,
     };
-    let late = |_elapsed| format!("it did not answer within {} s", send::LIMIT.as_secs());
-    timeout(send::LIMIT, send::send(&alert.spec, secret.as_ref(), message)).await.map_err(late)?
+    let late = |_elapsed| format!("it did not answer within {} s", limit.as_secs());
+    timeout(limit, send::send(&alert.spec, secret.as_ref(), message, only)).await.map_err(late)?
 }
 
 async fn secret(control: &Control, name: &str) -> Result<Clear, String> {
@@ -187,5 +261,6 @@ async fn secret(control: &Control, name: &str) -> Result<Clear, String> {
 /// # Errors
 /// There is no such alert, or why the message was not taken.
 pub async fn test(control: &Control, alert: &Alert) -> Result<(), String> {
-    send(control, alert, &Message::test(&alert.spec.name)).await?.map_or(Ok(()), Err)
+    let sent = send(control, alert, &Message::test(&alert.spec.name), None, TEST_LIMIT).await?;
+    left_out(&taken(sent)?).map_or(Ok(()), Err)
 }

@@ -3,13 +3,14 @@
 use std::time::Duration;
 
 use lettre::{
-    AsyncSmtpTransport, AsyncTransport as _, Message as Mail, Tokio1Executor,
-    address::Envelope,
+    Address, Message as Mail,
     message::{Mailbox, header::ContentType},
     transport::smtp::{
-        authentication::Credentials,
-        client::{Certificate, Tls, TlsParameters},
-        response::Category,
+        Error as SmtpError,
+        authentication::{Credentials, DEFAULT_MECHANISMS},
+        client::{AsyncSmtpConnection, Certificate, TlsParameters},
+        commands,
+        extension::{ClientId, MailParameter},
     },
 };
 use model::{
@@ -20,12 +21,46 @@ use serde_json::json;
 
 use super::message::Message;
 
-/// For all of it.
-pub const LIMIT: Duration = Duration::from_secs(10);
+/// For a request to a chat or a program.
+const POST_LIMIT: Duration = Duration::from_secs(10);
+/// For a mail: relays pause before their greeting, and scan before they say that they have it.
+const MAIL_LIMIT: Duration = Duration::from_secs(30);
+/// For each address of a mail server's name.
+const CONNECT_LIMIT: Duration = Duration::from_secs(4);
+/// The mail is taken by then, whatever the server says to our end.
+const QUIT_LIMIT: Duration = Duration::from_secs(1);
 /// Letters of a mail's subject.
 const MAX_SUBJECT: usize = 150;
 
-/// Sends it, once. Returns which addresses of a mail were refused, if others took it.
+/// A recipient that a mail server did not take.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Refused {
+    pub to: Address,
+    /// The server's words, after the address.
+    pub why: String,
+    /// It may be taken later, as after greylisting.
+    pub is_transient: bool,
+}
+
+/// Who did not get a message.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Sent {
+    pub refused: Vec<Refused>,
+    /// Others got it.
+    pub is_taken: bool,
+}
+
+/// Refusals in one line.
+pub fn words<'a>(refused: impl IntoIterator<Item = &'a Refused>) -> String {
+    refused.into_iter().map(|refused| &*refused.why).collect::<Vec<_>>().join("; ")
+}
+
+/// How long the receiver of an alert has for a message.
+pub fn limit(spec: &AlertSpec) -> Duration {
+    if spec.mail_server().is_some() { MAIL_LIMIT } else { POST_LIMIT }
+}
+
+/// Sends it, once. `only`: of a mail's recipients, to these alone.
 ///
 /// # Errors
 /// Why it was not taken, in words without the secret. Limits on time are the caller's.
@@ -33,13 +68,18 @@ pub async fn send(
     spec: &AlertSpec,
     secret: Option<&Clear>,
     message: &Message,
-) -> Result<Option<String>, String> {
+    only: Option<&[Refused]>,
+) -> Result<Sent, String> {
     let secret = secret.map(|secret| std::str::from_utf8(secret.reveal()).map(str::trim));
     let secret = secret.transpose().map_err(|_| "the value of its secret is no text")?;
-    match spec.mail_server() {
-        Some(server) => mail(spec, server, secret, message).await,
-        None => post(spec, secret, message).await.map(|()| None),
-    }
+    let Some(server) = spec.mail_server() else {
+        return post(spec, secret, message).await.map(|()| Sent { is_taken: true, ..Sent::default() });
+    };
+    let mail = written(spec, message)?;
+    let mut server = connect(spec, server, secret).await?;
+    let sent = hand_over(&mut server, &mail, only).await.map_err(|error| why(&error))?;
+    drop(tokio::time::timeout(QUIT_LIMIT, server.quit()).await);
+    Ok(sent)
 }
 
 async fn post(spec: &AlertSpec, secret: Option<&str>, message: &Message) -> Result<(), String> {
@@ -67,12 +107,11 @@ fn chat(text: &str) -> String {
     text.replace('@', "@\u{200b}").replace('<', "<\u{200b}")
 }
 
-async fn mail(
+async fn connect(
     spec: &AlertSpec,
     (server, is_tls): (String, bool),
     password: Option<&str>,
-    message: &Message,
-) -> Result<Option<String>, String> {
+) -> Result<AsyncSmtpConnection, String> {
     let (host, port) = server.rsplit_once(':').ok_or("its address has no port")?;
     let host = host.trim_matches(['[', ']']);
     let port: u16 = port.parse().map_err(|_| "its address has no port")?;
@@ -82,40 +121,50 @@ async fn mail(
             .add_root_certificate(Certificate::from_pem(authority.as_bytes()).map_err(|error| why(&error))?);
     }
     let tls = tls.build().map_err(|error| why(&error))?;
-    let tls = match (is_tls, password) {
-        (true, _) => Tls::Wrapper(tls),
-        (false, Some(_)) => Tls::Required(tls),
-        // A site's relay on port 25 may speak no TLS at all.
-        (false, None) => Tls::Opportunistic(tls),
+    let connecting = async {
+        let (name, at_once) = (ClientId::default(), is_tls.then(|| tls.clone()));
+        let mut server =
+            AsyncSmtpConnection::connect_tokio1((host, port), Some(CONNECT_LIMIT), &name, at_once, None)
+                .await?;
+        // A site's relay on port 25 may speak no TLS at all; a password goes nowhere without it.
+        if !is_tls && (server.can_starttls() || password.is_some()) {
+            server.starttls(tls, &name).await?;
+        }
+        if let Some(password) = password {
+            let username = spec.username.as_ref().unwrap_or(&spec.from);
+            server.auth(DEFAULT_MECHANISMS, &Credentials::new(username.clone(), password.to_owned())).await?;
+        }
+        Ok::<_, SmtpError>(server)
     };
-    let mut transport = AsyncSmtpTransport::<Tokio1Executor>::builder_dangerous(host)
-        .port(port)
-        .tls(tls)
-        .timeout(Some(LIMIT));
-    if let Some(password) = password {
-        let username = spec.username.as_ref().unwrap_or(&spec.from);
-        transport = transport.credentials(Credentials::new(username.clone(), password.to_owned()));
+    connecting.await.map_err(|error| why(&error))
+}
+
+/// One transaction for all recipients. The library's own ends at the first one that is refused.
+async fn hand_over(
+    server: &mut AsyncSmtpConnection,
+    mail: &Mail,
+    only: Option<&[Refused]>,
+) -> Result<Sent, SmtpError> {
+    let (envelope, text, mut sent) = (mail.envelope(), mail.formatted(), Sent::default());
+    // Addresses are all that is not encoded.
+    let options = (!text.is_ascii()).then_some(MailParameter::SmtpUtfEight);
+    server.command(commands::Mail::new(envelope.from().cloned(), options.into_iter().collect())).await?;
+    let is_meant = |to: &&Address| only.is_none_or(|only| only.iter().any(|one| one.to == **to));
+    for to in envelope.to().iter().filter(is_meant) {
+        match server.command(commands::Rcpt::new(to.clone(), Vec::new())).await {
+            Ok(_) => sent.is_taken = true,
+            Err(error) if error.status().is_some() => {
+                let (why, is_transient) = (format!("{to}: {}", why(&error)), error.is_transient());
+                sent.refused.push(Refused { to: to.clone(), why, is_transient });
+            }
+            Err(error) => return Err(error),
+        }
     }
-    let (transport, mail) = (transport.build(), written(spec, message)?);
-    let (envelope, text) = (mail.envelope(), mail.formatted());
-    match transport.send_raw(envelope, &text).await {
-        Ok(_) => return Ok(None),
-        // One mailbox that is gone or full ends the mail for all.
-        Err(error) if error.status().is_some_and(|code| code.category == Category::MailSystem) => {}
-        Err(error) => return Err(why(&error)),
+    if sent.is_taken {
+        server.command(commands::Data).await?;
+        server.message(&text).await?;
     }
-    let mut refused = Vec::new();
-    for to in envelope.to() {
-        let alone = Envelope::new(envelope.from().cloned(), vec![to.clone()]).map_err(|error| why(&error))?;
-        refused.extend(
-            transport.send_raw(&alone, &text).await.err().map(|error| format!("{to}: {}", why(&error))),
-        );
-    }
-    match refused.len() {
-        0 => Ok(None),
-        all if all == envelope.to().len() => Err(refused.join("; ")),
-        _ => Ok(Some(format!("{}; the others have it", refused.join("; ")))),
-    }
+    Ok(sent)
 }
 
 /// An error with what caused it.
@@ -165,6 +214,8 @@ mod tests {
                 "." => "250 taken",
                 _ if is_data => continue,
                 "RCPT TO:<gone@site.example>" => "550 no such user",
+                "RCPT TO:<short@localhost>" => "504 need a full address",
+                "RCPT TO:<grey@site.example>" => "450 greylisted",
                 "DATA" => "354 go on",
                 "QUIT" => "221 bye",
                 _ => "250 well",
@@ -187,7 +238,7 @@ mod tests {
         let password = Clear::new(b"hunter2".to_vec());
         for (secret, is_taken) in [(None, true), (Some(&password), false)] {
             let heard = async { relay(listener.accept().await.expect("a client").0).await };
-            let (sent, heard) = tokio::join!(send(&spec, secret, &message), heard);
+            let (sent, heard) = tokio::join!(send(&spec, secret, &message, None), heard);
             assert_eq!(
                 (sent.is_ok(), heard.contains("This is a test")),
                 (is_taken, is_taken),
@@ -198,21 +249,26 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_mailbox_that_is_gone_is_named_and_the_others_get_the_mail() {
+    async fn recipients_that_are_refused_are_named_and_the_others_get_one_mail() {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
+        let to = ["gone@site.example", "short@localhost", "grey@site.example", "it@site.example"];
         let spec = AlertSpec {
             url: format!("smtp://{}", listener.local_addr().expect("bound")),
             from: "orch@site.example".into(),
-            to: vec!["gone@site.example".into(), "it@site.example".into()],
+            to: to.map(str::to_owned).into(),
             ..AlertSpec::default()
         };
-        tokio::spawn(async move {
-            while let Ok((stream, _)) = listener.accept().await {
-                tokio::spawn(relay(stream));
-            }
-        });
-        let refused = "gone@site.example: permanent error (550): no such user; the others have it";
-        assert_eq!(send(&spec, None, &Message::test("it")).await, Ok(Some(refused.into())));
+        let message = Message::test("it");
+        let heard = async || relay(listener.accept().await.expect("a client").0).await;
+        let (sent, told) = tokio::join!(send(&spec, None, &message, None), heard());
+        let Sent { refused, is_taken } = sent.expect("sent");
+        assert!(is_taken && told.matches("\r\nDATA").count() == 1, "{told}");
+        assert_eq!(refused[0].why, "gone@site.example: permanent error (550): no such user");
+        assert_eq!(refused.iter().map(|one| one.is_transient).collect::<Vec<_>>(), [false, false, true]);
+
+        let (sent, told) = tokio::join!(send(&spec, None, &message, Some(&refused[2..])), heard());
+        assert_eq!(sent, Ok(Sent { refused: refused[2..].to_vec(), is_taken: false }));
+        assert!(told.matches("RCPT").count() == 1 && !told.contains("DATA"), "{told}");
     }
 
     #[test]

@@ -1,5 +1,9 @@
 //! Who is told what needs a person: Nagios by its plug-in, people by alerts.
 
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpListener;
+use std::sync::mpsc;
+
 use serde_json::Value;
 use tests::cluster::{Cluster, PATIENCE, Plan};
 use tests::image::{MIMIC_1, MIMIC_FAILING};
@@ -139,4 +143,47 @@ fn people_hear_of_each_cause_once_and_of_its_end_whoever_leads() {
     heard("web needs nobody any more, after ");
     let told = |what: &str| texts().iter().filter(|text| text.contains(what)).count();
     assert_eq!([told("web: 0 of 1"), told("db: 0 of 1")], [1, 1], "{:#?}", texts());
+}
+
+/// A mail server that puts `grey@` off once. Tells the recipients of each mail that it takes.
+fn greylisting_relay(listener: &TcpListener, taken: &mpsc::Sender<Vec<String>>) -> std::io::Result<()> {
+    let mut is_new = true;
+    for stream in listener.incoming() {
+        let (mut stream, mut to, mut is_data) = (stream?, Vec::new(), false);
+        stream.write_all(b"220 relay\r\n")?;
+        for line in BufReader::new(stream.try_clone()?).lines() {
+            let line = line?;
+            let answer = match (&*line, line.strip_prefix("RCPT TO:")) {
+                (".", _) if taken.send(std::mem::take(&mut to)).is_err() => return Ok(()),
+                (".", _) => "250 taken",
+                _ if is_data => continue,
+                (_, Some(one)) if one.contains("grey@") && std::mem::take(&mut is_new) => "450 greylisted",
+                (_, Some(one)) => {
+                    to.push(one.to_owned());
+                    "250 well"
+                }
+                ("DATA", _) => "354 go on",
+                _ => "250 well",
+            };
+            is_data = answer.starts_with("354");
+            stream.write_all(format!("{answer}\r\n").as_bytes())?;
+        }
+    }
+    Ok(())
+}
+
+#[test]
+fn recipient_that_is_greylisted_gets_the_mail_later_and_the_others_once() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("a manager");
+    let (ctl, (taken, mails)) = (cluster.ctl(), mpsc::channel());
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let url = format!("smtp://{}", listener.local_addr().expect("bound"));
+    std::thread::spawn(move || greylisting_relay(&listener, &taken));
+    let who = ["--from", "orch@site.example", "--to", "grey@site.example", "--to", "it@site.example"];
+    ctl.ok(&[&["alert", "set", "it", "--mail", &url, "--after", "1s"], &who[..]].concat()).expect("declared");
+    ctl.ok(&["service", "create", "--name", "web", "--detach", MIMIC_1]).expect("it waits for a node");
+    for to in ["<it@site.example>", "<grey@site.example>"] {
+        assert_eq!(mails.recv_timeout(PATIENCE).expect("a mail"), [to]);
+    }
+    assert!(!ctl.ok(&["status"]).expect("a status").contains("alert it"));
 }
