@@ -134,6 +134,14 @@ impl Directory {
         ))
     }
 
+    /// Gives a person another surname (`sn`).
+    ///
+    /// # Errors
+    /// There is no such person.
+    pub fn surname(&self, name: &str, surname: &str) -> Result<()> {
+        self.change(&format!("dn: {}\nchangetype: modify\nreplace: sn\nsn: {surname}\n", entry(name)))
+    }
+
     /// Takes a person out of a group.
     ///
     /// # Errors

@@ -18,7 +18,7 @@ use model::{
     command::Command,
     id::UserId,
     login::{LogIn, LogInRequest, LoginMethod, LoginMethodSpec, LoginOffer, Password, Proof, user_name},
-    request::{ApiError, ErrorCode, LoginMethodView, RegistrySaid, Request},
+    request::{ApiError, ErrorCode, LoginMethodView, RegistrySaid, Request, Waiting},
     time::{ClusterTime, Instant},
 };
 use planted::Bug;
@@ -354,8 +354,9 @@ impl Manager {
             if let Some(id) = known.filter(|user| !user.disabled).map(|user| user.id) {
                 self.propose_own(Command::RemoveUser { id }, Purpose::Nobody);
             }
+            let none = if groups.is_empty() { " (it names no group at all)" } else { "" };
             let message = format!(
-                "{name} is known there, but none of its groups has a role in this cluster: ask an admin of the cluster"
+                "{name} is known there, but none of its groups has a role in this cluster{none}: ask an admin of the cluster"
             );
             return Err(ApiError::new(ErrorCode::Denied, message));
         }
@@ -398,6 +399,17 @@ impl Manager {
             let message = "the lead changed; ask again with the same request id";
             self.reply(ask.handle, Err(ApiError::new(ErrorCode::Unavailable, message)));
         }
+    }
+
+    /// Methods that could not judge their last login. Why is for admins only.
+    pub(crate) fn logins_waiting(&self) -> impl Iterator<Item = Waiting> {
+        self.lead.iter().flat_map(|lead| &lead.logins.said).filter_map(|(name, said)| {
+            self.store.login_method(name).filter(|method| said.problem.is_some() && method.set <= said.at)?;
+            let why = format!(
+                "it could not judge the last login, and none was tried since: orchctl login-method inspect {name}"
+            );
+            Some(Waiting { what: format!("login method {name}"), why, since: said.at })
+        })
     }
 
     pub(crate) fn login_method_views(&self) -> Vec<LoginMethodView> {

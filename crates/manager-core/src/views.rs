@@ -218,6 +218,7 @@ impl Manager {
         list.extend(self.rotation_waits());
         list.extend(self.state_waits());
         list.extend(self.backups_wait());
+        list.extend(self.logins_waiting());
         list.extend(self.joiner_views().into_iter().map(|view| {
             let why = format!("it waits to be approved: orchctl manager approve {}", view.name);
             Waiting { what: format!("manager {}", view.name), why, since: view.since }

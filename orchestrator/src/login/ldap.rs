@@ -10,8 +10,9 @@ use https::Trust;
 use ldap3_proto::{LdapResultCode as Code, LdapSearchScope as Scope};
 use manager_core::{LoginAnswer, LoginRefusal, Proven, logins::WRONG};
 use model::login::{Directory, Dn, Password, People, Search};
+use rpc::tls::connect_to_any;
 use rustls_pki_types::ServerName;
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, lookup_host};
 use tokio_rustls::{TlsConnector, client::TlsStream};
 
 use super::{
@@ -93,9 +94,11 @@ async fn converse(
     let groups = match &directory.groups {
         None => values,
         Some(search) => {
-            let mut filter = fill(&search.filter, &user, &name);
+            let spelt = own_uid(&directory.people, (&user, &name), &values);
+            let small = spelt.to_ascii_lowercase();
+            let mut filter = fill(&search.filter, &small, &name);
             // A directory ignores case in `uid`, but not in `memberUid`.
-            if let Some(spelt) = values.iter().find(|uid| **uid != user && uid.eq_ignore_ascii_case(&user)) {
+            if spelt != small {
                 filter = format!("(|{filter}{})", fill(&search.filter, spelt, &name));
             }
             let found = session
@@ -109,6 +112,19 @@ async fn converse(
     let name = entry.map_or(name, |Entry { name, .. }| name);
     let subject = Dn::parse(&name).map_or(name, |name| name.to_string());
     Ok(Proven { user, subject, groups, once: None })
+}
+
+/// The name by which groups know the entry `name` with these `uids`. What was `typed` may be any
+/// attribute that the search looks at, such as a mail address, and be another person's `uid`.
+fn own_uid<'a>(people: &People, (typed, name): (&'a str, &str), uids: &'a [String]) -> &'a str {
+    let as_typed = uids.iter().find(|uid| uid.eq_ignore_ascii_case(typed));
+    let name = name.to_ascii_lowercase();
+    let naming = uids.iter().find(|uid| name.starts_with(&format!("{UID}={},", uid.to_ascii_lowercase())));
+    let own = match people {
+        People::At(_) => as_typed,
+        People::Found { .. } => naming.or(as_typed).or(uids.first()),
+    };
+    own.map_or(typed, String::as_str)
 }
 
 async fn log_in(
@@ -176,9 +192,8 @@ async fn connect(directory: &Directory) -> Result<Conversation, String> {
     let trust = directory.authority.as_deref().map_or(Trust::MachineAnd(None), Trust::Only);
     let config = https::tls(trust).map_err(|error| error.to_string())?;
     let name = ServerName::try_from(host.to_owned()).map_err(|error| error.to_string())?;
-    let stream = TcpStream::connect((host, port))
-        .await
-        .map_err(|error| format!("{host} cannot be reached: {error}"))?;
+    let connecting = async { connect_to_any(&lookup_host((host, port)).await?.collect::<Vec<_>>()).await };
+    let stream = connecting.await.map_err(|error| format!("{host} cannot be reached: {error}"))?;
     let stream = match encrypted {
         true => stream,
         false => Session::new(stream).start_tls().await.map_err(|error| error.to_string())?,

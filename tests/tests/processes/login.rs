@@ -149,6 +149,20 @@ fn groups_of_unix_hold_whatever_the_case_of_a_name() {
     let mut roles = roles(&site.let_in("j.DOE", "secret"));
     roles.sort();
     assert_eq!(roles, ["team:em", "team:px"]);
+
+    // Found by another attribute, a person has the groups of the entry and not those of the name.
+    let (url, ca) = (site.directory.ldaps(), site.directory.authority().display().to_string());
+    let words = format!(
+        "login-method set ldap --ldap {url} --ca {ca} --search-base ou=people,dc=example --search-filter \
+         (|(uid={{user}})(sn={{user}})) --bind-dn {} --bind-password-stdin --group-base ou=groups,dc=example \
+         --group-filter (memberUid={{user}}) --role {} --role admin@cn=former,ou=groups,dc=example",
+        ACCOUNT.0, rules[0]
+    );
+    let said = site.cluster.ctl().say_to(&words.split(' ').collect::<Vec<_>>(), ACCOUNT.1);
+    assert_eq!(said.code, 0, "{said:?}");
+    site.directory.posix_group("former", "smith").expect("a group");
+    site.directory.surname("J.Doe", "smith").expect("changed");
+    assert_eq!(self::roles(&site.let_in("smith", "secret")), ["team:px"]);
 }
 
 #[test]
@@ -273,4 +287,8 @@ fn a_directory_is_searched_over_start_tls_and_one_that_nobody_vouches_for_is_not
     assert_eq!(site.directory.log_text().matches(" BIND dn=").count(), before);
     let shown = admin.ok(&["login-method", "inspect", "ldap"]).expect("shown");
     assert!(shown.contains("TLS with 127.0.0.1 fails"), "{shown}");
+    let is_listed = || admin.ok(&["status"]).expect("a status").contains("login method ldap");
+    assert!(is_listed());
+    assert_eq!(admin.say_to(&[&words[..], &["--ca", &ca]].concat(), ACCOUNT.1).code, 0);
+    assert!(!is_listed());
 }

@@ -175,9 +175,12 @@ impl ClientTls {
     }
 }
 
-/// A name may stand for all managers, of which the first is silent: the next address is tried
+/// A name may stand for several servers, of which the first is silent: the next address is tried
 /// beside it after a moment (RFC 8305, section 5).
-async fn connect_to_any(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
+///
+/// # Errors
+/// That of the last one to fail, when all have.
+pub async fn connect_to_any(addresses: &[SocketAddr]) -> io::Result<TcpStream> {
     if let [only] = addresses {
         return TcpStream::connect(only).await;
     }

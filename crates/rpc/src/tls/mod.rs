@@ -32,7 +32,8 @@ mod server;
 mod verifier;
 
 pub use client::{
-    CONNECT_TIMEOUT, ClientStream, ClientTls, MANAGER_PORT, PING_INTERVAL, PING_TIMEOUT, channel, with_port,
+    CONNECT_TIMEOUT, ClientStream, ClientTls, MANAGER_PORT, PING_INTERVAL, PING_TIMEOUT, channel,
+    connect_to_any, with_port,
 };
 pub use clocks::Standing;
 pub use connections::Connections;
