@@ -191,7 +191,7 @@ impl Daemon {
         keepers.spawn(kept::keep(engine.clone(), store.clone(), wishes));
         if let Some(collector) = &config.logs_to {
             let store = store.clone().context("logs_to needs kept logs: logs_mib is 0")?;
-            keepers.spawn(collector.shipper(store, directory.path(), &facts.hostname)?.run());
+            keepers.spawn(collector.shipper(store, directory.path(), &facts.hostname, sender.clone())?.run());
         }
         keepers.spawn(engine::watch(engine.clone(), ours, kept.clone(), sender.clone()));
         let disks = (directory.path().to_owned(), engine.clone());

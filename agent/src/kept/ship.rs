@@ -3,21 +3,28 @@
 //! Lines are read back from the disk, so that they wait there while no collector answers, as long as there is room. A file says up
 //! to which time all were taken. After a restart the last [`AGAIN`] before it are sent once more: another container's lines of that
 //! time may have been written late.
+//!
+//! Lines that wait for long, or are refused, are a problem of the node.
 
 use std::{
     collections::BTreeMap,
     fs, io,
+    ops::Range,
     path::{Path, PathBuf},
     time::Duration,
 };
 
+use agent_core::event::{Event, Part};
 use anyhow::{Context as _, Result};
-use https::Client;
+use https::{Answer, Client};
 use logs::{Query, Search, Source, Stamp, Step, Store};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
-use tokio::time::{sleep, timeout};
+use tokio::{
+    sync::mpsc,
+    time::{Instant, sleep, timeout},
+};
 
 use super::blocking;
 
@@ -27,17 +34,21 @@ const TAKEN: &str = "logs-sent";
 const AGAIN: Duration = Duration::from_secs(10);
 /// Between two looks for new lines.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// Lines of one request, and bytes of their text: collectors take 4 MiB at least.
+/// Lines of one request, and bytes of their text: nginx takes 1 MiB by default, with the JSON.
 const LINES: usize = 1_000;
-const TEXT: usize = 1 << 20;
+const TEXT: usize = 512 << 10;
+/// Bytes of an answer that are read, and letters of it that are logged.
+const MAX_ANSWER: usize = 1 << 20;
+const MAX_SAID: usize = 300;
 /// For a request.
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Pauses after failed requests: the first, and the longest.
 const PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(60)];
-/// Statuses after which the protocol has the same request sent again. Source: the OTLP specification, "Failures".
-const AGAIN_LATER: [u16; 4] = [429, 502, 503, 504];
-/// Statuses of a wrong login or address. The protocol gives such lines up, but an admin mends that.
-const MISCONFIGURED: [u16; 3] = [401, 403, 404];
+/// Lines that wait for longer are a problem of the node, and so are refused ones for this long after.
+const WAITING_IS_TOLD: Duration = Duration::from_secs(60);
+const LOSS_IS_TOLD: Duration = Duration::from_secs(3600);
+/// A 500 may be about these lines or about the collector: they hold up the others for so long.
+const DOUBT: Duration = Duration::from_secs(300);
 
 /// Where lines are sent.
 #[derive(Debug, Clone, PartialEq, Eq, Deserialize)]
@@ -57,7 +68,13 @@ impl Collector {
     ///
     /// # Errors
     /// The declared address, headers or certificates are none.
-    pub fn shipper(&self, store: Store, agent: &Path, host: &str) -> Result<Shipper> {
+    pub fn shipper(
+        &self,
+        store: Store,
+        agent: &Path,
+        host: &str,
+        events: mpsc::Sender<Event>,
+    ) -> Result<Shipper> {
         let authority = self
             .ca
             .as_ref()
@@ -70,6 +87,9 @@ impl Collector {
             store,
             taken: agent.join(TAKEN),
             host: host.to_owned(),
+            events,
+            lost: None,
+            told: None,
         })
     }
 
@@ -86,11 +106,17 @@ pub struct Shipper {
     store: Store,
     taken: PathBuf,
     host: String,
+    events: mpsc::Sender<Event>,
+    /// When lines were last refused.
+    lost: Option<Instant>,
+    /// The problem that the agent knows of.
+    told: Option<String>,
 }
 
 impl Shipper {
     /// Sends until the agent ends.
-    pub async fn run(self) {
+    pub async fn run(mut self) {
+        let mut complete = self.complete_until();
         let mut search = self.begin().await;
         loop {
             let written = self.store.writes();
@@ -102,8 +128,11 @@ impl Shipper {
                 .await;
                 search = back;
                 match batch {
-                    Ok(batch) if batch.lines == 0 => break,
-                    Ok(batch) => self.send(batch).await,
+                    Ok(batch) => {
+                        let Some(until) = batch.until else { break };
+                        self.send(&batch).await;
+                        self.note_taken(until.min(complete)).await;
+                    }
                     Err(error) => {
                         tracing::warn!(%error, "kept logs cannot be read to be sent");
                         sleep(PAUSES[1]).await;
@@ -111,10 +140,19 @@ impl Shipper {
                 }
             }
             while self.store.writes() == written {
+                self.tell(None).await;
                 sleep(LOOK_EVERY).await;
             }
+            complete = self.complete_until();
             search = self.again(search).await;
         }
+    }
+
+    /// Up to which time the store has all lines. A search that begins now may miss later ones: those
+    /// of a container that writes faster than they are stored come long after their time.
+    fn complete_until(&self) -> Stamp {
+        let now = OffsetDateTime::now_utc().into();
+        Query::default().behind(&self.store, now).map_or(now, |(_, from)| from)
     }
 
     async fn begin(&self) -> Search {
@@ -122,9 +160,11 @@ impl Shipper {
             let (store, taken) = (self.store.clone(), self.taken.clone());
             let begun = blocking(move || {
                 let since = match fs::read_to_string(&taken) {
-                    Ok(text) => {
-                        OffsetDateTime::parse(text.trim(), &Rfc3339).map_err(io::Error::other)? - AGAIN
-                    }
+                    Ok(text) => match OffsetDateTime::parse(text.trim(), &Rfc3339) {
+                        Ok(until) => until - AGAIN,
+                        // A loss of power may empty it.
+                        Err(_) => OffsetDateTime::from(fs::metadata(&taken)?.modified()?) - AGAIN,
+                    },
                     Err(error) if error.kind() == io::ErrorKind::NotFound => {
                         // Or a restart before the first answer would begin later.
                         let now = OffsetDateTime::now_utc();
@@ -160,59 +200,131 @@ impl Shipper {
     }
 
     /// Sends until the collector has them, or will never take them.
-    async fn send(&self, batch: Batch) {
-        let body = batch.body(&self.host);
-        let mut pause = PAUSES[0];
+    async fn send(&mut self, batch: &Batch) {
+        let mut parts = Vec::new();
+        parts.push(0..batch.records.len());
+        while let Some(part) = parts.pop() {
+            let (lines, said) = match self.offer(batch.body(part.clone(), &self.host)).await {
+                Verdict::TooLarge if part.len() > 1 => {
+                    let middle = part.start.midpoint(part.end);
+                    parts.extend([middle..part.end, part.start..middle]);
+                    continue;
+                }
+                Verdict::Taken => continue,
+                Verdict::TooLarge => (1, "it is too large".to_owned()),
+                Verdict::Refused { lines, said } => (lines.unwrap_or(part.len()), said),
+            };
+            tracing::warn!(lines, said, "the collector of logs refuses lines; they are not sent again");
+            self.lost = Some(Instant::now());
+        }
+        self.tell(None).await;
+    }
+
+    /// Sends one request until there is a verdict on it.
+    async fn offer(&mut self, body: String) -> Verdict {
+        let (began, mut pause) = (Instant::now(), PAUSES[0]);
         loop {
             let request = self.collector.request(&self.client).body(body.clone());
-            let problem = match timeout(PATIENCE, https::tell(request)).await {
-                Ok(Ok(status)) if status.is_success() => break,
-                Ok(Ok(status)) if is_final(status.as_u16()) => {
-                    let lines = batch.lines;
-                    tracing::warn!(%status, lines, "the collector of logs refuses lines; they are not sent again");
-                    break;
-                }
-                Ok(Ok(status)) => format!("it answers {status}"),
+            let problem = match timeout(PATIENCE, https::ask(request, MAX_ANSWER)).await {
+                Ok(Ok(answer)) => match Verdict::of(&answer, began.elapsed()) {
+                    Some(verdict) if pause == PAUSES[0] => return verdict,
+                    Some(verdict) => {
+                        tracing::info!("the collector of logs answers again");
+                        return verdict;
+                    }
+                    None => format!("it answers {}", answer.status),
+                },
                 Ok(Err(error)) => error.to_string(),
                 Err(_late) => "it does not answer".to_owned(),
             };
             if pause == PAUSES[0] {
                 tracing::warn!(problem, "the collector of logs does not take lines; they wait on the disk");
             }
+            if began.elapsed() > WAITING_IS_TOLD {
+                self.tell(Some(&problem)).await;
+            }
             sleep(pause).await;
             pause = (pause * 2).min(PAUSES[1]);
         }
-        if pause != PAUSES[0] {
-            tracing::info!("the collector of logs takes lines again");
+    }
+
+    /// Tells the agent when the node's problem changes. `waiting`: why lines wait, if they do.
+    async fn tell(&mut self, waiting: Option<&str>) {
+        let waiting =
+            waiting.map(|why| format!("takes no lines, and they wait as long as there is room: {why}"));
+        let lost = self.lost.filter(|lost| lost.elapsed() < LOSS_IS_TOLD);
+        let lost =
+            || lost.map(|_| "has refused lines within the last hour; the agent's log says why".to_owned());
+        let problem = waiting.or_else(lost).map(|what| format!("the collector of logs {what}"));
+        if self.told != problem {
+            self.told.clone_from(&problem);
+            let problems = problem.into_iter().collect();
+            drop(self.events.send(Event::Problems { of: Part::Collector, problems }).await);
         }
-        if let Some(until) = batch.until {
-            let taken = self.taken.clone();
-            if let Err(error) = blocking(move || fs::write(taken, until.as_str())).await {
-                tracing::warn!(%error, "how far logs were sent cannot be written");
+    }
+
+    /// Notes that the collector has all lines before this time.
+    async fn note_taken(&self, until: Stamp) {
+        let (taken, new) = (self.taken.clone(), self.taken.with_extension("new"));
+        let write = move || fs::write(&new, until.as_str()).and_then(|()| fs::rename(new, taken));
+        if let Err(error) = blocking(write).await {
+            tracing::warn!(%error, "how far logs were sent cannot be written");
+        }
+    }
+}
+
+/// What a collector has said of a request for good.
+#[derive(Debug, PartialEq, Eq)]
+enum Verdict {
+    Taken,
+    TooLarge,
+    /// So many lines, or all, with its words.
+    Refused {
+        lines: Option<usize>,
+        said: String,
+    },
+}
+
+impl Verdict {
+    /// `None`: the request is sent again. `tried`: for how long it has been. The OTLP specification
+    /// ("Failures") repeats only after 429, 502, 503 and 504; but an admin mends a wrong login or
+    /// address.
+    fn of(answer: &Answer, tried: Duration) -> Option<Self> {
+        let cut = |text: &str| text.trim().chars().take(MAX_SAID).collect::<String>();
+        match answer.status.as_u16() {
+            200..300 => {
+                let body: Value = serde_json::from_slice(&answer.body).unwrap_or_default();
+                let partial = &body["partialSuccess"];
+                // A number of 64 bits may be written as a text.
+                let lines = partial["rejectedLogRecords"].to_string().trim_matches('"').parse().ok();
+                let said = cut(partial["errorMessage"].as_str().unwrap_or_default());
+                Some(if lines > Some(0) { Self::Refused { lines, said } } else { Self::Taken })
+            }
+            413 => Some(Self::TooLarge),
+            300..=399 | 401 | 403..=405 | 407 | 408 | 415 | 429 | 502..=504 => None,
+            500.. if tried < DOUBT => None,
+            _ => {
+                let said = format!("{}: {}", answer.status, cut(&String::from_utf8_lossy(&answer.body)));
+                Some(Self::Refused { lines: None, said })
             }
         }
     }
 }
 
-/// Whether a collector that answers so will never take these lines.
-fn is_final(status: u16) -> bool {
-    !AGAIN_LATER.contains(&status) && !MISCONFIGURED.contains(&status)
-}
-
 /// Lines of one request.
 #[derive(Default)]
 struct Batch {
-    lines: usize,
     text: usize,
     until: Option<Stamp>,
-    /// Lines that follow one another, by their source.
-    of: Vec<(Source, Vec<Value>)>,
+    sources: Vec<Source>,
+    /// Each with the place of its source.
+    records: Vec<(usize, Value)>,
 }
 
 impl Batch {
     fn read(search: &mut Search) -> io::Result<Self> {
         let mut batch = Self::default();
-        while batch.lines < LINES && batch.text < TEXT {
+        while batch.records.len() < LINES && batch.text < TEXT {
             match search.step()? {
                 Some(Step::Line { source, stderr, at, text }) => batch.push(source, stderr, at, text),
                 Some(Step::Reached(_)) => {}
@@ -225,7 +337,6 @@ impl Batch {
     fn push(&mut self, source: &Source, stderr: bool, at: Stamp, text: &[u8]) {
         // A blank stands before it.
         let text = String::from_utf8_lossy(text.strip_prefix(b" ").unwrap_or(text));
-        self.lines += 1;
         self.text += text.len();
         self.until = self.until.max(Some(at));
         let time =
@@ -239,16 +350,17 @@ impl Batch {
                 attributes([("log.file.name", source.file.as_str())])
             },
         });
-        match self.of.last_mut() {
-            Some((last, records)) if last == source => records.push(record),
-            _ => self.of.push((source.clone(), vec![record])),
+        if self.sources.last() != Some(source) {
+            self.sources.push(source.clone());
         }
+        self.records.push((self.sources.len() - 1, record));
     }
 
-    /// As the protocol has it. Names are those of OpenTelemetry's conventions where there are any.
-    fn body(&self, host: &str) -> String {
-        let resources = self.of.iter().map(|(source, records)| {
-            let Source { name, slot, release, task, attempt, .. } = source;
+    /// A part as the protocol has it. Names are those of OpenTelemetry's conventions where there are any.
+    fn body(&self, part: Range<usize>, host: &str) -> String {
+        let resources = self.records[part].chunk_by(|one, next| one.0 == next.0).map(|run| {
+            let Source { name, slot, release, task, attempt, .. } = &self.sources[run[0].0];
+            let records: Vec<&Value> = run.iter().map(|(_, record)| record).collect();
             let attributes = attributes([
                 ("service.name", name.as_str()),
                 ("service.instance.id", &format!("{name}.{slot}")),
@@ -273,13 +385,16 @@ fn attributes<const N: usize>(pairs: [(&str, &str); N]) -> Value {
 #[cfg(test)]
 mod tests {
     use ::tests::issuer::Issuer;
+    use http_body_util::BodyExt as _;
+    use hyper_util::rt::TokioIo;
     use logs::{Limits, Writer};
     use model::id::{ServiceId, TaskId};
+    use tokio::net::TcpListener;
 
     use super::*;
 
-    fn write(store: &Store, file: &str, lines: &[(&str, &str)]) {
-        let source = Source {
+    fn source(file: &str) -> Source {
+        Source {
             service: ServiceId(1),
             name: "ispyb".to_owned(),
             slot: "2".to_owned(),
@@ -287,8 +402,11 @@ mod tests {
             task: TaskId(7),
             attempt: 1,
             file: file.to_owned(),
-        };
-        let (mut writer, _) = Writer::resume(store.clone(), source).unwrap();
+        }
+    }
+
+    fn write(store: &Store, file: &str, lines: &[(&str, &str)]) {
+        let (mut writer, _) = Writer::resume(store.clone(), source(file)).unwrap();
         let mut batch = logs::Batch::default();
         for (at, text) in lines {
             batch.push(Stamp::of(at.as_bytes()).unwrap(), true, text.as_bytes());
@@ -308,11 +426,85 @@ mod tests {
         let place = tempfile::tempdir().unwrap();
         let collector: Collector = toml::from_str("url = \"http://127.0.0.1:1/v1/logs\"").unwrap();
         let store = Store::new(place.path().join("logs"), Limits { total: 1 << 30, free: 0 });
-        let shipper = collector.shipper(store.clone(), place.path(), "n1").unwrap();
+        let shipper = collector.shipper(store.clone(), place.path(), "n1", mpsc::channel(1).0).unwrap();
         drop(shipper.begin().await);
         write(&store, "", &[(Stamp::from(OffsetDateTime::now_utc()).as_str(), "waits")]);
-        assert_eq!(Batch::read(&mut shipper.begin().await).unwrap().lines, 1);
-        assert!(!is_final(401) && is_final(400), "they wait for a login that is mended, too");
+        assert_eq!(Batch::read(&mut shipper.begin().await).unwrap().records.len(), 1);
+        fs::write(place.path().join(TAKEN), "").unwrap();
+        let mut search = timeout(PATIENCE, shipper.begin()).await.expect("an empty file stops nothing");
+        assert_eq!(Batch::read(&mut search).unwrap().records.len(), 1);
+    }
+
+    #[test]
+    fn lines_are_given_up_only_when_the_answer_is_about_them() {
+        let of = |status: u16, body: &'static str, tried| {
+            let (status, headers) = (status.try_into().unwrap(), http::HeaderMap::new());
+            Verdict::of(&Answer { status, headers, body: body.into() }, tried)
+        };
+        for status in [308, 401, 408, 503] {
+            assert_eq!(of(status, "", DOUBT), None, "{status}");
+        }
+        assert!(of(500, "", Duration::ZERO).is_none() && of(500, "", DOUBT).is_some());
+        assert_eq!(of(200, r#"{"partialSuccess":{}}"#, DOUBT), Some(Verdict::Taken));
+        let partial = r#"{"partialSuccess":{"rejectedLogRecords":"2","errorMessage":"too old"}}"#;
+        assert_eq!(
+            of(200, partial, DOUBT),
+            Some(Verdict::Refused { lines: Some(2), said: "too old".into() })
+        );
+    }
+
+    /// A collector that takes requests of 2,000 bytes at most, and passes their bodies on.
+    async fn small_collector(listener: TcpListener, taken: mpsc::UnboundedSender<String>) {
+        let answer = async |request: http::Request<hyper::body::Incoming>| {
+            let body = request.into_body().collect().await.unwrap().to_bytes();
+            let fits = body.len() <= 2_000;
+            if fits {
+                taken.send(String::from_utf8_lossy(&body).into_owned()).unwrap();
+            }
+            http::Response::builder().status(if fits { 200 } else { 413 }).body(String::new())
+        };
+        while let Ok((stream, _)) = listener.accept().await {
+            let service = hyper::service::service_fn(|request| answer(request));
+            drop(
+                hyper::server::conn::http1::Builder::new()
+                    .serve_connection(TokioIo::new(stream), service)
+                    .await,
+            );
+        }
+    }
+
+    #[tokio::test]
+    async fn large_request_is_split_and_no_line_that_is_still_to_be_stored_counts_as_taken() {
+        let (place, listener) =
+            (tempfile::tempdir().unwrap(), TcpListener::bind("127.0.0.1:0").await.unwrap());
+        let url = format!("url = \"http://{}/v1/logs\"", listener.local_addr().unwrap());
+        let collector: Collector = toml::from_str(&url).unwrap();
+        let store = Store::new(place.path().join("logs"), Limits { total: 1 << 30, free: 0 });
+        let [behind, at] = ["2026-01-01T00:00:20.000000000Z", "2026-01-01T00:05:00.000000000Z"];
+        fs::write(place.path().join(TAKEN), "2026-01-01T00:00:00.000000000Z").unwrap();
+        let backlog = store.backlog(Source { task: TaskId(8), ..source("") });
+        backlog.set(Stamp::of(behind.as_bytes()));
+        write(&store, "", &[(at, "first"), (at, &"long".repeat(1_000)), (at, "last")]);
+
+        let ((events, mut heard), (taken, mut bodies)) =
+            (mpsc::channel(1), mpsc::unbounded_channel::<String>());
+        let shipper = collector.shipper(store, place.path(), "n1", events).unwrap();
+        let checks = async {
+            assert!(
+                bodies.recv().await.unwrap().contains("first")
+                    && bodies.recv().await.unwrap().contains("last")
+            );
+            let Some(Event::Problems { problems, .. }) = heard.recv().await else { panic!("no problem") };
+            assert!(problems[0].contains("has refused lines"), "{problems:?}");
+            while fs::read_to_string(place.path().join(TAKEN)).unwrap() != behind {
+                sleep(Duration::from_millis(20)).await;
+            }
+        };
+        tokio::select! {
+            () = small_collector(listener, taken) => {}
+            () = shipper.run() => {}
+            checked = timeout(PATIENCE, checks) => checked.expect("all of it comes"),
+        }
     }
 
     #[tokio::test]
@@ -336,7 +528,7 @@ mod tests {
         );
 
         server.stop();
-        let shipper = collector.shipper(store.clone(), place.path(), "n1").unwrap();
+        let shipper = collector.shipper(store.clone(), place.path(), "n1", mpsc::channel(1).0).unwrap();
         let sending = tokio::spawn(shipper.run());
         server.resume().unwrap();
         let comes = async |expected: &[&str]| {

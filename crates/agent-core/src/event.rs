@@ -153,6 +153,8 @@ pub enum Part {
     Disks,
     /// The address at which other nodes dial it.
     Address,
+    /// The sending of logs to a collector.
+    Collector,
 }
 
 /// What the engine says of itself.
