@@ -222,13 +222,14 @@ pub async fn work(
         (Step::List(snapshots), _) => answer(&to, snapshots).await,
         (Step::Backup(directory), hook) => {
             restic.unlock().await?;
-            let to_verify = verifier.is_some();
+            let (to_verify, mut vanished) = (verifier.is_some(), None);
             let mut made = match (directory, hook) {
                 (Some(directory), _) => {
                     let place = place(directory)?;
                     let mut process = restic.back_up(volume, Some(place), to_verify)?;
                     let heard = follow(process.stdout.take(), process.stderr.take(), &to).await?;
-                    end(restic, process, heard, Some(place.0)).await?
+                    vanished = only_vanished(&heard.1, place.0);
+                    end(restic, process, heard, vanished.is_some()).await?
                 }
                 (None, Some(hook)) => {
                     let process = restic.back_up(volume, None, to_verify);
@@ -239,7 +240,14 @@ pub async fn work(
             if let Some(verifier) = verifier {
                 made = verify(engine, ready, verifier, made, &to).await?;
             }
-            if *keep > 0
+            if let Some(files) = vanished {
+                // It may be a directory that was renamed, with all that is in it.
+                let (count, first) = (files.len(), &files[0]);
+                let what =
+                    format!("{count} files or directories went meanwhile and are left out, such as {first}");
+                tracing::warn!(volume, what, "older snapshots are kept");
+                tell(&to, &format!("{what}; so no older snapshot is removed")).await?;
+            } else if *keep > 0
                 && let Err(why) = patiently(&to, restic.keep(*keep)).await?
             {
                 // Nobody listens to a scheduled backup.
@@ -391,7 +399,7 @@ async fn back_up_output(
         Ok(fed.finish().await)
     };
     let (process, heard) = tokio::try_join!(feeding, follow(stdout, stderr, to))?;
-    end(restic, process, heard, None).await
+    end(restic, process, heard, false).await
 }
 
 /// Reads what a backup says to its end: what it has made, and what it complained of.
@@ -425,17 +433,16 @@ async fn follow(
     Ok((made?, complaint))
 }
 
-/// `parent`: of the directory that it has read, if any.
+/// `is_excused`: it has complained only of files that are gone.
 async fn end(
     restic: &Restic,
     mut process: Child,
     heard: (Option<BackedUp>, Vec<u8>),
-    parent: Option<&Path>,
+    is_excused: bool,
 ) -> Result<BackedUp, Cut> {
     let status = process.wait().await.map_err(|error| Cut::Over(error.to_string()))?;
     match heard {
-        (Some(made), _) if status.success() => Ok(made),
-        (Some(made), said) if parent.is_some_and(|parent| only_vanished(&said, parent)) => Ok(made),
+        (Some(made), _) if status.success() || is_excused => Ok(made),
         (Some(made), said) => {
             let why = restic.why(&said);
             // Else it would be the one that is restored, and take the place of a whole one.

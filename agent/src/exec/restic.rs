@@ -308,22 +308,26 @@ fn without_replaced(mut found: Vec<Found>) -> Vec<Found> {
     found
 }
 
-/// Whether all that a backup of a directory below `parent` complained of is files that were removed
-/// while it ran. Versions differ in how they tell the cause, but all name the file.
-pub fn only_vanished(stderr: &[u8], parent: &Path) -> bool {
+/// The files that were removed or renamed during a backup of a directory below `parent`, if it
+/// complained of nothing else.
+pub fn only_vanished(stderr: &[u8], parent: &Path) -> Option<Vec<String>> {
     #[derive(Deserialize)]
     struct Complaint {
         item: String,
     }
-    let is_gone = |line: &str| {
-        let Ok(Complaint { item }) = serde_json::from_str(line) else { return false };
-        // Restic replaces what is no UTF-8, and no file has the name that comes of it.
-        !item.contains(char::REPLACEMENT_CHARACTER)
-            && parent.join(item).symlink_metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound)
+    let gone = |line: &str| {
+        let Complaint { item } = serde_json::from_str(line).ok()?;
+        // Versions tell the cause as a number, in words or not at all. What is no UTF-8 in a name is
+        // replaced, and no file has the name that comes of it.
+        let is_told =
+            [r#""Err":2}"#, r#"no such file or directory"}"#].iter().any(|cause| line.contains(cause));
+        let is_gone = !item.contains(char::REPLACEMENT_CHARACTER)
+            && parent.join(&item).symlink_metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound);
+        (is_told || is_gone).then_some(item)
     };
     let text = String::from_utf8_lossy(stderr);
-    let mut complaints = text.lines().filter(|line| line.contains(r#""message_type":"error""#)).peekable();
-    complaints.peek().is_some() && complaints.all(is_gone)
+    let complaints = text.lines().filter(|line| line.contains(r#""message_type":"error""#));
+    complaints.map(gone).collect::<Option<Vec<_>>>().filter(|all| !all.is_empty())
 }
 
 fn missing(error: std::io::Error) -> String {
@@ -359,10 +363,12 @@ mod tests {
         let is_whole = |items: &[&str]| {
             let line = |item| format!("{{\"message_type\":\"error\",\"error\":{{}},\"item\":\"{item}\"}}\n");
             let said = items.iter().map(line).collect::<String>() + "Warning: at least one source file";
-            only_vanished(said.as_bytes(), parent.path())
+            only_vanished(said.as_bytes(), parent.path()).is_some()
         };
         assert!(is_whole(&["gone", "gone/too"]));
         assert!(!is_whole(&["gone", "there"]) && !is_whole(&[]) && !is_whole(&["a\\ufffd"]));
+        let is_back = br#"{"message_type":"error","error":{"Op":"lstat","Err":2},"item":"there"}"#;
+        assert_eq!(only_vanished(is_back, parent.path()), Some(vec!["there".into()]));
     }
 
     #[test]
