@@ -49,8 +49,10 @@ impl MeshAddress {
             managers,
         };
         let first = address.advertised(None);
-        // A site that does not use IPv6 may have no firewall for it.
-        if config.listen_address.is_none() && !first.as_ref().is_some_and(|first| first.starts_with('[')) {
+        // Its own address may come later. A site that does not use IPv6 may have no firewall for it.
+        let is_ipv6 = |address: &String| address.starts_with('[');
+        let uses_ipv6 = first.as_ref().map_or_else(|| address.managers().iter().any(is_ipv6), is_ipv6);
+        if config.listen_address.is_none() && !uses_ipv6 {
             address.listen = Ipv4Addr::UNSPECIFIED.into();
         }
         (address, first)
@@ -80,15 +82,28 @@ impl MeshAddress {
         if before.as_ref().is_some_and(|before| before.parse().is_ok_and(is_own)) {
             return before;
         }
-        let managers = self.managers.lock().unwrap_or_else(PoisonError::into_inner).clone();
-        let sources = managers.iter().flat_map(|manager| sources_towards(manager));
-        best(sources.filter(|source| source.is_ipv4() || self.listen.is_ipv6())).map(at).or(before)
+        let managers = self.managers();
+        let there = managers.iter().flat_map(|manager| manager.to_socket_addrs().into_iter().flatten());
+        let mut own = best(there.filter_map(source_towards));
+        // Debian has a machine's own name mean 127.0.1.1 on it.
+        let is_name = |it: &String| it.parse::<SocketAddr>().is_err() && !it.starts_with("localhost:");
+        if own.is_some_and(|own| own.is_loopback()) && managers.iter().any(is_name) {
+            own = source_towards(FAR_AWAY).or(own);
+        }
+        match own {
+            Some(own) => (own.is_ipv4() || self.listen.is_ipv6()).then(|| at(own)),
+            None => before,
+        }
+    }
+
+    fn managers(&self) -> Vec<String> {
+        self.managers.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// What is wrong if it advertises this.
     fn problem(&self, advertised: Option<&str>) -> Option<String> {
         (self.port != 0 && advertised.is_none()).then(|| {
-            "its address is not known, so other nodes cannot dial it: set mesh_address in agent.toml"
+            "other nodes know no address of it: restart its agent, or set mesh_address in agent.toml"
                 .to_owned()
         })
     }
@@ -161,17 +176,6 @@ fn full_disk(whose: &str, directory: &Path) -> Option<String> {
     Some(format!("{FULL_DISK}{whose} {lacks}"))
 }
 
-/// The addresses that this machine has towards a manager, `host:port`.
-fn sources_towards(manager: &str) -> Vec<IpAddr> {
-    let mut there: Vec<SocketAddr> = manager.to_socket_addrs().map(Iterator::collect).unwrap_or_default();
-    // Debian has a machine's own name mean 127.0.1.1 on it.
-    let is_own_name = manager.parse::<SocketAddr>().is_err() && !manager.starts_with("localhost:");
-    if is_own_name && there.iter().any(|there| there.ip().is_loopback()) {
-        there.push(FAR_AWAY);
-    }
-    there.into_iter().filter_map(source_towards).collect()
-}
-
 /// The address that this machine has towards another: connecting a datagram socket sends nothing.
 fn source_towards(there: SocketAddr) -> Option<IpAddr> {
     let here: SocketAddr = if there.is_ipv4() { ([0, 0, 0, 0], 0).into() } else { ([0u16; 8], 0).into() };
@@ -213,6 +217,8 @@ mod tests {
         assert_eq!((first, address.listen().unwrap()), (None, "0.0.0.0:7421".into()));
         assert!(address.problem(None).is_some());
         assert_eq!(address.advertised(lost()), lost());
+        // A link-local address without an interface has no route.
+        assert_eq!(of("", &["[fe80::1]:7420"]).0.listen().unwrap(), "[::]:7421");
         // A manager that the agent hears of later.
         address.managers.lock().unwrap().push("127.0.0.1:7420".into());
         assert_eq!(address.advertised(lost()).unwrap(), "127.0.0.1:7421");
