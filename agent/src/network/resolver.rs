@@ -30,12 +30,14 @@ pub fn file(agent: &Path, networks: &[NetworkRoute], runtime: &Runtime) -> io::R
     let mut hash = Fnv::new();
     hash.write(text.as_bytes());
     let path = directory.join(format!("{}-{:016x}", gateways.join("-"), hash.finish()));
-    if path.exists() {
+    // An earlier release did not sync it, and a loss of power may have emptied it.
+    if std::fs::read(&path).is_ok_and(|there| there == text.as_bytes()) {
         return Ok(path);
     }
     let fresh = path.with_extension("fresh");
     std::fs::write(&fresh, text)?;
     std::fs::set_permissions(&fresh, Permissions::from_mode(0o644))?;
+    std::fs::File::open(&fresh)?.sync_all()?;
     std::fs::rename(&fresh, &path)?;
     Ok(path)
 }
@@ -70,6 +72,14 @@ fn word(line: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn file_that_was_emptied_is_written_again() {
+        let agent = tempfile::tempdir().unwrap();
+        let file = || file(agent.path(), &[], &Runtime::default()).unwrap();
+        std::fs::write(file(), "").unwrap();
+        assert!(std::fs::read_to_string(file()).unwrap().contains("options"));
+    }
 
     #[test]
     fn names_are_asked_for_at_the_gateways_in_the_hosts_domains() {
