@@ -101,8 +101,8 @@ impl Identity {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(error).with_context(|| format!("identity {}", path.display())),
         };
-        let identity: Self =
-            serde_json::from_slice(&text).with_context(|| format!("identity {}", path.display()))?;
+        let damaged = || format!("identity {} is damaged; move it away and join again", path.display());
+        let identity: Self = serde_json::from_slice(&text).with_context(damaged)?;
         if identity.format > FORMAT {
             bail!("{} was written by a newer orch-agent: upgrade this one", path.display());
         }

@@ -45,10 +45,28 @@ impl AdminContext {
         let contexts = table.entry("context").or_insert_with(|| Value::Array(Vec::new()));
         let contexts =
             contexts.as_array_mut().with_context(|| format!("{}: context is no list", path.display()))?;
-        contexts.retain(|c| c.get("name").and_then(Value::as_str) != Some(&self.name));
+        self.make_room(contexts);
         contexts.push(self.entry());
         table.insert("current".into(), Value::String(self.name.clone()));
         save(&path, &table)
+    }
+
+    /// Frees its name. A context of another cluster may have the only key to that one, and is renamed.
+    fn make_room(&self, contexts: &mut Vec<Value>) {
+        let text = |context: &Value, key| context.get(key).and_then(Value::as_str).map(str::to_owned);
+        contexts.retain_mut(|context| {
+            if text(context, "name").as_ref() != Some(&self.name) {
+                return true;
+            }
+            let Some(other) = text(context, "cluster").filter(|other| *other != self.cluster.to_string())
+            else {
+                return false;
+            };
+            let name = format!("{}-{other}", self.name);
+            eprintln!("note: context {} was of another cluster, and is called {name} now", self.name);
+            context["name"] = name.into();
+            true
+        });
     }
 
     fn entry(&self) -> Value {
@@ -85,4 +103,28 @@ fn save(path: &Path, table: &Table) -> Result<PathBuf> {
     }
     write_durably(path, toml::to_string(table).context("the context does not encode")?.as_bytes(), 0o600)?;
     Ok(path.to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn context_of_another_cluster_is_kept_under_another_name() {
+        let of = |cluster| {
+            let [ca, certificate, key] = Default::default();
+            AdminContext {
+                name: "m1".into(),
+                cluster: ClusterId(cluster),
+                managers: Vec::new(),
+                ca,
+                certificate,
+                key,
+            }
+        };
+        let mut contexts = vec![of(1).entry(), of(2).entry()];
+        of(2).make_room(&mut contexts);
+        let names: Vec<_> = contexts.iter().filter_map(|context| context["name"].as_str()).collect();
+        assert_eq!(names, [format!("m1-{}", ClusterId(1))]);
+    }
 }

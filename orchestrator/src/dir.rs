@@ -146,6 +146,7 @@ impl DataDir {
                 self.root.display()
             );
         }
+        self.has_no_state()?;
         fs::DirBuilder::new()
             .recursive(true)
             .mode(0o700)
@@ -153,9 +154,25 @@ impl DataDir {
             .with_context(|| format!("cannot make {}", self.raft().display()))
     }
 
+    /// Refuses a directory that has lost only its identity: new keys would take the place of those
+    /// that open its state.
+    fn has_no_state(&self) -> Result<()> {
+        let has_log = fs::read_dir(self.raft()).is_ok_and(|mut files| files.next().is_some());
+        ensure!(
+            !(has_log && self.root.join("keys.sealed").exists()),
+            "{} has a manager's log and keys, but no identity.toml: put that file back, or move the \
+             directory away to begin anew",
+            self.root.display()
+        );
+        Ok(())
+    }
+
     /// Reads who the manager is.
     pub fn identity(&self) -> Result<Identity> {
         let path = self.root.join("identity.toml");
+        if !path.exists() {
+            self.has_no_state()?;
+        }
         let text = fs::read_to_string(&path).with_context(|| {
             format!(
                 "{} holds no manager (cannot read {}): run `orch-manager init` or `orch-manager join` first",
@@ -194,7 +211,10 @@ impl DataDir {
     pub fn pems(&self, key: &str) -> Result<Pems> {
         let read = |name: &str| {
             let path = self.root.join(name);
-            fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))
+            let text =
+                fs::read_to_string(&path).with_context(|| format!("cannot read {}", path.display()))?;
+            ensure!(text.contains("-----END "), "{} is damaged: it holds no certificate", path.display());
+            Ok(text)
         };
         Ok(Pems { authority: read("ca.pem")?, certificate: read("certificate.pem")?, key: key.to_owned() })
     }
@@ -295,6 +315,19 @@ pub fn write_durably(path: &Path, contents: &[u8], mode: u32) -> Result<()> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn keys_of_a_directory_that_has_lost_its_identity_are_not_replaced() {
+        let place = tempfile::tempdir().expect("a directory");
+        let dir = DataDir::new(place.path());
+        dir.create().expect("a new one");
+        fs::write(dir.raft().join("log"), "").expect("written");
+        dir.create().expect("a join that was cut off is tried again");
+        fs::write(dir.root().join("keys.sealed"), "").expect("written");
+        for refused in [dir.create(), dir.identity().map(drop)] {
+            assert!(refused.expect_err("refused").to_string().contains("put that file back"));
+        }
+    }
 
     #[test]
     fn a_directory_of_an_earlier_release_is_read_and_closed_to_that_one_later() {
