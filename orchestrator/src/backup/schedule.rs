@@ -20,7 +20,10 @@ use model::{
     request::{Request, Response},
 };
 use serde::Deserialize;
-use tokio::{sync::mpsc, time::sleep};
+use tokio::{
+    sync::mpsc,
+    time::{sleep, timeout},
+};
 use tokio_stream::StreamExt as _;
 
 use crate::{
@@ -31,6 +34,8 @@ use crate::{
 
 /// How often the directory is looked at, and a backup that failed is tried again.
 const LOOK: Duration = Duration::from_secs(60);
+/// A share whose server is away never says so.
+const ANSWERS_WITHIN: Duration = Duration::from_secs(120);
 /// Backups more often than this would fill the audit.
 const SHORTEST: Duration = Duration::from_secs(60);
 const DAY: Duration = Duration::from_secs(24 * 3600);
@@ -79,14 +84,23 @@ pub async fn run(control: Arc<Control>, cluster: ClusterId, schedule: Schedule) 
     control.context.has_backups.store(true, Ordering::Relaxed);
     let caller = Caller::manager(control.clone());
     let mut standing = control.context.shared.standing.clone();
-    while standing.wait_for(|standing| standing.is_leader).await.is_ok() {
-        let tried = look(&caller, cluster, &schedule).await;
-        let problem = tried.err().map(|error| explained(&error));
+    let tell = async |problem: Option<String>| {
         if let Some(problem) = &problem {
             tracing::error!(directory = %schedule.directory.display(), problem, "the backup that is due cannot be written");
         }
         let event = Event::BackupTried { problem };
         let _ = control.context.inputs.of(Class::Raft).send(Input::Core(event)).await;
+    };
+    while standing.wait_for(|standing| standing.is_leader).await.is_ok() {
+        // It is never given up: each new try would leave another thread waiting.
+        let mut looking = std::pin::pin!(look(&caller, cluster, &schedule));
+        let tried = loop {
+            match timeout(ANSWERS_WITHIN, &mut looking).await {
+                Ok(tried) => break tried,
+                Err(_) => tell(Some(format!("{} does not answer", schedule.directory.display()))).await,
+            }
+        };
+        tell(tried.err().map(|error| explained(&error))).await;
         sleep(LOOK).await;
     }
 }
@@ -123,7 +137,7 @@ async fn look(caller: &Caller, cluster: ClusterId, schedule: &Schedule) -> Resul
     tracing::info!(file = %path.display(), "a backup was written");
     let keep = schedule.keep.unwrap_or(14);
     let (directory, listed) = (schedule.directory.clone(), path);
-    tokio::task::spawn_blocking(move || prune(&directory, cluster, keep))
+    tokio::task::spawn_blocking(move || prune(&directory, cluster, keep, now))
         .await?
         .with_context(|| format!("{} was written, but old backups stay", listed.display()))
 }
@@ -193,8 +207,10 @@ fn list(directory: &Path, cluster: ClusterId) -> Result<Vec<(u64, PathBuf)>> {
     Ok(entries.flatten().filter_map(|entry| Some((made(&entry.path())?, entry.path()))).collect())
 }
 
-fn prune(directory: &Path, cluster: ClusterId, keep: usize) -> Result<()> {
+/// What a clock that was ahead has dated after `now` takes no other backup's place.
+fn prune(directory: &Path, cluster: ClusterId, keep: usize, now: u64) -> Result<()> {
     let mut found = list(directory, cluster)?;
+    found.retain(|(made, _)| *made <= now);
     found.sort();
     let old = found.len().saturating_sub(keep);
     for (_, path) in &found[..old] {
@@ -212,15 +228,15 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let touch = |name: &str| fs::write(dir.path().join(name), "").expect("written");
         let (own, other) = (ClusterId(7), ClusterId(8));
-        (1..=4).for_each(|day| touch(&name(own, day * 86_400)));
+        [1, 2, 3, 4, 99].into_iter().for_each(|day| touch(&name(own, day * 86_400)));
         touch(&name(other, 86_400));
         touch("notes.txt");
-        prune(dir.path(), own, 2).expect("pruned");
+        prune(dir.path(), own, 2, 4 * 86_400).expect("pruned");
         let mut left: Vec<u64> =
             list(dir.path(), own).expect("listed").iter().map(|(made, _)| *made).collect();
         left.sort();
-        assert_eq!(left, [3 * 86_400, 4 * 86_400]);
-        assert_eq!(fs::read_dir(dir.path()).expect("read").count(), 4);
+        assert_eq!(left, [3 * 86_400, 4 * 86_400, 99 * 86_400]);
+        assert_eq!(fs::read_dir(dir.path()).expect("read").count(), 5);
     }
 
     #[test]
