@@ -24,8 +24,6 @@ pub mod wait;
 
 use std::{io::IsTerminal as _, process::ExitCode, time::Duration};
 
-use clap::Parser as _;
-
 /// Runs this process's command line. Here and not in the program, so that all of this is compiled once.
 ///
 /// Connections run on a thread of their own: they answer pings while a pager holds up the output.
@@ -44,7 +42,7 @@ pub fn main() -> ExitCode {
 }
 
 async fn run() -> u8 {
-    let cli = match args::Cli::try_parse() {
+    let cli = match args::Cli::read() {
         Ok(cli) => cli,
         Err(error) => {
             // Help and version go to standard output and are no failure; clap knows which is which.

@@ -129,3 +129,26 @@ fn completions_and_manual_pages_cover_the_commands() {
     check(&config, &["man", man.to_str().expect("plain")], 0);
     assert!(man.join("orchctl-service-create.1").exists());
 }
+
+#[test]
+fn variables_for_one_cluster_lead_to_no_other_unless_it_is_typed() {
+    let dir = tempfile::tempdir().expect("a directory");
+    std::fs::create_dir(dir.path().join("orch")).expect("made");
+    let file = context_file(dir.path(), "production", "\"127.0.0.1:1\"");
+    std::fs::rename(file, dir.path().join("orch/config.toml")).expect("moved");
+    let said = |variables: &[(&str, &str)], flags: &[&str]| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_orchctl"));
+        command.env_clear().env("XDG_CONFIG_HOME", dir.path()).envs(variables.iter().copied());
+        let output =
+            command.args(["status", "--timeout", "1s"]).args(flags).output().expect("orchctl starts");
+        String::from_utf8(output.stderr).expect("text")
+    };
+    let (staging, typed) = (("ORCH_MANAGERS", "127.0.0.2:1"), ["--context", "production"]);
+    let usual = said(&[], &[]);
+    for other in [("ORCH_TOKEN", ""), ("ORCH_CONTEXT", "production")] {
+        assert!(said(&[staging, other], &[]).contains("ORCH_MANAGERS names 127.0.0.2:1"));
+        assert_eq!(said(&[staging, other], &typed), usual);
+    }
+    assert_eq!(said(&[("ORCH_MANAGERS", "127.0.0.1:1")], &[]), usual);
+    assert_eq!(said(&[("ORCH_SOCKET", "/nowhere")], &typed), usual);
+}

@@ -88,12 +88,33 @@ pub struct Cli {
     pub command: Command,
 }
 
+impl Cli {
+    /// Reads this program's command line and environment. A context that is typed goes before a
+    /// socket that the environment still names.
+    ///
+    /// # Errors
+    /// They are not valid, or ask for help.
+    pub fn read() -> Result<Self, clap::Error> {
+        let matches = <Self as clap::CommandFactory>::command().try_get_matches()?;
+        let is_typed = |flag| matches.value_source(flag) == Some(clap::parser::ValueSource::CommandLine);
+        let mut cli = <Self as clap::FromArgMatches>::from_arg_matches(&matches)?;
+        cli.global.is_context_typed = is_typed("context");
+        if is_typed("context") && !is_typed("socket") {
+            cli.global.socket = None;
+        }
+        Ok(cli)
+    }
+}
+
 /// Flags of every command.
 #[derive(Debug, Clone, Default, Args)]
 pub struct Global {
     /// Use this context instead of the current one.
     #[arg(long, global = true, env = "ORCH_CONTEXT", value_name = "NAME", help_heading = "Global")]
     pub context: Option<String>,
+    /// It stands on the command line, not in the environment.
+    #[arg(skip)]
+    pub is_context_typed: bool,
     /// Ask the manager on this machine through its local socket, as root: no context and no certificate is needed
     #[arg(long, global = true, env = "ORCH_SOCKET", value_name = "PATH", help_heading = "Global")]
     pub socket: Option<PathBuf>,

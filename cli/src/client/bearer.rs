@@ -40,6 +40,25 @@ fn from(var: impl Fn(&str) -> Option<String>) -> Result<Option<Context>, Failure
     Ok(Some(context))
 }
 
+/// Looks whether a context that nobody has typed is of the managers that the environment names. A
+/// file that `ORCH_CONFIG` names was chosen on purpose, and may spell their addresses otherwise.
+///
+/// # Errors
+/// It has none of them, as when a pipeline for staging lacks its token on a runner whose current
+/// context is production.
+pub fn agrees_with(context: &Context) -> Result<(), Failure> {
+    let var = |name| std::env::var(name).ok().filter(|value| !value.trim().is_empty());
+    let Some(list) = var("ORCH_MANAGERS").filter(|_| var("ORCH_CONFIG").is_none()) else { return Ok(()) };
+    if context.managers.iter().any(|own| managers(&list).contains(&with_port(own))) {
+        return Ok(());
+    }
+    Err(Failure::error(format!(
+        "ORCH_MANAGERS names {list}, but the command would go to the managers of context {0}\n\
+         for those of the variable, set ORCH_TOKEN and leave ORCH_CONTEXT out; for the others, say --context {0}",
+        context.name
+    )))
+}
+
 /// The addresses that `ORCH_MANAGERS` lists.
 pub(super) fn managers(list: &str) -> Vec<String> {
     list.split(',').map(str::trim).filter(|address| !address.is_empty()).map(with_port).collect()

@@ -99,6 +99,9 @@ impl Session {
         }
         let contexts = Contexts::load(&self.config)?;
         let context = contexts.choose(self.global.context.as_deref())?;
+        if !self.global.is_context_typed {
+            bearer::agrees_with(context)?;
+        }
         login::warn_of_end(context);
         Client::new(context, &self.config, self.global.stale, self.global.timeout)
     }
