@@ -59,7 +59,9 @@ pub async fn leave(args: Leave) -> Result<()> {
     forget(&directory)?;
     println!("this machine is no longer node {} of cluster {}", ours.node, ours.cluster);
     match count {
-        Some(count) => println!("removed {count} containers"),
+        Some(count) => println!(
+            "removed {count} containers; volumes stay, with their data, also for the services of another cluster"
+        ),
         None => println!(
             "should its engine come back, see what it still has: docker ps --all --filter label={}={}",
             labels::NODE,

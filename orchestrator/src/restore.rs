@@ -147,7 +147,7 @@ async fn alone(managers: &[String], authority: &str, cluster: ClusterId) -> Resu
     ensure!(
         there.is_empty(),
         "cluster {cluster} still has a manager at {}: with two clusters of one identity, nodes would run now what the one wants, now \
-         what the other does. Stop it for good, or, when a majority is lost: orch-manager recover there. --others-are-gone restores \
+         what the other does, and each would remove the other's snapshots of volumes. Stop it for good, or, when a majority is lost: orch-manager recover there. --others-are-gone restores \
          nevertheless",
         there.join(", ")
     );
