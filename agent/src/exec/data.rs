@@ -161,7 +161,8 @@ pub async fn prepare(
         DataTask::Restore { snapshot, replace } => {
             let found = choose(restic.snapshots().await?, snapshot, &volume)?;
             let (id, snapshot) = (short(&found.id), found.id.clone());
-            restic.lock_if_possible().await;
+            // A hook changes data as it reads; files take their place only when all are there.
+            restic.lock_if_possible(found.dump).await?;
             match (found.dump, work.hook.is_some()) {
                 (true, false) => {
                     let message = format!(
@@ -240,14 +241,20 @@ pub async fn work(
             if let Some(verifier) = verifier {
                 made = verify(engine, ready, verifier, made, &to).await?;
             }
-            if let Some(files) = vanished {
-                // It may be a directory that was renamed, with all that is in it.
-                let (count, first) = (files.len(), &files[0]);
-                let what =
-                    format!("{count} files or directories went meanwhile and are left out, such as {first}");
-                tracing::warn!(volume, what, "older snapshots are kept");
-                tell(&to, &format!("{what}; so no older snapshot is removed")).await?;
-            } else if *keep > 0
+            // It may be a directory that was renamed, with all that is in it.
+            if let Some(files @ [first, ..]) = vanished.as_deref() {
+                let count = files.len();
+                tell(
+                    &to,
+                    &format!("{count} files or directories went meanwhile and are left out, such as {first}"),
+                )
+                .await?;
+            }
+            if to_verify || vanished.is_some() {
+                let marking = restic.mark(&made.snapshot, to_verify, vanished.is_some());
+                made.snapshot = patiently(&to, marking).await??;
+            }
+            if *keep > 0
                 && let Err(why) = patiently(&to, restic.keep(*keep)).await?
             {
                 // Nobody listens to a scheduled backup.
@@ -346,10 +353,7 @@ async fn verify(
     // Before the repository is asked again, which may take long.
     engine.end_verifier(&verifier.id).await;
     match verified {
-        Ok(said) => {
-            let snapshot = patiently(to, restic.verified(snapshot)).await??;
-            Ok(BackedUp { snapshot, verified: Some(said), ..made })
-        }
+        Ok(said) => Ok(BackedUp { verified: Some(said), ..made }),
         Err(why) => {
             let left = patiently(to, restic.forget_unverified()).await?;
             left.unwrap_or_else(|reason| tracing::warn!(volume, reason, "older snapshots are still there"));

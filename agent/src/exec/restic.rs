@@ -31,6 +31,10 @@ const DUMP: &str = "dump";
 /// Marks one that is to be verified and is not yet, and one that is.
 const UNVERIFIED: &str = "unverified";
 const VERIFIED: &str = "verified";
+/// Marks one that lacks files which went while it was made.
+const PARTIAL: &str = "partial";
+/// What restic says while another one holds a lock that excludes its own.
+const LOCKED: &str = "already locked";
 /// Begins the tag that says which cluster made a snapshot.
 const CLUSTER: &str = "cluster:";
 /// Restic tries a server that refuses a lock for minutes.
@@ -102,10 +106,21 @@ impl Restic {
     }
 
     /// Prepares a restore. A lock keeps others from pruning meanwhile, but a repository that is
-    /// full, read-only or locked by a process that died can be read without one.
-    pub async fn lock_if_possible(&mut self) {
-        let locked = timeout(LOCKS_WITHIN, self.ask(&["cat", "config"])).await;
-        self.no_lock = !locked.is_ok_and(|locked| locked.is_ok());
+    /// full, read-only or locked by a node that died can be read without one.
+    ///
+    /// # Errors
+    /// Another one may be pruning, which can end a read halfway, and that `does_harm`.
+    pub async fn lock_if_possible(&mut self, does_harm: bool) -> Result<(), String> {
+        let locking = async {
+            let _ = self.unlock().await;
+            self.ask(&["cat", "config"]).await
+        };
+        match timeout(LOCKS_WITHIN, locking).await {
+            Ok(Ok(_)) => {}
+            Ok(Err(why)) if does_harm && why.contains(LOCKED) => return Err(why),
+            _ => self.no_lock = true,
+        }
+        Ok(())
     }
 
     /// The volume's snapshots, the oldest first.
@@ -117,7 +132,7 @@ impl Restic {
             let has = |wanted: &str| tags.iter().any(|tag| tag == wanted);
             let verified = (has(VERIFIED) || has(UNVERIFIED)).then(|| has(VERIFIED));
             let foreign = tags.iter().any(|tag| tag.starts_with(CLUSTER) && *tag != self.cluster);
-            Snapshot { id, time, host: hostname, dump: has(DUMP), verified, foreign }
+            Snapshot { id, time, host: hostname, dump: has(DUMP), verified, foreign, partial: has(PARTIAL) }
         };
         Ok(self.found().await?.into_iter().map(snapshot).collect())
     }
@@ -131,7 +146,7 @@ impl Restic {
     }
 
     /// Begins a backup: of a directory below another one, or of what it will read. `to_verify`: it
-    /// will be [`verified`](Self::verified).
+    /// will be [marked](Self::mark) as verified.
     ///
     /// # Errors
     /// It cannot be started.
@@ -174,13 +189,16 @@ impl Restic {
         command.stdout(Stdio::piped()).spawn().map_err(missing)
     }
 
-    /// Notes that a snapshot is verified. Returns its new id: restic makes another snapshot of one
-    /// whose tags change.
+    /// Notes that a snapshot is verified, or lacks files that went meanwhile. Returns its new id:
+    /// restic makes another snapshot of one whose tags change.
     ///
     /// # Errors
     /// The repository cannot be written, or the snapshot is gone.
-    pub async fn verified(&self, snapshot: &str) -> Result<String, String> {
-        self.ask_alone(&["tag", "--remove", UNVERIFIED, "--add", VERIFIED, snapshot]).await?;
+    pub async fn mark(&self, snapshot: &str, is_verified: bool, is_partial: bool) -> Result<String, String> {
+        let mut args = vec!["tag", snapshot];
+        args.extend(is_verified.then_some(["--remove", UNVERIFIED, "--add", VERIFIED]).into_iter().flatten());
+        args.extend(is_partial.then_some(["--add", PARTIAL]).into_iter().flatten());
+        self.ask_alone(&args).await?;
         // Some versions tell the beginning of a new snapshot's id.
         let is_it = |found: &Found| {
             [Some(&found.id), found.original.as_ref()]
@@ -211,7 +229,7 @@ impl Restic {
     }
 
     /// Forgets all but the newest snapshots of each kind, and what only the others needed: copies
-    /// of files take no dump's place.
+    /// of files take no dump's place, and partial ones no whole one's.
     ///
     /// # Errors
     /// Why they are still there.
@@ -234,7 +252,7 @@ impl Restic {
         let until = Instant::now() + OTHERS_END_WITHIN;
         loop {
             match self.ask(args).await {
-                Err(why) if why.contains("already locked") && Instant::now() < until => sleep(AGAIN).await,
+                Err(why) if why.contains(LOCKED) && Instant::now() < until => sleep(AGAIN).await,
                 done => return done.map(drop),
             }
             self.unlock().await?;

@@ -437,6 +437,9 @@ pub struct Snapshot {
     /// Another cluster made it. It is restored only by its id, and never removed.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub foreign: bool,
+    /// It lacks files or directories that were removed or renamed while it was made.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub partial: bool,
 }
 
 /// A snapshot that was just made.

@@ -271,7 +271,11 @@ fn table(snapshots: &[Snapshot]) -> Table {
             short(&snapshot.id).to_owned(),
             snapshot.time.get(..19).unwrap_or(&snapshot.time).replace('T', " "),
             snapshot.host.clone() + if snapshot.foreign { " (another cluster)" } else { "" },
-            if snapshot.dump { "output of a hook".into() } else { "files".into() },
+            match (snapshot.dump, snapshot.partial) {
+                (true, _) => "output of a hook".into(),
+                (false, true) => "files, without some that went meanwhile".into(),
+                (false, false) => "files".into(),
+            },
             match snapshot.verified {
                 None => "no".into(),
                 Some(true) => "yes".into(),

@@ -70,6 +70,7 @@ fn snapshot(id: &str, dump: bool, verified: Option<bool>) -> Snapshot {
         dump,
         verified,
         foreign: false,
+        partial: false,
     }
 }
 
