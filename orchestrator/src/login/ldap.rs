@@ -4,7 +4,7 @@
 //! directory says against a name or against a password is one and the same answer, and where it knows no such name it is asked
 //! all the same, so that the time that it takes does not tell.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use https::Trust;
 use ldap3_proto::{LdapResultCode as Code, LdapSearchScope as Scope};
@@ -94,13 +94,9 @@ async fn converse(
     let groups = match &directory.groups {
         None => values,
         Some(search) => {
-            let spelt = own_uid(&directory.people, (&user, &name), &values);
-            let small = spelt.to_ascii_lowercase();
-            let mut filter = fill(&search.filter, &small, &name);
-            // A directory ignores case in `uid`, but not in `memberUid`.
-            if spelt != small {
-                filter = format!("(|{filter}{})", fill(&search.filter, spelt, &name));
-            }
+            let names = own_names(&directory.people, (&user, &name), &values);
+            let filters: String = names.iter().map(|own| fill(&search.filter, own, &name)).collect();
+            let filter = if names.len() > 1 { format!("(|{filters})") } else { filters };
             let found = session
                 .search((&search.base, Scope::Subtree), &filter, NOTHING, MAX_GROUPS)
                 .await
@@ -114,17 +110,24 @@ async fn converse(
     Ok(Proven { user, subject, groups, once: None })
 }
 
-/// The name by which groups know the entry `name` with these `uids`. What was `typed` may be any
-/// attribute that the search looks at, such as a mail address, and be another person's `uid`.
-fn own_uid<'a>(people: &People, (typed, name): (&'a str, &str), uids: &'a [String]) -> &'a str {
-    let as_typed = uids.iter().find(|uid| uid.eq_ignore_ascii_case(typed));
-    let name = name.to_ascii_lowercase();
-    let naming = uids.iter().find(|uid| name.starts_with(&format!("{UID}={},", uid.to_ascii_lowercase())));
-    let own = match people {
-        People::At(_) => as_typed,
-        People::Found { .. } => naming.or(as_typed).or(uids.first()),
-    };
-    own.map_or(typed, String::as_str)
+/// The names by which groups may know the entry `name` with these `uids`; never none.
+///
+/// Where a search looks at several attributes, what was `typed` may be a mail address or an alias, and
+/// another person's `uid`. People may be able to add values to their own `uid`, so only those count
+/// that name the entry, or that found no other entry.
+fn own_names(people: &People, (typed, name): (&str, &str), uids: &[String]) -> BTreeSet<String> {
+    let is_ambiguous =
+        matches!(people, People::Found { search, .. } if search.filter.matches("{user}").count() > 1);
+    let names_it =
+        |uid: &str| name.to_ascii_lowercase().starts_with(&format!("{UID}={},", uid.to_ascii_lowercase()));
+    let own = uids.iter().filter(|uid| uid.eq_ignore_ascii_case(typed) || (is_ambiguous && names_it(uid)));
+    // A directory ignores case in `uid`, but not in `memberUid`.
+    let mut names: BTreeSet<String> = own.flat_map(|uid| [uid.clone(), uid.to_ascii_lowercase()]).collect();
+    if names.is_empty() {
+        // The entry's whole name is nobody's `uid`.
+        names.insert(if is_ambiguous { name } else { typed }.to_owned());
+    }
+    names
 }
 
 async fn log_in(
@@ -205,6 +208,20 @@ async fn connect(directory: &Directory) -> Result<Conversation, String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn groups_are_searched_by_no_name_that_may_be_another_persons() {
+        let names = |filter: &str, typed, name, uids: &[&str]| {
+            let search = Search { base: String::new(), filter: filter.into() };
+            let uids: Vec<String> = uids.iter().map(|uid| (*uid).to_owned()).collect();
+            let names = own_names(&People::Found { search, account: String::new() }, (typed, name), &uids);
+            names.into_iter().collect::<Vec<_>>().join(" ")
+        };
+        let either = "(|(uid={user})(mail={user}))";
+        assert_eq!(names("(cn={user})", "ann", "cn=ann,o=x", &["root"]), "ann");
+        assert_eq!(names(either, "ann", "uid=u12,o=x", &["u12", "Ann", "root"]), "Ann ann u12");
+        assert_eq!(names(either, "root", "cn=ann,o=x", &["admin"]), "cn=ann,o=x");
+    }
 
     #[test]
     fn what_is_filled_in_is_not_looked_at_again() {
