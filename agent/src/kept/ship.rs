@@ -16,6 +16,7 @@ use std::{
 
 use agent_core::event::{Event, Part};
 use anyhow::{Context as _, Result};
+use http::StatusCode;
 use https::{Answer, Client};
 use logs::{Query, Search, Source, Stamp, Step, Store};
 use serde::Deserialize;
@@ -223,10 +224,15 @@ impl Shipper {
     /// Sends one request until there is a verdict on it.
     async fn offer(&mut self, body: String) -> Verdict {
         let (began, mut pause) = (Instant::now(), PAUSES[0]);
+        let mut same: Option<(StatusCode, Instant)> = None;
         loop {
             let request = self.collector.request(&self.client).body(body.clone());
-            let problem = match timeout(PATIENCE, https::ask(request, MAX_ANSWER)).await {
-                Ok(Ok(answer)) => match Verdict::of(&answer, began.elapsed()) {
+            let answer = timeout(PATIENCE, https::ask(request, MAX_ANSWER)).await;
+            let status = answer.iter().flatten().map(|answer| answer.status).next();
+            same = same.filter(|(last, _)| Some(*last) == status).or(status.map(|it| (it, Instant::now())));
+            let lasts = same.map_or(Duration::ZERO, |(_, since)| since.elapsed());
+            let problem = match answer {
+                Ok(Ok(answer)) => match Verdict::of(&answer, lasts) {
                     Some(verdict) if pause == PAUSES[0] => return verdict,
                     Some(verdict) => {
                         tracing::info!("the collector of logs answers again");
@@ -286,7 +292,7 @@ enum Verdict {
 }
 
 impl Verdict {
-    /// `None`: the request is sent again. `tried`: for how long it has been. The OTLP specification
+    /// `None`: the request is sent again. `tried`: for how long it has had this status. The OTLP specification
     /// ("Failures") repeats only after 429, 502, 503 and 504; but an admin mends a wrong login or
     /// address.
     fn of(answer: &Answer, tried: Duration) -> Option<Self> {
@@ -464,7 +470,7 @@ mod tests {
             http::Response::builder().status(if fits { 200 } else { 413 }).body(String::new())
         };
         while let Ok((stream, _)) = listener.accept().await {
-            let service = hyper::service::service_fn(|request| answer(request));
+            let service = hyper::service::service_fn(&answer);
             drop(
                 hyper::server::conn::http1::Builder::new()
                     .serve_connection(TokioIo::new(stream), service)
