@@ -148,6 +148,16 @@ async fn tell(control: &Control, caller: &Caller, view: AlertView, seen: &Overvi
     if desk.pause.is_some_and(|(_, until)| until > Instant::now()) {
         return;
     }
+    // The end of an outage must not come before its beginning.
+    let mut given_up = None;
+    for _ in 0..desk.deferred.len() {
+        let waiting = desk.deferred.len();
+        desk.deferred[0].again = Instant::now();
+        given_up = send_deferred(control, &view.alert, &mut desk.deferred).await.or(given_up);
+        if desk.deferred.len() == waiting {
+            break;
+        }
+    }
     let message = Message::new(caller, &view.alert.spec.name, seen.time, &news).await;
     let message = message.in_place_of(desk.failed.take());
     // Another manager may lead since the question.
@@ -161,7 +171,7 @@ async fn tell(control: &Control, caller: &Caller, view: AlertView, seen: &Overvi
             let has_room = desk.deferred.len() < MAX_DEFERRED;
             let problem = left_out(refused.iter().filter(|one| !(one.is_transient && has_room)));
             desk.deferred.extend(Deferred::of(message, refused, Instant::now()).filter(|_| has_room));
-            (news.told, problem.unwrap_or_default())
+            (news.told, problem.or(given_up).unwrap_or_default())
         }
         Err(why) => {
             desk.failed = Some(message);
