@@ -158,10 +158,13 @@ impl DataDir {
     /// that open its state.
     fn has_no_state(&self) -> Result<()> {
         let has_log = fs::read_dir(self.raft()).is_ok_and(|mut files| files.next().is_some());
+        let advice = match self.root.join("identity.toml.left").exists() {
+            true => "that manager has left its cluster;",
+            false => "if identity.toml was lost, put that file back; else",
+        };
         ensure!(
             !(has_log && self.root.join("keys.sealed").exists()),
-            "{} has a manager's log and keys, but no identity.toml: put that file back, or move the \
-             directory away to begin anew",
+            "{} holds no manager, but the log and keys of one: {advice} move the directory away to begin anew",
             self.root.display()
         );
         Ok(())
