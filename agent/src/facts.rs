@@ -24,7 +24,8 @@ const LOOK_EVERY: Duration = Duration::from_secs(10);
 const FEW_BYTES: u64 = 16 << 20;
 const FEW_INODES: u64 = 100;
 
-/// Any address beyond the default route will do: nothing is sent. This one is for examples (RFC 5737).
+/// Any address beyond the default route will do: nothing is sent. This one is for examples (RFC
+/// 5737).
 const FAR_AWAY: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::new(203, 0, 113, 1)), 9);
 
 /// How this node's mesh is reached.
@@ -49,7 +50,8 @@ impl MeshAddress {
             managers,
         };
         let first = address.advertised(None);
-        // Its own address may come later. A site that does not use IPv6 may have no firewall for it.
+        // Its own address may come later. A site that does not use IPv6 may have no firewall for
+        // it.
         let is_ipv6 = |address: &String| address.starts_with('[');
         let uses_ipv6 = first.as_ref().map_or_else(|| address.managers().iter().any(is_ipv6), is_ipv6);
         if config.listen_address.is_none() && !uses_ipv6 {

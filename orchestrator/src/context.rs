@@ -51,7 +51,8 @@ impl AdminContext {
         save(&path, &table)
     }
 
-    /// Frees its name. A context of another cluster may have the only key to that one, and is renamed.
+    /// Frees its name. A context of another cluster may have the only key to that one, and is
+    /// renamed.
     fn make_room(&self, contexts: &mut Vec<Value>) {
         let text = |context: &Value, key| context.get(key).and_then(Value::as_str).map(str::to_owned);
         contexts.retain_mut(|context| {

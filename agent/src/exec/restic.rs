@@ -335,8 +335,8 @@ pub fn only_vanished(stderr: &[u8], parent: &Path) -> Option<Vec<String>> {
     }
     let gone = |line: &str| {
         let Complaint { item } = serde_json::from_str(line).ok()?;
-        // Versions tell the cause as a number, in words or not at all. What is no UTF-8 in a name is
-        // replaced, and no file has the name that comes of it.
+        // Versions tell the cause as a number, in words or not at all. What is no UTF-8 in a name
+        // is replaced, and no file has the name that comes of it.
         let is_told =
             [r#""Err":2}"#, r#"no such file or directory"}"#].iter().any(|cause| line.contains(cause));
         let is_gone = !item.contains(char::REPLACEMENT_CHARACTER)

@@ -45,7 +45,8 @@ const MAX_SAID: usize = 300;
 const PATIENCE: Duration = Duration::from_secs(30);
 /// Pauses after failed requests: the first, and the longest.
 const PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(60)];
-/// Lines that wait for longer are a problem of the node, and so are refused ones for this long after.
+/// Lines that wait for longer are a problem of the node, and so are refused ones for this long
+/// after.
 const WAITING_IS_TOLD: Duration = Duration::from_secs(60);
 const LOSS_IS_TOLD: Duration = Duration::from_secs(3600);
 /// A 500 may be about these lines or about the collector: they hold up the others for so long.
@@ -149,8 +150,8 @@ impl Shipper {
         }
     }
 
-    /// Up to which time the store has all lines. A search that begins now may miss later ones: those
-    /// of a container that writes faster than they are stored come long after their time.
+    /// Up to which time the store has all lines. A search that begins now may miss later ones:
+    /// those of a container that writes faster than they are stored come long after their time.
     fn complete_until(&self) -> Stamp {
         let now = OffsetDateTime::now_utc().into();
         Query::default().behind(&self.store, now).map_or(now, |(_, from)| from)
@@ -292,9 +293,9 @@ enum Verdict {
 }
 
 impl Verdict {
-    /// `None`: the request is sent again. `tried`: for how long it has had this status. The OTLP specification
-    /// ("Failures") repeats only after 429, 502, 503 and 504; but an admin mends a wrong login or
-    /// address.
+    /// `None`: the request is sent again. `tried`: for how long it has had this status. The OTLP
+    /// specification ("Failures") repeats only after 429, 502, 503 and 504; but an admin mends a
+    /// wrong login or address.
     fn of(answer: &Answer, tried: Duration) -> Option<Self> {
         let cut = |text: &str| text.trim().chars().take(MAX_SAID).collect::<String>();
         match answer.status.as_u16() {
@@ -362,7 +363,8 @@ impl Batch {
         self.records.push((self.sources.len() - 1, record));
     }
 
-    /// A part as the protocol has it. Names are those of OpenTelemetry's conventions where there are any.
+    /// A part as the protocol has it. Names are those of OpenTelemetry's conventions where there
+    /// are any.
     fn body(&self, part: Range<usize>, host: &str) -> String {
         let resources = self.records[part].chunk_by(|one, next| one.0 == next.0).map(|run| {
             let Source { name, slot, release, task, attempt, .. } = &self.sources[run[0].0];

@@ -112,9 +112,9 @@ async fn converse(
 
 /// The names by which groups may know the entry `name` with these `uids`; never none.
 ///
-/// Where a search looks at several attributes, what was `typed` may be a mail address or an alias, and
-/// another person's `uid`. People may be able to add values to their own `uid`, so only those count
-/// that name the entry, or that found no other entry.
+/// Where a search looks at several attributes, what was `typed` may be a mail address or an alias,
+/// and another person's `uid`. People may be able to add values to their own `uid`, so only those
+/// count that name the entry, or that found no other entry.
 fn own_names(people: &People, (typed, name): (&str, &str), uids: &[String]) -> BTreeSet<String> {
     let is_ambiguous =
         matches!(people, People::Found { search, .. } if search.filter.matches("{user}").count() > 1);
