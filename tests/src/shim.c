@@ -1,11 +1,14 @@
-// Between a daemon and the kernel: fsync that fails or does not return, and a wall clock that is wrong, as a mapped file says.
+// Between a daemon and the kernel: fsync that fails or does not return, a wall clock that is wrong,
+// and a thread that stands still right after it has accepted a connection, as a mapped file says.
 // Preloaded; the file is named by ORCH_SHIM. The monotonic clock is left alone, as a jump of the real one leaves it.
 #define _GNU_SOURCE
 #include <errno.h>
 #include <fcntl.h>
 #include <stdint.h>
+#include <stdio.h>
 #include <stdlib.h>
 #include <sys/mman.h>
+#include <sys/socket.h>
 #include <sys/syscall.h>
 #include <time.h>
 #include <unistd.h>
@@ -14,6 +17,8 @@ struct orders {
     int64_t clock_offset_s;
     // 1: it fails, 2: it does not return before this changes.
     int64_t sync;
+    // 1: it does not return a TCP connection before this changes.
+    int64_t accept;
 };
 
 static const volatile struct orders none;
@@ -42,4 +47,13 @@ int clock_gettime(clockid_t clock, struct timespec *now) {
     int done = (int)syscall(SYS_clock_gettime, clock, now);
     if (done == 0 && clock == CLOCK_REALTIME) now->tv_sec += orders->clock_offset_s;
     return done;
+}
+
+int accept4(int listener, struct sockaddr *peer, socklen_t *length, int flags) {
+    int accepted = (int)syscall(SYS_accept4, listener, peer, length, flags);
+    if (accepted >= 0 && orders->accept && peer && peer->sa_family != AF_UNIX) {
+        dprintf(STDERR_FILENO, "shim: accept hangs\n");
+        while (orders->accept) usleep(1000);
+    }
+    return accepted;
 }

@@ -1,5 +1,5 @@
 //! A preloaded library between a daemon and the kernel: a sync that fails or hangs, a wall clock
-//! that jumps, switched from here.
+//! that jumps, an accept that hangs, switched from here.
 //!
 //! Rejected: error-injecting block devices (device mapper is missing on most runners) and setting the machine's clock.
 
@@ -13,9 +13,11 @@ use anyhow::{Context, Result};
 use crate::command::run;
 
 const SOURCE: &str = include_str!("shim.c");
-/// Offset of the clock in seconds, then what becomes of syncs; 64 bits each, as `shim.c` has them.
-const ORDERS: u64 = 16;
+/// Offset of the clock in seconds, then what becomes of syncs and of accepts; 64 bits each, as
+/// `shim.c` has them.
+const ORDERS: u64 = 24;
 const SYNC_AT: u64 = 8;
+const ACCEPT_AT: u64 = 16;
 
 /// One daemon's shim.
 #[derive(Debug)]
@@ -70,6 +72,14 @@ impl Shim {
     /// The file is gone.
     pub fn hang_syncs(&self, hang: bool) -> Result<()> {
         self.order_syncs(if hang { 2 } else { 0 })
+    }
+
+    /// Makes a thread that has accepted a TCP connection write "accept hangs" and wait, or go on.
+    ///
+    /// # Errors
+    /// The file is gone.
+    pub fn hang_accepts(&self, hang: bool) -> Result<()> {
+        Ok(self.file.write_all_at(&i64::from(hang).to_ne_bytes(), ACCEPT_AT)?)
     }
 
     fn order_syncs(&self, order: i64) -> Result<()> {

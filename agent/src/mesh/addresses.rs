@@ -52,10 +52,10 @@ impl Redirected {
                 format!("services cannot be reached by their addresses: port {PORT}: {error}")
             })?;
         let stop = CancellationToken::new();
-        let (stopped, proxy) = (stop.clone(), proxy.clone());
-        tokio::spawn(async move {
+        let (stopped, accepting) = (stop.clone(), accept(proxy.clone(), listener));
+        proxy.connections.spawn(async move {
             let _held = held;
-            stopped.run_until_cancelled(accept(proxy, listener)).await
+            stopped.run_until_cancelled(accepting).await
         });
         self.0 = Some(stop);
         Ok(())

@@ -122,10 +122,10 @@ impl Ports {
         self.proxy.workers.spawn_on_each(|| {
             let (held, stopped) = (held.clone(), stop.clone());
             let accepting = accept(shared.clone(), listener.try_clone()?);
-            Ok(async move {
+            Ok(self.proxy.connections.track_future(async move {
                 let _held = held;
                 stopped.run_until_cancelled(accepting).await;
-            })
+            }))
         })?;
         Ok(listening)
     }

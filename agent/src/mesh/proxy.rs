@@ -57,7 +57,8 @@ pub struct ProxyState {
     pub clock: Clock,
     /// The threads that carry clients' connections.
     pub workers: Workers,
-    /// Connections that are waited for at the end.
+    /// What is waited for at the end: connections, and the loops that accept them. A loop that is
+    /// told to stop may have just accepted one more.
     pub connections: TaskTracker,
     /// Nothing new is accepted, idle connections close.
     pub retiring: CancellationToken,

@@ -64,7 +64,9 @@ impl Client {
     /// Whether the other side has closed.
     pub fn is_closed(&mut self, within: Duration) -> bool {
         self.stream.get_ref().set_read_timeout(Some(within)).unwrap();
-        match self.stream.read(&mut [0]) {
+        let read = self.stream.read(&mut [0]);
+        self.stream.get_ref().set_read_timeout(Some(LIMIT)).unwrap();
+        match read {
             Ok(read) => read == 0,
             Err(error) => error.kind() == std::io::ErrorKind::ConnectionReset,
         }

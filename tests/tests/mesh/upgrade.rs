@@ -1,10 +1,12 @@
 //! Connections that live long, in a process that another has taken over from.
 
+use std::process::Command;
 use std::time::Duration;
 
 use mesh::control::{AgentFrame, MeshConfig};
 use model::id::{NodeId, TaskId};
 use rustix::process::Signal;
+use tests::shim::Shim;
 
 use super::backend::Backend;
 use super::client::Client;
@@ -49,6 +51,27 @@ fn an_earlier_process_that_is_slow_for_a_while_keeps_its_connections() {
     mesh.serve(&wanted);
     old.signal(Signal::CONT).unwrap();
     assert!(!client.is_closed(LONGER));
+}
+
+#[test]
+fn a_connection_that_is_accepted_during_the_handover_is_served() {
+    let dir = tempfile::tempdir().unwrap();
+    let shim = Shim::new(&Shim::compile(dir.path()).unwrap(), dir.path().join("orders")).unwrap();
+    let mut command = Command::new("env");
+    shim.put_under(&mut command);
+    let (mut mesh, port, target) = (Mesh::within(command, &[]), free_port(), free_port());
+    let _backend = Backend::start(1, target);
+    mesh.serve(&config(tcp(port, target), &[1]));
+    shim.hang_accepts(true).unwrap();
+    let mut client = Client::connect(port).unwrap();
+    mesh.process.wait_for_line("accept hangs", LIMIT).unwrap();
+    let old = mesh.start_again();
+    old.wait_for_line("the mesh ends when they have", LIMIT).unwrap();
+    assert!(!client.is_closed(Duration::from_secs(1)));
+    shim.hang_accepts(false).unwrap();
+    assert_eq!(client.ask("GET", "/", "", "").unwrap().status, 200);
+    drop(client);
+    assert!(old.wait_exit(LIMIT).unwrap().success());
 }
 
 #[test]

@@ -10,7 +10,7 @@ use tests::require::{Need, can_run};
 
 use super::backend::Backend;
 use super::client::{Load, get};
-use super::stage::{Mesh, config, free_port, http, tcp, wait_for};
+use super::stage::{LIMIT, Mesh, config, free_port, http, tcp, wait_for};
 
 const USER: &str = "--user=nobody";
 
@@ -45,7 +45,7 @@ fn user_without_root_takes_over_from_root_and_no_request_fails() {
         load.wait_for(50);
         mesh.serve(&wanted);
         load.wait_for(50);
-        drop(old);
+        assert!(old.wait_exit(LIMIT).unwrap().success());
     }
     let (done, failed) = load.stop();
     assert!(failed.is_empty(), "{} of {done}: {}\n{}", failed.len(), failed[0], mesh.process.log_text());
