@@ -130,6 +130,10 @@ enum Command {
         /// Do not ask whether the managers of the backup are still there.
         #[arg(long)]
         others_are_gone: bool,
+        /// Try the backup while the real cluster runs: the copy has no alerts, backs up no volume
+        /// and orders no certificate. This cannot be undone in the copy.
+        #[arg(long, conflicts_with = "others_are_gone")]
+        rehearsal: bool,
     },
     /// Give a manager that is locked with a passphrase that passphrase: it is asked for, or read from standard input.
     Unlock {
@@ -189,7 +193,7 @@ pub fn execute() -> Result<()> {
             }
             recover::recover(&dir.dir, address.as_deref())
         }
-        Command::Restore { file, dir, place, identity, others_are_gone } => {
+        Command::Restore { file, dir, place, identity, others_are_gone, rehearsal } => {
             block_on(restore::restore(&restore::RestoreArgs {
                 dir: dir.dir,
                 file,
@@ -198,6 +202,7 @@ pub fn execute() -> Result<()> {
                 address: place.address()?,
                 listen: place.listen,
                 others_are_gone,
+                rehearsal,
             }))
         }
         Command::Unlock { dir } => block_on(unlock::unlock(&dir.dir)),

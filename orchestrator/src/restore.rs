@@ -45,6 +45,8 @@ pub struct RestoreArgs {
     pub listen: Option<String>,
     /// The other managers are not asked whether they are there.
     pub others_are_gone: bool,
+    /// It is a copy beside the real cluster, and leaves alone what the two share.
+    pub rehearsal: bool,
 }
 
 /// Restores and says what to do next.
@@ -62,10 +64,16 @@ pub async fn restore(args: &RestoreArgs) -> Result<()> {
     }
     let Backup { view, keyring: ring, state } = open(&args.file, args.identity.as_deref())?;
     let wall = now(std::time::Instant::now()).wall;
-    let recovery = manager_core::restore(&state, view.term, &address, wall)
+    let recovery = manager_core::restore(&state, view.term, &address, args.rehearsal, wall)
         .with_context(|| format!("{} cannot be used", args.file.display()))?;
     let cluster = recovery.state.cluster().context("the backup has no cluster")?;
-    if !args.others_are_gone {
+    if args.rehearsal {
+        ensure!(
+            !view.managers.contains(&address),
+            "--address: the real nodes look for a manager at {address}, and would run what the backup says; \
+             give a rehearsal an address that no manager has had"
+        );
+    } else if !args.others_are_gone {
         alone(&view.managers, &cluster.authority.bundle(), cluster.id).await?;
     }
 
@@ -93,6 +101,13 @@ pub async fn restore(args: &RestoreArgs) -> Result<()> {
         declaration::units::time_text(ClusterTime(view.made.0))
     );
     println!("    orch-manager run --dir {}\n", root.display());
+    if cluster.rehearsal {
+        println!(
+            "It is a rehearsal: it has no alerts, backs up no volume and orders no certificate. Nodes that \
+             join it run the real services with the real secrets. Lead no real node to it."
+        );
+        return Ok(());
+    }
     println!(
         "Then join new managers (`orchctl token create --role manager`); never start the old ones again."
     );
@@ -148,7 +163,7 @@ async fn alone(managers: &[String], authority: &str, cluster: ClusterId) -> Resu
         there.is_empty(),
         "cluster {cluster} still has a manager at {}: with two clusters of one identity, nodes would run now what the one wants, now \
          what the other does, and each would remove the other's snapshots of volumes. Stop it for good, or, when a majority is lost: orch-manager recover there. --others-are-gone restores \
-         nevertheless",
+         nevertheless; --rehearsal tries the backup beside it",
         there.join(", ")
     );
     Ok(())

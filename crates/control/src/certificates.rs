@@ -27,6 +27,10 @@ pub struct Due<'a> {
 
 /// All of them that an authority is declared for. Linear in the number of services.
 pub fn due(store: &Store) -> Vec<Due<'_>> {
+    // Its failed orders would count against the real cluster's account.
+    if store.is_rehearsal() {
+        return Vec::new();
+    }
     let mut wanted: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
     for service in store.services().filter(|service| !service.removing) {
         for port in &service.spec.ports {

@@ -43,6 +43,12 @@ pub struct Recovery {
     pub state: store::Store,
 }
 
+#[derive(Clone, Copy)]
+enum Source {
+    Disk,
+    Backup { rehearsal: bool },
+}
+
 /// Rewrites what a survivor's disk has into a cluster of one. Pure: the disk is the caller's, and the old one should be
 /// kept.
 ///
@@ -61,14 +67,21 @@ pub fn recover(old: &Recovered, address: &str, wall: WallTime) -> Result<Recover
             state.apply(entry.index, &read.map_err(|source| RecoverError::Unreadable { what, source })?);
         }
     }
-    alone(state, last, false, address, wall)
+    alone(state, last, Source::Disk, address, wall)
 }
 
 /// Makes a cluster of one from the state in a backup and the term of the leader that made it.
+/// `rehearsal`: see [`Cluster::rehearsal`](model::cluster::Cluster::rehearsal).
 ///
 /// # Errors
 /// The state cannot be read, or has no cluster.
-pub fn restore(state: &[u8], term: u64, address: &str, wall: WallTime) -> Result<Recovery, RecoverError> {
+pub fn restore(
+    state: &[u8],
+    term: u64,
+    address: &str,
+    rehearsal: bool,
+    wall: WallTime,
+) -> Result<Recovery, RecoverError> {
     let what = "the backup's state".to_owned();
     let state = records::decode_state(state).map_err(|source| RecoverError::Unreadable { what, source })?;
     // A term for each millisecond of the cluster's age: agents must be able to tell a second
@@ -76,25 +89,34 @@ pub fn restore(state: &[u8], term: u64, address: &str, wall: WallTime) -> Result
     let age = state.cluster().map(|cluster| state.time().next(wall).since(cluster.created));
     let term = term.max(u64::try_from(age.unwrap_or_default().as_millis()).unwrap_or_default());
     let last = (state.applied() + INDEX_GAP, term);
-    alone(state, last, true, address, wall)
+    alone(state, last, Source::Backup { rehearsal }, address, wall)
 }
 
 /// The only member has an id that nobody had before.
 fn alone(
     mut state: store::Store,
     (index, term): (u64, u64),
-    from_backup: bool,
+    source: Source,
     address: &str,
     wall: WallTime,
 ) -> Result<Recovery, RecoverError> {
     let Some(cluster) = state.cluster() else { return Err(RecoverError::Nothing) };
+    let (from_backup, rehearsal) = match source {
+        Source::Disk => (false, false),
+        Source::Backup { rehearsal } => (true, rehearsal),
+    };
     let member = MemberId(cluster.last_member.0 + if from_backup { MEMBER_GAP } else { 1 });
     let (index, term) = (index + 1, term + TERM_GAP);
     let entry = Entry {
         at: state.time().next(wall),
         request: None,
         actor: Identity::Manager(member),
-        command: Command::RecoverMembers { survivor: member, address: address.to_owned(), from_backup },
+        command: Command::RecoverMembers {
+            survivor: member,
+            address: address.to_owned(),
+            from_backup,
+            rehearsal,
+        },
         origin: Default::default(),
     };
     state.apply(index, &entry);

@@ -218,6 +218,8 @@ impl Manager {
         list.extend(self.rotation_waits());
         list.extend(self.state_waits());
         list.extend(self.backups_wait());
+        let rehearsal = "it was restored as a rehearsal: it backs up no volume and orders no certificate";
+        list.extend(self.store.is_rehearsal().then(|| waiting("cluster", rehearsal.into())));
         list.extend(self.logins_waiting());
         list.extend(self.joiner_views().into_iter().map(|view| {
             let why = format!("it waits to be approved: orchctl manager approve {}", view.name);

@@ -45,6 +45,11 @@ impl Manager {
             return Err(ApiError::new(ErrorCode::Internal, "a command in a task was taken for a backup"));
         };
         work.order = None;
+        if work.task == DataTask::Backup && self.store.is_rehearsal() {
+            return Err(conflict(
+                "this cluster is a rehearsal: its snapshots would be taken for those of the real one".into(),
+            ));
+        }
         if let Some(plan) = self.plan(volume).filter(|_| work.task == DataTask::Backup && work.hook.is_none())
         {
             work.hook.clone_from(&plan.hook);

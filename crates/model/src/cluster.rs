@@ -357,6 +357,10 @@ pub struct Cluster {
     /// When it was last restored from a backup, or recovered from one of several managers.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub restored: Option<ClusterTime>,
+    /// It was restored beside the real cluster, whose id it has: it backs up no volume and orders
+    /// no certificate.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub rehearsal: bool,
     /// Times in which nodes are left alone, by name.
     #[serde(default, skip_serializing_if = "none_of")]
     pub freezes: Arc<Vec<Freeze>>,

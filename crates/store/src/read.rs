@@ -45,6 +45,11 @@ impl Store {
         self.cluster.as_deref()
     }
 
+    /// Whether it is a [copy](Cluster::rehearsal) beside the real cluster.
+    pub fn is_rehearsal(&self) -> bool {
+        self.cluster().is_some_and(|cluster| cluster.rehearsal)
+    }
+
     /// How long a node of this class may be silent before it is down.
     pub fn patience(&self, class: NodeClass) -> Duration {
         self.cluster().map_or(&Patience::default(), |cluster| &cluster.settings.patience).of(class)

@@ -2,11 +2,13 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
 use tests::cluster::boot::set_managers;
 use tests::cluster::ctl::Said;
 use tests::cluster::{Cluster, Plan};
 use tests::command::finish_with;
+use tests::process::Process;
 
 use super::PATIENCE;
 
@@ -14,10 +16,20 @@ const PASSPHRASE: &str = "correct horse battery staple";
 
 /// `orch-manager restore FILE` into a directory, as manager 1 was.
 fn restore(cluster: &Cluster, file: &Path, dir: &Path, passphrase: &str, more: &[&str]) -> Said {
-    let mut command = std::process::Command::new(cluster.manager(0).program());
-    let address = cluster.address(0);
+    restore_at(cluster, &cluster.address(0), file, dir, passphrase, more)
+}
+
+fn restore_at(
+    cluster: &Cluster,
+    address: &str,
+    file: &Path,
+    dir: &Path,
+    passphrase: &str,
+    more: &[&str],
+) -> Said {
+    let mut command = Command::new(cluster.manager(0).program());
     command.arg("restore").arg(file).arg("--dir").arg(dir).args(["--name", "m1"]);
-    command.args(["--address", &address, "--listen", &address]).args(more);
+    command.args(["--address", address, "--listen", address]).args(more);
     finish_with(&mut command, passphrase).expect("it starts").into()
 }
 
@@ -84,6 +96,37 @@ fn backup_is_refused_where_it_would_do_harm_and_else_makes_the_same_cluster_agai
     cluster.add_manager().expect("joins");
     cluster.add_manager().expect("joins");
     cluster.wait_voters(3).expect("three voters");
+}
+
+#[test]
+fn rehearsal_runs_beside_the_real_cluster_without_alerts_and_backups_of_volumes() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("a manager");
+    let ctl = cluster.ctl();
+    ctl.ok(&["service", "create", "--name", "db", "--replicas", "0", "--detach", "orch/mimic:1"]).unwrap();
+    assert_eq!(ctl.say_to(&["secret", "create", "hook", "-"], "https://chat.example/hook").code, 0);
+    ctl.ok(&["alert", "set", "it-chat", "--chat", "hook"]).expect("declared");
+    let (file, dir) = (cluster.dir().join("orch.age"), cluster.dir().join("copy"));
+    back_up(&cluster, &file);
+    let said = restore(&cluster, &file, &dir, PASSPHRASE, &["--rehearsal"]);
+    assert!(said.code != 0 && said.err.contains("--address: the real nodes look"), "{said:?}");
+
+    let address = format!("127.0.0.1:{}", tests::port::free());
+    let said = restore_at(&cluster, &address, &file, &dir, PASSPHRASE, &["--rehearsal"]);
+    assert!(said.code == 0 && said.out.contains("It is a rehearsal"), "{said:?}");
+    let mut run = Command::new(cluster.manager(0).program());
+    run.arg("run").arg("--dir").arg(&dir);
+    let _copy = Process::spawn("copy", cluster.dir(), run).expect("started");
+    let context = cluster.dir().join("copy.toml");
+    fs::copy(ctl.config(), &context).expect("copied");
+    set_managers(&context, &[address]).expect("a context");
+    let ask = |words: &[&str]| ctl.with_config(context.clone()).say(words);
+    let says = || ask(&["status"]).out.contains("restored as a rehearsal").then_some(());
+    cluster.ask("the copy to say what it is", PATIENCE, says).expect("it does");
+    assert!(ask(&["service", "ls"]).out.contains("db"));
+    assert!(!ask(&["alert", "ls"]).out.contains("it-chat"));
+    let refused = ask(&["volume", "backup", "data"]);
+    assert!(refused.err.contains("this cluster is a rehearsal"), "{refused:?}");
+    assert!(ctl.ok(&["alert", "ls"]).expect("the real one's").contains("it-chat"));
 }
 
 #[test]

@@ -22,7 +22,7 @@ fn backup() -> Request {
     Request::Backup(SealTo::Recipients(vec!["age1somebody".into()]))
 }
 
-fn make(world: &mut World) -> Backup {
+pub fn make(world: &mut World) -> Backup {
     let leader = world.leader().expect("a leader");
     world.ask(leader, admin(), Some(4711), backup());
     world.until("a backup", |world| !world.backups.is_empty());
@@ -31,10 +31,15 @@ fn make(world: &mut World) -> Backup {
 
 /// Loses all managers, and restores one.
 fn bring_back(world: &mut World, made: &Backup) -> MemberId {
+    bring_back_as(world, made, false)
+}
+
+pub fn bring_back_as(world: &mut World, made: &Backup, rehearsal: bool) -> MemberId {
     let all: Vec<MemberId> = world.running().map(|(id, _)| id).collect();
     all.into_iter().for_each(|id| world.crash(id));
     let state = proto::codec::encode(&made.state);
-    let recovery = restore(&state, made.view.term, "elsewhere:7443", world.now.wall).expect("restored");
+    let recovery =
+        restore(&state, made.view.term, "elsewhere:7443", rehearsal, world.now.wall).expect("restored");
     let config = Config { keyring: made.keyring.clone(), ..world.config(recovery.member) };
     world.boot(config, recovery.recovered);
     recovery.member

@@ -150,3 +150,18 @@ fn port_that_loses_its_first_host_presents_its_certificate_until_the_next_one_is
     world.run_for(Duration::from_secs(5));
     assert_eq!((presented(&world, node), world.orders.len()), (Some(1), 2));
 }
+
+#[test]
+fn rehearsal_orders_no_certificate() {
+    let mut world = World::of_three(91);
+    world.join_node();
+    world.issue = Some(refuses);
+    authority(&mut world, "it@site.example");
+    world.insist(admin(), web()).expect("declared");
+    world.until("an order", |world| !world.orders.is_empty());
+    let made = crate::backup::make(&mut world);
+    crate::backup::bring_back_as(&mut world, &made, true);
+    world.orders.clear();
+    world.run_for(LIFE);
+    assert!(world.orders.is_empty());
+}

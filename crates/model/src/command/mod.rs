@@ -377,6 +377,9 @@ pub enum Command {
         /// The state is that of a backup, not of the survivor's disk.
         #[serde(default, skip_serializing_if = "std::ops::Not::not")]
         from_backup: bool,
+        /// It becomes a [rehearsal](crate::cluster::Cluster::rehearsal), without alerts.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        rehearsal: bool,
     },
     /// A certificate was issued: raises the serial number.
     CertificateIssued {

@@ -308,6 +308,7 @@ impl Writer<'_> {
         survivor: MemberId,
         address: &str,
         from_backup: bool,
+        rehearsal: bool,
     ) -> Outcome {
         let mut cluster = self.next_cluster()?;
         if survivor <= cluster.last_member {
@@ -335,6 +336,9 @@ impl Writer<'_> {
                 let names = moving.secondary().into_iter().chain([volume.name.as_str()]);
                 cluster.settings.volume_homes.extend(names.map(|name| (name.to_owned(), UNKNOWN_HOME)));
             }
+        }
+        if rehearsal {
+            (cluster.rehearsal, cluster.alerts, cluster.deliveries) = (true, Arc::default(), Arc::default());
         }
         self.put_cluster(Cluster { last_member: survivor, ..cluster });
         self.add_member(survivor, &name, address, None, "survived: the only manager now");

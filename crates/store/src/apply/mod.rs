@@ -161,8 +161,8 @@ impl Writer<'_> {
                 self.update_member(*id, address, version, *key)
             }
             Command::RemoveMember { id } => self.remove_member_of(*id),
-            Command::RecoverMembers { survivor, address, from_backup } => {
-                self.recover_members(*survivor, address, *from_backup)
+            Command::RecoverMembers { survivor, address, from_backup, rehearsal } => {
+                self.recover_members(*survivor, address, *from_backup, *rehearsal)
             }
             Command::CertificateIssued { serial, node, proven, member, key } => {
                 self.certificate_issued(*serial, *node, *proven, *member, key.as_ref())

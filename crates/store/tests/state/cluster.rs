@@ -182,11 +182,13 @@ fn a_recovery_leaves_one_manager_under_a_new_id() {
         survivor: MemberId(2),
         address: "m2:4400".into(),
         from_backup: false,
+        rehearsal: false,
     });
     world.done(Command::RecoverMembers {
         survivor: MemberId(4),
         address: "m2:4400".into(),
         from_backup: false,
+        rehearsal: false,
     });
     let members: Vec<_> = world.store.members().map(|member| (member.id, member.name.clone())).collect();
     assert_eq!(members, [(MemberId(4), "m2".to_owned())]);

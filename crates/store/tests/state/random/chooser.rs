@@ -166,9 +166,12 @@ impl Chooser<'_> {
                 Command::UpdateMember { id: self.member(), address: "m:2".into(), version: "2".into(), key }
             }
             31 if self.random.one_in(3) => Command::RemoveMember { id: self.member() },
-            32 if self.random.one_in(9) => {
-                Command::RecoverMembers { survivor: self.member(), address: "m:1".into(), from_backup: false }
-            }
+            32 if self.random.one_in(9) => Command::RecoverMembers {
+                survivor: self.member(),
+                address: "m:1".into(),
+                from_backup: false,
+                rehearsal: false,
+            },
             33 => {
                 let node = self.random.one_in(2).then(|| self.node());
                 Command::CertificateIssued {
