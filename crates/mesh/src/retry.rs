@@ -4,10 +4,16 @@
 //! never sent is always tried again; what may have been carried out only when the method says that twice is as good as once
 //! (RFC 9110, 9.2.2) and the body can be sent again, and only within a [`Budget`]. An answer that has begun is never replaced.
 
+use std::time::Duration;
+
 use crate::balance::Failure;
 
 /// How often a request is tried in all.
 pub const MAX_TRIES: usize = 3;
+
+/// A replica that breaks after it has had a request for so long may have been ended by it, as a JVM
+/// is by a report that fills its heap. Replicas that are ended together break sooner.
+const WORKED_ON: Duration = Duration::from_millis(100);
 
 /// Retries that a service may have at any time, however little traffic it has had.
 const RESERVE: u32 = 10;
@@ -71,6 +77,12 @@ impl Budget {
 /// Whether a method may be carried out twice.
 pub fn is_idempotent(method: &str) -> bool {
     matches!(method, "GET" | "HEAD" | "OPTIONS" | "PUT" | "DELETE")
+}
+
+/// Whether a request that has already failed in one replica is kept from a third, since the second
+/// one has failed `after` so long too: it might end them all.
+pub fn is_suspect(failure: Failure, after: Duration) -> bool {
+    failure == Failure::Broken && after >= WORKED_ON
 }
 
 /// Whether a failed request is tried again.

@@ -41,6 +41,7 @@ pub fn unknown_to_old_ingress(spec: &ServiceSpec) -> Option<&'static str> {
     first([
         (has_http(spec, has_secret), "a certificate that is a secret"),
         (has_http(spec, |http| http.redirect_https.is_some()), "a redirect to HTTPS"),
+        (has_http(spec, |http| http.no_retry), "a port without retries"),
         (has_http(spec, |http| !http.trusted_proxies.is_empty()), "a trusted proxy"),
     ])
 }

@@ -190,6 +190,10 @@ pub struct HttpPort {
     pub path: String,
     /// A client stays with its replica for as long as that takes requests, by a cookie of our own.
     pub sticky: bool,
+    /// A request that was sent to a replica goes to no other one, whatever its method: for
+    /// applications that a single request can bring down.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub no_retry: bool,
     /// How long one replica may take until its answer begins; then another one is tried, if the request
     /// allows it. One that hangs is left before. By default only `timeout` counts.
     pub try_timeout: Duration,
@@ -260,6 +264,7 @@ impl Default for HttpPort {
             hosts: Vec::new(),
             path: "/".to_owned(),
             sticky: false,
+            no_retry: false,
             try_timeout: MAX_ANSWER,
             timeout: Duration::from_secs(60),
             trusted_proxies: Vec::new(),

@@ -206,6 +206,35 @@ fn a_replica_that_never_answers_costs_504_in_the_given_time() {
 }
 
 #[test]
+fn a_request_that_two_replicas_break_on_reaches_no_third() {
+    let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+    let backends = [1, 2, 3].map(|task| Backend::start(task, target));
+    mesh.serve(&config(http(port, target), &[1, 2, 3]));
+    let asking = thread::spawn(move || get(port, "/never").status);
+    let reached = || backends.iter().filter(|backend| backend.requests() > 0);
+    for count in 1..=2 {
+        wait::until_true("the next try", LIMIT, || reached().count() == count).unwrap();
+        thread::sleep(Duration::from_millis(300));
+        reached().for_each(Backend::release);
+    }
+    backends.iter().for_each(Backend::release);
+    assert_eq!((asking.join().unwrap(), reached().count()), (502, 2));
+}
+
+#[test]
+fn without_retries_a_request_that_was_sent_reaches_one_replica() {
+    let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+    let backends = two(target);
+    let mut published = http(port, target);
+    published.http.as_mut().unwrap().no_retry = true;
+    // Nobody listens for the third: what was never sent is still tried again.
+    mesh.serve(&config(published, &[1, 2, 3]));
+    (0..10).for_each(|_| assert_eq!(get(port, "/").status, 200));
+    assert_eq!(get(port, "/break").status, 502);
+    assert_eq!(backends.iter().map(Backend::requests).sum::<usize>(), 11);
+}
+
+#[test]
 fn a_slow_answer_is_waited_for() {
     // The mesh gives a replica half a second to say that it works: on a busy machine that may take
     // another try.

@@ -200,7 +200,8 @@ impl Exchange<'_> {
             None
         };
         let named = cookie.and_then(|cookie| service.named(cookie));
-        let repeatable = self.asked.idempotent && client.upload.is_none();
+        let idempotent = self.asked.idempotent && !self.route.settings.no_retry;
+        let repeatable = idempotent && client.upload.is_none();
         let only_reads = matches!(self.asked.request.method(), "GET" | "HEAD" | "OPTIONS");
         let patience = if only_reads && named.is_none() { HANGS } else { HANGS_SURELY };
         let draw = cookie.map(|_| Draw::of_session(self.asked.request.cookies(), self.asked.client.ip()));
@@ -244,15 +245,16 @@ impl Exchange<'_> {
                 }
                 Err(failure) => (failure, false),
             };
-            now = Instant::now();
+            let began = std::mem::replace(&mut now, Instant::now());
             let failed = Failed {
                 failure,
+                after: now - began,
                 is_stale: is_pooled && had_ended && !matches!(failure, Failure::Late | Failure::Hung),
                 body: sendable(client.upload.as_ref()),
-                idempotent: self.asked.idempotent,
+                idempotent,
                 has_time: client.upload.is_some() || now < self.deadline,
             };
-            if !tries.go_on(&ticket, failed) {
+            if !tries.go_on(replica, &ticket, failed) {
                 break;
             }
         }

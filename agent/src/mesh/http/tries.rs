@@ -1,6 +1,6 @@
 //! The tries of one request: whom to ask next, and whether at all.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use mesh::{
     balance::{Draw, Failure},
@@ -18,6 +18,8 @@ pub struct Tries<'a> {
     service: &'a Service,
     tried: Vec<TaskId>,
     count: usize,
+    /// The first one that was sent the request and failed.
+    sent_to: Option<&'a Replica>,
     preferred: Option<TaskId>,
     /// That of a sticky client that has had a replica.
     draw: Option<Draw>,
@@ -32,6 +34,8 @@ pub struct Tries<'a> {
 pub struct Failed {
     /// Why.
     pub failure: Failure,
+    /// How long the replica had the request.
+    pub after: Duration,
     /// It went over a connection that was idle and had ended: that says nothing about the replica.
     pub is_stale: bool,
     /// What of the request is there to be sent again.
@@ -55,6 +59,7 @@ impl<'a> Tries<'a> {
             service,
             tried: Vec::new(),
             count: 0,
+            sent_to: None,
             preferred,
             draw,
             only_new: false,
@@ -75,13 +80,14 @@ impl<'a> Tries<'a> {
     }
 
     /// Notes a try that failed; whether there is to be another.
-    pub fn go_on(&mut self, ticket: &Ticket, failed: Failed) -> bool {
+    pub fn go_on(&mut self, replica: &'a Replica, ticket: &Ticket, failed: Failed) -> bool {
         if !failed.is_stale {
             ticket.fail(failed.failure);
         }
         let attempt = Attempt { idempotent: failed.idempotent, body: failed.body, tries: self.count };
         self.failed = failed.failure;
         if !failed.has_time
+            || self.is_suspect(replica, failed)
             || !retry::may_retry(failed.failure, attempt, self.proxy.balancer().budget(self.service.id))
         {
             return false;
@@ -92,5 +98,16 @@ impl<'a> Tries<'a> {
             self.tried.push(ticket.task());
         }
         true
+    }
+
+    /// Notes who had the request; whether it [may end replicas](retry::is_suspect).
+    fn is_suspect(&mut self, replica: &'a Replica, failed: Failed) -> bool {
+        if matches!(failed.failure, Failure::Unreachable | Failure::Withdrawn) {
+            return false;
+        }
+        let first = *self.sent_to.get_or_insert(replica);
+        // Two replicas of another node also fail together when the link to it does.
+        let share_link = first.node == replica.node && replica.node != self.proxy.node;
+        first.task != replica.task && !share_link && retry::is_suspect(failed.failure, failed.after)
     }
 }
