@@ -1,6 +1,6 @@
 //! What a container's log names as the cause of its end, or of its silence, where the exit code says nothing.
 
-use std::{env::consts::ARCH, ops::ControlFlow, time::Duration};
+use std::{env::consts::ARCH, time::Duration};
 
 use agent_core::engine::Cause;
 use bollard::{Docker, errors::Error as DockerError, query_parameters::LogsOptionsBuilder};
@@ -20,6 +20,8 @@ const MAX_ERROR: usize = 160;
 const JAVA: &str = "java.lang.OutOfMemoryError";
 /// `standalone.sh` of WildFly and JBoss says `*** JBossAS process (77) received KILL signal ***`, and ends with 0.
 const JBOSS: (&str, &str, &str) = ("*** JBossAS process (", ") received ", " signal ***");
+/// The script says the same of each signal that it hands on. A JVM goes on after this one.
+const THREAD_DUMP: &str = "QUIT";
 /// What the container runtime prints when the kernel cannot run the first program.
 const NO_PROGRAM: (&str, &str) = ("exec ", ": exec format error");
 
@@ -47,35 +49,30 @@ async fn read(client: &Docker, container: &str) -> Result<Option<Cause>, DockerE
     let mut found = Found::default();
     while let Some(piece) = pieces.try_next().await? {
         let bytes = piece.into_bytes();
-        let mut lines = bytes.split(|byte| *byte == b'\n');
-        if lines.try_for_each(|line| found.look_at(line)).is_break() {
-            break;
-        }
+        bytes.split(|byte| *byte == b'\n').for_each(|line| found.look_at(line));
     }
     Ok(found.cause())
 }
 
 /// What was found so far.
 #[derive(Debug, Default)]
-struct Found {
-    error: Option<String>,
-    signal: Option<String>,
-}
+struct Found(Cause);
 
 impl Found {
-    /// Takes a line with the engine's time stamp before it. The first error is the cause, and a signal comes last.
-    fn look_at(&mut self, line: &[u8]) -> ControlFlow<()> {
+    /// Takes a line with the engine's time stamp before it. The first error and the last signal count.
+    fn look_at(&mut self, line: &[u8]) {
         let (at, text) = stamped(line);
         let text = String::from_utf8_lossy(text);
-        if self.error.is_none()
+        if self.0.error.is_none()
             && let Some(place) = text.find(JAVA)
         {
             let mut error = on_one_line(text[place..].trim_end());
             error.truncate(error.floor_char_boundary(MAX_ERROR));
-            self.error = Some(error + &at.and_then(clock).unwrap_or_default());
+            self.0.error = Some(error + &at.and_then(clock).unwrap_or_default());
         }
-        if self.error.is_none() && text.starts_with(NO_PROGRAM.0) && text.trim_end().ends_with(NO_PROGRAM.1) {
-            self.error = Some(format!(
+        if self.0.error.is_none() && text.starts_with(NO_PROGRAM.0) && text.trim_end().ends_with(NO_PROGRAM.1)
+        {
+            self.0.error = Some(format!(
                 "exec format error: the image is not built for {ARCH}, or its script does not begin with #!"
             ));
         }
@@ -83,18 +80,14 @@ impl Found {
         let rest = text.split_once(before).and_then(|(_, rest)| rest.split_once(between));
         if let Some((signal, _)) = rest.and_then(|(_, rest)| rest.split_once(after))
             && signal.len() <= 10
+            && signal != THREAD_DUMP
         {
-            self.signal = Some(on_one_line(signal));
-            return ControlFlow::Break(());
+            self.0.signal = Some(on_one_line(signal));
         }
-        ControlFlow::Continue(())
     }
 
     fn cause(self) -> Option<Cause> {
-        let killed = self.signal.is_some();
-        let signal = self.signal.map(|signal| format!("its process was ended by SIG{signal}"));
-        let message = self.error.or(signal)?;
-        Some(Cause { message, killed })
+        Some(self.0).filter(|cause| *cause != Cause::default())
     }
 }
 
@@ -110,8 +103,8 @@ mod tests {
 
     fn cause(lines: &[&str]) -> Option<(String, bool)> {
         let mut found = Found::default();
-        let _ = lines.iter().try_for_each(|line| found.look_at(line.as_bytes()));
-        found.cause().map(|cause| (cause.message, cause.killed))
+        lines.iter().for_each(|line| found.look_at(line.as_bytes()));
+        found.cause().and_then(|cause| Some((cause.message()?, cause.signal.is_some())))
     }
 
     #[test]
@@ -134,6 +127,14 @@ mod tests {
         let both = ["2026-12-18T21:56:00Z java.lang.OutOfMemoryError: Metaspace", killed];
         let expected = "java.lang.OutOfMemoryError: Metaspace at 2026-12-18 21:56:00 UTC".to_owned();
         assert_eq!(cause(&both), Some((expected, true)));
+    }
+
+    #[test]
+    fn a_thread_dump_is_no_end_and_hides_no_error() {
+        let dump = "2026-12-18T21:55:00Z *** JBossAS process (77) received QUIT signal ***";
+        assert_eq!(cause(&[dump]), None);
+        let (message, killed) = cause(&[dump, "java.lang.OutOfMemoryError: Metaspace"]).expect("found");
+        assert!(message.contains("Metaspace") && !killed, "{message}");
     }
 
     #[test]

@@ -502,8 +502,11 @@ fn a_full_heap_is_read_from_the_log_of_a_container_that_lives_on() {
             }
         };
         let cause = tokio::time::timeout(PATIENCE, found).await.expect("it is printed in time");
-        assert!(cause.message.starts_with("java.lang.OutOfMemoryError: Java heap space at 20"), "{cause:?}");
-        assert!(!cause.killed);
+        assert!(
+            cause.message().unwrap().starts_with("java.lang.OutOfMemoryError: Java heap space at 20"),
+            "{cause:?}"
+        );
+        assert_eq!(cause.signal, None);
         engine.call(EngineCall::Remove { container: id, keep: None }).await.unwrap();
     });
 }
@@ -563,7 +566,7 @@ fn events_follow_the_list_and_both_come_again_after_the_engine_was_killed() {
         let hidden = printing("*** JBossAS process (7) received KILL signal ***", 1);
         let hidden = create(&engine, 72, hidden).await;
         view(&engine, EngineCall::Start { container: hidden.clone() }).await;
-        let cause = Cause { message: "its process was ended by SIGKILL".to_owned(), killed: true };
+        let cause = Cause { error: None, signal: Some("KILL".to_owned()) };
         next(&mut events, changed(72, Change::Cause(cause))).await;
         next(&mut events, changed(72, Change::Died { code: 0 })).await;
         host.docker(&["rm", &hidden]).unwrap();

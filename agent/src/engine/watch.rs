@@ -39,6 +39,8 @@ const GREETING: Duration = Duration::from_secs(20);
 const LOOKS: usize = 4;
 /// How long an engine may take to clear up after a container, and to show the end of its log, before its end is acted upon.
 const CLEARING: Duration = Duration::from_secs(1);
+/// For how long its log is still waited for then, to tell the cause afterwards.
+const LATE_CAUSE: Duration = Duration::from_secs(60);
 /// Ends that are waited for together; the events keep their order.
 const SETTLING: usize = 64;
 /// Why nothing is relayed any more when nobody listens.
@@ -120,6 +122,8 @@ struct Told {
     out_of_memory: bool,
     /// It ended, and its log says why.
     cause: Option<Cause>,
+    /// The engine to ask for that, where it has not answered in time.
+    ask_later: Option<Docker>,
 }
 
 impl Engine {
@@ -194,7 +198,7 @@ impl Engine {
 /// of that and starts later, not earlier (Docker 20.10: 0.41 s after the kill, against 0.29 s).
 async fn settled(client: Docker, message: Result<EventMessage, DockerError>) -> Result<Told, DockerError> {
     let message = message?;
-    let (mut out_of_memory, mut cause) = (false, None);
+    let (mut out_of_memory, mut cause, mut is_late) = (false, None, false);
     if let EventMessage { action: Some(action), actor: Some(EventActor { id: Some(id), .. }), .. } = &message
         && action == "die"
     {
@@ -205,9 +209,17 @@ async fn settled(client: Docker, message: Result<EventMessage, DockerError>) -> 
             cause = cause::in_log(&client, id).await;
             Some(())
         };
-        let _ = tokio::time::timeout(CLEARING, look).await;
+        is_late = tokio::time::timeout(CLEARING, look).await.is_err();
     }
-    Ok(Told { message, out_of_memory, cause })
+    Ok(Told { message, out_of_memory, cause, ask_later: is_late.then_some(client) })
+}
+
+/// Tells the cause of an end that was told without one, if the container's log has any.
+async fn tell_cause(client: Docker, ended: ContainerChange, events: mpsc::Sender<Event>) {
+    if let Ok(Some(cause)) = tokio::time::timeout(LATE_CAUSE, cause::in_log(&client, &ended.id)).await {
+        let change = ContainerChange { change: Change::Cause(cause), ..ended };
+        drop(events.send(Event::EngineChanged(change)).await);
+    }
 }
 
 fn facts(client: &Docker, info: &SystemInfo) -> EngineFacts {
@@ -293,7 +305,7 @@ async fn relay_containers(
     let mut told_of_memory = HashSet::new();
     loop {
         match changes.next().await {
-            Some(Ok(Told { message, out_of_memory, cause })) => {
+            Some(Ok(Told { message, out_of_memory, cause, ask_later })) => {
                 let Some(ended) = change(message) else { continue };
                 let out_of_memory = out_of_memory && !told_of_memory.contains(&ended.id);
                 match ended.change {
@@ -312,10 +324,13 @@ async fn relay_containers(
                     out_of_memory.then_some(Change::OutOfMemory).into_iter().chain(cause.map(Change::Cause));
                 let of_it = |change| ContainerChange { change, ..ended.clone() };
                 let causes: Vec<ContainerChange> = causes.map(of_it).collect();
-                for change in causes.into_iter().chain([ended]) {
+                for change in causes.into_iter().chain([ended.clone()]) {
                     if events.send(Event::EngineChanged(change)).await.is_err() {
                         return GONE.to_owned();
                     }
+                }
+                if let Some(client) = ask_later {
+                    tokio::spawn(tell_cause(client, ended, events.clone()));
                 }
             }
             Some(Err(error)) => return chain(&error),

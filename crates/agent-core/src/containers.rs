@@ -83,11 +83,7 @@ impl Agent {
                     container.signalled = true;
                 }
             }
-            Change::Cause(cause) => {
-                if let Some(container) = task.containers.get_mut(&id) {
-                    container.cause = Some(cause);
-                }
-            }
+            Change::Cause(cause) => task.event_cause(&id, cause),
             Change::Health(health) => {
                 if let Some(container) = task.containers.get_mut(&id) {
                     container.health = health;

@@ -161,12 +161,20 @@ pub struct ContainerView {
 }
 
 /// What a container's log names as the cause of an end, or of why it does not answer.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Cause {
-    /// In words, with the time where that is known; one short line.
-    pub message: String,
-    /// Its process was ended by a signal, whatever the exit code says.
-    pub killed: bool,
+    /// An error, with the time where that is known; one short line.
+    pub error: Option<String>,
+    /// The signal that has ended its process, whatever the exit code says, such as `KILL`.
+    pub signal: Option<String>,
+}
+
+impl Cause {
+    /// In words; `None` when it names nothing.
+    pub fn message(&self) -> Option<String> {
+        let ended = || self.signal.as_ref().map(|signal| format!("its process was ended by SIG{signal}"));
+        self.error.clone().or_else(ended)
+    }
 }
 
 /// The most of a health check's output that is kept: a line, not a page, since every change of it costs a commit.
@@ -218,7 +226,7 @@ pub enum Change {
     Signalled,
     /// The kernel killed one of its processes for memory; `Died` follows when it was the main one.
     OutOfMemory,
-    /// Its log names a cause; `Died` follows.
+    /// Its log names a cause; `Died` follows, or came before where the engine was slow.
     Cause(Cause),
     /// Its process ended.
     Died {

@@ -190,9 +190,10 @@ impl Container {
     /// What the engine's check and the probes say together, and why: what its log names as the cause comes first.
     pub(crate) fn fitness(&self) -> (Health, String) {
         let (health, why) = self.judged();
-        match &self.cause {
-            Some(cause) if matches!(health, Health::Unhealthy | Health::Unready) => {
-                (health, format!("{}; {why}", cause.message))
+        // A signal is no cause here: it is the one by which what is unhealthy is stopped.
+        match self.cause.as_ref().and_then(|cause| cause.error.as_ref()) {
+            Some(error) if matches!(health, Health::Unhealthy | Health::Unready) => {
+                (health, format!("{error}; {why}"))
             }
             // Behind what is wrong now: it may be long ago.
             _ if self.out_of_memory.is_some() && !why.is_empty() => {

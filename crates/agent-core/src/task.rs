@@ -372,7 +372,7 @@ impl Task {
     pub(crate) fn event_died(&mut self, id: &str, code: i64, context: &mut Context<'_>) {
         let Some(container) = self.containers.get(id) else { return };
         let ran = container.started.map_or(Duration::ZERO, |started| context.now.since(started));
-        let killed = code == 137 || container.cause.as_ref().is_some_and(|cause| cause.killed);
+        let killed = code == 137 || container.cause.as_ref().is_some_and(|cause| cause.signal.is_some());
         let lacked_memory = has_just_lacked_memory(container, context.now);
         let mut exit = Exit { code, oom: lacked_memory && killed, message: String::new() };
         // A start script ends with a code of its own when its JVM was killed.
@@ -393,7 +393,25 @@ impl Task {
             |attempt: &Attempt| attempt.container == id && attempt.exit.code == 137 && !attempt.exit.oom;
         let Some(index) = self.observed.attempts.iter().position(unexplained) else { return };
         let exit = Exit { code: 137, oom: true, message: String::new() };
-        let exit = Exit { message: exit::words(&exit, self.spec()), ..exit };
+        self.amend(index, Exit { message: exit::words(&exit, self.spec()), ..exit });
+    }
+
+    /// Its log names a cause. An engine that takes long to clear up, as after a heap dump, shows
+    /// the log only after the end was acted upon.
+    pub(crate) fn event_cause(&mut self, id: &str, cause: Cause) {
+        let Some(container) = self.containers.get_mut(id) else { return };
+        let message = cause.message();
+        let is_news = container.cause.replace(cause).is_none() && !container.unfit;
+        let unexplained = |attempt: &Attempt| attempt.container == id && !attempt.exit.oom;
+        let index = self.observed.attempts.iter().position(unexplained);
+        if let Some((index, cause)) = index.zip(message).filter(|_| is_news) {
+            let exit = self.observed.attempts[index].exit.clone();
+            self.amend(index, Exit { message: format!("{cause}; {}", exit.message), ..exit });
+        }
+    }
+
+    /// Gives an attempt that is remembered another end.
+    fn amend(&mut self, index: usize, exit: Exit) {
         let observed = &mut self.observed;
         let before = std::mem::replace(&mut observed.attempts[index].exit, exit.clone());
         if index + 1 == observed.attempts.len() {
@@ -440,7 +458,7 @@ impl Task {
         if attempt != self.attempt || self.leaving || self.observed.state.is_terminal() {
             return;
         }
-        let killed = named.as_ref().is_some_and(|cause| cause.killed);
+        let killed = named.as_ref().is_some_and(|cause| cause.signal.is_some());
         let failed = unfit || exit.oom || exit.code != 0 || killed || interrupted;
         // The next lease may have come while it was being stopped for want of one.
         let unleased = (exit.code == 137 || !away) && self.lacks_lease(context.now)
@@ -469,8 +487,8 @@ impl Task {
         let unasked = exit.code == 0 && !exit.oom && self.assignment.as_ref().is_some_and(runs_for_ever);
         let asked = if unasked && !may_be_stopped { ", though nobody stopped it" } else { "" };
         let end = exit::words(exit, self.spec()) + asked;
-        match named.filter(|_| !exit.oom) {
-            Some(cause) => format!("{}; {end}", cause.message),
+        match named.filter(|_| !exit.oom).and_then(|cause| cause.message()) {
+            Some(cause) => format!("{cause}; {end}"),
             None => end,
         }
     }

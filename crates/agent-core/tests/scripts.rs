@@ -172,8 +172,13 @@ fn command(world: &mut World, words: &[&str]) {
         // What the log of a container names: of one that died the engine tells it with the end.
         "prints" => {
             let container = world.container_of(number(1)).unwrap();
-            let cause = Cause { message: words[2..].join(" "), killed: words[2..].contains(&"SIGKILL") };
-            world.engine.containers.get_mut(&container).unwrap().cause = Some(cause);
+            world.engine.containers.get_mut(&container).unwrap().cause = Some(cause(&words[2..]));
+        }
+        // The same of a container whose end was told without it.
+        "printed" => {
+            let (id, change) = (words[1].to_owned(), agent_core::engine::Change::Cause(cause(&words[2..])));
+            let labels = world.engine.containers[&id].labels;
+            world.feed(Event::EngineChanged(agent_core::engine::ContainerChange { id, labels, change }));
         }
         "health" => {
             let container = world.container_of(number(1)).unwrap();
@@ -304,5 +309,12 @@ fn kind(text: &str) -> EngineErrorKind {
         "unavailable" => E::Unavailable,
         "timeout" => E::Timeout,
         _ => E::Other,
+    }
+}
+
+fn cause(words: &[&str]) -> Cause {
+    match words.last().and_then(|last| last.strip_prefix("SIG")) {
+        Some(signal) => Cause { error: None, signal: Some(signal.into()) },
+        None => Cause { error: Some(words.join(" ")), signal: None },
     }
 }

@@ -348,7 +348,9 @@ fn ends_often(store: &Store, task: &Task) -> Option<(String, ClusterTime)> {
     let ran: Duration = last.iter().map(|attempt| attempt.ran).sum();
     let cause = last_end(task).map(|end| format!(": {end}")).unwrap_or_default();
     let since = ClusterTime(task.since.0.saturating_sub(ran.as_secs() * 1_000_000));
-    Some((format!("has ended {SHORT_RUNS} times within {} s{cause}", ran.as_secs()), since))
+    let restarts = task.observed.restarts;
+    let all = if restarts as usize > SHORT_RUNS { format!(" ({restarts} in all)") } else { String::new() };
+    Some((format!("has ended {SHORT_RUNS} times within {} s{all}{cause}", ran.as_secs()), since))
 }
 
 /// Whether a replica has failed for good and keeps a slot that its service still wants.

@@ -80,8 +80,10 @@ impl Writer<'_> {
 }
 
 fn describe(observed: &Observed) -> String {
+    // That of the attempt before says nothing of this one.
+    let has_begun_anew = matches!(observed.state, TaskState::Starting | TaskState::Running);
     match &observed.exit {
-        Some(exit) if observed.message.is_empty() && observed.state != TaskState::Running => {
+        Some(exit) if observed.message.is_empty() && !has_begun_anew => {
             let oom = if exit.oom { ", out of memory" } else { "" };
             format!("exit code {}{oom}", exit.code)
         }
