@@ -27,7 +27,7 @@ use tokio::{
 
 use super::{
     Cut, ToClient,
-    restic::{Restic, only_vanished},
+    restic::{Listed, Restic, only_vanished},
     volume::{aside, is_free, sync},
 };
 use crate::engine::{Attached, Engine, Output, VerifierId, exchange};
@@ -61,7 +61,7 @@ struct Verifier {
 }
 
 enum Step {
-    List(Vec<Snapshot>),
+    List(Listed),
     /// Of the directory; `None`: of what the hook writes.
     Backup(Option<PathBuf>),
     /// Into a new volume, which takes the place of the old one.
@@ -196,7 +196,13 @@ fn short(id: &str) -> &str {
     id.get(..SHORT).unwrap_or(id)
 }
 
-fn choose(all: Vec<Snapshot>, wanted: &str, volume: &str) -> Result<Snapshot, Cut> {
+fn choose(listed: Listed, wanted: &str, volume: &str) -> Result<Snapshot, Cut> {
+    let Listed { snapshots: all, unreadable } = listed;
+    if let Some(why) = unreadable.filter(|_| wanted == LATEST) {
+        return Err(Cut::Over(format!(
+            "a snapshot that may be the newest cannot be read; name another one with --snapshot ({why})"
+        )));
+    }
     let fits = |snapshot: &Snapshot| match wanted {
         LATEST => snapshot.verified != Some(false) && !snapshot.foreign,
         _ => snapshot.id.starts_with(wanted),
@@ -220,7 +226,12 @@ pub async fn work(
 ) -> Result<i64, Cut> {
     let Ready { restic, volume, keep, step, verifier } = ready;
     match (step, hook) {
-        (Step::List(snapshots), _) => answer(&to, snapshots).await,
+        (Step::List(Listed { snapshots, unreadable }), _) => {
+            if let Some(why) = unreadable {
+                tell(&to, &format!("warning: snapshots may be missing here: {why}")).await?;
+            }
+            answer(&to, snapshots).await
+        }
         (Step::Backup(directory), hook) => {
             restic.unlock().await?;
             let (to_verify, mut vanished) = (verifier.is_some(), None);
@@ -448,7 +459,7 @@ async fn end(
     match heard {
         (Some(made), _) if status.success() || is_excused => Ok(made),
         (Some(made), said) => {
-            let why = restic.why(&said);
+            let why = restic.failure(&said);
             // Else it would be the one that is restored, and take the place of a whole one.
             let unmarked = restic.unverified(&made.snapshot).await.err();
             let unmarked =
@@ -457,7 +468,7 @@ async fn end(
                 "the snapshot is not whole: some files could not be read: {why}{unmarked}"
             )))
         }
-        (None, said) => Err(Cut::Over(restic.why(&said))),
+        (None, said) => Err(Cut::Over(restic.failure(&said))),
     }
 }
 
@@ -481,7 +492,7 @@ async fn feed(
         if !status.success() {
             let mut said = Vec::new();
             let _ = stderr.read_to_end(&mut said).await;
-            return Err(format!("it has read a part only: {}", restic.why(&said)));
+            return Err(format!("it has read a part only: {}", restic.failure(&said)));
         }
         let _ = input.shutdown().await;
         Ok(true)

@@ -1,6 +1,12 @@
 //! Restic as this node has it: the program that keeps snapshots in a repository, encrypted and without keeping the same bytes twice.
 
-use std::{collections::BTreeSet, io::ErrorKind, path::Path, process::Stdio, time::Duration};
+use std::{
+    collections::BTreeSet,
+    io::ErrorKind,
+    path::{Path, PathBuf},
+    process::{Output, Stdio},
+    time::Duration,
+};
 
 use model::{
     id::ClusterId,
@@ -13,7 +19,7 @@ use tokio::{
 };
 
 /// What a repository's secret may set, whole or as a beginning. Others could have restic run programs, as root.
-const VARIABLES: [&str; 10] = [
+const VARIABLES: [&str; 12] = [
     "RESTIC_REPOSITORY",
     "RESTIC_PASSWORD",
     "RESTIC_REST_",
@@ -24,7 +30,11 @@ const VARIABLES: [&str; 10] = [
     "OS_",
     "ST_",
     "HTTPS_PROXY",
+    "HTTP_PROXY",
+    "NO_PROXY",
 ];
+/// Ends of the names of those that are no secret. Their values are often words that errors have too.
+const PUBLIC: [&str; 5] = ["_KEY_ID", "_REGION", "_NAME", "_USERNAME", "NO_PROXY"];
 const COMMANDS: &str = "_COMMAND";
 /// Marks a snapshot that is the output of a hook.
 const DUMP: &str = "dump";
@@ -35,6 +45,11 @@ const VERIFIED: &str = "verified";
 const PARTIAL: &str = "partial";
 /// What restic says while another one holds a lock that excludes its own.
 const LOCKED: &str = "already locked";
+/// What versions of restic say of a snapshot's file that they cannot read. A list then leaves it
+/// out, and ends well.
+const UNREADABLE: [&str; 3] = ["could not load snapshot", "failed to load snapshot", "invalid data returned"];
+/// Where systemd lets the agent keep what can be made again.
+const CACHE: &str = "CACHE_DIRECTORY";
 /// Begins the tag that says which cluster made a snapshot.
 const CLUSTER: &str = "cluster:";
 /// Restic tries a server that refuses a lock for minutes.
@@ -56,6 +71,14 @@ pub struct Restic {
     cluster: String,
     /// Reads do without a lock.
     no_lock: bool,
+}
+
+/// A volume's snapshots.
+pub struct Listed {
+    /// The oldest first.
+    pub snapshots: Vec<Snapshot>,
+    /// What restic says of those that it cannot read, which may be of any volume.
+    pub unreadable: Option<String>,
 }
 
 #[derive(Deserialize)]
@@ -123,26 +146,29 @@ impl Restic {
         Ok(())
     }
 
-    /// The volume's snapshots, the oldest first.
+    /// The volume's snapshots.
     ///
     /// # Errors
     /// The repository cannot be read; in words.
-    pub async fn snapshots(&self) -> Result<Vec<Snapshot>, String> {
+    pub async fn snapshots(&self) -> Result<Listed, String> {
         let snapshot = |Found { id, time, hostname, tags, .. }| {
             let has = |wanted: &str| tags.iter().any(|tag| tag == wanted);
             let verified = (has(VERIFIED) || has(UNVERIFIED)).then(|| has(VERIFIED));
             let foreign = tags.iter().any(|tag| tag.starts_with(CLUSTER) && *tag != self.cluster);
             Snapshot { id, time, host: hostname, dump: has(DUMP), verified, foreign, partial: has(PARTIAL) }
         };
-        Ok(self.found().await?.into_iter().map(snapshot).collect())
+        let (found, unreadable) = self.found().await?;
+        Ok(Listed { snapshots: found.into_iter().map(snapshot).collect(), unreadable })
     }
 
-    async fn found(&self) -> Result<Vec<Found>, String> {
+    async fn found(&self) -> Result<(Vec<Found>, Option<String>), String> {
         // A list harms nobody, and one that is given up would leave its lock.
         let said = self.ask(&["snapshots", "--no-lock", "--json", "--tag", &self.tag]).await?;
         // An empty repository is `null` to some versions.
-        let found: Option<Vec<Found>> = serde_json::from_slice(&said).map_err(|error| error.to_string())?;
-        Ok(without_replaced(found.unwrap_or_default()))
+        let found: Option<Vec<Found>> =
+            serde_json::from_slice(&said.stdout).map_err(|error| error.to_string())?;
+        let unreadable = is_unreadable(&said.stderr).then(|| self.failure(&said.stderr));
+        Ok((without_replaced(found.unwrap_or_default()), unreadable))
     }
 
     /// Begins a backup: of a directory below another one, or of what it will read. `to_verify`: it
@@ -206,7 +232,7 @@ impl Restic {
                 .flatten()
                 .any(|id| id.starts_with(snapshot))
         };
-        let found = self.found().await?.into_iter().rfind(is_it);
+        let found = self.found().await?.0.into_iter().rfind(is_it);
         Ok(found.ok_or("the snapshot is gone")?.id)
     }
 
@@ -259,9 +285,9 @@ impl Restic {
         }
     }
 
-    async fn ask(&self, args: &[&str]) -> Result<Vec<u8>, String> {
+    async fn ask(&self, args: &[&str]) -> Result<Output, String> {
         let output = self.command(args).stdout(Stdio::piped()).output().await.map_err(missing)?;
-        if output.status.success() { Ok(output.stdout) } else { Err(self.why(&output.stderr)) }
+        if output.status.success() { Ok(output) } else { Err(self.failure(&output.stderr)) }
     }
 
     /// Nothing secret is an argument: those are seen by everybody on the machine.
@@ -274,7 +300,7 @@ impl Restic {
         }
         // Systemd says where a daemon may keep such things; its unit may not write to /tmp, where
         // restic would build its packs.
-        match std::env::var_os("CACHE_DIRECTORY") {
+        match std::env::var_os(CACHE) {
             Some(directory) => command.env("RESTIC_CACHE_DIR", &directory).env("TMPDIR", &directory),
             None => command.arg("--no-cache"),
         };
@@ -283,22 +309,24 @@ impl Restic {
         command
     }
 
+    /// Why restic has failed, in words. What it could not read is taken out of its cache, where it
+    /// would stay damaged after the repository was repaired.
+    pub fn failure(&self, stderr: &[u8]) -> String {
+        if let Some(cache) = std::env::var_os(CACHE).filter(|_| is_unreadable(stderr)) {
+            forget_cached_snapshots(cache.as_ref());
+        }
+        self.why(stderr)
+    }
+
     /// What restic said last, without what is secret.
-    pub fn why(&self, stderr: &[u8]) -> String {
+    fn why(&self, stderr: &[u8]) -> String {
         let text = String::from_utf8_lossy(stderr);
         // Some errors come with Go's stack: a line for each function, and one for its file.
         let is_frame = |line: &&str| {
             line.starts_with('\t')
-                || ["github.com/", "main.", "runtime."].iter().any(|it| line.starts_with(it))
+                || ["github.com/", "golang.org/", "main.", "runtime."].iter().any(|it| line.starts_with(it))
         };
         let mut text = text.trim().lines().filter(|line| !is_frame(line)).collect::<Vec<_>>().join("\n");
-        if let Some((cause, _)) = text.split_once("\nIs there a repository") {
-            text = match cause.contains("unknown authority") {
-                true => format!("{cause}\nadd that authority to the trust store of this node's machine"),
-                false => format!("{cause}\nis the repository there, and was `restic init` run?"),
-            };
-        }
-        text = super::with_unit_hint(text);
         for (name, value) in &self.variables {
             if name == VARIABLES[0] {
                 text = text.replace(value.as_str(), "the repository");
@@ -308,14 +336,37 @@ impl Restic {
                 text = password
                     .filter(|password| !password.is_empty())
                     .map_or(text.clone(), |it| text.replace(it, "…"));
-            } else if !value.is_empty() {
+            } else if !value.is_empty() && !PUBLIC.iter().any(|end| name.ends_with(end)) {
                 text = text.replace(value.as_str(), "…");
             }
         }
+        if let Some((cause, _)) = text.split_once("\nIs there a repository") {
+            let hint = if cause.contains("unknown authority") {
+                "\nadd that authority to the trust store of this node's machine"
+            } else if cause.contains("dial tcp") {
+                ""
+            } else {
+                "\nis the repository there, and was `restic init` run?"
+            };
+            text = format!("{cause}{hint}");
+        }
+        text = super::with_unit_hint(text);
         let from = text.len().saturating_sub(MAX_SAID);
         let from = (from..=text.len()).find(|at| text.is_char_boundary(*at)).unwrap_or_default();
         format!("restic: {}", text[from..].replace('\n', "; "))
     }
+}
+
+fn is_unreadable(stderr: &[u8]) -> bool {
+    let text = String::from_utf8_lossy(stderr);
+    UNREADABLE.iter().any(|words| text.contains(words))
+}
+
+/// Removes `REPOSITORY/snapshots/XX/ID`; the directories stay, for a restic that runs.
+fn forget_cached_snapshots(cache: &Path) {
+    let inside = |path: PathBuf| path.read_dir().into_iter().flatten().flatten().map(|entry| entry.path());
+    let snapshots = inside(cache.into()).map(|repository| repository.join("snapshots"));
+    snapshots.flat_map(inside).flat_map(inside).for_each(|file| drop(std::fs::remove_file(file)));
 }
 
 /// Leaves out snapshots whose tags were changed: an append-only repository keeps them beside their
@@ -414,6 +465,26 @@ mod tests {
             told.starts_with("restic: mkdir locks: read-only file system; add it to ReadWritePaths="),
             "{told}"
         );
+    }
+
+    #[test]
+    fn only_snapshots_are_taken_out_of_the_cache() {
+        let cache = tempfile::tempdir().unwrap();
+        let files = ["snapshots", "index"].map(|kind| cache.path().join(format!("7f/{kind}/93/93d7")));
+        for file in &files {
+            std::fs::create_dir_all(file.parent().unwrap()).unwrap();
+            std::fs::write(file, "").unwrap();
+        }
+        forget_cached_snapshots(cache.path());
+        assert_eq!(files.map(|file| file.exists()), [false, true]);
+    }
+
+    #[test]
+    fn server_that_is_not_reached_is_named_and_nobody_is_told_to_init() {
+        let restic = of("RESTIC_REPOSITORY=s3:nas/orch-1\nRESTIC_PASSWORD=swordfish\nAWS_ACCESS_KEY_ID=orch");
+        let said = b"Get https://nas/orch-1/: dial tcp: refused\nIs there a repository at this location?";
+        let told = restic.unwrap_or_else(|why| panic!("{why}")).why(said);
+        assert_eq!(told, "restic: Get https://nas/orch-1/: dial tcp: refused");
     }
 
     #[test]

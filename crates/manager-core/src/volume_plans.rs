@@ -111,16 +111,16 @@ impl Manager {
             return self.act(Action::EndData { volume });
         }
         if let Some((running, ..)) = &plans.running {
-            let why = format!(
-                "another backup has not ended yet, that of volume {running}; to end it: orchctl volume set {running} --no-backup"
-            );
-            let waits = |volume: &&Volume| {
-                let VolumeSpec { name, backup_problem, .. } = &volume.spec;
-                name != running && backup_problem.is_empty() && backup_is_late(volume, time)
+            let end = format!("to end it: orchctl volume set {running} --no-backup");
+            let why = |name: &String| match name == running {
+                true => format!("it has not ended yet; {end}"),
+                false => format!("another backup has not ended yet, that of volume {running}; {end}"),
             };
-            let waiting: Vec<String> =
-                planned().filter(waits).map(|volume| volume.spec.name.clone()).collect();
-            return waiting.iter().for_each(|name| self.note_volume_backup(name, &why));
+            let waits =
+                |volume: &&Volume| volume.spec.backup_problem.is_empty() && backup_is_late(volume, time);
+            let names = planned().filter(waits).map(|volume| &volume.spec.name);
+            let waiting: Vec<_> = names.map(|name| (name.clone(), why(name))).collect();
+            return waiting.iter().for_each(|(name, why)| self.note_volume_backup(name, why));
         }
         // The one that has waited longest: one that is always due must not keep the others out.
         let due = planned()

@@ -437,6 +437,14 @@ fn repository_is_shared_with_another_cluster_and_read_when_it_takes_no_lock() {
     assert!(backup.wait().expect("it ends").success());
     assert_eq!(site.ok(&["volume", "snapshots", "rows"]).matches("(another cluster)").count(), 3);
 
+    let damaged = directory.join("repository/snapshots").join("a".repeat(64));
+    fs::write(&damaged, [0; 100]).expect("written");
+    let refused = ctl.say(&restore);
+    assert!(refused.code != 0 && refused.err.contains("may be the newest"), "{refused:?}");
+    let listed = ctl.say(&["volume", "snapshots", "rows"]);
+    assert!(listed.code == 0 && listed.err.contains("may be missing"), "{listed:?}");
+    fs::remove_file(damaged).expect("removed");
+
     // As on a disk that is full.
     fs::remove_dir(&locks).and_then(|()| fs::write(&locks, "")).expect("no directory");
     site.ok(&["exec", "db", "--", "sh", "-c", "echo damage > /data/rows"]);

@@ -163,6 +163,7 @@ fn backup_that_does_not_end_is_named_by_those_that_wait_and_ends_with_its_schedu
     world.run_for(21 * MINUTE);
     let waits = "volume other: it was never backed up; the last try: another backup has not ended yet, that of volume data";
     assert!(waiting(&mut world).contains(waits), "{}", waiting(&mut world));
+    assert!(waiting(&mut world).contains("the last try: it has not ended yet"), "{}", waiting(&mut world));
     let by_hand = Some(BackupPlan { hook: Some("dump".into()), ..BackupPlan::default() });
     world.admin(Request::put(Object::Volume(VolumeSpec { backup: by_hand, ..known })));
     world.run_for(MINUTE);
