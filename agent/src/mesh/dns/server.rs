@@ -22,15 +22,15 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::{forward, message::Question};
+use super::{forward::Forwarder, message::Question};
 use crate::mesh::{ports, proxy::ProxyState, sockets::Kind};
 use crate::resolvers::Resolvers;
 
 /// Questions of a network that are forwarded at a time; what comes beyond is dropped, and the
 /// asker asks again.
-const QUESTIONS: usize = 512;
+const QUESTIONS: usize = 1024;
 /// Of these from one container: it leaves places to the others.
-const QUESTIONS_OF_ONE: usize = 64;
+const QUESTIONS_OF_ONE: usize = 256;
 /// Connections of a network.
 const STREAMS: usize = 64;
 /// A connection that asks nothing for this long is closed.
@@ -45,6 +45,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 struct Server {
     proxy: Arc<ProxyState>,
     resolvers: Arc<Resolvers>,
+    forwarder: Forwarder,
     network: NetworkId,
     questions: Arc<Semaphore>,
     askers: KeyedSemaphore<IpAddr>,
@@ -71,6 +72,7 @@ pub fn start(
     let server = Arc::new(Server {
         proxy: proxy.clone(),
         resolvers: resolvers.clone(),
+        forwarder: Forwarder::default(),
         network,
         questions: Arc::new(Semaphore::new(QUESTIONS)),
         askers: KeyedSemaphore::default(),
@@ -156,7 +158,7 @@ impl Server {
             return Some(answer);
         }
         let number = self.proxy.random.next() as u16;
-        let forwarded = forward::ask(self.resolvers_of(asker), bytes, by_tcp, number).await;
+        let forwarded = self.forwarder.ask(self.resolvers_of(asker), bytes, by_tcp, number).await;
         forwarded.or_else(|| question.failure())
     }
 
