@@ -112,6 +112,10 @@ impl ConfigApplier {
 
     /// Makes listeners match the table, and notes what cannot be done; repeated, because a port may become free.
     pub fn reconcile(&self) {
+        // An agent may still send a configuration while this process ends.
+        if self.proxy.retiring.is_cancelled() {
+            return;
+        }
         let table = self.proxy.table.load();
         let mut problems = self.contradictions.lock().unwrap_or_else(PoisonError::into_inner).clone();
         problems.extend(self.http.certificates.reconcile(&table, &self.authority()));

@@ -235,9 +235,9 @@ async fn left(storage: &Storage) {
 
 /// Accepts nothing any more, and waits for what is under way until `limit` is ready.
 async fn finish(applier: &ConfigApplier, limit: impl Future<Output = ()>) {
-    applier.close();
     let proxy = &applier.proxy;
     proxy.retiring.cancel();
+    applier.close();
     applier.http.pools.clear();
     proxy.connections.close();
     proxy.peers.retire().await;

@@ -215,7 +215,9 @@ fn a_request_that_two_replicas_break_on_reaches_no_third() {
     for count in 1..=2 {
         wait::until_true("the next try", LIMIT, || reached().count() == count).unwrap();
         thread::sleep(Duration::from_millis(300));
-        reached().for_each(Backend::release);
+        // Not the one that gets it because of this.
+        let holding: Vec<&Backend> = reached().collect();
+        holding.into_iter().for_each(Backend::release);
     }
     backends.iter().for_each(Backend::release);
     assert_eq!((asking.join().unwrap(), reached().count()), (502, 2));

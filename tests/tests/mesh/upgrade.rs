@@ -75,6 +75,16 @@ fn a_connection_that_is_accepted_during_the_handover_is_served() {
 }
 
 #[test]
+fn a_process_that_ends_opens_no_port_for_a_late_configuration() {
+    let (mut mesh, client, wanted, _backend) = connected("--grace=600");
+    mesh.process.signal(Signal::TERM).unwrap();
+    mesh.process.wait_for_line("the mesh ends when they have", LIMIT).unwrap();
+    mesh.configure(&wanted);
+    drop(client);
+    assert!(mesh.process.wait_exit(LIMIT).unwrap().success());
+}
+
+#[test]
 fn earlier_processes_end_with_the_one_that_serves() {
     let (mut mesh, mut client, _, _backend) = connected(GRACE);
     let earlier = [(); 2].map(|()| mesh.start_again_with(&[GRACE]));

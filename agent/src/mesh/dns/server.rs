@@ -81,7 +81,7 @@ pub fn start(
     });
     let stop = CancellationToken::new();
     let (stopped, other) = (stop.clone(), server.clone());
-    tokio::spawn(async move {
+    proxy.connections.spawn(async move {
         let _held = held;
         stopped.run_until_cancelled(receive(server, Arc::new(datagrams))).await
     });
@@ -105,8 +105,10 @@ async fn receive(server: Arc<Server>, socket: Arc<UdpSocket>) {
         }
         let Some(own) = server.askers.take(&asker.ip(), QUESTIONS_OF_ONE) else { continue };
         let Ok(place) = server.questions.clone().try_acquire_owned() else { continue };
+        // The process ends only after the answer: the asker would wait seconds to ask again.
+        let under_way = &server.proxy.connections;
         let (server, socket, question) = (server.clone(), socket.clone(), bytes[..length].to_vec());
-        tokio::spawn(async move {
+        under_way.spawn(async move {
             if let Some(answer) = server.answer(&question, asker.ip(), false).await {
                 // Who is gone asks again if he comes back.
                 drop(socket.send_to(&answer, asker).await);
