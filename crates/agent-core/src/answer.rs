@@ -190,7 +190,7 @@ pub(crate) fn begun(task: &mut Task, call: &Call, now: Instant) {
             let unfit = task.is_wanted();
             if let Some(container) = task.containers.get_mut(container).filter(|c| c.phase == Phase::Running)
             {
-                container.unfit = unfit;
+                (container.unfit, container.stopped_for) = (unfit, container.fitness().1);
             }
         }
         Call::Look { container } => {

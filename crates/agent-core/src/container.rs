@@ -33,6 +33,10 @@ pub(crate) struct Container {
     pub signalled: bool,
     /// What its log names as the cause of its end, or of why it is not well.
     pub cause: Option<Cause>,
+    /// That was read after its process had ended, which the next event tells.
+    pub is_ending: bool,
+    /// Why it was found unhealthy when its stop began.
+    pub stopped_for: String,
     /// Its log was searched for that since it was last well.
     pub examined: bool,
     /// Its health changed since the last look at it began: the answer may be older.
@@ -76,6 +80,8 @@ impl Container {
             out_of_memory: None,
             signalled: false,
             cause: None,
+            is_ending: false,
+            stopped_for: String::new(),
             examined: false,
             overtaken: false,
             doubted: false,

@@ -401,6 +401,7 @@ impl Task {
     pub(crate) fn event_cause(&mut self, id: &str, cause: Cause) {
         let Some(container) = self.containers.get_mut(id) else { return };
         let message = cause.message();
+        container.is_ending = true;
         let is_news = container.cause.replace(cause).is_none() && !container.unfit;
         let unexplained = |attempt: &Attempt| attempt.container == id && !attempt.exit.oom;
         let index = self.observed.attempts.iter().position(unexplained);
@@ -442,7 +443,10 @@ impl Task {
         let Some(container) = self.containers.get_mut(id).filter(|c| c.phase != Phase::Ended) else { return };
         let (attempt, unfit) = (container.attempt, container.unfit);
         let stable = if container.has_started() { ran } else { Duration::ZERO };
-        let unhealthy = unfit.then(|| format!("unhealthy: {}", container.fitness().1));
+        // It may have recovered while it was stopped.
+        let why = Some(container.fitness().1).filter(|why| !why.is_empty());
+        let unhealthy =
+            unfit.then(|| format!("unhealthy: {}", why.as_ref().unwrap_or(&container.stopped_for)));
         let was_well = unfit && container.fitness().0 != Health::Unhealthy;
         let named = container.cause.clone();
         // A database ends with 0 when its machine is shut down, and has not completed anything.
@@ -631,7 +635,8 @@ impl Task {
     /// What its log named before has been survived.
     fn is_well(&mut self) {
         let attempt = self.attempt;
-        for container in self.containers.values_mut().filter(|container| container.attempt == attempt) {
+        let goes_on = |container: &&mut Container| container.attempt == attempt && !container.is_ending;
+        for container in self.containers.values_mut().filter(goes_on) {
             (container.cause, container.examined) = (None, false);
         }
     }
