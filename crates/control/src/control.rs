@@ -117,6 +117,16 @@ impl Control {
         &mut self.fetches
     }
 
+    /// The nodes on which tasks stand by, some of them more than once.
+    pub fn standby_nodes(&self) -> impl Iterator<Item = NodeId> {
+        self.soft.standby.values().copied()
+    }
+
+    /// Says which of [these](Self::standby_nodes) are not heard now: no rollback relies on them.
+    pub fn set_silent(&mut self, nodes: BTreeSet<NodeId>) {
+        self.soft.silent = nodes;
+    }
+
     /// Notes one change of the store. Cheap; to be called for every change of every entry applied.
     pub fn mark(&mut self, change: &Change) {
         match change {

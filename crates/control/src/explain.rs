@@ -450,8 +450,10 @@ fn standby(store: &Store, service: &Service) -> Option<String> {
     let rollout = service.rollout.as_ref().filter(|_| tasks > 0)?;
     let left = (rollout.since + service.spec.update.standby).since(store.time()).as_secs();
     let until = if rollout.state.is_under_way() { String::new() } else { format!(" for {left} s more") };
+    let active = store.replicas_of_service(service.id).filter(|task| task.is_active()).count();
+    let whose = if tasks < active { " for these" } else { "" };
     Some(format!(
-        "rollback: {tasks} replicas of the release before stand by{until}; `orchctl service rollback` takes no start"
+        "rollback: {tasks} replicas of the release before stand by{until}; `orchctl service rollback` takes no start{whose}"
     ))
 }
 

@@ -130,6 +130,11 @@ impl Liveness {
         expired
     }
 
+    /// For how long a node has not been heard; `None`: it has no lease.
+    pub fn silence(&self, node: NodeId, now: Instant) -> Option<Duration> {
+        self.leases.get(&node).map(|lease| now.since(lease.heard))
+    }
+
     /// When to ask [`expired`](Self::expired) next.
     pub fn next_deadline(&self) -> Option<Instant> {
         self.by_end.first().map(|(ends, _)| *ends)

@@ -55,6 +55,8 @@ pub(crate) struct Soft {
     pub(crate) waiting_for_home: BTreeSet<ServiceId>,
     /// Where tasks stand by, as they were last seen.
     pub(crate) standby: BTreeMap<(ServiceId, Slot), NodeId>,
+    /// Those of their nodes that are not heard now, though they are not down yet.
+    pub(crate) silent: BTreeSet<NodeId>,
     pub(crate) timers: BTreeSet<(ClusterTime, Key)>,
     /// Tasks that the last plan gave a node; the state machine may have refused them.
     pub(crate) tentative: Vec<Taken>,

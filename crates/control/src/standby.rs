@@ -70,7 +70,13 @@ pub(crate) fn look(pass: &mut Pass<'_>, service: &Service, slot: Slot, tasks: &S
 /// Whether the slot is to have the contents of a task that stands by, and no other task has them.
 fn is_wanted(pass: &Pass<'_>, service: &Service, slot: Slot, tasks: &SlotTasks<'_>, task: &Task) -> bool {
     let arrived = || tasks.active.iter().any(|active| pass.store.is_current(active));
-    pass.store.is_current(task) && tasks.active.len() < 2 && !arrived() && !keeps_its_own(pass, service, slot)
+    // It would count as healthy by its node's last word, and the replica that serves would go.
+    let is_heard = task.node.is_some_and(|node| !pass.soft.silent.contains(&node));
+    is_heard
+        && pass.store.is_current(task)
+        && tasks.active.len() < 2
+        && !arrived()
+        && !keeps_its_own(pass, service, slot)
 }
 
 /// Until when a task may stand by, `None` while its successors are still coming; or why no longer.

@@ -302,6 +302,10 @@ impl Manager {
         if busy || !due || self.space == SpaceState::Exhausted {
             return;
         }
+        let standby: Vec<NodeId> = lead.control.standby_nodes().collect();
+        let silent = standby.into_iter().filter(|node| self.is_silent(*node)).collect();
+        let Some(lead) = &mut self.lead else { return };
+        lead.control.set_silent(silent);
         let plan = lead.control.decide(&self.store, now, &mut Ids(&mut self.rng));
         lead.stale = false;
         lead.decide_at = plan.wake_at.map(|at| mono + until(now, at));

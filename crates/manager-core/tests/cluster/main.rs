@@ -31,6 +31,7 @@ mod sealing;
 mod secrets;
 mod sessions;
 mod signatures;
+mod standby;
 mod traffic;
 mod users;
 mod volume_failovers;
