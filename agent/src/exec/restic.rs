@@ -163,7 +163,13 @@ impl Restic {
 
     async fn found(&self) -> Result<(Vec<Found>, Option<String>), String> {
         // A list harms nobody, and one that is given up would leave its lock.
-        let said = self.ask(&["snapshots", "--no-lock", "--json", "--tag", &self.tag]).await?;
+        let args = ["snapshots", "--no-lock", "--json", "--tag", &self.tag];
+        let mut said = self.ask(&args).await?;
+        // Somebody may have removed one meanwhile, or only its copy in the cache is damaged.
+        if is_unreadable(&said.stderr) {
+            forget_damaged(&said.stderr);
+            said = self.ask(&args).await?;
+        }
         // An empty repository is `null` to some versions.
         let found: Option<Vec<Found>> =
             serde_json::from_slice(&said.stdout).map_err(|error| error.to_string())?;
@@ -309,12 +315,9 @@ impl Restic {
         command
     }
 
-    /// Why restic has failed, in words. What it could not read is taken out of its cache, where it
-    /// would stay damaged after the repository was repaired.
+    /// Why restic has failed, in words. What it could not read is [forgotten](forget_damaged).
     pub fn failure(&self, stderr: &[u8]) -> String {
-        if let Some(cache) = std::env::var_os(CACHE).filter(|_| is_unreadable(stderr)) {
-            forget_cached_snapshots(cache.as_ref());
-        }
+        forget_damaged(stderr);
         self.why(stderr)
     }
 
@@ -360,6 +363,13 @@ impl Restic {
 fn is_unreadable(stderr: &[u8]) -> bool {
     let text = String::from_utf8_lossy(stderr);
     UNREADABLE.iter().any(|words| text.contains(words))
+}
+
+/// In the cache, a snapshot would stay damaged after the repository was repaired.
+fn forget_damaged(stderr: &[u8]) {
+    if let Some(cache) = std::env::var_os(CACHE).filter(|_| is_unreadable(stderr)) {
+        forget_cached_snapshots(cache.as_ref());
+    }
 }
 
 /// Removes `REPOSITORY/snapshots/XX/ID`; the directories stay, for a restic that runs.
