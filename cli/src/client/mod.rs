@@ -223,9 +223,11 @@ impl Client {
         self.token.is_some()
     }
 
-    /// The address of a manager, for other machines to begin with.
+    /// The address of a manager, for other machines to begin with. `MANAGER` stands in for it
+    /// where only the local socket is known.
     pub fn manager(&self) -> &str {
-        &self.current().address
+        let current = self.current();
+        if current.tls.is_some() { &current.address } else { "MANAGER" }
     }
 
     /// Asks, and asks again until somebody can answer. A manager that is silent for a while is not waited for alone: the

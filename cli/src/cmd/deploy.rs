@@ -405,7 +405,7 @@ fn describe(view: &ServiceView) -> String {
             if rollout.message.is_empty() { String::new() } else { format!(": {}", rollout.message) };
         let state = event::rollout(rollout.state);
         lines.push(format!("  {state} for {}{message}", age::since(rollout.since, now)));
-        let deadline = rollout.deadline.filter(|_| rollout.state.is_under_way());
+        let deadline = rollout.deadline.filter(|at| rollout.state.is_under_way() && *at > now);
         lines.extend(deadline.map(|at| format!("  ends {} at the latest", age::until(at, now))));
     } else if let Some(release) =
         service.release(service.template).filter(|r| r.result != ReleaseResult::Done)

@@ -86,7 +86,7 @@ pub(crate) fn waiting(store: &Store, service: &Service) -> Vec<Waiting> {
         };
         Some(Waiting { what: format!("service {}", service.spec.name), why, since })
     };
-    wanted.into_iter().filter_map(late).collect()
+    wanted.into_iter().filter(|_| !store.is_rehearsal()).filter_map(late).collect()
 }
 
 fn late(known: &Certificate, host: &str, now: ClusterTime) -> Option<String> {
