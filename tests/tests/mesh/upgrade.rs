@@ -11,7 +11,7 @@ use tests::shim::Shim;
 use super::backend::Backend;
 use super::client::Client;
 use super::remote::{at_home, from_afar, wait_until_served};
-use super::stage::{Authority, LIMIT, Mesh, config, free_port, tcp};
+use super::stage::{Authority, LIMIT, Mesh, config, free_port, tcp, wait_for};
 
 const GRACE: &str = "--grace=2";
 const LONGER: Duration = Duration::from_secs(4);
@@ -78,8 +78,10 @@ fn a_connection_that_is_accepted_during_the_handover_is_served() {
 fn a_process_that_ends_opens_no_port_for_a_late_configuration() {
     let (mut mesh, client, wanted, _backend) = connected("--grace=600");
     mesh.process.signal(Signal::TERM).unwrap();
-    mesh.process.wait_for_line("the mesh ends when they have", LIMIT).unwrap();
+    let port = wanted.table.services[0].ports[0].published;
+    wait_for("its port to close", || Client::connect(port).is_err());
     mesh.configure(&wanted);
+    assert!(Client::connect(port).is_err());
     drop(client);
     assert!(mesh.process.wait_exit(LIMIT).unwrap().success());
 }
