@@ -2,10 +2,10 @@
 //! byte for byte but for the number.
 
 use std::{
-    collections::BTreeSet,
+    collections::BTreeMap,
     io,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr},
-    sync::{Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
 
@@ -13,16 +13,17 @@ use futures_util::{StreamExt, stream::FuturesUnordered};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpStream, UdpSocket},
-    time::{Instant, timeout_at},
+    time::{Instant, timeout, timeout_at},
 };
 
 use super::PORT;
 
 /// One resolver may take this long until the next is asked.
 const EACH: Duration = Duration::from_millis(900);
-/// The same for one that has not answered anything since it last took longer. It keeps its turn:
-/// the next one may not know the site's names.
+/// The same for one that is silent. It keeps its turn: the next one may not know the site's names.
 const SILENT: Duration = Duration::from_millis(50);
+/// It is after so many questions in a row that it has not answered in time.
+const MISSES: u8 = 3;
 /// Silent ones that are remembered; containers bring resolvers of their own.
 const MAX_SILENT: usize = 64;
 /// All of them together: shorter than the asker's own patience.
@@ -37,9 +38,12 @@ const HEADER: usize = 12;
 const LONGEST_DATAGRAM: usize = 4096;
 
 /// Asks resolvers, and remembers which of them are silent.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Forwarder {
-    silent: Mutex<BTreeSet<SocketAddr>>,
+    /// Questions that each has not answered in time since its last answer.
+    misses: Arc<Mutex<BTreeMap<SocketAddr, u8>>>,
+    /// Held while late answers to one question are waited for.
+    late: Arc<tokio::sync::Mutex<()>>,
 }
 
 impl Forwarder {
@@ -67,38 +71,53 @@ impl Forwarder {
         question: &[u8],
         by_tcp: bool,
     ) -> Option<Vec<u8>> {
-        let one = |address| async move {
-            let answer = if by_tcp {
-                by_stream(address, question).await
-            } else {
-                by_datagram(address, question).await
-            };
-            let answer = answer.inspect_err(|error| tracing::debug!(%address, %error, "no answer")).ok()?;
-            self.silent().remove(&address);
-            Some(answer)
-        };
+        let one = |address| self.clone().ask_one(address, question.to_vec(), by_tcp);
         let (mut asking, mut failure, until) = (FuturesUnordered::new(), None, Instant::now() + ALL);
         while Instant::now() < until {
             let next = resolvers.next();
             asking.extend(next.map(one));
-            let patience = if next.is_some_and(|next| self.silent().contains(&next)) { SILENT } else { EACH };
+            let patience = if next.is_some_and(|next| self.is_silent(next)) { SILENT } else { EACH };
             match timeout_at(until.min(Instant::now() + patience), asking.next()).await {
                 Ok(None) => break,
                 Ok(Some(Some(answer))) if FAILURES.contains(&(answer[3] & 0x0f)) => failure = Some(answer),
-                Ok(Some(Some(answer))) => return Some(answer),
-                Ok(Some(None)) => {}
-                Err(_) => {
-                    let mut silent = self.silent();
-                    let has_room = silent.len() < MAX_SILENT;
-                    silent.extend(next.filter(|_| has_room && patience == EACH));
+                Ok(Some(Some(answer))) => {
+                    // One that is only farther away than the next must be able to get its time back.
+                    if !asking.is_empty()
+                        && let Ok(alone) = self.late.clone().try_lock_owned()
+                    {
+                        tokio::spawn(async move { drop((timeout(EACH, asking.count()).await, alone)) });
+                    }
+                    return Some(answer);
                 }
+                Ok(Some(None)) => {}
+                Err(_) => next.into_iter().for_each(|next| self.has_missed(next)),
             }
         }
         failure
     }
 
-    fn silent(&self) -> MutexGuard<'_, BTreeSet<SocketAddr>> {
-        self.silent.lock().unwrap_or_else(PoisonError::into_inner)
+    async fn ask_one(self, address: SocketAddr, question: Vec<u8>, by_tcp: bool) -> Option<Vec<u8>> {
+        let answer =
+            if by_tcp { by_stream(address, &question).await } else { by_datagram(address, &question).await };
+        let answer = answer.inspect_err(|error| tracing::debug!(%address, %error, "no answer")).ok()?;
+        self.misses().remove(&address);
+        Some(answer)
+    }
+
+    fn is_silent(&self, resolver: SocketAddr) -> bool {
+        self.misses().get(&resolver).is_some_and(|misses| *misses >= MISSES)
+    }
+
+    fn has_missed(&self, resolver: SocketAddr) {
+        let mut misses = self.misses();
+        if misses.len() < MAX_SILENT || misses.contains_key(&resolver) {
+            let count = misses.entry(resolver).or_default();
+            *count = count.saturating_add(1);
+        }
+    }
+
+    fn misses(&self) -> MutexGuard<'_, BTreeMap<SocketAddr, u8>> {
+        self.misses.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -169,21 +188,24 @@ mod tests {
 
     #[tokio::test]
     async fn a_resolver_that_was_silent_is_waited_for_less_until_it_answers() {
-        let (forwarder, question) = (Forwarder::default(), [0; HEADER]);
+        let forwarder = Forwarder::default();
+        let code_after = async |first| {
+            let both = [first, resolver(0, Duration::ZERO).await];
+            forwarder.ask_in_turn(both.into_iter(), &[0; HEADER], false).await.unwrap()[3]
+        };
         let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
-        let first = socket.local_addr().unwrap();
-        let both = [first, resolver(0, Duration::ZERO).await];
-        assert!(forwarder.ask_in_turn(both.into_iter(), &question, false).await.is_some());
-        assert!(forwarder.silent().contains(&first));
+        let dead = socket.local_addr().unwrap();
+        for _ in 0..MISSES {
+            assert!(!forwarder.is_silent(dead));
+            assert_eq!(code_after(dead).await, 0);
+        }
+        assert!(forwarder.is_silent(dead));
 
-        let slow = resolver(3, EACH * 9 / 10).await;
-        forwarder.silent().insert(slow);
-        let both = [slow, resolver(0, Duration::ZERO).await];
-        assert_eq!(forwarder.ask_in_turn(both.into_iter(), &question, false).await.unwrap()[3], 0);
-
-        let back = resolver(0, Duration::ZERO).await;
-        forwarder.silent().insert(back);
-        assert!(forwarder.ask_in_turn([back].into_iter(), &question, false).await.is_some());
-        assert!(!forwarder.silent().contains(&back));
+        drop(forwarder.late.lock().await);
+        let far = resolver(3, EACH * 3 / 4).await;
+        (0..MISSES).for_each(|_| forwarder.has_missed(far));
+        assert_eq!(code_after(far).await, 0);
+        drop(forwarder.late.lock().await);
+        assert!(!forwarder.is_silent(far));
     }
 }
