@@ -238,7 +238,7 @@ impl Control {
         self.nodes = built(store);
         let stand_by = store.tasks().filter(|task| task.stands_by());
         let standby = stand_by.filter_map(|task| Some(((task.service, task.slot), task.node?))).collect();
-        self.soft = Soft { standby, ..Soft::default() };
+        self.soft = Soft { standby, silent: std::mem::take(&mut self.soft.silent), ..Soft::default() };
         self.changed_nodes.clear();
         self.changed_tasks.clear();
         self.expected.clear();

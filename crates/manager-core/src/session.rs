@@ -207,13 +207,10 @@ impl Sessions {
 }
 
 impl Manager {
-    /// Whether a node has no session, or has missed several heartbeats. One that may still be
-    /// looking for a new leader is not.
+    /// Whether a node has no session, or has missed several heartbeats.
     pub(crate) fn is_silent(&self, node: NodeId) -> bool {
         let Some(lead) = &self.lead else { return false };
-        let Some((_, open)) = self.agent_of(Some(node)) else {
-            return self.now.mono >= lead.began + crate::NODES_CONNECT;
-        };
+        let Some((_, open)) = self.agent_of(Some(node)) else { return true };
         lead.liveness.silence(node, self.now.mono).is_some_and(|silence| silence > 3 * open.heartbeat)
     }
 

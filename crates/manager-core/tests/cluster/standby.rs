@@ -28,7 +28,7 @@ fn rollback_stops_nothing_for_a_replica_that_stands_by_on_a_silent_node() {
     spec.template.container.image = "app:2".into();
     world.admin(Request::UpdateService { service: "web".into(), expected, spec: spec.into() });
     world.until("it stands by", |world| tasks(world).any(Task::stands_by));
-    world.run_for(manager_core::NODES_CONNECT);
+    world.run_for(Duration::from_secs(1));
 
     let node = tasks(&world).find(|task| task.stands_by()).and_then(|task| task.node).expect("placed");
     let serving = tasks(&world).find(|task| task.is_active()).expect("its successor").id;
