@@ -59,7 +59,7 @@ async fn read(client: &Docker, container: &str) -> Result<Option<Cause>, DockerE
 struct Found(Cause);
 
 impl Found {
-    /// Takes a line with the engine's time stamp before it. The first error and the last signal count.
+    /// Takes a line that begins with the engine's time. The first error and the last signal count.
     fn look_at(&mut self, line: &[u8]) {
         let (at, text) = stamped(line);
         let text = String::from_utf8_lossy(text);

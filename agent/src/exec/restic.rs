@@ -33,7 +33,7 @@ const VARIABLES: [&str; 12] = [
     "HTTP_PROXY",
     "NO_PROXY",
 ];
-/// Ends of the names of those that are no secret. Their values are often words that errors have too.
+/// Ends of the names of those that are no secret. Their values are often words of errors too.
 const PUBLIC: [&str; 5] = ["_KEY_ID", "_REGION", "_NAME", "_USERNAME", "NO_PROXY"];
 const COMMANDS: &str = "_COMMAND";
 /// Marks a snapshot that is the output of a hook.

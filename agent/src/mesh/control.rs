@@ -124,6 +124,10 @@ impl ConfigApplier {
         problems.extend(self.proxy.peers.problem(&table));
         problems.extend(self.names.reconcile(&table));
         problems.extend(self.redirected().reconcile(&self.proxy, &table).err());
+        // Or its end has begun meanwhile, on another thread.
+        if self.proxy.retiring.is_cancelled() {
+            return self.close();
+        }
         self.problems.send_if_modified(|known| {
             for problem in problems.iter().filter(|problem| !known.contains(problem)) {
                 tracing::warn!(problem, "not served");

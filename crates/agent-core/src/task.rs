@@ -344,7 +344,7 @@ impl Task {
             && container.phase == Phase::Ended
         {
             container.phase = Phase::Created;
-            container.probing = None;
+            (container.probing, container.is_ending) = (None, false);
         }
         self.seen(view, true, context);
     }
