@@ -195,6 +195,7 @@ impl Control {
             batch: Batch::default(),
             decisions: Vec::new(),
             acted: Default::default(),
+            wait_for_budget: BTreeSet::new(),
             advanced: BTreeSet::new(),
             placed_with_volumes: BTreeSet::new(),
         };

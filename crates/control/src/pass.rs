@@ -97,6 +97,8 @@ pub(crate) struct Pass<'a> {
     pub(crate) decisions: Vec<Decision>,
     /// Slots that this plan has decided something for, and how often: nothing more is decided for them on the same observation.
     pub(crate) acted: FxHashMap<(ServiceId, Slot), u32>,
+    /// Services with a slot that waits for the budget. A second look at that slot does not say so.
+    pub(crate) wait_for_budget: BTreeSet<ServiceId>,
     /// Services whose replacements this plan has moved forward.
     pub(crate) advanced: BTreeSet<ServiceId>,
     /// Services of which this plan has placed a task with a volume.

@@ -561,3 +561,35 @@ fn a_problem_of_a_node_is_dated_from_its_own_beginning() {
     assert_eq!(report(true, &["port 80 is taken", "port 81 is taken"]), Some(2));
     assert_eq!(report(false, &["port 80 is taken"]), Some(1));
 }
+
+#[test]
+fn skipped_replica_is_still_behind_when_its_late_successor_is_lost() {
+    use Op::{Agents, Decide, Down, Image, Join};
+    let plain = Shape {
+        global: false,
+        replicas: 0,
+        start_first: false,
+        parallelism: 1,
+        rollback: false,
+        monitor: 0,
+        delay: 0,
+        pinned: false,
+        spread: false,
+        port: false,
+        cpu: 0,
+        max: 0,
+        gpus: 0,
+        licences: 0,
+    };
+    let licensed = Shape { replicas: 2, max: 1, licences: 1, ..plain.clone() };
+    let with_gpus = Shape { replicas: 3, start_first: true, rollback: true, gpus: 2, ..plain.clone() };
+    let mut world = World::new();
+    join(&mut world);
+    for (number, shape) in [plain, licensed, with_gpus].iter().enumerate() {
+        world.create(spec(format!("first{number}"), shape));
+    }
+    let fails = [Decide, Agents, Image(2, "sick:1"), Join, Decide, Agents, Decide, Decide, Decide, Agents];
+    let goes_back = [Decide, Down(0), Agents, Decide, Decide, Join, Decide, Down(2), Decide];
+    fails.iter().chain(&goes_back).for_each(|op| apply(&mut world, op));
+    heal(&mut world);
+}

@@ -54,7 +54,7 @@ pub(crate) fn service(pass: &mut Pass<'_>, id: ServiceId, resume: u32) -> Option
         pass.decisions.push(choice);
         return None;
     }
-    let mut moves = false;
+    let mut moves = pass.wait_for_budget.contains(&id);
     for slot in slots(pass, service, resume) {
         if pass.is_full() {
             return Some(match slot {
@@ -91,10 +91,14 @@ pub(crate) fn service(pass: &mut Pass<'_>, id: ServiceId, resume: u32) -> Option
 pub(crate) fn slot(pass: &mut Pass<'_>, id: ServiceId, slot: Slot) -> bool {
     match pass.store.service(id) {
         Some(service) if !service.removing && service.job.is_none() => {
-            replicated::is_surplus(service, slot)
-                || fill::slot(pass, service, slot)
-                || unready::is_in(pass, service, slot)
-                || is_left_behind(pass, service, slot)
+            if replicated::is_surplus(service, slot) {
+                return true;
+            }
+            if fill::slot(pass, service, slot) {
+                pass.wait_for_budget.insert(id);
+                return true;
+            }
+            unready::is_in(pass, service, slot) || is_left_behind(pass, service, slot)
         }
         Some(_) => true,
         None => false,
