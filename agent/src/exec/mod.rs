@@ -149,7 +149,8 @@ impl Execs {
                 format!("this node runs {MAX_COMMANDS} commands already, the most there may be at once");
             Cut::Over(message)
         })?;
-        let container = container.ok_or_else(|| Cut::Over("the task has no container any more".into()));
+        let missing = if exec.work.is_in_previous() { "container that has ended" } else { "container" };
+        let container = container.ok_or_else(|| Cut::Over(format!("the task has no {missing} any more")));
         let (engine, quiet, life) = (&self.engine, &Quiet::since_now(), exec.life());
         let from = FromClient { frames: from_client, quiet };
         let to = ToClient { frames: client, quiet };
@@ -170,7 +171,9 @@ impl Execs {
                 engine.end(&container, &id).await;
                 code
             }
-            Work::Read { path } => self.within(bounds, files::read(engine, &container, path, from, to)).await,
+            Work::Read { path, .. } => {
+                self.within(bounds, files::read(engine, &container, path, from, to)).await
+            }
             Work::Write { path } => {
                 self.within(bounds, files::write(engine, &container, path, from, to)).await
             }

@@ -39,6 +39,9 @@ pub struct Cp {
     pub from: String,
     /// Where to: a path here, TASK:/PATH, or - for an archive on standard output
     pub to: String,
+    /// From the task's container that ended last, such as a heap dump; its next end removes it
+    #[arg(long, short)]
+    pub previous: bool,
     /// Why it is copied although the node is frozen
     #[arg(long, value_name = "REASON")]
     pub despite_freeze: Option<String>,

@@ -11,7 +11,7 @@ use crate::{
     action::Action,
     agent::{Agent, Owner},
     assignment::{Difference, Outcome},
-    container::Container,
+    container::{Container, Phase},
     engine::{EngineCall, EngineError, OpOutcome},
     pulls::Given,
     task::Task,
@@ -115,7 +115,9 @@ impl Agent {
                 self.actions.push_back(Action::OpenStats { connection, stream, tasks, follow });
             }
             ManagerMessage::OpenExec { stream, task, exec } => {
-                let container = self.containers_of(task).pop().map(|(_, container)| container);
+                let containers = self.tasks.get(&task).into_iter().flat_map(|task| &task.containers);
+                let fit = containers.filter(|(_, c)| !exec.work.is_in_previous() || c.phase == Phase::Ended);
+                let container = fit.max_by_key(|(_, c)| c.attempt).map(|(id, _)| id.clone());
                 self.actions.push_back(Action::OpenExec { connection, stream, container, exec });
             }
         }

@@ -4,6 +4,8 @@
 //! Its input and output never pass the core: the agent opens a stream to this manager's shell, and the client has one too. The
 //! handle of the request stays open as long as both, so that the right to it is asked for again and again (see `held`).
 
+use std::cmp::Reverse;
+
 use control::NODES_CONNECT;
 use model::{
     audit::{About, MAX_TEXT, Note, Verdict, cut, holder},
@@ -35,6 +37,8 @@ const MAX_OF_ONE: usize = 32;
 pub(crate) const SINCE: u32 = 9;
 /// The same of images that people send.
 const LOADS_SINCE: u32 = 12;
+/// The same of copies from a container that has ended.
+const PREVIOUS_SINCE: u32 = 14;
 
 /// Commands that run.
 #[derive(Default)]
@@ -111,7 +115,7 @@ impl Manager {
         if matches!(exec.work, Work::Load(_)) {
             return self.place_load(identity, of, exec);
         }
-        let (task, chosen) = self.task_for(of)?;
+        let (task, chosen) = self.task_for(of, &exec.work)?;
         let service = self.store.service(task.service);
         let (Some(node), Some(service)) = (task.node, service) else {
             return Err(not_found("service or task", of));
@@ -172,7 +176,7 @@ impl Manager {
     }
 
     /// The task that is named, or of a service the fittest one; and whether it was chosen.
-    fn task_for(&self, of: &str) -> Result<(&Task, bool), ApiError> {
+    fn task_for(&self, of: &str, work: &Work) -> Result<(&Task, bool), ApiError> {
         let service = match self.store.resolve_service(of) {
             Ok(service) => service,
             Err(Rejection::Missing { .. }) => {
@@ -180,45 +184,64 @@ impl Manager {
                     Err(Rejection::Missing { .. }) => return Err(not_found("service or task", of)),
                     found => found?,
                 };
-                return self.can_run_in(task).map(|()| (task, false));
+                return self.can_run_in(task, work).map(|()| (task, false));
             }
             Err(other) => return Err(other.into()),
         };
         let wanted = self.store.tasks_of_service(service.id).filter(|task| task.node.is_some());
-        // One that may be asked, that is well, and of those the first.
+        // One that may be asked, that is well or was restarted last, and of those the first.
         let unfit = |task: &&Task| {
             let frozen = task.node.is_some_and(|node| control::frozen_sentence(&self.store, node).is_some());
-            (self.can_run_in(task).is_err(), frozen, !task.observed.is_healthy(), task.slot)
+            let changed = work.is_in_previous().then_some(task.since);
+            (
+                self.can_run_in(task, work).is_err(),
+                Reverse(changed),
+                frozen,
+                !task.observed.is_healthy(),
+                task.slot,
+            )
         };
         let Some(task) = wanted.min_by_key(unfit) else {
             let message = format!("service \"{of}\" has no task on any node: orchctl why {of}");
             return Err(ApiError::new(ErrorCode::Conflict, message));
         };
-        self.can_run_in(task).map(|()| (task, true))
+        self.can_run_in(task, work).map(|()| (task, true))
     }
 
     /// # Errors
-    /// Why no command can run in a task, and since when.
-    fn can_run_in(&self, task: &Task) -> Result<(), ApiError> {
+    /// Why this work cannot be done in a task, and since when.
+    fn can_run_in(&self, task: &Task, work: &Work) -> Result<(), ApiError> {
         let conflict = |message| Err(ApiError::new(ErrorCode::Conflict, message));
         let service = self.store.service(task.service).map_or("", |service| &service.spec.name);
         let label = format!("{service}.{}", task.slot);
         let since = self.cluster_time().since(task.since).as_secs();
         let node = task.node.and_then(|node| self.store.node(node)).map_or("", |node| &node.facts.hostname);
-        if task.observed.state != TaskState::Running || task.desired != DesiredState::Running {
+        let has_previous = task.desired.has_container() && !task.observed.attempts.is_empty();
+        if work.is_in_previous() {
+            if !has_previous {
+                return conflict(format!(
+                    "task {label} has no container that has ended: orchctl ps {service}"
+                ));
+            }
+        } else if task.observed.state != TaskState::Running || task.desired != DesiredState::Running {
             let state = if task.observed.state == TaskState::Running {
                 "being stopped".to_owned()
             } else {
                 task.observed.state.to_string()
             };
             let cause = control::with_cause(task);
-            return conflict(format!("task {label} does not run: it is {state} since {since} s{cause}"));
+            let hint = match work {
+                Work::Read { .. } if has_previous => "; --previous copies from its container that ended last",
+                _ => "",
+            };
+            return conflict(format!(
+                "task {label} does not run: it is {state} since {since} s{cause}{hint}"
+            ));
         }
+        let needs = if work.is_in_previous() { PREVIOUS_SINCE } else { SINCE };
         match self.agent_of(task.node) {
-            Some((_, open)) if open.protocol >= SINCE => Ok(()),
-            Some(_) => conflict(format!(
-                "the agent of node \"{node}\" is too old to run commands in tasks: upgrade it"
-            )),
+            Some((_, open)) if open.protocol >= needs => Ok(()),
+            Some(_) => conflict(format!("the agent of node \"{node}\" is too old for this: upgrade it")),
             None => {
                 let message = format!("task {label} cannot be reached: node \"{node}\" is not connected");
                 Err(self.not_connected(task.node, message))

@@ -51,6 +51,10 @@ pub enum Work {
     Read {
         /// Absolute.
         path: String,
+        /// From the task's container that ended last, whether or not another runs. Agents know it
+        /// since version 14 of their conversation.
+        #[serde(default)]
+        previous: bool,
     },
     /// Unpack a tar archive. The agent says first whether the path is a directory ([`Frame::Found`]): then the archive is unpacked in it,
     /// else beside it, where its first name should be the path's last one.
@@ -126,6 +130,11 @@ impl Work {
         }
     }
 
+    /// Whether it is done in the task's container that ended last.
+    pub fn is_in_previous(&self) -> bool {
+        matches!(self, Self::Read { previous: true, .. })
+    }
+
     /// What it is done to, as the audit calls it.
     pub fn object(&self) -> &'static str {
         match self {
@@ -149,7 +158,8 @@ impl fmt::Display for Work {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Run(program) => f.write_str(&program.command.join(" ")),
-            Self::Read { path } | Self::Write { path } => f.write_str(path),
+            Self::Read { path, previous: true } => write!(f, "{path} of the container that ended last"),
+            Self::Read { path, .. } | Self::Write { path } => f.write_str(path),
             Self::Forward { ports } => {
                 let ports: Vec<String> = ports.iter().map(ToString::to_string).collect();
                 write!(f, "port {}", ports.join(", "))

@@ -27,8 +27,9 @@ use crate::{
 /// manager that asks whether it is there, version 9 runs commands in tasks, version 10 searches what
 /// is kept of logs, tells how many requests services get, and gives containers a socket of the
 /// managers' Docker API, version 11 backs up and restores volumes, version 12 loads images that people
-/// send, and knows leases, version 13 copies volumes between nodes.
-pub const PROTOCOL: u32 = 13;
+/// send, and knows leases, version 13 copies volumes between nodes, version 14 copies files from
+/// containers that have ended.
+pub const PROTOCOL: u32 = 14;
 
 /// The version since which containers with a [lease](ContainerSpec::lease) end in time.
 pub const LEASES_SINCE: u32 = 12;

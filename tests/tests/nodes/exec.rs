@@ -290,6 +290,28 @@ fn files_are_copied_both_ways_and_ports_are_reached() {
 }
 
 #[test]
+fn file_is_copied_from_the_container_that_ended_last() {
+    let Some(site) = Site::with_shell("copies after an end", 1, 2) else { return };
+    let here = tempfile::tempdir().expect("a directory");
+    let dump = here.path().join("dump");
+    let copy = |from: &str| site.cluster.ctl().say(&["cp", "--previous", from, dump.to_str().expect("text")]);
+    let early = copy("box.2:/tmp/dump");
+    assert!(early.code == CONFLICT && early.err.contains("no container that has ended"), "{early:?}");
+
+    site.ok(&["exec", "box.2", "--", "sh", "-c", "echo heap >/tmp/dump"]);
+    let second = site.running("box").into_iter().find(|container| container.slot == "2").expect("it runs");
+    site.node().engine().docker(&["kill", &second.id]).expect("killed");
+    let is_new = || {
+        (site.cluster.ctl().say(&["exec", "box.2", "--", "test", "!", "-e", "/tmp/dump"]).code == 0)
+            .then_some(())
+    };
+    site.cluster.ask("the next container", PATIENCE, is_new).expect("it runs");
+    let copied = copy("box:/tmp/dump");
+    assert!(copied.code == 0 && copied.err.contains("box.2"), "{copied:?}");
+    assert_eq!(std::fs::read_to_string(&dump).expect("it is there"), "heap\n");
+}
+
+#[test]
 fn what_tasks_use_is_followed_over_a_restart_of_the_manager() {
     let Some(site) = Site::with_shell("stats over a restart", 1, 1) else { return };
     let mut command = site.cluster.ctl().command(&["stats", "--json"]);

@@ -55,7 +55,12 @@ impl End {
 pub async fn run(session: &Session, cp: Cp) -> Result<Code, Failure> {
     let (from, to) = (End::of(&cp.from), End::of(&cp.to));
     let (task, work) = match (&from, &to) {
-        (End::There { task, path }, End::Here(_) | End::Archive) => (task, Work::Read { path: path.clone() }),
+        (End::There { task, path }, End::Here(_) | End::Archive) => {
+            (task, Work::Read { path: path.clone(), previous: cp.previous })
+        }
+        (End::Here(_) | End::Archive, End::There { .. }) if cp.previous => {
+            return Err(Failure::invalid("--previous: nothing is copied into a container that has ended"));
+        }
         (End::Here(_) | End::Archive, End::There { task, path }) => {
             (task, Work::Write { path: path.clone() })
         }
