@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use model::{
     session::Assignment,
-    task::{PULLING, TaskState},
+    task::{HOOK_FAILED, PULLING, TaskState},
     time::Instant,
 };
 
@@ -133,7 +133,7 @@ fn failed(task: &mut Task, call: Call, error: &EngineError, context: &mut Contex
                 task.pause_until = Some(context.now + PAUSE);
             } else {
                 let hook = if *to_standby { "on-standby" } else { "on-resume" };
-                container.hook_failure = format!("its {hook} hook failed: {}", error.message).into();
+                container.hook_failure = format!("its {hook} {HOOK_FAILED}: {}", error.message).into();
             }
         }
         // It stays unexplained.

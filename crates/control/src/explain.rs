@@ -12,7 +12,7 @@ use model::{
     request::Waiting,
     route::{IngressPort, PortTls},
     service::{Mode, Promotion, RolloutState, Service, Slot},
-    task::{DesiredState, Health, PULLING, Task, TaskState},
+    task::{DesiredState, HOOK_FAILED, Health, PULLING, Task, TaskState},
     time::ClusterTime,
     volume::Volume,
 };
@@ -245,10 +245,12 @@ fn drain_sentence(store: &Store, node: &Node) -> Option<String> {
     (left > 0).then(|| format!("is being drained: {left} tasks are still on it"))
 }
 
-/// Why an active task is not (or may not stay) where it should be.
+/// Why an active task is not (or may not stay) where it should be, or which hook has failed in a task.
 fn task_waits(store: &Store, service: &Service, task: &Task) -> Option<String> {
+    // The application's timers then run twice, or not at all, and no probe tells.
+    let failed_hook = || task.observed.message.contains(HOOK_FAILED).then(|| with_cause(task));
     if !task.is_active() {
-        return None;
+        return failed_hook().filter(|_| task.stands_by()).map(|cause| format!("stands by{cause}"));
     }
     let template = service.template_of(task.template);
     let home = || {
@@ -309,9 +311,9 @@ fn task_waits(store: &Store, service: &Service, task: &Task) -> Option<String> {
         (TaskState::Running, Health::Starting) if !task.observed.message.is_empty() => {
             Some(format!("has not started yet{}", with_cause(task)))
         }
-        _ => {
-            enforce::must_leave(store, service, task).map(|why| format!("{why}; waits for its turn to move"))
-        }
+        _ => enforce::must_leave(store, service, task)
+            .map(|why| format!("{why}; waits for its turn to move"))
+            .or_else(|| Some(format!("runs{}", failed_hook()?))),
     }
 }
 

@@ -35,6 +35,8 @@ impl DesiredState {
 
 /// What agents say of a task whose image is being pulled, as long as nothing has gone wrong.
 pub const PULLING: &str = "pulling the image";
+/// Part of what they say of a task whose `on-standby` or `on-resume` command has failed.
+pub const HOOK_FAILED: &str = "hook failed";
 /// How the message of a task begins that was rejected because its node cannot get the image.
 pub const NO_IMAGE: &str = "image ";
 
