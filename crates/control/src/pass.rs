@@ -398,8 +398,9 @@ impl Pass<'_> {
             Home::Open { avoid: others } if !others.is_empty() => &[avoid, others].concat(),
             _ => avoid,
         };
-        let frozen = self.frozen_for(fill);
-        let avoid = if frozen.is_empty() { avoid } else { &[avoid, &frozen].concat() };
+        let mut unfit = self.frozen_for(fill);
+        unfit.extend(&self.soft.silent);
+        let avoid = if unfit.is_empty() { avoid } else { &[avoid, &unfit].concat() };
         let hook = fill.slot == Slot::HOOK;
         let want = Want { service: fill.service, version: fill.version, only, avoid, hook };
         // Where the replica before was stopped for this one, its image was fetched.

@@ -38,4 +38,5 @@ fn rollback_stops_nothing_for_a_replica_that_stands_by_on_a_silent_node() {
     world.run_for(Duration::from_millis(300));
     assert!(world.store(ONE).task(serving).is_some_and(Task::is_active));
     assert_eq!(tasks(&world).filter(|task| task.is_active()).count(), 2, "another one is started");
+    assert!(tasks(&world).all(|task| !task.is_active() || task.node != Some(node)), "on the silent node");
 }
