@@ -78,7 +78,7 @@ impl Progress {
     }
 }
 
-/// The lines whose text is new, and one for each label that is gone.
+/// The lines whose text is new. Nothing is said of one that is no longer there: its task may run on.
 fn changed(last: &mut BTreeMap<String, String>, lines: &[Line]) -> Vec<String> {
     let mut news = Vec::new();
     for line in lines {
@@ -87,13 +87,7 @@ fn changed(last: &mut BTreeMap<String, String>, lines: &[Line]) -> Vec<String> {
             last.insert(line.label.clone(), line.text.clone());
         }
     }
-    last.retain(|label, _| {
-        let stays = lines.iter().any(|line| line.label == *label);
-        if !stays {
-            news.push(format!("{label}: gone"));
-        }
-        stays
-    });
+    last.retain(|label, _| lines.iter().any(|line| line.label == *label));
     news
 }
 
@@ -131,10 +125,7 @@ mod tests {
         let first = [line("a.1", "pending", false), line("a.2", "running on h1", true)];
         assert_eq!(changed(&mut last, &first), ["a.1: pending", "a.2: running on h1"]);
         assert!(changed(&mut last, &first).is_empty());
-        assert_eq!(
-            changed(&mut last, &[line("a.1", "running on h2", true)]),
-            ["a.1: running on h2", "a.2: gone"]
-        );
+        assert_eq!(changed(&mut last, &[line("a.1", "running on h2", true)]), ["a.1: running on h2"]);
     }
 
     #[test]

@@ -140,9 +140,10 @@ pub fn judge(view: &ServiceView, expected: &Expected, nodes: &Nodes) -> Judgemen
     let leftovers = view.tasks.iter().filter(|task| task.may_have_container() && !task.stands_by());
     let leftovers = leftovers.filter(|task| !main_tasks.contains(&task.id) && !is_away(task, nodes));
     let leftovers: Vec<&Task> = leftovers.collect();
-    for task in &leftovers {
+    let standby = view.tasks.iter().filter(|task| task.stands_by() && expected.release);
+    for task in leftovers.iter().copied().chain(standby) {
         let label = format!("{} ({})", event::task_name(&service.spec.name, task.slot), task.id);
-        lines.push(Line { label, text: task_text(task, nodes), done: false });
+        lines.push(Line { label, text: task_text(task, nodes), done: task.stands_by() });
     }
     Judgement { verdict: verdict(view, expected, ours, &slots, leftovers.is_empty(), nodes), lines }
 }

@@ -135,7 +135,15 @@ fn a_task_that_is_being_stopped_is_waited_for_unless_its_node_is_down() {
         Task { observed: Observed { state: TaskState::Stopped, ..Observed::default() }, ..stopping(1, 1) };
     assert_eq!(verdict(service(1), vec![running(2, 1), ended]), Verdict::Converged);
     let standby = Task { desired: DesiredState::Standby, ..stopping(1, 1) };
-    assert_eq!(verdict(service(1), vec![running(2, 1), standby]), Verdict::Converged);
+    let tasks = vec![running(2, 1), standby];
+    let view = ServiceView { service: service(1), tasks, nodes: Vec::new(), wanted: None };
+    let release = Expected { release: true, ..Expected::default() };
+    let judgement = judge(&view, &release, &nodes(NodeState::Ready));
+    assert_eq!(judgement.verdict, Verdict::Converged);
+    assert!(
+        judgement.lines.iter().any(|line| line.done && line.text.contains("stands by")),
+        "it is not gone"
+    );
 }
 
 #[test]
