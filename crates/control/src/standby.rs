@@ -92,8 +92,10 @@ fn end(pass: &Pass<'_>, service: &Service, task: &Task) -> Result<Option<Cluster
         return Err("it stood by, and may have ended with its node's engine".into());
     }
     let contents = |version| service.template_of(version);
-    let own = contents(task.template);
-    if own != rollout.from.and_then(contents) && !pass.store.is_current(task) {
+    // A release that changed only the placement may have left it as it was.
+    let before = contents(task.template).zip(rollout.from.and_then(contents));
+    let is_before = before.is_some_and(|(own, before)| own.differs_in_placement_at_most(before));
+    if !is_before && !pass.store.is_current(task) {
         return Err("another release has come".into());
     }
     if !has_memory(pass, task) {
