@@ -97,7 +97,7 @@ impl Lead {
             Change::Node(id) => self.dirty.mark_node(*id),
             Change::Service(id) => {
                 self.dirty.mark_service(*id, store);
-                self.pins.forget_gone(*id, store);
+                self.pins.service_changed(*id, store);
                 let service = store.service(*id);
                 self.containers.retain(|(of, template), _| {
                     of != id || service.is_some_and(|service| service.template_of(*template).is_some())
@@ -230,6 +230,7 @@ impl Manager {
         self.expire_registries();
         self.expire_logins();
         self.expire_pins();
+        self.pin_as_admitted();
         self.look_at_externals();
         self.move_volumes();
         self.back_up_volumes();

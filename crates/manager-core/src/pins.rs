@@ -56,6 +56,8 @@ enum Ask {
 #[derive(Default)]
 pub(crate) struct Pins {
     asked: BTreeMap<Key, Ask>,
+    /// Services that have changed and whose template has no pin.
+    changed: BTreeSet<ServiceId>,
     /// Read once for all new tasks of one state, which is that of the log's index `seen_at`.
     seen: BTreeMap<Key, Seen>,
     seen_at: u64,
@@ -74,8 +76,9 @@ pub(crate) enum PinState {
 
 impl Pins {
     /// A service changed: what it no longer has, or has the answer to, is forgotten.
-    pub(crate) fn forget_gone(&mut self, id: ServiceId, store: &Store) {
+    pub(crate) fn service_changed(&mut self, id: ServiceId, store: &Store) {
         let service = store.service(id);
+        self.changed.extend(service.filter(|it| !it.pins.contains_key(&it.template)).map(|it| it.id));
         self.asked.retain(|(of, template), _| {
             *of != id
                 || service.is_some_and(|service| {
@@ -180,6 +183,19 @@ impl Manager {
     pub(crate) fn pin_for(&mut self, task: &Task, connection: u64, fresh: bool) -> PinState {
         let begun = !fresh || task.observed.state != TaskState::Assigned;
         self.pin_of((task.service, task.template), connection, begun)
+    }
+
+    /// Keeps what a registry said when a release was admitted. Its first task may come days later,
+    /// after a freeze or from zero replicas, when the tag means an image that nobody has deployed.
+    pub(crate) fn pin_as_admitted(&mut self) {
+        let Some(lead) = &mut self.lead else { return };
+        for id in std::mem::take(&mut lead.pins.changed) {
+            let Some(service) = self.store.service(id) else { continue };
+            if self.just_said(&service.spec.template.container.image).is_some() {
+                // With an answer at hand no node is asked.
+                self.pin_of((id, service.template), 0, true);
+            }
+        }
     }
 
     /// What a template's tag means. `begun`: what is there does not wait for the answer.

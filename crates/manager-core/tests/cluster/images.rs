@@ -459,3 +459,22 @@ fn what_a_registry_said_a_moment_ago_does_not_stand_for_an_answer_that_fails() {
     agent(&mut world, node).resolves = false;
     deploy(&mut world, TAG).expect_err("the tag may have moved");
 }
+
+#[test]
+fn release_that_starts_nothing_yet_keeps_what_its_tag_meant_when_it_was_deployed() {
+    let (mut world, _) = site(DefaultRegistry::Disabled, "reg.example");
+    create(&mut world, TAG);
+    let scale = |world: &mut World, replicas| {
+        let spec = ServiceSpec { mode: Mode::Replicated(replicas), ..ServiceSpec::clone(&web(world).spec) };
+        let expected = web(world).generation;
+        world.admin(Request::UpdateService { service: "web".into(), expected, spec: spec.into() });
+        world.run_for(Duration::from_secs(60));
+    };
+    scale(&mut world, 0);
+    deploy(&mut world, "reg.example/app:2").expect("accepted");
+    world.registry = Some(twos);
+    world.run_for(Duration::from_secs(60));
+    scale(&mut world, 1);
+    settled(&mut world);
+    assert_eq!(release(&world).1, Some(ImagePin::Digest(format!("reg.example/app@{}", digest("1")))));
+}
