@@ -15,6 +15,10 @@ use store::Store;
 
 use crate::slots::is_under_way;
 
+/// For how long an image is taken to be where it was. No container uses it yet, so any
+/// `docker image prune --all` removes it, and a canary can wait for days.
+const TRUSTED_FOR: Duration = Duration::from_secs(10);
+
 /// One image on one node, for one start of one rollout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Fetch {
@@ -64,8 +68,8 @@ pub struct Fetches {
     pub(crate) wanted: BTreeMap<Fetch, ClusterTime>,
     /// Why the last try failed, of those that are tried again.
     pub(crate) delayed: BTreeMap<Fetch, String>,
-    /// It is there, or why it never will be.
-    pub(crate) known: BTreeMap<Fetch, Result<(), String>>,
+    /// When it was there, or why it never will be.
+    pub(crate) known: BTreeMap<Fetch, Result<ClusterTime, String>>,
 }
 
 impl Fetches {
@@ -96,7 +100,7 @@ impl Fetches {
     }
 
     /// Notes what became of one; to be followed by a look at its service.
-    pub fn settled(&mut self, fetch: Fetch, outcome: Result<(), String>) {
+    pub fn settled(&mut self, fetch: Fetch, outcome: Result<ClusterTime, String>) {
         if self.wanted.contains_key(&fetch) {
             self.delayed.remove(&fetch);
             self.known.insert(fetch, outcome);
@@ -115,6 +119,17 @@ impl Fetches {
         let Some(rollout) = &service.rollout else { return false };
         let fetch = Fetch { service: service.id, template: rollout.target, begun: rollout.begun(), node };
         self.known.get(&fetch).is_some_and(Result::is_ok)
+    }
+
+    /// Asks a node again whose word that it has a rollout's image is old, and returns whether it does.
+    pub(crate) fn verify(&mut self, service: &Service, node: NodeId, now: ClusterTime) -> bool {
+        let Some(rollout) = &service.rollout else { return false };
+        let fetch = Fetch { service: service.id, template: rollout.target, begun: rollout.begun(), node };
+        let is_old = matches!(self.known.get(&fetch), Some(Ok(at)) if *at + TRUSTED_FOR < now);
+        let Some(since) = self.wanted.get_mut(&fetch).filter(|_| is_old) else { return false };
+        *since = now;
+        self.known.remove(&fetch);
+        true
     }
 
     /// Why an image did not come to a node; `None`: it has, or may still.

@@ -88,7 +88,7 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
         ["fetching"] => (world.control, world.fetches) = (control::Control::with_fetches(), true),
         ["fetched"] => {
             for fetch in world.control.fetches().open(&world.store) {
-                world.control.fetches().settled(fetch, Ok(()));
+                world.control.fetches().settled(fetch, Ok(world.now));
                 world.control.mark(&store::Change::Service(fetch.service));
             }
         }

@@ -115,8 +115,9 @@ impl Manager {
     }
 
     fn fetch_settled(&mut self, fetch: Fetch, outcome: Result<(), String>) {
+        let now = self.stamps.peek(self.now);
         if let Some(lead) = &mut self.lead {
-            lead.control.fetches().settled(fetch, outcome);
+            lead.control.fetches().settled(fetch, outcome.map(|()| now));
             lead.note(&Change::Service(fetch.service), &self.store);
         }
     }

@@ -117,6 +117,18 @@ fn wanted(pass: &Pass<'_>, service: &Service, standing: &Standing<'_>) -> Option
     (!service.spec.order().start_first && is_new()).then_some(fetch)
 }
 
+/// Whether a slot's node is asked for the image once more before its replica is stopped.
+pub(super) fn is_verified_first(pass: &mut Pass<'_>, service: &Service, standing: &Standing<'_>) -> bool {
+    let node = standing.goes.and_then(|old| old.node).filter(|_| !standing.leaves);
+    let now = pass.now;
+    let asks = node.is_some_and(|node| pass.fetches.verify(service, node, now));
+    if asks {
+        // The node may never answer.
+        pass.wake(now + patience(service), Key::Service(service.id));
+    }
+    asks
+}
+
 /// Replacements may begin, but for what is being fetched.
 pub(super) fn next(pass: &mut Pass<'_>, service: &Service) -> Next {
     let Some(rollout) = service.rollout.as_ref().filter(|_| is_under_way(service)) else { return Next::Go };

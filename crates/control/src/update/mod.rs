@@ -227,7 +227,9 @@ fn spend(pass: &mut Pass<'_>, service: &Service, standings: &[Standing<'_>], del
             continue;
         } else if unhealthy < most || unbounded {
             unhealthy += 1;
-            replace(pass, service, standing, false);
+            if !fetch::is_verified_first(pass, service, standing) {
+                replace(pass, service, standing, false);
+            }
         } else {
             continue;
         }

@@ -478,3 +478,26 @@ fn release_that_starts_nothing_yet_keeps_what_its_tag_meant_when_it_was_deployed
     settled(&mut world);
     assert_eq!(release(&world).1, Some(ImagePin::Digest(format!("reg.example/app@{}", digest("1")))));
 }
+
+#[test]
+fn image_that_was_removed_since_it_was_fetched_stops_no_replica() {
+    let (mut world, node) = site(DefaultRegistry::Disabled, "reg.example");
+    let mut spec = spec("web", 2);
+    spec.template.container.image = TAG.into();
+    (spec.update.order, spec.update.delay) = (UpdateOrder::StopFirst, Duration::from_secs(60));
+    world.admin(Request::CreateService(spec.into()));
+    settled(&mut world);
+    deploy(&mut world, "reg.example/app:2").expect("accepted");
+    let runs = |world: &World, template| {
+        let tasks = world.store(ONE).tasks().filter(|task| task.is_active() && task.observed.is_healthy());
+        tasks.filter(|task| task.template.0 == template).count()
+    };
+    world.until("one is replaced", |world| runs(world, 2) == 1);
+    agent(&mut world, node).fetched = None;
+    world.run_for(Duration::from_secs(120));
+    assert_eq!(runs(&world, 1), 1, "the other one runs on");
+    assert!(web(&world).rollout.as_ref().expect("a rollout").message.ends_with("no route to host"));
+    agent(&mut world, node).fetched = Some(Ok(()));
+    world.hang_up(node);
+    world.until("both are replaced", |world| runs(world, 2) == 2);
+}
