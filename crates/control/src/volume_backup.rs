@@ -34,6 +34,9 @@ pub fn backup_is_late(volume: &Volume, now: ClusterTime) -> bool {
 
 /// A volume whose schedule is suspended, or that missed two backups in a row.
 pub(crate) fn late(store: &Store, volume: &Volume) -> Option<Waiting> {
+    if store.is_rehearsal() {
+        return None;
+    }
     let name = &volume.spec.name;
     if let Some(why) = volume.spec.why_suspended() {
         return Some(Waiting { what: format!("volume {name}"), why, since: since(volume) });

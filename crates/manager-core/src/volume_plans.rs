@@ -98,7 +98,7 @@ impl Manager {
         let plans = &mut lead.volume_plans;
         plans.look_at = now + LOOK_EVERY;
         plans.failed.retain(|_, until| *until > now);
-        let Some(cluster) = self.store.cluster() else { return };
+        let Some(cluster) = self.store.cluster().filter(|_| !self.store.is_rehearsal()) else { return };
         let scheduled = || cluster.volumes.iter().filter(|volume| volume.spec.scheduled().is_some());
         plans.any = scheduled().next().is_some();
         let planned = || scheduled().filter(|volume| !volume.spec.backup_suspended);

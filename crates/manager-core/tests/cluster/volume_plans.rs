@@ -247,3 +247,13 @@ fn schedule_is_suspended_from_the_start_of_a_restore_by_hook_until_one_has_ended
     }
     assert!(!volume(&world).spec.backup_suspended);
 }
+
+#[test]
+fn rehearsal_neither_begins_nor_misses_a_backup() {
+    let mut world = world(309);
+    let made = crate::backup::make(&mut world);
+    crate::backup::bring_back_as(&mut world, &made, true);
+    world.run_for(31 * MINUTE);
+    let waiting = waiting(&mut world);
+    assert!(world.volume_backups.is_empty() && !waiting.contains("volume data"), "{waiting}");
+}
