@@ -16,6 +16,9 @@ use crate::{
     spec::policy as file,
 };
 
+/// Services and crons that a warning names.
+const NAMED: usize = 5;
+
 /// Runs a command about policies.
 ///
 /// # Errors
@@ -39,7 +42,9 @@ pub async fn run(session: &Session, command: PolicyCommand) -> Result<Code, Fail
             }
         }
         PolicyCommand::Rm(Names { names }) => {
+            let before = check(&client, None, false).await?;
             delete(session, &client, ObjectKind::Policy, &names).await?;
+            warn_of_new(&before, &check(&client, None, false).await?);
         }
         PolicyCommand::Ownership { switch } => {
             let mut settings = network::settings(&client).await?;
@@ -84,18 +89,29 @@ async fn set(session: &Session, client: &Client, set: PolicySet) -> Result<Code,
         session.print(&verdicts, || rows::verdicts(&verdicts));
         return Ok(if verdicts.is_empty() { Code::DONE } else { Code::DENIED });
     }
-    let name = spec.name.clone();
+    let (name, before) = (spec.name.clone(), check(client, None, false).await?);
     client
         .change(Request::Put { object: Object::Policy(Box::new(spec.clone())), expected, check: false })
         .await?;
-    if !verdicts.is_empty() {
-        let count = verdicts.len();
-        output::warn(format!(
-            "{count} of what runs or is scheduled would be refused if it came today; it goes on: see orchctl policy check"
-        ));
-    }
+    warn_of_new(&before, &verdicts);
     session.print(&spec, || name);
     Ok(Code::DONE)
+}
+
+/// Names what a change of the policies has put out of them.
+fn warn_of_new(before: &[PolicyVerdict], after: &[PolicyVerdict]) {
+    let mut new: Vec<&str> = after.iter().filter(|it| !before.contains(it)).map(|it| &*it.what).collect();
+    if new.is_empty() {
+        return;
+    }
+    let more = format!("{} more", new.len().saturating_sub(NAMED));
+    if new.len() > NAMED {
+        new.splice(NAMED.., [&*more]);
+    }
+    output::warn(format!(
+        "{} would be refused now: services run on, but each run of a cron is judged; see orchctl policy check",
+        new.join(", ")
+    ));
 }
 
 async fn policies(client: &Client) -> Result<Vec<Policy>, Failure> {

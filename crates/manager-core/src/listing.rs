@@ -12,7 +12,7 @@ use model::{
     node::{Node, NodeClass, NodeState},
     request::{
         ApiError, ClusterStatus, NodeView, Reference, Reply, Request, Response, ServiceRow, ServiceView,
-        TaskFilter, TaskNode, TaskRow,
+        TaskFilter, TaskNode, TaskRow, Waiting,
     },
     service::{Mode, Service},
     task::{DesiredState, Task, TaskState},
@@ -20,7 +20,7 @@ use model::{
 };
 use store::Store;
 
-use crate::{Action, Manager, hidden::shown_to, views::to_u32};
+use crate::{Action, Manager, hidden::shown_to, policies::against_policies, views::to_u32};
 
 /// Reading fewer tasks takes less than a millisecond.
 const MANY_TASKS: usize = 1_000;
@@ -119,6 +119,9 @@ impl Listing {
                 let mut sentences = control::explain(&store.seen_at(self.time), reference);
                 if !sentences.is_empty() {
                     sentences.splice(..0, stalled.clone());
+                    let is_it =
+                        |it: &Waiting| it.what.split_once(' ').is_some_and(|(_, name)| name == reference);
+                    sentences.extend(against_policies(store).filter(is_it).map(|it| it.why));
                 }
                 Response::Explanation([sentences, failed.clone()].concat())
             }

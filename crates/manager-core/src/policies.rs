@@ -10,7 +10,7 @@ use model::{
     request::{PolicyVerdict, Waiting},
     service::ServiceSpec,
 };
-use store::Owner;
+use store::{Owner, Store};
 
 use crate::{
     Manager,
@@ -64,24 +64,31 @@ impl Manager {
         services.chain(crons).collect()
     }
 
-    /// What runs against today's policies: it goes on, and its next change is refused.
+    /// The first of [`against_policies`].
     pub(crate) fn policy_waiting(&self) -> Vec<Waiting> {
-        let policies = self.store.policies();
-        let since = policies.iter().map(|policy| policy.set).max().unwrap_or(self.store.time());
-        let verdicts = self.store.out_of_policy(policies, false).into_iter().take(MAX_NAMED);
-        let why = |rules: Vec<&str>| {
-            format!(
-                "runs, and a change of it would be refused by {}; see orchctl policy check",
-                rules.join(", ")
-            )
-        };
-        verdicts
-            .map(|(what, refusal)| {
-                let mut rules: Vec<&str> =
-                    refusal.breaches.iter().map(|breach| breach.rule.as_str()).collect();
-                rules.dedup();
-                Waiting { what, why: why(rules), since }
-            })
-            .collect()
+        against_policies(&self.store).take(MAX_NAMED).collect()
     }
+}
+
+/// What is declared against today's policies. A service goes on, and its next change is refused; a
+/// cron's runs are judged each. Crons that have stopped running come first.
+pub(crate) fn against_policies(store: &Store) -> impl Iterator<Item = Waiting> {
+    let policies = store.policies();
+    let since = policies.iter().map(|policy| policy.set).max().unwrap_or(store.time());
+    let has_stopped = |what: &str| {
+        let cron = what.strip_prefix("cron ").and_then(|name| store.cron_by_name(name));
+        cron.is_some_and(|cron| store.admits_run(&Identity::Anonymous, cron).is_err())
+    };
+    let mut verdicts = store.out_of_policy(policies, false);
+    verdicts.sort_by_cached_key(|(what, _)| !has_stopped(what));
+    verdicts.into_iter().map(move |(what, refusal)| {
+        let mut rules: Vec<&str> = refusal.breaches.iter().map(|breach| breach.rule.as_str()).collect();
+        rules.dedup();
+        let refused = match has_stopped(&what) {
+            true => "its runs are refused",
+            false => "runs, and a change of it would be refused",
+        };
+        let why = format!("{refused} by {}; see orchctl policy check", rules.join(", "));
+        Waiting { what, why, since }
+    })
 }

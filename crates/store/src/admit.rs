@@ -325,7 +325,10 @@ impl Store {
     }
 
     /// Whether the policies let a cron make its next job.
-    pub(crate) fn admits_run(&self, actor: &Identity, cron: &Cron) -> Result<(), Rejection> {
+    ///
+    /// # Errors
+    /// What they have against it.
+    pub fn admits_run(&self, actor: &Identity, cron: &Cron) -> Result<(), Rejection> {
         let job = named(&cron.spec.job, &cron.spec.name);
         let verdict = admit(actor, Verb::Run, None, &job, self.policies());
         verdict.map_err(|refusal| Rejection::Refused(Box::new(refusal)))

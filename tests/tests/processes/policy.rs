@@ -59,7 +59,10 @@ fn policy_of_a_team_holds_on_every_way_a_declaration_comes() {
     assert!(dry.out.contains("service web") && dry.out.contains("cron sync"), "{}", dry.out);
     assert_eq!(ctl.ok(&["policy", "ls", "--quiet"]).expect("a list"), "");
     let set = ctl.say_to(&["policy", "set", "--file", "-"], file);
-    assert!(set.code == 0 && set.err.contains("2 of what runs"), "{set:?}");
+    assert!(set.code == 0 && set.err.contains("service web, cron sync would be refused"), "{set:?}");
+    let again = ctl.say_to(&["policy", "set", "--file", "-"], file);
+    assert!(again.code == 0 && !again.err.contains("refused"), "it is no news: {again:?}");
+    assert!(ctl.ok(&["why", "sync"]).expect("reasons").contains("its runs are refused by require."));
 
     let status = ctl.ok(&["status"]).expect("a status");
     assert!(status.contains("service web") && status.contains("require.digest"), "{status}");
