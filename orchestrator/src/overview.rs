@@ -180,12 +180,17 @@ impl Seen {
             row.service == own && slot.is_some_and(|slot| *slot == *row.task.slot.to_string())
         };
         let restarts = self.tasks.iter().filter(is_it).map(|row| row.task.observed.restarts).max();
+        let level = self.level(kind, name, row);
+        // A notice that has stood for weeks does not date an outage.
+        let of_slots =
+            reasons.iter().filter(|reason| level != Level::Waits && reason.what.contains(" slot "));
+        let began = of_slots.map(|reason| reason.since).min();
         Some(Problem {
-            level: self.level(kind, name, row),
+            level,
             kind: kind.to_owned(),
             name: name.to_owned(),
             summary,
-            since: reasons.iter().map(|reason| reason.since).min()?,
+            since: began.or_else(|| reasons.iter().map(|reason| reason.since).min())?,
             restarts: restarts.unwrap_or_default(),
             logs: slot.map(|slot| format!("{own}.{slot}")),
             reasons: reasons.iter().copied().cloned().collect(),

@@ -72,19 +72,24 @@ impl Message {
     /// Asks for what belongs to the news.
     pub async fn new(caller: &Caller, alert: &str, now: ClusterTime, news: &News<'_>) -> Self {
         let mut new = Vec::new();
-        for (place, problem) in news.new.iter().enumerate() {
+        for (place, problem) in news.new.iter().chain(&news.back).enumerate() {
             let (release, logs) = match place < DETAILED {
                 true => tokio::join!(author(caller, problem), last_lines(caller, problem)),
                 false => (None, Vec::new()),
             };
             let Problem { level, kind, name, summary, since, .. } = (*problem).clone();
+            let summary = if place < news.new.len() { summary } else { format!("is back; still: {summary}") };
             new.push(Cause {
                 level,
                 kind,
                 name,
                 summary: printable(&summary).into_owned(),
                 since,
-                latest: problem.reasons.iter().map(|reason| reason.since).max().unwrap_or(since),
+                latest: match place < news.new.len() {
+                    true => problem.reasons.iter().map(|reason| reason.since).max().unwrap_or(since),
+                    // Its reasons were told before, and receivers drop an id that they know.
+                    false => now,
+                },
                 release,
                 logs,
             });

@@ -142,7 +142,7 @@ async fn tell(control: &Control, caller: &Caller, view: AlertView, seen: &Overvi
         }
         return;
     };
-    if news.new.is_empty() && news.over.is_empty() {
+    if news.new.is_empty() && news.back.is_empty() && news.over.is_empty() {
         return note(control, caller, AlertView { told: news.told, ..view }).await;
     }
     if desk.pause.is_some_and(|(_, until)| until > Instant::now()) {

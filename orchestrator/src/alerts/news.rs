@@ -70,6 +70,8 @@ pub struct News<'a> {
     pub new: Vec<&'a Problem>,
     /// So many more there are, which is all that is said of them.
     pub more: usize,
+    /// What was told as down or degraded and is back, but still needs a person for something.
+    pub back: Vec<&'a Problem>,
     /// What was told and is over.
     pub over: Vec<Told>,
     /// What is remembered once the message has arrived.
@@ -104,13 +106,17 @@ pub fn news<'a>(
     untold.retain(|(_, lasts)| is_due && *lasts >= spec.after / 2);
     let mut new: Vec<&Problem> = untold.into_iter().map(|(problem, _)| problem).collect();
 
-    let (mut told, mut over) = (Vec::new(), Vec::new());
+    let (mut told, mut back, mut over) = (Vec::new(), Vec::new(), Vec::new());
     for known in view.told.iter().filter(|told| !new.iter().any(|problem| is(told, problem))) {
         let still_counts = |level: &Level| {
             let span = history.span(&known.kind, &known.name, *level).filter(|_| *level >= known.level());
             span.is_some_and(|span| span.ended.is_none_or(|ended| now.since(ended) < spec.after))
         };
-        match LEVELS.into_iter().find(still_counts) {
+        let level = LEVELS.into_iter().find(still_counts);
+        if level == Some(Level::Waits) && known.level() != Level::Waits {
+            back.extend(problems.iter().find(|problem| is(known, problem)));
+        }
+        match level {
             Some(level) => told.push(known.clone().at(level)),
             None => over.push(known.clone()),
         }
@@ -128,7 +134,7 @@ pub fn news<'a>(
     let due = new.len();
     new.retain(|problem| told.iter().any(|told| is(told, problem)));
     let is_same = told.len() == view.told.len() && told.iter().all(|told| view.told.contains(told));
-    (!is_same).then_some(News { more: due - new.len(), new, over, told })
+    (!is_same).then_some(News { more: due - new.len(), new, back, over, told })
 }
 
 #[cfg(test)]
@@ -167,12 +173,13 @@ mod tests {
         AlertView { alert, told: Vec::new(), problem: String::new() }
     }
 
-    /// What is told at a time, as `+new -over`; and it is remembered.
+    /// What is told at a time, as `+new ~back -over`; and it is remembered.
     fn tell(view: &mut AlertView, problems: &[Problem], now: u64, history: &mut History) -> String {
         let Some(news) = news(view, problems, at(now), history) else { return String::new() };
         let new = news.new.iter().map(|problem| format!("+{}", problem.name));
         let over = news.over.iter().map(|told| format!("-{}", told.name));
-        let text = new.chain(over).collect::<Vec<_>>().join(" ");
+        let back = news.back.iter().map(|problem| format!("~{}", problem.name));
+        let text = new.chain(back).chain(over).collect::<Vec<_>>().join(" ");
         view.told = news.told;
         text
     }
@@ -216,11 +223,12 @@ mod tests {
     }
 
     #[test]
-    fn something_minor_that_stays_hides_no_outage() {
+    fn something_minor_that_stays_hides_neither_an_outage_nor_its_end() {
         for worse in [Level::Degraded, Level::Down] {
             let [minor, worse] = [Level::Waits, worse].map(Some);
             let told = told_of(&[minor, minor, worse, worse, minor, minor, worse, worse], |_| 0);
-            assert_eq!(told, [30, 70, 150].map(|second| (second, "+web".into())));
+            let expected = [(30, "+web"), (70, "+web"), (110, "~web"), (150, "+web")];
+            assert_eq!(told, expected.map(|(second, text)| (second, text.into())));
         }
     }
 
