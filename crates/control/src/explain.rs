@@ -7,6 +7,7 @@ use std::{collections::BTreeSet, ops::Range, time::Duration};
 use model::{
     alert::Delivery,
     compat,
+    deployer::DeployToken,
     id::NodeId,
     node::{Availability, FULL_DISK, HIDDEN_CONTAINERS, Node, NodeClass, NodeState},
     request::Waiting,
@@ -41,6 +42,8 @@ const MAX_SUBJECTS: usize = 2_000;
 const SHORT_RUN: Range<Duration> = Duration::from_secs(10)..Duration::from_secs(600);
 /// So many short runs in a row need a person.
 const SHORT_RUNS: usize = 3;
+/// A token that lives less long was made for one occasion, and is meant to end.
+const STANDING_TOKEN: Duration = Duration::from_secs(7 * 24 * 3600);
 
 /// Sentences about a service, job, cron, task or node, the most telling first; empty when nothing of that name exists.
 pub fn explain(store: &Store, reference: &str) -> Vec<String> {
@@ -88,6 +91,7 @@ pub fn waiting(store: &Store) -> Vec<Waiting> {
     list.extend(names.into_iter().filter_map(|name| namesakes(store, name)));
     list.extend(store.crons().filter_map(waiting_cron));
     list.extend(store.deliveries().iter().filter_map(undelivered));
+    list.extend(store.deploy_tokens().iter().filter_map(|token| ends_soon(token, store.time())));
     let volumes = || store.cluster().into_iter().flat_map(|cluster| &**cluster.volumes);
     list.extend(volumes().filter_map(|volume| volume_backup::late(store, volume)));
     list.extend(volumes().filter_map(|volume| volume_backup::lost(store, volume)));
@@ -106,6 +110,23 @@ pub fn waiting(store: &Store) -> Vec<Waiting> {
         list.push(Waiting { what, why: "see `orchctl ps`".into(), since: store.time() });
     }
     list
+}
+
+/// A deploy token that a pipeline has used and that is in the last tenth of its life, or beyond.
+fn ends_soon(token: &DeployToken, now: ClusterTime) -> Option<Waiting> {
+    let life = token.expires.since(token.created);
+    let since = token.created + life * 9 / 10;
+    let is_relied_on = token.used.is_some() && token.job.is_none() && life >= STANDING_TOKEN;
+    if !is_relied_on || now < since {
+        return None;
+    }
+    let ends = match token.expires > now {
+        true => format!("it ends within {} h", token.expires.since(now).as_secs().div_ceil(3600)),
+        false => "it has ended".to_owned(),
+    };
+    let name = &token.spec.name;
+    let why = format!("{ends}: give its pipeline a new one, then: orchctl deploy-token rm {name}");
+    Some(Waiting { what: format!("deploy-token {name}"), why, since })
 }
 
 /// An alert that nobody hears.
@@ -449,7 +470,8 @@ fn last_end(task: &Task) -> Option<&str> {
 /// What a rollback would find.
 fn standby(store: &Store, service: &Service) -> Option<String> {
     let tasks = store.replicas_of_service(service.id).filter(|task| task.stands_by()).count();
-    let rollout = service.rollout.as_ref().filter(|_| tasks > 0)?;
+    let rollout =
+        service.rollout.as_ref().filter(|rollout| tasks > 0 && rollout.state != RolloutState::RollingBack)?;
     let left = (rollout.since + service.spec.update.standby).since(store.time()).as_secs();
     let until = if rollout.state.is_under_way() { String::new() } else { format!(" for {left} s more") };
     let active = store.replicas_of_service(service.id).filter(|task| task.is_active()).count();

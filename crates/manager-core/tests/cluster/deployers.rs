@@ -481,3 +481,20 @@ fn canaries_that_the_service_declares_are_not_replaced() {
     assert!(error.message.contains("canaries of its own"), "{error}");
     world.insist(bearer, deploy("web", &digest('a'), ReleaseNote::default())).expect("accepted");
 }
+
+#[test]
+fn token_that_a_pipeline_uses_is_told_before_it_ends() {
+    let day = Duration::from_secs(24 * 3600);
+    let mut world = with_services(World::new(77));
+    let ci = token(&mut world, 30 * day);
+    let told = |world: &World, after: Duration| {
+        let store = world.store(ONE);
+        let waiting = control::waiting(&store.seen_at(store.time() + after));
+        waiting.into_iter().find(|waiting| waiting.what == "deploy-token ci").map(|waiting| waiting.why)
+    };
+    assert_eq!(told(&world, 28 * day), None, "nobody has used it");
+    world.insist(ci, deploy("web", &digest('a'), ReleaseNote::default())).expect("accepted");
+    assert_eq!(told(&world, 26 * day), None);
+    assert!(told(&world, 28 * day).expect("told").starts_with("it ends within 48 h"));
+    assert!(told(&world, 31 * day).expect("told").starts_with("it has ended"));
+}
