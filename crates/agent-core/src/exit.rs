@@ -51,7 +51,7 @@ pub(crate) fn words(exit: &Exit, spec: Option<&ContainerSpec>) -> String {
     }
     match exit.code {
         126 => "exited with code 126 (the command cannot be executed)".to_owned(),
-        127 => "exited with code 127 (the command was not found)".to_owned(),
+        127 => "exited with code 127 (often: a command was not found)".to_owned(),
         code => match signal(code) {
             Some(name) => format!("ended by {name} (exit code {code})"),
             None => format!("exited with code {code}"),
@@ -101,7 +101,7 @@ mod tests {
     fn an_end_is_told_by_its_cause() {
         check(0, false, 0, "exited with code 0");
         check(3, false, 0, "exited with code 3");
-        check(127, false, 0, "exited with code 127 (the command was not found)");
+        check(127, false, 0, "exited with code 127 (often: a command was not found)");
         check(137, false, 0, "ended by SIGKILL (exit code 137)");
         check(143, false, 0, "ended by SIGTERM (exit code 143)");
         check(255, false, 0, "exited with code 255");
