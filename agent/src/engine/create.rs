@@ -17,6 +17,7 @@ use bollard::models::{
     PortBinding, PortMap, ResourcesUlimits, RestartPolicy, RestartPolicyNameEnum,
 };
 
+use super::view;
 use crate::network::plan::engine_name;
 use model::{
     container::{ContainerSpec, Healthcheck, Mount, MountSource, PortSpec, Protocol, Tmpfs},
@@ -37,11 +38,17 @@ pub(super) fn body(
     isolated: Option<String>,
 ) -> ContainerCreateBody {
     let spec = &request.spec;
+    let network_mode = network_mode(request).or(isolated);
+    let further = request.networks.iter().skip(1).map(engine_name);
+    let networks: Vec<String> =
+        network_mode.iter().cloned().chain(further).filter(|name| name != HOST).collect();
+    let own =
+        [(view::IMAGE.to_owned(), request.image.clone()), (view::NETWORKS.to_owned(), networks.join(","))];
     ContainerCreateBody {
         image: Some(request.image.clone()),
         hostname: request.hostname.clone(),
         env: Some(request.env.iter().map(|(key, value)| format!("{key}={value}")).collect()),
-        labels: Some(request.labels.clone().into_iter().collect()),
+        labels: Some(request.labels.clone().into_iter().chain(own).collect()),
         entrypoint: some(&spec.command),
         cmd: some(&spec.args),
         user: spec.user.clone(),
@@ -52,10 +59,7 @@ pub(super) fn body(
         open_stdin: Some(spec.runtime.stdin),
         stop_signal: spec.stop_signal.clone(),
         stop_timeout: Some(whole_seconds(spec.stop_grace())),
-        host_config: Some(HostConfig {
-            network_mode: network_mode(request).or(isolated),
-            ..host(request, files, cpu_millis)
-        }),
+        host_config: Some(HostConfig { network_mode, ..host(request, files, cpu_millis) }),
         networking_config: request.networks.first().map(|network| NetworkingConfig {
             endpoints_config: Some(HashMap::from([(engine_name(network), EndpointSettings::default())])),
         }),

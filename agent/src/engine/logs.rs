@@ -46,7 +46,8 @@ impl Engine {
             inspected => inspected.map_err(|error| error.message)?,
         };
         let labels = inspected.config.as_ref().and_then(|config| config.labels.clone()).unwrap_or_default();
-        let Some(own) = view::labels(&labels) else { return Ok(None) };
+        let image = inspected.config.as_ref().and_then(|config| config.image.as_ref());
+        let Some(own) = view::labels(&labels, image) else { return Ok(None) };
         let text = |key: &str| labels.get(key).cloned().unwrap_or_default();
         let mut places = Vec::new();
         for file in text(LOG_FILES).lines() {

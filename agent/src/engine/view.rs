@@ -7,7 +7,7 @@ use std::{
 };
 
 use agent_core::{
-    engine::{ContainerStatus, ContainerView, MAX_CHECK_OUTPUT},
+    engine::{ContainerStatus, ContainerView, DISCONNECTED, MAX_CHECK_OUTPUT},
     labels::Labels,
 };
 use bollard::models::{
@@ -21,25 +21,44 @@ use model::{
 };
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
-/// Translates; `None` when it does not carry our labels.
+/// The label with the image's name as it was given when the container was created.
+pub(super) const IMAGE: &str = "orch.image";
+/// The label with the engine's names of the networks that the container was put into, with commas.
+pub(super) const NETWORKS: &str = "orch.networks";
+
+/// Translates; `None` when it is not one of ours.
 pub(super) fn view(inspected: ContainerInspectResponse, now: OffsetDateTime) -> Option<ContainerView> {
-    let labels = labels(inspected.config?.labels.as_ref()?)?;
+    let config = inspected.config?;
+    let all = config.labels?;
+    let labels = labels(&all, config.image.as_ref())?;
     let settings = inspected.network_settings.unwrap_or_default();
-    let ports = settings.ports.unwrap_or_default();
+    let (ports, networks) = (settings.ports.unwrap_or_default(), settings.networks.unwrap_or_default());
+    let mut status = status(inspected.state.unwrap_or_default(), now);
+    let mut declared = all.get(NETWORKS).into_iter().flat_map(|names| names.split_terminator(','));
+    if let ContainerStatus::Running { health, check, .. } = &mut status
+        && let Some(name) = declared.find(|name| !networks.contains_key(*name))
+    {
+        (*health, *check) = (Health::Unhealthy, format!("{DISCONNECTED} {name}"));
+    }
     Some(ContainerView {
         id: inspected.id?,
         labels,
-        status: status(inspected.state.unwrap_or_default(), now),
+        status,
         image: inspected.image.unwrap_or_default(),
         ports: bound(&ports),
-        addresses: addresses(settings.networks.unwrap_or_default()),
+        addresses: addresses(networks),
         anonymous_volumes: anonymous_volumes(inspected.mounts.unwrap_or_default()),
         cause: None,
     })
 }
 
-pub(super) fn labels(labels: &HashMap<String, String>) -> Option<Labels> {
-    Labels::parse(|key| labels.get(key).map(String::as_str))
+/// Whose a container is that was created from the image of this name; `None`: no agent's.
+///
+/// `docker commit` puts all labels into its image, and so into what somebody runs from that. Such a
+/// copy has another image than its label says. Containers of 0.2 lack that label.
+pub(super) fn labels(labels: &HashMap<String, String>, image: Option<&String>) -> Option<Labels> {
+    let is_copy = labels.get(IMAGE).zip(image).is_some_and(|(own, image)| own != image);
+    Labels::parse(|key| labels.get(key).map(String::as_str)).filter(|_| !is_copy)
 }
 
 fn status(state: ContainerState, now: OffsetDateTime) -> ContainerStatus {

@@ -10,7 +10,10 @@ use std::{
 };
 
 use agent_core::{
-    engine::{Cause, Change, ContainerChange, ContainerView, EngineError, EngineErrorKind},
+    engine::{
+        Cause, Change, ContainerChange, ContainerStatus, ContainerView, DISCONNECTED, EngineError,
+        EngineErrorKind,
+    },
     event::{EngineFacts, Event, Part},
 };
 use bollard::{
@@ -112,6 +115,8 @@ struct Greeting {
     changes: stream::BoxStream<'static, Result<Told, DockerError>>,
     /// Volumes that come and go, whoever makes them.
     volumes: Messages,
+    /// Containers that run on without one of their networks.
+    disconnected: stream::BoxStream<'static, ContainerChange>,
 }
 
 /// What the engine tells of a container.
@@ -141,7 +146,13 @@ impl Engine {
         let remaps_users = info.security_options.iter().flatten().any(|option| option == "name=userns");
         self.0.remaps_users.store(remaps_users, Ordering::Relaxed);
         let mut changes = subscribe(&client, &info, ("container", &ACTIONS), ours.filters());
-        let volumes = subscribe(&client, &info, ("volume", &["create", "destroy"]), HashMap::new());
+        // Docker 20.10 tells of no volume that it prunes (findings/docker-prune-tells-no-destroy.sh).
+        let volumes = subscribe(&client, &info, ("volume", &["create", "destroy", "prune"]), HashMap::new());
+        let disconnects = subscribe(&client, &info, ("network", &["disconnect"]), HashMap::new());
+        let disconnects = disconnects.take_while(|message| future::ready(message.is_ok()));
+        let asked = client.clone();
+        let disconnected = disconnects.map(move |message| disconnected(asked.clone(), message));
+        let disconnected = disconnected.buffer_unordered(LOOKS).filter_map(future::ready).boxed();
         let mut meanwhile = Vec::new();
         let listing = self.list(&client, ours);
         tokio::pin!(listing);
@@ -162,7 +173,7 @@ impl Engine {
         let changes = stream::iter(meanwhile).chain(changes);
         let asked = client.clone();
         let settled = changes.map(move |message| settled(asked.clone(), message)).buffered(SETTLING);
-        Ok(Greeting { facts, containers, changes: settled.boxed(), volumes })
+        Ok(Greeting { facts, containers, changes: settled.boxed(), volumes, disconnected })
     }
 
     /// All containers that carry our labels, running or not.
@@ -212,6 +223,15 @@ async fn settled(client: Docker, message: Result<EventMessage, DockerError>) -> 
         is_late = tokio::time::timeout(CLEARING, look).await.is_err();
     }
     Ok(Told { message, out_of_memory, cause, ask_later: is_late.then_some(client) })
+}
+
+/// What became of a container that has left a network; `None` when it has ended, as nearly all have.
+async fn disconnected(client: Docker, message: Result<EventMessage, DockerError>) -> Option<ContainerChange> {
+    let id = message.ok()?.actor?.attributes?.remove("container")?;
+    let inspected = client.inspect_container(&id, None).await.ok()?;
+    let ContainerView { labels, status, .. } = view::view(inspected, OffsetDateTime::now_utc())?;
+    matches!(status, ContainerStatus::Running { check, .. } if check.starts_with(DISCONNECTED))
+        .then_some(ContainerChange { id, labels, change: Change::Health(Health::Unhealthy) })
 }
 
 /// Tells the cause of an end that was told without one, if the container's log has any.
@@ -264,7 +284,7 @@ async fn relay(
     (kept, known): (&Keeper, &mut HashSet<String>),
     events: &mpsc::Sender<Event>,
 ) -> String {
-    let Greeting { facts, containers, changes, volumes } = greeting;
+    let Greeting { facts, containers, changes, volumes, disconnected } = greeting;
     tracing::info!(version = %facts.version, api = %facts.api, containers = containers.len(), "the engine is ready");
     containers.iter().for_each(|container| kept.follow(&container.id));
     if events.send(Event::EngineUp(facts)).await.is_err()
@@ -275,6 +295,10 @@ async fn relay(
     tokio::select! {
         broken = relay_containers(changes, kept, known, events) => broken,
         () = relay_volumes(engine, volumes, events) => GONE.to_owned(),
+        // A break of the engine is for the containers' stream to tell.
+        () = disconnected.chain(stream::pending()).for_each(|change| async {
+            drop(events.send(Event::EngineChanged(change)).await);
+        }) => GONE.to_owned(),
     }
 }
 
@@ -355,7 +379,11 @@ fn change(message: EventMessage) -> Option<ContainerChange> {
         }
         action => Change::Health(health(action.strip_prefix("health_status:")?.trim())),
     };
-    Some(ContainerChange { id: actor.id?, labels: view::labels(&attributes)?, change })
+    Some(ContainerChange {
+        id: actor.id?,
+        labels: view::labels(&attributes, attributes.get("image"))?,
+        change,
+    })
 }
 
 fn health(word: &str) -> Health {

@@ -177,6 +177,10 @@ impl Cause {
     }
 }
 
+/// Begins what is said in place of a check's output of a container that somebody has taken out of a
+/// network; the network's name follows.
+pub const DISCONNECTED: &str = "it was disconnected from network";
+
 /// The most of a health check's output that is kept: a line, not a page, since every change of it costs a commit.
 pub const MAX_CHECK_OUTPUT: usize = 240;
 

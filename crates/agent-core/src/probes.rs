@@ -20,6 +20,7 @@ use crate::{
     action::Action,
     agent::Agent,
     container::{Container, Phase},
+    engine::DISCONNECTED,
     engine::MAX_CHECK_OUTPUT,
     exit::seconds,
     task::Task,
@@ -253,6 +254,8 @@ impl Container {
 fn unfit_because(check: &str) -> String {
     if check.is_empty() {
         "its health check failed again and again".to_owned()
+    } else if check.starts_with(DISCONNECTED) {
+        check.to_owned()
     } else {
         format!("its health check says: {check}")
     }

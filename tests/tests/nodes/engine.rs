@@ -119,3 +119,50 @@ fn settings_of_the_engine_leave_a_declaration_its_meaning() {
     assert!(read("status").contains("NoNewPrivs:\t0"));
     assert_eq!(read("root/sys/class/net/eth0/mtu").trim(), "1400");
 }
+
+#[test]
+fn container_from_a_commit_of_a_replica_is_somebody_elses() {
+    let Some(site) = Site::with_web("engine commit", 1, &["--restart-delay", "0s"]) else { return };
+    let (engine, replica) = (site.host().engine(), site.only("web"));
+    let state = |name: &str| engine.inspect(name, "{{.State.Running}} {{.State.StartedAt}}").ok();
+    let before = state(&replica.id);
+    engine.docker(&["commit", "--pause=false", &replica.id, "debug/web"]).expect("an image");
+    for name in ["brief", "lasting"] {
+        engine.docker(&["run", "--detach", "--name", name, "debug/web"]).expect("it runs");
+    }
+    let copy = state("lasting");
+    engine.docker(&["rm", "--force", "brief"]).expect("removed");
+    tests::wait::steadily("the replica to run on", CALM, || state(&replica.id) == before)
+        .expect("not its end");
+
+    site.ok(&["service", "rm", "web"]);
+    tests::wait::until_true("the replica's removal", PATIENCE, || state(&replica.id).is_none())
+        .expect("gone");
+    tests::wait::steadily("the copy to run on", CALM, || state("lasting") == copy).expect("it is left alone");
+}
+
+#[test]
+fn replica_that_is_disconnected_from_its_network_is_restarted() {
+    let Some(site) = Site::with_web("engine disconnect", 1, &["--restart-delay", "0s"]) else { return };
+    let (engine, replica) = (site.host().engine(), site.only("web"));
+    let network = engine.inspect(&replica.id, "{{.HostConfig.NetworkMode}}").expect("its network");
+    engine.docker(&["network", "disconnect", network.trim(), &replica.id]).expect("disconnected");
+    site.wait_successor("web", &replica);
+    let told = || site.ok(&["why", "web"]).contains("it was disconnected from network");
+    tests::wait::until_true("the cause", PATIENCE, told).expect("it is told");
+}
+
+#[test]
+fn volume_that_a_prune_has_removed_is_missed() {
+    let mount = ["--mount", "type=volume,src=rows,dst=/data"];
+    let Some(site) = Site::with_web("engine prune", 1, &mount) else { return };
+    let engine = site.host().engine();
+    site.ok(&["scale", "web=0"]);
+    let is_unused = || site.cluster.containers("web").is_empty();
+    tests::wait::until_true("no container", PATIENCE, is_unused).expect("removed");
+    // Newer engines spare named volumes unless they are told otherwise.
+    let all = engine.docker(&["volume", "prune", "--force", "--filter", "all=true"]);
+    all.or_else(|_| engine.docker(&["volume", "prune", "--force"])).expect("pruned");
+    let told = || site.ok(&["status"]).contains("volume rows");
+    tests::wait::until_true("the loss", PATIENCE, told).expect("it is told");
+}

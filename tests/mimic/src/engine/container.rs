@@ -141,6 +141,11 @@ impl Container {
         code
     }
 
+    /// Its image, by the name or id that it was created with.
+    pub fn image_as_named(&self) -> &str {
+        self.declared["Image"].as_str().unwrap_or_default()
+    }
+
     /// Its row in a list.
     pub fn summary(&self) -> Value {
         let state = self.state();

@@ -58,7 +58,7 @@ impl Events {
     /// Tells of a container.
     pub fn tell(&mut self, container: &Container, action: &str, more: Option<(&str, String)>) {
         let mut attributes = container.labels.clone();
-        let own = [("name", container.name.clone()), ("image", container.image.name.to_owned())];
+        let own = [("name", container.name.clone()), ("image", container.image_as_named().to_owned())];
         attributes.extend(own.into_iter().chain(more).map(|(key, value)| (key.to_owned(), value)));
         let (action, container) = (action.to_owned(), container.id.clone());
         self.kept.push_back(Event { time: OffsetDateTime::now_utc(), action, container, attributes });
