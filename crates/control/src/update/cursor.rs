@@ -181,9 +181,12 @@ fn hold(service: &Service, rollout: &Rollout, standings: &[Standing<'_>], now: C
     let Some(policy) = rollout.holding() else { return Next::Go };
     let target = |standing: &&Standing<'_>| {
         let task = standing.stays.or(standing.newest.filter(|_| standing.completed));
-        // A release may have the contents that its replicas have already, under an older number.
-        let contents = |version| service.template_of(version);
-        let is_target = |task: &Task| contents(task.template) == contents(rollout.target);
+        // A release may have the contents that its replicas have already, under an older number or
+        // with another placement.
+        let is_target = |task: &Task| {
+            let both = service.template_of(task.template).zip(service.template_of(rollout.target));
+            both.is_some_and(|(own, target)| own.differs_in_placement_at_most(target))
+        };
         task.is_some_and(is_target) && standing.good && !standing.excluded
     };
     if !standings.is_empty() && standings.iter().filter(target).count() == 0 {
