@@ -61,7 +61,9 @@ pub(super) fn next(pass: &mut Pass<'_>, service: &Service, slots: usize) -> Opti
         let why = format!("an earlier pre-deploy hook may still run{}", state(pass, Some(other)));
         return Some(cursor::give_up(service, rollout, &[], &why, pass.now));
     }
-    let over = ours.map_or(rollout.begun(), |task| task.created.max(rollout.begun())) + hook.timeout;
+    let migrates_until = live.filter(|_| ours.is_none()).and_then(|other| migrates_until(service, other));
+    let begins = ours.map(|task| task.created).or(migrates_until);
+    let over = begins.map_or(rollout.begun(), |at| at.max(rollout.begun())) + hook.timeout;
     if (live.is_some() && over <= pass.now) || cursor::is_late(rollout, pass.now) {
         live.into_iter().filter(|task| task.is_active()).for_each(|task| pass.stop(task, "its time is over"));
         let why = format!("the pre-deploy hook has not ended within its time{}", state(pass, live));
@@ -71,7 +73,12 @@ pub(super) fn next(pass: &mut Pass<'_>, service: &Service, slots: usize) -> Opti
     match (live, ours) {
         (_, Some(task)) => keep(pass, service, task),
         // The hook of a release before this one: it must be gone first.
-        (Some(other), None) if other.is_active() => pass.stop(other, "another release has come"),
+        (Some(other), None) if other.is_active() => match migrates_until {
+            Some(until) if until > pass.now && other.observed.state == TaskState::Running => {
+                pass.wake(until, Key::Service(service.id))
+            }
+            _ => pass.stop(other, "another release has come"),
+        },
         (Some(_), None) => {}
         (None, None) => {
             let (slot, version) = (Slot::HOOK, rollout.target);
@@ -79,6 +86,11 @@ pub(super) fn next(pass: &mut Pass<'_>, service: &Service, slots: usize) -> Opti
         }
     }
     Some(Next::Go)
+}
+
+/// Until when a hook's task is left to finish: half a migration is a database that no release fits.
+fn migrates_until(service: &Service, task: &Task) -> Option<ClusterTime> {
+    service.hook_of(task.template).filter(|hook| hook.migration).map(|hook| task.created + hook.timeout)
 }
 
 fn keep(pass: &mut Pass<'_>, service: &Service, task: &Task) {
