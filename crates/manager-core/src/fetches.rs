@@ -1,4 +1,4 @@
-//! Tells nodes which images rollouts want there, and takes what became of it to the control loop.
+//! Tells nodes which images rollouts and moves of volumes want there, and takes what became of it to the control loop.
 //!
 //! A node gets its whole list whenever that changes. The name of a fetch follows from what it is, so that a new leader's wish is
 //! the old one's, and a pull under way goes on.
@@ -32,7 +32,8 @@ impl Manager {
     /// Sends every node that is to fetch something else than it was told its list.
     pub(crate) fn dispatch_fetches(&mut self) {
         let Some(lead) = &mut self.lead else { return };
-        let open = lead.control.fetches().open(&self.store);
+        let mut open = lead.control.fetches().open(&self.store);
+        open.extend(lead.volume_moves.fetches());
         if open.is_empty() && lead.fetches.nodes.is_empty() {
             return;
         }
@@ -109,6 +110,7 @@ impl Manager {
         let Some(lead) = &mut self.lead else { return };
         let told = lead.fetches.nodes.get(&node).and_then(|(_, fetches)| fetches.get(&fetch).copied());
         if let Some(fetch) = told {
+            lead.volume_moves.fetch_delayed(&fetch, &why);
             lead.control.fetches().delayed(fetch, why);
             lead.note(&Change::Service(fetch.service), &self.store);
         }
@@ -117,6 +119,7 @@ impl Manager {
     fn fetch_settled(&mut self, fetch: Fetch, outcome: Result<(), String>) {
         let now = self.stamps.peek(self.now);
         if let Some(lead) = &mut self.lead {
+            lead.volume_moves.fetched(&fetch, &outcome);
             lead.control.fetches().settled(fetch, outcome.map(|()| now));
             lead.note(&Change::Service(fetch.service), &self.store);
         }

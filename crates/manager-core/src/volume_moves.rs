@@ -8,7 +8,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use control::failover;
+use control::{Fetch, failover};
 use model::{
     cluster::UNKNOWN_HOME,
     command::Command,
@@ -17,7 +17,7 @@ use model::{
     request::{ApiError, ErrorCode, ExecEnd},
     service::{Mode, Service, Slot},
     task::{Task, TaskState},
-    time::Instant,
+    time::{ClusterTime, Instant},
     volume::{DataTask, DataWork, MoveStep, UsedBackup, VolumeMove, copy_of},
 };
 
@@ -32,6 +32,8 @@ const LOOK_OFTEN: Duration = Duration::from_millis(25);
 const AGAIN: Duration = Duration::from_secs(5);
 /// How long a node may not be ready for a step: agents come back after a change of leaders.
 const PATIENCE: Duration = Duration::from_secs(120);
+/// How long the other node may take for the services' images; what a release has unless declared.
+const FETCHES_WITHIN: Duration = Duration::from_secs(600);
 /// How long services may take to stop; longer than any grace that makes sense.
 const STOPS_WITHIN: Duration = Duration::from_secs(1_800);
 
@@ -52,9 +54,47 @@ struct Step {
     since: Instant,
     /// The [stream](ExecEnd::stream) of what nodes are doing for it.
     begun: Option<u64>,
+    /// The images that the other node is to have before services stop, and what it said of each.
+    images: BTreeMap<Fetch, Image>,
+}
+
+/// What a node said of an image.
+enum Image {
+    /// With why its last try failed, if one has.
+    Awaited(String),
+    There,
+    Refused(String),
+}
+
+impl Step {
+    fn new(which: MoveStep, since: Instant) -> Self {
+        Self { which, since, begun: None, images: BTreeMap::new() }
+    }
 }
 
 impl VolumeMoves {
+    /// The images that moves wait for.
+    pub(crate) fn fetches(&self) -> impl Iterator<Item = Fetch> {
+        let images = self.steps.values().flat_map(|step| &step.images);
+        images.filter(|(_, image)| matches!(image, Image::Awaited(_))).map(|(fetch, _)| *fetch)
+    }
+
+    /// A node has an image, or will not get it.
+    pub(crate) fn fetched(&mut self, fetch: &Fetch, outcome: &Result<(), String>) {
+        self.note(fetch, || outcome.clone().map_or_else(Image::Refused, |()| Image::There));
+    }
+
+    /// A node's try for an image has failed, and another one follows.
+    pub(crate) fn fetch_delayed(&mut self, fetch: &Fetch, why: &str) {
+        self.note(fetch, || Image::Awaited(why.to_owned()));
+    }
+
+    fn note(&mut self, fetch: &Fetch, said: impl Fn() -> Image) {
+        for image in self.steps.values_mut().filter_map(|step| step.images.get_mut(fetch)) {
+            (*image, self.look_at) = (said(), Instant::default());
+        }
+    }
+
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
         (!self.steps.is_empty() || self.failovers.any).then_some(self.look_at)
     }
@@ -285,7 +325,7 @@ impl Manager {
 
     fn take_step(&mut self, volume: &str, moving: VolumeMove) {
         let Some(lead) = &mut self.lead else { return };
-        let new = Step { which: moving.step, since: self.now.mono, begun: None };
+        let new = Step::new(moving.step, self.now.mono);
         let step = lead.volume_moves.steps.entry(volume.to_owned()).or_insert(new);
         let (since, is_begun) = (step.since, step.begun.is_some());
         if since > self.now.mono {
@@ -303,6 +343,12 @@ impl Manager {
         }
         if let Some(why) = self.ends_early(volume, &moving) {
             return self.step_is_over(volume, moving, Some(why));
+        }
+        if !is_begun && let Some((why, is_final)) = self.lacks_image(volume, &moving) {
+            if is_final || since + FETCHES_WITHIN <= self.now.mono {
+                self.step_is_over(volume, moving, Some(why));
+            }
+            return;
         }
         // No task is placed from here on, but one that was may not have made its container yet.
         if moving.step == MoveStep::CopyRest
@@ -326,6 +372,41 @@ impl Manager {
         if waits.is_some() && since + if is_slow { STOPS_WITHIN } else { PATIENCE } <= self.now.mono {
             self.step_is_over(volume, moving, waits);
         }
+    }
+
+    /// Has the other node fetch what the services need, while they still run. Returns why it lacks
+    /// an image, and whether that will not change. It is asked before both copies: one can take hours.
+    fn lacks_image(&mut self, volume: &str, moving: &VolumeMove) -> Option<(String, bool)> {
+        if !matches!(moving.step, MoveStep::Copy | MoveStep::CatchUp) {
+            return None;
+        }
+        let (users, node) = (self.users_of_move(volume, None).ok()?, self.node_name(moving.to));
+        let services = users.iter().filter_map(|(id, _)| self.store.service(*id));
+        // Without a place it does not run here either.
+        let services: Vec<&Service> = services.filter(|service| self.has_a_place(service)).collect();
+        // A node answers a wish of the same name from memory.
+        let begun = ClusterTime(u64::from(moving.step == MoveStep::CatchUp));
+        let fetch = |service: &Service| Fetch {
+            service: service.id,
+            template: service.template,
+            begun,
+            node: moving.to,
+        };
+        let images = &mut self.lead.as_mut()?.volume_moves.steps.get_mut(volume)?.images;
+        images.retain(|known, _| services.iter().any(|service| fetch(service) == *known));
+        let lacks = services.iter().filter_map(|service| {
+            let (why, is_final) = match images
+                .entry(fetch(service))
+                .or_insert(Image::Awaited("it has not come in time".into()))
+            {
+                Image::There => return None,
+                Image::Awaited(why) => (why, false),
+                Image::Refused(why) => (why, true),
+            };
+            let (name, image) = (&service.spec.name, &service.spec.template.container.image);
+            Some((format!("service {name} could not start on node {node} with {image}: {why}"), is_final))
+        });
+        lacks.max_by_key(|(_, is_final)| *is_final)
     }
 
     /// Why a move ends before its time: one of its nodes is lost, or the lost node of a failover is
@@ -470,7 +551,7 @@ impl Manager {
     fn step_is_over(&mut self, volume: &str, mut moving: VolumeMove, problem: Option<String>) {
         if let Some(why) = problem.as_ref().filter(|_| moving.is_committed() && !self.is_ready(moving.from)) {
             self.warn(format!("the failover of volume {volume} is tried again: {why}"));
-            let again = Step { which: moving.step, since: self.now.mono + AGAIN, begun: None };
+            let again = Step::new(moving.step, self.now.mono + AGAIN);
             if let Some(lead) = &mut self.lead {
                 lead.volume_moves.steps.insert(volume.to_owned(), again);
             }

@@ -363,3 +363,19 @@ fn backup_and_restore_of_one_volume_do_not_run_together() {
         assert!(refused.message.starts_with("volume data is being"), "{refused:?}");
     }
 }
+
+#[test]
+fn no_service_stops_for_a_node_that_does_not_get_its_image() {
+    for (fetched, why) in
+        [(Some(Err("manifest unknown".to_owned())), "manifest unknown"), (None, "no route to host")]
+    {
+        let (mut world, other) = world(319);
+        let is_away = fetched.is_none();
+        world.agents.get_mut(&other).expect("an agent").fetched = fetched;
+        world.admin(ask(Some(other)));
+        world.run_for(std::time::Duration::from_secs(if is_away { 610 } else { 5 }));
+        let VolumeMove { step, problem, .. } = moving(&world);
+        assert!(step == MoveStep::Done && problem.ends_with(why), "{step:?}: {problem}");
+        assert_eq!(replicas(&world), Mode::Replicated(1));
+    }
+}
