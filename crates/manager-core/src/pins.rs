@@ -252,7 +252,8 @@ impl Manager {
         true
     }
 
-    fn just_said(&self, image: &str) -> Option<ImagePin> {
+    /// What a registry has said of a tag within the last moments.
+    pub(crate) fn just_said(&self, image: &str) -> Option<ImagePin> {
         self.lead.as_ref()?.registries.fresh(image, self.now.mono).cloned()
     }
 

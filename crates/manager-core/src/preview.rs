@@ -7,7 +7,7 @@ use model::{
     id::ServiceId,
     identity::Identity,
     request::{ApiError, Preview, PreviewedMove, PreviewedTask, Reply, Response},
-    service::Slot,
+    service::{ImagePin, Slot},
     task::Task,
 };
 use store::Store;
@@ -79,6 +79,10 @@ impl Manager {
             replaced: active().filter(|task| is_wanted(task) && !next.is_current(task)).map(told).collect(),
             stopped: active().filter(|task| !is_wanted(task)).map(told).collect(),
             moved: Vec::new(),
+            image: match self.just_said(&service.spec.template.container.image) {
+                Some(ImagePin::Digest(image)) => Some(image),
+                _ => None,
+            },
         };
         preview.replaced.sort_by_key(|task| task.slot);
         preview.stopped.sort_by_key(|task| task.slot);

@@ -16,7 +16,7 @@ use crate::{
 
 /// Alerts of a cluster at most.
 pub const MAX_ALERTS: usize = 16;
-/// Causes that are remembered of one alert: what else there is at once is told as a number.
+/// Causes that are remembered of one alert, and named in one message; more are told as a number.
 pub const MAX_TOLD: usize = 64;
 /// Addresses of one mail.
 const MAX_TO: usize = 32;

@@ -539,3 +539,53 @@ fn job_of_a_stack_runs_again_when_its_own_tag_has_moved_and_only_then() {
     assert!(second.iter().any(|id| !first.contains(id)), "{second:?}");
     assert!(deployed().iter().all(|id| second.contains(id)));
 }
+
+/// The migration runs only on a node that has a label, so that it can be held.
+const MIGRATED: &str = r#"
+services:
+  migrate:
+    image: ${IMAGE}
+    command: "work 10 0 migration-${VERSION}"
+    deploy: { placement: { constraints: ["node.labels.migrate==yes"] } }
+  web:
+    image: ${IMAGE}
+    environment: { VERSION: "${VERSION}" }
+    secrets: [password]
+    deploy: { update_config: { monitor: 100ms } }
+    depends_on: { migrate: { condition: service_completed_successfully } }
+secrets: { password: { external: true } }
+"#;
+
+#[test]
+fn stack_that_waits_for_its_migration_keeps_its_image_and_a_new_password() {
+    let Some(place) = Place::start("changes during a migration", &registry::Plan::default()) else { return };
+    place.declare_plain();
+    let (compose, node) = (place.cluster.dir().join("migrated.yaml"), place.cluster.node(0).name());
+    std::fs::write(&compose, MIGRATED).expect("a file");
+    let deploy = |version: &str| {
+        let args = ["stack", "deploy", "--timeout", "3m", "-c", compose.to_str().expect("text"), "app"];
+        let mut command = place.cluster.ctl().command(&args);
+        command.env("VERSION", version).env("IMAGE", place.registry.image("mx/web:prod"));
+        Said::from(tests::command::finish(&mut command).expect("orchctl starts"))
+    };
+    let secret = |args: &[&str], value| assert_eq!(place.cluster.ctl().say_to(args, value).code, 0);
+    secret(&["secret", "create", "password", "-"], "old");
+    place.ok(&["node", "update", node, "--label-add", "migrate=yes"]);
+    assert_eq!(deploy("1").code, 0);
+
+    place.ok(&["node", "update", node, "--label-rm", "migrate"]);
+    let said = std::thread::scope(|scope| {
+        let deploying = scope.spawn(|| deploy("2"));
+        let is_held =
+            || place.say(&["job", "inspect", "app_migrate"]).out.contains("migration-2").then_some(());
+        place.cluster.ask("the second migration", PATIENCE, is_held).expect("it waits");
+        place.move_tag();
+        secret(&["secret", "update", "--detach", "password", "-"], "new");
+        place.ok(&["node", "update", node, "--label-add", "migrate=yes"]);
+        deploying.join().expect("no panic")
+    });
+    assert!(said.code == 0 && said.err.contains("when this deployment began"), "{}", said.all());
+    let history = place.ok(&["service", "history", "app_web"]);
+    assert!(history.contains("password 1 -> 2") && !history.contains("2 -> 1"), "{history}");
+    assert!(place.ok(&["service", "inspect", "app_web"]).contains(&place.first));
+}

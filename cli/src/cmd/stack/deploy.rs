@@ -2,6 +2,7 @@
 
 use std::{
     cmp::Reverse,
+    collections::BTreeMap,
     sync::Arc,
     time::{SystemTime, UNIX_EPOCH},
 };
@@ -98,8 +99,11 @@ pub(super) async fn run(
         changed.push((old.id, Undo::Restore(old.spec.clone())));
         output::note(format!("service {name} is not declared any more and was removed"));
     }
+    let digests = digests_before_jobs(&client, &plan, &present).await;
     for service in &plan.services {
         let known = present.service(&service.name);
+        let kept = with_image_of_start(&client, service, known, digests.get(&service.name)).await;
+        let service = kept.as_ref().unwrap_or(service);
         if service.change == Change::Same {
             // A deployment that is repeated has arrived no more than the first.
             let Some(known) = known.filter(|_| present.unsettled.contains(&service.name)) else { continue };
@@ -189,6 +193,48 @@ pub(super) async fn run(
         });
     }
     Ok(Code::DONE)
+}
+
+/// What the tags mean of services that are updated only when a job has ended, by their names.
+async fn digests_before_jobs(client: &Client, plan: &Plan, present: &Present) -> BTreeMap<String, String> {
+    let mut digests = BTreeMap::new();
+    let later = plan.services.iter().skip_while(|it| it.spec.job.is_none() || it.change == Change::Same);
+    for service in later.filter(|service| service.change == Change::Update) {
+        let Some(known) = present.service(&service.name) else { continue };
+        if known.spec.template != service.spec.template {
+            digests
+                .extend(digest_now(client, known, &service.spec).await.map(|it| (service.name.clone(), it)));
+        }
+    }
+    digests
+}
+
+/// What a declared registry says of a declaration's tag.
+async fn digest_now(client: &Client, known: &Service, spec: &ServiceSpec) -> Option<String> {
+    let image = spec.template.container.image.clone();
+    let deploy = Request::Deploy { service: known.id.to_string(), image, note: Box::default() };
+    client.ask::<Preview>(Request::Preview(Box::new(deploy))).await.ok()?.image
+}
+
+/// The service with the image that its tag meant when the deployment began, if the tag has moved or
+/// gone since: the migration that has run is that image's.
+async fn with_image_of_start(
+    client: &Client,
+    service: &ServicePlan,
+    known: Option<&Service>,
+    digest: Option<&String>,
+) -> Option<ServicePlan> {
+    let digest = digest?;
+    if digest_now(client, known?, &service.spec).await.as_ref() == Some(digest) {
+        return None;
+    }
+    let mut kept = service.clone();
+    let tag = std::mem::replace(&mut kept.spec.template.container.image, digest.clone());
+    output::warn(format!(
+        "{tag} may not be what it was when this deployment began: service {} gets {digest}",
+        service.name
+    ));
+    Some(kept)
 }
 
 /// The first user of a new volume decides its node, before the managers know the others. That is
@@ -499,9 +545,15 @@ async fn declare(
     let mut attempt = 1;
     loop {
         let old = wait::view(client, id.to_string()).await?.0.service;
-        let made = Expected::release_of(&old, spec);
+        let mut spec = ServiceSpec::clone(spec);
+        // A password may have been rotated since the plan was made, as during a migration.
+        for (kind, mount) in spec.template.container.files_mut().filter(|(_, it)| it.version.is_some()) {
+            let mounted = old.spec.template.container.mounts_item(kind, &mount.name).max();
+            mount.version = mount.version.max(mounted);
+        }
+        let made = Expected::release_of(&old, &spec);
         let expected = old.generation;
-        let request = Request::UpdateService { service: id.to_string(), expected, spec: spec.clone() };
+        let request = Request::UpdateService { service: id.to_string(), expected, spec: spec.into() };
         match client.change(request).await {
             Err(failure) if failure.api == Some(ErrorCode::Conflict) && attempt < ATTEMPTS => attempt += 1,
             done => return Ok((done?.1, made)),

@@ -67,7 +67,7 @@ pub struct Surplus {
 }
 
 /// A service and what becomes of it.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Clone, Serialize)]
 pub struct ServicePlan {
     /// The declaration that it is to have.
     #[serde(skip)]

@@ -272,6 +272,9 @@ pub struct Preview {
     /// Of a rebalance: the replicas that move.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub moved: Vec<PreviewedMove>,
+    /// Of a service: its image by digest, where a declared registry has just said what its tag means.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub image: Option<String>,
 }
 
 /// A replica that a rebalance would move.
