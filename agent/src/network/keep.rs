@@ -91,6 +91,7 @@ impl Networks {
         let alias = plan::bridge_alias(self.0.ours.node);
         let bridge = kernel.bridge(&name, alias, plan::bridge_address(network)).await?;
         engine.make_network(network, self.0.ours).await?;
+        kernel.gateway(network, bridge).await?;
         kernel.routes(network, bridge).await
     }
 

@@ -81,6 +81,16 @@ impl Kernel {
         }
     }
 
+    /// Gives a bridge the gateway's address back. The engine sets it when it makes the network and
+    /// when it starts; a network manager may flush it.
+    pub async fn gateway(&self, network: &NetworkRoute, bridge: u32) -> Result<(), String> {
+        let gateway = network.gateway();
+        match self.handle.address().add(bridge, gateway.into(), plan::LENGTH).execute().await {
+            Err(error) if !is(&error, Errno::EXIST) => Err(format!("address {gateway}: {error}")),
+            _ => Ok(()),
+        }
+    }
+
     /// Everything of the network but the node's own part is this host, on its bridge.
     pub async fn routes(&self, network: &NetworkRoute, bridge: u32) -> Result<(), String> {
         for (base, length) in plan::elsewhere(network) {

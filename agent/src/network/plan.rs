@@ -38,9 +38,12 @@ pub fn is_bridge_name(name: &str) -> bool {
         && id.bytes().all(|letter| letter.is_ascii_digit() || letter.is_ascii_lowercase())
 }
 
+/// Bits of a network's prefix.
+pub const LENGTH: u8 = 16;
+
 /// `10.128.0.0/16`
 pub fn whole(network: &NetworkRoute) -> String {
-    format!("{}/16", network.base)
+    format!("{}/{LENGTH}", network.base)
 }
 
 /// `10.128.3.0/24`: this node's containers.

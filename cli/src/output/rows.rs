@@ -416,7 +416,7 @@ pub fn endpoints(view: &EndpointsView) -> String {
     }
     if lines.is_empty() {
         lines.push(format!(
-            "{} has no published port and no network: only its own nodes reach it",
+            "{} has no network and no port on all nodes; a port with mode=host answers on its replicas' nodes",
             view.service
         ));
     }

@@ -97,6 +97,13 @@ fn a_bridge_keeps_its_address_when_ports_come_also_one_of_an_earlier_version() {
         ip(&format!("link add low{number} address 02:00:00:00:00:01 master {bridge} type veth"));
     }
     assert_eq!(bridges(), before);
+
+    // As a network manager may do.
+    let addresses = || ip(&format!("-4 -brief address show dev {new}"));
+    let gateway = addresses().split_whitespace().last().expect("an address").to_owned();
+    ip(&format!("-4 address flush dev {new}"));
+    let is_back = || addresses().contains(&gateway).then_some(());
+    site.cluster.ask("the gateway's address", PATIENCE, is_back).expect("it is mended");
 }
 
 #[test]
