@@ -14,6 +14,9 @@ use crate::{
     output::{age, table::Table},
 };
 
+/// Causes that `alert ls` names of each alert; `--json` has all.
+const NAMED: usize = 5;
+
 /// Runs a command about alerts.
 ///
 /// # Errors
@@ -65,7 +68,9 @@ fn table(views: &[AlertView]) -> Table {
             _ => spec.to.join(", "),
         };
         let about = if spec.about.is_empty() { "everything".into() } else { spec.about.join(", ") };
-        let told: Vec<&str> = told.iter().map(|told| &*told.name).collect();
+        let more = told.len().checked_sub(NAMED).filter(|more| *more > 0).map(|more| format!("{more} more"));
+        let told: Vec<&str> =
+            told.iter().take(NAMED).map(|told| &*told.name).chain(more.as_deref()).collect();
         table.row([spec.name.clone(), to, about, age::age(spec.after), told.join(", "), problem.clone()]);
     }
     table

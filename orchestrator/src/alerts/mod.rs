@@ -168,6 +168,7 @@ async fn tell(control: &Control, caller: &Caller, view: AlertView, seen: &Overvi
     let (told, problem) = match sent.and_then(taken) {
         Ok(refused) => {
             desk.pause = None;
+            desk.history.sent(&news);
             let has_room = desk.deferred.len() < MAX_DEFERRED;
             let problem = left_out(refused.iter().filter(|one| !(one.is_transient && has_room)));
             desk.deferred.extend(Deferred::of(message, refused, Instant::now()).filter(|_| has_room));

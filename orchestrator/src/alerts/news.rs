@@ -25,6 +25,8 @@ pub struct History {
 struct Span {
     began: ClusterTime,
     ended: Option<ClusterTime>,
+    /// It was in a message, and found no room among the causes that are remembered.
+    unkept: bool,
 }
 
 impl History {
@@ -36,13 +38,13 @@ impl History {
             for key in from(problem.level).map(|level| (problem.kind.clone(), problem.name.clone(), level)) {
                 // A new leader has only the problem's own word.
                 let first = if self.has_looked { now } else { problem.since };
-                let began = before.remove(&key).filter(is_recent).map_or(first, |span| span.began);
-                self.spans.insert(key, Span { began, ended: None });
+                let span = before.remove(&key).filter(is_recent).unwrap_or(Span::since(first));
+                self.spans.insert(key, Span { ended: None, ..span });
             }
         }
         for told in told {
             for key in from(told.level()).map(|level| (told.kind.clone(), told.name.clone(), level)) {
-                let known = before.remove(&key).unwrap_or(Span { began: now, ended: None });
+                let known = before.remove(&key).unwrap_or(Span::since(now));
                 self.spans.entry(key).or_insert(known.end(now));
             }
         }
@@ -52,12 +54,30 @@ impl History {
         self.has_looked = true;
     }
 
+    /// A message has arrived.
+    pub fn sent(&mut self, news: &News<'_>) {
+        for problem in &news.unkept {
+            for level in LEVELS.into_iter().filter(|level| *level >= problem.level) {
+                let key = (problem.kind.clone(), problem.name.clone(), level);
+                self.spans.entry(key).and_modify(|span| span.unkept = true);
+            }
+        }
+    }
+
+    fn is_unkept(&self, problem: &Problem) -> bool {
+        self.span(&problem.kind, &problem.name, problem.level).is_some_and(|span| span.unkept)
+    }
+
     fn span(&self, kind: &str, name: &str, level: Level) -> Option<&Span> {
         self.spans.get(&(kind.to_owned(), name.to_owned(), level))
     }
 }
 
 impl Span {
+    fn since(began: ClusterTime) -> Self {
+        Self { began, ended: None, unkept: false }
+    }
+
     fn end(self, now: ClusterTime) -> Self {
         Self { ended: self.ended.or(Some(now)), ..self }
     }
@@ -76,6 +96,8 @@ pub struct News<'a> {
     pub over: Vec<Told>,
     /// What is remembered once the message has arrived.
     pub told: Vec<Told>,
+    /// What is or was named or counted, and finds no room in `told`.
+    unkept: Vec<&'a Problem>,
 }
 
 /// `None`: nothing is due. What has lasted for as long as the alert says is told, with all that has lasted half as long: what
@@ -102,7 +124,8 @@ pub fn news<'a>(
     let mut untold: Vec<(&Problem, Duration)> = problems.iter().filter(is_about).filter_map(lasts).collect();
     let finds_room =
         |problem: &Problem| view.told.iter().filter(|told| told.level() <= problem.level).count() < MAX_TOLD;
-    let is_due = untold.iter().any(|(problem, lasts)| *lasts >= spec.after && finds_room(problem));
+    let is_news = |problem: &Problem| finds_room(problem) || !history.is_unkept(problem);
+    let is_due = untold.iter().any(|(problem, lasts)| *lasts >= spec.after && is_news(problem));
     untold.retain(|(_, lasts)| is_due && *lasts >= spec.after / 2);
     let mut new: Vec<&Problem> = untold.into_iter().map(|(problem, _)| problem).collect();
 
@@ -126,15 +149,19 @@ pub fn news<'a>(
         Told { kind: kind.clone(), name: name.clone(), down: false, degraded: false, since: *since }
             .at(*level)
     }));
-    // An outage takes the place of something minor. What finds no room would be due for ever.
+    // An outage takes the place of something minor.
     if told.len() > MAX_TOLD {
         told.sort_by_key(Told::level);
         told.truncate(MAX_TOLD);
     }
     let due = new.len();
-    new.retain(|problem| told.iter().any(|told| is(told, problem)));
+    let is_kept = |problem: &Problem| told.iter().any(|told| is(told, problem));
+    let before = problems.iter().filter(|problem| view.told.iter().any(|told| is(told, problem)));
+    let unkept = new.iter().copied().chain(before).filter(|problem| !is_kept(problem)).collect();
+    new.retain(|problem| is_kept(problem) || !history.is_unkept(problem));
+    new.truncate(MAX_TOLD);
     let is_same = told.len() == view.told.len() && told.iter().all(|told| view.told.contains(told));
-    (!is_same).then_some(News { more: due - new.len(), new, back, over, told })
+    (!is_same || !new.is_empty()).then_some(News { more: due - new.len(), new, back, over, told, unkept })
 }
 
 #[cfg(test)]
@@ -180,6 +207,7 @@ mod tests {
         let over = news.over.iter().map(|told| format!("-{}", told.name));
         let back = news.back.iter().map(|problem| format!("~{}", problem.name));
         let text = new.chain(back).chain(over).collect::<Vec<_>>().join(" ");
+        history.sent(&news);
         view.told = news.told;
         text
     }
@@ -245,6 +273,17 @@ mod tests {
     }
 
     #[test]
+    fn outage_is_told_once_although_all_places_are_taken_by_others() {
+        let (mut view, mut history) = (view(&[]), History::default());
+        let mut all: Vec<Problem> = (0..100).map(|n| problem(&format!("s{n}"), Level::Down, 0)).collect();
+        tell(&mut view, &all, 60, &mut history);
+        all.push(problem("ispyb", Level::Down, 70));
+        assert_eq!(tell(&mut view, &all, 70, &mut history), "");
+        assert_eq!(tell(&mut view, &all, 100, &mut history), "+ispyb");
+        assert_eq!(news(&view, &all, at(200), &mut history), None);
+    }
+
+    #[test]
     fn a_new_leader_tells_nothing_twice_and_forgets_no_end() {
         let (mut view, mut history) = (view(&[]), History::default());
         let web = [problem("web", Level::Down, 0)];
@@ -275,6 +314,7 @@ mod tests {
             (0..1_000).map(|number| problem(&format!("s{number}"), Level::Down, 0)).collect();
         let told = news(&view, &all, at(60), &mut history).expect("due");
         assert_eq!((told.new.len(), told.more, told.told.len()), (MAX_TOLD, 1_000 - MAX_TOLD, MAX_TOLD));
+        history.sent(&told);
         view.told = told.told;
         assert_eq!(tell(&mut view, &all, 62, &mut history), "");
     }

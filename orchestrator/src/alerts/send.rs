@@ -180,7 +180,10 @@ fn written(spec: &AlertSpec, message: &Message) -> Result<Mail, String> {
     let mailbox = |text: &String| {
         text.parse::<Mailbox>().map_err(|error| format!("{text:?} is no address of mail: {error}"))
     };
-    let subject: String = format!("[Orch] {}", message.summary).chars().take(MAX_SUBJECT).collect();
+    // The count at its end tells an outage of many from that of one.
+    let count = message.summary.rfind(" (and ").filter(|_| message.summary.ends_with(" more)"));
+    let (first, count) = message.summary.split_at(count.unwrap_or(message.summary.len()));
+    let subject = format!("[Orch] {first}").chars().take(MAX_SUBJECT).collect::<String>() + count;
     let from = mailbox(&spec.from)?;
     let id = format!("<{}.{}@{}>", message.id, message.alert, from.email.domain());
     let mut mail =
