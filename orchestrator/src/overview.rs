@@ -129,7 +129,8 @@ impl Seen {
     /// What waits, by what it is about, the worst first.
     fn problems(&self) -> Vec<Problem> {
         let mut all: BTreeMap<(&str, &str), Vec<&Waiting>> = BTreeMap::new();
-        for waiting in &self.status.waiting {
+        // Those are of services that are listed.
+        for waiting in self.status.waiting.iter().filter(|it| !it.what.ends_with(" more replicas")) {
             all.entry(self.of_cron(subject(&waiting.what))).or_default().push(waiting);
         }
         let mut all: Vec<Problem> =

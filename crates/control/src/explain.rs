@@ -97,16 +97,18 @@ pub fn waiting(store: &Store) -> Vec<Waiting> {
     list.extend(volumes().filter_map(|volume| volume_backup::lost(store, volume)));
     list.extend(volumes().filter_map(|volume| failover::happened(store, volume)));
     let (all, mut kept, mut subjects) = (list.len(), 0, BTreeSet::new());
+    let mut hides_subjects = false;
     list.retain(|waiting| {
         let subject = waiting.what.split(" slot ").next().unwrap_or_default();
-        let most = if subjects.insert(subject.to_owned()) { MAX_SUBJECTS } else { MAX_WAITING };
-        let stays = kept < most;
+        let is_first = subjects.insert(subject.to_owned());
+        let stays = kept < if is_first { MAX_SUBJECTS } else { MAX_WAITING };
+        hides_subjects |= is_first && !stays;
         kept += usize::from(stays);
         stays
     });
     let more = all - list.len();
     if more > 0 {
-        let what = format!("{more} more");
+        let what = format!("{more} {}", if hides_subjects { "more" } else { "more replicas" });
         list.push(Waiting { what, why: "see `orchctl ps`".into(), since: store.time() });
     }
     list
@@ -579,6 +581,10 @@ fn rollout_sentence(store: &Store, service: &Service) -> Option<String> {
             let state = hook.map_or_else(
                 || match frozen_behind(store, service) {
                     Some(why) => format!("waits for {why}"),
+                    None if store.tasks_of_slot(service.id, Slot::HOOK).any(Task::is_active) => {
+                        "waits for the migration of an earlier release, which `orchctl deploy abort` stops"
+                            .to_owned()
+                    }
                     None => "has not begun".to_owned(),
                 },
                 |task| format!("is {}{}", task.observed.state, with_cause(task)),

@@ -537,7 +537,7 @@ fn many_replicas_that_wait_hide_no_other_service() {
     world.settle();
     let waiting = control::waiting(&world.store);
     let last: Vec<&str> = waiting[99..].iter().map(|waiting| &*waiting.what).collect();
-    assert_eq!(last, ["service many slot 100", "service one slot 1", "50 more"]);
+    assert_eq!(last, ["service many slot 100", "service one slot 1", "50 more replicas"]);
 }
 
 #[test]
