@@ -24,7 +24,8 @@ pub async fn run(session: &Session, command: CronCommand) -> Result<Code, Failur
     match command {
         CronCommand::Set(set) => self::set(session, &set).await?,
         CronCommand::Ls(flags) => {
-            let crons = crons(&session.client()?).await?;
+            let mut crons = crons(&session.client()?).await?;
+            crons.sort_by(|one, other| one.spec.name.cmp(&other.spec.name));
             let name = |cron: &Cron| cron.spec.name.clone();
             session.list(&flags, &crons, name, || jobs::crons(&crons, age::now()))?;
         }

@@ -32,7 +32,8 @@ pub async fn run(session: &Session, command: NetworkCommand) -> Result<Code, Fai
             session.print(&views.first(), || id);
         }
         NetworkCommand::Ls(flags) => {
-            let views = views(&client, Request::ListNetworks).await?;
+            let mut views = views(&client, Request::ListNetworks).await?;
+            views.sort_by(|one, other| one.network.spec.name.cmp(&other.network.spec.name));
             let id = |view: &NetworkView| view.network.id.to_string();
             session.list(&flags, &views, id, || rows::networks(&views))?;
         }

@@ -33,7 +33,7 @@ pub fn draft(create: &Create, base: ServiceSpec) -> Result<(ServiceSpec, Problem
         spec.name.clone_from(name);
     }
     if spec.name.is_empty() {
-        problems.add("--name", "a service needs a name");
+        problems.add("--name", "a name is needed");
     }
     if let Some(image) = &create.image {
         spec.template.container.image.clone_from(image);

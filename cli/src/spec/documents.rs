@@ -120,7 +120,7 @@ fn parse(path: &Path, text: &str) -> Result<Vec<Value>, String> {
         serde_json::Deserializer::from_str(text)
             .into_iter()
             .collect::<Result<_, _>>()
-            .map_err(|error| format!("is no JSON: {error}"))?
+            .or_else(|error| serde_saphyr::from_multiple(text).map_err(|_| format!("is no JSON: {error}")))?
     } else {
         match serde_saphyr::from_multiple::<Value>(text) {
             Ok(trees) if trees.iter().all(Value::is_object) => trees,
@@ -188,6 +188,12 @@ mod tests {
                 assert_eq!(read, some, "{name}:\n{text}");
             }
         }
+    }
+
+    #[test]
+    fn yaml_may_begin_like_json() {
+        let trees = parse(Path::new("a.yaml"), "{\"name\": \"a\"}\n---\n{name: b}\n");
+        assert_eq!(trees, Ok(vec![json!({ "name": "a" }), json!({ "name": "b" })]));
     }
 
     #[test]

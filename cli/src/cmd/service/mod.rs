@@ -47,7 +47,8 @@ pub async fn run(session: &Session, command: ServiceCommand) -> Result<Code, Fai
 
 async fn list(session: &Session, flags: &ListFlags) -> Result<Code, Failure> {
     let rows = rows(&session.client()?).await?;
-    let rows: Vec<_> = rows.into_iter().filter(|row| row.service.job.is_none()).collect();
+    let mut rows: Vec<_> = rows.into_iter().filter(|row| row.service.job.is_none()).collect();
+    rows.sort_by(|one, other| one.service.spec.name.cmp(&other.service.spec.name));
     session.list(flags, &rows, |row| row.service.id.to_string(), || rows::services(&rows))?;
     Ok(Code::DONE)
 }
