@@ -187,9 +187,8 @@ impl Executor {
                 }
             }
             Action::OpenExec { connection, stream, container, exec } => {
-                if let Some(address) = self.current(connection).map(|current| current.address.clone()) {
-                    self.spawn(self.execs.clone().run(address, exec::Wanted { stream, container, exec }));
-                }
+                let address = self.current(connection).map(|current| current.address.clone());
+                self.spawn(self.execs.clone().run(address, exec::Wanted { stream, container, exec }));
             }
             Action::Mesh(mut config) => {
                 self.files.locate_certificates(&mut config.table);

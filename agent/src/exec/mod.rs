@@ -103,8 +103,19 @@ impl Execs {
         self.stop.cancel();
     }
 
-    /// Runs one command to its end, whichever comes first.
-    pub async fn run(self, address: String, wanted: Wanted) {
+    /// Runs one command to its end, whichever comes first. `address`: of the manager that asked;
+    /// `None` when its connection has ended.
+    pub async fn run(self, address: Option<String>, wanted: Wanted) {
+        let read = wanted.container.clone().filter(|_| wanted.exec.work.is_in_previous());
+        if let Some(address) = address {
+            self.carry(address, wanted).await;
+        }
+        if let Some(container) = read {
+            drop(self.events.send(Event::ReadEnded { container }).await);
+        }
+    }
+
+    async fn carry(&self, address: String, wanted: Wanted) {
         let number = wanted.stream;
         let (client, frames) = mpsc::channel::<Frame>(FRAMES);
         let pushes = ReceiverStream::new(frames);
@@ -171,7 +182,7 @@ impl Execs {
                 engine.end(&container, &id).await;
                 code
             }
-            Work::Read { path, .. } => {
+            Work::Read { path } | Work::ReadPrevious { path } => {
                 self.within(bounds, files::read(engine, &container, path, from, to)).await
             }
             Work::Write { path } => {

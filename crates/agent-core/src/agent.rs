@@ -197,6 +197,7 @@ impl Agent {
                 let freed = self.pending.stored(sequence);
                 self.dirty.extend(freed);
             }
+            Event::ReadEnded { container } => self.read_ended(&container),
             Event::MeshUp => self.mesh_up(),
             Event::MeshDown { reason } => self.mesh_down(&reason),
             Event::Problems { of, problems } => self.note_problems(of, problems),

@@ -53,6 +53,8 @@ pub(crate) struct Container {
     pub told_standby: Option<bool>,
     /// How the hook that told it so has failed; empty if it has not.
     pub hook_failure: Box<str>,
+    /// Copies from it that are under way after its end.
+    pub readers: u8,
     /// It ran already when this agent first saw it.
     pub adopted: bool,
     /// It was adopted, and may have had clients before.
@@ -90,6 +92,7 @@ impl Container {
             remedied: None,
             told_standby: Some(false),
             hook_failure: Box::default(),
+            readers: 0,
             adopted: false,
             was_ready: false,
             probing: None,

@@ -104,6 +104,11 @@ pub enum Event {
         /// The answer; an error is one short line.
         answer: Result<(), String>,
     },
+    /// A copy from a container that has ended is over, well or not: the answer to each `OpenExec` for one.
+    ReadEnded {
+        /// The engine's id.
+        container: String,
+    },
     /// The secrets and configs of a task are kept (answer to `KeepFiles`), or cannot be and why.
     FilesKept {
         /// Whose.

@@ -115,10 +115,29 @@ impl Agent {
                 self.actions.push_back(Action::OpenStats { connection, stream, tasks, follow });
             }
             ManagerMessage::OpenExec { stream, task, exec } => {
-                let containers = self.tasks.get(&task).into_iter().flat_map(|task| &task.containers);
-                let fit = containers.filter(|(_, c)| !exec.work.is_in_previous() || c.phase == Phase::Ended);
-                let container = fit.max_by_key(|(_, c)| c.attempt).map(|(id, _)| id.clone());
+                let container = match exec.work.is_in_previous() {
+                    true => self.begin_read(task),
+                    false => self.containers_of(task).pop().map(|(_, container)| container),
+                };
                 self.actions.push_back(Action::OpenExec { connection, stream, container, exec });
+            }
+        }
+    }
+
+    /// A task's container that ended last; it stays until [`Self::read_ended`].
+    fn begin_read(&mut self, task: model::id::TaskId) -> Option<String> {
+        let containers = self.tasks.get_mut(&task)?.containers.iter_mut();
+        let (id, container) =
+            containers.filter(|(_, c)| c.phase == Phase::Ended).max_by_key(|(_, c)| c.attempt)?;
+        container.readers = container.readers.saturating_add(1);
+        Some(id.clone())
+    }
+
+    pub(crate) fn read_ended(&mut self, container: &str) {
+        for (id, task) in &mut self.tasks {
+            if let Some(container) = task.containers.get_mut(container) {
+                container.readers = container.readers.saturating_sub(1);
+                self.dirty.insert(*id);
             }
         }
     }

@@ -170,7 +170,8 @@ fn tidy(task: &Task, now: Instant) -> Step {
     let useless = || task.containers.iter().filter(|(_, c)| c.phase != Phase::Running && !is_live(c));
     let ended = useless().filter(|(_, c)| c.phase == Phase::Ended);
     let kept = ended.max_by_key(|(_, c)| c.attempt).filter(|_| task.is_kept()).map(|(id, _)| id);
-    match useless().find(|(id, _)| Some(*id) != kept) {
+    // The engine holds the removal of one that is read, and the next start would wait behind that.
+    match useless().find(|(id, c)| Some(*id) != kept && c.readers == 0) {
         Some((id, _)) => paused(task, Call::Remove { container: id.clone() }, now),
         None => Step::Idle,
     }

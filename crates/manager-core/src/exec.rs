@@ -223,6 +223,16 @@ impl Manager {
                     "task {label} has no container that has ended: orchctl ps {service}"
                 ));
             }
+            let template = self.store.service(task.service).and_then(|it| it.template_of(task.template));
+            // The engine reads no container that it cannot mount.
+            if task.observed.state.is_terminal()
+                && template.is_some_and(|it| it.container.files().next().is_some())
+            {
+                return conflict(format!(
+                    "task {label} has ended for good, and without its secrets and configs, which are wiped, the engine \
+                     cannot read its container"
+                ));
+            }
         } else if task.observed.state != TaskState::Running || task.desired != DesiredState::Running {
             let state = if task.observed.state == TaskState::Running {
                 "being stopped".to_owned()

@@ -51,10 +51,12 @@ pub enum Work {
     Read {
         /// Absolute.
         path: String,
-        /// From the task's container that ended last, whether or not another runs. Agents know it
-        /// since version 14 of their conversation.
-        #[serde(default)]
-        previous: bool,
+    },
+    /// The same from the task's container that ended last, whether or not another runs. Agents know
+    /// it since version 14 of their conversation.
+    ReadPrevious {
+        /// Absolute.
+        path: String,
     },
     /// Unpack a tar archive. The agent says first whether the path is a directory ([`Frame::Found`]): then the archive is unpacked in it,
     /// else beside it, where its first name should be the path's last one.
@@ -122,7 +124,7 @@ impl Work {
     pub fn verb(&self) -> &'static str {
         match self {
             Self::Run(_) => "exec",
-            Self::Read { .. } => "copy from",
+            Self::Read { .. } | Self::ReadPrevious { .. } => "copy from",
             Self::Write { .. } => "copy to",
             Self::Forward { .. } => "forward to",
             Self::Data(work) => work.task.verb(),
@@ -132,7 +134,7 @@ impl Work {
 
     /// Whether it is done in the task's container that ended last.
     pub fn is_in_previous(&self) -> bool {
-        matches!(self, Self::Read { previous: true, .. })
+        matches!(self, Self::ReadPrevious { .. })
     }
 
     /// What it is done to, as the audit calls it.
@@ -148,7 +150,7 @@ impl Work {
     pub fn user(&self) -> Option<&str> {
         match self {
             Self::Run(program) => program.user.as_deref(),
-            Self::Read { .. } | Self::Write { .. } => Some("0"),
+            Self::Read { .. } | Self::ReadPrevious { .. } | Self::Write { .. } => Some("0"),
             Self::Forward { .. } | Self::Data(_) | Self::Load(_) => None,
         }
     }
@@ -158,8 +160,8 @@ impl fmt::Display for Work {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Run(program) => f.write_str(&program.command.join(" ")),
-            Self::Read { path, previous: true } => write!(f, "{path} of the container that ended last"),
-            Self::Read { path, .. } | Self::Write { path } => f.write_str(path),
+            Self::ReadPrevious { path } => write!(f, "{path} of the container that ended last"),
+            Self::Read { path } | Self::Write { path } => f.write_str(path),
             Self::Forward { ports } => {
                 let ports: Vec<String> = ports.iter().map(ToString::to_string).collect();
                 write!(f, "port {}", ports.join(", "))

@@ -299,6 +299,7 @@ fn file_is_copied_from_the_container_that_ended_last() {
     assert!(early.code == CONFLICT && early.err.contains("no container that has ended"), "{early:?}");
 
     site.ok(&["exec", "box.2", "--", "sh", "-c", "echo heap >/tmp/dump"]);
+    site.ok(&["exec", "box.2", "--", "sh", "-c", &format!("head -c {MUCH} /dev/zero >/tmp/large")]);
     let second = site.running("box").into_iter().find(|container| container.slot == "2").expect("it runs");
     site.node().engine().docker(&["kill", &second.id]).expect("killed");
     let is_new = || {
@@ -309,6 +310,22 @@ fn file_is_copied_from_the_container_that_ended_last() {
     let copied = copy("box:/tmp/dump");
     assert!(copied.code == 0 && copied.err.contains("box.2"), "{copied:?}");
     assert_eq!(std::fs::read_to_string(&dump).expect("it is there"), "heap\n");
+
+    // A copy that takes long holds up no restart, and its container is removed afterwards.
+    let mut slow = site.cluster.ctl().command(&["cp", "--previous", "box.2:/tmp/large", "-"]);
+    let mut slow = slow.stdout(Stdio::piped()).spawn().expect("it starts");
+    let mut output = slow.stdout.take().expect("piped");
+    output.read_exact(&mut [0; 512]).expect("it has begun");
+    let of_slot = || site.running("box").into_iter().find(|container| container.slot == "2");
+    let killed = of_slot().expect("it runs");
+    site.node().engine().docker(&["kill", &killed.id]).expect("killed");
+    site.cluster
+        .ask("its successor", PATIENCE, || of_slot().filter(|it| it.id != killed.id))
+        .expect("it runs");
+    assert!(std::io::copy(&mut output, &mut std::io::sink()).expect("read") > MUCH as u64);
+    assert!(slow.wait().expect("it ended").success());
+    let is_gone = || site.node().engine().inspect(&second.id, "{{.Id}}").is_err().then_some(());
+    site.cluster.ask("the removal of what was read", PATIENCE, is_gone).expect("it is gone");
 }
 
 #[test]

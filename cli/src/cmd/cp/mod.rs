@@ -56,7 +56,8 @@ pub async fn run(session: &Session, cp: Cp) -> Result<Code, Failure> {
     let (from, to) = (End::of(&cp.from), End::of(&cp.to));
     let (task, work) = match (&from, &to) {
         (End::There { task, path }, End::Here(_) | End::Archive) => {
-            (task, Work::Read { path: path.clone(), previous: cp.previous })
+            let path = path.clone();
+            (task, if cp.previous { Work::ReadPrevious { path } } else { Work::Read { path } })
         }
         (End::Here(_) | End::Archive, End::There { .. }) if cp.previous => {
             return Err(Failure::invalid("--previous: nothing is copied into a container that has ended"));

@@ -119,7 +119,9 @@ pub(super) fn container(problems: &mut Problems, path: &str, spec: &ContainerSpe
 pub(super) fn exec_work(problems: &mut Problems, exec: &Exec) {
     match &exec.work {
         Work::Run(program) => self::program(problems, program),
-        Work::Read { path, .. } | Work::Write { path } => problems.judge("path", text::absolute_path(path)),
+        Work::Read { path } | Work::ReadPrevious { path } | Work::Write { path } => {
+            problems.judge("path", text::absolute_path(path))
+        }
         Work::Forward { ports } => {
             let right = (1..=MAX_PORTS).contains(&ports.len()) && !ports.contains(&0);
             problems.ensure(right, "ports", || format!("name 1 to {MAX_PORTS} ports"));
