@@ -12,7 +12,10 @@ use model::{
 };
 use planted::Bug;
 
-use super::cursor::{self, Next};
+use super::{
+    bound,
+    cursor::{self, Next},
+};
 use crate::{
     pass::{Fill, Key, Pass},
     reconcile::slot::is_on_lost_node,
@@ -44,6 +47,14 @@ pub(super) fn next(pass: &mut Pass<'_>, service: &Service, slots: usize) -> Opti
         let why = format!("the pre-deploy hook {}{}", task.observed.state, with_cause(task));
         return Some(cursor::give_up(service, rollout, &[], &why, pass.now));
     }
+    // No other begins unasked on what a migration has left halfway while this release waited.
+    let broke = |task: &&Task| task.observed.state == TaskState::Failed && task.since > rollout.begun();
+    if let Some(task) =
+        tasks().filter(broke).find(|task| live.is_none() && migrates_until(service, task).is_some())
+    {
+        let why = format!("the migration of release {} failed{}", task.template.0, with_cause(task));
+        return Some(cursor::give_up(service, rollout, &[], &why, pass.now));
+    }
     // Correcting a hook makes no new release.
     if live.is_none() && rollout.hook != service.spec.update.pre_deploy {
         return Some(Next::Change(Rollout {
@@ -62,6 +73,11 @@ pub(super) fn next(pass: &mut Pass<'_>, service: &Service, slots: usize) -> Opti
         return Some(cursor::give_up(service, rollout, &[], &why, pass.now));
     }
     let migrates_until = live.filter(|_| ours.is_none()).and_then(|other| migrates_until(service, other));
+    // Its own hook and its replicas have all of their time afterwards.
+    let deadline = migrates_until.map(|until| until + bound::whole(service, rollout, slots));
+    if rollout.deadline < deadline {
+        return Some(Next::Change(Rollout { deadline, ..rollout.clone() }));
+    }
     let begins = ours.map(|task| task.created).or(migrates_until);
     let over = begins.map_or(rollout.begun(), |at| at.max(rollout.begun())) + hook.timeout;
     if (live.is_some() && over <= pass.now) || cursor::is_late(rollout, pass.now) {
