@@ -119,7 +119,7 @@ impl Manager {
     fn fetch_settled(&mut self, fetch: Fetch, outcome: Result<(), String>) {
         let now = self.stamps.peek(self.now);
         if let Some(lead) = &mut self.lead {
-            lead.volume_moves.fetched(&fetch, &outcome);
+            lead.volume_moves.fetched(&fetch, &outcome, self.now.mono);
             lead.control.fetches().settled(fetch, outcome.map(|()| now));
             lead.note(&Change::Service(fetch.service), &self.store);
         }

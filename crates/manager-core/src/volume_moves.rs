@@ -80,7 +80,11 @@ impl VolumeMoves {
     }
 
     /// A node has an image, or will not get it.
-    pub(crate) fn fetched(&mut self, fetch: &Fetch, outcome: &Result<(), String>) {
+    pub(crate) fn fetched(&mut self, fetch: &Fetch, outcome: &Result<(), String>, now: Instant) {
+        // The step's own patience begins now.
+        for step in self.steps.values_mut().filter(|step| step.images.contains_key(fetch)) {
+            step.since = now;
+        }
         self.note(fetch, || outcome.clone().map_or_else(Image::Refused, |()| Image::There));
     }
 
