@@ -64,8 +64,11 @@ impl History {
         }
     }
 
-    fn is_unkept(&self, problem: &Problem) -> bool {
-        self.span(&problem.kind, &problem.name, problem.level).is_some_and(|span| span.unkept)
+    /// The worst that was told of a cause which is not remembered in the state.
+    fn unkept(&self, problem: &Problem) -> Option<Level> {
+        LEVELS
+            .into_iter()
+            .find(|level| self.span(&problem.kind, &problem.name, *level).is_some_and(|span| span.unkept))
     }
 
     fn span(&self, kind: &str, name: &str, level: Level) -> Option<&Span> {
@@ -111,9 +114,12 @@ pub fn news<'a>(
     let spec = &view.alert.spec;
     history.look(problems, &view.told, now);
     let is = |told: &Told, problem: &Problem| told.kind == problem.kind && told.name == problem.name;
+    let finds_room =
+        |problem: &Problem| view.told.iter().filter(|told| told.level() <= problem.level).count() < MAX_TOLD;
     // For how long it has been worse than the receiver knows.
     let lasts = |problem: &'a Problem| {
         let known = view.told.iter().find(|told| is(told, problem)).map(Told::level);
+        let known = known.or_else(|| history.unkept(problem).filter(|_| !finds_room(problem)));
         let worse = LEVELS.into_iter().rfind(|level| known.is_none_or(|known| *level < known))?;
         let span = history.span(&problem.kind, &problem.name, worse).filter(|span| span.ended.is_none())?;
         Some((problem, now.since(span.began)))
@@ -122,10 +128,7 @@ pub fn news<'a>(
     let is_own = |problem: &Problem| problem.kind == "alert" && problem.name == spec.name;
     let is_about = |problem: &&Problem| spec.is_about(&problem.name) && !problem.frozen && !is_own(problem);
     let mut untold: Vec<(&Problem, Duration)> = problems.iter().filter(is_about).filter_map(lasts).collect();
-    let finds_room =
-        |problem: &Problem| view.told.iter().filter(|told| told.level() <= problem.level).count() < MAX_TOLD;
-    let is_news = |problem: &Problem| finds_room(problem) || !history.is_unkept(problem);
-    let is_due = untold.iter().any(|(problem, lasts)| *lasts >= spec.after && is_news(problem));
+    let is_due = untold.iter().any(|(_, lasts)| *lasts >= spec.after);
     untold.retain(|(_, lasts)| is_due && *lasts >= spec.after / 2);
     let mut new: Vec<&Problem> = untold.into_iter().map(|(problem, _)| problem).collect();
 
@@ -154,11 +157,12 @@ pub fn news<'a>(
         told.sort_by_key(Told::level);
         told.truncate(MAX_TOLD);
     }
-    let due = new.len();
     let is_kept = |problem: &Problem| told.iter().any(|told| is(told, problem));
     let before = problems.iter().filter(|problem| view.told.iter().any(|told| is(told, problem)));
     let unkept = new.iter().copied().chain(before).filter(|problem| !is_kept(problem)).collect();
-    new.retain(|problem| is_kept(problem) || !history.is_unkept(problem));
+    // What was told before and only hoped for a place that has become free is no news.
+    new.retain(|problem| is_kept(problem) || history.unkept(problem).is_none_or(|told| problem.level < told));
+    let due = new.len();
     new.truncate(MAX_TOLD);
     let is_same = told.len() == view.told.len() && told.iter().all(|told| view.told.contains(told));
     (!is_same || !new.is_empty()).then_some(News { more: due - new.len(), new, back, over, told, unkept })
@@ -279,6 +283,7 @@ mod tests {
         tell(&mut view, &all, 60, &mut history);
         all.push(problem("ispyb", Level::Down, 70));
         assert_eq!(tell(&mut view, &all, 70, &mut history), "");
+        assert_eq!(news(&view, &all, at(100), &mut history).map(|news| news.more), Some(0));
         assert_eq!(tell(&mut view, &all, 100, &mut history), "+ispyb");
         assert_eq!(news(&view, &all, at(200), &mut history), None);
     }
