@@ -20,6 +20,7 @@ use model::session::Usage;
 use super::{
     Engine,
     error::{Doing, sorted},
+    view,
 };
 use crate::ours::Ours;
 
@@ -58,13 +59,18 @@ impl Engine {
     }
 }
 
-/// `None`: it has ended meanwhile.
+/// `None`: it has ended meanwhile, or is no task's.
 async fn used_by(client: &Docker, container: ContainerSummary) -> Option<Used> {
     let id = container.id?;
+    let labels = container.labels.unwrap_or_default();
+    if view::labels(&labels, container.image.as_ref()).is_none() {
+        // Somebody's copy, or a list names the image by its id because the tag has moved.
+        let image = client.inspect_container(&id, None).await.ok()?.config?.image;
+        view::labels(&labels, image.as_ref())?;
+    }
     // Otherwise the engine takes a second to compare two readings.
     let options = StatsOptionsBuilder::new().stream(false).one_shot(true).build();
     let stats = client.stats(&id, Some(options)).next().await?.ok()?;
-    let labels = container.labels.unwrap_or_default();
     let label = |key| labels.get(key).cloned().unwrap_or_default();
     let (service, slot) = (label(SERVICE_NAME), label(SLOT));
     let throttling = stats.cpu_stats.as_ref().and_then(|cpu| cpu.throttling_data.as_ref());

@@ -131,6 +131,7 @@ fn container_from_a_commit_of_a_replica_is_somebody_elses() {
         engine.docker(&["run", "--detach", "--name", name, "debug/web"]).expect("it runs");
     }
     let copy = state("lasting");
+    assert_eq!(site.ok(&["stats", "--no-stream"]).matches("web.1").count(), 1);
     engine.docker(&["rm", "--force", "brief"]).expect("removed");
     tests::wait::steadily("the replica to run on", CALM, || state(&replica.id) == before)
         .expect("not its end");
