@@ -2,7 +2,6 @@
 
 use std::{
     cmp::Reverse,
-    collections::BTreeMap,
     sync::Arc,
     time::{SystemTime, UNIX_EPOCH},
 };
@@ -21,6 +20,7 @@ use model::{
 
 use super::{
     admit::{Quotas, ask_ahead},
+    migrations::{digests_before_jobs, no_job_runs_ahead, with_image_of_start},
     plan::{Change, Plan, Present, ServicePlan, Surplus, is_of, stamp},
     present, present_with_tags, services,
 };
@@ -195,48 +195,6 @@ pub(super) async fn run(
     Ok(Code::DONE)
 }
 
-/// What the tags mean of services that are updated only when a job has ended, by their names.
-async fn digests_before_jobs(client: &Client, plan: &Plan, present: &Present) -> BTreeMap<String, String> {
-    let mut digests = BTreeMap::new();
-    let later = plan.services.iter().skip_while(|it| it.spec.job.is_none() || it.change == Change::Same);
-    for service in later.filter(|service| service.change == Change::Update) {
-        let Some(known) = present.service(&service.name) else { continue };
-        if known.spec.template != service.spec.template {
-            digests
-                .extend(digest_now(client, known, &service.spec).await.map(|it| (service.name.clone(), it)));
-        }
-    }
-    digests
-}
-
-/// What a declared registry says of a declaration's tag.
-async fn digest_now(client: &Client, known: &Service, spec: &ServiceSpec) -> Option<String> {
-    let image = spec.template.container.image.clone();
-    let deploy = Request::Deploy { service: known.id.to_string(), image, note: Box::default() };
-    client.ask::<Preview>(Request::Preview(Box::new(deploy))).await.ok()?.image
-}
-
-/// The service with the image that its tag meant when the deployment began, if the tag has moved or
-/// gone since: the migration that has run is that image's.
-async fn with_image_of_start(
-    client: &Client,
-    service: &ServicePlan,
-    known: Option<&Service>,
-    digest: Option<&String>,
-) -> Option<ServicePlan> {
-    let digest = digest?;
-    if digest_now(client, known?, &service.spec).await.as_ref() == Some(digest) {
-        return None;
-    }
-    let mut kept = service.clone();
-    let tag = std::mem::replace(&mut kept.spec.template.container.image, digest.clone());
-    output::warn(format!(
-        "{tag} may not be what it was when this deployment began: service {} gets {digest}",
-        service.name
-    ));
-    Some(kept)
-}
-
 /// The first user of a new volume decides its node, before the managers know the others. That is
 /// best one with constraints, then one that fails over, which has to own the volume; none with
 /// several writers, which would spread, and one that ties most volumes together.
@@ -269,31 +227,6 @@ fn takes_port(service: &ServicePlan, plan: &Plan, present: &Present) -> bool {
     let later = plan.services.iter().skip_while(|other| other.name != service.name).skip(1);
     let mut held = later.filter_map(|other| present.service(&other.name)).flat_map(|other| &other.spec.ports);
     held.any(|held| service.spec.ports.iter().any(|port| port.clashes(held)))
-}
-
-/// A migration must not run days before the service that needs it gets its release.
-///
-/// # Errors
-/// Exit 6 when a freeze would hold that release back.
-async fn no_job_runs_ahead(client: &Client, plan: &Plan, present: &Present) -> Result<(), Failure> {
-    let runs = |job: &&ServicePlan| job.spec.job.is_some() && job.change != Change::Same;
-    for service in plan.services.iter().filter(|service| service.spec.job.is_none()) {
-        let known =
-            present.service(&service.name).filter(|known| known.spec.template != service.spec.template);
-        let job = plan.services.iter().filter(runs).find(|job| service.spec.needs.contains(&job.name));
-        let Some((known, job)) = known.zip(job) else { continue };
-        let (view, _) = wait::view(client, known.id.to_string()).await?;
-        let has_replica = |id| view.tasks.iter().any(|task| task.is_active() && task.node == Some(id));
-        if view.nodes.iter().any(|node| node.frozen && has_replica(node.id)) {
-            let message = format!(
-                "job {} would run now, and service {}, which needs it, has a replica on a frozen node and would follow \
-                 only when the freeze ends (orchctl freeze ls). No service was changed",
-                job.name, service.name
-            );
-            return Err(ApiError::new(ErrorCode::Frozen, message).into());
-        }
-    }
-    Ok(())
 }
 
 /// The managers go on with a release that nobody waits for, but not with what comes after it.

@@ -5,7 +5,8 @@
 
 mod admit;
 mod deploy;
-pub mod plan;
+pub mod migrations;
+mod plan;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
