@@ -41,10 +41,7 @@ impl Directory {
         if flock(&lock, FlockOperation::NonBlockingLockExclusive).is_err() {
             let mut holder = String::new();
             lock.read_to_string(&mut holder)?;
-            bail!(
-                "{shown} is in use by another orch-agent (process {}); give this one another --dir",
-                holder.trim()
-            );
+            bail!("{shown} is in use by another orch-agent (process {}); stop that one first", holder.trim());
         }
         lock.set_len(0)?;
         writeln!(lock, "{}", std::process::id())?;

@@ -2,6 +2,7 @@
 
 use std::path::Path;
 
+use agent_core::labels::NODE;
 use anyhow::{Context, Result, bail, ensure};
 use model::{
     identity::JoinRole,
@@ -21,6 +22,7 @@ use crate::{
     facts,
     identity::{Given, Identity},
     network,
+    ours::Ours,
 };
 
 /// Joins, and keeps the identity. Nothing is written before a manager agreed.
@@ -80,6 +82,13 @@ pub async fn join(args: Join) -> Result<()> {
     println!("joined cluster {cluster} as node {node}");
     if let Some(pool) = pool {
         warn_of_overlaps(&pool, &args.dir).await;
+    }
+    for other in engine_of(&args.dir).other_nodes(Ours { cluster, node }).await.unwrap_or_default() {
+        eprintln!(
+            "warning: the engine has containers of node {other}. If this machine was that node, nobody looks after \
+             them any more; their volumes stay: docker ps -aq --filter label={NODE}={other} | xargs docker stop | \
+             xargs docker rm"
+        );
     }
     println!("start the agent with: orch-agent run --dir {}", args.dir.display());
     Ok(())

@@ -153,7 +153,7 @@ impl Engine {
         self.is_what_was_signed(request).await?;
         are_free_for(request, &self.0.refused)?;
         self.are_mounted(request.spec.volume_names()).await?;
-        self.has_left_swarm(request).await?;
+        self.has_no_predecessor(request).await?;
         let request = self.with_places(request).await?;
         let is_alone = request.networks.is_empty() && !request.spec.security.network_host;
         let isolated = if is_alone { self.isolated(&request.labels).await } else { None };

@@ -9,17 +9,14 @@ use std::{
 };
 
 use agent_core::{
-    engine::{ContainerRequest, EngineCall, EngineError, EngineErrorKind},
-    labels::{CLUSTER, NODE, SERVICE_NAME},
+    engine::{EngineCall, EngineError, EngineErrorKind},
+    labels::{CLUSTER, NODE},
 };
 use bollard::{
     models::{ContainerSummary, Volume, VolumeCreateRequest},
     query_parameters::{ListContainersOptionsBuilder, ListVolumesOptions, RemoveVolumeOptions},
 };
-use model::{
-    container::Mount,
-    volume::{VolumeFacts, VolumeOptions},
-};
+use model::volume::{VolumeFacts, VolumeOptions};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use super::{
@@ -31,8 +28,6 @@ use crate::ours::Ours;
 
 /// The label of a volume with the directory that has to be mounted for it.
 const MOUNTED: &str = "orch.mounted";
-/// The label of a Swarm's container with the name of its service.
-const SWARM_SERVICE: &str = "com.docker.swarm.service.name";
 /// A file system that lives answers in milliseconds.
 const LOOKS_WITHIN: Duration = Duration::from_secs(5);
 
@@ -149,28 +144,6 @@ impl Engine {
             let Ok(volume) = client.inspect_volume(name).await else { continue };
             if let Some(place) = volume.labels.get(MOUNTED) {
                 is_mounted(place).await.map_err(|why| missing(format!("volume {name}: {why}")))?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Looks whether a Docker Swarm still runs the same service with one of its volumes:
-    /// `docker stack rm` returns long before a database has stopped. Other containers with the
-    /// volume, such as those that back it up, hold nobody up.
-    ///
-    /// # Errors
-    /// It does, or the engine cannot be asked.
-    pub(super) async fn has_left_swarm(&self, request: &ContainerRequest) -> Result<(), EngineError> {
-        let Some(service) = request.labels.get(SERVICE_NAME) else { return Ok(()) };
-        let (failed, label) = (|error| sorted(Doing::Use, &error), format!("{SWARM_SERVICE}={service}"));
-        for volume in request.spec.mounts.iter().filter_map(Mount::exclusive_volume) {
-            let filters = HashMap::from([("volume", vec![volume]), ("label", vec![&label])]);
-            let options = ListContainersOptionsBuilder::new().filters(&filters).build();
-            let client = self.client().await.map_err(failed)?;
-            if !client.list_containers(Some(options)).await.map_err(failed)?.is_empty() {
-                let message =
-                    format!("waits for volume {volume}, with which Docker Swarm still runs {service}");
-                return Err(EngineError { kind: EngineErrorKind::VolumeInUse, message });
             }
         }
         Ok(())

@@ -51,7 +51,9 @@ pub async fn manage(engine: &Engine, ours: Ours, name: &str, task: &DataTask) ->
             let known = known.ok_or_else(missing)?;
             if !known.containers.is_empty() {
                 let containers = known.containers.join(", ");
-                return Err(format!("volume {name} is used by {containers}: remove the service first"));
+                return Err(format!(
+                    "volume {name} is used by {containers}: remove the service first, or, where there is none, the container"
+                ));
             }
             // What the node's own driver mounts from elsewhere stays there.
             let is_elsewhere = known.made.driver == "local" && !known.made.options.is_empty();

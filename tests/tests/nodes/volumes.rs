@@ -257,26 +257,36 @@ volumes: {{ static: {{}}, certs: {{}}, rows: {{}} }}
 }
 
 #[test]
-fn service_from_a_swarm_finds_its_volume_and_waits_for_the_former_writer() {
+fn service_finds_its_volume_and_waits_for_whoever_ran_it_before() {
     let Some(site) = Site::start("from a Swarm") else { return };
     let (ctl, engine) = (site.cluster.ctl(), site.node().engine());
-    let run = |name: &str, service: &str| {
-        let label = format!("com.docker.swarm.service.name={service}");
-        let words = ["run", "--detach", "--name", name, "--label", &label, "--volume", "shop_data:/data"];
-        engine.docker(&[&words[..], &[MIMIC_1]].concat()).expect("it runs");
+    let docker = |line: &str| drop(engine.docker(&line.split(' ').collect::<Vec<_>>()).expect(line));
+    let run = |name: &str, options: &str| {
+        docker(&format!("run --detach --name {name} {options} --volume shop_data:/data {MIMIC_1}"));
     };
-    run("former", "shop_db");
-    run("backup", "shop_backup");
     let says = |args: &[&str], text: &str| {
         site.cluster
             .ask(text, PATIENCE, || ctl.say(args).out.contains(text).then_some(()))
             .expect("it is said");
     };
+    let waits = |text: &str| {
+        says(&["why", "shop_db"], text);
+        assert!(site.running("shop_db").is_empty());
+    };
+    run("swarm", "-l com.docker.swarm.service.name=shop_db");
+    run("backup", "-l com.docker.swarm.service.name=shop_backup");
     says(&["node", "inspect", "--json", site.node().name()], "shop_data");
     site.declare("shop_db", &["--mount", "type=volume,src=shop_data,dst=/data", MIMIC_1]);
-    says(&["why", "shop_db"], "Docker Swarm still runs shop_db");
-    assert!(site.running("shop_db").is_empty());
-    engine.kill_container("former").expect("it ends");
+    waits("Docker Swarm still runs shop_db");
+    run("composed", "--restart always -l com.docker.compose.service=db -l com.docker.compose.oneoff=False");
+    docker("kill swarm");
+    waits("Docker Compose still runs composed");
+    docker("stop composed");
+    waits("composed would start again at the next boot");
+    run("orphan", "-l orch.node=former -l orch.service.name=shop_db");
+    docker("rm composed");
+    says(&["why", "shop_db"], "node former has left shop_db running here: docker stop orphan");
+    docker("kill orphan");
     site.cluster.wait_one_per_slot("shop_db", 1, PATIENCE).expect("it runs");
 }
 

@@ -180,6 +180,7 @@ fn the_pool_can_be_changed_and_a_machine_that_joins_says_what_it_uses_of_it() {
     ip("link set own0 up");
     ip("route add 10.0.0.0/8 dev own0 via 10.195.7.2");
     node.engine().docker(&["network", "create", "--subnet", "10.197.0.0/20", "theirs"]).expect("docker");
+    site.ok(&["service", "create", "--name", "left", MIMIC_1]);
     let dir = tempfile::tempdir().expect("a directory");
     let engine = format!("engine = {:?}\n", node.engine().url());
     std::fs::write(dir.path().join("agent.toml"), engine).expect("a file");
@@ -195,6 +196,7 @@ fn the_pool_can_be_changed_and_a_machine_that_joins_says_what_it_uses_of_it() {
     {
         assert!(words.contains(expected), "{expected}: {words}");
     }
+    assert!(words.contains("the engine has containers of node"), "{words}");
     assert!(!words.contains("10.0.0.0/8"), "a wide route by a gateway is no clash: {words}");
 }
 
