@@ -180,6 +180,14 @@ async fn remove(session: &Session, client: &Client, nodes: &[String], force: boo
         if !session.global.json {
             output::print(name);
         }
+        let spec = &view.node.spec;
+        if !spec.labels.is_empty() {
+            output::note(format!(
+                "{name} had the labels {}, by which constraints and freezes chose it; a machine that joins in its place \
+                 has none of them",
+                rows::pairs(&spec.labels)
+            ));
+        }
         if view.tasks.iter().any(Task::may_have_container) && view.node.state == NodeState::Ready {
             output::warn(format!(
                 "the containers of {name} still run: stop its agent, then orch-agent leave"

@@ -369,7 +369,10 @@ fn task_text(task: &Task, nodes: &Nodes) -> String {
 
 /// A node's name, its id where it is not known.
 pub fn node_name(node: NodeId, nodes: &Nodes) -> String {
-    nodes.get(&node).map_or_else(|| node.to_string(), |(name, _)| name.clone())
+    let Some((name, is_away)) = nodes.get(&node) else { return node.to_string() };
+    // A machine that has joined anew is two nodes of one name.
+    let is_former = *is_away && nodes.iter().any(|(id, (other, _))| *id != node && other == name);
+    if is_former { node.to_string() } else { name.clone() }
 }
 
 fn is_away(task: &Task, nodes: &Nodes) -> bool {

@@ -277,8 +277,13 @@ fn task_waits(store: &Store, service: &Service, task: &Task) -> Option<String> {
     }
     let template = service.template_of(task.template);
     let home = || {
-        let waits = home::of(store, service, template?, task.slot).waits_since(store)?;
-        Some(waits + &failover::waits(store, service).map_or_else(String::new, |then| format!("; {then}")))
+        let home = home::of(store, service, template?, task.slot);
+        let waits = home.waits_since(store)?;
+        let then = failover::waits(store, service).or_else(|| match &home {
+            home::Home::At { node, volume } => home::joined_again(store, service, *node, volume),
+            _ => None,
+        });
+        Some(waits + &then.map_or_else(String::new, |then| format!("; {then}")))
     };
     if let Some(pending) = &task.pending {
         let taken = template.and_then(|template| counted::taken(store, template, pending));

@@ -2,6 +2,8 @@
 //! which node takes over, when, and with which data. The managers carry it out step by step, as
 //! the move of a volume.
 
+use std::time::Duration;
+
 use model::{
     cluster::UNKNOWN_HOME,
     id::{NodeId, ServiceId},
@@ -21,6 +23,9 @@ use crate::{
     scheduler::{Batch, Want, view::built},
     words::node_name,
 };
+
+/// How long after its loss the failover from a removed node is told of.
+const TOLD_FOR: Duration = Duration::from_secs(24 * 3_600);
 
 /// A service that declares a failover, while the node with its data is away.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -77,7 +82,7 @@ fn of(store: &Store, service: &Service) -> Option<Lost> {
 /// There is none; in words.
 pub fn successor(store: &Store, lost: &Lost, tried: &[NodeId]) -> Result<NodeId, String> {
     let service = store.service(lost.service).ok_or("its service is gone")?;
-    if let Some(why) = obstacle(store, service, &lost.volume) {
+    if let Some(why) = obstacle(store, service, &lost.volume).or_else(|| newer_data(store, service, lost)) {
         return Err(why);
     }
     let mut tried = tried.to_vec();
@@ -188,6 +193,13 @@ fn obstacle(store: &Store, service: &Service, volume: &str) -> Option<String> {
     Some(format!("service {} may still write to volume {volume} there", other.spec.name))
 }
 
+/// That the lost node's data seems to be back, which is newer than any backup.
+fn newer_data(store: &Store, service: &Service, lost: &Lost) -> Option<String> {
+    let volume = Some(&lost.volume).filter(|_| lost.to.of_peer().is_none())?;
+    let found = home::joined_again(store, service, lost.node, volume)?;
+    Some(format!("{found}; a backup takes over once that volume is removed"))
+}
+
 /// The newest backup that a declaration calls good enough, of those that a node sees, oldest first.
 ///
 /// # Errors
@@ -221,6 +233,9 @@ pub(crate) fn waits(store: &Store, service: &Service) -> Option<String> {
     let moving = moving(store, &lost.volume).filter(|moving| moving.from == lost.node);
     if let Some(moving) = moving.filter(|moving| moving.is_under_way()) {
         return Some(format!("node {} is taking over{}", node_name(store, moving.to), last_try(moving)));
+    }
+    if let Some(why) = newer_data(store, service, &lost) {
+        return Some(why);
     }
     let left = lost.due.since(store.time());
     if !left.is_zero() {
@@ -265,20 +280,25 @@ fn volume<'s>(store: &'s Store, name: &str) -> Option<&'s Volume> {
 }
 
 /// That a secondary is taking over; or that a service went on with other data, for as long as the
-/// lost node has its own.
+/// lost node has its own, or for a day if that node is removed.
 pub(crate) fn happened(store: &Store, volume: &Volume) -> Option<Waiting> {
     let moved =
         volume.spec.moving.as_deref().filter(|moved| moved.problem.is_empty() && !moved.is_in_place())?;
     let (failover, name) = (moved.failover.as_ref()?, &volume.spec.name);
-    let node = store.node(moved.from).filter(|node| node.facts.volumes.contains(name))?;
-    let (lost, to, data) = (&node.facts.hostname, node_name(store, moved.to), failover.data());
+    let former = store.node(moved.from);
+    let is_recent = store.time().since(failover.lost) < TOLD_FOR;
+    if !former.map_or(is_recent, |node| node.facts.volumes.contains(name)) {
+        return None;
+    }
+    let (lost, to, data) = (node_name(store, moved.from), node_name(store, moved.to), failover.data());
     let left = if failover.backup.is_some() { "What was written later" } else { "The former data" };
-    let why = match moved.is_under_way() {
+    let why = match (moved.is_under_way(), former) {
         // Its service is scaled to 0 meanwhile, so that no replica tells of it.
-        true => moved.secondary().map(|_| {
+        (true, _) => moved.secondary().map(|_| {
             format!("its secondary on node {to} is taking over from node {lost}{}", last_try(moved))
         })?,
-        false => format!(
+        (false, None) => format!("node {to} took over from node {lost}, which was removed: {data}"),
+        (false, Some(_)) => format!(
             "node {to} took over from node {lost}: {data}. {left} is on node {lost} only; when nobody needs it: \
              orchctl volume rm {name} --node {lost} --confirm {name}"
         ),

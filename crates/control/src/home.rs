@@ -433,6 +433,28 @@ fn unknown(volume: &str) -> String {
     )
 }
 
+/// That the machine of a lost or removed node has joined again, as another node, and still has a
+/// volume of the service. Nothing proves that it is the same machine, so an administrator decides.
+pub(crate) fn joined_again(store: &Store, service: &Service, former: NodeId, volume: &str) -> Option<String> {
+    let is_same_machine = |node: &Node| match store.node(former) {
+        Some(known) => node.facts.hostname == known.facts.hostname && node.joined > known.joined,
+        // Its name went with it. An old copy cannot lie on a node that is younger than its last task.
+        None => {
+            let there = store.tasks_of_service(service.id).filter(|task| task.node == Some(former));
+            there.map(|task| task.created).max().is_some_and(|last| node.joined > last)
+        }
+    };
+    // A failover that has failed may have made the volume there.
+    let mut all = store.cluster()?.volumes.iter().filter(|known| known.spec.name == volume);
+    let tried = all.find_map(|known| known.spec.moving.as_deref().filter(|moving| moving.from == former));
+    let mut nodes = store.nodes().filter(|node| node.facts.volumes.contains(volume));
+    let node = nodes.find(|node| is_same_machine(node) && tried.is_none_or(|tried| tried.to != node.id))?;
+    let (name, id) = (&node.facts.hostname, node.id);
+    Some(format!(
+        "a new node {name} has a volume {volume} too; to go on with that: orchctl volume set-home {volume} {id}"
+    ))
+}
+
 /// Whether a task has data on its node, so that no constraint takes it away from there.
 pub(crate) fn keeps(service: &Service, task: &Task) -> bool {
     let template = service.template_of(task.template);

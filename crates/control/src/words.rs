@@ -2,14 +2,16 @@
 
 use model::{
     id::NodeId,
+    node::Node,
     service::Slot,
     task::{Task, TaskState},
 };
 use store::Store;
 
-/// A node's name, or its id when it is gone.
+/// A node's name; its id when it is gone, or when a newer node has that name.
 pub(crate) fn node_name(store: &Store, id: NodeId) -> String {
-    store.node(id).map_or_else(|| id.to_string(), |node| node.facts.hostname.clone())
+    let is_meant = |node: &&Node| store.node_by_name(&node.facts.hostname).is_some_and(|it| it.id == id);
+    store.node(id).filter(is_meant).map_or_else(|| id.to_string(), |node| node.facts.hostname.clone())
 }
 
 /// A slot as people know it: its number, or its node's name.

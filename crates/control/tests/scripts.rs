@@ -164,6 +164,13 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
             world
                 .update(service(world, name), |spec| options.iter().for_each(|option| set(spec, option, at)));
         }
+        ["successors"] => {
+            for lost in control::failover::lost(&world.store) {
+                let found = control::failover::successor(&world.store, &lost, &[]);
+                let node = found.map_or("none".into(), |node| format!("node {node}"));
+                writeln!(output, "  {}: {node}", lost.volume).expect("text");
+            }
+        }
         ["balance"] => {
             let moves = control::moves(&world.store);
             for moved in &moves {
@@ -500,7 +507,8 @@ fn availability(world: &mut World, name: &str, availability: Availability) {
 }
 
 fn node(world: &World, name: &str) -> NodeId {
-    world.store.node_by_name(name).unwrap_or_else(|| panic!("no node {name}")).id
+    let by_id = || world.store.node(name.parse().ok()?);
+    world.store.node_by_name(name).or_else(by_id).unwrap_or_else(|| panic!("no node {name}")).id
 }
 
 fn service(world: &World, name: &str) -> ServiceId {

@@ -102,6 +102,8 @@ fn service_goes_on_with_the_newest_verified_backup_and_says_how_old_it_is() {
     let failover = moving(&world).failover.expect("it was one");
     assert_eq!(failover.backup.as_ref().map(|backup| &*backup.snapshot), Some("good"));
     assert!(failover.data().contains("backup good, made"));
+    world.admin(Request::RemoveNode { node: own.to_string(), force: false });
+    assert!(why(&mut world).contains("which was removed: "));
 }
 
 #[test]
