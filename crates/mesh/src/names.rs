@@ -14,8 +14,8 @@ const SERVICE_TTL: Duration = Duration::from_secs(30);
 const TASKS_TTL: Duration = Duration::from_secs(2);
 /// "No such name" may be kept this long: the service may be made in the next second.
 pub const NEGATIVE_TTL: Duration = Duration::from_secs(2);
-/// More than this many replicas are not told at once: it would not fit into a datagram.
-const MOST_ADDRESSES: usize = 24;
+/// More replicas are not told at once: a message has at most 64 KiB.
+const MOST_ADDRESSES: usize = 500;
 
 /// What is asked for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -11,6 +11,9 @@ use hickory_proto::{
 };
 use mesh::names::{Kind, NEGATIVE_TTL, Reply};
 
+/// Bytes of an address in an answer, whose name points to that of the question.
+const A_RECORD: usize = 16;
+
 /// A question of one name.
 #[derive(Debug)]
 pub struct Question {
@@ -42,16 +45,21 @@ impl Question {
     }
 
     /// How long a datagram the asker takes.
-    pub fn longest_datagram(&self) -> usize {
+    fn longest_datagram(&self) -> usize {
         usize::from(self.message.max_payload()).clamp(512, 1232)
     }
 
-    /// Our answer; `None` when it is not ours to give.
-    pub fn answer(&self, reply: &Reply) -> Option<Vec<u8>> {
+    /// Our answer; `None` when it is not ours to give. A datagram that cannot hold all addresses
+    /// says so, for the asker to come again by TCP, and has some for askers that cannot (musl before
+    /// 1.2.4).
+    pub fn answer(&self, reply: &Reply, by_tcp: bool) -> Option<Vec<u8>> {
         let mut answer = self.blank();
         match reply {
             Reply::Addresses { addresses, ttl } => {
-                answer.add_answers(addresses.iter().map(|address| self.record(*address, *ttl)));
+                let room = self.longest_datagram().saturating_sub(answer.to_vec().ok()?.len());
+                let told = if by_tcp { addresses.len() } else { addresses.len().min(room / A_RECORD) };
+                answer.metadata.truncation = told < addresses.len();
+                answer.add_answers(addresses[..told].iter().map(|address| self.record(*address, *ttl)));
             }
             Reply::Nothing => drop(answer.add_authority(self.authority())),
             Reply::Unknown => {
@@ -95,4 +103,28 @@ impl Question {
 
 fn seconds(span: Duration) -> u32 {
     u32::try_from(span.as_secs()).expect("a lifetime is short")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn all_of_many_replicas_are_told_by_tcp_and_a_datagram_says_that_it_has_only_some() {
+        let mut asked = Message::query();
+        asked.add_query(Query::query(Name::from_ascii("tasks.many.").expect("a name"), RecordType::A));
+        let question = Question::read(&asked.to_vec().expect("encoded")).expect("a question");
+        let told = |replicas: u32, by_tcp| {
+            let addresses = (0..replicas).map(Ipv4Addr::from_bits).collect();
+            let bytes = question.answer(&Reply::Addresses { addresses, ttl: NEGATIVE_TTL }, by_tcp);
+            let bytes = bytes.expect("an answer");
+            assert!(by_tcp || bytes.len() <= 512);
+            let answer = Message::from_vec(&bytes).expect("decoded");
+            (answer.answers.len(), answer.metadata.truncation)
+        };
+        assert_eq!(
+            [told(30, false), told(31, false), told(500, true)],
+            [(30, false), (30, true), (500, false)]
+        );
+    }
 }

@@ -2,7 +2,7 @@
 //!
 //! Containers ask it because the engine tells them to (`--dns`). What a name means is decided in
 //! [`mesh::names`]; what is not ours goes to the host's resolvers, and their answer comes back as
-//! it is. Every question is answered within two seconds, if only by "cannot say": a client that
+//! it is. Every question is answered within four seconds, if only by "cannot say": a client that
 //! hears nothing waits five for its next try. The first question of a container that the agent has
 //! not seen running yet may take one more.
 //!

@@ -28,9 +28,12 @@ use crate::resolvers::Resolvers;
 
 /// Questions of a network that are forwarded at a time; what comes beyond is dropped, and the
 /// asker asks again.
-const QUESTIONS: usize = 1024;
+const QUESTIONS: usize = 4096;
 /// Of these from one container: it leaves places to the others.
-const QUESTIONS_OF_ONE: usize = 256;
+const QUESTIONS_OF_ONE: usize = 1024;
+/// Bytes of questions that wait to be read; the kernel counts about 1 KiB for each, and gives no
+/// more than twice `net.core.rmem_max`.
+const RECEIVE_BUFFER: usize = 1 << 20;
 /// Connections of a network.
 const STREAMS: usize = 64;
 /// A connection that asks nothing for this long is closed.
@@ -66,6 +69,7 @@ pub fn start(
     address: SocketAddrV4,
 ) -> io::Result<CancellationToken> {
     let (datagrams, held) = proxy.sockets.at_gateway(Kind::Datagram, address)?;
+    datagrams.set_recv_buffer_size(RECEIVE_BUFFER)?;
     let (listener, also_held) = proxy.sockets.at_gateway(Kind::Stream, address)?;
     let (datagrams, listener) =
         (UdpSocket::from_std(datagrams.into())?, TcpListener::from_std(listener.into())?);
@@ -185,11 +189,7 @@ impl Server {
             (IpAddr::V4(asker), kind) => self.decide(asker, question, kind),
             (IpAddr::V6(_), _) => Reply::Refused,
         };
-        let answer = question.answer(&reply)?;
-        if by_tcp || answer.len() <= question.longest_datagram() {
-            return Some(answer);
-        }
-        truncated(answer).or_else(|| question.failure())
+        question.answer(&reply, by_tcp)
     }
 
     fn resolvers_of(&self, asker: IpAddr) -> Vec<IpAddr> {
@@ -213,13 +213,4 @@ impl Server {
             None => Reply::Refused,
         }
     }
-}
-
-/// Too long for a datagram: the asker is to come again by TCP. Header and question are left.
-fn truncated(mut answer: Vec<u8>) -> Option<Vec<u8>> {
-    *answer.get_mut(2)? |= 0x02;
-    let end = 12 + answer.get(12..)?.iter().position(|byte| *byte == 0)? + 5;
-    answer.truncate(end);
-    answer.get_mut(6..12)?.fill(0);
-    Some(answer)
 }
