@@ -3,9 +3,9 @@
 use std::{
     collections::BTreeSet,
     io,
-    path::Path,
+    path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError},
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use anyhow::{Context, Result, bail};
@@ -19,6 +19,7 @@ use rustix::fs::Mode;
 use tokio::{
     net::{UnixListener, UnixStream},
     sync::{mpsc, watch},
+    time::timeout,
 };
 use tokio_util::sync::CancellationToken;
 
@@ -28,6 +29,8 @@ use super::{
 };
 use crate::frame;
 
+/// Between two looks whether a socket's file is still there.
+const LOOK: Duration = Duration::from_secs(1);
 /// Answers that an agent has not read yet. One that reads nothing is waited for no further than this.
 const ANSWERS: usize = 256;
 
@@ -159,32 +162,57 @@ impl ConfigApplier {
     }
 }
 
-/// Opens the socket, for its owner only; one that a dead process left is replaced.
-///
-/// # Errors
-/// The directory cannot be used.
-pub fn listen(path: &Path) -> Result<UnixListener> {
-    let fresh = path.with_extension("fresh");
-    for old in [&fresh, path] {
-        match std::fs::remove_file(old) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                return Err(error).with_context(|| format!("{}", old.display()));
+/// A socket in the process's directory, by which agents and later processes find it.
+pub struct ControlSocket {
+    path: PathBuf,
+    socket: UnixListener,
+}
+
+impl ControlSocket {
+    /// Opens it, for its owner only; one that another process left is replaced.
+    ///
+    /// # Errors
+    /// The directory cannot be used.
+    pub fn bind(path: PathBuf) -> Result<Self> {
+        let socket = bind(&path).with_context(|| format!("{}", path.display()))?;
+        Ok(Self { path, socket })
+    }
+
+    /// The next connection. If the file is removed meanwhile it is made again: else the next agent
+    /// would start a second process, and this one would keep the ports, with old routes.
+    pub async fn accept(&mut self) -> UnixStream {
+        loop {
+            if let Ok(Ok((stream, _))) = timeout(LOOK, self.socket.accept()).await {
+                return stream;
             }
-            _ => {}
+            if matches!(self.path.try_exists(), Ok(false))
+                && let Ok(socket) = bind(&self.path)
+            {
+                tracing::warn!(path = %self.path.display(), "this socket was removed, and is made again");
+                self.socket = socket;
+            }
         }
     }
+}
+
+fn bind(path: &Path) -> io::Result<UnixListener> {
+    let fresh = path.with_extension("fresh");
+    match std::fs::remove_file(&fresh) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
+        _ => {}
+    }
     // Bound under another name, so that nobody finds it before it is closed to others.
-    let listener = UnixListener::bind(&fresh).with_context(|| format!("{}", path.display()))?;
-    rustix::fs::chmod(&fresh, Mode::RUSR | Mode::WUSR).with_context(|| format!("{}", path.display()))?;
-    std::fs::rename(&fresh, path).with_context(|| format!("{}", path.display()))?;
+    let listener = UnixListener::bind(&fresh)?;
+    rustix::fs::chmod(&fresh, Mode::RUSR | Mode::WUSR)?;
+    std::fs::rename(&fresh, path)?;
     Ok(listener)
 }
 
 /// Talks with agents for as long as it is polled.
-pub async fn serve(applier: Arc<ConfigApplier>, listener: UnixListener) {
+pub async fn serve(applier: Arc<ConfigApplier>, mut listener: ControlSocket) {
     let mut current = CancellationToken::new();
     loop {
-        let Ok((stream, _)) = listener.accept().await else { continue };
+        let stream = listener.accept().await;
         current.cancel();
         current = CancellationToken::new();
         let (applier, replaced) = (applier.clone(), current.clone());

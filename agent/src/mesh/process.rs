@@ -11,7 +11,7 @@ use std::{
 use anyhow::{Context, Result};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use tokio::{
-    net::{UnixListener, UnixStream},
+    net::UnixStream,
     signal::unix::{SignalKind, signal},
     sync::watch,
     task::spawn_blocking,
@@ -20,7 +20,7 @@ use tokio::{
 
 use super::{
     access::AccessLog,
-    control::{self, ConfigApplier},
+    control::{self, ConfigApplier, ControlSocket},
     cookies::Cookies,
     dns::Names,
     handover::{self, Succession},
@@ -83,8 +83,8 @@ pub async fn serve(
     let is_current = watch::Sender::new(false);
     let serving = async {
         let succession = take_over(&applier, former).await?;
-        let agents = control::listen(&directory.join("mesh.sock"))?;
-        let newcomers = control::listen(&directory.join(handover::SOCKET))?;
+        let agents = ControlSocket::bind(directory.join("mesh.sock"))?;
+        let newcomers = ControlSocket::bind(directory.join(handover::SOCKET))?;
         if let Some(succession) = succession {
             let old = spawn_blocking(|| succession.ready()).await?.context("the mesh that served before")?;
             proxy.predecessor.follow(old)?;
@@ -171,10 +171,9 @@ async fn meet_nodes(applier: &ConfigApplier) {
 }
 
 /// Serves until a newcomer has taken over.
-async fn hand_over(applier: &ConfigApplier, newcomers: UnixListener) -> UnixStream {
+async fn hand_over(applier: &ConfigApplier, mut newcomers: ControlSocket) -> UnixStream {
     loop {
-        let Ok((newcomer, _)) = newcomers.accept().await else { continue };
-        match give(applier, newcomer).await {
+        match give(applier, newcomers.accept().await).await {
             Ok(newcomer) => {
                 tracing::info!("another process has taken over");
                 return newcomer;

@@ -42,6 +42,20 @@ fn a_connection_outlasts_two_upgrades_and_is_cut_when_its_replica_stands_by() {
 }
 
 #[test]
+fn a_process_whose_sockets_were_removed_is_found_again() {
+    let (mut mesh, client, wanted, _backend) = connected(GRACE);
+    for name in ["mesh.sock", "mesh.handover"] {
+        let socket = mesh.dir.path().join("traffic").join(name);
+        std::fs::remove_file(&socket).unwrap();
+        tests::wait::until_true(name, LIMIT, || socket.exists()).unwrap();
+    }
+    let earlier = mesh.start_again_with(&[GRACE]);
+    mesh.serve(&wanted);
+    drop(client);
+    assert!(earlier.wait_exit(LIMIT).unwrap().success());
+}
+
+#[test]
 fn an_earlier_process_that_is_slow_for_a_while_keeps_its_connections() {
     let (mut mesh, mut client, wanted, _backend) = connected(GRACE);
     let old = mesh.start_again_with(&[GRACE]);
