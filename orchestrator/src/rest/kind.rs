@@ -156,14 +156,8 @@ impl Kind {
         }
     }
 
-    /// Every item, by name. `fresh`: with what was changed through other managers until now.
-    pub async fn items(
-        &self,
-        caller: &Caller,
-        question: Question,
-        fresh: bool,
-    ) -> Result<Vec<Value>, Refusal> {
-        let answer = if fresh { caller.ask(question).await? } else { caller.look(question).await? };
+    /// Every item of the answer to [`Kind::list`], by name.
+    pub fn items(&self, answer: Response) -> Result<Vec<Value>, Refusal> {
         let is_declared = matches!(answer, Response::Declared(_));
         // An answer is its kind with the list.
         let Ok(Value::Object(answer)) = serde_json::to_value(answer) else { return Err(unexpected().into()) };
@@ -178,9 +172,21 @@ impl Kind {
         Ok(items)
     }
 
+    /// `fresh`: with what was changed through other managers until now.
     pub async fn find(&self, caller: &Caller, name: &str, fresh: bool) -> Result<Option<Value>, Refusal> {
-        let items = self.items(caller, self.list(), fresh).await?;
-        Ok(items.into_iter().find(|item| self.name(item) == name))
+        let mut answer =
+            if fresh { caller.ask(self.list()).await? } else { caller.look(self.list()).await? };
+        match &mut answer {
+            // `apply` asks for each of hundreds, and to make JSON of them all is most of the work.
+            Response::Services(rows) => rows.retain(|row| row.service.spec.name == name),
+            // Of a machine that has joined anew, the newer node counts.
+            Response::Nodes(views) => {
+                let named = views.drain(..).filter(|view| view.node.facts.hostname == name);
+                *views = named.max_by_key(|view| (view.node.joined, view.node.id)).into_iter().collect();
+            }
+            _ => {}
+        }
+        Ok(self.items(answer)?.into_iter().find(|item| self.name(item) == name))
     }
 
     /// Refuses a change of something that is not as the caller saw it.

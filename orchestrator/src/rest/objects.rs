@@ -49,7 +49,7 @@ pub async fn list(caller: Caller, Path(kind): Path<String>, Params(filter): Para
         }
         list => list,
     };
-    let mut items = kind.items(&caller, question, false).await?;
+    let mut items = kind.items(caller.look(question).await?)?;
     if spec {
         // Nobody declared the runs of a cron: applied elsewhere they would run again.
         items.retain(|item| kind.object(item).pointer("/job/cron").is_none_or(Value::is_null));
