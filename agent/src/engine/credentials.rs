@@ -159,7 +159,9 @@ pub(super) fn advised(image: &str, kind: EngineErrorKind, message: String) -> St
 }
 
 fn login_advice(host: &str) -> String {
-    format!("is its login right? orchctl registry set {host} --username NAME --password-stdin")
+    format!(
+        "is its login right? orchctl registry set {host} --username NAME --password-stdin, and its --ca or --plain-http"
+    )
 }
 
 fn read(path: &Path) -> io::Result<DockerConfig> {

@@ -506,6 +506,15 @@ fn traffic(store: &Store, service: &Service) -> Vec<String> {
         route.endpoints.len(),
         tasks().count()
     ));
+    let nodes = tasks().filter_map(|task| store.node(task.node?));
+    let mut workstations = nodes.filter(|node| node.spec.class == model::node::NodeClass::Workstation);
+    if let Some(node) = workstations.next().filter(|_| !ports.is_empty()) {
+        lines.push(format!(
+            "traffic: ports are open on server nodes, not on workstation {}; one with mode=host is open where its \
+             replica runs",
+            node.facts.hostname
+        ));
+    }
     if route.endpoints.is_empty() {
         lines.push("traffic: nobody takes it, so that HTTP ports answer 503 and others close at once".into());
     }
