@@ -15,19 +15,20 @@ use model::{
     job::JobState,
     request::{ApiError, ErrorCode, Preview, Request},
     sealed::Clear,
-    service::{ImagePin, Mode, RolloutState, Service, ServiceSpec, TaskTemplate, TemplateVersion},
+    service::{Mode, Service, ServiceSpec, TaskTemplate, TemplateVersion},
 };
 
 use super::{
     admit::{Quotas, ask_ahead},
     migrations::{digests_before_jobs, no_job_runs_ahead, with_image_of_start},
-    plan::{Change, Plan, Present, ServicePlan, Surplus, is_of, stamp},
+    plan::{Change, Plan, Present, ServicePlan, Surplus, is_of},
     present, present_with_tags, services,
+    undo::{Undo, go_back, take_back},
 };
 use crate::{
-    args::{KeepMigration, Logs, WaitFlags},
+    args::{Logs, WaitFlags},
     client::{Client, unexpected},
-    cmd::{Session, logs, made, scale, service::keeps_migrations},
+    cmd::{Session, logs, made, scale},
     compose::{Stack, StackFile},
     exit::{Code, Failure},
     output::{self, progress::Progress},
@@ -293,34 +294,6 @@ async fn await_job(
     Err(Failure::new(Code::ROLLED_BACK, format!("job {name} has failed: {}", job.message)))
 }
 
-/// Takes a deployment back if this is the failure of a release, and gives the failure back.
-async fn go_back(
-    session: &Session,
-    client: &Client,
-    stack: &Stack,
-    changed: &[(ServiceId, Undo)],
-    flags: &WaitFlags,
-    failure: Failure,
-) -> Failure {
-    if failure.code != Code::ROLLED_BACK {
-        return failure;
-    }
-    let (mut back, index, is_whole) = take_back(client, changed).await;
-    output::note(format!(
-        "stack {} goes back {}",
-        stack.name,
-        if is_whole { "as a whole" } else { "in part" }
-    ));
-    let mut progress = Progress::new(flags.quiet || session.global.json);
-    let waiting = wait::services(client, &mut back, index, &mut progress);
-    let waited = wait::bounded(client, "the return", waiting).await;
-    progress.finish();
-    if let Err(failure) = waited {
-        output::warn(format!("it is not back yet: {failure}"));
-    }
-    failure
-}
-
 /// Makes the networks, and stores the values of secrets and configs. The stack's services do not
 /// follow those by themselves: each gets all that is new for it in one release, which can be taken
 /// back as one. Returns the log index of the last change, and the version of each of its files.
@@ -434,43 +407,8 @@ pub(super) fn new_value(stack: &Stack, present: &Present, file: &StackFile) -> R
     Request::UpdateItem { kind, name, value, same: present.is_foreign(&stack.name, file), except }
 }
 
-/// How the change of one service is taken back.
-enum Undo {
-    Remove,
-    /// To the deployment with this stamp.
-    RollBack(Option<u64>),
-    /// It made no release, so a rollback would go to an earlier one.
-    Declare(Arc<ServiceSpec>),
-    /// It took the place of this one, without which those that need it could start no replica.
-    Restore(Arc<ServiceSpec>),
-    /// The job before it had failed, and is not worth another run.
-    Keep,
-}
-
-impl Undo {
-    fn of(service: &ServicePlan, known: Option<&Service>) -> Self {
-        match known {
-            None => Self::Remove,
-            Some(Service { job: Some(job), .. }) if job.state == JobState::Failed => Self::Keep,
-            Some(known) if service.change == Change::Again => {
-                let mut spec = known.spec.clone();
-                let is_for_its_tag = spec.template.force != service.spec.template.force;
-                // By its tag it would be the one that has failed.
-                if let Some(ImagePin::Digest(image) | ImagePin::LocalId(image)) =
-                    known.pins.get(&known.template).filter(|_| is_for_its_tag)
-                {
-                    Arc::make_mut(&mut spec).template.container.image.clone_from(image);
-                }
-                Self::Restore(spec)
-            }
-            Some(known) if known.spec.template == service.spec.template => Self::Declare(known.spec.clone()),
-            Some(known) => Self::RollBack(stamp(&known.spec)),
-        }
-    }
-}
-
 /// Gives a service another declaration; returns the log index, and the release that it has made.
-async fn declare(
+pub(super) async fn declare(
     client: &Client,
     id: ServiceId,
     spec: &Arc<ServiceSpec>,
@@ -510,190 +448,6 @@ async fn send(
     }
     let (answer, index) = client.change(Request::CreateService(spec)).await?;
     Ok((made(&answer)?, index, None))
-}
-
-/// Undoes what a deployment did, as far as it can be undone; what cannot is said. Returns the services that
-/// go back, since when, and whether all of it could be undone.
-async fn take_back(client: &Client, changed: &[(ServiceId, Undo)]) -> (Vec<Target>, u64, bool) {
-    let (mut back, mut index, mut is_whole) = (Vec::new(), 0, true);
-    let restores = changed.iter().any(|(_, undo)| matches!(undo, Undo::Restore(_)));
-    for (id, undo) in changed.iter().rev() {
-        let undone = match undo {
-            // It keeps its ports until it is gone.
-            Undo::Remove if restores => remove_services(client, &[id.to_string()]).await,
-            Undo::Remove => client.change(Request::RemoveService(id.to_string())).await.map(drop),
-            Undo::RollBack(before) => roll_back(client, *id).await.map(|(target, at, reached)| {
-                if reached != *before {
-                    output::warn(format!(
-                        "service {} goes back further than the others, since its release before was not done: deploy \
-                         the files that you want again",
-                        target.name
-                    ));
-                    is_whole = false;
-                }
-                back.push(target);
-                index = index.max(at);
-            }),
-            Undo::Declare(spec) => declare(client, *id, spec).await.map(drop),
-            Undo::Keep => Ok(()),
-            Undo::Restore(spec) => restore(client, spec).await.map(|target| back.extend(target)),
-        };
-        if let Err(failure) = undone {
-            output::warn(format!("service {id} stays as it is: {failure}"));
-            is_whole = false;
-        }
-    }
-    (back, index, is_whole)
-}
-
-/// Brings back a job that was replaced, and runs it again, unless its successor does what others
-/// need of it: what that has done is not undone.
-async fn restore(client: &Client, spec: &ServiceSpec) -> Result<Option<Target>, Failure> {
-    let name = spec.name.clone();
-    match wait::view(client, name.clone()).await {
-        Ok((view, _)) => {
-            let serves = view.service.job.is_some_and(|job| job.state != JobState::Failed);
-            if serves && !view.service.removing && spec.job.is_some() {
-                output::note(format!("job {name} stays: what it has done is not undone"));
-                return Ok(None);
-            }
-            remove_services(client, std::slice::from_ref(&name)).await?;
-        }
-        Err(failure) if failure.api == Some(ErrorCode::NotFound) => {}
-        Err(failure) => return Err(failure),
-    }
-    let mut spec = spec.clone();
-    // A new declaration can have the newest values only.
-    spec.template.container.files_mut().for_each(|(_, mount)| mount.version = None);
-    let (answer, _) = client.change(Request::CreateService(spec.into())).await?;
-    Ok(Some(Target { id: made(&answer)?, name, expected: Expected::default() }))
-}
-
-/// Returns to the declaration before, unless the managers do so already; gives the log index, and
-/// the stamp of that declaration.
-async fn roll_back(client: &Client, id: ServiceId) -> Result<(Target, u64, Option<u64>), Failure> {
-    let (view, at) = wait::view(client, id.to_string()).await?;
-    let service = view.service;
-    let goes_back = service
-        .rollout
-        .as_ref()
-        .is_some_and(|rollout| matches!(rollout.state, RolloutState::RolledBack | RolloutState::RollingBack));
-    if goes_back {
-        let expected = Expected { rollback: true, ..Expected::default() };
-        return Ok((Target { id, name: service.spec.name.clone(), expected }, at, stamp(&service.spec)));
-    }
-    if service.is_held_by_migration() {
-        let name = &service.spec.name;
-        return Err(Failure::error(format!(
-            "the release of {name} came with a migration, and it pauses at failures; if the release before works \
-             with the database as it is now: orchctl service rollback {name} --keep-migration"
-        )));
-    }
-    let (target, at) = send_back(client, &service).await?;
-    Ok((target, at, service.previous.as_deref().and_then(stamp)))
-}
-
-async fn send_back(client: &Client, service: &Service) -> Result<(Target, u64), Failure> {
-    let (_, index) = client.change(Request::RollbackService(service.id.to_string())).await?;
-    let expected = Expected { before: service.rollout.clone(), rollback: true, ..Expected::default() };
-    Ok((Target { id: service.id, name: service.spec.name.clone(), expected }, index))
-}
-
-/// Whether a rollback of the deployment with the stamp `last` would leave this service in step with
-/// the others of its stack.
-///
-/// # Errors
-/// Exit 5 while it is being rolled back, or when it had a release since; 1 after a rollback.
-fn allows_rollback(service: &Service, last: Option<u64>) -> Result<(), Failure> {
-    let name = &service.spec.name;
-    let conflict = |why: String| {
-        Err(ApiError::new(ErrorCode::Conflict, format!("service {name} {why}. No service was changed"))
-            .into())
-    };
-    let state = service.rollout.as_ref().map(|rollout| rollout.state);
-    let left = service.releases.iter().rfind(|release| release.number < service.template);
-    // Where a rollback of the stack was cut short, the rest may follow.
-    let is_ahead = stamp(&service.spec) < last && left.is_some_and(|left| stamp(&left.spec) == last);
-    if state == Some(RolloutState::RollingBack) && !is_ahead {
-        return conflict(format!("is being rolled back; `orchctl deploy status {name}` shows how far it is"));
-    }
-    let before = service.previous.as_ref().or_else(|| Some(&service.earlier()?.spec));
-    match before.and_then(|before| stamp(before)) {
-        before if before > last && service.previous.is_some() => Err(Failure::error(format!(
-            "service {name} was rolled back already; to go further back, deploy the files of before. No service was changed"
-        ))),
-        before if before == last && stamp(&service.spec) == last => conflict(format!(
-            "has had a release since the stack was deployed (`orchctl service history {name}`); to take the whole \
-             stack back, deploy the files of before"
-        )),
-        _ => Ok(()),
-    }
-}
-
-/// `stack rollback`
-pub(super) async fn rollback(
-    session: &Session,
-    stack: &str,
-    migration: KeepMigration,
-    flags: &WaitFlags,
-) -> Result<Code, Failure> {
-    let client = session.client()?;
-    let mut rows = services(&client, stack).await?;
-    // A job has no releases.
-    rows.retain(|row| row.service.job.is_none());
-    let last = rows.iter().filter_map(|row| stamp(&row.service.spec)).max();
-    let mut going = Vec::new();
-    for row in rows.iter().filter(|_| last.is_some()) {
-        let (view, _) = wait::view(&client, row.service.id.to_string()).await?;
-        allows_rollback(&view.service, last)?;
-        if stamp(&view.service.spec) != last {
-            continue;
-        }
-        // A rollback would take back the release of an earlier deployment.
-        let release = view.service.release(view.service.template);
-        if release.is_some_and(|release| stamp(&release.spec) != last) {
-            let name = &row.service.spec.name;
-            output::warn(format!(
-                "service {name} stays as it is: the last deployment changed only what is no release, such as replicas or ports; \
-                 deploy the files of before"
-            ));
-            continue;
-        }
-        keeps_migrations(&view.service, None, migration).map_err(|failure| Failure {
-            message: format!("service {}: {failure}", view.service.spec.name),
-            ..failure
-        })?;
-        going.push(view.service);
-    }
-    let (mut targets, mut index, mut refused) = (Vec::new(), 0, Vec::new());
-    for service in &going {
-        match send_back(&client, service).await {
-            Ok((target, at)) => {
-                index = index.max(at);
-                targets.push(target);
-            }
-            Err(failure) => {
-                output::warn(format!("service {} stays as it is: {failure}", service.spec.name));
-                refused.push(&*service.spec.name);
-            }
-        }
-    }
-    for cron in present(&client, stack).await?.crons.iter().filter(|_| !targets.is_empty()) {
-        output::warn(format!(
-            "cron {} stays as it is: it has no releases; deploy the files of before",
-            cron.name
-        ));
-    }
-    if targets.is_empty() {
-        return Err(Failure::error(format!(
-            "stack \"{stack}\" has nothing to go back to; `orchctl service history` lists the releases of a service"
-        )));
-    }
-    let code = scale::finish(session, &client, targets, index, flags).await?;
-    if !refused.is_empty() {
-        return Err(Failure::error(format!("stack {stack} went back without {}", refused.join(", "))));
-    }
-    Ok(code)
 }
 
 /// `stack rm`
@@ -746,7 +500,7 @@ fn removals(surplus: &Surplus) -> impl Iterator<Item = (String, Request)> {
         .chain(networks.map(|name| (format!("network {name}"), Request::RemoveNetwork(name.clone()))))
 }
 
-async fn remove_services(client: &Client, names: &[String]) -> Result<(), Failure> {
+pub(super) async fn remove_services(client: &Client, names: &[String]) -> Result<(), Failure> {
     let mut views = Vec::new();
     for name in names {
         views.push(wait::view(client, name.clone()).await?.0);

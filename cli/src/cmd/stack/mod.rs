@@ -5,8 +5,9 @@
 
 mod admit;
 mod deploy;
-pub mod migrations;
+mod migrations;
 mod plan;
+mod undo;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -85,7 +86,7 @@ pub async fn run(session: &Session, command: StackCommand) -> Result<Code, Failu
         }
         StackCommand::Drift { stack } => drift(session, &stack).await,
         StackCommand::Rollback { stack, migration, wait } => {
-            deploy::rollback(session, &stack, migration, &wait).await
+            undo::rollback(session, &stack, migration, &wait).await
         }
         StackCommand::Export { stack } => {
             let services = services(&session.client()?, &stack).await?;
