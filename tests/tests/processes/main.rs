@@ -24,6 +24,7 @@ mod policy;
 mod reenrol;
 mod rest;
 mod secrets;
+mod stack_edits;
 mod tokens;
 mod trust;
 mod units;

@@ -8,7 +8,7 @@ use model::{
     cluster::ObjectKind,
     policy::{Breach, Policy, Quota, quota},
     request::{ApiError, ErrorCode, NodeView, Preview, Request},
-    service::{Service, ServiceSpec},
+    service::{Mode, Service, ServiceSpec},
 };
 
 use super::plan::{Change, Plan, Present, ServicePlan};
@@ -83,6 +83,16 @@ pub(super) async fn ask_ahead(
     present: &Present,
     excess: Option<Excess>,
 ) -> Result<(), Failure> {
+    let changes_mode = |service: &&ServicePlan| {
+        let known = present.service(&service.name).filter(|_| service.change == Change::Update);
+        known.is_some_and(|known| (known.spec.mode == Mode::Global) != (service.spec.mode == Mode::Global))
+    };
+    if let Some(ServicePlan { name, .. }) = changing(plan).find(changes_mode) {
+        return Err(Failure::invalid(format!(
+            "service {name}: a service stays replicated or global; give it another name, or first: orchctl service rm \
+             {name}\nno service was changed"
+        )));
+    }
     let previews = changing(plan).map(async |service| {
         let spec = Arc::new(service.spec.clone());
         let request = match present.service(&service.name).filter(|_| service.change == Change::Update) {

@@ -63,6 +63,7 @@ pub(super) async fn run(
     let present = present_with_tags(&client, stack).await?;
     are_newest(stack, &stored, &present)?;
     let mut plan = Plan::new(stack, &present, now);
+    plan.note_removals(&present, prune);
     let mut targets = Vec::new();
     let mut changed = Vec::new();
     no_job_runs_ahead(&client, &plan, &present).await?;
@@ -122,7 +123,10 @@ pub(super) async fn run(
                     // A job is removed before its successor can be refused.
                     let removed = known.filter(|_| service.change == Change::Again);
                     changed.extend(removed.map(|known| (known.id, Undo::of(service, Some(known)))));
-                    let (_, _, is_whole) = take_back(&client, &changed).await;
+                    let (back, is_whole) = take_back(&client, &changed).await;
+                    if changed.iter().any(|(_, undo)| undo.removed().is_some()) {
+                        back.wait(session, &client, flags).await;
+                    }
                     // Without a refusal nobody knows whether the change was made.
                     let is_refused = failure.api.is_some_and(|code| {
                         ![ErrorCode::Unavailable, ErrorCode::NotLeader, ErrorCode::Deadline].contains(&code)
@@ -138,6 +142,16 @@ pub(super) async fn run(
                         message
                             .push_str(". To move a port between two of them, deploy once with it on neither");
                     }
+                    let is_rival = |old: &&Service| {
+                        plan.surplus.services.contains(&old.spec.name) && competes(&old.spec, &service.spec)
+                    };
+                    if let Some(old) = present.services.iter().find(is_rival).filter(|_| is_refused) {
+                        message = format!(
+                            "service {} is not declared any more, and has a volume or a port of {}: deploy with \
+                             --prune; {state}",
+                            old.spec.name, service.name
+                        );
+                    }
                     return Err(Failure { message, problems: Vec::new(), ..failure });
                 }
             };
@@ -151,18 +165,21 @@ pub(super) async fn run(
         // Updates could stop replicas whose successors cannot start before the job is complete.
         let is_needed = stack.services.iter().any(|other| other.needs.contains(&service.name));
         let is_awaited = service.spec.job.is_some() && is_needed && !present.services.is_empty();
-        if is_awaited
-            && !flags.detach
-            && let Err(failure) = await_job(session, &client, &service.spec, (&targets, index), flags).await
-        {
-            let failure = go_back(session, &client, stack, &changed, flags, failure).await;
-            return Err(with_what_is_left(failure, &plan, prune));
+        if is_awaited && !flags.detach {
+            if let Err(failure) = await_job(session, &client, &service.spec, (&targets, index), flags).await {
+                let failure = go_back(session, &client, stack, &changed, flags, failure).await;
+                return Err(with_what_is_left(failure, &plan, prune));
+            }
+            is_not_overtaken(&client, stack, &plan, &present, prune).await?;
         }
     }
     let is_same = targets.is_empty();
     if !is_same && let Err(failure) = scale::finish(session, &client, targets, index, flags).await {
         let failure = go_back(session, &client, stack, &changed, flags, failure).await;
         return Err(with_what_is_left(failure, &plan, prune));
+    }
+    if !is_same {
+        is_not_overtaken(&client, stack, &plan, &present, prune).await?;
     }
     // Only now: a release that is taken back needs what it had, and its crons as they were.
     for (cron, _) in &plan.crons {
@@ -194,6 +211,28 @@ pub(super) async fn run(
         });
     }
     Ok(Code::DONE)
+}
+
+/// A plan is as old as the wait that it has caused.
+///
+/// # Errors
+/// Exit 5 when another deployment has declared other services meanwhile.
+async fn is_not_overtaken(
+    client: &Client,
+    stack: &Stack,
+    plan: &Plan,
+    before: &Present,
+    prune: bool,
+) -> Result<(), Failure> {
+    let rows = services(client, &stack.name).await?;
+    let now: Vec<Service> = rows.into_iter().map(|row| row.service).collect();
+    let Some(name) = plan.overtaken(before, &now, prune) else { return Ok(()) };
+    let message = format!(
+        "another deployment of stack {} has changed service {name} meanwhile, and this one ends here; `orchctl stack \
+         diff` says what differs from the files that you want",
+        stack.name
+    );
+    Err(ApiError::new(ErrorCode::Conflict, message).into())
 }
 
 /// The first user of a new volume decides its node, before the managers know the others. That is

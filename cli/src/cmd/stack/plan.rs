@@ -10,7 +10,7 @@ use model::{
     network::NetworkSpec,
     request::ItemView,
     service::{Service, ServiceSpec},
-    stack::{DEPLOYED, DIGEST},
+    stack::{DEPLOYED, DIGEST, REMOVED},
 };
 use serde::Serialize;
 use serde_json::Value;
@@ -198,6 +198,30 @@ impl Plan {
             crons: stack.crons.iter().filter_map(|cron| self::cron(cron, present)).collect(),
             surplus: surplus(stack, present),
         }
+    }
+
+    /// Notes in the services that change which others end with this deployment.
+    pub fn note_removals(&mut self, present: &Present, prune: bool) {
+        let replaced = self.services.iter().filter(|service| service.change == Change::Again);
+        let gone =
+            replaced.map(|service| &service.name).chain(self.surplus.services.iter().filter(|_| prune));
+        let gone = gone.filter(|name| present.service(name).is_some_and(|known| known.job.is_none()));
+        let names = gone.map(String::as_str).collect::<Vec<_>>().join(",");
+        for service in self.services.iter_mut().filter(|_| !names.is_empty()) {
+            service.spec.labels.insert(REMOVED.to_owned(), names.clone());
+        }
+    }
+
+    /// A service to which a later deployment than those of `before` has given another declaration
+    /// than this one does, or that it declares and this one is to remove.
+    pub fn overtaken<'s>(&self, before: &Present, now: &'s [Service], prune: bool) -> Option<&'s str> {
+        let last = before.services.iter().filter_map(|service| stamp(&service.spec)).max();
+        let differs = |spec: &&ServiceSpec| match self.services.iter().find(|own| own.name == spec.name) {
+            Some(own) => spec.labels.get(DIGEST).is_some_and(|it| Some(it) != own.spec.labels.get(DIGEST)),
+            None => prune && self.surplus.services.contains(&spec.name),
+        };
+        let mut later = now.iter().map(|service| &*service.spec).filter(|spec| stamp(spec) > last);
+        later.find(differs).map(|spec| spec.name.as_str())
     }
 
     /// Whether services or crons change.
@@ -389,7 +413,7 @@ pub fn digest(spec: &ServiceSpec) -> String {
 /// Every value of a declaration that is no default, by its path. Versions of files change by themselves.
 fn flat(spec: &ServiceSpec) -> BTreeMap<String, Value> {
     let mut spec = spec.clone();
-    spec.labels.retain(|key, _| key != DIGEST && key != DEPLOYED);
+    spec.labels.retain(|key, _| ![DIGEST, DEPLOYED, REMOVED].contains(&key.as_str()));
     spec.template.container.files_mut().for_each(|(_, mount)| mount.version = None);
     let mut fields = BTreeMap::new();
     flatten(&mut fields, String::new(), file::tree(&spec));

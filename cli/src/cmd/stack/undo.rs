@@ -7,6 +7,7 @@ use model::{
     job::JobState,
     request::{ApiError, ErrorCode, Request},
     service::{ImagePin, RolloutState, Service, ServiceSpec},
+    stack::REMOVED,
 };
 
 use super::{
@@ -57,6 +58,33 @@ impl Undo {
             Some(known) => Self::RollBack(stamp(&known.spec)),
         }
     }
+
+    /// The name of a service that was removed, unless it was a job.
+    pub(super) fn removed(&self) -> Option<&str> {
+        let Self::Restore(spec) = self else { return None };
+        spec.job.is_none().then_some(&spec.name)
+    }
+}
+
+/// Services that go back.
+#[derive(Default)]
+pub(super) struct Return {
+    targets: Vec<Target>,
+    /// Of the log, since when they do.
+    index: u64,
+}
+
+impl Return {
+    /// Waits until they are back, or warns.
+    pub(super) async fn wait(mut self, session: &Session, client: &Client, flags: &WaitFlags) {
+        let mut progress = Progress::new(flags.quiet || session.global.json);
+        let waiting = wait::services(client, &mut self.targets, self.index, &mut progress);
+        let waited = wait::bounded(client, "the return", waiting).await;
+        progress.finish();
+        if let Err(failure) = waited {
+            output::warn(format!("it is not back yet: {failure}"));
+        }
+    }
 }
 
 /// Takes a deployment back if this is the failure of a release, and gives the failure back.
@@ -69,28 +97,27 @@ pub(super) async fn go_back(
     failure: Failure,
 ) -> Failure {
     if failure.code != Code::ROLLED_BACK {
+        for name in changed.iter().filter_map(|(_, undo)| undo.removed()) {
+            output::warn(format!(
+                "service {name} is gone already; to have it back, deploy the files of before"
+            ));
+        }
         return failure;
     }
-    let (mut back, index, is_whole) = take_back(client, changed).await;
+    let (back, is_whole) = take_back(client, changed).await;
     output::note(format!(
         "stack {} goes back {}",
         stack.name,
         if is_whole { "as a whole" } else { "in part" }
     ));
-    let mut progress = Progress::new(flags.quiet || session.global.json);
-    let waiting = wait::services(client, &mut back, index, &mut progress);
-    let waited = wait::bounded(client, "the return", waiting).await;
-    progress.finish();
-    if let Err(failure) = waited {
-        output::warn(format!("it is not back yet: {failure}"));
-    }
+    back.wait(session, client, flags).await;
     failure
 }
 
-/// Undoes what a deployment did, as far as it can be undone; what cannot is said. Returns the services that
-/// go back, since when, and whether all of it could be undone.
-pub(super) async fn take_back(client: &Client, changed: &[(ServiceId, Undo)]) -> (Vec<Target>, u64, bool) {
-    let (mut back, mut index, mut is_whole) = (Vec::new(), 0, true);
+/// Undoes what a deployment did, as far as it can be undone; what cannot is said. Returns the
+/// services that go back, and whether all of it could be undone.
+pub(super) async fn take_back(client: &Client, changed: &[(ServiceId, Undo)]) -> (Return, bool) {
+    let (mut back, mut is_whole) = (Return::default(), true);
     let restores = changed.iter().any(|(_, undo)| matches!(undo, Undo::Restore(_)));
     for (id, undo) in changed.iter().rev() {
         let undone = match undo {
@@ -106,24 +133,29 @@ pub(super) async fn take_back(client: &Client, changed: &[(ServiceId, Undo)]) ->
                     ));
                     is_whole = false;
                 }
-                back.push(target);
-                index = index.max(at);
+                back.targets.push(target);
+                back.index = back.index.max(at);
             }),
             Undo::Declare(spec) => declare(client, *id, spec).await.map(drop),
             Undo::Keep => Ok(()),
-            Undo::Restore(spec) => restore(client, spec).await.map(|target| back.extend(target)),
+            Undo::Restore(spec) => restore(client, spec).await.map(|restored| {
+                let Some((target, is_as_before)) = restored else { return };
+                back.targets.push(target);
+                is_whole &= is_as_before;
+            }),
         };
         if let Err(failure) = undone {
             output::warn(format!("service {id} stays as it is: {failure}"));
             is_whole = false;
         }
     }
-    (back, index, is_whole)
+    (back, is_whole)
 }
 
 /// Brings back a job that was replaced, and runs it again, unless its successor does what others
-/// need of it: what that has done is not undone.
-async fn restore(client: &Client, spec: &ServiceSpec) -> Result<Option<Target>, Failure> {
+/// need of it: what that has done is not undone. Also a service that was removed. Says whether it
+/// has its former secrets and configs.
+async fn restore(client: &Client, spec: &ServiceSpec) -> Result<Option<(Target, bool)>, Failure> {
     let name = spec.name.clone();
     match wait::view(client, name.clone()).await {
         Ok((view, _)) => {
@@ -137,11 +169,22 @@ async fn restore(client: &Client, spec: &ServiceSpec) -> Result<Option<Target>, 
         Err(failure) if failure.api == Some(ErrorCode::NotFound) => {}
         Err(failure) => return Err(failure),
     }
-    let mut spec = spec.clone();
+    let mut anew = spec.clone();
     // A new declaration can have the newest values only.
-    spec.template.container.files_mut().for_each(|(_, mount)| mount.version = None);
-    let (answer, _) = client.change(Request::CreateService(spec.into())).await?;
-    Ok(Some(Target { id: made(&answer)?, name, expected: Expected::default() }))
+    anew.template.container.files_mut().for_each(|(_, mount)| mount.version = None);
+    let (answer, _) = client.change(Request::CreateService(anew.into())).await?;
+    let id = made(&answer)?;
+    let now = wait::view(client, id.to_string()).await?.0.service.spec;
+    let mounts = spec.template.container.files().zip(now.template.container.files());
+    let mut is_as_before = true;
+    for ((kind, mount), _) in mounts.filter(|((_, before), (_, now))| before.version != now.version) {
+        output::warn(format!(
+            "service {name} is back with the new value of {kind} {}: deploy the files of before",
+            mount.name
+        ));
+        is_as_before = false;
+    }
+    Ok(Some((Target { id, name, expected: Expected::default() }, is_as_before)))
 }
 
 /// Returns to the declaration before, unless the managers do so already; gives the log index, and
@@ -205,6 +248,17 @@ fn allows_rollback(service: &Service, last: Option<u64>) -> Result<(), Failure> 
     }
 }
 
+/// Whether clients reach two declarations of a service by other ports or names.
+fn is_found_otherwise(one: &ServiceSpec, other: &ServiceSpec) -> bool {
+    one.ports != other.ports || one.aliases != other.aliases
+}
+
+/// The refusal of a rollback, for what the last deployment did.
+fn cannot(what: String) -> Failure {
+    let message = format!("the last deployment {what}: deploy the files of before. No service was changed");
+    ApiError::new(ErrorCode::Conflict, message).into()
+}
+
 /// `stack rollback`
 pub(super) async fn rollback(
     session: &Session,
@@ -217,7 +271,13 @@ pub(super) async fn rollback(
     // A job has no releases.
     rows.retain(|row| row.service.job.is_none());
     let last = rows.iter().filter_map(|row| stamp(&row.service.spec)).max();
-    let mut going = Vec::new();
+    let is_there = |name: &str| rows.iter().any(|row| row.service.spec.name == name);
+    let changed = rows.iter().map(|row| &row.service.spec).filter(|spec| stamp(spec) == last);
+    let mut removed = changed.filter_map(|spec| spec.labels.get(REMOVED)).flat_map(|names| names.split(','));
+    if let Some(name) = removed.find(|name| !is_there(name)) {
+        return Err(cannot(format!("has ended service {name}, which the others may need")));
+    }
+    let (mut going, mut staying) = (Vec::new(), Vec::new());
     for row in rows.iter().filter(|_| last.is_some()) {
         let (view, _) = wait::view(&client, row.service.id.to_string()).await?;
         allows_rollback(&view.service, last)?;
@@ -226,12 +286,8 @@ pub(super) async fn rollback(
         }
         // A rollback would take back the release of an earlier deployment.
         let release = view.service.release(view.service.template);
-        if release.is_some_and(|release| stamp(&release.spec) != last) {
-            let name = &row.service.spec.name;
-            output::warn(format!(
-                "service {name} stays as it is: the last deployment changed only what is no release, such as replicas or ports; \
-                 deploy the files of before"
-            ));
+        if let Some(release) = release.filter(|release| stamp(&release.spec) != last) {
+            staying.push((&row.service.spec.name, is_found_otherwise(&release.spec, &view.service.spec)));
             continue;
         }
         keeps_migrations(&view.service, None, migration).map_err(|failure| Failure {
@@ -239,6 +295,22 @@ pub(super) async fn rollback(
             ..failure
         })?;
         going.push(view.service);
+    }
+    let moves =
+        |it: &&Service| it.previous.as_ref().is_some_and(|before| is_found_otherwise(before, &it.spec));
+    if let (Some((one, _)), Some(other)) =
+        (staying.iter().find(|(_, moves)| *moves), going.iter().find(moves))
+    {
+        let other = &other.spec.name;
+        return Err(cannot(format!(
+            "changed ports or aliases of {one} and {other}, and only {other} can go back"
+        )));
+    }
+    for (name, _) in staying {
+        output::warn(format!(
+            "service {name} stays as it is: the last deployment changed only what is no release, such as replicas or ports; \
+             deploy the files of before"
+        ));
     }
     let (mut targets, mut index, mut refused) = (Vec::new(), 0, Vec::new());
     for service in &going {

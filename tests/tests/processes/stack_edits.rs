@@ -1,0 +1,80 @@
+//! What teams do to their Compose files between two deployments. There is no node: services without
+//! replicas are done at once, the others wait.
+
+use std::thread;
+
+use tests::cluster::{Cluster, Plan, ctl::Said};
+
+use crate::PATIENCE;
+
+/// Deploys stack `s`. Each service is its name and its fields; it has an image, and no replicas
+/// unless it says `deploy`.
+fn deploy(cluster: &Cluster, services: &[(&str, &str)], more: &[&str]) -> Said {
+    let line = |(name, fields): &(&str, &str)| {
+        let idle = if fields.contains("deploy") { "" } else { "deploy: { replicas: 0 }, " };
+        format!("  {name}: {{ image: 'app:1', {idle}{fields} }}\n")
+    };
+    let lines: String = services.iter().map(line).collect();
+    let file = tempfile::NamedTempFile::new_in(cluster.dir()).expect("a file");
+    std::fs::write(&file, format!("services:\n{lines}")).expect("written");
+    cluster.ctl().say(&[&["stack", "deploy", "-c", file.path().to_str().expect("text"), "s"], more].concat())
+}
+
+#[track_caller]
+fn ends(said: Said, code: i32, text: &str) {
+    assert!(said.code == code && said.all().contains(text), "{said:?}");
+}
+
+fn id(cluster: &Cluster, service: &str) -> String {
+    let view = cluster.ctl().json(&["service", "inspect", service]).expect("it is there");
+    view[0]["service"]["id"].as_str().expect("an id").to_owned()
+}
+
+#[test]
+fn renamed_service_needs_prune_and_no_rollback_goes_on_without_it() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let (port, [old, new]) = ("ports: ['8080:80']", ["environment: [DB=db]", "environment: [DB=maria]"]);
+    ends(deploy(&cluster, &[("db", port), ("web", old)], &[]), 0, "");
+    let db = id(&cluster, "s_db");
+    let global = [("maria", port), ("web", "deploy: { mode: global }")];
+    ends(deploy(&cluster, &global, &["--prune"]), 2, "stays replicated or global");
+    assert_eq!(id(&cluster, "s_db"), db, "it was not removed for nothing");
+    let renamed = [("maria", port), ("web", new)];
+    let said = deploy(&cluster, &renamed, &[]);
+    assert!(
+        said.code != 0 && said.err.contains("s_db is not declared any more, and has a volume"),
+        "{said:?}"
+    );
+    ends(deploy(&cluster, &renamed, &["--prune"]), 0, "");
+    ends(deploy(&cluster, &renamed, &[]), 0, "is as declared");
+    ends(cluster.ctl().say(&["stack", "rollback", "s"]), 5, "has ended service s_db");
+    let waiting = [("third", "ports: ['8080:80'], deploy: { replicas: 1 }"), ("web", new)];
+    ends(deploy(&cluster, &waiting, &["--prune", "--timeout", "3s"]), 7, "s_maria is gone already");
+}
+
+#[test]
+fn rollback_leaves_no_alias_without_its_service() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let [live, idle] =
+        ["live", "idle"].map(|alias| format!("networks: {{ default: {{ aliases: [{alias}] }} }}"));
+    ends(deploy(&cluster, &[("blue", &live), ("green", &idle)], &[]), 0, "");
+    ends(deploy(&cluster, &[("blue", &idle), ("green", &format!("{live}, environment: [A=1]"))], &[]), 0, "");
+    ends(cluster.ctl().say(&["stack", "rollback", "s"]), 5, "only s_green can go back");
+}
+
+#[test]
+fn slow_deployment_does_not_prune_what_a_later_one_has_declared() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let slow = ("slow", "environment: [A=1], deploy: { replicas: 1 }");
+    ends(deploy(&cluster, &[("slow", ""), ("x", "")], &[]), 0, "");
+    let said = thread::scope(|scope| {
+        let earlier = scope.spawn(|| deploy(&cluster, &[slow], &["--prune", "--timeout", "60s"]));
+        let shown = || cluster.ctl().ok(&["service", "ls"]).ok().filter(|list| list.contains("0/1"));
+        cluster.ask("its release", PATIENCE, shown).expect("it begins");
+        ends(deploy(&cluster, &[slow, ("x", "environment: [A=1]")], &["--detach"]), 0, "");
+        cluster.ctl().ok(&["scale", "s_slow=0"]).expect("its release is done");
+        earlier.join().expect("it ends")
+    });
+    ends(said, 5, "has changed service s_x meanwhile");
+    id(&cluster, "s_x");
+}
