@@ -42,7 +42,7 @@ fn manager(words: &[&str], dir: &Path) -> Said {
 
 /// Reads the log as the daemon does.
 fn recovered(raft: &Path) -> Recovered {
-    let disk = Arc::new(FileDisk::existing(raft).expect("a log"));
+    let disk = Arc::new(FileDisk::open(raft).expect("a log"));
     let (wal, found) = Wal::open(disk, Options { create: false, ..Options::new(0) }).expect("it opens");
     let snapshot = wal.read_snapshot().expect("readable").map(|mut reader| {
         let mut stored = Vec::new();

@@ -22,6 +22,8 @@ const FILE_MODE: u32 = 0o600;
 pub struct FileDisk {
     root: PathBuf,
     lock: Mutex<Option<File>>,
+    /// Else its files are opened for reading only, which a disk that has failed still allows.
+    writes: bool,
 }
 
 impl FileDisk {
@@ -33,14 +35,14 @@ impl FileDisk {
             let parent = root.parent().filter(|parent| !parent.as_os_str().is_empty());
             File::open(parent.unwrap_or(Path::new(".")))?.sync_all()?;
         }
-        Ok(Self { root, lock: Mutex::new(None) })
+        Ok(Self { root, lock: Mutex::new(None), writes: true })
     }
 
     /// Opens a data directory that must be there already, for reading what is in it.
     pub fn existing(root: impl Into<PathBuf>) -> io::Result<Self> {
         let root = root.into();
         fs::read_dir(&root)?;
-        Ok(Self { root, lock: Mutex::new(None) })
+        Ok(Self { root, lock: Mutex::new(None), writes: false })
     }
 
     fn path(&self, name: &str) -> PathBuf {
@@ -56,7 +58,7 @@ impl Disk for FileDisk {
     }
 
     fn open(&self, name: &str) -> io::Result<Arc<dyn DiskFile>> {
-        Ok(Arc::new(OpenOptions::new().read(true).write(true).open(self.path(name))?))
+        Ok(Arc::new(OpenOptions::new().read(true).write(self.writes).open(self.path(name))?))
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
