@@ -68,6 +68,7 @@ pub fn recover(root: &Path, address: Option<&str>) -> Result<()> {
     );
     println!("The old log is kept in {}. Start it:\n", kept.display());
     println!("    orch-manager run --dir {}\n", root.display());
+    recovery.held.iter().for_each(|held| println!("note: {held}"));
     println!(
         "Then join new managers (`orchctl token create --role manager`); never start the old ones again with their data."
     );

@@ -56,12 +56,7 @@ pub struct RestoreArgs {
 pub async fn restore(args: &RestoreArgs) -> Result<()> {
     let address = with_port(&args.address);
     let root = &args.dir;
-    // A new file system has that directory.
-    let is_data =
-        |entry: std::io::Result<fs::DirEntry>| !entry.is_ok_and(|entry| entry.file_name() == "lost+found");
-    if fs::read_dir(root).is_ok_and(|mut entries| entries.any(is_data)) {
-        bail!("{} is not empty: a backup is restored into an empty directory (--dir)", root.display());
-    }
+    is_empty(root)?;
     let Backup { view, keyring: ring, state } = open(&args.file, args.identity.as_deref())?;
     let wall = now(std::time::Instant::now()).wall;
     let recovery = manager_core::restore(&state, view.term, &address, args.rehearsal, wall)
@@ -77,23 +72,34 @@ pub async fn restore(args: &RestoreArgs) -> Result<()> {
         alone(&view.managers, &cluster.authority.bundle(), cluster.id).await?;
     }
 
-    let dir = DataDir::new(root);
-    dir.create()?;
-    let Found::Open(file, _) = keyring::find(&dir)? else {
-        bail!("{} has a keyring with a passphrase: it is another manager's", root.display());
+    let member = recovery.member;
+    // A passphrase may have been asked for long ago, and what a failure removes must be ours.
+    is_empty(root)?;
+    let write = || {
+        let dir = DataDir::new(root);
+        dir.create()?;
+        let Found::Open(file, _) = keyring::find(&dir)? else {
+            bail!("{} has a keyring with a passphrase: it is another manager's", root.display());
+        };
+        file.keep(0, &ring)?;
+        if let Some(listen) = &args.listen {
+            let text = format!("listen = \"{}\"\n", with_port(listen));
+            write_durably(&root.join("manager.toml"), text.as_bytes(), 0o644)?;
+        }
+        let key = KeyAndCsr::generate()?;
+        let certificate = certify(cluster, &ring, (member, &address), &key, wall)?;
+        let authority = cluster.authority.bundle();
+        dir.write_pems(&Pems { authority, certificate, key: key.key_pem() })?;
+        storage::write_first(&dir.raft(), recovery.recovered, entropy::number()?)?;
+        // Last: without it the directory holds no manager.
+        dir.write_identity(&Identity::new(cluster.id, member, &args.name, &address, Vec::new()))
     };
-    file.keep(0, &ring)?;
-    if let Some(listen) = &args.listen {
-        let text = format!("listen = \"{}\"\n", with_port(listen));
-        write_durably(&root.join("manager.toml"), text.as_bytes(), 0o644)?;
-    }
-    let (key, member) = (KeyAndCsr::generate()?, recovery.member);
-    let certificate = certify(cluster, &ring, (member, &address), &key, wall)?;
-    let authority = cluster.authority.bundle();
-    dir.write_pems(&Pems { authority, certificate, key: key.key_pem() })?;
-    storage::write_first(&dir.raft(), recovery.recovered, entropy::number()?)?;
-    // Last: without it the directory holds no manager.
-    dir.write_identity(&Identity::new(cluster.id, member, &args.name, &address, Vec::new()))?;
+    // What is left would refuse the next try, as after a full disk.
+    write().inspect_err(|_| {
+        for path in data_in(root) {
+            drop(fs::remove_file(&path).or_else(|_| fs::remove_dir_all(&path)));
+        }
+    })?;
 
     println!(
         "Manager {member} has the state of cluster {} of {}, and is its only member. Start it:\n",
@@ -101,6 +107,7 @@ pub async fn restore(args: &RestoreArgs) -> Result<()> {
         declaration::units::time_text(ClusterTime(view.made.0))
     );
     println!("    orch-manager run --dir {}\n", root.display());
+    recovery.held.iter().for_each(|held| println!("note: {held}"));
     if cluster.rehearsal {
         println!(
             "It is a rehearsal: it has no alerts, backs up no volume and orders no certificate. Nodes that \
@@ -118,6 +125,21 @@ pub async fn restore(args: &RestoreArgs) -> Result<()> {
         );
     }
     Ok(())
+}
+
+fn is_empty(root: &Path) -> Result<()> {
+    let shown = root.display();
+    ensure!(
+        data_in(root).is_empty(),
+        "{shown} is not empty: a backup is restored into an empty directory (--dir)"
+    );
+    Ok(())
+}
+
+/// What lies in a directory, but for what every new file system has.
+fn data_in(root: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(root).into_iter().flatten().flatten();
+    entries.filter(|entry| entry.file_name() != "lost+found").map(|entry| entry.path()).collect()
 }
 
 fn open(path: &Path, identity: Option<&Path>) -> Result<Backup> {

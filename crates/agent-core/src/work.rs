@@ -6,7 +6,7 @@ use model::{
     container::{ContainerSpec, Mount, MountSource},
     id::{ClusterId, NodeId, TaskId},
     printable::on_one_line,
-    task::TaskState,
+    task::{REPLACED_BEFORE_RESTORE, TaskState},
     time::Instant,
 };
 
@@ -195,7 +195,7 @@ impl Agent {
             return Ok(());
         };
         task.observed.message = format!(
-            "replaced before the managers' restore or recovery: volume {volume} may have moved, or be of a newer release. See \
+            "{REPLACED_BEFORE_RESTORE}: volume {volume} may have moved, or be of a newer release. See \
              orchctl volume ls; then volume set-home {volume} NODE, or service update {} --force to start here",
             wanted.service_name
         );

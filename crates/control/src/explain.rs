@@ -614,7 +614,11 @@ fn rollout_sentence(store: &Store, service: &Service) -> Option<String> {
         }
         RolloutState::RollingBack => {
             let now = holds_rollout(store, service);
-            Some(format!("returning, because {}: {behind} tasks to go{now}", message_parts(rollout).0))
+            let why = match message_parts(rollout).0 {
+                "" => String::new(),
+                why => format!(", because {why}"),
+            };
+            Some(format!("returning{why}: {behind} tasks to go{now}"))
         }
         RolloutState::Paused => Some(format!(
             "paused: {}; {behind} tasks keep the older template; resume, update or roll back to go on",

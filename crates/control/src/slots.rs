@@ -138,7 +138,9 @@ pub(crate) fn frozen(pass: &Pass<'_>, service: &Service, slot: Slot) -> Option<C
     let is_well = |task: &Task| task.observed.is_healthy() && task.faulted.is_none();
     // Otherwise a hot fix that fails would keep its service down for all of the beam time.
     let is_rescued = state == RolloutState::RollingBack && !tasks().any(is_well);
-    if tasks().any(has_arrived) || is_rescued || awaits_canaries(pass, service, slot) {
+    // Nothing runs there that a freeze would protect, and only a release can start it.
+    let is_held = tasks().all(Task::is_held_since_restore);
+    if tasks().any(has_arrived) || is_rescued || is_held || awaits_canaries(pass, service, slot) {
         return None;
     }
     let nodes = tasks().filter_map(|task| task.node);

@@ -164,6 +164,10 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
             world
                 .update(service(world, name), |spec| options.iter().for_each(|option| set(spec, option, at)));
         }
+        ["restored"] => {
+            let (survivor, address) = (model::id::MemberId(1_000), "elsewhere:7443".into());
+            world.must(Command::RecoverMembers { survivor, address, from_backup: true, rehearsal: false });
+        }
         ["successors"] => {
             for lost in control::failover::lost(&world.store) {
                 let found = control::failover::successor(&world.store, &lost, &[]);
@@ -428,6 +432,13 @@ fn set(spec: &mut ServiceSpec, option: &str, at: &str) {
             cache: key == "cache",
             shared: key == "shared",
         }),
+        "unmount" => spec.template.container.mounts.clear(),
+        "start-deadline" => {
+            let probes = &mut spec.template.container.probes;
+            probes.startup = Some(model::probe::Probe::of(model::probe::Check::Tcp(80)));
+            probes.start_deadline = duration(value, at);
+        }
+        "grace" => spec.template.container.stop_grace = Some(duration(value, at)),
         "constraint" => spec.template.placement.constraints.push(value.parse().expect(at)),
         "spread" => spec.template.placement.spread.push(value.parse().expect(at)),
         "max" => spec.template.placement.max_per_node = value.parse().expect(at),

@@ -11,9 +11,10 @@ use model::{
     container::{ContainerSpec, Mount, MountSource},
     hook::Hook,
     id::{NodeId, ServiceId, TaskId},
-    service::{ImagePin, Slot},
+    service::{ImagePin, Rollout, RolloutState, Slot},
     session::{Assignment, AssignmentSet, LEASES_SINCE, ManagerMessage, set_hash},
     task::Task,
+    time::ClusterTime,
 };
 
 use planted::Bug;
@@ -217,6 +218,12 @@ impl Manager {
             None => (shared.spec.clone(), template.restart.clone()),
         };
         let is_replica = service.job.is_none() && task.slot != Slot::HOOK;
+        // A release that the restore has paused fills an empty slot from the release before.
+        let is_restored = |restored: ClusterTime| {
+            let is_paused =
+                |rollout: &Rollout| (rollout.state, rollout.since) == (RolloutState::Paused, restored);
+            task.created < restored || service.rollout.as_ref().is_some_and(is_paused)
+        };
         let restored = self.store.cluster().and_then(|cluster| cluster.restored);
         Some(Assignment {
             task: task.id,
@@ -228,7 +235,7 @@ impl Manager {
             container,
             restart,
             is_replica,
-            is_restored: is_replica && restored.is_some_and(|restored| task.created < restored),
+            is_restored: is_replica && restored.is_some_and(is_restored),
             pin,
             ids: Vec::new(),
             registry: self.store.default_registry(),

@@ -8,14 +8,17 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use consensus::{Body, Membership, SnapshotMeta};
+use control::schedule::Schedule;
 use model::{
     cluster::{ClusterSettings, UNKNOWN_HOME},
-    command::{Command, Entry},
+    command::{Command, Decision, Entry},
     container::Mount,
+    cron::CronStep,
     id::{MemberId, NodeId},
     identity::Identity,
+    job::{JobState, OnLost},
     node::{Facts, Node},
-    service::{Mode, Service},
+    service::{Mode, Rollout, RolloutState, Service},
     session::{Fence, TaskReport},
     task::Task,
     time::WallTime,
@@ -41,6 +44,8 @@ pub struct Recovery {
     pub recovered: Recovered,
     /// The state, for its authority, which signs the new certificate.
     pub state: store::Store,
+    /// What was under way in it and does not go on by itself, a sentence each.
+    pub held: Vec<String>,
 }
 
 #[derive(Clone, Copy)]
@@ -106,20 +111,16 @@ fn alone(
         Source::Backup { rehearsal } => (true, rehearsal),
     };
     let member = MemberId(cluster.last_member.0 + if from_backup { MEMBER_GAP } else { 1 });
-    let (index, term) = (index + 1, term + TERM_GAP);
-    let entry = Entry {
-        at: state.time().next(wall),
-        request: None,
-        actor: Identity::Manager(member),
-        command: Command::RecoverMembers {
-            survivor: member,
-            address: address.to_owned(),
-            from_backup,
-            rehearsal,
-        },
-        origin: Default::default(),
-    };
-    state.apply(index, &entry);
+    let (at, actor) = (state.time().next(wall), || Identity::Manager(member));
+    let entry = |command| Entry { at, request: None, actor: actor(), command, origin: Default::default() };
+    let address = address.to_owned();
+    state.apply(
+        index + 1,
+        &entry(Command::RecoverMembers { survivor: member, address, from_backup, rehearsal }),
+    );
+    let (decisions, held) = under_way(&state, from_backup).into_iter().unzip();
+    let (index, term) = (index + 2, term + TERM_GAP);
+    state.apply(index, &entry(Command::Decide(decisions)));
     let meta = SnapshotMeta { index, term, membership: Membership::alone(member) };
     let hard_state = consensus::HardState { term, vote: 0, commit: index };
     let bytes: Bytes = records::encode_state(&state);
@@ -128,7 +129,56 @@ fn alone(
         snapshot: Some(records::blob(&meta, bytes)),
         entries: Vec::new(),
     };
-    Ok(Recovery { member, recovered, state })
+    Ok(Recovery { member, recovered, state, held })
+}
+
+/// Stops what the lost managers may have finished since, each with a sentence for whoever recovers.
+/// A release would start an older image, or its migration, on the data of a newer one. A survivor's
+/// disk is rarely behind, so its jobs go on.
+fn under_way(state: &store::Store, from_backup: bool) -> Vec<(Decision, String)> {
+    let now = state.time();
+    if state.cluster().is_none_or(|cluster| cluster.restored != Some(now)) {
+        return Vec::new();
+    }
+    let mut held = Vec::new();
+    for known in state.services().filter(|service| !service.removing) {
+        let (service, expected, name) = (known.id, known.generation, &known.spec.name);
+        let goes_back = known.rollout.as_ref().is_some_and(|it| it.state == RolloutState::RollingBack);
+        // A rollback runs no hook, and flees from a bad release.
+        let is_harmless = goes_back && !known.spec.template.container.has_exclusive_volume();
+        if let Some(rollout) = known.rollout.as_ref().filter(|it| it.state.is_under_way() && !is_harmless) {
+            let rollout = Rollout {
+                state: RolloutState::Paused,
+                paused_from: Some(rollout.state),
+                since: now,
+                message: "the managers were restored or recovered, and newer releases may have run".into(),
+                ..rollout.clone()
+            };
+            let said = match goes_back {
+                true => format!("the rollback of service {name} is paused: orchctl deploy resume {name}"),
+                false => {
+                    format!("the release of service {name} is paused: orchctl deploy resume|abort {name}")
+                }
+            };
+            held.push((Decision::SetRollout { service, expected, rollout }, said));
+        }
+        let runs_once = known.spec.job.as_ref().is_some_and(|job| job.on_lost == OnLost::Fail);
+        if from_backup && runs_once && known.job.as_ref().is_some_and(|job| !job.is_over()) {
+            let message = "the managers were restored, and nobody knows how far it came".to_owned();
+            let said =
+                format!("job {name} has failed, as if its node were lost: what still runs of it is stopped");
+            held.push((Decision::EndJob { service, expected, state: JobState::Failed, message }, said));
+        }
+    }
+    for cron in state.crons().filter(|cron| from_backup && !cron.spec.suspended) {
+        let Some(due) = cron.next.filter(|due| *due <= now) else { continue };
+        let Ok(schedule) = Schedule::parse(&cron.spec.schedule, &cron.spec.zone) else { continue };
+        let step = CronStep::Skip { message: "the managers were restored, and it may have run".into() };
+        let said = format!("cron {} does not make up for its times since the backup", cron.spec.name);
+        let (cron, expected, next) = (cron.id, cron.generation, schedule.next(now));
+        held.push((Decision::RunCron { cron, expected, due, next, step }, said));
+    }
+    held
 }
 
 /// What the first word of each node after a recovery means: it has gone on, and the state has not.

@@ -16,7 +16,7 @@ use model::{
     node::NodeState,
     request::{ApiError, ErrorCode, ExecEnd},
     service::{Mode, Service, Slot},
-    task::{Task, TaskState},
+    task::Task,
     time::{ClusterTime, Instant},
     volume::{DataTask, DataWork, MoveStep, UsedBackup, VolumeMove, copy_of},
 };
@@ -255,10 +255,7 @@ impl Manager {
         let Some(cluster) = self.store.cluster() else { return false };
         let mut tasks = owner.into_iter().flat_map(|owner| self.store.tasks_of_service(owner.id));
         cluster.settings.volume_homes.get(volume) == Some(&UNKNOWN_HOME)
-            || tasks.any(|task| {
-                let waits = task.observed.state == TaskState::Preparing && task.observed.container.is_empty();
-                task.is_active() && waits && cluster.restored.is_some_and(|restored| task.created < restored)
-            })
+            || tasks.any(Task::is_held_since_restore)
     }
 
     /// The services that mount a volume, or that of its secondary, and have replicas.

@@ -37,6 +37,8 @@ impl DesiredState {
 pub const PULLING: &str = "pulling the image";
 /// Part of what they say of a task whose `on-standby` or `on-resume` command has failed.
 pub const HOOK_FAILED: &str = "hook failed";
+/// Begins the message of a task that [`Task::is_held_since_restore`].
+pub const REPLACED_BEFORE_RESTORE: &str = "replaced before the managers' restore or recovery";
 /// How the message of a task begins that was rejected because its node cannot get the image.
 pub const NO_IMAGE: &str = "image ";
 
@@ -276,6 +278,12 @@ impl Task {
     /// Wanted running and not ended for good: it fills its slot.
     pub fn is_active(&self) -> bool {
         self.desired == DesiredState::Running && !self.observed.state.is_terminal()
+    }
+
+    /// Whether its node holds it back: it is a writer that the managers know from a restored state,
+    /// and that may have been replaced since.
+    pub fn is_held_since_restore(&self) -> bool {
+        self.is_active() && self.observed.message.starts_with(REPLACED_BEFORE_RESTORE)
     }
 
     /// It is active and runs, and its readiness probe fails.

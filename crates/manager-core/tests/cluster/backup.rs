@@ -6,16 +6,19 @@ use manager_core::{Backup, Config, restore};
 use model::{
     backup::SealTo,
     cluster::ClusterSettings,
+    cron::RunState,
     id::{MemberId, TaskId},
     identity::Identity,
+    job::{JobPolicy, OnLost},
     request::{ErrorCode, Request},
+    service::{RolloutState, ServiceSpec, UpdateOrder},
     session::{AgentMessage, TaskReport},
     task::{Observed, TaskState},
 };
 
 use crate::{
-    volume_moves,
-    world::{ONE, World, admin},
+    jobs, volume_moves,
+    world::{ONE, World, admin, spec},
 };
 
 fn backup() -> Request {
@@ -76,6 +79,52 @@ fn a_backup_becomes_the_same_cluster_and_agents_take_its_word_although_they_saw_
     for (task, wanted) in &world.agents[&node].held {
         assert_eq!(wanted.is_restored, before.contains(task));
     }
+}
+
+#[test]
+fn what_was_under_way_at_the_backup_does_not_happen_a_second_time() {
+    let mut world = World::new(96);
+    world.create("db", 1);
+    let mut second = spec("db", 1);
+    second.template.container.image = "app:2".into();
+    let expected = world.store(ONE).service_by_name("db").expect("known").generation;
+    world.admin(Request::UpdateService { service: "db".into(), expected, spec: second.into() });
+    for (name, on_lost) in [("once", OnLost::Fail), ("again", OnLost::RunAgain)] {
+        let job = Some(JobPolicy { on_lost, ..JobPolicy::default() });
+        world.admin(Request::CreateService(ServiceSpec { job, ..jobs::job(name) }.into()));
+    }
+    world.admin(jobs::cron("* * * * *", "UTC"));
+    let made = make(&mut world);
+    world.run_for(Duration::from_secs(61));
+    let member = bring_back(&mut world, &made);
+    world.until("it leads", |world| world.leader() == Some(member));
+    let store = world.store(member);
+    let service = |name| store.service_by_name(name).expect("known");
+    assert_eq!(service("db").rollout.as_ref().map(|rollout| rollout.state), Some(RolloutState::Paused));
+    let is_over = |name| service(name).job.as_ref().expect("a job").is_over();
+    assert_eq!((is_over("once"), is_over("again")), (true, false));
+    let runs = &store.cron_by_name("sync").expect("known").runs;
+    assert!(runs[0].state == RunState::Skipped && runs[0].message.contains("restored"), "{runs:?}");
+}
+
+#[test]
+fn a_slot_that_was_empty_at_the_backup_does_not_start_the_release_before() {
+    let mut world = World::new(97);
+    let node = world.join_node();
+    world.create("db", 1);
+    world.until("it runs", |world| world.store(ONE).tasks().any(|task| task.observed.attempt == 1));
+    let mut second = spec("db", 1);
+    second.template.container.image = "app:2".into();
+    second.update.order = UpdateOrder::StopFirst;
+    let expected = world.store(ONE).service_by_name("db").expect("known").generation;
+    world.admin(Request::UpdateService { service: "db".into(), expected, spec: second.into() });
+    world.until("it is to stop", |world| !world.store(ONE).tasks().any(|task| task.is_active()));
+    let made = Backup { state: world.store(ONE).clone().into(), ..make(&mut world) };
+    let member = bring_back(&mut world, &made);
+    let new = |world: &World| world.store(member).tasks().find(|task| task.is_active()).map(|task| task.id);
+    world
+        .until("a new task", |world| new(world).is_some_and(|id| world.agents[&node].held.contains_key(&id)));
+    assert!(world.agents[&node].held[&new(&world).expect("seen")].is_restored);
 }
 
 #[test]
@@ -178,7 +227,8 @@ fn a_volume_whose_writer_is_held_back_after_a_restore_is_not_moved() {
     world.run_for(Duration::from_secs(5));
     let writer = world.store(member).tasks().find(|task| task.is_active()).expect("a writer");
     let (task, node) = (writer.id, writer.node.expect("placed"));
-    let observed = Observed { state: TaskState::Preparing, attempt: 2, ..Observed::default() };
+    let message = model::task::REPLACED_BEFORE_RESTORE.into();
+    let observed = Observed { state: TaskState::Preparing, attempt: 2, message, ..Observed::default() };
     world.say(node, AgentMessage::Report(vec![TaskReport { task, observed }]));
     world.run_for(Duration::from_secs(1));
     let to = Some(other.to_string());

@@ -17,14 +17,14 @@ use model::{
 
 use crate::world::{ONE, World, admin, spec};
 
-fn job(name: &str) -> ServiceSpec {
+pub fn job(name: &str) -> ServiceSpec {
     let mut job = spec(name, 1);
     job.template.restart = RestartPolicy::retries(0);
     job.job = Some(JobPolicy::default());
     job
 }
 
-fn cron(schedule: &str, zone: &str) -> Request {
+pub fn cron(schedule: &str, zone: &str) -> Request {
     let (schedule, zone) = (schedule.to_owned(), zone.to_owned());
     let job = job("any").into();
     Request::SetCron(CronSpec { name: "sync".into(), schedule, zone, job, ..CronSpec::default() }.into())
