@@ -329,6 +329,10 @@ impl Manager {
         let waiting = |member: &model::cluster::Member| {
             let (trouble, since) = of(member.id)?;
             let effect = match (leads(member.id), trouble) {
+                (false, DiskTrouble::Full) => {
+                    "it does not lead while another manager can, and stops when its log's reserve is used up; see df, \
+                     and df -i for inodes"
+                }
                 (false, _) => "it does not lead while another manager can",
                 (true, DiskTrouble::Full) if self.stalled().is_some() => STALLED,
                 (true, DiskTrouble::Full) => "changes are refused, and no other manager can take the lead",
