@@ -8,8 +8,8 @@ pub const NAMESPACE: &str = "com.docker.stack.namespace";
 pub const DEPLOYED: &str = "orch.stack.deployed";
 /// A hash of what a service was when the stack was deployed; tells what somebody changed since.
 pub const DIGEST: &str = "orch.stack.digest";
-/// The services that this deployment removed or made jobs, separated by commas. No rollback brings
-/// them back.
+/// The services that this deployment declared no more, or as jobs, separated by commas. No rollback
+/// brings them back.
 pub const REMOVED: &str = "orch.stack.removed";
 
 /// One deployment of one stack.

@@ -16,7 +16,7 @@ fn deploy(cluster: &Cluster, services: &[(&str, &str)], more: &[&str]) -> Said {
     };
     let lines: String = services.iter().map(line).collect();
     let file = tempfile::NamedTempFile::new_in(cluster.dir()).expect("a file");
-    std::fs::write(&file, format!("services:\n{lines}")).expect("written");
+    std::fs::write(&file, format!("volumes: {{ data: }}\nservices:\n{lines}")).expect("written");
     cluster.ctl().say(&[&["stack", "deploy", "-c", file.path().to_str().expect("text"), "s"], more].concat())
 }
 
@@ -53,13 +53,17 @@ fn renamed_service_needs_prune_and_no_rollback_goes_on_without_it() {
 }
 
 #[test]
-fn rollback_leaves_no_alias_without_its_service() {
+fn rollback_leaves_no_alias_or_port_without_its_service() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
     let [live, idle] =
         ["live", "idle"].map(|alias| format!("networks: {{ default: {{ aliases: [{alias}] }} }}"));
     ends(deploy(&cluster, &[("blue", &live), ("green", &idle)], &[]), 0, "");
     ends(deploy(&cluster, &[("blue", &idle), ("green", &format!("{live}, environment: [A=1]"))], &[]), 0, "");
     ends(cluster.ctl().say(&["stack", "rollback", "s"]), 5, "only s_green can go back");
+    let port = "ports: ['8080:80']";
+    ends(deploy(&cluster, &[("green", port)], &["--prune"]), 0, "");
+    ends(deploy(&cluster, &[("green", "environment: [A=2]"), ("new", port)], &[]), 0, "");
+    ends(cluster.ctl().say(&["stack", "rollback", "s"]), 5, "of s_new and s_green");
 }
 
 #[test]
@@ -77,4 +81,12 @@ fn slow_deployment_does_not_prune_what_a_later_one_has_declared() {
     });
     ends(said, 5, "has changed service s_x meanwhile");
     id(&cluster, "s_x");
+}
+
+#[test]
+fn one_of_two_writers_of_a_volume_is_pruned() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let writes = "volumes: ['data:/d'], deploy: { replicas: 1 }";
+    ends(deploy(&cluster, &[("db", writes), ("side", writes)], &["--detach"]), 0, "");
+    ends(deploy(&cluster, &[("db", writes)], &["--detach", "--prune"]), 0, "s_side is not declared any more");
 }

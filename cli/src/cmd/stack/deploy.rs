@@ -63,7 +63,7 @@ pub(super) async fn run(
     let present = present_with_tags(&client, stack).await?;
     are_newest(stack, &stored, &present)?;
     let mut plan = Plan::new(stack, &present, now);
-    plan.note_removals(&present, prune);
+    plan.note_removals(&present);
     let mut targets = Vec::new();
     let mut changed = Vec::new();
     no_job_runs_ahead(&client, &plan, &present).await?;
@@ -283,8 +283,11 @@ fn with_what_is_left(mut failure: Failure, plan: &Plan, prune: bool) -> Failure 
 /// Whether two services cannot be there at once, for a volume with one writer or a published port.
 fn competes(one: &ServiceSpec, other: &ServiceSpec) -> bool {
     let [own, others] = [one, other].map(|spec| &spec.template.container);
-    let is_others = |volume| others.mounts.iter().any(|mount| mount.exclusive_volume() == Some(volume));
-    own.mounts.iter().filter_map(Mount::exclusive_volume).any(is_others)
+    let excludes = |one: &ContainerSpec, other: &ContainerSpec| {
+        one.mounts.iter().filter_map(Mount::exclusive_volume).any(|volume| other.writes_volume(volume))
+    };
+    excludes(own, others)
+        || excludes(others, own)
         || one.ports.iter().any(|port| other.ports.iter().any(|other| port.clashes(other)))
         || own.ports.iter().any(|port| {
             port.published != 0 && others.ports.iter().any(|other| other.published == port.published)

@@ -21,6 +21,9 @@ use crate::{
     spec::file,
 };
 
+/// Names of removed services that one label holds.
+const MAX_NOTED: usize = 16;
+
 /// What of a stack is in the cluster.
 #[derive(Debug, Default)]
 pub struct Present {
@@ -200,13 +203,13 @@ impl Plan {
         }
     }
 
-    /// Notes in the services that change which others end with this deployment.
-    pub fn note_removals(&mut self, present: &Present, prune: bool) {
+    /// Notes in the services that change which others end with this deployment, or with a `--prune`
+    /// after it.
+    pub fn note_removals(&mut self, present: &Present) {
         let replaced = self.services.iter().filter(|service| service.change == Change::Again);
-        let gone =
-            replaced.map(|service| &service.name).chain(self.surplus.services.iter().filter(|_| prune));
+        let gone = replaced.map(|service| &service.name).chain(&self.surplus.services);
         let gone = gone.filter(|name| present.service(name).is_some_and(|known| known.job.is_none()));
-        let names = gone.map(String::as_str).collect::<Vec<_>>().join(",");
+        let names = gone.map(String::as_str).take(MAX_NOTED).collect::<Vec<_>>().join(",");
         for service in self.services.iter_mut().filter(|_| !names.is_empty()) {
             service.spec.labels.insert(REMOVED.to_owned(), names.clone());
         }

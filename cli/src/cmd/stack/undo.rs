@@ -298,9 +298,10 @@ pub(super) async fn rollback(
     }
     let moves =
         |it: &&Service| it.previous.as_ref().is_some_and(|before| is_found_otherwise(before, &it.spec));
-    if let (Some((one, _)), Some(other)) =
-        (staying.iter().find(|(_, moves)| *moves), going.iter().find(moves))
-    {
+    let new = going.iter().filter(|it| it.previous.is_none() && !it.spec.ports.is_empty());
+    let mut keep =
+        staying.iter().filter(|(_, moves)| *moves).map(|(name, _)| *name).chain(new.map(|it| &it.spec.name));
+    if let (Some(one), Some(other)) = (keep.next(), going.iter().find(moves)) {
         let other = &other.spec.name;
         return Err(cannot(format!(
             "changed ports or aliases of {one} and {other}, and only {other} can go back"
