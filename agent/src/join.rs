@@ -80,15 +80,18 @@ pub async fn join(args: Join) -> Result<()> {
     identity.credentials()?;
     identity.save(&directory)?;
     println!("joined cluster {cluster} as node {node}");
+    let others = engine_of(&args.dir).other_nodes(Ours { cluster, node }).await.unwrap_or_default();
+    for other in &others {
+        eprintln!(
+            "warning: the engine has containers or networks of node {other}. If this machine was that node, they \
+             are in the way. Remove them (volumes stay), and reboot, which ends that node's bridges and the \
+             process that holds its ports:\n  \
+             docker ps -aq --filter label={NODE}={other} | xargs -r docker stop | xargs -r docker rm\n  \
+             docker network prune --force --filter label={NODE}={other}"
+        );
+    }
     if let Some(pool) = pool {
         warn_of_overlaps(&pool, &args.dir).await;
-    }
-    for other in engine_of(&args.dir).other_nodes(Ours { cluster, node }).await.unwrap_or_default() {
-        eprintln!(
-            "warning: the engine has containers of node {other}. If this machine was that node, nobody looks after \
-             them any more; their volumes stay: docker ps -aq --filter label={NODE}={other} | xargs docker stop | \
-             xargs docker rm"
-        );
     }
     println!("start the agent with: orch-agent run --dir {}", args.dir.display());
     Ok(())

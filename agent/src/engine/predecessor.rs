@@ -10,7 +10,7 @@ use agent_core::{
 };
 use bollard::{
     models::{ContainerSummary, ContainerSummaryStateEnum, RestartPolicyNameEnum},
-    query_parameters::{InspectContainerOptions, ListContainersOptionsBuilder},
+    query_parameters::{InspectContainerOptions, ListContainersOptionsBuilder, ListNetworksOptionsBuilder},
 };
 use model::container::Mount;
 
@@ -95,13 +95,19 @@ impl Engine {
         Ok(())
     }
 
-    /// The ids of the other nodes of a cluster that have containers on this engine.
+    /// The ids of the other nodes of a cluster that have containers or networks on this engine.
     ///
     /// # Errors
     /// The engine cannot be asked.
     pub async fn other_nodes(&self, ours: Ours) -> Result<BTreeSet<String>, EngineError> {
-        let containers = self.all_with("label", &format!("{CLUSTER}={}", ours.cluster)).await?;
-        let nodes = containers.into_iter().filter_map(|container| container.labels?.remove(NODE));
+        let (failed, label) = (|error| sorted(Doing::Use, &error), format!("{CLUSTER}={}", ours.cluster));
+        let containers = self.all_with("label", &label).await?.into_iter().map(|container| container.labels);
+        let options =
+            ListNetworksOptionsBuilder::new().filters(&HashMap::from([("label", vec![&label])])).build();
+        let networks =
+            self.client().await.map_err(failed)?.list_networks(Some(options)).await.map_err(failed)?;
+        let labels = containers.chain(networks.into_iter().map(|network| network.labels));
+        let nodes = labels.filter_map(|labels| labels?.remove(NODE));
         Ok(nodes.filter(|node| *node != ours.node.to_string()).collect())
     }
 

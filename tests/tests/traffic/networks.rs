@@ -196,7 +196,7 @@ fn the_pool_can_be_changed_and_a_machine_that_joins_says_what_it_uses_of_it() {
     {
         assert!(words.contains(expected), "{expected}: {words}");
     }
-    assert!(words.contains("the engine has containers of node"), "{words}");
+    assert!(words.contains("the engine has containers or networks of node"), "{words}");
     assert!(!words.contains("10.0.0.0/8"), "a wide route by a gateway is no clash: {words}");
 }
 
