@@ -6,7 +6,7 @@
 
 use model::{
     container::{Mount, MountSource},
-    service::{Mode, Service, ServiceSpec, UpdateOrder},
+    service::{Mode, Service, ServiceSpec, TaskTemplate, UpdateOrder},
     stack::NAMESPACE,
     validate::Problem,
 };
@@ -39,7 +39,8 @@ pub fn two_writers(
             problems.push(Problem { path: path.clone(), message });
         }
         let is_other = |other: &&Service| old.is_none_or(|old| old.id != other.id) && !is_over(other);
-        let meets = |other: &&Service| writes(&other.spec, volume) && share_a_node(store, &other.spec, new);
+        let meets =
+            |other: &&Service| may_write(store, other, volume) && share_a_node(store, &other.spec, new);
         let service =
             store.services().filter(is_other).find(meets).map(|other| ("service", &other.spec.name));
         // Jobs may be timed so that they never meet; a service is always there.
@@ -47,10 +48,11 @@ pub fn two_writers(
         // A stack changes its crons last, and its file was judged as a whole.
         let stack = new.labels.get(NAMESPACE);
         let mut crons = crons.filter(|cron| stack.is_none() || cron.job.labels.get(NAMESPACE) != stack);
-        let mut cron = || crons.find(|cron| writes(&cron.job, volume) && share_a_node(store, &cron.job, new));
-        if !before(|_| true)
-            && let Some((kind, name)) = service.or_else(|| Some(("cron", &cron()?.name)))
-        {
+        let mut cron =
+            || crons.find(|cron| writes(&cron.job.template, volume) && share_a_node(store, &cron.job, new));
+        // A release of long ago gives no right to a volume that another service has taken since.
+        let has_it = old.is_none_or(|old| may_write(store, old, volume)) && before(|_| true);
+        if !has_it && let Some((kind, name)) = service.or_else(|| Some(("cron", &cron()?.name))) {
             let message = format!(
                 "{kind} {name} writes to volume {volume} already; add \"ro\" to the --mount to read only, \"shared\" if both can write at \
                  once, or use another volume"
@@ -69,9 +71,20 @@ pub fn two_writers(
     problems
 }
 
+/// Whether a service writes to a volume, or has not finished the release that gives it up.
+fn may_write(store: &Store, service: &Service, volume: &str) -> bool {
+    let may_return = service.rollout.as_ref().is_some_and(|rollout| rollout.state.is_open());
+    let active = store.tasks_of_service(service.id).filter(|task| task.is_active());
+    let previous = service.previous.iter().filter(|_| may_return);
+    previous.chain([&service.spec]).any(|spec| writes(&spec.template, volume))
+        || active
+            .filter_map(|task| service.template_of(task.template))
+            .any(|template| writes(template, volume))
+}
+
 /// Whether it writes to a volume of this name that holds data, by request beside others or not.
-fn writes(spec: &ServiceSpec, volume: &str) -> bool {
-    let mounts = &spec.template.container.mounts;
+fn writes(template: &TaskTemplate, volume: &str) -> bool {
+    let mounts = &template.container.mounts;
     let is_it = |mount: &Mount| matches!(&mount.source, MountSource::Volume(name) if name == volume);
     mounts.iter().any(|mount| is_it(mount) && !mount.read_only && !mount.cache)
 }
