@@ -42,6 +42,18 @@ impl ServiceSpec {
         self.update.monitor.max(ramp.unwrap_or_default())
     }
 
+    /// How long a new replica may take to become healthy: the policy's `progress_deadline`. Where
+    /// that is the default, no less than the start-up probe or the health check gives its start.
+    pub fn healthy_within(&self) -> Duration {
+        let (declared, container) = (self.update.progress_deadline, &self.template.container);
+        if declared != UpdatePolicy::default().progress_deadline {
+            return declared;
+        }
+        let probed = container.probes.startup.as_ref().map(|_| container.probes.start_deadline());
+        let checked = container.healthcheck.as_ref().map(|check| check.start_period);
+        declared.max(probed.max(checked).unwrap_or_default())
+    }
+
     /// Whether replicas with this container may stand by once those of this declaration have replaced them: two can live side by side,
     /// and a way back is nothing but another route. Whether the nodes have room is for the managers to see.
     pub fn keeps_standby_of(&self, old: &ContainerSpec) -> bool {

@@ -7,8 +7,6 @@ use std::time::Duration;
 
 use model::service::{Promotion, Rollout, Service, TaskTemplate};
 
-/// What an engine takes when nobody says how long a container may take to stop.
-const DEFAULT_GRACE: Duration = Duration::from_secs(10);
 /// Reports, decisions and a slow engine, once a batch.
 const BATCH_SLACK: Duration = Duration::from_secs(5);
 
@@ -18,8 +16,8 @@ pub(super) fn whole(service: &Service, rollout: &Rollout, slots: usize) -> Durat
     if let Some(declared) = policy.deadline {
         return declared;
     }
-    let stop = service.templates.values().map(|template| longest_stop(template)).max().unwrap_or_default();
-    let batch = policy.progress_deadline + service.spec.watched() + policy.delay + stop + BATCH_SLACK;
+    let stop = service.templates.values().map(|template| stops_within(template)).max().unwrap_or_default();
+    let batch = service.spec.healthy_within() + service.spec.watched() + policy.delay + stop;
     let slots = u32::try_from(slots).unwrap_or(u32::MAX).max(1);
     // The canaries are batches of their own: their last one may be smaller than the policy allows.
     let batches =
@@ -29,7 +27,8 @@ pub(super) fn whole(service: &Service, rollout: &Rollout, slots: usize) -> Durat
     batch.saturating_mul(batches) + hook + soak.map_or(Duration::ZERO, |canary| canary.soak)
 }
 
-fn longest_stop(template: &TaskTemplate) -> Duration {
+/// How long it may take until a replica that was told to stop is known to be gone.
+pub(super) fn stops_within(template: &TaskTemplate) -> Duration {
     let container = &template.container;
-    container.stop_grace.unwrap_or(DEFAULT_GRACE) + container.drain.unwrap_or_default()
+    container.stop_grace() + container.drain.unwrap_or_default() + BATCH_SLACK
 }

@@ -9,6 +9,7 @@ use model::{
 
 use planted::Bug;
 
+use super::bound;
 use super::{is_same, takes_new};
 use crate::{
     enforce,
@@ -128,14 +129,18 @@ impl<'a> Standing<'a> {
 
     /// Judges the task that is to stay: good, failed, or still being watched until when.
     fn watch(&mut self, pass: &Pass<'_>, service: &Service, tasks: &SlotTasks<'_>, arrived: Option<&Task>) {
-        let policy = &service.spec.update;
         let Some(task) = arrived else {
             let stuck = tasks.stopping.filter(|task| task.observed.state == TaskState::Stopping);
             if let Some(task) = stuck.filter(|_| tasks.active.is_empty()) {
                 // The way back from a release that failed for it waits anew.
                 let rollout = service.rollout.as_ref().filter(|_| is_under_way(service));
                 let since = task.since.max(rollout.map(Rollout::begun).unwrap_or_default());
-                self.expect_by(pass, since + policy.progress_deadline);
+                let allowed =
+                    service.template_of(task.template).map(|template| bound::stops_within(template));
+                self.expect_by(
+                    pass,
+                    since + service.spec.update.progress_deadline.max(allowed.unwrap_or_default()),
+                );
                 let slot = words::slot_name(pass.store, self.slot);
                 self.failure =
                     self.overdue.then(|| format!("the old container of slot {slot} does not stop"));
@@ -169,7 +174,7 @@ impl<'a> Standing<'a> {
         let rollout = service.rollout.as_ref().filter(|_| is_under_way(service));
         // What was paused has its whole time again when it goes on.
         let began = rollout.map(|rollout| rollout.resumed.unwrap_or(rollout.started)).unwrap_or_default();
-        self.expect_by(pass, self.begun(tasks, task).max(began) + policy.progress_deadline);
+        self.expect_by(pass, self.begun(tasks, task).max(began) + service.spec.healthy_within());
         self.failure = self.failure_of(pass, service, task);
         self.old_failure = self.held || rollout.is_some_and(|rollout| task.created < rollout.started);
     }
@@ -244,7 +249,7 @@ impl<'a> Standing<'a> {
             (TaskState::Running, Health::Unhealthy) => Some(format!("{} is unhealthy{message}", place())),
             (TaskState::Running, Health::Unready) => Some(format!("{} is not ready{message}", place())),
             _ if self.overdue => {
-                let limit = service.spec.update.progress_deadline.as_secs();
+                let limit = service.spec.healthy_within().as_secs();
                 let why = match (task.observed.state, task.observed.health) {
                     (TaskState::Running, Health::Starting) if message.is_empty() => {
                         "its health check fails, or has a longer interval".to_owned()
