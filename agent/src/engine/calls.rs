@@ -63,7 +63,10 @@ impl Engine {
             EngineCall::Create(request) => within(SHORT, self.create(&request)).await,
             EngineCall::Start { container } => within(START, self.start(&container)).await,
             EngineCall::Stop { container, grace } => {
-                let limit = grace.unwrap_or(DEFAULT_GRACE) + STOP_MARGIN;
+                let limit = match grace {
+                    Some(grace) => grace,
+                    None => within(SHORT, self.own_grace(&container)).await?,
+                } + STOP_MARGIN;
                 within(limit, self.stop(&container, grace)).await
             }
             EngineCall::Remove { container, keep } => {
@@ -307,6 +310,14 @@ impl Engine {
         Some(EngineError { kind: EngineErrorKind::NotFound, message })
     }
 
+    /// The grace that a container was made with.
+    async fn own_grace(&self, container: &str) -> Result<Duration, EngineError> {
+        let client = self.client().await.map_err(using)?;
+        let found = client.inspect_container(container, None).await.map_err(using)?;
+        let seconds = found.config.and_then(|config| u64::try_from(config.stop_timeout?).ok());
+        Ok(seconds.map_or(DEFAULT_GRACE, Duration::from_secs))
+    }
+
     async fn stop(&self, container: &str, grace: Option<Duration>) -> Outcome {
         let client = self.client().await.map_err(using)?;
         let mut options = StopContainerOptionsBuilder::new();
@@ -485,7 +496,10 @@ fn using(error: DockerError) -> EngineError {
     sorted(Doing::Use, &error)
 }
 
-async fn within(limit: Duration, work: impl Future<Output = Outcome>) -> Outcome {
+async fn within<T>(
+    limit: Duration,
+    work: impl Future<Output = Result<T, EngineError>>,
+) -> Result<T, EngineError> {
     tokio::time::timeout(limit, work).await.unwrap_or_else(|_elapsed| {
         Err(EngineError {
             kind: EngineErrorKind::Timeout,

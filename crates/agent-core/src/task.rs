@@ -490,7 +490,10 @@ impl Task {
         };
         let unasked = exit.code == 0 && !exit.oom && self.assignment.as_ref().is_some_and(runs_for_ever);
         let asked = if unasked && !may_be_stopped { ", though nobody stopped it" } else { "" };
-        let end = exit::words(exit, self.spec()) + asked;
+        let mut end = exit::words(exit, self.spec()) + asked;
+        if let Some(spec) = self.spec().filter(|_| exit.code == 137 && !exit.oom && !self.is_wanted()) {
+            end += &format!("; it had {} s to stop (--stop-grace-period)", spec.stop_grace().as_secs());
+        }
         match named.filter(|_| !exit.oom).and_then(|cause| cause.message()) {
             Some(cause) => format!("{cause}; {end}"),
             None => end,

@@ -404,6 +404,12 @@ fn warnings_name_what_will_hurt() {
             spec.template.container.stop_grace = Some(Duration::from_secs(seconds));
         }
     };
+    let warnings = lint(|spec| {
+        let container = &mut spec.template.container;
+        container.healthcheck.iter_mut().for_each(|check| check.start_period = Duration::from_secs(120));
+        container.probes.liveness = Some(model::probe::Probe::of(model::probe::Check::Tcp(80)));
+    });
+    assert_eq!(paths(&warnings), ["template.container.probes.liveness"]);
     assert_eq!(lint(grace(10)), []);
     assert_eq!(paths(&lint(grace(3))), ["template.container.stop_grace"]);
 }

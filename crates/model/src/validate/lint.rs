@@ -65,6 +65,13 @@ fn image(problems: &mut Problems, image: &str) {
 
 fn health(problems: &mut Problems, container: &ContainerSpec) {
     let path = "template.container.healthcheck";
+    let starts_slowly = container.healthcheck.as_ref().is_some_and(|check| !check.start_period.is_zero());
+    if starts_slowly && container.probes.liveness.is_some() && container.probes.startup.is_none() {
+        problems.add(
+            "template.container.probes.liveness",
+            "it is asked during the health check's start period too, and ends a slow start; add a start-up probe",
+        );
+    }
     if container.probes.readiness.is_some() || container.probes.liveness.is_some() {
         return;
     }
