@@ -499,7 +499,8 @@ fn share_volumes(specs: &mut [ServiceSpec], stack: &str, notes: &Notes) {
             model::service::Mode::Global => 1,
         };
         for volume in spec.template.container.mounts.iter().filter_map(|mount| mount.exclusive_volume()) {
-            *writers.entry(volume.to_owned()).or_default() += replicas;
+            // The managers count a service without replicas too: anybody may scale it.
+            *writers.entry(volume.to_owned()).or_default() += replicas.max(1);
         }
     }
     for (volume, count) in writers.iter().filter(|(_, count)| **count > 1) {
