@@ -71,6 +71,21 @@ pub fn two_writers(
     problems
 }
 
+/// Why a service cannot go back to an earlier declaration: that has a volume which it has given up,
+/// and which another service has taken.
+pub fn volume_taken_since(store: &Store, service: &Service, earlier: &ServiceSpec) -> Option<String> {
+    let volumes = earlier.template.container.mounts.iter().filter_map(Mount::exclusive_volume);
+    volumes.filter(|volume| !may_write(store, service, volume)).find_map(|volume| {
+        let has_it = |other: &&Service| {
+            !is_over(other)
+                && writes(&other.spec.template, volume)
+                && share_a_node(store, &other.spec, earlier)
+        };
+        let other = &store.services().find(has_it)?.spec.name;
+        Some(format!("that release writes to volume {volume}, which is service {other}'s by now"))
+    })
+}
+
 /// Whether a service writes to a volume, or has not finished the release that gives it up.
 fn may_write(store: &Store, service: &Service, volume: &str) -> bool {
     let may_return = service.rollout.as_ref().is_some_and(|rollout| rollout.state.is_open());
