@@ -222,7 +222,10 @@ impl Manager {
         let is_restored = |restored: ClusterTime| {
             let is_paused =
                 |rollout: &Rollout| (rollout.state, rollout.since) == (RolloutState::Paused, restored);
-            task.created < restored || service.rollout.as_ref().is_some_and(is_paused)
+            // Only a new task ends the hold: agents are not told of a change of this alone.
+            task.created < restored
+                || task.is_held_since_restore()
+                || service.rollout.as_ref().is_some_and(is_paused)
         };
         let restored = self.store.cluster().and_then(|cluster| cluster.restored);
         Some(Assignment {
