@@ -448,7 +448,10 @@ pub(crate) fn joined_again(store: &Store, service: &Service, former: NodeId, vol
     let mut all = store.cluster()?.volumes.iter().filter(|known| known.spec.name == volume);
     let tried = all.find_map(|known| known.spec.moving.as_deref().filter(|moving| moving.from == former));
     let mut nodes = store.nodes().filter(|node| node.facts.volumes.contains(volume));
-    let node = nodes.find(|node| is_same_machine(node) && tried.is_none_or(|tried| tried.to != node.id))?;
+    let may_be_tried = |node: &Node, tried: &VolumeMove| {
+        tried.to == node.id || tried.failover.as_ref().is_some_and(|failover| node.joined < failover.lost)
+    };
+    let node = nodes.find(|node| is_same_machine(node) && !tried.is_some_and(|it| may_be_tried(node, it)))?;
     let (name, id) = (&node.facts.hostname, node.id);
     Some(format!(
         "a new node {name} has a volume {volume} too; to go on with that: orchctl volume set-home {volume} {id}"
