@@ -1,5 +1,5 @@
-//! What teams do to their Compose files between two deployments. There is no node: services without
-//! replicas are done at once, the others wait.
+//! What teams do to their Compose files between two deployments. Without a node, services without
+//! replicas are done at once, and the others wait.
 
 use std::thread;
 
@@ -63,7 +63,10 @@ fn rollback_leaves_no_alias_or_port_without_its_service() {
     let port = "ports: ['8080:80']";
     ends(deploy(&cluster, &[("green", port)], &["--prune"]), 0, "");
     ends(deploy(&cluster, &[("green", "environment: [A=2]"), ("new", port)], &[]), 0, "");
-    ends(cluster.ctl().say(&["stack", "rollback", "s"]), 5, "of s_new and s_green");
+    ends(cluster.ctl().say(&["stack", "rollback", "s"]), 5, "between s_new and s_green");
+    let unrelated = [("green", "environment: [A=3], ports: ['8081:80']"), ("new", "ports: ['8082:80']")];
+    ends(deploy(&cluster, &unrelated, &[]), 0, "");
+    ends(cluster.ctl().say(&["stack", "rollback", "s"]), 0, "s_new stays as it is");
 }
 
 #[test]
@@ -84,9 +87,13 @@ fn slow_deployment_does_not_prune_what_a_later_one_has_declared() {
 }
 
 #[test]
-fn one_of_two_writers_of_a_volume_is_pruned() {
-    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
-    let writes = "volumes: ['data:/d'], deploy: { replicas: 1 }";
-    ends(deploy(&cluster, &[("db", writes), ("side", writes)], &["--detach"]), 0, "");
-    ends(deploy(&cluster, &[("db", writes)], &["--detach", "--prune"]), 0, "s_side is not declared any more");
+fn one_of_two_writers_gives_the_volume_up_or_is_pruned() {
+    // Writers meet only where there is a node.
+    let cluster = Cluster::start(Plan::preview(1, 1)).expect("a manager and a node");
+    let (writes, reads) = ("volumes: ['data:/d']", "volumes: ['data:/d:ro']");
+    ends(deploy(&cluster, &[("a", writes), ("db", writes), ("side", writes)], &[]), 0, "");
+    let said = deploy(&cluster, &[("a", reads), ("db", writes)], &["--prune"]);
+    ends(said, 0, "s_side is not declared any more");
+    ends(deploy(&cluster, &[("a", reads), ("db", ""), ("heir", writes)], &[]), 0, "");
+    ends(cluster.ctl().say(&["service", "rollback", "s_db"]), 5, "service s_heir's by now");
 }

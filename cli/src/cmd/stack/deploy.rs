@@ -117,6 +117,12 @@ pub(super) async fn run(
                 .iter()
                 .filter_map(|known| known.spreads_paused_image(&service.spec))
                 .for_each(output::warn);
+            let mut givers = targets.clone();
+            givers.retain(|other: &Target| gives_volume(&other.name, service, &plan, &present));
+            if let Err(failure) = await_services(session, &client, givers, index, flags).await {
+                let failure = go_back(session, &client, stack, &changed, flags, failure).await;
+                return Err(with_what_is_left(failure, &plan, prune));
+            }
             let (id, at, made) = match send(&client, service, known).await {
                 Ok(sent) => sent,
                 Err(failure) => {
@@ -262,6 +268,34 @@ fn shrinks(service: &ServicePlan, present: &Present) -> bool {
     matches!(modes, Some((Mode::Replicated(old), Mode::Replicated(new))) if new < old)
 }
 
+/// Whether the service `giver` stops writing to a volume that `taker` is to have for itself.
+fn gives_volume(giver: &str, taker: &ServicePlan, plan: &Plan, present: &Present) -> bool {
+    let (Some(old), Some(new)) = (present.service(giver), plan.services.iter().find(|it| it.name == giver))
+    else {
+        return false;
+    };
+    let [old, new] = [&*old.spec, &new.spec].map(|spec| &spec.template.container);
+    let mut volumes = taker.spec.template.container.mounts.iter().filter_map(Mount::exclusive_volume);
+    volumes.any(|volume| old.writes_volume(volume) && !new.writes_volume(volume))
+}
+
+/// Waits for some services in the middle of a deployment, also with `--detach`.
+async fn await_services(
+    session: &Session,
+    client: &Client,
+    mut targets: Vec<Target>,
+    index: u64,
+    flags: &WaitFlags,
+) -> Result<(), Failure> {
+    let Some(Target { name, .. }) = targets.first() else { return Ok(()) };
+    let what = format!("service {name}, after which the rest has to be deployed again,");
+    let mut progress = Progress::new(flags.quiet || session.global.json);
+    let waited =
+        wait::bounded(client, &what, wait::services(client, &mut targets, index, &mut progress)).await;
+    progress.finish();
+    waited.map(drop)
+}
+
 /// Whether a service wants a port of another one that changes after it.
 fn takes_port(service: &ServicePlan, plan: &Plan, present: &Present) -> bool {
     let later = plan.services.iter().skip_while(|other| other.name != service.name).skip(1);
@@ -317,13 +351,9 @@ async fn await_job(
     let Some(Target { id, name, .. }) = targets.last() else { return Ok(()) };
     let mut needed = targets.to_vec();
     needed.retain(|target| spec.needs.contains(&target.name));
+    await_services(session, client, needed, index, flags).await?;
     let mut progress = Progress::new(flags.quiet || session.global.json);
-    let waiting = async {
-        if !needed.is_empty() {
-            wait::services(client, &mut needed, index, &mut progress).await?;
-        }
-        wait::job(client, *id, index, false, &mut progress).await
-    };
+    let waiting = wait::job(client, *id, index, false, &mut progress);
     let what = format!("job {name}, after which the rest has to be deployed again,");
     let waited = wait::bounded(client, &what, waiting).await;
     progress.finish();

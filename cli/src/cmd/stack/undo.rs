@@ -248,9 +248,14 @@ fn allows_rollback(service: &Service, last: Option<u64>) -> Result<(), Failure> 
     }
 }
 
-/// Whether clients reach two declarations of a service by other ports or names.
-fn is_found_otherwise(one: &ServiceSpec, other: &ServiceSpec) -> bool {
-    one.ports != other.ports || one.aliases != other.aliases
+/// Whether a port or an alias that a service had `before`, and has not `now`, is `taker`'s.
+fn passed((before, now): (&ServiceSpec, &ServiceSpec), taker: &ServiceSpec) -> bool {
+    let has_port = |spec: &ServiceSpec, port| spec.ports.iter().any(|own| own.clashes(port));
+    let has_alias = |spec: &ServiceSpec, network, alias| spec.names_in(network).any(|own| own == alias);
+    let mut aliases =
+        before.aliases.iter().flat_map(|(network, all)| all.iter().map(move |it| (network, it)));
+    before.ports.iter().any(|port| !has_port(now, port) && has_port(taker, port))
+        || aliases.any(|(network, alias)| !has_alias(now, network, alias) && has_alias(taker, network, alias))
 }
 
 /// The refusal of a rollback, for what the last deployment did.
@@ -287,7 +292,7 @@ pub(super) async fn rollback(
         // A rollback would take back the release of an earlier deployment.
         let release = view.service.release(view.service.template);
         if let Some(release) = release.filter(|release| stamp(&release.spec) != last) {
-            staying.push((&row.service.spec.name, is_found_otherwise(&release.spec, &view.service.spec)));
+            staying.push((release.spec.clone(), view.service.spec.clone()));
             continue;
         }
         keeps_migrations(&view.service, None, migration).map_err(|failure| Failure {
@@ -296,18 +301,21 @@ pub(super) async fn rollback(
         })?;
         going.push(view.service);
     }
-    let moves =
-        |it: &&Service| it.previous.as_ref().is_some_and(|before| is_found_otherwise(before, &it.spec));
-    let new = going.iter().filter(|it| it.previous.is_none() && !it.spec.ports.is_empty());
-    let mut keep =
-        staying.iter().filter(|(_, moves)| *moves).map(|(name, _)| *name).chain(new.map(|it| &it.spec.name));
-    if let (Some(one), Some(other)) = (keep.next(), going.iter().find(moves)) {
-        let other = &other.spec.name;
-        return Err(cannot(format!(
-            "changed ports or aliases of {one} and {other}, and only {other} can go back"
-        )));
+    for other in &going {
+        let Some(before) = other.previous.as_deref() else { continue };
+        let new = going.iter().filter(|it| it.previous.is_none()).map(|it| (&it.spec, &it.spec));
+        let mut keep = staying.iter().map(|(before, now)| (before, now)).chain(new);
+        let is_partner = |(own_before, own): &(&Arc<ServiceSpec>, &Arc<ServiceSpec>)| {
+            passed((before, &other.spec), own) || passed((own_before, own), &other.spec)
+        };
+        if let Some((_, one)) = keep.find(is_partner) {
+            let (one, other) = (&one.name, &other.spec.name);
+            let what =
+                format!("moved a port or an alias between {one} and {other}, and only {other} can go back");
+            return Err(cannot(what));
+        }
     }
-    for (name, _) in staying {
+    for name in staying.iter().map(|(_, spec)| &spec.name) {
         output::warn(format!(
             "service {name} stays as it is: the last deployment changed only what is no release, such as replicas or ports; \
              deploy the files of before"
