@@ -96,4 +96,13 @@ fn one_of_two_writers_gives_the_volume_up_or_is_pruned() {
     ends(said, 0, "s_side is not declared any more");
     ends(deploy(&cluster, &[("a", reads), ("db", ""), ("heir", writes)], &[]), 0, "");
     ends(cluster.ctl().say(&["service", "rollback", "s_db"]), 5, "service s_heir's by now");
+    ends(cluster.ctl().say(&["stack", "rollback", "s"]), 5, "between s_heir and s_db");
+    // Services are listed by their random ids: most likely the giver stands before a taker.
+    let names = ["v1", "v2", "v3", "v4", "v5"];
+    let with_writer = |writer| names.map(|name| (name, if name == writer { writes } else { "" }));
+    ends(deploy(&cluster, &with_writer("v1"), &["--prune"]), 0, "");
+    for taker in &names[1..] {
+        ends(deploy(&cluster, &with_writer(taker), &[]), 0, "");
+        ends(cluster.ctl().say(&["stack", "rollback", "s"]), 0, "s_v1");
+    }
 }

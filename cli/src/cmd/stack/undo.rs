@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use model::{
+    container::Mount,
     id::ServiceId,
     job::JobState,
     request::{ApiError, ErrorCode, Request},
@@ -248,14 +249,21 @@ fn allows_rollback(service: &Service, last: Option<u64>) -> Result<(), Failure> 
     }
 }
 
-/// Whether a port or an alias that a service had `before`, and has not `now`, is `taker`'s.
+/// Whether a port, an alias or a volume that a service had `before`, and has not `now`, is `taker`'s.
 fn passed((before, now): (&ServiceSpec, &ServiceSpec), taker: &ServiceSpec) -> bool {
     let has_port = |spec: &ServiceSpec, port| spec.ports.iter().any(|own| own.clashes(port));
     let has_alias = |spec: &ServiceSpec, network, alias| spec.names_in(network).any(|own| own == alias);
     let mut aliases =
         before.aliases.iter().flat_map(|(network, all)| all.iter().map(move |it| (network, it)));
-    before.ports.iter().any(|port| !has_port(now, port) && has_port(taker, port))
+    volumes_given_up(before, now).any(|volume| taker.template.container.writes_volume(volume))
+        || before.ports.iter().any(|port| !has_port(now, port) && has_port(taker, port))
         || aliases.any(|(network, alias)| !has_alias(now, network, alias) && has_alias(taker, network, alias))
+}
+
+/// The volumes that a service had for itself `before`, and does not write to `now`.
+fn volumes_given_up<'s>(before: &'s ServiceSpec, now: &ServiceSpec) -> impl Iterator<Item = &'s str> {
+    let own = before.template.container.mounts.iter().filter_map(Mount::exclusive_volume);
+    own.filter(|volume| !now.template.container.writes_volume(volume))
 }
 
 /// The refusal of a rollback, for what the last deployment did.
@@ -310,8 +318,9 @@ pub(super) async fn rollback(
         };
         if let Some((_, one)) = keep.find(is_partner) {
             let (one, other) = (&one.name, &other.spec.name);
-            let what =
-                format!("moved a port or an alias between {one} and {other}, and only {other} can go back");
+            let what = format!(
+                "moved a port, an alias or a volume between {one} and {other}, and only {other} can go back"
+            );
             return Err(cannot(what));
         }
     }
@@ -321,6 +330,8 @@ pub(super) async fn rollback(
              deploy the files of before"
         ));
     }
+    // A service gets a volume back only when the one that has it now has gone back.
+    going.sort_by_key(|it| it.previous.iter().any(|before| volumes_given_up(before, &it.spec).count() > 0));
     let (mut targets, mut index, mut refused) = (Vec::new(), 0, Vec::new());
     for service in &going {
         match send_back(&client, service).await {
