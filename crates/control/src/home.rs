@@ -438,7 +438,7 @@ fn unknown(volume: &str) -> String {
 pub(crate) fn joined_again(store: &Store, service: &Service, former: NodeId, volume: &str) -> Option<String> {
     let is_same_machine = |node: &Node| match store.node(former) {
         Some(known) => node.facts.hostname == known.facts.hostname && node.joined > known.joined,
-        // Its name went with it. An old copy cannot lie on a node that is younger than its last task.
+        // Its name went with it. A node that is younger than its last task has no old copy.
         None => {
             let there = store.tasks_of_service(service.id).filter(|task| task.node == Some(former));
             there.map(|task| task.created).max().is_some_and(|last| node.joined > last)

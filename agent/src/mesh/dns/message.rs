@@ -50,8 +50,8 @@ impl Question {
     }
 
     /// Our answer; `None` when it is not ours to give. A datagram that cannot hold all addresses
-    /// says so, for the asker to come again by TCP, and has some for askers that cannot (musl before
-    /// 1.2.4).
+    /// says so, for the asker to come again by TCP, and has some for askers that cannot (musl
+    /// before 1.2.4).
     pub fn answer(&self, reply: &Reply, by_tcp: bool) -> Option<Vec<u8>> {
         let mut answer = self.blank();
         match reply {

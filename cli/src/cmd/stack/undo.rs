@@ -249,7 +249,7 @@ fn allows_rollback(service: &Service, last: Option<u64>) -> Result<(), Failure> 
     }
 }
 
-/// Whether a port, an alias or a volume that a service had `before`, and has not `now`, is `taker`'s.
+/// Whether a port, an alias or a volume that a service had `before` and lacks `now` is `taker`'s.
 fn passed((before, now): (&ServiceSpec, &ServiceSpec), taker: &ServiceSpec) -> bool {
     let has_port = |spec: &ServiceSpec, port| spec.ports.iter().any(|own| own.clashes(port));
     let has_alias = |spec: &ServiceSpec, network, alias| spec.names_in(network).any(|own| own == alias);

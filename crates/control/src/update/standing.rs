@@ -9,8 +9,7 @@ use model::{
 
 use planted::Bug;
 
-use super::bound;
-use super::{is_same, takes_new};
+use super::{bound, is_same, takes_new};
 use crate::{
     enforce,
     pass::Pass,
