@@ -207,7 +207,8 @@ fn site_downloads_once(class: &str) {
     for node in ["h1", "h2"] {
         place.ok(&["node", "update", "--label-add", "image-site=mx", "--class", class, node]);
     }
-    place.create(2, &[]);
+    // On a busy machine a node may count as silent just when the replicas are placed.
+    place.create(2, &["--replicas-max-per-node", "1"]);
 
     assert_eq!(place.images().len(), 1);
     let image = place.registry.image(&format!("mx/web@{}", place.first));
