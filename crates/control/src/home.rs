@@ -19,7 +19,7 @@ use model::{
 };
 use store::Store;
 
-use crate::{reconcile::slot::is_on_lost_node, words::node_name, writers::share_a_node};
+use crate::{failover, reconcile::slot::is_on_lost_node, words::node_name, writers::share_a_node};
 
 /// Where a slot may have its next container.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -445,8 +445,7 @@ pub(crate) fn joined_again(store: &Store, service: &Service, former: NodeId, vol
         }
     };
     // A failover that has failed may have made the volume there.
-    let mut all = store.cluster()?.volumes.iter().filter(|known| known.spec.name == volume);
-    let tried = all.find_map(|known| known.spec.moving.as_deref().filter(|moving| moving.from == former));
+    let tried = failover::moving(store, volume).filter(|moving| moving.from == former);
     let mut nodes = store.nodes().filter(|node| node.facts.volumes.contains(volume));
     let may_be_tried = |node: &Node, tried: &VolumeMove| {
         tried.to == node.id || tried.failover.as_ref().is_some_and(|failover| node.joined < failover.lost)

@@ -177,7 +177,7 @@ impl Kind {
         let mut answer =
             if fresh { caller.ask(self.list()).await? } else { caller.look(self.list()).await? };
         match &mut answer {
-            // `apply` asks for each of hundreds, and to make JSON of them all is most of the work.
+            // `apply` asks for each of hundreds, so the others are not turned into JSON each time.
             Response::Services(rows) => rows.retain(|row| row.service.spec.name == name),
             // Of a machine that has joined anew, the newer node counts.
             Response::Nodes(views) => {

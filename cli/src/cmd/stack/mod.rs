@@ -1,7 +1,8 @@
 //! `stack …`: applications from their Compose files.
 //!
 //! A stack is no object of the cluster: its services, networks, secrets and configs carry a label, the one
-//! that Docker's tools know. Read `plan` first (what has to change), then `deploy` (how it is done).
+//! that Docker's tools know. Read `plan` first (what has to change), then `deploy` (how it is done)
+//! and `undo` (how it is taken back).
 
 mod admit;
 mod deploy;
