@@ -1,6 +1,8 @@
 //! The conversation with the manager: greeting, desired sets, questions.
 
 use model::{
+    container::Mount,
+    id::TaskId,
     registry::DefaultRegistry,
     session::{AgentMessage, Assignment, AssignmentSet, Fence, ManagerMessage, PROTOCOL, TaskReport},
     task::DesiredState,
@@ -35,8 +37,19 @@ impl Agent {
             incarnation: fence.map(|fence| fence.incarnation),
             reports,
             run: self.run,
+            writers: self.writers(),
         };
         self.actions.push_back(Action::Send { connection, message: Box::new(hello) });
+    }
+
+    fn writers(&self) -> Vec<(TaskId, String)> {
+        let replicas = self.tasks.values().filter_map(|task| task.assignment.as_ref());
+        let replicas = replicas.filter(|wanted| wanted.is_replica);
+        let volumes = replicas.flat_map(|wanted| {
+            let own = wanted.container.mounts.iter().filter_map(Mount::exclusive_volume);
+            own.map(|volume| (wanted.task, volume.to_owned()))
+        });
+        volumes.collect()
     }
 
     /// What is known to be true. What was only remembered from before a restart is left out until the engine has

@@ -44,6 +44,8 @@ use crate::{
 pub(crate) struct Lead {
     pub(crate) term: u64,
     pub(crate) began: Instant,
+    /// A node has come that has had no session since a restore or recovery.
+    pub(crate) is_recovered: bool,
     pub(crate) control: Control,
     pub(crate) liveness: Liveness,
     pub(crate) dirty: Dirty,
@@ -162,6 +164,7 @@ impl Manager {
         self.lead = Some(Lead {
             term: self.node.term(),
             began: self.now.mono,
+            is_recovered: false,
             control: Control::with_fetches().began(self.stamps.peek(self.now), self.store.time()),
             liveness,
             dirty: Dirty::default(),

@@ -4,7 +4,7 @@
 //! like that here, and losing it would break a promise, while applying one more breaks none. The survivor gets a new Raft
 //! id and a later term, so that the lost members, should they come back, are strangers.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use bytes::Bytes;
 use consensus::{Body, Membership, SnapshotMeta};
@@ -17,7 +17,7 @@ use model::{
     id::{MemberId, NodeId},
     identity::Identity,
     job::{JobState, OnLost},
-    node::{Facts, Node},
+    node::Node,
     service::{Mode, Rollout, RolloutState, Service},
     session::{Fence, TaskReport},
     task::Task,
@@ -25,7 +25,7 @@ use model::{
 };
 use proto::codec::{Message, encode};
 
-use crate::{Manager, RecoverError, Recovered, proposal::Purpose, records};
+use crate::{Manager, RecoverError, Recovered, proposal::Purpose, records, session::Hello};
 
 /// Terms are raised by so many: the lost majority may have held elections that the survivor did not see.
 const TERM_GAP: u64 = 1_000;
@@ -34,6 +34,9 @@ const TERM_GAP: u64 = 1_000;
 const INDEX_GAP: u64 = 1_000_000_000;
 /// Managers that joined after the backup are strangers as well.
 const MEMBER_GAP: u64 = 1_000;
+
+/// Nodes find a restored manager within this time; docs/cluster.md names it.
+const ALL_CONNECT: Duration = Duration::from_secs(12);
 
 /// What recovery gives.
 #[derive(Debug)]
@@ -196,26 +199,48 @@ impl Manager {
         self.is_from_before(fence) && begun.any(|task| told.iter().all(|report| report.task != task.id))
     }
 
-    /// A node has a volume that it did not have at the backup, and whose one writer the state
-    /// knows elsewhere: it was moved, or has failed over. Its old home must not be believed.
-    pub(crate) fn doubt_homes(&mut self, node: NodeId, fence: Option<Fence>, facts: &Facts) {
-        let cluster = self.store.cluster().filter(|_| self.is_from_before(fence));
-        let Some((cluster, known)) = cluster.zip(self.store.node(node)) else { return };
+    /// A node has a volume whose one writer the state knows elsewhere, and it did not have it at the
+    /// backup, or got a replica for it since: it was moved, or has failed over. Its old home must
+    /// not be believed.
+    pub(crate) fn doubt_homes(&mut self, node: NodeId, hello: &Hello) {
+        if !self.is_from_before(hello.fence) {
+            return;
+        }
+        self.lead.iter_mut().for_each(|lead| lead.is_recovered = true);
+        let store = &self.store;
+        let Some((cluster, known)) = store.cluster().zip(store.node(node)) else { return };
         let is_elsewhere = |service: &&Service| {
-            let mut tasks = self.store.tasks_of_service(service.id);
             matches!(service.spec.mode, Mode::Replicated(0 | 1))
                 && service.job.is_none()
-                && !tasks.any(|task| task.is_active() && task.node == Some(node))
+                && !store.tasks_of_service(service.id).any(|task| task.is_active() && task.node == Some(node))
         };
-        let mounts =
-            self.store.services().filter(is_elsewhere).flat_map(|it| &it.spec.template.container.mounts);
-        let is_new = |name: &&str| facts.volumes.contains(*name) && !known.facts.volumes.contains(*name);
-        let is_told = |name: &&str| cluster.settings.volume_homes.get(*name) == Some(&node);
-        let moved = mounts.filter_map(Mount::exclusive_volume).filter(is_new).filter(|name| !is_told(name));
+        let is_new = |name: &str| hello.facts.volumes.contains(name) && !known.facts.volumes.contains(name);
+        let is_written = |name: &str| {
+            let mut later =
+                hello.writers.iter().filter(|(task, _)| store.task(*task).is_none_or(|it| it.node.is_none()));
+            later.any(|(_, volume)| volume == name)
+        };
+        // A node that was lost before a failover, and comes back late, must not stop what runs.
+        let is_decided = |service: &Service| {
+            let mut later =
+                store.tasks_of_service(service.id).filter(|task| Some(task.created) > cluster.restored);
+            later.any(|task| !task.observed.container.is_empty())
+        };
+        let moved = store.services().filter(is_elsewhere).flat_map(|service| {
+            let volumes = service.spec.template.container.mounts.iter().filter_map(Mount::exclusive_volume);
+            volumes.filter(|name| is_new(name) || (is_written(name) && !is_decided(service)))
+        });
+        let moved = moved.filter(|name| cluster.settings.volume_homes.get(*name) != Some(&node));
         let volume_homes: BTreeMap<_, _> = moved.map(|name| (name.to_owned(), UNKNOWN_HOME)).collect();
         if !volume_homes.is_empty() {
             let settings = ClusterSettings { volume_homes, ..cluster.settings.clone() };
             self.propose_own(Command::SetSettings(settings), Purpose::Nobody);
         }
+    }
+
+    /// Whether leases wait until all nodes had time to connect. A node that was lost before a
+    /// failover still has its replica, and would start it on the old copy.
+    pub(crate) fn withholds_leases(&self) -> bool {
+        self.lead.as_ref().is_some_and(|lead| lead.is_recovered && self.now.mono < lead.began + ALL_CONNECT)
     }
 }

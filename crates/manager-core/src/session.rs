@@ -62,12 +62,13 @@ const REGISTRATION_TIME: Duration = Duration::from_secs(10);
 #[derive(Debug, Clone)]
 pub(crate) struct Hello {
     protocol: u32,
-    facts: Facts,
-    fence: Option<Fence>,
+    pub(crate) facts: Facts,
+    pub(crate) fence: Option<Fence>,
     pub(crate) hash: u64,
     incarnation: Option<Incarnation>,
     reports: Vec<TaskReport>,
     run: u64,
+    pub(crate) writers: Vec<(TaskId, String)>,
 }
 
 /// A session in which assignments flow.
@@ -263,10 +264,10 @@ impl Manager {
         match (&session.state, message) {
             (
                 State::Opening,
-                AgentMessage::Hello { protocol, facts, fence, hash, incarnation, reports, run },
+                AgentMessage::Hello { protocol, facts, fence, hash, incarnation, reports, run, writers },
             ) => {
                 self.sessions.silent_until.retain(|(_, silent)| *silent != connection);
-                let hello = Hello { protocol, facts, fence, hash, incarnation, reports, run };
+                let hello = Hello { protocol, facts, fence, hash, incarnation, reports, run, writers };
                 self.on_hello(connection, Box::new(hello));
             }
             (State::Opening, _) => self.drop_session(connection, "an agent says hello first"),
@@ -353,12 +354,13 @@ impl Manager {
         let Some(session) = self.sessions.by_connection.get_mut(&connection) else { return };
         session.last_facts = hello.facts.clone();
         session.run = hello.run;
+        self.doubt_homes(id, &hello);
         if settled {
             return self.welcome(connection, &hello, incarnation);
         }
-        let (facts, fence) = (hello.facts.clone(), hello.fence);
+        let Some(session) = self.sessions.by_connection.get_mut(&connection) else { return };
+        let facts = hello.facts.clone();
         session.state = State::Registering(hello, incarnation);
-        self.doubt_homes(id, fence, &facts);
         self.propose_own(Command::NodeUp { id, incarnation, facts }, Purpose::Register { node: id });
     }
 

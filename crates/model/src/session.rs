@@ -243,6 +243,10 @@ pub enum AgentMessage {
         /// its directory. Zero from agents before version 8.
         #[serde(default)]
         run: u64,
+        /// The replicas that it is to run, each with a volume that only it may write to. Managers
+        /// that were restored from a backup learn from this that a volume has moved since.
+        #[serde(default, skip_serializing_if = "Vec::is_empty")]
+        writers: Vec<(TaskId, String)>,
     },
     /// Alive.
     Heartbeat {

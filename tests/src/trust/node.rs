@@ -64,6 +64,7 @@ impl Talker {
             incarnation: None,
             reports: Vec::new(),
             run: 1,
+            writers: Vec::new(),
         });
         talker
     }

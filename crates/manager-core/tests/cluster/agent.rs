@@ -157,6 +157,7 @@ impl Agent {
             incarnation: self.fence.map(|fence| fence.incarnation),
             reports: self.states.iter().map(|(id, state)| report(*id, *state)).collect(),
             run: self.run,
+            writers: Vec::new(),
         }
     }
 

@@ -266,6 +266,7 @@ impl Site {
             incarnation: None,
             reports: Vec::new(),
             run: 1,
+            writers: Vec::new(),
         };
         self.events.push_back(Event::AgentOpened { connection: node.0, identity: Identity::Node(node) });
         self.events.push_back(Event::AgentMessage { connection: node.0, message: hello });
