@@ -205,6 +205,12 @@ fn verdict(
         }
         _ => {}
     }
+    // Only another release ends that wait.
+    let is_held = |task: &&Task| task.is_held_since_restore() && is_current(task, &view.service);
+    if let Some(held) = view.tasks.iter().find(is_held).filter(|_| !view.service.is_rolling()) {
+        let name = event::task_name(&view.service.spec.name, held.slot);
+        return Verdict::Paused(format!("{name}: {}", task_text(held, nodes)));
+    }
     if (view.service.is_rolling() && !awaits_a_person(&view.service))
         || !no_leftovers
         || slots.contains(&Standing::Working)

@@ -31,7 +31,7 @@ pub(crate) fn inherit(previous: &Task) -> Inheritance {
         TaskState::Lost => Inheritance { not_before: ClusterTime(0), ..previous.inherited.clone() },
         // Stopped before it ever had a place: the next one is in the same position.
         _ if previous.node.is_none() => previous.inherited.clone(),
-        _ => Inheritance::default(),
+        _ => Inheritance { unconfirmed: previous.inherited.unconfirmed, ..Inheritance::default() },
     }
 }
 
@@ -41,7 +41,8 @@ fn after_rejection(previous: &Task) -> Inheritance {
     avoid.retain(|node| Some(*node) != previous.node);
     avoid.extend(previous.node);
     let excess = avoid.len().saturating_sub(MAX_AVOIDED);
-    Inheritance { failures, not_before: previous.since + delay(failures), avoid: avoid.split_off(excess) }
+    let (not_before, avoid) = (previous.since + delay(failures), avoid.split_off(excess));
+    Inheritance { failures, not_before, avoid, ..previous.inherited }
 }
 
 /// The pause after so many rejections in a row.

@@ -68,7 +68,7 @@ impl Manager {
             if task.observed.state.is_terminal() {
                 continue;
             }
-            if task.observed == observed && !session.observing {
+            if !task.is_changed_by(&observed) && !session.observing {
                 session.reports.remove(&id);
             } else {
                 session.reports.insert(id, observed);
@@ -158,8 +158,9 @@ impl Manager {
         let (node, incarnation) = (session.node, open.fence.incarnation);
         if !session.observing {
             let reports = std::mem::take(&mut session.reports).into_iter();
-            let news = reports
-                .filter(|(id, observed)| self.store.task(*id).is_some_and(|task| task.observed != *observed));
+            let news = reports.filter(|(id, observed)| {
+                self.store.task(*id).is_some_and(|task| task.is_changed_by(observed))
+            });
             let reports: Vec<TaskReport> =
                 news.map(|(task, observed)| TaskReport { task, observed }).collect();
             if !reports.is_empty() {

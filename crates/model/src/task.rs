@@ -218,6 +218,10 @@ pub struct Inheritance {
     pub not_before: ClusterTime,
     /// Nodes that rejected it lately, newest last, at most 5: ranked behind all others.
     pub avoid: Vec<NodeId>,
+    /// The node on which the slot wrote to a volume before the managers' restore or recovery, until
+    /// that node reports a container of it. It is [held](Task::is_held_since_restore) there.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub unconfirmed: Option<NodeId>,
 }
 
 /// A task as the cluster keeps it.
@@ -284,6 +288,11 @@ impl Task {
     /// and that may have been replaced since.
     pub fn is_held_since_restore(&self) -> bool {
         self.is_active() && self.observed.message.starts_with(REPLACED_BEFORE_RESTORE)
+    }
+
+    /// Whether a report changes it.
+    pub fn is_changed_by(&self, observed: &Observed) -> bool {
+        self.observed != *observed || (self.inherited.unconfirmed.is_some() && !observed.container.is_empty())
     }
 
     /// It is active and runs, and its readiness probe fails.

@@ -10,6 +10,7 @@ use model::{
     identity::JoinRole,
     registry::SealedLogin,
     sealed::{DataKeys, KeyId, KeyRecord, LoginAt, Sealed},
+    task::Task,
     time::ClusterTime,
 };
 
@@ -328,6 +329,7 @@ impl Writer<'_> {
         // Other managers may have gone on without the survivor, which is as old as a backup then.
         if from_backup || old.len() > 1 {
             cluster.restored = Some(self.at);
+            self.doubt_writers();
             // Nobody knows how these moves have ended. To go on would replace newer data.
             for volume in cluster.volumes.clone().iter().map(|volume| &volume.spec) {
                 let Some(moving) = volume.moving.as_deref().filter(|moving| moving.is_under_way()) else {
@@ -343,6 +345,22 @@ impl Writer<'_> {
         self.put_cluster(Cluster { last_member: survivor, ..cluster });
         self.add_member(survivor, &name, address, None, "survived: the only manager now");
         Ok(Answer::Member { id: survivor })
+    }
+
+    /// Any replica with a volume of its own may have been replaced since, by another release too.
+    fn doubt_writers(&mut self) {
+        let store = &*self.store;
+        let services = store.services().filter(|service| service.job.is_none());
+        let writers = services.flat_map(|service| {
+            let writes = |task: &&Task| {
+                service.template_of(task.template).is_some_and(|it| it.container.has_exclusive_volume())
+            };
+            store.replicas_of_service(service.id).filter(writes)
+        });
+        for mut task in writers.cloned().collect::<Vec<_>>() {
+            (task.inherited.unconfirmed, task.generation) = (task.node, self.generation);
+            self.put_task(task);
+        }
     }
 
     fn add_member(

@@ -45,12 +45,17 @@ impl Writer<'_> {
             return;
         }
         let observed = clip(&report.observed, &mut self.store.images);
-        if observed == old.observed {
+        if !old.is_changed_by(&observed) {
             return;
         }
         let mut task = (*old).clone();
         let before = std::mem::replace(&mut task.observed, observed);
         self.stamp(&mut task, &before);
+        if !task.observed.container.is_empty() {
+            task.inherited.unconfirmed = None;
+        } else if task.is_held_since_restore() {
+            task.inherited.unconfirmed = task.node;
+        }
         let (now, then) = (&task.observed, &before);
         if (now.state, now.health, now.attempt) != (then.state, then.health, then.attempt) {
             let message = describe(now);
