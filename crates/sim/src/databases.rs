@@ -172,6 +172,7 @@ impl World {
             engine.act(&Plan { container, run, act: Act::Health(Health::Healthy) }, now);
             self.after_engine(node);
         }
+        self.note_newest(SECONDARY, node);
         true
     }
 }

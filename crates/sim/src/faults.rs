@@ -236,7 +236,8 @@ impl World {
         };
         let details = self.details(&fault);
         self.faults.drawn += 1;
-        if !self.knobs.skip.contains(Item::Fault(self.faults.drawn)) {
+        let is_kept_off = self.restores.as_ref().is_some_and(|it| it.keeps_faults_off(self.now()));
+        if !is_kept_off && !self.knobs.skip.contains(Item::Fault(self.faults.drawn)) {
             self.inject(fault, details);
         }
     }
@@ -539,6 +540,12 @@ impl World {
         self.phase = Phase::Calm(now);
         self.clients.working = false;
         self.faults.healed_at = Some(now);
+        self.end_faults();
+    }
+
+    /// Every host and link works again.
+    pub(crate) fn end_faults(&mut self) {
+        let now = self.now();
         self.faults.slow_disks.clear();
         self.faults.hung_disks.clear();
         self.network.heal();

@@ -106,6 +106,8 @@ pub struct Knobs {
     pub databases: bool,
     /// In the place of the databases there is an application whose services share volumes.
     pub application: bool,
+    /// Beside the databases: all managers are lost once, and restored from an older backup.
+    pub restores: bool,
     /// Operators ask for balance now and then.
     pub balance: bool,
     /// Two services are deployed, steered and returned to older releases.
@@ -175,6 +177,7 @@ impl Knobs {
         let knobs = Self {
             databases: false,
             application: false,
+            restores: false,
             mixed,
             // Where nothing else happens to nodes, floors are watched.
             drains: if profile == FaultProfile::Calm && upkeep.permille(500) { 400 } else { 0 },
@@ -235,6 +238,10 @@ impl Knobs {
         if seed % APPLICATIONS == 2 {
             let knobs = knobs.with_databases(&mut rng);
             return Self { application: true, fault_secs: knobs.fault_secs / 2, ..knobs };
+        }
+        if rough && seed.is_multiple_of(2 * DATABASES) {
+            // Nodes do not trust the authority of a backup that was replaced since.
+            return Self { restores: true, rotations: false, ..knobs.with_databases(&mut rng) };
         }
         if seed.is_multiple_of(DATABASES) { knobs.with_databases(&mut rng) } else { knobs }
     }

@@ -47,6 +47,7 @@ mod pipelines;
 mod policies;
 mod queue;
 mod report;
+mod restores;
 mod rng;
 mod rotations;
 mod router;

@@ -49,6 +49,9 @@ struct Seeds {
     /// Of those, only the ones with an application whose services share volumes
     #[arg(long, requires = "databases")]
     application: bool,
+    /// Of those, only the ones whose managers are restored from a backup
+    #[arg(long, requires = "databases", conflicts_with = "application")]
+    restores: bool,
     /// Worlds at a time; as many as there are cores unless said otherwise
     #[arg(long)]
     jobs: Option<usize>,
@@ -178,7 +181,11 @@ fn seeds(options: &Seeds) -> bool {
         return (from..from + seeds).all(|seed| trace(&world(seed)));
     }
     let (kept, seeds) = if options.databases {
-        let is_wanted = |knobs: &sim::Knobs| knobs.databases && (knobs.application || !options.application);
+        let is_wanted = |knobs: &sim::Knobs| {
+            knobs.databases
+                && (knobs.application || !options.application)
+                && (knobs.restores || !options.restores)
+        };
         ((from..).filter(|seed| is_wanted(&world(*seed).knobs)).take(seeds as usize).collect(), 0)
     } else {
         (if options.kept { kept_seeds() } else { Vec::new() }, seeds)

@@ -23,6 +23,7 @@ use crate::{
     knobs::{FaultProfile, Knobs},
     manager::ManagerHost,
     queue::{MS, SEC, Time},
+    restores,
     rng::SimRng,
     rotations::{FIRST, Holder, Paper, Rotations},
     secrets::CANARY,
@@ -301,6 +302,9 @@ impl World {
         self.queue.after(SEC, Event::NextFault);
         if self.knobs.databases {
             self.queue.after(SEC, Event::WriteRows);
+        }
+        if self.knobs.restores {
+            self.queue.after(self.knobs.fault_secs * SEC / 3, Event::Restore(restores::Step::BackUp));
         }
         if self.knobs.traffic_ms.is_some() {
             self.queue.after(SEC, Event::ClientAsks);

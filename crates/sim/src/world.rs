@@ -26,6 +26,7 @@ use crate::{
     network::{HostId, Network},
     queue::{MS, Queue, SEC, Time},
     report::{Outcome, Report, Violation},
+    restores::{self, Restores},
     rng::SimRng,
     rotations::{Holder, Rotations},
     router::{Said, Step, Traffic},
@@ -95,6 +96,8 @@ pub(crate) enum Event {
     TellEnd(Box<ExecEnd>),
     /// Databases write.
     WriteRows,
+    /// The next step of a backup of the managers and its restore.
+    Restore(restores::Step),
     /// An operator looks for something to do.
     Think {
         operator: usize,
@@ -233,6 +236,7 @@ pub struct World {
     pub(crate) rotations: Option<Rotations>,
     pub(crate) databases: Option<Databases>,
     pub(crate) application: Option<Application>,
+    pub(crate) restores: Option<Restores>,
     pub(crate) data: DataWork,
     pub(crate) faults: Faults,
     pub(crate) checks: Checks,
@@ -281,6 +285,7 @@ impl World {
             rotations: knobs.rotations.then(|| Rotations::new(seed)),
             databases: (knobs.databases && !knobs.application).then(|| Databases::new(seed, names.clone())),
             application: knobs.application.then(|| Application::new(seed, names.clone())),
+            restores: knobs.restores.then(|| Restores::new(seed)),
             data: DataWork::new(seed),
             workload: Workload::new(seed, names, &knobs),
             faults: Faults::new(SimRng::new(seed, "faults"), SimRng::new(seed, "disk faults")),
@@ -340,6 +345,7 @@ impl World {
             Event::TellEnd(end) => self.tell_end(end),
             Event::WriteRows if self.knobs.application => self.write_files(),
             Event::WriteRows => self.write_rows(),
+            Event::Restore(step) => self.restore_step(step),
             Event::Think { operator } => self.think(operator),
             Event::Ask { operation, attempt, manager } => self.ask(operation, attempt, manager),
             Event::Answer { operation, attempt, manager, result } => {

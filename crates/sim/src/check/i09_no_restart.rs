@@ -51,7 +51,8 @@ impl World {
             return;
         }
         let Some(store) = self.checks.frontier() else { return };
-        let wanted = store.task(labels.task).is_some_and(Task::is_active);
+        // In a restored state it may still wait for a node.
+        let wanted = store.task(labels.task).is_some_and(|task| task.is_active() && task.node.is_some());
         if wanted && found.id == *container {
             let what = format!(
                 "n{node} stops container {container} of task {}, which is wanted and sound",

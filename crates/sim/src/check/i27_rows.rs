@@ -63,6 +63,16 @@ impl World {
         }
     }
 
+    /// A replica that reads a backup when the managers are lost never takes a request.
+    pub(super) fn give_up_fills(&mut self) {
+        let Some(store) = &self.checks.frontier else { return };
+        let Some(fill) = moving(store, BACKED_UP).filter(|moving| moving.step == MoveStep::Fill) else {
+            return;
+        };
+        let own = store.service_by_name(BACKED_UP).into_iter().flat_map(|it| store.tasks_of_service(it.id));
+        self.checks.rows.given_up.extend(own.filter(|task| task.node == Some(fill.to)).map(|task| task.id));
+    }
+
     /// The node on which a database takes requests now.
     pub(crate) fn writer_of(&mut self, name: &'static str) -> Option<usize> {
         let users = self.nodes.iter().enumerate().flat_map(|(node, host)| {
@@ -110,6 +120,7 @@ impl World {
     pub(crate) fn acknowledge(&mut self, name: &'static str, node: usize, row: u32) {
         self.trace.mark(self.now(), 70, node as u64);
         self.checks.count("rows acknowledged");
+        self.note_newest(name, node);
         self.checks.rows.acknowledged.entry(name).or_default().insert(row);
     }
 }

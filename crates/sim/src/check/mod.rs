@@ -171,6 +171,14 @@ impl Checks {
 }
 
 impl World {
+    /// The managers are restored from a backup: what the former ones committed after it binds nobody.
+    pub(crate) fn forget_managers(&mut self) {
+        self.give_up_fills();
+        let old = std::mem::replace(&mut self.checks, Checks::new());
+        let Checks { violation, counts, began, slots, rows, starts, .. } = old;
+        self.checks = Checks { violation, counts, began, slots, rows, starts, ..Checks::new() };
+    }
+
     /// A manager's state after a step.
     pub(crate) fn observe_manager(&mut self, manager: usize) {
         let Some(process) = &self.managers[manager].process else { return };
