@@ -12,12 +12,13 @@ use store::Store;
 use crate::{
     enforce,
     home::{self, Home},
+    reconcile::job::runs_once,
     scheduler::{
         Batch, Want, lack,
         nodes::Nodes,
         view::{built, follow},
     },
-    words::node_name,
+    words::{node_name, slot_name},
 };
 
 /// Of so many other nodes each is named with what it lacks; of more they are counted.
@@ -39,10 +40,19 @@ pub fn stuck(store: &Store, id: NodeId) -> Vec<Stuck> {
     let mut nodes = built(store);
     let spec = NodeSpec { availability: Availability::Drain, ..node.spec.clone() };
     nodes.upsert(&Node { spec, ..node.clone() });
-    let moves = |slot| matches!(slot, Slot::Replica(_)) && slot != Slot::HOOK;
-    let mut tasks: Vec<_> =
-        store.tasks_on_node(id).filter(|task| task.is_active() && moves(task.slot)).collect();
-    tasks.sort_unstable_by_key(|task| (task.service, task.slot, task.id));
+    let counts = |task: &&Task| match task.slot {
+        Slot::HOOK => false,
+        Slot::Replica(_) => true,
+        Slot::Node(_) => store.service(task.service).is_some_and(runs_once),
+    };
+    // What is leaving other nodes takes its room first.
+    let others =
+        store.nodes().filter(|other| other.id != id && other.spec.availability == Availability::Drain);
+    let leaving =
+        others.flat_map(|other| store.tasks_on_node(other.id)).filter(|task| needs_room(store, task));
+    let own = store.tasks_on_node(id).filter(|task| task.is_active());
+    let mut tasks: Vec<_> = leaving.chain(own).filter(counts).collect();
+    tasks.sort_unstable_by_key(|task| (task.node == Some(id), task.service, task.slot, task.id));
     let mut batch = Batch::default();
     let mut stuck = Vec::new();
     for task in tasks {
@@ -54,6 +64,9 @@ pub fn stuck(store: &Store, id: NodeId) -> Vec<Stuck> {
         let only = if let Home::At { node, .. } = &home { Some(*node) } else { None };
         let want = Want { service, version, only, avoid: &[], hook: false };
         let why = match home {
+            _ if runs_once(service) => {
+                "its job has --on-lost fail, and would fail: wait for its end".to_owned()
+            }
             Home::At { node, volume } if node == id => {
                 format!("its volume {volume} is on this node (orchctl volume move {volume} --to NODE)")
             }
@@ -62,9 +75,25 @@ pub fn stuck(store: &Store, id: NodeId) -> Vec<Stuck> {
                 Err(reason) => missing(store, &mut nodes, want, id).unwrap_or(reason.message),
             },
         };
-        stuck.push(Stuck { replica: format!("{}.{}", service.spec.name, task.slot), why });
+        if task.node == Some(id) {
+            stuck.push(Stuck {
+                replica: format!("{}.{}", service.spec.name, slot_name(store, task.slot)),
+                why,
+            });
+        }
     }
     stuck
+}
+
+/// Whether a task of a drained node is still to get a successor on another one.
+fn needs_room(store: &Store, task: &Task) -> bool {
+    let is_wanted = |service: &Service| {
+        service.slots().any(|number| task.slot == Slot::Replica(number))
+            && service.job.as_ref().is_none_or(|job| !job.is_over())
+    };
+    let is_successor = |other: &Task| other.is_active() && other.node.is_some() && other.node != task.node;
+    (task.may_have_container() && !task.stands_by() && store.service(task.service).is_some_and(is_wanted))
+        && !store.tasks_of_slot(task.service, task.slot).any(is_successor)
 }
 
 /// Whether a replica of the newest template would fit on a node if those were gone from it whose

@@ -96,12 +96,19 @@ pub(crate) fn job(pass: &mut Pass<'_>, service: &Service, policy: &JobPolicy, st
 fn slots<'a>(pass: &Pass<'a>, service: &Service) -> Vec<(Slot, SlotTasks<'a>)> {
     let mut slots = wanted(pass, service, 0);
     // A node that left, or takes no task any more, has done what it did.
-    let has_ended = |task: &&Task| is_done(task) || has_failed(task);
-    let done = pass.store.tasks_of_service(service.id).filter(has_ended).map(|task| task.slot);
-    slots.extend(done);
+    let has_ended = |task: &Task| is_done(task) || has_failed(task);
+    // Left out, it would begin again when its node takes tasks again.
+    let is_interrupted = |task: &Task| runs_once(service) && task.is_active() && task.node.is_some();
+    let tasks = pass.store.tasks_of_service(service.id);
+    slots.extend(tasks.filter(|task| has_ended(task) || is_interrupted(task)).map(|task| task.slot));
     slots.sort_unstable();
     slots.dedup();
     slots.into_iter().map(|slot| (slot, read(pass, service, slot))).collect()
+}
+
+/// Whether it is a job that fails rather than begin a slot again.
+pub(crate) fn runs_once(service: &Service) -> bool {
+    service.spec.job.as_ref().is_some_and(|job| job.on_lost == OnLost::Fail)
 }
 
 /// Whether the next look at a job ends it.
@@ -155,12 +162,12 @@ fn failed(pass: &Pass<'_>, service: &Service, tasks: &SlotTasks<'_>, policy: &Jo
         let node = newest.node.map(|node| words::node_name(pass.store, node)).unwrap_or_default();
         return Some(format!("was on node {node}, which is lost"));
     }
-    // Elsewhere it would begin again.
-    let has_begun = newest.is_active()
-        && (newest.observed.state == TaskState::Running || !newest.observed.container.is_empty())
-        && !is_on_lost_node(pass.store, newest);
+    // Elsewhere it would begin again. Its node may have started it since the last report.
+    let may_have_begun = newest.is_active() && newest.node.is_some() && !is_on_lost_node(pass.store, newest);
     let leaves = enforce::must_leave(pass.store, service, newest);
-    leaves.filter(|_| has_begun && policy.on_lost == OnLost::Fail).map(|why| format!("was stopped: {why}"))
+    leaves
+        .filter(|_| may_have_begun && policy.on_lost == OnLost::Fail)
+        .map(|why| format!("was stopped: {why}"))
 }
 
 fn is_done(task: &Task) -> bool {

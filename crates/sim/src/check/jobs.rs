@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use model::{
     cron::{Cron, CronRun, Overlap, RunState},
-    id::{CronId, ServiceId},
-    job::{JobState, JobStatus},
+    id::{CronId, ServiceId, TaskId},
+    job::{JobState, JobStatus, OnLost},
     service::{Mode, Service, Slot},
     task::TaskState,
     time::ClusterTime,
@@ -14,6 +14,7 @@ use model::{
 use store::Store;
 
 use crate::{
+    engine::Happening,
     knobs::FaultProfile,
     queue::{SEC, Time},
     world::{Phase, World},
@@ -28,9 +29,26 @@ const MINUTE: u64 = 60_000_000;
 pub(crate) struct Jobs {
     /// The job of each time of each cron.
     made: BTreeMap<(CronId, ClusterTime), ServiceId>,
+    /// The task that has begun each slot of jobs that must not run twice.
+    begun: BTreeMap<(ServiceId, Slot), TaskId>,
 }
 
 impl World {
+    /// A container was started: of a job with `--on-lost fail`, only one task of a slot has any.
+    pub(super) fn check_once(&mut self, happening: &Happening) {
+        let Some((labels, store)) = happening.labels.zip(self.checks.frontier.as_ref()) else { return };
+        let runs_once =
+            |service: &&Service| service.spec.job.as_ref().is_some_and(|job| job.on_lost == OnLost::Fail);
+        let Some(service) = store.service(labels.service).filter(runs_once) else { return };
+        let Some(slot) = self.checks.slots.get(&labels.task) else { return };
+        let first = *self.checks.jobs.begun.entry(*slot).or_insert(labels.task);
+        if first != labels.task {
+            let name = service.spec.name.clone();
+            let what = format!("job {name} must not run twice, and {} began after {first}", labels.task);
+            self.violate("J1", what, vec![name]);
+        }
+    }
+
     /// The state has changed.
     pub(crate) fn check_jobs(&mut self, before: &Store, store: &Store) {
         let jobs = store.services().filter(|service| service.job.is_some());

@@ -325,6 +325,7 @@ impl World {
                 self.check_slot_doubles(node, happening);
                 self.check_devices(node, happening);
                 self.check_leases(node, happening);
+                self.check_once(happening);
                 self.started(node, happening);
                 self.note_start(node, happening);
             }
