@@ -17,8 +17,8 @@ use converge::{Expected, Judgement, Nodes, Verdict};
 use futures_util::FutureExt as _;
 use model::{
     event::{Event, EventKind, Revision},
-    id::{NodeId, ServiceId},
-    node::NodeState,
+    id::{NodeId, ServiceId, TaskId},
+    node::{Availability, NodeState},
     request::{ErrorCode, NodeView, Request, ServiceRow, ServiceView, TaskFilter, TaskRow},
     service::Mode,
 };
@@ -34,6 +34,8 @@ use crate::{
 
 /// How long a change is waited for without `--timeout`: as long as a new replica may take by default.
 const DEFAULT_WAIT: Duration = Duration::from_secs(600);
+/// The exit code after SIGKILL.
+const KILLED: i64 = 137;
 /// Reasons of pending tasks change without an event; the picture follows them at this pace.
 const REFRESH: Duration = Duration::from_secs(2);
 
@@ -287,9 +289,15 @@ pub async fn drained(
         _ => false,
     };
     let services = service_names(client).await?;
+    let mut left = BTreeSet::new();
     until(client, index, of_node, async || {
         let (view, index) = client.ask_at::<NodeView>(Request::GetNode(node.to_string())).await?;
+        if view.node.spec.availability != Availability::Drain {
+            let message = format!("somebody has ended the drain of node {}", view.node.facts.hostname);
+            return Err(Failure::new(Code::CONFLICT, message));
+        }
         let tasks: Vec<_> = view.tasks.iter().filter(|task| task.may_have_container()).collect();
+        left.extend(tasks.iter().map(|task| task.id));
         let waits = if view.node.facts.engine_ok { "" } else { "; the engine of its node does not answer" };
         let lines: Vec<Line> = tasks
             .iter()
@@ -305,7 +313,31 @@ pub async fn drained(
         progress.show(&lines);
         Ok((tasks.is_empty().then_some(()), index))
     })
-    .await
+    .await?;
+    progress.finish();
+    let rows: Vec<TaskRow> =
+        client.ask(Request::ListTasks(TaskFilter { all: true, ..TaskFilter::default() })).await?;
+    after_drain(&rows, &left).into_iter().for_each(output::warn);
+    Ok(())
+}
+
+/// What is not well with the tasks that have `left` a node, and with their successors.
+fn after_drain(rows: &[TaskRow], left: &BTreeSet<TaskId>) -> Vec<String> {
+    let mut told = Vec::new();
+    for TaskRow { task, service, .. } in rows.iter().filter(|row| left.contains(&row.task.id)) {
+        let name = output::event::task_name(service, task.slot);
+        if task.observed.exit.as_ref().is_some_and(|exit| exit.code == KILLED) {
+            told.push(format!("{name}: {}", output::rows::why(&task.observed, None)));
+        }
+        let slot =
+            rows.iter().map(|row| &row.task).filter(|it| (it.service, it.slot) == (task.service, task.slot));
+        let next = slot.filter(|it| it.is_active()).max_by_key(|it| it.observed.is_healthy());
+        if let Some(next) = next.filter(|next| !next.observed.is_healthy()) {
+            let state = output::rows::state(&next.observed, next.desired);
+            told.push(format!("{name} has no healthy successor yet ({state}): orchctl why {service}"));
+        }
+    }
+    told
 }
 
 /// Waits until no replica is on its way to another node.

@@ -8,7 +8,10 @@ use super::{PATIENCE, Site};
 fn drained_node_ends_empty_and_takes_work_again_when_activated() {
     let Some(site) = Site::start("drain") else { return };
     site.create("web", 4, &[]);
-    site.ok(&["node", "drain", "h1"]);
+    site.create("slow", 3, &["--env", "MIMIC_IGNORE_TERM=1", "--stop-grace-period", "1s"]);
+    let drained = site.cluster.ctl().say(&["node", "drain", "h1"]);
+    assert!(drained.code == 0 && drained.err.contains("it had 1 s to stop"), "{drained:?}");
+    site.ok(&["service", "rm", "slow"]);
     assert!(!site.by_node("web").contains_key("h1"), "{:?}", site.by_node("web"));
     site.whole("web", 4);
     let left = tests::cluster::containers::on(site.node(0).engine(), "").expect("a list");
@@ -108,6 +111,18 @@ fn global_service_has_one_task_on_every_node_that_fits() {
     site.ok(&["node", "drain", "h2"]);
     site.whole("probe", 2);
     site.ok(&["node", "activate", "h2"]);
+    site.whole("probe", 3);
+    // It cannot end while its agent is away: who waits for it is told that it was called off.
+    site.node(2).agent().stop().expect("stopped");
+    std::thread::scope(|scope| {
+        let waits = scope.spawn(|| site.cluster.ctl().say(&["node", "drain", "h3"]));
+        let is_drained = || site.ok(&["node", "inspect", "h3", "--json"]).contains("\"drain\"").then_some(());
+        site.cluster.ask("the drain", PATIENCE, is_drained).expect("it begins");
+        site.ok(&["node", "activate", "h3"]);
+        let ended = waits.join().expect("it ends");
+        assert!(ended.code == 5 && ended.err.contains("ended the drain"), "{ended:?}");
+    });
+    site.node(2).agent().start().expect("its agent starts");
     site.whole("probe", 3);
     // A dead node's task is nobody else's.
     site.host(0).power_off().expect("off");

@@ -123,7 +123,12 @@ fn hosts_become_nodes_get_a_new_version_and_are_clean_afterwards() -> Result<()>
 
     // A patch that stops the agent is no success, though the managers wait for its return.
     let stops = ["node", "maintain", "h3", "--patience", "3s", "--run", "systemctl stop orch-agent"];
-    site.ok(&new, &["node", "drain", "h3"])?;
+    // It waits for a drain that another command has begun.
+    let slow = "service create --name slow --mode global --pull never --env MIMIC_IGNORE_TERM=1 --stop-grace-period 4s";
+    site.ok(&new, &slow.split(' ').chain([MIMIC_1]).collect::<Vec<_>>())?;
+    site.ok(&new, &["node", "drain", "--detach", "h3"])?;
+    site.ok(&new, &["node", "maintain", "h3", "--run", r#"test -z "$(docker ps --quiet)""#])?;
+    site.ok(&new, &["service", "rm", "--detach", "slow"])?;
     let said = site.say(&new, &stops)?;
     assert!(said.code == 1 && said.out.contains("its agent does not run"), "{}", said.all());
     site.ok(&new, &["node", "install", "h3"])?;

@@ -183,7 +183,8 @@ impl Maintenance<'_> {
         let well = self.services(true).await?;
         // A paused node has replicas, too; one that somebody drained stays so.
         let takes_tasks = node.filter(|node| node.spec.availability != Availability::Drain);
-        let drained = match takes_tasks {
+        // Also one that is drained already: its replicas may still be stopping.
+        let drained = match node {
             Some(node) => Some((node.id, self.set(node.id, Availability::Drain).await?)),
             None => None,
         };
