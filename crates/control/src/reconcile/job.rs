@@ -13,7 +13,8 @@ use std::time::Duration;
 use model::{
     command::Decision,
     job::{JobPolicy, JobState, JobStatus, OnLost},
-    service::{Service, Slot},
+    node::Node,
+    service::{Mode, Service, Slot},
     task::{DesiredState, Task, TaskState},
     time::ClusterTime,
 };
@@ -35,6 +36,9 @@ use crate::{
 /// Refusals of a slot in a row, by as many nodes as there are, that end a job: half a minute of tries, after which an image that does not
 /// exist will not appear.
 const MAX_REJECTIONS: u32 = 5;
+
+/// Of the nodes that a global job has left out so many are named.
+const NAMED_NODES: usize = 5;
 
 /// How long a node may be down before the work of a job there counts as lost. Nobody waits for a
 /// job's answer as for a replica's, and hours of work must not end with a link cut for seconds.
@@ -127,7 +131,7 @@ fn end(
     status: &JobStatus,
 ) -> Option<(JobState, String)> {
     if !slots.is_empty() && slots.iter().all(|(_, tasks)| completed(tasks)) {
-        return Some((JobState::Complete, String::new()));
+        return Some((JobState::Complete, left_out(pass.store, service, slots)));
     }
     for (slot, tasks) in slots {
         if let Some(why) = failed(pass, service, tasks, policy) {
@@ -142,6 +146,23 @@ fn end(
         return Some((JobState::Failed, message));
     }
     None
+}
+
+/// The nodes that a global job is for and on which it has not run; empty if there is none.
+fn left_out(store: &Store, service: &Service, slots: &[(Slot, SlotTasks<'_>)]) -> String {
+    let is_left_out = |node: &&Node| {
+        service.spec.template.placement.admits(node)
+            && slots.binary_search_by_key(&Slot::Node(node.id), |(slot, _)| *slot).is_err()
+    };
+    let nodes = store.nodes().filter(|_| service.spec.mode == Mode::Global).filter(is_left_out);
+    let mut names: Vec<&str> = nodes.map(|node| &*node.facts.hostname).collect();
+    names.sort_unstable();
+    let more = names.split_off(names.len().min(NAMED_NODES));
+    match (names.join(", "), more.len()) {
+        (names, _) if names.is_empty() => names,
+        (names, 0) => format!("left out, as down, paused or drained: {names}"),
+        (names, more) => format!("left out, as down, paused or drained: {names} and {more} more"),
+    }
 }
 
 /// Why a slot will not complete.
@@ -193,6 +214,10 @@ fn keep(pass: &mut Pass<'_>, service: &Service, tasks: &SlotTasks<'_>, task: &Ta
     match (enforce::must_leave(pass.store, service, task), given_up_at(pass.store, task, pass.now)) {
         (Some(reason), _) => pass.stop(task, reason),
         (None, Some(at)) => pass.wake(at, Key::Service(service.id)),
+        // No other node can do its work, and the job must not wait for it.
+        (None, None) if service.spec.mode == Mode::Global && is_on_lost_node(pass.store, task) => {
+            pass.stop(task, "its node is down, and is left out");
+        }
         (None, None) => fill::keep(pass, service, tasks, task),
     }
 }
