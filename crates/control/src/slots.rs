@@ -6,7 +6,7 @@ use std::time::Duration;
 use model::{
     id::NodeId,
     node::{Node, NodeState},
-    service::{Mode, Rollout, RolloutState, Service, Share, Slot, TemplateVersion},
+    service::{CanaryPolicy, Mode, Promotion, Rollout, RolloutState, Service, Slot, TemplateVersion},
     task::Task,
     time::ClusterTime,
 };
@@ -14,7 +14,7 @@ use planted::Bug;
 
 use crate::{
     enforce,
-    pass::Pass,
+    pass::{Key, Pass},
     reconcile::{
         global,
         slot::{SlotTasks, is_on_lost_node, node_of},
@@ -53,6 +53,32 @@ pub(crate) fn wants(pass: &Pass<'_>, service: &Service, slot: Slot) -> bool {
         }),
         (Mode::Replicated(_), Slot::Node(_)) | (Mode::Global, Slot::Replica(_)) => false,
     }
+}
+
+/// Whether a global service keeps its task on a node that only its newest constraints exclude: until
+/// their release is done, which may fail, and while the node is frozen.
+pub(crate) fn outlasts_release(pass: &mut Pass<'_>, service: &Service, slot: Slot) -> bool {
+    let (Slot::Node(id), Some(rollout)) = (slot, &service.rollout) else { return false };
+    let fits = |task: &Task| {
+        let both = service.template_of(task.template).zip(pass.store.node(id));
+        task.is_active()
+            && task.node.is_some()
+            && both.is_some_and(|(own, node)| global::wants(own, node, true))
+    };
+    if !pass.store.tasks_of_slot(service.id, slot).any(fits) {
+        return false;
+    }
+    let thaws = frozen(pass, service, slot);
+    thaws.into_iter().for_each(|at| pass.wake(at, Key::Service(service.id)));
+    thaws.is_some() || (rollout.state.is_open() && rollout.state != RolloutState::RollingBack)
+}
+
+/// Whether the node of a global slot takes a new task of this version. On a paused node the old one
+/// simply goes on.
+pub(crate) fn takes(pass: &Pass<'_>, service: &Service, slot: Slot, version: TemplateVersion) -> bool {
+    let Slot::Node(id) = slot else { return true };
+    let both = service.template_of(version).zip(pass.store.node(id));
+    both.is_some_and(|(template, node)| global::wants(template, node, false))
 }
 
 /// Reads a slot of a service.
@@ -115,9 +141,7 @@ pub(crate) fn keeps_its_own(pass: &Pass<'_>, service: &Service, slot: Slot) -> b
 fn awaits_canaries(pass: &Pass<'_>, service: &Service, slot: Slot) -> bool {
     let rollout = service.rollout.as_ref().filter(|rollout| rollout.state.is_under_way());
     match rollout.and_then(Rollout::holding) {
-        Some(policy) if !planted::is(Bug::CanariesNotAwaited) => {
-            !is_canary(pass, service, policy.replicas, slot)
-        }
+        Some(policy) if !planted::is(Bug::CanariesNotAwaited) => !is_canary(pass, service, policy, slot),
         _ => false,
     }
 }
@@ -147,19 +171,28 @@ pub(crate) fn frozen(pass: &Pass<'_>, service: &Service, slot: Slot) -> Option<C
     nodes.filter_map(|node| pass.store.freeze_of(node, pass.now)).map(|(_, until)| until).max()
 }
 
-/// Whether a slot is among the first of its service: the lowest replicas, or the first nodes that take a task. A rule without
-/// memory, so that every leader means the same ones, and a lost canary comes back as one.
-fn is_canary(pass: &Pass<'_>, service: &Service, share: Share, slot: Slot) -> bool {
+/// Whether a slot is among the first of its service: the lowest replicas, or the nodes that have the release and then the first
+/// that take a task. A rule without memory, so that every leader means the same ones, and a lost canary comes back as one.
+fn is_canary(pass: &Pass<'_>, service: &Service, policy: &CanaryPolicy, slot: Slot) -> bool {
+    let share = policy.replicas;
     match (service.spec.mode, slot) {
         (Mode::Replicated(replicas), Slot::Replica(number)) => {
             service.rank(number).is_some_and(|rank| rank < share.some_of(replicas))
         }
         (Mode::Global, Slot::Node(_)) => {
             let template = &service.spec.template;
-            let takes = pass.store.nodes().filter(|node| global::wants(template, node, false));
-            let nodes: Vec<NodeId> = takes.map(|node| node.id).collect();
+            // Where a person decides, a canary whose node is away is not made up for: with time all
+            // nodes would have one.
+            let place = |node: &Node| {
+                let mut tasks = pass.store.tasks_of_slot(service.id, Slot::Node(node.id));
+                let has_one = tasks.any(|task| task.is_active() && task.template == service.template);
+                let stays = has_one && policy.promotion == Promotion::Manual;
+                global::wants(template, node, stays).then_some((!has_one, node.id))
+            };
+            let mut nodes: Vec<(bool, NodeId)> = pass.store.nodes().filter_map(place).collect();
+            nodes.sort_unstable();
             let some = share.some_of(u32::try_from(nodes.len()).unwrap_or(u32::MAX));
-            nodes.into_iter().take(some as usize).any(|node| Slot::Node(node) == slot)
+            nodes.into_iter().take(some as usize).any(|(_, node)| Slot::Node(node) == slot)
         }
         (Mode::Replicated(_) | Mode::Global, _) => false,
     }

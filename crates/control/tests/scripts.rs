@@ -439,6 +439,7 @@ fn set(spec: &mut ServiceSpec, option: &str, at: &str) {
             probes.start_deadline = duration(value, at);
         }
         "grace" => spec.template.container.stop_grace = Some(duration(value, at)),
+        "anywhere" => spec.template.placement.constraints.clear(),
         "constraint" => spec.template.placement.constraints.push(value.parse().expect(at)),
         "spread" => spec.template.placement.spread.push(value.parse().expect(at)),
         "max" => spec.template.placement.max_per_node = value.parse().expect(at),

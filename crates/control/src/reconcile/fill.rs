@@ -30,7 +30,9 @@ pub(crate) fn slot(pass: &mut Pass<'_>, service: &Service, slot: Slot) -> bool {
     }
     let tasks = read(pass, service, slot);
     if !wants(pass, service, slot) {
-        clear(pass, service, slot, &tasks);
+        if !slots::outlasts_release(pass, service, slot) {
+            clear(pass, service, slot, &tasks);
+        }
         return false;
     }
     reap::trim(pass, &tasks, reap::MAX_ENDED_PER_SLOT);
@@ -84,7 +86,10 @@ fn fill_empty(pass: &mut Pass<'_>, service: &Service, slot: Slot, tasks: &SlotTa
         let last =
             ended.and_then(|ended| ended.max_by_key(|task| (task.since, task.created))).or(tasks.newest);
         let version = version_for(pass, service, slot, last);
-        pass.create(Fill { service, slot, version, previous: tasks.newest, alongside: None });
+        // A node that only a release admits which is held back waits for that.
+        if slots::takes(pass, service, slot, version) {
+            pass.create(Fill { service, slot, version, previous: tasks.newest, alongside: None });
+        }
     }
     false
 }

@@ -103,6 +103,17 @@ pub(super) fn renewed(pass: &Pass<'_>, service: &Service, slots: usize) -> Optio
         .then(|| Next::Change(Rollout { deadline: Some(deadline), ..rollout.clone() }))
 }
 
+/// A release whose constraints no node meets would stop a global service, and be done.
+pub(super) fn nowhere(pass: &Pass<'_>, service: &Service) -> Option<Next> {
+    let rollout = service.rollout.as_ref().filter(|rollout| rollout.state == RolloutState::Updating)?;
+    let is_lost = service.spec.mode == Mode::Global
+        && service.spec.update.failure_action != FailureAction::Continue
+        && !pass.store.nodes().any(|node| service.spec.template.placement.admits(node))
+        && pass.store.replicas_of_service(service.id).any(Task::is_active);
+    let why = "no node meets its constraints; to stop it everywhere add --update-failure-action continue";
+    is_lost.then(|| give_up(service, rollout, &[], why, pass.now))
+}
+
 fn fail(
     service: &Service,
     rollout: &Rollout,
@@ -190,12 +201,15 @@ fn hold(service: &Service, rollout: &Rollout, standings: &[Standing<'_>], now: C
         task.is_some_and(is_target) && standing.good && !standing.excluded
     };
     if !standings.is_empty() && standings.iter().filter(target).count() == 0 {
+        // A person may take weeks to decide, in which the nodes of good canaries are away at times.
+        let is_decided_later =
+            rollout.state == RolloutState::AwaitingPromotion && waits_for_a_person(rollout);
         // As many as fail may fail, but with no good canary nothing tells the others to follow.
-        let failed = standings.iter().filter(|standing| !standing.held);
+        let failed = standings.iter().filter(|it| !(it.held || (it.is_lost && is_decided_later)));
         if let Some(failure) = failed.filter_map(|standing| standing.failure.as_deref()).next() {
             return give_up(service, rollout, standings, failure, now);
         }
-        return match is_late(rollout, now) {
+        return match is_late(rollout, now) && !is_decided_later {
             true if standings.iter().all(|standing| standing.held || standing.excluded) => give_up(
                 service,
                 rollout,
@@ -229,7 +243,8 @@ fn end(rollout: &Rollout, standings: &[Standing<'_>], now: ClusterTime) -> Rollo
         _ => RolloutState::Done,
     };
     let failed = standings.iter().filter(|standing| standing.failure.is_some()).count();
-    let skipped = standings.iter().filter(|standing| standing.excluded && standing.failure.is_none()).count();
+    let is_skipped = |it: &&Standing<'_>| it.excluded && it.failure.is_none() && !it.is_refused();
+    let skipped = standings.iter().filter(is_skipped).count();
     let message = match (failed, skipped) {
         (0, 0) => rollout.message.clone(),
         (0, skipped) => {

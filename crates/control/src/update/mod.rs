@@ -40,7 +40,7 @@ use model::{
     command::Decision,
     compat,
     node::Node,
-    service::{Mode, Service, Slot, UpdateOrder},
+    service::{Mode, Service, UpdateOrder},
     task::Task,
 };
 
@@ -80,7 +80,7 @@ pub(crate) fn advance(pass: &mut Pass<'_>, service: &Service) {
         }
         pass.stop_beside(surplus, standing.stays.or(standing.goes), "its slot keeps the healthier task");
     }
-    let renewed = cursor::renewed(pass, service, standings.len());
+    let renewed = cursor::renewed(pass, service, standings.len()).or_else(|| cursor::nowhere(pass, service));
     let next =
         renewed.or_else(|| hook::next(pass, service, standings.len())).unwrap_or_else(|| match cursor::next(
             service, &standings, pass.now,
@@ -267,14 +267,11 @@ fn replaced_reason(service: &Service, old: &Task) -> String {
     format!("replaced by template {}", service.template.0)
 }
 
-/// Whether a global slot's node takes a new task: on a paused node the old one simply goes on.
-fn takes_new(pass: &Pass<'_>, service: &Service, slot: Slot) -> bool {
-    match (service.spec.mode, slot) {
-        (Mode::Global, Slot::Node(id)) => {
-            pass.store.node(id).is_some_and(|node| global::wants(&service.spec.template, node, false))
-        }
-        _ => true,
-    }
+/// Whether a global slot's node takes the task that would come next.
+fn takes_new(pass: &Pass<'_>, service: &Service, standing: &Standing<'_>) -> bool {
+    let last = standing.goes.or(standing.stays).or(standing.newest);
+    service.spec.mode != Mode::Global
+        || slots::takes(pass, service, standing.slot, slots::version_for(pass, service, standing.slot, last))
 }
 
 /// Whether two tasks are one and the same.

@@ -55,6 +55,8 @@ pub(super) struct Standing<'a> {
     pub(super) in_flight: bool,
     /// It must leave its node.
     pub(super) leaves: bool,
+    /// Its node is down.
+    pub(super) is_lost: bool,
     /// Not counted: see the module's head.
     pub(super) excluded: bool,
     /// The rollout waits for its canaries, and this is none.
@@ -111,6 +113,7 @@ impl<'a> Standing<'a> {
             good: false,
             in_flight: false,
             leaves: goes.is_some_and(|task| enforce::must_leave(pass.store, service, task).is_some()),
+            is_lost: false,
             excluded: false,
             held: is_under_way(service) && keeps_its_own(pass, service, slot),
             frozen: frozen(pass, service, slot),
@@ -122,7 +125,7 @@ impl<'a> Standing<'a> {
             next_look: None,
         };
         standing.watch(pass, service, &tasks, arrived);
-        standing.classify(pass, service);
+        standing.classify(pass, service, &tasks);
         standing
     }
 
@@ -261,18 +264,18 @@ impl<'a> Standing<'a> {
         }
     }
 
-    fn classify(&mut self, pass: &Pass<'_>, service: &Service) {
+    fn classify(&mut self, pass: &Pass<'_>, service: &Service, tasks: &SlotTasks<'_>) {
         let active = self.goes.or(self.stays);
-        let lost = active.is_some_and(|task| is_on_lost_node(pass.store, task)) && !self.acted;
+        self.is_lost = active.is_some_and(|task| is_on_lost_node(pass.store, task)) && !self.acted;
         let unreachable = match service.spec.mode {
-            Mode::Global => !takes_new(pass, service, self.slot),
-            Mode::Replicated(_) => lost && (self.goes.is_none() || self.stays.is_none()),
+            Mode::Global => !takes_new(pass, service, self),
+            Mode::Replicated(_) => self.is_lost && (self.goes.is_none() || self.stays.is_none()),
         };
         let given_up = match is_under_way(service) {
             true => self.failure.is_some() && (continues(service) || self.old_failure && self.overdue),
             false => self.overdue || self.failed_for_good,
         };
-        let homeless = self.is_homeless(service);
+        let homeless = self.is_homeless(service) || self.never_had_room(service, tasks);
         self.excluded = unreachable || given_up || homeless;
         self.given_up = given_up && !unreachable && !homeless;
         let empty = active.is_none() && !self.ended_outdated && !self.completed;
@@ -298,11 +301,21 @@ impl<'a> Standing<'a> {
         self.goes.is_none() && self.has_no_room(service)
     }
 
-    /// Whether the task that is to stay has no node, because none can take it.
+    /// Whether its node had no room for a global service before the release either.
+    fn never_had_room(&self, service: &Service, tasks: &SlotTasks<'_>) -> bool {
+        let started = service.rollout.as_ref().map(|rollout| rollout.started);
+        let waited = |task: &&Task| task.node.is_none() && Some(task.created) < started;
+        service.spec.mode == Mode::Global && self.is_refused() && tasks.ended.last().is_some_and(waited)
+    }
+
+    /// Outside of rollouts: whether the task that is to stay has no node, because none can take it.
     pub(super) fn has_no_room(&self, service: &Service) -> bool {
+        !is_under_way(service) && self.is_refused()
+    }
+
+    pub(super) fn is_refused(&self) -> bool {
         let refused = |task: &Task| task.pending.as_ref().is_some_and(|reason| !reason.filters.is_empty());
-        let waits = |task: &Task| task.node.is_none() && refused(task);
-        !is_under_way(service) && !self.acted && self.stays.is_some_and(waits)
+        !self.acted && self.stays.is_some_and(|task| task.node.is_none() && refused(task))
     }
 
     /// Whether its replacement may begin. Where an update was given up the old task goes on, but not on a node that it must
@@ -318,7 +331,7 @@ impl<'a> Standing<'a> {
             && !self.stopping
             && !self.completed
             && !self.acted
-            && takes_new(pass, service, self.slot)
+            && takes_new(pass, service, self)
     }
 
     /// Fails the slot before its replica is stopped; under `continue` it is given up.
