@@ -38,6 +38,8 @@ enum Standing {
     Keeping,
     /// They are there.
     Kept,
+    /// They were there when a container could not be made or started.
+    Doubted,
 }
 
 /// The files of all tasks.
@@ -52,10 +54,11 @@ impl Files {
 }
 
 impl Files {
-    /// A container could not be made or started: perhaps because what it mounts is gone. It is asked for anew.
+    /// A container could not be made or started: perhaps because what it mounts is gone. It is asked for anew
+    /// if there is a manager to ask.
     pub(crate) fn doubt(&mut self, task: TaskId) {
-        if matches!(self.0.get(&task), Some(Standing::Kept)) {
-            self.0.remove(&task);
+        if let Some(standing @ Standing::Kept) = self.0.get_mut(&task) {
+            *standing = Standing::Doubted;
         }
     }
 }
@@ -69,7 +72,7 @@ impl Agent {
         };
         let open = self.session.open_with(PROTOCOL);
         let (wait, message) = match (self.files.0.get(&id), open) {
-            (Some(Standing::Kept), _) => return Ok(()),
+            (Some(Standing::Kept), _) | (Some(Standing::Doubted), None) => return Ok(()),
             (Some(Standing::Keeping), _) => (None, None),
             (Some(Standing::Asked { connection, until, .. }), Some(open))
                 if *connection == open && *until > now =>
@@ -105,10 +108,7 @@ impl Agent {
     /// The manager's answer, or a part of it.
     pub(crate) fn files_answered(&mut self, id: TaskId, answer: FileAnswer, now: Instant) {
         let Some(Standing::Asked { files, .. }) = self.files.0.get_mut(&id) else { return };
-        let Some(task) = self.tasks.get_mut(&id).filter(|task| task.is_wanted()) else {
-            self.files.0.remove(&id);
-            return;
-        };
+        let Some(task) = self.tasks.get_mut(&id).filter(|task| task.is_wanted()) else { return };
         self.dirty.insert(id);
         match answer {
             FileAnswer::Some { files: part, more } => {
@@ -128,10 +128,7 @@ impl Agent {
             FileAnswer::NotYet(why) => {
                 self.files.0.insert(id, Standing::Refused { until: now + AGAIN, why });
             }
-            FileAnswer::Never(why) => {
-                self.files.0.remove(&id);
-                task.reject(why);
-            }
+            FileAnswer::Never(why) => task.reject(why),
         }
     }
 

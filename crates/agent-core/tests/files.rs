@@ -4,7 +4,11 @@ mod world;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use agent_core::{action::Action, engine::EngineCall, event::Event};
+use agent_core::{
+    action::Action,
+    engine::{EngineCall, EngineErrorKind},
+    event::Event,
+};
 use model::{
     container::ContainerSpec,
     id::TaskId,
@@ -205,4 +209,31 @@ fn nothing_of_a_value_is_stored_or_printed() {
     let done = format!("{:?}", world.log);
     assert!(!stored.contains("hunter2") && !done.contains("hunter2"), "{done}");
     assert!(done.contains("<redacted>"));
+}
+
+#[test]
+fn engine_that_goes_down_during_a_start_costs_no_files_and_they_are_wiped_later() {
+    let mut world = running();
+    world.close_session();
+    let container = world.container_of(1).expect("it is there");
+    world.engine.end(&container, 1, world.now);
+    world.deliver_events();
+    let creates_next = |world: &World| matches!(world.calls.front(), Some((_, EngineCall::Create(_))));
+    for _ in 0..20 {
+        if !creates_next(&world) {
+            world.answer_one();
+            world.advance(Duration::from_millis(200));
+            world.store_all();
+        }
+    }
+    assert!(creates_next(&world));
+    world.fail_one(EngineErrorKind::Other, "the daemon is shutting down", false);
+    world.advance(Duration::from_secs(10));
+    world.run();
+    assert_eq!(observed(&world).0, TaskState::Running, "with what is in memory");
+    world.desired.clear();
+    world.open_session();
+    world.assign();
+    world.run();
+    assert_eq!(wipes(&world), 1);
 }
