@@ -7,6 +7,7 @@ use model::{
     item::{ItemKind, ItemSpec, MAX_VALUE},
     request::{ItemView, KeysView, Request},
     sealed::Clear,
+    service::Service,
 };
 
 use super::{Session, scale};
@@ -121,13 +122,17 @@ async fn update(session: &Session, kind: ItemKind, update: ItemUpdate) -> Result
         let note = if known { "; it had this value already" } else { "" };
         output::note(format!("{kind} {} has version {version}{note}", update.name));
     }
-    let targets = before.into_iter().filter(|service| services.contains(&service.spec.name));
-    let targets: Vec<Target> = targets
-        .map(|service| {
-            let expected = Expected { before: service.rollout, ..Expected::default() };
-            Target { id: service.id, name: service.spec.name.clone(), expected }
-        })
-        .collect();
+    let target = |service: Service| {
+        let is_open = service.rollout.as_ref().is_some_and(|rollout| rollout.state.is_open());
+        let expected = match services.contains(&service.spec.name) {
+            true => Expected { before: service.rollout, ..Expected::default() },
+            // A command that is repeated has arrived no more than the first.
+            false if known && is_open => Expected::again(service.rollout),
+            false => return None,
+        };
+        Some(Target { id: service.id, name: service.spec.name.clone(), expected })
+    };
+    let targets: Vec<Target> = before.into_iter().filter_map(target).collect();
     if targets.is_empty() {
         let told = serde_json::json!({ "name": update.name, "version": version, "services": services });
         session.print(&told, || update.name.clone());

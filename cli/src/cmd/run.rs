@@ -7,7 +7,7 @@ use model::{
     access::{Scope, UserRole, Whoami},
     id::ServiceId,
     job::{JobState, JobStatus},
-    request::{ErrorCode, Request, ServiceView},
+    request::{ErrorCode, ItemView, Request, ServiceView},
     service::{ImagePin, Mode, Service, ServiceSpec},
     task::{Task, TaskState},
 };
@@ -34,6 +34,18 @@ pub async fn run(session: &Session, run: Run) -> Result<Code, Failure> {
     let tail = tail();
     let mut spec = spec::job::run(&run, like.as_ref(), &tail)?;
     if let Some(like) = &like {
+        // Only the service itself may go on with a value that it was rolled back to.
+        for (kind, mount) in like.template.container.files() {
+            let item = client.ask::<ItemView>(Request::GetItem { kind, name: mount.name.clone() }).await;
+            let newest = item.ok().and_then(|item| Some(item.versions.last()?.number));
+            if let Some(newest) = newest.filter(|newest| mount.version.is_some_and(|own| own != *newest)) {
+                let (name, service) = (&mount.name, &like.name);
+                output::warn(format!(
+                    "it gets version {newest} of {kind} {name}, and {service} has an older one"
+                ));
+                spec = spec.with_version(kind, name, newest);
+            }
+        }
         // Only the labels that make it the team's: others would put it into a stack, or behind a proxy.
         for role in client.ask::<Whoami>(Request::Whoami).await?.roles {
             if let UserRole::Team(Scope::Label(label)) = role

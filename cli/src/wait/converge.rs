@@ -134,7 +134,13 @@ pub fn judge(view: &ServiceView, expected: &Expected, nodes: &Nodes) -> Judgemen
         main_tasks.extend(task.map(|task| task.id));
         let standing = task.map_or(Standing::Working, |task| standing(task, service, old));
         slots.push(standing);
-        lines.push(slot_line(service, slot, task, standing, nodes));
+        let mut line = slot_line(service, slot, task, standing, nodes);
+        let behind = task.filter(|task| !is_current(task, service) && !service.overrides_freezes());
+        if behind.is_some_and(|task| view.nodes.iter().any(|node| node.frozen && task.node == Some(node.id)))
+        {
+            line.text.push_str("; it follows when the freeze of its node ends (orchctl freeze ls)");
+        }
+        lines.push(line);
     }
     // What stands by for a rollback stays for a while: nobody waits for its end.
     let leftovers = view.tasks.iter().filter(|task| task.may_have_container() && !task.stands_by());

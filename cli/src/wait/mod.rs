@@ -273,10 +273,11 @@ pub async fn removal(
     .await
 }
 
-/// Waits until a node holds no container of the cluster's any more.
+/// Waits until a node holds no container of the cluster's any more, and warns of replicas that were
+/// killed there or do not run elsewhere.
 ///
 /// # Errors
-/// Those of the calls.
+/// Those of the calls; somebody has ended the drain.
 pub async fn drained(
     client: &Client,
     node: NodeId,
@@ -427,34 +428,35 @@ async fn get(client: &Client, target: &Target) -> Result<(ServiceView, u64), Fai
 /// Whether all are done.
 ///
 /// # Errors
-/// One cannot get there by itself.
+/// One cannot get there by itself; with how the others stand.
 fn conclude(verdicts: Vec<(String, Verdict)>) -> Result<bool, Failure> {
-    let mut all = true;
+    let (mut failures, mut working) = (Vec::new(), Vec::new());
     for (name, verdict) in verdicts {
         match verdict {
             Verdict::Converged => {}
-            Verdict::Working => all = false,
+            Verdict::Working => working.push(name),
             Verdict::RolledBack(why) => {
-                return Err(Failure::new(
-                    Code::ROLLED_BACK,
-                    format!("service {name} was rolled back: {why}"),
-                ));
+                failures.push((Code::ROLLED_BACK, format!("service {name} was rolled back: {why}")))
             }
             Verdict::Paused(why) => {
-                return Err(Failure::new(Code::ROLLED_BACK, format!("service {name} is not updated: {why}")));
+                failures.push((Code::ROLLED_BACK, format!("service {name} is not updated: {why}")))
             }
             Verdict::Superseded => {
                 let message = format!(
                     "another change of service {name} came before this one was done: orchctl service history {name}"
                 );
-                return Err(Failure::new(Code::CONFLICT, message));
+                failures.push((Code::CONFLICT, message));
             }
             Verdict::Failed(why) => {
-                return Err(Failure::error(format!("service {name} has ended with a failure: {why}")));
+                failures.push((Code::ERROR, format!("service {name} has ended with a failure: {why}")))
             }
         }
     }
-    Ok(all)
+    let Some(&(code, _)) = failures.first() else { return Ok(working.is_empty()) };
+    let unfinished =
+        (!working.is_empty()).then(|| format!("not finished at that moment: {}", working.join(", ")));
+    let lines: Vec<String> = failures.into_iter().map(|(_, message)| message).chain(unfinished).collect();
+    Err(Failure::new(code, lines.join("\n")))
 }
 
 /// The same view with no replica wanted, so that every task that is left shows.

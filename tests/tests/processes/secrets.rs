@@ -493,3 +493,21 @@ fn a_port_that_moves_in_a_stack_and_the_logs_of_its_cron_are_refused_with_the_wa
     let logs = ctl.say(&["logs", "app-dump"]);
     assert!(logs.code == 1 && logs.err.contains("orchctl cron inspect app-dump"), "{logs:?}");
 }
+
+#[test]
+fn a_person_chooses_between_an_old_secret_and_one_that_never_worked() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let say = |line: &str| cluster.ctl().say(&line.split(' ').collect::<Vec<_>>());
+    secret(&cluster, &["create", "key", "-"], "first");
+    assert_eq!(say("service create --name web --replicas 0 --secret key app:1").code, 0);
+    secret(&cluster, &["update", "key", "-"], "old");
+    assert_eq!(say("scale --detach web=1").code, 0);
+    for value in ["mistyped", "new"] {
+        secret(&cluster, &["update", "--detach", "key", "-"], value);
+    }
+    let said = say("service rollback --detach web");
+    assert!(said.code == 5 && said.err.contains("--to 3 or --to 2"), "{said:?}");
+    assert_eq!(say("service rollback --detach --to 2 web").code, 0);
+    let said = say("run --detach --like web -- true");
+    assert!(said.code == 0 && said.err.contains("gets version 4 of secret key"), "{said:?}");
+}

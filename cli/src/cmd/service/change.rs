@@ -5,7 +5,9 @@ use std::sync::Arc;
 use model::{
     id::ServiceId,
     request::{ErrorCode, Request, ServiceView},
-    service::{Mode, ReleaseNote, Rollout, RolloutState, Service, ServiceSpec, TemplateVersion},
+    service::{
+        Mode, ReleaseNote, ReleaseResult, Rollout, RolloutState, Service, ServiceSpec, TemplateVersion,
+    },
     validate::lint_service,
 };
 
@@ -103,6 +105,9 @@ pub async fn rollback(
     if is_back(&service) {
         output::note(format!("{}: release {} is a way back already", service.spec.name, service.template.0));
     } else {
+        if to.is_none() {
+            has_plain_way_back(&service)?;
+        }
         keeps_migrations(&service, to, migration)?;
         let before = service.previous.as_ref().filter(|_| to.is_none()).map(|previous| previous.mode);
         if let (Some(Mode::Replicated(then)), Mode::Replicated(now)) = (before, service.spec.mode)
@@ -191,4 +196,22 @@ pub async fn remove(session: &Session, services: &[String], flags: &WaitFlags) -
 /// Warns about what the cluster accepts but nobody should want.
 fn advise(spec: &ServiceSpec) {
     lint_service(spec).iter().for_each(|advice| output::warn(advice.to_string()));
+}
+
+/// # Errors
+/// The release before was never done, perhaps for its new secret, and the last one that was has a
+/// secret that may count no more: only a person can choose.
+fn has_plain_way_back(service: &Service) -> Result<(), Failure> {
+    let previous = service.previous_template().and_then(|number| service.release(number));
+    let left = previous.filter(|release| release.result == ReleaseResult::Superseded);
+    let Some((left, done)) = left.zip(service.earlier()) else { return Ok(()) };
+    if left.spec.template.container.secrets == done.spec.template.container.secrets {
+        return Ok(());
+    }
+    let (name, left, done) = (&service.spec.name, left.number.0, done.number.0);
+    let message = format!(
+        "the way back of service {name} leads to release {left}, which was never done, and release {done} has other \
+         secrets: choose with --to {left} or --to {done}"
+    );
+    Err(Failure::new(Code::CONFLICT, message))
 }

@@ -37,7 +37,7 @@ pub fn validate_item(spec: &ItemSpec, value: &Clear) -> Vec<Problem> {
 pub fn validate_value(value: &Clear) -> Vec<Problem> {
     let mut problems = Problems::default();
     problems.ensure((1..=MAX_VALUE).contains(&value.len()), "value", || {
-        format!("{} bytes; it has 1 to {MAX_VALUE}", value.len())
+        format!("it has {} bytes, and needs 1 to {MAX_VALUE}", value.len())
     });
     problems.0
 }
