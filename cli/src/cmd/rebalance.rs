@@ -29,7 +29,8 @@ pub async fn run(session: &Session, rebalance: Rebalance) -> Result<Code, Failur
     }
     session.print(&moved, || {
         if moved.is_empty() {
-            return "the replicas are spread as well as they can be".to_owned();
+            return "no replica can move to a better place. Left alone are those that stop before their successor starts, keep data on \
+                their node, have a --placement-pref, or are being released or frozen; orchctl service update --force places them anew".to_owned();
         }
         let mut table = Table::new(["REPLICA", "FROM", "TO"]);
         for one in &moved {

@@ -57,7 +57,10 @@ pub async fn run(session: &Session, logs: Logs) -> Result<Code, Failure> {
         stream => stream?,
     };
     if stream.plan.is_empty() && !logs.follow {
-        output::note(format!("{} has no task that has written anything", logs.of));
+        output::note(format!(
+            "{} has no container with a log; with --since, lines of ended ones are shown too",
+            logs.of
+        ));
         return Ok(Code::DONE);
     }
     name_missing(&stream.plan)?;
