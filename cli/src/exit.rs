@@ -76,6 +76,11 @@ impl Failure {
         Self::error(format!("cannot {doing} {}: {error}", path.display()))
     }
 
+    /// As the failure of a command whose exit code 1 says that something differs: 2, as with diff(1).
+    pub fn of_comparison(self) -> Self {
+        Self { code: if self.code == Code::ERROR { Code::INVALID } else { self.code }, ..self }
+    }
+
     /// The failure as the one JSON document of `--json`.
     pub fn to_json(&self) -> serde_json::Value {
         #[derive(Serialize)]
@@ -88,6 +93,34 @@ impl Failure {
         let document =
             Document { exit: self.code.0, code: self.api, message: &self.message, problems: &self.problems };
         serde_json::json!({ "error": document })
+    }
+}
+
+/// The failures of a command that names several objects.
+#[derive(Debug, Default)]
+pub struct Failures(Option<Failure>);
+
+impl Failures {
+    /// Adds one; returns whether it is about its object alone, so that the next is worth a try.
+    pub fn goes_on_after(&mut self, failure: Failure) -> bool {
+        let goes_on =
+            matches!(failure.api, Some(ErrorCode::NotFound | ErrorCode::Conflict | ErrorCode::Denied));
+        self.0 = Some(match self.0.take() {
+            None => failure,
+            Some(first) => {
+                let message = format!("{first}\n{failure}");
+                // Scripts take "not found" for done: it must not hide anything worse.
+                let worst = if first.api == Some(ErrorCode::NotFound) { failure } else { first };
+                Failure { message, problems: Vec::new(), ..worst }
+            }
+        });
+        goes_on
+    }
+
+    /// # Errors
+    /// There was any; with all their messages.
+    pub fn into_result(self) -> Result<(), Failure> {
+        self.0.map_or(Ok(()), Err)
     }
 }
 

@@ -47,6 +47,9 @@ async fn run() -> u8 {
         Err(error) => {
             // Help and version go to standard output and are no failure; clap knows which is which.
             let _ = error.print();
+            if error.use_stderr() && args::Cli::names_command("check") {
+                return cmd::check::refuse(&error.to_string()).0;
+            }
             return if error.use_stderr() { exit::Code::INVALID.0 } else { exit::Code::DONE.0 };
         }
     };
@@ -54,11 +57,7 @@ async fn run() -> u8 {
     match cmd::run(cli).await {
         Ok(code) => code.0,
         Err(failure) => {
-            if json {
-                output::note(output::json::escaped(&failure.to_json().to_string()));
-            } else {
-                output::note(format!("error: {failure}"));
-            }
+            output::failure(&failure, json);
             // A shell goes on with its script, to the next deployment perhaps, unless the command
             // ends by the signal. It says 130 of that too.
             let is_typed = std::io::stdin().is_terminal() || std::io::stderr().is_terminal();

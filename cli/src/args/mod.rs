@@ -104,6 +104,12 @@ impl Cli {
         }
         Ok(cli)
     }
+
+    /// Whether the process's arguments name this command, whatever else is wrong with them.
+    pub fn names_command(name: &str) -> bool {
+        let matches = <Self as clap::CommandFactory>::command().ignore_errors(true).try_get_matches();
+        matches.is_ok_and(|matches| matches.subcommand_name() == Some(name))
+    }
 }
 
 /// Flags of every command.

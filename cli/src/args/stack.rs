@@ -26,7 +26,7 @@ pub enum StackCommand {
         /// The files.
         #[command(flatten)]
         files: ComposeFiles,
-        /// End with 1 when there is something to change
+        /// End with 1 when there is something to change, and with 2 after an error
         #[arg(long)]
         exit_code: bool,
     },

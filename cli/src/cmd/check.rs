@@ -97,6 +97,13 @@ pub async fn run(session: &Session, check: &Check) -> Result<Code, Failure> {
     Ok(Code(report.state as u8))
 }
 
+/// Says that the command line is wrong. The usual exit code for that would be read as critical.
+pub fn refuse(error: &str) -> Code {
+    let report = Report::failed(&Failure::invalid(error.lines().next().unwrap_or_default()));
+    crate::output::print(report.line());
+    Code(report.state as u8)
+}
+
 async fn overview(client: &Client) -> Result<Overview, Failure> {
     let (_, seen) = client.rest(Method::GET, "/v1/overview", None).await?;
     serde_json::from_value(seen).map_err(|error| Failure::invalid(format!("/v1/overview: {error}")))

@@ -33,11 +33,7 @@ pub async fn run(session: &Session, command: DeployTokenCommand) -> Result<Code,
             session.list(&flags, &views, name, || rows::deploy_tokens(&views, age::now()))?;
         }
         DeployTokenCommand::Rm(Names { names }) => {
-            let client = session.client()?;
-            for name in &names {
-                client.change(Request::RemoveDeployToken(name.clone())).await?;
-            }
-            session.print(&names, || names.join("\n"));
+            super::remove(session, &session.client()?, &names, Request::RemoveDeployToken).await?;
         }
     }
     Ok(Code::DONE)

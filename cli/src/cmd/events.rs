@@ -29,8 +29,10 @@ pub async fn run(session: &Session, events: Events) -> Result<Code, Failure> {
     let is_chosen = !filter.is_empty() || format.is_some();
     // Whoever may not list nodes, such as a pipeline, is told their ids.
     let nodes = if is_chosen { wait::nodes(&client).await.unwrap_or_default() } else { Nodes::default() };
+    // Also before a watch, which tries for ever: silence must not pass for "nothing has happened".
+    let present = present(&client).await?;
     let mut watch = match events.after {
-        Some(_) if !events.follow => client.read_events(events.after, present(&client).await?),
+        Some(_) if !events.follow => client.read_events(events.after, present),
         _ => client.watch(events.after),
     };
     loop {

@@ -5,7 +5,7 @@ mod alert;
 mod audit;
 mod authority;
 mod backup;
-mod check;
+pub mod check;
 mod context;
 mod cp;
 mod cron;
@@ -50,7 +50,11 @@ mod user;
 mod volume;
 mod whoami;
 
-use std::{path::PathBuf, time::Duration};
+use std::{
+    io::IsTerminal as _,
+    path::PathBuf,
+    time::{Duration, Instant},
+};
 
 use model::{
     cluster::ObjectKind,
@@ -63,7 +67,7 @@ use crate::{
     args::{Cli, Command, Global, ListFlags},
     client::{Client, bearer, id_token, unexpected},
     context::{Context, Contexts, default_path},
-    exit::{Code, Failure},
+    exit::{Code, Failure, Failures},
     output::{self, json, select::Rows, table::Table},
 };
 
@@ -182,16 +186,35 @@ async fn remove(
     names: &[String],
     request: impl Fn(String) -> Request,
 ) -> Result<(), Failure> {
+    each(session, names, async |name| client.change(request(name.to_owned())).await.map(drop)).await
+}
+
+/// Does something to each of these and prints the names for which that went well.
+///
+/// # Errors
+/// Those of all names. After a refusal the next one is tried, so that a command that ended halfway
+/// can be repeated.
+async fn each(
+    session: &Session,
+    names: &[String],
+    act: impl AsyncFn(&str) -> Result<(), Failure>,
+) -> Result<(), Failure> {
+    let (mut done, mut failures) = (Vec::new(), Failures::default());
     for name in names {
-        client.change(request(name.clone())).await?;
-        if !session.global.json {
-            output::print(name);
+        match act(name).await {
+            Ok(()) if session.global.json => done.push(name),
+            Ok(()) => output::step(name),
+            Err(failure) => {
+                if !failures.goes_on_after(failure) {
+                    break;
+                }
+            }
         }
     }
-    if session.global.json {
-        json::print(names);
+    if !done.is_empty() {
+        json::print(&done);
     }
-    Ok(())
+    failures.into_result()
 }
 
 /// The certificates in the file that was named, if one was.
@@ -217,8 +240,25 @@ async fn exchange(global: &Global) -> Result<Option<Context>, Failure> {
 /// Why it did not do what it was asked.
 pub async fn run(cli: Cli) -> Result<Code, Failure> {
     let Some(limit) = cli.global.timeout else { return carry_out(cli).await };
-    let over = |_| Failure::new(Code::DEADLINE, "the time that --timeout gives is over");
-    tokio::time::timeout(limit + GRACE, Box::pin(carry_out(cli))).await.map_err(over)?
+    let over = || Failure::new(Code::DEADLINE, "the time that --timeout gives is over");
+    let (json, began) = (cli.global.json, Instant::now());
+    // Nothing interrupts the read of a pipe that has stalled. A terminal's user can do that.
+    if !std::io::stdin().is_terminal() {
+        tokio::spawn(async move {
+            tokio::time::sleep(limit + 2 * GRACE).await;
+            output::failure(&over(), json);
+            std::process::exit(Code::DEADLINE.0.into());
+        });
+    }
+    // Their node ends them when the time is over, and says so in words only.
+    let is_ended_by_node = matches!(cli.command, Command::Exec(_) | Command::Cp(_) | Command::PortForward(_));
+    let ended = tokio::time::timeout(limit + GRACE, Box::pin(carry_out(cli))).await.map_err(|_| over())?;
+    ended.map_err(|failure| match failure.code {
+        Code::ERROR if is_ended_by_node && began.elapsed() >= limit => {
+            Failure { code: Code::DEADLINE, ..failure }
+        }
+        _ => failure,
+    })
 }
 
 async fn carry_out(cli: Cli) -> Result<Code, Failure> {
@@ -237,7 +277,7 @@ async fn carry_out(cli: Cli) -> Result<Code, Failure> {
     match command {
         Command::Get(get) => object::get(&session, get).await,
         Command::Apply(apply) => object::apply(&session, apply).await,
-        Command::Diff(files) => object::diff(&session, files).await,
+        Command::Diff(files) => object::diff(&session, files).await.map_err(Failure::of_comparison),
         Command::Delete(delete) => object::delete(&session, delete).await,
         Command::Service(command) => service::run(&session, command).await,
         Command::Stack(command) => stack::run(&session, command).await,

@@ -178,7 +178,7 @@ async fn remove(session: &Session, client: &Client, nodes: &[String], force: boo
     for (name, view) in nodes.iter().zip(views) {
         client.change(Request::RemoveNode { node: view.node.id.to_string(), force }).await?;
         if !session.global.json {
-            output::print(name);
+            output::step(name);
         }
         let spec = &view.node.spec;
         if !spec.labels.is_empty() {

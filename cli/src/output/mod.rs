@@ -31,6 +31,8 @@ use std::{
 
 use model::printable::printable;
 
+use crate::exit::Failure;
+
 /// What shells report of a program that SIGPIPE has ended.
 const READER_IS_GONE: i32 = 141;
 
@@ -38,6 +40,19 @@ const READER_IS_GONE: i32 = 141;
 /// quietly, but not as a success: the command may be half done.
 pub fn print(text: impl AsRef<str>) {
     raw(&[printable(text.as_ref()).as_bytes(), b"\n"].concat());
+}
+
+/// Prints a line about one of several changes. The others are made whether or not somebody reads it.
+pub fn step(text: impl AsRef<str>) {
+    let _ = writeln!(io::stdout().lock(), "{}", printable(text.as_ref()));
+}
+
+/// Prints why the command has failed.
+pub fn failure(failure: &Failure, as_json: bool) {
+    match as_json {
+        true => note(json::escaped(&failure.to_json().to_string())),
+        false => note(format!("error: {failure}")),
+    }
 }
 
 /// Prints bytes of the result: as they are, unless a terminal would obey them.

@@ -23,6 +23,7 @@ mod openapi;
 mod policy;
 mod reenrol;
 mod rest;
+mod scripts;
 mod secrets;
 mod stack_edits;
 mod tokens;

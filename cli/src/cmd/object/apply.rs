@@ -44,6 +44,20 @@ impl Step<'_> {
 /// # Errors
 /// A declaration is wrong or refused. What could be known beforehand is told before anything changes.
 pub async fn apply(session: &Session, apply: Apply) -> Result<Code, Failure> {
+    let mut done = Vec::new();
+    let ended = make_true(session, apply, &mut done).await;
+    if session.global.json && (ended.is_ok() || !done.is_empty()) {
+        json::print(&done);
+    }
+    ended.map(|()| Code::DONE)
+}
+
+/// Adds to `done` what it has done with each object.
+async fn make_true(
+    session: &Session,
+    apply: Apply,
+    done: &mut Vec<serde_json::Value>,
+) -> Result<(), Failure> {
     let documents = documents::load(&apply.files.files)?;
     if documents.is_empty() && apply.selector.is_some() {
         return Err(Failure::invalid(
@@ -58,10 +72,9 @@ pub async fn apply(session: &Session, apply: Apply) -> Result<Code, Failure> {
         None => Vec::new(),
     };
     let note = if apply.dry_run { " (dry run)" } else { "" };
-    let mut done = Vec::new();
     let mut tell = |kind: &Kind, name: &str, change: &str| {
         if !session.global.json {
-            output::print(format!("{}/{name} {change}{note}", kind.kind));
+            output::step(format!("{}/{name} {change}{note}", kind.kind));
         }
         done.push(json!({ "kind": kind.kind, "name": name, "change": change }));
     };
@@ -129,10 +142,7 @@ pub async fn apply(session: &Session, apply: Apply) -> Result<Code, Failure> {
         }
         tell(kind, name, "deleted");
     }
-    if session.global.json {
-        json::print(&done);
-    }
-    Ok(Code::DONE)
+    Ok(())
 }
 
 /// Whether a removal is refused only for a release of before, which goes by itself in time.

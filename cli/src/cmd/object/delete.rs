@@ -8,7 +8,7 @@ use crate::{
     args::Delete,
     client::Client,
     cmd::Session,
-    exit::{Code, Failure},
+    exit::{Code, Failure, Failures},
     output::{self, json, progress::Progress},
     spec::documents,
     wait,
@@ -37,7 +37,7 @@ pub async fn delete(session: &Session, delete: Delete) -> Result<Code, Failure> 
     }
     // What is named by others goes after them.
     wanted.sort_by_key(|(kind, _)| std::cmp::Reverse(kinds.iter().position(|known| known.kind == kind.kind)));
-    let mut gone = Vec::new();
+    let (mut gone, mut failures) = (Vec::new(), Failures::default());
     for (place, (kind, name)) in wanted.iter().enumerate() {
         let ended = if delete.dry_run {
             check(&client, kind, name, &wanted[..place]).await
@@ -56,10 +56,13 @@ pub async fn delete(session: &Session, delete: Delete) -> Result<Code, Failure> 
             Ok(()) => "deleted",
             // Of a file, what is not there is as it should be.
             Err(_) if is_missing && delete.kind.is_none() => "missing",
-            Err(failure) => return Err(failure),
+            Err(failure) => match failures.goes_on_after(failure) {
+                true => continue,
+                false => break,
+            },
         };
         if !session.global.json {
-            output::print(format!(
+            output::step(format!(
                 "{}/{name} {change}{}",
                 kind.kind,
                 if delete.dry_run { " (dry run)" } else { "" }
@@ -67,10 +70,11 @@ pub async fn delete(session: &Session, delete: Delete) -> Result<Code, Failure> 
         }
         gone.push(serde_json::json!({ "kind": kind.kind, "name": name, "change": change }));
     }
-    if session.global.json {
+    let ended = failures.into_result();
+    if session.global.json && (ended.is_ok() || !gone.is_empty()) {
         json::print(&gone);
     }
-    Ok(Code::DONE)
+    ended.map(|()| Code::DONE)
 }
 
 /// Whether one could be ended after those that go `before` it, which may be what needs it now.

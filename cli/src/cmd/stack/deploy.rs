@@ -525,40 +525,42 @@ async fn send(
 /// `stack rm`
 pub(super) async fn remove(session: &Session, stacks: &[String]) -> Result<Code, Failure> {
     let client = session.client()?;
-    for stack in stacks {
-        // With the jobs of its crons, which would go on to their end.
-        let rows = services(&client, stack).await;
-        let present = present(&client, stack).await?;
-        let own = present.networks_of(stack).cloned();
-        let items = present.items.iter().filter(|item| is_of(stack, &item.spec.labels));
-        // A first deployment that was refused leaves only these.
-        let has_more = items.clone().next().is_some() || present.networks_of(stack).next().is_some();
-        let rows = if has_more && present.services.is_empty() { rows.unwrap_or_default() } else { rows? };
-        let all = Surplus {
-            services: rows.into_iter().map(|row| row.service.spec.name.clone()).collect(),
-            crons: present.crons.iter().map(|cron| cron.name.clone()).collect(),
-            networks: own.collect(),
-            items: items.map(|item| (item.spec.kind, item.spec.name.clone())).collect(),
-        };
-        for service in &all.services {
-            if let Some(denial) = removal_denied(&client, service).await? {
-                return Err(Failure {
-                    message: format!("{denial}; nothing of stack {stack} was removed"),
-                    ..denial
-                });
-            }
-        }
-        remove_services(&client, &all.services).await?;
-        for (_, request) in removals(&all) {
-            match client.change(request).await {
-                // Somebody else removes the stack too.
-                Err(gone) if gone.api == Some(ErrorCode::NotFound) => {}
-                removed => drop(removed?),
-            }
+    crate::cmd::each(session, stacks, async |stack| remove_one(&client, stack).await).await?;
+    Ok(Code::DONE)
+}
+
+async fn remove_one(client: &Client, stack: &str) -> Result<(), Failure> {
+    // With the jobs of its crons, which would go on to their end.
+    let rows = services(client, stack).await;
+    let present = present(client, stack).await?;
+    let own = present.networks_of(stack).cloned();
+    let items = present.items.iter().filter(|item| is_of(stack, &item.spec.labels));
+    // A first deployment that was refused leaves only these.
+    let has_more = items.clone().next().is_some() || present.networks_of(stack).next().is_some();
+    let rows = if has_more && present.services.is_empty() { rows.unwrap_or_default() } else { rows? };
+    let all = Surplus {
+        services: rows.into_iter().map(|row| row.service.spec.name.clone()).collect(),
+        crons: present.crons.iter().map(|cron| cron.name.clone()).collect(),
+        networks: own.collect(),
+        items: items.map(|item| (item.spec.kind, item.spec.name.clone())).collect(),
+    };
+    for service in &all.services {
+        if let Some(denial) = removal_denied(client, service).await? {
+            return Err(Failure {
+                message: format!("{denial}; nothing of stack {stack} was removed"),
+                ..denial
+            });
         }
     }
-    session.print(stacks, || stacks.join("\n"));
-    Ok(Code::DONE)
+    remove_services(client, &all.services).await?;
+    for (_, request) in removals(&all) {
+        match client.change(request).await {
+            // Somebody else removes the stack too.
+            Err(gone) if gone.api == Some(ErrorCode::NotFound) => {}
+            removed => drop(removed?),
+        }
+    }
+    Ok(())
 }
 
 /// What removes all but the services, which go before since they hold the rest; each with its name.

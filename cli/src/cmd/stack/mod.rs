@@ -20,7 +20,9 @@ use model::{
     container::HIDDEN,
     cron::Cron,
     item::ItemKind,
-    request::{ErrorCode, ItemView, NetworkView, Preview, PreviewedTask, Request, ServiceRow, TaskFilter},
+    request::{
+        ApiError, ErrorCode, ItemView, NetworkView, Preview, PreviewedTask, Request, ServiceRow, TaskFilter,
+    },
     service::{RolloutState, Service, ServiceSpec},
 };
 
@@ -46,7 +48,10 @@ pub async fn run(session: &Session, command: StackCommand) -> Result<Code, Failu
             tell(&stack.remarks);
             deploy::run(session, &stack, prune, &wait).await
         }
-        StackCommand::Diff { files, exit_code } => diff(session, &read(&files)?, exit_code).await,
+        StackCommand::Diff { files, exit_code } => {
+            let compared = async { diff(session, &read(&files)?, exit_code).await };
+            compared.await.map_err(|failure| if exit_code { failure.of_comparison() } else { failure })
+        }
         StackCommand::Check { files, all } => {
             let (mut stack, problems) = compose::check(&options(&files))?;
             let code = if problems.is_empty() { Code::DONE } else { Code::INVALID };
@@ -85,7 +90,7 @@ pub async fn run(session: &Session, command: StackCommand) -> Result<Code, Failu
             }
             Ok(Code::DONE)
         }
-        StackCommand::Drift { stack } => drift(session, &stack).await,
+        StackCommand::Drift { stack } => drift(session, &stack).await.map_err(Failure::of_comparison),
         StackCommand::Rollback { stack, migration, wait } => {
             undo::rollback(session, &stack, migration, &wait).await
         }
@@ -195,7 +200,8 @@ async fn services(client: &Client, stack: &str) -> Result<Vec<ServiceRow>, Failu
     let mut rows = service::rows(client).await?;
     rows.retain(|row| is_of(stack, &row.service.spec.labels));
     if rows.is_empty() && crons(client, stack).await?.is_empty() {
-        return Err(Failure::error(format!("there is no stack \"{stack}\"; see orchctl stack ls")));
+        let message = format!("there is no stack \"{stack}\"; see orchctl stack ls");
+        return Err(ApiError::new(ErrorCode::NotFound, message).into());
     }
     Ok(rows)
 }
