@@ -25,6 +25,9 @@ use crate::output::{event, progress::Line, rows};
 /// Failed tasks that are named: a few are enough to see the cause.
 const FAILURES_TOLD: usize = 3;
 
+/// Part of the reason of a task whose volume's home is unknown.
+const BEFORE_RESTORE: &str = "before the managers' restore";
+
 /// Names of nodes, and whether each is away: down, or without its engine for good.
 pub type Nodes = BTreeMap<NodeId, (String, bool)>;
 
@@ -211,8 +214,11 @@ fn verdict(
         }
         _ => {}
     }
-    // Only another release ends that wait.
-    let is_held = |task: &&Task| task.is_held_since_restore() && is_current(task, &view.service);
+    // Only a person ends these waits.
+    let is_held = |task: &&Task| {
+        let lacks_home = task.pending.as_ref().is_some_and(|reason| reason.message.contains(BEFORE_RESTORE));
+        (task.is_held_since_restore() || (lacks_home && task.is_active())) && is_current(task, &view.service)
+    };
     if let Some(held) = view.tasks.iter().find(is_held).filter(|_| !view.service.is_rolling()) {
         let name = event::task_name(&view.service.spec.name, held.slot);
         return Verdict::Paused(format!("{name}: {}", task_text(held, nodes)));

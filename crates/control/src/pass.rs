@@ -255,7 +255,9 @@ impl Pass<'_> {
         let rollout = rollout.filter(|rollout| rollout.target == fill.version);
         let before = |task: &&Task| rollout.is_some_and(|rollout| task.created < rollout.begun());
         let previous = fill.previous.filter(same).filter(|task| !before(task));
-        previous.map(restart::inherit).unwrap_or_default()
+        // Also through another release: that may be rolled back before it had a container.
+        let unconfirmed = fill.previous.and_then(|task| task.inherited.unconfirmed);
+        Inheritance { unconfirmed, ..previous.map(restart::inherit).unwrap_or_default() }
     }
 
     fn backoff_reason(&self, inherited: &Inheritance, previous: Option<&Task>) -> PendingReason {

@@ -31,7 +31,7 @@ pub(crate) fn inherit(previous: &Task) -> Inheritance {
         TaskState::Lost => Inheritance { not_before: ClusterTime(0), ..previous.inherited.clone() },
         // Stopped before it ever had a place: the next one is in the same position.
         _ if previous.node.is_none() => previous.inherited.clone(),
-        _ => Inheritance { unconfirmed: previous.inherited.unconfirmed, ..Inheritance::default() },
+        _ => Inheritance::default(),
     }
 }
 

@@ -168,6 +168,13 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
             let (survivor, address) = (model::id::MemberId(1_000), "elsewhere:7443".into());
             world.must(Command::RecoverMembers { survivor, address, from_backup: true, rehearsal: false });
         }
+        ["unconfirmed"] => {
+            let held = world.store.tasks().filter(|task| {
+                task.is_active()
+                    && world.store.service(task.service).is_some_and(|it| task.is_unconfirmed(it))
+            });
+            writeln!(output, "  {} tasks", held.count()).expect("text");
+        }
         ["successors"] => {
             for lost in control::failover::lost(&world.store) {
                 let found = control::failover::successor(&world.store, &lost, &[]);

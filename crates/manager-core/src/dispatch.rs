@@ -224,7 +224,7 @@ impl Manager {
                 |rollout: &Rollout| (rollout.state, rollout.since) == (RolloutState::Paused, restored);
             // Only a new task ends the hold: agents are not told of a change of this alone.
             task.created < restored
-                || task.inherited.unconfirmed == Some(node)
+                || task.is_unconfirmed(service)
                 || service.rollout.as_ref().is_some_and(is_paused)
         };
         let restored = self.store.cluster().and_then(|cluster| cluster.restored);

@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     id::{Generation, NodeId, ServiceId, TaskId},
     route::NetworkAddress,
-    service::{Slot, TemplateVersion},
+    service::{Service, Slot, TemplateVersion},
     time::ClusterTime,
 };
 
@@ -218,10 +218,20 @@ pub struct Inheritance {
     pub not_before: ClusterTime,
     /// Nodes that rejected it lately, newest last, at most 5: ranked behind all others.
     pub avoid: Vec<NodeId>,
-    /// The node on which the slot wrote to a volume before the managers' restore or recovery, until
-    /// that node reports a container of it. It is [held](Task::is_held_since_restore) there.
+    /// Set by a restore or recovery of the managers, until a container of the slot is reported.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub unconfirmed: Option<NodeId>,
+    pub unconfirmed: Option<Unconfirmed>,
+}
+
+/// What wrote to a volume when the managers' state was made, and may have been replaced since. A task
+/// of the same container does not start on that node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Unconfirmed {
+    /// Where.
+    pub node: NodeId,
+    /// Which release.
+    pub template: TemplateVersion,
 }
 
 /// A task as the cluster keeps it.
@@ -288,6 +298,25 @@ impl Task {
     /// and that may have been replaced since.
     pub fn is_held_since_restore(&self) -> bool {
         self.is_active() && self.observed.message.starts_with(REPLACED_BEFORE_RESTORE)
+    }
+
+    /// Marks its own release on its node as [`Unconfirmed`].
+    pub fn mark_unconfirmed(&mut self) {
+        let own = self.node.map(|node| Unconfirmed { node, template: self.template });
+        self.inherited.unconfirmed = own.or(self.inherited.unconfirmed);
+    }
+
+    /// Whether it would run what is [`Unconfirmed`], where that was. Other constraints or another
+    /// number, as after a rollback, make no other release of it.
+    pub fn is_unconfirmed(&self, service: &Service) -> bool {
+        let Some(mark) = self.inherited.unconfirmed.filter(|mark| self.node == Some(mark.node)) else {
+            return false;
+        };
+        let released = || Some(&service.release(mark.template)?.spec.template);
+        let marked = service.template_of(mark.template).map(Arc::as_ref).or_else(released);
+        marked
+            .zip(service.template_of(self.template))
+            .is_some_and(|(marked, own)| marked.differs_in_placement_at_most(own))
     }
 
     /// Whether a report changes it.

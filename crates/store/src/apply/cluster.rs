@@ -358,7 +358,8 @@ impl Writer<'_> {
             store.replicas_of_service(service.id).filter(writes)
         });
         for mut task in writers.cloned().collect::<Vec<_>>() {
-            (task.inherited.unconfirmed, task.generation) = (task.node, self.generation);
+            task.mark_unconfirmed();
+            task.generation = self.generation;
             self.put_task(task);
         }
     }

@@ -54,7 +54,7 @@ impl Writer<'_> {
         if !task.observed.container.is_empty() {
             task.inherited.unconfirmed = None;
         } else if task.is_held_since_restore() {
-            task.inherited.unconfirmed = task.node;
+            task.mark_unconfirmed();
         }
         let (now, then) = (&task.observed, &before);
         if (now.state, now.health, now.attempt) != (then.state, then.health, then.attempt) {
