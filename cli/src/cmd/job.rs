@@ -116,6 +116,9 @@ async fn follow(
     if session.global.json {
         json::print(&serde_json::json!({ "id": id, "name": name, "job": status }));
     } else if code == Code::DONE {
+        if !status.message.is_empty() {
+            output::warn(&status.message);
+        }
         output::print(if quiet { id.to_string() } else { format!("{name}: complete ({id})") });
     } else {
         return Err(Failure::new(code, format!("job {name} has failed: {}", status.message)));

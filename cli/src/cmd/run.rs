@@ -139,6 +139,8 @@ fn end(session: &Session, view: &ServiceView) -> Result<Code, Failure> {
     }
     if status.state != JobState::Complete {
         output::note(format!("job {} has failed: {}", view.service.spec.name, status.message));
+    } else if !status.message.is_empty() {
+        output::warn(&status.message);
     }
     Ok(exit)
 }

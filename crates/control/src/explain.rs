@@ -9,6 +9,7 @@ use model::{
     compat,
     deployer::DeployToken,
     id::NodeId,
+    job::JobStatus,
     node::{Availability, FULL_DISK, HIDDEN_CONTAINERS, Node, NodeClass, NodeState},
     request::Waiting,
     route::{IngressPort, PortTls},
@@ -199,7 +200,11 @@ fn global_without_nodes(store: &Store, service: &Service) -> Option<Waiting> {
     let nodes = store.node_count();
     let wanted = |node| global::wants(&service.spec.template, node, false);
     let runs = || store.tasks_of_service(service.id).any(Task::is_active) || store.nodes().any(wanted);
-    if service.spec.mode != Mode::Global || service.job.is_some() || nodes == 0 || runs() {
+    if service.spec.mode != Mode::Global
+        || service.job.as_ref().is_some_and(JobStatus::is_over)
+        || nodes == 0
+        || runs()
+    {
         return None;
     }
     if switched_off(store, service).next().is_some() {
@@ -210,7 +215,11 @@ fn global_without_nodes(store: &Store, service: &Service) -> Option<Waiting> {
         let failing = store.nodes().filter(|node| !constraint.admits(node)).count();
         (failing > 0).then(|| format!("{failing} fail constraint {constraint}"))
     });
-    let fails: Vec<String> = fails.collect();
+    let mut fails: Vec<String> = fails.collect();
+    let closed = store.nodes().filter(|node| service.spec.template.placement.admits(node)).count();
+    if closed > 0 && !fails.is_empty() {
+        fails.push(format!("{closed} down, paused or drained"));
+    }
     let why = match fails.is_empty() {
         true => format!("none of {nodes} nodes takes tasks"),
         false => format!("none of {nodes} nodes fits: {}", fails.join(", ")),
@@ -218,7 +227,8 @@ fn global_without_nodes(store: &Store, service: &Service) -> Option<Waiting> {
     // Alerts tell one outage from the next by this.
     let since =
         store.tasks_of_service(service.id).map(|task| task.since).fold(service.updated, ClusterTime::max);
-    Some(Waiting { what: format!("service {}", service.spec.name), why, since })
+    let kind = if service.job.is_some() { "job" } else { "service" };
+    Some(Waiting { what: format!("{kind} {}", service.spec.name), why, since })
 }
 
 /// The workstations that a global service is for and that are off, which is nobody's problem.

@@ -26,7 +26,9 @@ pub(crate) fn job_summary(store: &Store, service: &Service) -> Option<String> {
             format!("job {name}: {of}{}; it fails in {left} s if it is not complete by then", limit(policy))
         }
         (JobState::Complete, Some(ended)) => {
-            format!("job {name}: complete for {} s, after {}", ago(store, ended), took(status, ended))
+            let note =
+                if status.message.is_empty() { String::new() } else { format!("; {}", status.message) };
+            format!("job {name}: complete for {} s, after {}{note}", ago(store, ended), took(status, ended))
         }
         (JobState::Failed, Some(ended)) => {
             let why = &status.message;

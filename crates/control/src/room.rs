@@ -88,7 +88,7 @@ pub fn stuck(store: &Store, id: NodeId) -> Vec<Stuck> {
 /// Whether a task of a drained node is still to get a successor on another one.
 fn needs_room(store: &Store, task: &Task) -> bool {
     let is_wanted = |service: &Service| {
-        service.slots().any(|number| task.slot == Slot::Replica(number))
+        matches!(task.slot, Slot::Replica(number) if service.rank(number).is_some())
             && service.job.as_ref().is_none_or(|job| !job.is_over())
     };
     let is_successor = |other: &Task| other.is_active() && other.node.is_some() && other.node != task.node;

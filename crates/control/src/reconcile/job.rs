@@ -44,10 +44,12 @@ const NAMED_NODES: usize = 5;
 /// job's answer as for a replica's, and hours of work must not end with a link cut for seconds.
 const SILENCE: Duration = Duration::from_secs(30);
 
-/// When a job's task that was running on a node that is down is given up, if that is after `now`.
+/// When a job's task on a node that is down is given up, if that is after `now`. One that has not begun
+/// to run and can go elsewhere is not waited for.
 pub(crate) fn given_up_at(store: &Store, task: &Task, now: ClusterTime) -> Option<ClusterTime> {
-    let was_running = task.observed.state == TaskState::Running && is_on_lost_node(store, task);
-    let node = node_of(store, task).filter(|_| was_running)?;
+    let stays = matches!(task.slot, Slot::Node(_)) || store.service(task.service).is_some_and(runs_once);
+    let is_worth_it = task.observed.state == TaskState::Running || (stays && task.is_active());
+    let node = node_of(store, task).filter(|_| is_worth_it && is_on_lost_node(store, task))?;
     Some(node.since + SILENCE).filter(|at| *at > now)
 }
 
@@ -101,10 +103,8 @@ fn slots<'a>(pass: &Pass<'a>, service: &Service) -> Vec<(Slot, SlotTasks<'a>)> {
     let mut slots = wanted(pass, service, 0);
     // A node that left, or takes no task any more, has done what it did.
     let has_ended = |task: &Task| is_done(task) || has_failed(task);
-    // Left out, it would begin again when its node takes tasks again.
-    let is_interrupted = |task: &Task| runs_once(service) && task.is_active() && task.node.is_some();
     let tasks = pass.store.tasks_of_service(service.id);
-    slots.extend(tasks.filter(|task| has_ended(task) || is_interrupted(task)).map(|task| task.slot));
+    slots.extend(tasks.filter(|task| has_ended(task) || is_begun_once(service, task)).map(|task| task.slot));
     slots.sort_unstable();
     slots.dedup();
     slots.into_iter().map(|slot| (slot, read(pass, service, slot))).collect()
@@ -113,6 +113,12 @@ fn slots<'a>(pass: &Pass<'a>, service: &Service) -> Vec<(Slot, SlotTasks<'a>)> {
 /// Whether it is a job that fails rather than begin a slot again.
 pub(crate) fn runs_once(service: &Service) -> bool {
     service.spec.job.as_ref().is_some_and(|job| job.on_lost == OnLost::Fail)
+}
+
+/// Whether a task of such a job may have begun. Its slot is never left out: it would begin again when
+/// its node takes tasks again.
+fn is_begun_once(service: &Service, task: &Task) -> bool {
+    runs_once(service) && task.is_active() && task.node.is_some()
 }
 
 /// Whether the next look at a job ends it.
@@ -224,7 +230,8 @@ fn keep(pass: &mut Pass<'_>, service: &Service, tasks: &SlotTasks<'_>, task: &Ta
 
 /// Tasks on nodes that a global job is not about any more.
 fn clear_unwanted(pass: &mut Pass<'_>, service: &Service) {
-    for task in pass.store.tasks_of_service(service.id).filter(|task| task.is_active()) {
+    let active = pass.store.tasks_of_service(service.id).filter(|task| task.is_active());
+    for task in active.filter(|task| !is_begun_once(service, task)) {
         if !pass.is_full() && !pass.has_acted(service.id, task.slot) && !wants(pass, service, task.slot) {
             pass.stop(task, "its node takes no task of this job any more");
         }
