@@ -183,8 +183,9 @@ impl Maintenance<'_> {
         let well = self.services(true).await?;
         // A paused node has replicas, too; one that somebody drained stays so.
         let takes_tasks = node.filter(|node| node.spec.availability != Availability::Drain);
-        // Also one that is drained already: its replicas may still be stopping.
-        let drained = match node {
+        // Also one that is drained already: its replicas may still be stopping. Not if its engine
+        // hangs, which the reboot is to cure.
+        let drained = match takes_tasks.or(node.filter(|node| node.facts.engine_ok)) {
             Some(node) => Some((node.id, self.set(node.id, Availability::Drain).await?)),
             None => None,
         };
