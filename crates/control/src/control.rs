@@ -186,6 +186,7 @@ impl Control {
             store,
             now,
             began: self.began,
+            canaries: Default::default(),
             after_outage: self.after_outage,
             first_reports: self.first_reports.as_mut(),
             ids,

@@ -1,6 +1,9 @@
 //! One decision pass: what it reads, what it has decided so far, and the soft state that it keeps up to date.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    cell::RefCell,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use model::{
     command::Decision,
@@ -103,6 +106,8 @@ pub(crate) struct Pass<'a> {
     pub(crate) advanced: BTreeSet<ServiceId>,
     /// Services of which this plan has placed a task with a volume.
     pub(crate) placed_with_volumes: BTreeSet<ServiceId>,
+    /// The nodes with the canaries of global services: each slot asks several times.
+    pub(crate) canaries: RefCell<FxHashMap<ServiceId, BTreeSet<NodeId>>>,
 }
 
 /// A place that was taken for a task, or why there is none.

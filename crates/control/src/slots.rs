@@ -1,7 +1,7 @@
 //! What is asked of a slot by all who decide about it: whether the service wants it, which version
 //! is for it, and whether a rollout leaves it alone.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use model::{
     id::NodeId,
@@ -11,6 +11,7 @@ use model::{
     time::ClusterTime,
 };
 use planted::Bug;
+use store::Store;
 
 use crate::{
     enforce,
@@ -65,12 +66,14 @@ pub(crate) fn outlasts_release(pass: &mut Pass<'_>, service: &Service, slot: Slo
             && task.node.is_some()
             && both.is_some_and(|(own, node)| global::wants(own, node, true))
     };
-    if !pass.store.tasks_of_slot(service.id, slot).any(fits) {
-        return false;
+    let Some(task) = pass.store.tasks_of_slot(service.id, slot).find(|task| fits(task)) else { return false };
+    let goes_back = matches!(rollout.state, RolloutState::RollingBack | RolloutState::RolledBack);
+    let is_protected = rollout.despite_freeze.is_none() && (!goes_back || task.observed.is_healthy());
+    if let Some((_, until)) = pass.store.freeze_of(id, pass.now).filter(|_| is_protected) {
+        pass.wake(until, Key::Service(service.id));
+        return true;
     }
-    let thaws = frozen(pass, service, slot);
-    thaws.into_iter().for_each(|at| pass.wake(at, Key::Service(service.id)));
-    thaws.is_some() || (rollout.state.is_open() && rollout.state != RolloutState::RollingBack)
+    rollout.state.is_open() && !goes_back
 }
 
 /// Whether the node of a global slot takes a new task of this version. On a paused node the old one
@@ -174,28 +177,35 @@ pub(crate) fn frozen(pass: &Pass<'_>, service: &Service, slot: Slot) -> Option<C
 /// Whether a slot is among the first of its service: the lowest replicas, or the nodes that have the release and then the first
 /// that take a task. A rule without memory, so that every leader means the same ones, and a lost canary comes back as one.
 fn is_canary(pass: &Pass<'_>, service: &Service, policy: &CanaryPolicy, slot: Slot) -> bool {
-    let share = policy.replicas;
     match (service.spec.mode, slot) {
         (Mode::Replicated(replicas), Slot::Replica(number)) => {
-            service.rank(number).is_some_and(|rank| rank < share.some_of(replicas))
+            service.rank(number).is_some_and(|rank| rank < policy.replicas.some_of(replicas))
         }
-        (Mode::Global, Slot::Node(_)) => {
-            let template = &service.spec.template;
-            // Where a person decides, a canary whose node is away is not made up for: with time all
-            // nodes would have one.
-            let place = |node: &Node| {
-                let mut tasks = pass.store.tasks_of_slot(service.id, Slot::Node(node.id));
-                let has_one = tasks.any(|task| task.is_active() && task.template == service.template);
-                let stays = has_one && policy.promotion == Promotion::Manual;
-                global::wants(template, node, stays).then_some((!has_one, node.id))
-            };
-            let mut nodes: Vec<(bool, NodeId)> = pass.store.nodes().filter_map(place).collect();
-            nodes.sort_unstable();
-            let some = share.some_of(u32::try_from(nodes.len()).unwrap_or(u32::MAX));
-            nodes.into_iter().take(some as usize).any(|(_, node)| Slot::Node(node) == slot)
+        (Mode::Global, Slot::Node(node)) => {
+            let mut known = pass.canaries.borrow_mut();
+            known
+                .entry(service.id)
+                .or_insert_with(|| canary_nodes(pass.store, service, policy))
+                .contains(&node)
         }
         (Mode::Replicated(_) | Mode::Global, _) => false,
     }
+}
+
+fn canary_nodes(store: &Store, service: &Service, policy: &CanaryPolicy) -> BTreeSet<NodeId> {
+    let rank = |node: &Node| {
+        let tasks = || store.tasks_of_slot(service.id, Slot::Node(node.id));
+        let never_had_room = tasks().next().is_some() && tasks().all(|task| task.node.is_none());
+        let has_one = tasks().any(|task| task.is_active() && task.template == service.template);
+        // Where a person decides, a canary whose node is away is not made up for: with time all
+        // nodes would have one.
+        let stays = has_one && policy.promotion == Promotion::Manual;
+        global::wants(&service.spec.template, node, stays).then_some((never_had_room, !has_one, node.id))
+    };
+    let mut nodes: Vec<_> = store.nodes().filter_map(rank).collect();
+    nodes.sort_unstable();
+    let some = policy.replicas.some_of(u32::try_from(nodes.len()).unwrap_or(u32::MAX));
+    nodes.into_iter().take(some as usize).map(|(.., node)| node).collect()
 }
 
 /// The template for a new task of the slot: the newest one, but nothing new is started where a rollout is held.
@@ -206,10 +216,23 @@ pub(crate) fn version_for(
     previous: Option<&Task>,
 ) -> TemplateVersion {
     let kept = |version: &TemplateVersion| service.templates.contains_key(version);
-    let own = previous.map(|task| task.template);
-    let from = service.rollout.as_ref().and_then(|rollout| rollout.from);
+    let rollout = service.rollout.as_ref();
+    // Not what a slot had that was empty when the rollout began, nor a canary that has gone elsewhere.
+    let is_own = |task: &&Task| {
+        let has_ended_in = |it: &Rollout| {
+            task.since >= it.started && (it.state == RolloutState::Paused || task.template != it.target)
+        };
+        !task.observed.state.is_terminal() || rollout.is_some_and(has_ended_in)
+    };
+    let own = previous.filter(is_own).map(|task| task.template);
+    let from = rollout.and_then(|rollout| rollout.from);
     match keeps_its_own(pass, service, slot) {
-        true => own.or(from).filter(kept).unwrap_or(service.template),
+        true => own
+            .into_iter()
+            .chain(from)
+            .chain(previous.map(|task| task.template))
+            .find(kept)
+            .unwrap_or(service.template),
         false => service.template,
     }
 }

@@ -30,10 +30,11 @@ pub(crate) fn slot(pass: &mut Pass<'_>, service: &Service, slot: Slot) -> bool {
     }
     let tasks = read(pass, service, slot);
     if !wants(pass, service, slot) {
-        if !slots::outlasts_release(pass, service, slot) {
+        let stays = slots::outlasts_release(pass, service, slot);
+        if !stays {
             clear(pass, service, slot, &tasks);
         }
-        return false;
+        return stays;
     }
     reap::trim(pass, &tasks, reap::MAX_ENDED_PER_SLOT);
     if slot == Slot::HOOK {

@@ -1,7 +1,8 @@
 //! What becomes of the stored cursor: it pauses, returns, waits for its promotion, ends, or waits between two batches.
 
 use model::{
-    service::{Canary, FailureAction, Mode, Promotion, Rollout, RolloutState, Service},
+    node::{Availability, Node},
+    service::{Canary, FailureAction, Mode, Promotion, Rollout, RolloutState, Service, Slot},
     task::Task,
     time::ClusterTime,
 };
@@ -106,11 +107,18 @@ pub(super) fn renewed(pass: &Pass<'_>, service: &Service, slots: usize) -> Optio
 /// A release whose constraints no node meets would stop a global service, and be done.
 pub(super) fn nowhere(pass: &Pass<'_>, service: &Service) -> Option<Next> {
     let rollout = service.rollout.as_ref().filter(|rollout| rollout.state == RolloutState::Updating)?;
+    // One that is down may be a workstation that is off for the night.
+    let takes = |node: &Node| {
+        let has_task = || pass.store.tasks_of_slot(service.id, Slot::Node(node.id)).any(Task::is_active);
+        service.spec.template.placement.admits(node)
+            && (node.spec.availability == Availability::Active || has_task())
+    };
     let is_lost = service.spec.mode == Mode::Global
         && service.spec.update.failure_action != FailureAction::Continue
-        && !pass.store.nodes().any(|node| service.spec.template.placement.admits(node))
+        && !pass.store.nodes().any(takes)
         && pass.store.replicas_of_service(service.id).any(Task::is_active);
-    let why = "no node meets its constraints; to stop it everywhere add --update-failure-action continue";
+    let why =
+        "no active node meets its constraints; to stop it everywhere add --update-failure-action continue";
     is_lost.then(|| give_up(service, rollout, &[], why, pass.now))
 }
 

@@ -2,7 +2,7 @@
 
 use model::{
     node::NodeClass,
-    service::{FailureAction, Mode, Rollout, RolloutState, Service, Slot},
+    service::{FailureAction, Mode, ReleaseResult, Rollout, RolloutState, Service, Slot},
     task::{Attempt, DesiredState, Health, Task, TaskState},
     time::ClusterTime,
 };
@@ -275,7 +275,9 @@ impl<'a> Standing<'a> {
             true => self.failure.is_some() && (continues(service) || self.old_failure && self.overdue),
             false => self.overdue || self.failed_for_good,
         };
-        let homeless = self.is_homeless(service) || self.never_had_room(service, tasks);
+        let never_had_room = self.never_had_room(service, tasks);
+        self.failure.take_if(|_| never_had_room);
+        let homeless = self.is_homeless(service) || never_had_room;
         self.excluded = unreachable || given_up || homeless;
         self.given_up = given_up && !unreachable && !homeless;
         let empty = active.is_none() && !self.ended_outdated && !self.completed;
@@ -304,7 +306,12 @@ impl<'a> Standing<'a> {
     /// Whether its node had no room for a global service before the release either.
     fn never_had_room(&self, service: &Service, tasks: &SlotTasks<'_>) -> bool {
         let started = service.rollout.as_ref().map(|rollout| rollout.started);
-        let waited = |task: &&Task| task.node.is_none() && Some(task.created) < started;
+        // Not for a release before that has failed: each new try would empty another node.
+        let was_sound = |task: &Task| {
+            service.release(task.template).is_some_and(|release| release.result == ReleaseResult::Done)
+                || tasks.ended.iter().all(|task| task.node.is_none())
+        };
+        let waited = |task: &&Task| task.node.is_none() && Some(task.created) < started && was_sound(task);
         service.spec.mode == Mode::Global && self.is_refused() && tasks.ended.last().is_some_and(waited)
     }
 
