@@ -108,6 +108,8 @@ pub struct Knobs {
     pub application: bool,
     /// Beside the databases: all managers are lost once, and restored from an older backup.
     pub restores: bool,
+    /// The global service gets releases: with other constraints, canaries and hooks.
+    pub global_releases: bool,
     /// Operators ask for balance now and then.
     pub balance: bool,
     /// Two services are deployed, steered and returned to older releases.
@@ -178,6 +180,7 @@ impl Knobs {
             databases: false,
             application: false,
             restores: false,
+            global_releases: !mixed && matches!(seed % 24, 14 | 15),
             mixed,
             // Where nothing else happens to nodes, floors are watched.
             drains: if profile == FaultProfile::Calm && upkeep.permille(500) { 400 } else { 0 },

@@ -52,6 +52,9 @@ struct Seeds {
     /// Of those, only the ones whose managers are restored from a backup
     #[arg(long, requires = "databases", conflicts_with = "application")]
     restores: bool,
+    /// Only seeds whose worlds release a global service
+    #[arg(long, conflicts_with_all = ["seed", "kept", "trace", "databases"])]
+    global: bool,
     /// Worlds at a time; as many as there are cores unless said otherwise
     #[arg(long)]
     jobs: Option<usize>,
@@ -180,11 +183,11 @@ fn seeds(options: &Seeds) -> bool {
     if options.trace {
         return (from..from + seeds).all(|seed| trace(&world(seed)));
     }
-    let (kept, seeds) = if options.databases {
+    let (kept, seeds) = if options.databases || options.global {
         let is_wanted = |knobs: &sim::Knobs| {
-            knobs.databases
-                && (knobs.application || !options.application)
-                && (knobs.restores || !options.restores)
+            let asked = [options.databases, options.application, options.restores, options.global];
+            let has = [knobs.databases, knobs.application, knobs.restores, knobs.global_releases];
+            asked.into_iter().zip(has).all(|(asked, has)| has || !asked)
         };
         ((from..).filter(|seed| is_wanted(&world(*seed).knobs)).take(seeds as usize).collect(), 0)
     } else {

@@ -10,10 +10,11 @@ use model::{
     request::{NodeChange, Request},
     route::{HttpPort, IngressPort},
     service::{
-        FailureAction, Mode, RestartCondition, RestartPolicy, ServiceSpec, TaskTemplate, UpdateOrder,
-        UpdatePolicy,
+        CanaryPolicy, FailureAction, Mode, Promotion, RestartCondition, RestartPolicy, RolloutStep,
+        ServiceSpec, Share, TaskTemplate, UpdateOrder, UpdatePolicy,
     },
 };
+use store::Store;
 
 use crate::{
     deployers::{Deployers, Step},
@@ -73,6 +74,8 @@ pub(crate) struct Workload {
     leases: Option<SimRng>,
     /// Where operators ask for balance: when.
     balance: Option<SimRng>,
+    /// Where the global service gets releases: which.
+    global_releases: Option<SimRng>,
     /// Some images are of no registry.
     own_images: bool,
     /// Where services have published ports: how long they drain.
@@ -110,6 +113,7 @@ impl Workload {
             devices: knobs.devices.then(|| SimRng::new(seed, "devices")),
             leases: knobs.leases.then(|| SimRng::new(seed, "leases")),
             balance: knobs.balance.then(|| SimRng::new(seed, "balance")),
+            global_releases: knobs.global_releases.then(|| SimRng::new(seed, "global releases")),
             own_images: knobs.own_images,
             traffic: knobs.traffic_ms.map(|_| SimRng::new(seed, "drains")),
             drains: knobs.drains,
@@ -232,6 +236,42 @@ impl Workload {
         spec.mode = Mode::Global;
         spec.template.container.ports.clear();
         Wish { request: Request::CreateService(Arc::new(spec)), on: None }
+    }
+
+    /// Where the global service gets releases, every third step is about it.
+    pub(crate) fn global_release(&mut self, store: &Store) -> Option<Request> {
+        let choice = self.global_releases.as_mut()?.range(0, 29);
+        let steer = |step| Request::SteerRollout { service: GLOBAL.into(), release: None, step };
+        let (known, step) = (store.service_by_name(GLOBAL), choice.checked_sub(20)?);
+        let mut spec = match (known, step) {
+            (Some(_), 0) => return Some(Request::RollbackService(GLOBAL.into())),
+            (Some(_), 1) => return Some(steer(RolloutStep::Abort)),
+            (Some(_), 2) => return Some(steer(RolloutStep::Promote)),
+            (Some(_), 3) => return Some(steer(RolloutStep::Resume)),
+            // Most releases get some time.
+            (Some(known), 4..9) if known.is_rolling() => return Some(Request::Explain(GLOBAL.into())),
+            _ => ServiceSpec { mode: Mode::Global, ..self.spec(GLOBAL, None) },
+        };
+        if let Some(deployers) = &mut self.deployers {
+            spec = ServiceSpec { mode: Mode::Global, ..deployers.released(spec) };
+        }
+        let rng = self.global_releases.as_mut()?;
+        let Some(known) = known else { return Some(Request::CreateService(Arc::new(spec))) };
+        if rng.permille(400) {
+            spec.template = known.spec.template.clone();
+        }
+        let constraint = format!("node.hostname{}n{}", rng.pick(&["==", "!=", "!="])?, rng.range(0, 3));
+        spec.template.placement.constraints =
+            constraint.parse().into_iter().filter(|_| rng.permille(800)).collect();
+        if rng.permille(300) {
+            let (replicas, promotion) = (Share::Count(1), Promotion::Manual);
+            spec.update.canary = Some(CanaryPolicy { replicas, promotion, ..CanaryPolicy::default() });
+        }
+        Some(Request::UpdateService {
+            service: GLOBAL.into(),
+            expected: known.generation,
+            spec: Arc::new(spec),
+        })
     }
 
     fn update(&mut self, name: String, known: &Known) -> Wish {

@@ -9,7 +9,7 @@ use agent_core::{
 };
 use model::{
     node::{Availability, NodeState},
-    service::Slot,
+    service::{Rollout, RolloutState, Service, Slot},
     task::{DesiredState, Health, Task, TaskState},
 };
 use store::Store;
@@ -167,10 +167,25 @@ pub(crate) fn note_health(told: &mut BTreeMap<String, Health>, event: &Input) {
     }
 }
 
+/// Whether a global service's task is on a node that only the constraints of an open release exclude.
+pub(super) fn outlasts_release(task: &Task, service: &Service, state: &Store) -> bool {
+    let is_open = |rollout: &Rollout| rollout.state.is_open() && rollout.state != RolloutState::RollingBack;
+    let node = task.node.and_then(|node| state.node(node)).filter(|_| matches!(task.slot, Slot::Node(_)));
+    node.zip(service.template_of(task.template)).is_some_and(|(node, own)| {
+        (service.rollout.as_ref().is_some_and(is_open) && !service.removing)
+            && node.spec.availability != Availability::Drain
+            && own.placement.admits(node)
+            && !service.spec.template.placement.admits(node)
+    })
+}
+
 /// Something about the task, its service or its node explained in that state that it is stopped.
 fn has_reason(task: &Task, state: &Store) -> bool {
     let Some(task) = state.task(task.id) else { return false };
     let Some(service) = state.service(task.service) else { return true };
+    if outlasts_release(task, service, state) {
+        return false;
+    }
     // A hook has its time, and its release.
     let scaled = matches!(task.slot, Slot::Replica(number) if service.rank(number).is_none());
     let bad_node = task.node.is_some_and(|node| {

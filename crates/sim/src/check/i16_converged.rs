@@ -11,7 +11,10 @@ use model::{
 };
 use store::Store;
 
-use super::i01_linearizable::{self, Verdict};
+use super::{
+    i01_linearizable::{self, Verdict},
+    i09_no_restart::outlasts_release,
+};
 use crate::{
     engine::{Power, app::Behaviour},
     history::Outcome,
@@ -117,7 +120,7 @@ impl World {
         {
             match slots.get_mut(&task.slot) {
                 Some(tasks) => tasks.push(task),
-                None if task.is_active() && !paused(task) => {
+                None if task.is_active() && !paused(task) && !outlasts_release(task, service, store) => {
                     return Some((
                         format!("task {} of {name} is in no slot", task.id),
                         vec![task.id.to_string()],
@@ -137,7 +140,12 @@ impl World {
                 // Ended for good on the newest template, by its policy; or rejected, with the next try on its way.
                 let settled =
                     |task: &&Task| matches!(task.observed.state, TaskState::Completed | TaskState::Failed);
-                if tasks.iter().any(settled) {
+                // A node that only a release admits which waits for a person gets no task before.
+                let is_held = service.rollout.as_ref().is_some_and(|it| it.state.is_open());
+                let node = if let Slot::Node(id) = slot { store.node(id).filter(|_| is_held) } else { None };
+                let mut templates = service.templates.values();
+                let is_new = node.is_some_and(|node| templates.any(|it| !it.placement.admits(node)));
+                if tasks.iter().any(settled) || is_new {
                     return None;
                 }
                 let states: Vec<_> = store

@@ -4,7 +4,7 @@
 use model::{
     freeze::Freeze,
     id::NodeId,
-    service::{FailureAction, ReleaseResult, RolloutState, Service, Share, Slot},
+    service::{FailureAction, Mode, Promotion, ReleaseResult, RolloutState, Service, Share, Slot},
     task::{Task, TaskState},
     time::ClusterTime,
 };
@@ -108,6 +108,16 @@ fn too_early(before: &Store, store: &Store, service: &Service) -> Option<String>
     // The state before may be older than the promotion that was aborted since.
     let held = before.service(service.id).and_then(|service| service.rollout.as_ref());
     held.filter(|held| held.target == rollout.target)?;
+    let is_canary = |task: &&Task| task.is_active() && task.template == rollout.target;
+    let all = store.replicas_of_service(service.id).filter(is_canary).count();
+    if service.spec.mode == Mode::Global && rollout.holding()?.promotion == Promotion::Manual {
+        // While it is paused, a node that had a canary gets that again.
+        let is_new = |task: &Task| is_canary(&task) && before.task(task.id).is_none();
+        let is_rolling = service.is_rolling() && before.service(service.id)?.is_rolling();
+        let grows = is_rolling && store.replicas_of_service(service.id).any(is_new);
+        return (grows && all > canaries.max(1) as usize)
+            .then(|| format!("{all} nodes have release {} unpromoted", rollout.target.0));
+    }
     let early = store.replicas_of_service(service.id).find(|task| {
         let rank = |number| service.rank(number).unwrap_or_default();
         let beyond = matches!(task.slot, Slot::Replica(number) if rank(number) >= canaries.max(1));
