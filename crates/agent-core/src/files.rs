@@ -38,18 +38,23 @@ enum Standing {
     Keeping,
     /// They are there.
     Kept,
-    /// They were there when a container could not be made or started.
-    Doubted,
 }
 
 /// The files of all tasks.
 #[derive(Debug, Default)]
-pub(crate) struct Files(BTreeMap<TaskId, Standing>);
+pub(crate) struct Files {
+    standings: BTreeMap<TaskId, Standing>,
+    /// Those that were there when a container could not be made or started, until they are kept anew.
+    doubted: BTreeSet<TaskId>,
+}
 
 impl Files {
     /// What the shell still has of a former life of this agent.
     pub(crate) fn new(kept: BTreeSet<TaskId>) -> Self {
-        Self(kept.into_iter().map(|task| (task, Standing::Kept)).collect())
+        Self {
+            standings: kept.into_iter().map(|task| (task, Standing::Kept)).collect(),
+            doubted: BTreeSet::new(),
+        }
     }
 }
 
@@ -57,8 +62,9 @@ impl Files {
     /// A container could not be made or started: perhaps because what it mounts is gone. It is asked for anew
     /// if there is a manager to ask.
     pub(crate) fn doubt(&mut self, task: TaskId) {
-        if let Some(standing @ Standing::Kept) = self.0.get_mut(&task) {
-            *standing = Standing::Doubted;
+        if matches!(self.standings.get(&task), Some(Standing::Kept)) {
+            self.standings.remove(&task);
+            self.doubted.insert(task);
         }
     }
 }
@@ -71,9 +77,10 @@ impl Agent {
             return Ok(());
         };
         let open = self.session.open_with(PROTOCOL);
-        let (wait, message) = match (self.files.0.get(&id), open) {
-            (Some(Standing::Kept), _) | (Some(Standing::Doubted), None) => return Ok(()),
+        let (wait, message) = match (self.files.standings.get(&id), open) {
+            (Some(Standing::Kept), _) => return Ok(()),
             (Some(Standing::Keeping), _) => (None, None),
+            (_, None) if self.files.doubted.contains(&id) => return Ok(()),
             (Some(Standing::Asked { connection, until, .. }), Some(open))
                 if *connection == open && *until > now =>
             {
@@ -84,7 +91,7 @@ impl Agent {
             }
             (_, Some(connection)) => {
                 let until = now + AGAIN;
-                self.files.0.insert(id, Standing::Asked { connection, until, files: Vec::new() });
+                self.files.standings.insert(id, Standing::Asked { connection, until, files: Vec::new() });
                 self.tell(AgentMessage::FileWish { task: id });
                 (Some(until), None)
             }
@@ -107,7 +114,7 @@ impl Agent {
 
     /// The manager's answer, or a part of it.
     pub(crate) fn files_answered(&mut self, id: TaskId, answer: FileAnswer, now: Instant) {
-        let Some(Standing::Asked { files, .. }) = self.files.0.get_mut(&id) else { return };
+        let Some(Standing::Asked { files, .. }) = self.files.standings.get_mut(&id) else { return };
         let Some(task) = self.tasks.get_mut(&id).filter(|task| task.is_wanted()) else { return };
         self.dirty.insert(id);
         match answer {
@@ -118,15 +125,15 @@ impl Agent {
                 }
                 let files = std::mem::take(files);
                 if is_whole(task, &files) {
-                    self.files.0.insert(id, Standing::Keeping);
+                    self.files.standings.insert(id, Standing::Keeping);
                     self.actions.push_back(Action::KeepFiles { task: id, files: marked(task, files) });
                 } else {
                     let why = "what came was not what it mounts".to_owned();
-                    self.files.0.insert(id, Standing::Refused { until: now + AGAIN, why });
+                    self.files.standings.insert(id, Standing::Refused { until: now + AGAIN, why });
                 }
             }
             FileAnswer::NotYet(why) => {
-                self.files.0.insert(id, Standing::Refused { until: now + AGAIN, why });
+                self.files.standings.insert(id, Standing::Refused { until: now + AGAIN, why });
             }
             FileAnswer::Never(why) => task.reject(why),
         }
@@ -135,7 +142,7 @@ impl Agent {
     /// The shell has them where the engine finds them, or cannot. A node that cannot keep a secret in memory runs nothing that has one.
     pub(crate) fn files_kept(&mut self, id: TaskId, outcome: Result<(), String>) {
         let Some(standing) =
-            self.files.0.get_mut(&id).filter(|standing| matches!(standing, Standing::Keeping))
+            self.files.standings.get_mut(&id).filter(|standing| matches!(standing, Standing::Keeping))
         else {
             // The task went meanwhile.
             self.actions.push_back(Action::WipeFiles { task: id });
@@ -143,9 +150,12 @@ impl Agent {
         };
         self.dirty.insert(id);
         match outcome {
-            Ok(()) => *standing = Standing::Kept,
+            Ok(()) => {
+                *standing = Standing::Kept;
+                self.files.doubted.remove(&id);
+            }
             Err(why) => {
-                self.files.0.remove(&id);
+                self.files.standings.remove(&id);
                 if let Some(task) = self.tasks.get_mut(&id).filter(|task| task.is_wanted()) {
                     let what = words(task);
                     task.reject(format!("{what} cannot be kept in memory here: {why}"));
@@ -156,16 +166,25 @@ impl Agent {
 
     /// Wipes what nothing can need again: of tasks that ended for good or left, once no container of theirs runs.
     pub(crate) fn wipe_files(&mut self, id: TaskId) {
-        let needed = self.tasks.get(&id).is_some_and(|task| !task.is_over());
-        if !needed && self.files.0.remove(&id).is_some() {
+        if self.tasks.get(&id).is_some_and(|task| !task.is_over()) {
+            return;
+        }
+        let was_doubted = self.files.doubted.remove(&id);
+        if self.files.standings.remove(&id).is_some() || was_doubted {
             self.actions.push_back(Action::WipeFiles { task: id });
         }
     }
 
     /// The managers have said what is wanted here: what is left of other tasks goes.
     pub(crate) fn wipe_strange_files(&mut self) {
-        let strange: Vec<TaskId> =
-            self.files.0.keys().filter(|id| !self.tasks.contains_key(*id)).copied().collect();
+        let strange: Vec<TaskId> = self
+            .files
+            .standings
+            .keys()
+            .chain(&self.files.doubted)
+            .filter(|id| !self.tasks.contains_key(*id))
+            .copied()
+            .collect();
         strange.into_iter().for_each(|id| self.wipe_files(id));
     }
 }

@@ -214,7 +214,6 @@ fn nothing_of_a_value_is_stored_or_printed() {
 #[test]
 fn engine_that_goes_down_during_a_start_costs_no_files_and_they_are_wiped_later() {
     let mut world = running();
-    world.close_session();
     let container = world.container_of(1).expect("it is there");
     world.engine.end(&container, 1, world.now);
     world.deliver_events();
@@ -228,6 +227,10 @@ fn engine_that_goes_down_during_a_start_costs_no_files_and_they_are_wiped_later(
     }
     assert!(creates_next(&world));
     world.fail_one(EngineErrorKind::Other, "the daemon is shutting down", false);
+    world.advance(Duration::from_secs(5));
+    world.run();
+    assert!(wishes(&world) > 1, "it asks anew, and nobody answers");
+    world.close_session();
     world.advance(Duration::from_secs(10));
     world.run();
     assert_eq!(observed(&world).0, TaskState::Running, "with what is in memory");
