@@ -73,6 +73,8 @@ pub enum Verdict {
     RolledBack(String),
     /// The rollout failed and waits for a person.
     Paused(String),
+    /// A replica waits for a person since the managers were restored.
+    Held(String),
     /// Another release took its place before it was done.
     Superseded,
     /// Every slot has ended for good, and some failed.
@@ -221,7 +223,7 @@ fn verdict(
     };
     if let Some(held) = view.tasks.iter().find(is_held).filter(|_| !view.service.is_rolling()) {
         let name = event::task_name(&view.service.spec.name, held.slot);
-        return Verdict::Paused(format!("{name}: {}", task_text(held, nodes)));
+        return Verdict::Held(format!("{name}: {}", task_text(held, nodes)));
     }
     if (view.service.is_rolling() && !awaits_a_person(&view.service))
         || !no_leftovers

@@ -430,11 +430,14 @@ async fn get(client: &Client, target: &Target) -> Result<(ServiceView, u64), Fai
 /// # Errors
 /// One cannot get there by itself; with how the others stand.
 fn conclude(verdicts: Vec<(String, Verdict)>) -> Result<bool, Failure> {
-    let (mut failures, mut working) = (Vec::new(), Vec::new());
+    let (mut failures, mut working, mut held) = (Vec::new(), Vec::new(), Vec::new());
     for (name, verdict) in verdicts {
         match verdict {
             Verdict::Converged => {}
             Verdict::Working => working.push(name),
+            Verdict::Held(why) => {
+                held.push((Code::CONFLICT, format!("service {name} waits for a decision: {why}")))
+            }
             Verdict::RolledBack(why) => {
                 failures.push((Code::ROLLED_BACK, format!("service {name} was rolled back: {why}")))
             }
@@ -452,6 +455,8 @@ fn conclude(verdicts: Vec<(String, Verdict)>) -> Result<bool, Failure> {
             }
         }
     }
+    // It is no failure of this change, which is waited for first.
+    failures.extend(held.into_iter().filter(|_| working.is_empty()));
     let Some(&(code, _)) = failures.first() else { return Ok(working.is_empty()) };
     let unfinished =
         (!working.is_empty()).then(|| format!("not finished at that moment: {}", working.join(", ")));

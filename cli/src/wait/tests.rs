@@ -347,7 +347,5 @@ fn replica_that_began_before_its_tag_was_resolved_is_warned_of() {
 fn nobody_waits_for_a_writer_that_is_held_since_a_restore() {
     let mut held = task(1, 1, 2, TaskState::Preparing);
     held.observed.message = format!("{}: volume rows may have moved", model::task::REPLACED_BEFORE_RESTORE);
-    assert!(
-        matches!(verdict(service(1), vec![held]), Verdict::Paused(why) if why.contains("may have moved"))
-    );
+    assert!(matches!(verdict(service(1), vec![held]), Verdict::Held(why) if why.contains("may have moved")));
 }
