@@ -7,7 +7,7 @@ use model::{
     item::{ItemKind, ItemSpec, MAX_VALUE},
     request::{ItemView, KeysView, Request},
     sealed::Clear,
-    service::Service,
+    service::{Service, ServiceSpec},
 };
 
 use super::{Session, scale};
@@ -123,7 +123,9 @@ async fn update(session: &Session, kind: ItemKind, update: ItemUpdate) -> Result
         output::note(format!("{kind} {} has version {version}{note}", update.name));
     }
     let target = |service: Service| {
-        let is_open = service.rollout.as_ref().is_some_and(|rollout| rollout.state.is_open());
+        let had_other = |old: &ServiceSpec| old.with_version(kind, &update.name, version) != *old;
+        let is_open = service.rollout.as_ref().is_some_and(|rollout| rollout.state.is_open())
+            && service.previous.as_deref().is_some_and(had_other);
         let expected = match services.contains(&service.spec.name) {
             true => Expected { before: service.rollout, ..Expected::default() },
             // A command that is repeated has arrived no more than the first.

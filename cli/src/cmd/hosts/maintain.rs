@@ -185,7 +185,7 @@ impl Maintenance<'_> {
         let takes_tasks = node.filter(|node| node.spec.availability != Availability::Drain);
         // Also one that is drained already: its replicas may still be stopping. Not if its engine
         // hangs, which the reboot is to cure.
-        let drained = match takes_tasks.or(node.filter(|node| node.facts.engine_ok)) {
+        let drained = match takes_tasks.or(node.filter(|node| node.facts.engine_ok || !self.flags.reboot)) {
             Some(node) => Some((node.id, self.set(node.id, Availability::Drain).await?)),
             None => None,
         };

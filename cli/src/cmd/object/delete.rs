@@ -38,9 +38,10 @@ pub async fn delete(session: &Session, delete: Delete) -> Result<Code, Failure> 
     // What is named by others goes after them.
     wanted.sort_by_key(|(kind, _)| std::cmp::Reverse(kinds.iter().position(|known| known.kind == kind.kind)));
     let (mut gone, mut failures) = (Vec::new(), Failures::default());
-    for (place, (kind, name)) in wanted.iter().enumerate() {
+    let mut before = Vec::new();
+    for (kind, name) in &wanted {
         let ended = if delete.dry_run {
-            check(&client, kind, name, &wanted[..place]).await
+            check(&client, kind, name, &before).await
         } else {
             end(session, &client, kind, name).await
         };
@@ -56,11 +57,13 @@ pub async fn delete(session: &Session, delete: Delete) -> Result<Code, Failure> 
             Ok(()) => "deleted",
             // Of a file, what is not there is as it should be.
             Err(_) if is_missing && delete.kind.is_none() => "missing",
-            Err(failure) => match failures.goes_on_after(failure) {
+            // What a file declares belongs together: the rest stays with what is refused.
+            Err(failure) => match failures.goes_on_after(failure) && delete.kind.is_some() {
                 true => continue,
                 false => break,
             },
         };
+        before.push((*kind, name.clone()));
         if !session.global.json {
             output::step(format!(
                 "{}/{name} {change}{}",
