@@ -65,7 +65,7 @@ pub fn stuck(store: &Store, id: NodeId) -> Vec<Stuck> {
         let want = Want { service, version, only, avoid: &[], hook: false };
         let why = match home {
             _ if runs_once(service) => {
-                "its job has --on-lost fail, and would fail: wait for its end".to_owned()
+                "its job has --on-lost fail, and --force would fail it for good: wait for its end".to_owned()
             }
             Home::At { node, volume } if node == id => {
                 format!("its volume {volume} is on this node (orchctl volume move {volume} --to NODE)")
