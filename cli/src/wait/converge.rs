@@ -350,7 +350,7 @@ pub fn is_current(task: &Task, service: &Service) -> bool {
 /// How many replicas run what is declared now, and how many of them are healthy.
 pub fn moved(view: &ServiceView) -> (usize, usize) {
     let replicas = view.tasks.iter().filter(|task| task.slot != Slot::HOOK && task.is_active());
-    let moved = replicas.filter(|task| is_current(task, &view.service));
+    let moved = replicas.filter(|task| task.node.is_some() && is_current(task, &view.service));
     moved.fold((0, 0), |(there, good), task| (there + 1, good + usize::from(task.observed.is_healthy())))
 }
 

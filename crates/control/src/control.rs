@@ -364,7 +364,8 @@ impl Control {
 }
 
 /// The services of which something is noted, in the order in which they get room that is short:
-/// services before jobs, so that an update does not lose its device to a queue; then the oldest.
+/// services before jobs, so that an update does not lose its device to a queue; of those first the
+/// ones with a rollout, which have just freed their own room; then the oldest.
 /// A global one comes first, since its task can go nowhere else, unless that waits already: it
 /// would take what an update has freed for its own successor.
 fn in_turn(
@@ -379,7 +380,12 @@ fn in_turn(
     let mut ids: Vec<ServiceId> = services.keys().chain(of_slots).copied().collect();
     let turn = |service: &Service| {
         let waits = || store.pending_tasks().any(|task| task.service == service.id);
-        (service.job.is_some(), service.spec.mode != Mode::Global || waits(), service.created)
+        (
+            service.job.is_some(),
+            !service.is_rolling(),
+            service.spec.mode != Mode::Global || waits(),
+            service.created,
+        )
     };
     ids.sort_by_cached_key(|id| (store.service(*id).map(turn), *id));
     ids.dedup();

@@ -4,7 +4,7 @@
 use model::{
     id::{NodeId, ServiceId, TaskId},
     node::{Availability, Node, NodeSpec, NodeState},
-    service::{Service, Slot},
+    service::{Service, Slot, TaskTemplate},
     task::Task,
 };
 use store::Store;
@@ -111,6 +111,12 @@ pub(crate) fn fits_in_their_place(store: &Store, service: &Service, node: &Node)
     }
     let want = Want { service, version: service.template, only: Some(node.id), avoid: &[], hook: false };
     lack(&mut nodes, want, node.id).is_none()
+}
+
+/// Whether a node has as much memory and CPU as a template reserves, whatever runs there.
+pub(crate) fn is_large_enough(node: &Node, template: &TaskTemplate) -> bool {
+    let wanted = &template.container.resources;
+    wanted.memory_reserve <= node.facts.memory && wanted.cpu_reserve_millis <= node.facts.cpu_millis
 }
 
 /// Why a node's new class or labels would disturb what runs there or end its freeze; `None`: they

@@ -18,6 +18,7 @@ use crate::{
     enforce,
     pass::{Key, Pass},
     reconcile::slot::{SlotTasks, is_healthy, node_of},
+    room,
     scheduler::filter::{SHORT, candidates},
     slots::keeps_its_own,
 };
@@ -143,7 +144,8 @@ pub(crate) fn make_room(pass: &mut Pass<'_>, template: &TaskTemplate, reason: &P
     let nodes = candidates(pass.nodes, template);
     let store = pass.store;
     for ((service, slot), node) in pass.soft.standby.clone() {
-        let is_candidate = pass.nodes.number(node).is_some_and(|number| nodes.contains(number));
+        let is_candidate = pass.nodes.number(node).is_some_and(|number| nodes.contains(number))
+            && store.node(node).is_some_and(|node| room::is_large_enough(node, template));
         for task in store.tasks_of_slot(service, slot).filter(|task| task.stands_by() && is_candidate) {
             if !pass.is_full() && !pass.has_acted(service, slot) {
                 pass.stop(task, "another task needs its place");

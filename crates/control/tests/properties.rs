@@ -315,7 +315,7 @@ fn containers_are_single(world: &World) {
 }
 
 /// I11: the plan's own stops keep enough replicas healthy. Not counted are slots that wait for a node that is down, and,
-/// outside of rollouts, slots whose task no node can take.
+/// slots whose task no node can take; in a rollout only if that was so before.
 fn availability_holds(
     world: &World,
     before: &store::Store,
@@ -360,7 +360,12 @@ fn availability_holds(
     };
     let homeless = |slot: Slot| {
         let mut active = before.tasks_of_slot(id, slot).filter(|task| task.is_active()).peekable();
-        !updating && active.peek().is_some() && active.all(|task| task.node.is_none() && refused(task))
+        let ended = before.tasks_of_slot(id, slot).filter(|task| !task.is_active());
+        let had_no_room =
+            ended.max_by_key(|task| (task.created, task.id)).is_some_and(|task| task.node.is_none());
+        (!updating || had_no_room)
+            && active.peek().is_some()
+            && active.all(|task| task.node.is_none() && refused(task))
     };
     let slots = service.slots().map(Slot::Replica);
     let counted: Vec<Slot> = slots.filter(|slot| !waits(*slot) && !homeless(*slot)).collect();

@@ -16,6 +16,7 @@ pub(crate) mod slot;
 use model::{
     id::ServiceId,
     service::{Mode, Service, Slot},
+    task::Task,
 };
 
 use crate::{
@@ -55,6 +56,9 @@ pub(crate) fn service(pass: &mut Pass<'_>, id: ServiceId, resume: u32) -> Option
         return None;
     }
     let mut moves = pass.wait_for_budget.contains(&id);
+    for slot in emptied(pass, service) {
+        moves |= !pass.is_full() && fill::slot(pass, service, slot);
+    }
     for slot in slots(pass, service, resume) {
         if pass.is_full() {
             return Some(match slot {
@@ -108,6 +112,21 @@ pub(crate) fn slot(pass: &mut Pass<'_>, id: ServiceId, slot: Slot) -> bool {
 /// Whether a slot follows a rollout that has ended once its freeze is over.
 fn is_left_behind(pass: &Pass<'_>, service: &Service, slot: Slot) -> bool {
     service.is_rolled_out() && slots::frozen(pass, service, slot).is_some()
+}
+
+/// The slots whose replica a rollout has stopped and not replaced yet. They come first, or one that
+/// is lost or has no place would take the room that was freed for them.
+fn emptied(pass: &Pass<'_>, service: &Service) -> Vec<Slot> {
+    let Some(rollout) = service.rollout.as_ref().filter(|_| service.is_rolling()) else { return Vec::new() };
+    let is_emptied = |task: &&Task| {
+        let mut slot = pass.store.tasks_of_slot(service.id, task.slot);
+        (task.node.is_some() && task.observed.state.is_terminal() && task.since >= rollout.started)
+            && !slot.any(|other| other.is_active() && other.node.is_some())
+    };
+    let mut slots: Vec<Slot> =
+        pass.store.replicas_of_service(service.id).filter(is_emptied).map(|task| task.slot).collect();
+    slots.dedup();
+    slots
 }
 
 /// The slots to look at: surplus ones first, then the wanted ones from replica `resume` on.

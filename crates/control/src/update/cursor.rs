@@ -9,7 +9,7 @@ use model::{
 use planted::Bug;
 
 use super::{bound, standing::Standing};
-use crate::pass::Pass;
+use crate::{pass::Pass, room};
 
 /// Follows the number of replicas that a rollout has passed over, in its message.
 const SKIPPED: &str = " skipped because their node is down or paused";
@@ -104,22 +104,32 @@ pub(super) fn renewed(pass: &Pass<'_>, service: &Service, slots: usize) -> Optio
         .then(|| Next::Change(Rollout { deadline: Some(deadline), ..rollout.clone() }))
 }
 
-/// A release whose constraints no node meets would stop a global service, and be done.
+/// A release that fits on no node, however empty, would stop a global service and be done, or stop a
+/// replica for a successor that never comes.
 pub(super) fn nowhere(pass: &Pass<'_>, service: &Service) -> Option<Next> {
     let rollout = service.rollout.as_ref().filter(|rollout| rollout.state == RolloutState::Updating)?;
+    let (store, template, is_global) =
+        (pass.store, &service.spec.template, service.spec.mode == Mode::Global);
     // One that is down may be a workstation that is off for the night.
-    let takes = |node: &Node| {
-        let has_task = || pass.store.tasks_of_slot(service.id, Slot::Node(node.id)).any(Task::is_active);
-        service.spec.template.placement.admits(node)
-            && (node.spec.availability == Availability::Active || has_task())
+    let admits = |node: &&Node| {
+        let has_task = || store.tasks_of_slot(service.id, Slot::Node(node.id)).any(Task::is_active);
+        template.placement.admits(node)
+            && (node.spec.availability == Availability::Active || !is_global || has_task())
     };
-    let is_lost = service.spec.mode == Mode::Global
+    let would_stop =
+        |task: &Task| task.is_active() && task.node.is_some() && (is_global || !store.is_current(task));
+    let is_lost = (is_global || !service.spec.order().start_first)
         && service.spec.update.failure_action != FailureAction::Continue
-        && !pass.store.nodes().any(takes)
-        && pass.store.replicas_of_service(service.id).any(Task::is_active);
-    let why =
-        "no active node meets its constraints; to stop it everywhere add --update-failure-action continue";
-    is_lost.then(|| give_up(service, rollout, &[], why, pass.now))
+        && !store.nodes().filter(admits).any(|node| room::is_large_enough(node, template))
+        && store.replicas_of_service(service.id).any(would_stop);
+    is_lost.then(|| {
+        let why = match store.nodes().find(admits) {
+            Some(_) => "it reserves more memory or CPU than any node has that meets its constraints",
+            None if is_global => "no active node meets its constraints; to stop it everywhere add --update-failure-action continue",
+            None => "no node meets its constraints",
+        };
+        give_up(service, rollout, &[], why, pass.now)
+    })
 }
 
 fn fail(

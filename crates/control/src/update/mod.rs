@@ -11,7 +11,7 @@
 //! is not healthy is replaced first and costs nothing. What a lost node last said counts as not healthy.
 //!
 //! Not counted in N, or one dead machine would hold an update for ever: slots whose node is down and that no other node can
-//! take, slots that were given up under `continue`, and, for drains, slots whose task no node can take, that failed for good
+//! take, slots that had no room before the rollout either, slots that were given up under `continue`, and, for drains, slots whose task no node can take, that failed for good
 //! or have not become healthy within the progress deadline.
 //!
 //! Failure it prevents: acting twice on one observation. A slot that this very plan already touched counts as not healthy

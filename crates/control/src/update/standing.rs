@@ -275,7 +275,7 @@ impl<'a> Standing<'a> {
             true => self.failure.is_some() && (continues(service) || self.old_failure && self.overdue),
             false => self.overdue || self.failed_for_good,
         };
-        let never_had_room = self.never_had_room(service, tasks);
+        let never_had_room = self.never_had_room(pass, service, tasks);
         self.failure.take_if(|_| never_had_room);
         let homeless = self.is_homeless(service) || never_had_room;
         self.excluded = unreachable || given_up || homeless;
@@ -303,8 +303,8 @@ impl<'a> Standing<'a> {
         self.goes.is_none() && self.has_no_room(service)
     }
 
-    /// Whether its node had no room for a global service before the release either.
-    fn never_had_room(&self, service: &Service, tasks: &SlotTasks<'_>) -> bool {
+    /// Whether it had no room before the release either, while other slots had.
+    fn never_had_room(&self, pass: &Pass<'_>, service: &Service, tasks: &SlotTasks<'_>) -> bool {
         let started = service.rollout.as_ref().map(|rollout| rollout.started);
         // Not for a release before that has failed: each new try would empty another node.
         let was_sound = |task: &Task| {
@@ -312,7 +312,8 @@ impl<'a> Standing<'a> {
                 || tasks.ended.iter().all(|task| task.node.is_none())
         };
         let waited = |task: &&Task| task.node.is_none() && Some(task.created) < started && was_sound(task);
-        service.spec.mode == Mode::Global && self.is_refused() && tasks.ended.last().is_some_and(waited)
+        (self.goes.is_none() && self.is_refused() && tasks.ended.last().is_some_and(waited))
+            && has_others(pass, service)
     }
 
     /// Outside of rollouts: whether the task that is to stay has no node, because none can take it.
@@ -348,6 +349,20 @@ impl<'a> Standing<'a> {
             self.give_up();
         }
     }
+}
+
+/// Whether a rollout may go on without the slots that have no room: others have some, and of a
+/// replicated service more than it stops at a time. A way back goes on with any.
+fn has_others(pass: &Pass<'_>, service: &Service) -> bool {
+    let Some(rollout) = &service.rollout else { return false };
+    let is_placed = |task: &&Task| {
+        task.node.is_some() && (task.since >= rollout.started || !task.observed.state.is_terminal())
+    };
+    let mut last = None;
+    let placed = pass.store.replicas_of_service(service.id).filter(is_placed);
+    let mut slots = placed.filter(|task| last.replace(task.slot) != Some(task.slot));
+    let is_any_enough = service.spec.mode == Mode::Global || rollout.state == RolloutState::RollingBack;
+    slots.nth(if is_any_enough { 0 } else { service.spec.update.parallelism.max(1) as usize }).is_some()
 }
 
 fn continues(service: &Service) -> bool {
