@@ -382,8 +382,8 @@ fn in_turn(
         let waits = || store.pending_tasks().any(|task| task.service == service.id);
         (
             service.job.is_some(),
-            !service.is_rolling(),
             service.spec.mode != Mode::Global || waits(),
+            !service.is_rolling(),
             service.created,
         )
     };

@@ -113,10 +113,12 @@ pub(crate) fn fits_in_their_place(store: &Store, service: &Service, node: &Node)
     lack(&mut nodes, want, node.id).is_none()
 }
 
-/// Whether a node has as much memory and CPU as a template reserves, whatever runs there.
+/// Whether a node has as much memory and CPU as a template reserves, whatever runs there. One
+/// whose engine has not answered yet may have.
 pub(crate) fn is_large_enough(node: &Node, template: &TaskTemplate) -> bool {
     let wanted = &template.container.resources;
-    wanted.memory_reserve <= node.facts.memory && wanted.cpu_reserve_millis <= node.facts.cpu_millis
+    node.facts.memory == 0
+        || (wanted.memory_reserve <= node.facts.memory && wanted.cpu_reserve_millis <= node.facts.cpu_millis)
 }
 
 /// Why a node's new class or labels would disturb what runs there or end its freeze; `None`: they

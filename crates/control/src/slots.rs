@@ -220,7 +220,9 @@ pub(crate) fn version_for(
     // Not what a slot had that was empty when the rollout began, nor a canary that has gone elsewhere.
     let is_own = |task: &&Task| {
         let has_ended_in = |it: &Rollout| {
-            task.since >= it.started && (it.state == RolloutState::Paused || task.template != it.target)
+            !it.is_paused_rollback()
+                && task.since >= it.started
+                && (it.state == RolloutState::Paused || task.template != it.target)
         };
         !task.observed.state.is_terminal() || rollout.is_some_and(has_ended_in)
     };

@@ -64,8 +64,9 @@ use standing::Standing;
 /// Takes the next step of a service: at most one change of the cursor, or as many replacements as the budget allows.
 pub(crate) fn advance(pass: &mut Pass<'_>, service: &Service) {
     let slots = slots::wanted(pass, service, 0);
+    let may_skip = standing::may_skip_unplaced(pass, service);
     let mut standings: Vec<Standing<'_>> =
-        slots.into_iter().map(|slot| Standing::judge(pass, service, slot)).collect();
+        slots.into_iter().map(|slot| Standing::judge(pass, service, slot, may_skip)).collect();
     fetch::judge(pass, service, &mut standings);
     keep_on_old_agents(pass, service, &mut standings);
     tolerate(service, &mut standings);

@@ -79,7 +79,8 @@ pub(super) struct Standing<'a> {
 }
 
 impl<'a> Standing<'a> {
-    pub(super) fn judge(pass: &Pass<'a>, service: &Service, slot: Slot) -> Self {
+    /// `may_skip`: see [`may_skip_unplaced`].
+    pub(super) fn judge(pass: &Pass<'a>, service: &Service, slot: Slot, may_skip: bool) -> Self {
         let acted = pass.has_acted(service.id, slot);
         let tasks = slots::read(pass, service, slot);
         let (goes, stays): (Vec<&Task>, Vec<&Task>) =
@@ -125,7 +126,8 @@ impl<'a> Standing<'a> {
             next_look: None,
         };
         standing.watch(pass, service, &tasks, arrived);
-        standing.classify(pass, service, &tasks);
+        let never_had_room = may_skip && standing.never_had_room(service, &tasks);
+        standing.classify(pass, service, never_had_room);
         standing
     }
 
@@ -264,7 +266,7 @@ impl<'a> Standing<'a> {
         }
     }
 
-    fn classify(&mut self, pass: &Pass<'_>, service: &Service, tasks: &SlotTasks<'_>) {
+    fn classify(&mut self, pass: &Pass<'_>, service: &Service, never_had_room: bool) {
         let active = self.goes.or(self.stays);
         self.is_lost = active.is_some_and(|task| is_on_lost_node(pass.store, task)) && !self.acted;
         let unreachable = match service.spec.mode {
@@ -275,7 +277,6 @@ impl<'a> Standing<'a> {
             true => self.failure.is_some() && (continues(service) || self.old_failure && self.overdue),
             false => self.overdue || self.failed_for_good,
         };
-        let never_had_room = self.never_had_room(pass, service, tasks);
         self.failure.take_if(|_| never_had_room);
         let homeless = self.is_homeless(service) || never_had_room;
         self.excluded = unreachable || given_up || homeless;
@@ -303,17 +304,15 @@ impl<'a> Standing<'a> {
         self.goes.is_none() && self.has_no_room(service)
     }
 
-    /// Whether it had no room before the release either, while other slots had.
-    fn never_had_room(&self, pass: &Pass<'_>, service: &Service, tasks: &SlotTasks<'_>) -> bool {
+    /// Whether it had no room before the release either.
+    fn never_had_room(&self, service: &Service, tasks: &SlotTasks<'_>) -> bool {
         let started = service.rollout.as_ref().map(|rollout| rollout.started);
+        let waited = || tasks.ended.iter().rev().take_while(|task| task.node.is_none());
         // Not for a release before that has failed: each new try would empty another node.
-        let was_sound = |task: &Task| {
-            service.release(task.template).is_some_and(|release| release.result == ReleaseResult::Done)
-                || tasks.ended.iter().all(|task| task.node.is_none())
-        };
-        let waited = |task: &&Task| task.node.is_none() && Some(task.created) < started && was_sound(task);
-        (self.goes.is_none() && self.is_refused() && tasks.ended.last().is_some_and(waited))
-            && has_others(pass, service)
+        let is_done =
+            |task: &&Task| service.release(task.template).is_some_and(|it| it.result == ReleaseResult::Done);
+        (self.goes.is_none() && self.is_refused() && waited().any(|task| Some(task.created) < started))
+            && (waited().any(|task| is_done(&task)) || waited().count() == tasks.ended.len())
     }
 
     /// Outside of rollouts: whether the task that is to stay has no node, because none can take it.
@@ -352,17 +351,21 @@ impl<'a> Standing<'a> {
 }
 
 /// Whether a rollout may go on without the slots that have no room: others have some, and of a
-/// replicated service more than it stops at a time. A way back goes on with any.
-fn has_others(pass: &Pass<'_>, service: &Service) -> bool {
+/// replicated service more than it stops at a time. A way back goes on with any. Canaries by number
+/// cannot be done without.
+pub(super) fn may_skip_unplaced(pass: &Pass<'_>, service: &Service) -> bool {
     let Some(rollout) = &service.rollout else { return false };
+    let is_global = service.spec.mode == Mode::Global;
     let is_placed = |task: &&Task| {
-        task.node.is_some() && (task.since >= rollout.started || !task.observed.state.is_terminal())
+        (task.node.is_some() && !is_on_lost_node(pass.store, task) && slots::wants(pass, service, task.slot))
+            && (task.since >= rollout.started || !task.observed.state.is_terminal())
     };
     let mut last = None;
     let placed = pass.store.replicas_of_service(service.id).filter(is_placed);
     let mut slots = placed.filter(|task| last.replace(task.slot) != Some(task.slot));
-    let is_any_enough = service.spec.mode == Mode::Global || rollout.state == RolloutState::RollingBack;
-    slots.nth(if is_any_enough { 0 } else { service.spec.update.parallelism.max(1) as usize }).is_some()
+    let is_any_enough = is_global || rollout.state == RolloutState::RollingBack;
+    let stopped = if is_any_enough { 0 } else { service.spec.update.parallelism.max(1) as usize };
+    (is_global || rollout.holding().is_none()) && slots.nth(stopped).is_some()
 }
 
 fn continues(service: &Service) -> bool {
