@@ -76,7 +76,8 @@ impl Failure {
         Self::error(format!("cannot {doing} {}: {error}", path.display()))
     }
 
-    /// As the failure of a command whose exit code 1 says that something differs: 2, as with diff(1).
+    /// As the failure of a command whose exit code 1 says that something differs: 2, as with
+    /// diff(1).
     pub fn of_comparison(self) -> Self {
         Self { code: if self.code == Code::ERROR { Code::INVALID } else { self.code }, ..self }
     }

@@ -42,7 +42,8 @@ pub fn print(text: impl AsRef<str>) {
     raw(&[printable(text.as_ref()).as_bytes(), b"\n"].concat());
 }
 
-/// Prints a line about one of several changes. The others are made whether or not somebody reads it.
+/// Prints a line about one of several changes. The others are made whether or not somebody reads
+/// it.
 pub fn step(text: impl AsRef<str>) {
     let _ = writeln!(io::stdout().lock(), "{}", printable(text.as_ref()));
 }

@@ -44,7 +44,8 @@ enum Standing {
 #[derive(Debug, Default)]
 pub(crate) struct Files {
     standings: BTreeMap<TaskId, Standing>,
-    /// Those that were there when a container could not be made or started, until they are kept anew.
+    /// Those that were there when a container could not be made or started, until they are kept
+    /// anew.
     doubted: BTreeSet<TaskId>,
 }
 
@@ -59,8 +60,8 @@ impl Files {
 }
 
 impl Files {
-    /// A container could not be made or started: perhaps because what it mounts is gone. It is asked for anew
-    /// if there is a manager to ask.
+    /// A container could not be made or started: perhaps because what it mounts is gone. It is
+    /// asked for anew if there is a manager to ask.
     pub(crate) fn doubt(&mut self, task: TaskId) {
         if matches!(self.standings.get(&task), Some(Standing::Kept)) {
             self.standings.remove(&task);

@@ -364,8 +364,8 @@ impl Control {
 }
 
 /// The services of which something is noted, in the order in which they get room that is short:
-/// services before jobs, so that an update does not lose its device to a queue; of those first the
-/// ones with a rollout, which have just freed their own room; then the oldest.
+/// services before jobs, so that an update does not lose its device to a queue; then those with a
+/// rollout, which have just freed their own room; then the oldest.
 /// A global one comes first, since its task can go nowhere else, unless that waits already: it
 /// would take what an update has freed for its own successor.
 fn in_turn(

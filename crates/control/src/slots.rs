@@ -56,8 +56,8 @@ pub(crate) fn wants(pass: &Pass<'_>, service: &Service, slot: Slot) -> bool {
     }
 }
 
-/// Whether a global service keeps its task on a node that only its newest constraints exclude: until
-/// their release is done, which may fail, and while the node is frozen.
+/// Whether a global service keeps its task on a node that only its newest constraints exclude:
+/// until their release is done, which may fail, and while the node is frozen.
 pub(crate) fn outlasts_release(pass: &mut Pass<'_>, service: &Service, slot: Slot) -> bool {
     let (Slot::Node(id), Some(rollout)) = (slot, &service.rollout) else { return false };
     let fits = |task: &Task| {
@@ -174,8 +174,9 @@ pub(crate) fn frozen(pass: &Pass<'_>, service: &Service, slot: Slot) -> Option<C
     nodes.filter_map(|node| pass.store.freeze_of(node, pass.now)).map(|(_, until)| until).max()
 }
 
-/// Whether a slot is among the first of its service: the lowest replicas, or the nodes that have the release and then the first
-/// that take a task. A rule without memory, so that every leader means the same ones, and a lost canary comes back as one.
+/// Whether a slot is among the first of its service: the lowest replicas, or the nodes that have
+/// the release and then the first that take a task. A rule without memory, so that every leader
+/// means the same ones, and a lost canary comes back as one.
 fn is_canary(pass: &Pass<'_>, service: &Service, policy: &CanaryPolicy, slot: Slot) -> bool {
     match (service.spec.mode, slot) {
         (Mode::Replicated(replicas), Slot::Replica(number)) => {
@@ -217,7 +218,8 @@ pub(crate) fn version_for(
 ) -> TemplateVersion {
     let kept = |version: &TemplateVersion| service.templates.contains_key(version);
     let rollout = service.rollout.as_ref();
-    // Not what a slot had that was empty when the rollout began, nor a canary that has gone elsewhere.
+    // Not what a slot had that was empty when the rollout began, nor a canary that has gone
+    // elsewhere.
     let is_own = |task: &&Task| {
         let has_ended_in = |it: &Rollout| {
             !it.is_paused_rollback()

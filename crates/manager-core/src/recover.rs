@@ -199,9 +199,9 @@ impl Manager {
         self.is_from_before(fence) && begun.any(|task| told.iter().all(|report| report.task != task.id))
     }
 
-    /// A node has a volume whose one writer the state knows elsewhere, and it did not have it at the
-    /// backup, or got a replica for it since: it was moved, or has failed over. Its old home must
-    /// not be believed.
+    /// A node has a volume whose one writer the state knows elsewhere, and it did not have it at
+    /// the backup, or got a replica for it since: it was moved, or has failed over. Its old home
+    /// must not be believed.
     pub(crate) fn doubt_homes(&mut self, node: NodeId, hello: &Hello) {
         if !self.is_from_before(hello.fence) {
             return;

@@ -223,8 +223,8 @@ pub struct Inheritance {
     pub unconfirmed: Option<Unconfirmed>,
 }
 
-/// What wrote to a volume when the managers' state was made, and may have been replaced since. A task
-/// of the same container does not start on that node.
+/// What wrote to a volume when the managers' state was made, and may have been replaced since. A
+/// task of the same container does not start on that node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Unconfirmed {

@@ -44,8 +44,8 @@ const NAMED_NODES: usize = 5;
 /// job's answer as for a replica's, and hours of work must not end with a link cut for seconds.
 const SILENCE: Duration = Duration::from_secs(30);
 
-/// When a job's task on a node that is down is given up, if that is after `now`. One that has not begun
-/// to run and can go elsewhere is not waited for.
+/// When a job's task on a node that is down is given up, if that is after `now`. One that has not
+/// begun to run and can go elsewhere is not waited for.
 pub(crate) fn given_up_at(store: &Store, task: &Task, now: ClusterTime) -> Option<ClusterTime> {
     let stays = matches!(task.slot, Slot::Node(_)) || store.service(task.service).is_some_and(runs_once);
     let is_worth_it = task.observed.state == TaskState::Running || (stays && task.is_active());
@@ -115,8 +115,8 @@ pub(crate) fn runs_once(service: &Service) -> bool {
     service.spec.job.as_ref().is_some_and(|job| job.on_lost == OnLost::Fail)
 }
 
-/// Whether a task of such a job may have begun. Its slot is never left out: it would begin again when
-/// its node takes tasks again.
+/// Whether a task of such a job may have begun. Its slot is never left out: it would begin again
+/// when its node takes tasks again.
 fn is_begun_once(service: &Service, task: &Task) -> bool {
     runs_once(service) && task.is_active() && task.node.is_some()
 }

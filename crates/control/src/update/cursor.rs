@@ -104,8 +104,8 @@ pub(super) fn renewed(pass: &Pass<'_>, service: &Service, slots: usize) -> Optio
         .then(|| Next::Change(Rollout { deadline: Some(deadline), ..rollout.clone() }))
 }
 
-/// A release that fits on no node, however empty, would stop a global service and be done, or stop a
-/// replica for a successor that never comes.
+/// A release that fits on no node, however empty, would stop a global service and be done, or stop
+/// a replica for a successor that never comes.
 pub(super) fn nowhere(pass: &Pass<'_>, service: &Service) -> Option<Next> {
     let rollout = service.rollout.as_ref().filter(|rollout| rollout.state == RolloutState::Updating)?;
     let (store, template, is_global) =

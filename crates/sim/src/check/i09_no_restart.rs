@@ -167,7 +167,8 @@ pub(crate) fn note_health(told: &mut BTreeMap<String, Health>, event: &Input) {
     }
 }
 
-/// Whether a global service's task is on a node that only the constraints of an open release exclude.
+/// Whether a global service's task is on a node that only the constraints of an open release
+/// exclude.
 pub(super) fn outlasts_release(task: &Task, service: &Service, state: &Store) -> bool {
     let is_open = |rollout: &Rollout| rollout.state.is_open() && rollout.state != RolloutState::RollingBack;
     let node = task.node.and_then(|node| state.node(node)).filter(|_| matches!(task.slot, Slot::Node(_)));

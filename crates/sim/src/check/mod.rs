@@ -171,7 +171,8 @@ impl Checks {
 }
 
 impl World {
-    /// The managers are restored from a backup: what the former ones committed after it binds nobody.
+    /// The managers are restored from a backup: what the former ones committed after it binds
+    /// nobody.
     pub(crate) fn forget_managers(&mut self) {
         self.give_up_fills();
         let old = std::mem::replace(&mut self.checks, Checks::new());
