@@ -312,7 +312,7 @@ impl<'a> Standing<'a> {
         let is_done =
             |task: &&Task| service.release(task.template).is_some_and(|it| it.result == ReleaseResult::Done);
         (self.goes.is_none() && self.is_refused() && waited().any(|task| Some(task.created) < started))
-            && (waited().any(|task| is_done(&task)) || waited().count() == tasks.ended.len())
+            && (waited().any(is_done) || waited().count() == tasks.ended.len())
     }
 
     /// Outside of rollouts: whether the task that is to stay has no node, because none can take it.
