@@ -1,7 +1,7 @@
 //! Jobs and crons: each slot completes once, no more run at a time than may, every job ends within its bound and stays ended; each time of
 //! a cron is decided on once, makes at most one job, and makes one when its policy says so.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use model::{
     cron::{Cron, CronRun, Overlap, RunState},
@@ -23,6 +23,8 @@ use crate::{
 /// From a deadline, or the time of a cron, to its decision: an election and a slow disk, while nothing else is disturbed.
 const SLACK: Time = 10 * SEC;
 const MINUTE: u64 = 60_000_000;
+/// A time of a cron waits so long for the run before, if its deadline is that near.
+const MAKES_WAY: Duration = Duration::from_secs(30);
 
 /// What is remembered of what may be forgotten.
 #[derive(Debug, Default)]
@@ -110,13 +112,18 @@ impl World {
         }
         let Some(store) = self.checks.frontier() else { return };
         // Judged by the cluster's own time as well: it may be behind, where nothing is committed.
-        let slack = std::time::Duration::from_nanos(SLACK);
+        let slack = Duration::from_nanos(SLACK);
         let late = store.services().find_map(|service| {
             let status = service.job.as_ref().filter(|status| !status.is_over() && !service.removing)?;
             (status.deadline + slack < store.time()).then(|| service.spec.name.clone())
         });
         let asleep = store.crons().find_map(|cron| {
-            cron.next.filter(|next| *next + slack < store.time()).map(|_| cron.spec.name.clone())
+            let due = cron.next?;
+            let mut jobs =
+                cron.runs.iter().filter_map(|run| store.service(run.job.as_ref()?.0)?.job.as_ref());
+            let ends = jobs.any(|job| job.deadline < due + MAKES_WAY && due < job.deadline + MAKES_WAY);
+            let waits = if ends && cron.spec.overlap == Overlap::Forbid { MAKES_WAY } else { Duration::ZERO };
+            (due + waits + slack < store.time()).then(|| cron.spec.name.clone())
         });
         if let Some(name) = late {
             self.violate("J1", format!("job {name} goes on beyond its deadline"), vec![name]);
@@ -180,7 +187,7 @@ fn runs(cron: &Cron) -> Option<String> {
             return None;
         }
         match run.job {
-            Some(_) if late > patience + std::time::Duration::from_nanos(SLACK) => {
+            Some(_) if late > patience + Duration::from_nanos(SLACK) => {
                 Some(format!("{} ran {late:?} late", run.due))
             }
             None if skipped && late < patience => Some(format!("{} was left out, {late:?} late", run.due)),
