@@ -30,7 +30,7 @@ pub async fn run(session: &Session, rebalance: Rebalance) -> Result<Code, Failur
     session.print(&moved, || {
         if moved.is_empty() {
             return "no replica can move to a better place. Left alone are those that stop before their successor starts, keep data on \
-                their node, have a --placement-pref, or are being released or frozen; orchctl service update --force places them anew".to_owned();
+                their node, have a --placement-pref, or are being released or frozen".to_owned();
         }
         let mut table = Table::new(["REPLICA", "FROM", "TO"]);
         for one in &moved {
