@@ -8,6 +8,8 @@ use std::time::Duration;
 
 use model::{
     id::NodeId,
+    job::OnLost,
+    service::Service,
     task::{Inheritance, Task, TaskState},
     time::ClusterTime,
 };
@@ -20,6 +22,11 @@ const FIRST_DELAY: Duration = Duration::from_secs(1);
 const LONGEST_DELAY: Duration = Duration::from_secs(60);
 /// Nodes remembered as having rejected the slot.
 const MAX_AVOIDED: usize = 5;
+
+/// Whether it is a job that fails rather than begin a slot again.
+pub(crate) fn runs_once(service: &Service) -> bool {
+    service.spec.job.as_ref().is_some_and(|job| job.on_lost == OnLost::Fail)
+}
 
 /// What a new task of a slot inherits from the slot's newest one, of the same template.
 pub(crate) fn inherit(previous: &Task) -> Inheritance {

@@ -12,7 +12,7 @@ use store::Store;
 use crate::{
     enforce,
     home::{self, Home},
-    reconcile::job::runs_once,
+    restart::runs_once,
     scheduler::{
         Batch, Want, lack,
         nodes::Nodes,

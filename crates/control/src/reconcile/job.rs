@@ -28,7 +28,8 @@ use super::{
 use crate::{
     enforce,
     pass::{Fill, Key, Pass},
-    reap, restart,
+    reap,
+    restart::{self, runs_once},
     slots::{read, wanted, wants},
     words,
 };
@@ -108,11 +109,6 @@ fn slots<'a>(pass: &Pass<'a>, service: &Service) -> Vec<(Slot, SlotTasks<'a>)> {
     slots.sort_unstable();
     slots.dedup();
     slots.into_iter().map(|slot| (slot, read(pass, service, slot))).collect()
-}
-
-/// Whether it is a job that fails rather than begin a slot again.
-pub(crate) fn runs_once(service: &Service) -> bool {
-    service.spec.job.as_ref().is_some_and(|job| job.on_lost == OnLost::Fail)
 }
 
 /// Whether a task of such a job may have begun. Its slot is never left out: it would begin again
