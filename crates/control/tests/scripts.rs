@@ -86,9 +86,10 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
     match words {
         ["node", name, options @ ..] => add_node(world, name, options, at),
         ["fetching"] => (world.control, world.fetches) = (control::Control::with_fetches(), true),
-        ["fetched"] => {
+        [word @ ("fetched" | "unfetchable")] => {
+            let outcome = if *word == "fetched" { Ok(world.now) } else { Err("no such image".to_owned()) };
             for fetch in world.control.fetches().open(&world.store) {
-                world.control.fetches().settled(fetch, Ok(world.now));
+                world.control.fetches().settled(fetch, outcome.clone());
                 world.control.mark(&store::Change::Service(fetch.service));
             }
         }

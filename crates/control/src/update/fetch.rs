@@ -14,8 +14,9 @@
 //! A replica that a rollout has passed over, as on a workstation that was off, is held in the same
 //! way. There is no release to fail any more, so it runs on and its node is asked again and again.
 //!
-//! Not here: start-first, whose successors fetch while the old ones serve; replicas that neither
-//! run nor start, or leave their node: to wait would not help them.
+//! Not here: start-first, whose successors fetch while the old ones serve, unless one needs the
+//! room of the old one; replicas that neither run nor start, or leave their node: to wait would
+//! not help them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -69,10 +70,13 @@ pub(super) fn judge(pass: &mut Pass<'_>, service: &Service, standings: &mut [Sta
     let wanted = |standing: &Standing<'_>| wanted(pass, service, standing);
     let fetches: BTreeSet<Fetch> = standings.iter().filter_map(wanted).collect();
     for standing in &mut *standings {
-        if service.is_rolled_out() {
+        if service.is_rolled_out() || standing.needs_its_room {
             standing.awaits_node =
                 wanted(standing).is_some_and(|fetch| !pass.fetches.has(service, fetch.node));
-        } else if let Some((node, why)) = wanted_refusal(pass, service, standing) {
+        }
+        if !service.is_rolled_out()
+            && let Some((node, why)) = wanted_refusal(pass, service, standing)
+        {
             let name = words::node_name(pass.store, node);
             let image = &service.spec.template.container.image;
             let why = match why.starts_with(BIND_MISSING) {
@@ -97,7 +101,8 @@ fn wanted_refusal(pass: &Pass<'_>, service: &Service, standing: &Standing<'_>) -
 fn wanted(pass: &Pass<'_>, service: &Service, standing: &Standing<'_>) -> Option<Fetch> {
     let rollout = service.rollout.as_ref().filter(|rollout| rollout.state != RolloutState::Paused)?;
     // Slots that wait for the hook or the canaries too: their turn comes, and what is refused there is known before.
-    let left = standing.excluded || standing.leaves || standing.frozen.is_some();
+    let is_left_alone = standing.excluded && !standing.needs_its_room;
+    let left = is_left_alone || standing.leaves || standing.frozen.is_some();
     // A workstation that has just come back is still starting its containers.
     let runs = |task: &&Task| match service.is_rolled_out() {
         true => !pass.store.is_current(task) && !task.moves,
@@ -114,7 +119,7 @@ fn wanted(pass: &Pass<'_>, service: &Service, standing: &Standing<'_>) -> Option
     };
     let fetch = Fetch { service: service.id, template: rollout.target, begun: rollout.begun(), node };
     let is_new = || image(old.template) != image(rollout.target) || !fetch.binds(pass.store).is_empty();
-    (!service.spec.order().start_first && is_new()).then_some(fetch)
+    ((!service.spec.order().start_first || standing.needs_its_room) && is_new()).then_some(fetch)
 }
 
 /// Whether a slot's node is asked for the image once more before its replica is stopped.

@@ -41,7 +41,7 @@ use model::{
     command::Decision,
     compat,
     node::Node,
-    service::{Mode, Service, UpdateOrder},
+    service::{Mode, Service},
     task::Task,
 };
 
@@ -54,7 +54,6 @@ use crate::{
         global,
         slot::{is_on_lost_node, node_of},
     },
-    room,
     slots::{self, is_under_way},
     standby,
 };
@@ -171,9 +170,7 @@ fn finish_pairs(pass: &mut Pass<'_>, service: &Service, standings: &[Standing<'_
         let leaves = enforce::must_leave(pass.store, service, old);
         let overdue = leaves.is_some() && standing.stays.is_some() && standing.overdue;
         let idle = old.node.is_none() && standing.stays.is_some();
-        // What is only better off elsewhere stays until it is there.
-        let yields = !old.moves && yields(pass, service, standing);
-        let nowhere = (leaves.is_some() && standing.has_no_room(service)) || yields;
+        let nowhere = (leaves.is_some() && standing.has_no_room(service)) || yields(pass, service, standing);
         let successor = standing.stays.filter(|_| succeeded && leaves.is_none() && !old.moves);
         if successor.is_some_and(|successor| standby::park(pass, service, old, successor)) {
             continue;
@@ -184,21 +181,13 @@ fn finish_pairs(pass: &mut Pass<'_>, service: &Service, standings: &[Standing<'_
     }
 }
 
-/// Whether the successor has no room but the old one's, and nobody insisted on start-first: as with
-/// stop-first the old one goes.
+/// Whether the old replica goes first, as with stop-first, for a successor that needs its room.
 fn yields(pass: &Pass<'_>, service: &Service, standing: &Standing<'_>) -> bool {
-    let refused = standing.stays.filter(|task| {
-        task.node.is_none() && task.pending.as_ref().is_some_and(|reason| !reason.filters.is_empty())
-    });
     // What is on its way out makes room without costing a replica.
     let leaving = |task: &Task| !task.desired.has_container() && task.may_have_container();
     let mut others =
         pass.store.replicas_of_service(service.id).filter(|task| !is_on_lost_node(pass.store, task));
-    service.spec.update.order == UpdateOrder::Auto
-        && refused.is_some()
-        && !others.any(leaving)
-        && (standing.goes.and_then(|old| node_of(pass.store, old)))
-            .is_some_and(|node| room::fits_in_their_place(pass.store, service, node))
+    standing.needs_its_room && !standing.awaits_node && !others.any(leaving)
 }
 
 /// Starts replacements within the budget: unhealthy replicas first, then drained ones, then by slot.

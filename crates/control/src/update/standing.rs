@@ -2,7 +2,7 @@
 
 use model::{
     node::NodeClass,
-    service::{FailureAction, Mode, ReleaseResult, Rollout, RolloutState, Service, Slot},
+    service::{FailureAction, Mode, ReleaseResult, Rollout, RolloutState, Service, Slot, UpdateOrder},
     task::{Attempt, DesiredState, Health, Task, TaskState},
     time::ClusterTime,
 };
@@ -14,7 +14,7 @@ use crate::{
     enforce,
     pass::Pass,
     reconcile::slot::{SlotTasks, is_healthy, is_on_lost_node, node_of},
-    restart,
+    restart, room,
     slots::{self, frozen, is_outdated, is_under_way, keeps_its_own, wants_to_move},
     words,
 };
@@ -63,8 +63,10 @@ pub(super) struct Standing<'a> {
     pub(super) held: bool,
     /// The rollout waits for the end of a freeze here.
     pub(super) frozen: Option<ClusterTime>,
-    /// Its node cannot run its successor yet: the agent is too old, or the rollout has ended without
-    /// it and the node lacks the new image.
+    /// The successor has no room but the old replica's, and nobody insisted on start-first.
+    pub(super) needs_its_room: bool,
+    /// Its node cannot run its successor yet: the agent is too old, or the node lacks the new image
+    /// and no waiting rollout holds the slot.
     pub(super) awaits_node: bool,
     /// Not counted because its new template did not become healthy here.
     given_up: bool,
@@ -118,6 +120,7 @@ impl<'a> Standing<'a> {
             excluded: false,
             held: is_under_way(service) && keeps_its_own(pass, service, slot),
             frozen: frozen(pass, service, slot),
+            needs_its_room: goes.zip(stays).is_some_and(|pair| needs_its_room(pass, service, pair)),
             awaits_node: false,
             given_up: false,
             overdue: false,
@@ -178,7 +181,8 @@ impl<'a> Standing<'a> {
         let rollout = service.rollout.as_ref().filter(|_| is_under_way(service));
         // What was paused has its whole time again when it goes on.
         let began = rollout.map(|rollout| rollout.resumed.unwrap_or(rollout.started)).unwrap_or_default();
-        self.expect_by(pass, self.begun(tasks, task).max(began) + service.spec.healthy_within());
+        let begun = self.begun(tasks, task).max(began).max(room_since(service, tasks, task));
+        self.expect_by(pass, begun + service.spec.healthy_within());
         self.failure = self.failure_of(pass, service, task);
         self.old_failure = self.held || rollout.is_some_and(|rollout| task.created < rollout.started);
     }
@@ -321,8 +325,7 @@ impl<'a> Standing<'a> {
     }
 
     pub(super) fn is_refused(&self) -> bool {
-        let refused = |task: &Task| task.pending.as_ref().is_some_and(|reason| !reason.filters.is_empty());
-        !self.acted && self.stays.is_some_and(|task| task.node.is_none() && refused(task))
+        !self.acted && self.stays.is_some_and(fits_nowhere)
     }
 
     /// Whether its replacement may begin. Where an update was given up the old task goes on, but not on a node that it must
@@ -366,6 +369,32 @@ pub(super) fn may_skip_unplaced(pass: &Pass<'_>, service: &Service) -> bool {
     let is_any_enough = is_global || rollout.state == RolloutState::RollingBack;
     let stopped = if is_any_enough { 0 } else { service.spec.update.parallelism.max(1) as usize };
     (is_global || rollout.holding().is_none()) && slots.nth(stopped).is_some()
+}
+
+/// When a replica that was stopped to make room for this one was gone, or will be at the latest.
+fn room_since(service: &Service, tasks: &SlotTasks<'_>, task: &Task) -> ClusterTime {
+    let is_before = |old: &&Task| old.created < task.created && old.template != task.template;
+    let gone = |old: &Task| match service.template_of(old.template).filter(|_| old.may_have_container()) {
+        Some(template) => old.since + bound::stops_within(template),
+        None => old.since,
+    };
+    let old = tasks.stopping.iter().chain(&tasks.ended).copied().filter(is_before);
+    old.filter(|_| task.healthy_since.is_none() && task.observed.restarts == 0)
+        .map(gone)
+        .max()
+        .unwrap_or_default()
+}
+
+fn fits_nowhere(task: &Task) -> bool {
+    task.node.is_none() && task.pending.as_ref().is_some_and(|reason| !reason.filters.is_empty())
+}
+
+fn needs_its_room(pass: &Pass<'_>, service: &Service, (old, new): (&Task, &Task)) -> bool {
+    // What is only better off elsewhere stays until it is there.
+    service.spec.update.order == UpdateOrder::Auto
+        && !old.moves
+        && fits_nowhere(new)
+        && node_of(pass.store, old).is_some_and(|node| room::fits_in_their_place(pass.store, service, node))
 }
 
 fn continues(service: &Service) -> bool {
