@@ -679,10 +679,26 @@ fn holds_rollout(store: &Store, service: &Service) -> String {
     let unfit = store
         .tasks_of_service(service.id)
         .find(|task| task.is_active() && !is_healthy(store, task) && !is_on_lost_node(store, task));
-    unfit.map_or_else(String::new, |task| {
-        let slot = slot_name(store, task.slot);
-        format!("; waits for slot {slot} to be healthy: it is {}{}", task.observed.state, with_cause(task))
-    })
+    unfit.map_or_else(
+        || held_by_pause(store, service).unwrap_or_default(),
+        |task| {
+            let slot = slot_name(store, task.slot);
+            format!(
+                "; waits for slot {slot} to be healthy: it is {}{}",
+                task.observed.state,
+                with_cause(task)
+            )
+        },
+    )
+}
+
+/// The paused node that has all replicas which are still to be replaced, or the first of several.
+fn held_by_pause(store: &Store, service: &Service) -> Option<String> {
+    let behind =
+        store.replicas_of_service(service.id).filter(|task| task.is_active() && !store.is_current(task));
+    let paused = |task| node_of(store, task).filter(|node| node.spec.availability == Availability::Pause);
+    let host = &behind.map(paused).collect::<Option<Vec<_>>>()?.first()?.facts.hostname;
+    Some(format!("; node {host} is paused and takes no successor: `orchctl node activate {host}`"))
 }
 
 /// The freeze that keeps a replica from the newest release.

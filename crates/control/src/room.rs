@@ -14,7 +14,7 @@ use crate::{
     home::{self, Home},
     restart::runs_once,
     scheduler::{
-        Batch, Want, lack,
+        Batch, Want, fits, lack,
         nodes::Nodes,
         view::{built, follow},
     },
@@ -111,6 +111,16 @@ pub(crate) fn fits_in_their_place(store: &Store, service: &Service, node: &Node)
     }
     let want = Want { service, version: service.template, only: Some(node.id), avoid: &[], hook: false };
     lack(&mut nodes, want, node.id).is_none()
+}
+
+/// Whether some node would take a replica of the newest template in this slot now.
+pub(crate) fn has_place(store: &Store, nodes: &mut Nodes, service: &Service, slot: Slot) -> bool {
+    let want = Want { service, version: service.template, only: None, avoid: &[], hook: false };
+    match home::of(store, service, &service.spec.template, slot) {
+        Home::At { node, .. } => store.node(node).is_some() && lack(nodes, want, node).is_none(),
+        Home::Open { .. } => fits(nodes, want),
+        Home::Unclear { .. } | Home::Apart { .. } => false,
+    }
 }
 
 /// Whether a node has as much memory and CPU as a template reserves, whatever runs there. One

@@ -148,6 +148,11 @@ fn place_on(
     Ok((task, only))
 }
 
+/// Whether any node would take a task.
+pub(crate) fn fits(nodes: &mut Nodes, want: Want<'_>) -> bool {
+    !filtered(nodes, want, None).nodes.is_empty()
+}
+
 /// The first thing that a node lacks for a task; `None`: it would take it.
 pub(crate) fn lack(nodes: &mut Nodes, want: Want<'_>, node: NodeId) -> Option<String> {
     let number = nodes.number(node)?;

@@ -44,9 +44,13 @@ pub(super) fn next(service: &Service, standings: &[Standing<'_>], now: ClusterTi
             (None, Some(_)) => hold(service, rollout, standings, now),
             // Done, it would come to that node later without a fetch before and a way back after.
             (None, None) if is_untried(service, rollout, standings) => match is_late(rollout, now) {
-                true => {
-                    give_up(service, rollout, standings, "no replica has run it: their node is down", now)
-                }
+                true => give_up(
+                    service,
+                    rollout,
+                    standings,
+                    "no replica has run it: their node is down or paused",
+                    now,
+                ),
                 false => Next::Wait(None),
             },
             (None, None) => Next::Change(end(rollout, standings, now)),
@@ -68,8 +72,8 @@ pub(super) fn next(service: &Service, standings: &[Standing<'_>], now: ClusterTi
     }
 }
 
-/// Whether all replicas still are of the release before, on servers that are down. Nobody waits
-/// for workstations, which are off for the night, or for the nodes of a global service.
+/// Whether all replicas still are of the release before, on servers that are down or paused.
+/// Nobody waits for workstations, which are off for the night, or for the nodes of a global service.
 fn is_untried(service: &Service, rollout: &Rollout, standings: &[Standing<'_>]) -> bool {
     let is_behind = |standing: &Standing<'_>| {
         standing.excluded && standing.failure.is_none() && standing.goes_from_server

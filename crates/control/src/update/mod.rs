@@ -10,7 +10,7 @@
 //! stops one before its successor is good, unless it must leave its node and no node can take the successor. A replica that
 //! is not healthy is replaced first and costs nothing. What a lost node last said counts as not healthy.
 //!
-//! Not counted in N, or one dead machine would hold an update for ever: slots whose node is down and that no other node can
+//! Not counted in N, or one dead machine would hold an update for ever: slots whose node is down or paused and that no other node can
 //! take, slots that had no room before the rollout either, slots that were given up under
 //! `continue`, and, for drains, slots whose task no node can take, that failed for good or have not
 //! become healthy within the progress deadline.
@@ -40,7 +40,7 @@ mod standing;
 use model::{
     command::Decision,
     compat,
-    node::Node,
+    node::{Availability, Node},
     service::{Mode, Service},
     task::Task,
 };
@@ -54,6 +54,7 @@ use crate::{
         global,
         slot::{is_on_lost_node, node_of},
     },
+    room,
     slots::{self, is_under_way},
     standby,
 };
@@ -69,6 +70,7 @@ pub(crate) fn advance(pass: &mut Pass<'_>, service: &Service) {
         slots.into_iter().map(|slot| Standing::judge(pass, service, slot, may_skip)).collect();
     fetch::judge(pass, service, &mut standings);
     keep_on_old_agents(pass, service, &mut standings);
+    keep_on_paused_nodes(pass, service, &mut standings);
     tolerate(service, &mut standings);
     for at in standings.iter().flat_map(|standing| [standing.next_look, standing.frozen]).flatten() {
         pass.wake(at, Key::Service(service.id));
@@ -136,6 +138,23 @@ fn keep_on_old_agents(pass: &Pass<'_>, service: &Service, standings: &mut [Stand
             let host = &node.facts.hostname;
             let why = format!("the agent of node {host} is too old for {what}: orchctl upgrade");
             standing.fail_ahead(service, why);
+        }
+    }
+}
+
+/// A paused node would not take the successor of a replica that is stopped there. Unless another
+/// one would, the replica is passed over like one whose node is down.
+fn keep_on_paused_nodes(pass: &mut Pass<'_>, service: &Service, standings: &mut [Standing<'_>]) {
+    let store = pass.store;
+    for standing in standings.iter_mut().filter(|standing| standing.is_stopped_first(service)) {
+        let node = standing.goes.and_then(|old| node_of(store, old));
+        if node.is_some_and(|node| node.spec.availability == Availability::Pause)
+            && !room::has_place(store, pass.nodes, service, standing.slot)
+        {
+            standing.awaits_node = true;
+            // One that is not healthy still counts against the others.
+            standing.excluded |= standing.healthy;
+            pass.wait(service.id, standing.slot);
         }
     }
 }

@@ -65,8 +65,8 @@ pub(super) struct Standing<'a> {
     pub(super) frozen: Option<ClusterTime>,
     /// The successor has no room but the old replica's, and nobody insisted on start-first.
     pub(super) needs_its_room: bool,
-    /// Its node cannot run its successor yet: the agent is too old, or the node lacks the new image
-    /// and no waiting rollout holds the slot.
+    /// Its node cannot run its successor yet: it is paused, its agent is too old, or it lacks the
+    /// new image and no waiting rollout holds the slot.
     pub(super) awaits_node: bool,
     /// Not counted because its new template did not become healthy here.
     given_up: bool,
@@ -342,6 +342,13 @@ impl<'a> Standing<'a> {
             && !self.completed
             && !self.acted
             && takes_new(pass, service, self)
+    }
+
+    /// Whether a replica that may stay on its node is next stopped for a successor yet to be made.
+    pub(super) fn is_stopped_first(&self, service: &Service) -> bool {
+        (self.goes.is_some() && self.stays.is_none() && !self.leaves && !self.acted)
+            && service.spec.mode != Mode::Global
+            && !(service.spec.order().start_first && self.healthy)
     }
 
     /// Fails the slot before its replica is stopped; under `continue` it is given up.
