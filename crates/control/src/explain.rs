@@ -643,12 +643,17 @@ fn rollout_sentence(store: &Store, service: &Service) -> Option<String> {
         )),
         RolloutState::AwaitingPromotion => {
             let soak = rollout.holding().filter(|policy| policy.promotion == Promotion::Automatic);
+            let has_it = |task: &Task| task.is_active() && store.is_current(task);
+            let canaries = match store.replicas_of_service(service.id).any(has_it) {
+                true => "its canaries are good",
+                false => "its canaries were good, and none runs now",
+            };
             Some(match soak {
                 Some(policy) => {
                     let left = (rollout.since + policy.soak).since(store.time()).as_secs();
-                    format!("its canaries are good: {behind} tasks follow in {left} s if they stay so")
+                    format!("{canaries}: {behind} tasks follow in {left} s if they stay so")
                 }
-                None => format!("its canaries are good: {behind} tasks wait for `orchctl deploy promote`"),
+                None => format!("{canaries}: {behind} tasks wait for `orchctl deploy promote`"),
             })
         }
         RolloutState::Done | RolloutState::RolledBack => {
