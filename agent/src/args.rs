@@ -62,7 +62,8 @@ pub struct Join {
     /// Where the agent keeps its identity and memory.
     #[arg(long, default_value = DEFAULT_DIR)]
     pub dir: PathBuf,
-    /// A label for placement constraints; may be repeated.
+    /// A label for constraints on `engine.labels.KEY`; may be repeated. Those of `node.labels.KEY`
+    /// and of freezes come from the token, or from `orchctl node update`.
     #[arg(long = "label", value_name = "KEY=VALUE", value_parser = parse_label)]
     pub labels: Vec<(String, String)>,
     /// The host name to report instead of the machine's own.
