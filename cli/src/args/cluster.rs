@@ -137,7 +137,7 @@ pub struct NodeUpdate {
     /// Whether it takes tasks
     #[arg(long, value_enum)]
     pub availability: Option<AvailabilityArg>,
-    /// How patient the managers are with its silence
+    /// A workstation may be silent for longer, and does not answer on published ports
     #[arg(long, value_enum)]
     pub class: Option<ClassArg>,
     /// Set a label

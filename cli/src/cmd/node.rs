@@ -2,7 +2,7 @@
 
 use model::{
     id::NodeId,
-    node::{Availability, Node, NodeState, Patience},
+    node::{Availability, Node, NodeClass, NodeState, Patience},
     request::{ClusterStatus, NodeChange, NodeView, Request, ServiceRow},
     task::Task,
 };
@@ -117,8 +117,16 @@ async fn change(
         wait_until_empty(session, client, id, index, flags).await?;
     }
     let view = get_node(client, id.to_string()).await?;
+    let host = &facts.hostname;
     if drains {
-        tell_of_volumes(client, &view).await?;
+        for volume in used_volumes(client, &view).await? {
+            output::note(format!(
+                "volume {volume} stays on {host}; to another node, with the services that use it: orchctl volume move {volume} --to NODE"
+            ));
+        }
+    }
+    if (spec.class, view.node.spec.class) == (NodeClass::Server, NodeClass::Workstation) {
+        output::warn(format!("{host} does not answer on published ports any more: only servers do"));
     }
     session.print(&view, || if flags.quiet { id.to_string() } else { sentence(&view) });
     Ok(Code::DONE)
@@ -137,24 +145,18 @@ async fn wait_until_empty(
     waited
 }
 
-/// Services wait for a drained node that has their data.
-async fn tell_of_volumes(client: &Client, view: &NodeView) -> Result<(), Failure> {
+/// The volumes at home on a node that services mount: these wait for it when it is drained or gone.
+async fn used_volumes(client: &Client, view: &NodeView) -> Result<Vec<String>, Failure> {
     if view.node.facts.volumes.is_empty() {
-        return Ok(());
+        return Ok(Vec::new());
     }
     let services: Vec<ServiceRow> = client.ask(Request::ListServices).await?;
     let users = volume::users(&services);
-    let host = &view.node.facts.hostname;
     let homes = client.ask::<ClusterStatus>(Request::GetStatus).await?.settings.volume_homes;
     let is_used = |volume: &&String| {
         users.contains_key(*volume) && homes.get(*volume).is_none_or(|home| *home == view.node.id)
     };
-    for volume in view.node.facts.volumes.iter().filter(is_used) {
-        output::note(format!(
-            "volume {volume} stays on {host}; to another node, with the services that use it: orchctl volume move {volume} --to NODE"
-        ));
-    }
-    Ok(())
+    Ok(view.node.facts.volumes.iter().filter(is_used).cloned().collect())
 }
 
 fn sentence(view: &NodeView) -> String {
@@ -176,6 +178,7 @@ async fn remove(session: &Session, client: &Client, nodes: &[String], force: boo
         views.push(get_node(client, node.clone()).await?);
     }
     for (name, view) in nodes.iter().zip(views) {
+        let volumes = used_volumes(client, &view).await?;
         client.change(Request::RemoveNode { node: view.node.id.to_string(), force }).await?;
         if !session.global.json {
             output::step(name);
@@ -186,6 +189,12 @@ async fn remove(session: &Session, client: &Client, nodes: &[String], force: boo
                 "{name} had the labels {}, by which constraints and freezes chose it; a machine that joins in its place \
                  has none of them",
                 rows::pairs(&spec.labels)
+            ));
+        }
+        for volume in volumes {
+            output::warn(format!(
+                "volume {volume} was on {name}, whose disk still has it. What mounts it waits for orchctl volume restore, \
+                 or for orchctl volume set-home {volume} NODE"
             ));
         }
         if view.tasks.iter().any(Task::may_have_container) && view.node.state == NodeState::Ready {

@@ -16,7 +16,7 @@ use model::{
     identity::{Identity, JoinRole},
     item::ItemKind,
     network::{NetworkSpec, base_of},
-    node::{Availability, Node, NodeSpec},
+    node::{Availability, Node, NodeSpec, NodeState},
     reads,
     registry::DefaultRegistry,
     request::{ApiError, ErrorCode, NodeChange, Reply, Request, Response},
@@ -207,7 +207,12 @@ impl Manager {
                 self.update_node(&node, &change)?
             }
             Request::RemoveNode { node, force } => {
-                Command::RemoveNode { id: self.store.resolve_node(&node)?.id, force }
+                let node = self.store.resolve_node(&node)?;
+                if node.state == NodeState::Ready && node.spec.availability != Availability::Drain {
+                    let hint = "Drain it first, with --despite-freeze REASON";
+                    self.not_frozen(std::iter::once(node.id), hint)?;
+                }
+                Command::RemoveNode { id: node.id, force }
             }
             Request::CreateNetwork(spec) => self.network(spec)?,
             Request::RemoveNetwork(network) => self.remove_network(&network)?,

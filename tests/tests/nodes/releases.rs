@@ -322,6 +322,7 @@ fn frozen_node_is_left_alone_until_its_freeze_ends_or_somebody_says_why_not() {
         assert!(changed.code == 6 && changed.err.contains(why), "{}", changed.all());
     }
     site.ok(&["node", "update", "--label-add", "room=12", node]);
+    assert_eq!(site.cluster.ctl().say(&["node", "rm", "--force", node]).code, 6);
 
     let queued = site.deploy(MIMIC_2, &["--at-next-window"]);
     assert!(queued.code == 0 && queued.out.contains("frozen"), "{}", queued.all());
