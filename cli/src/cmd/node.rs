@@ -95,7 +95,9 @@ fn from_flags(update: NodeUpdate) -> Result<NodeChange, Failure> {
             "nothing to change: give --availability, --class, --label-add, --label-rm or --resource",
         ));
     }
-    Ok(change)
+    // As with `docker node update`, a drain by this command is not refused.
+    let if_room = !update.force && change.availability != Some(Availability::Drain);
+    Ok(NodeChange { if_room, ..change })
 }
 
 async fn change(

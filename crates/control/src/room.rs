@@ -33,13 +33,19 @@ pub struct Stuck {
     pub why: String,
 }
 
-/// The replicas that have nowhere to go when a node is drained now. Tasks of global services are none: they belong to their node. Empty
-/// for a node that is down, where nothing is taken away. Linear in all tasks and nodes.
-pub fn stuck(store: &Store, id: NodeId) -> Vec<Stuck> {
+/// The replicas that have nowhere to go when a node gets this declaration now, which drains it or
+/// takes labels away. Tasks of global services are none: they belong to their node. Empty for a
+/// node that is down, where nothing is taken away. Linear in all tasks and nodes.
+pub fn stuck(store: &Store, id: NodeId, spec: &NodeSpec) -> Vec<Stuck> {
     let Some(node) = store.node(id).filter(|node| node.state == NodeState::Ready) else { return Vec::new() };
     let mut nodes = built(store);
-    let spec = NodeSpec { availability: Availability::Drain, ..node.spec.clone() };
-    nodes.upsert(&Node { spec, ..node.clone() });
+    let changed = Node { spec: spec.clone(), ..node.clone() };
+    nodes.upsert(&changed);
+    let leaves = |task: &&Task| {
+        let stays_with_data = store.service(task.service).is_some_and(|service| home::keeps(service, task));
+        spec.availability == Availability::Drain
+            || (!stays_with_data && broken(store, task, node, &changed).is_some())
+    };
     let counts = |task: &&Task| match task.slot {
         Slot::HOOK => false,
         Slot::Replica(_) => true,
@@ -50,7 +56,7 @@ pub fn stuck(store: &Store, id: NodeId) -> Vec<Stuck> {
         store.nodes().filter(|other| other.id != id && other.spec.availability == Availability::Drain);
     let leaving =
         others.flat_map(|other| store.tasks_on_node(other.id)).filter(|task| needs_room(store, task));
-    let own = store.tasks_on_node(id).filter(|task| task.is_active());
+    let own = store.tasks_on_node(id).filter(|task| task.is_active()).filter(leaves);
     let mut tasks: Vec<_> = leaving.chain(own).filter(counts).collect();
     tasks.sort_unstable_by_key(|task| (task.node == Some(id), task.service, task.slot, task.id));
     let mut batch = Batch::default();
@@ -141,13 +147,16 @@ pub fn disturbed(store: &Store, node: &Node, spec: &NodeSpec) -> Option<String> 
     if let Some((freeze, _)) = store.freeze_of(node.id, store.time()).filter(|(of, _)| !of.covers(&changed)) {
         return Some(format!("freeze {} would not cover it any more", freeze.spec.name));
     }
-    store.tasks_on_node(node.id).filter(|task| task.is_active()).find_map(|task| {
-        let service = store.service(task.service)?;
-        let mut constraints = enforce::constraints(store, service, task)?.iter();
-        let broken =
-            constraints.find(|constraint| constraint.admits(node) && !constraint.admits(&changed))?;
-        Some(format!("service {} needs {broken}", service.spec.name))
-    })
+    let mut tasks = store.tasks_on_node(node.id).filter(|task| task.is_active());
+    tasks.find_map(|task| broken(store, task, node, &changed))
+}
+
+/// The constraint of a task that its node meets now and would not after a change.
+fn broken(store: &Store, task: &Task, node: &Node, changed: &Node) -> Option<String> {
+    let service = store.service(task.service)?;
+    let mut constraints = enforce::constraints(store, service, task)?.iter();
+    let broken = constraints.find(|constraint| constraint.admits(node) && !constraint.admits(changed))?;
+    Some(format!("service {} needs {broken}", service.spec.name))
 }
 
 /// The first of these services whose replicas, so many of each, would not all fit on a node, and

@@ -230,7 +230,10 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
         }
         ["deploy", name, image, options @ ..] => deploy(world, name, image, options, at, output),
         ["room", name] => {
-            for stuck in control::stuck(&world.store, node(world, name)) {
+            let id = node(world, name);
+            let mut spec = world.store.node(id).expect(at).spec.clone();
+            spec.availability = Availability::Drain;
+            for stuck in control::stuck(&world.store, id, &spec) {
                 writeln!(output, "  {}: {}", stuck.replica, stuck.why).expect("text");
             }
         }

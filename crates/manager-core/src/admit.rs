@@ -437,23 +437,26 @@ impl Manager {
             let hint = format!("{why}; --despite-freeze REASON changes it all the same");
             self.not_frozen(std::iter::once(node.id), &format!("The change is refused: {hint}"))?;
         }
-        if drains && change.if_room {
-            self.has_room_elsewhere(node)?;
+        let relabels = spec.labels != node.spec.labels && spec.availability != Availability::Drain;
+        if (drains || relabels) && change.if_room {
+            self.has_room_elsewhere(node, &spec)?;
         }
         Ok(Command::UpdateNode { id: node.id, expected: Some(node.generation), spec })
     }
 
     /// # Errors
     /// Some replicas of the node would have no other place; each with what is missing.
-    fn has_room_elsewhere(&self, node: &Node) -> Result<(), ApiError> {
-        let stuck = control::stuck(&self.store, node.id);
+    fn has_room_elsewhere(&self, node: &Node, spec: &NodeSpec) -> Result<(), ApiError> {
+        let stuck = control::stuck(&self.store, node.id, spec);
         if stuck.is_empty() {
             return Ok(());
         }
         let replicas =
             if stuck.len() == 1 { "1 replica has" } else { &format!("{} replicas have", stuck.len()) };
+        let refused =
+            if spec.availability == Availability::Drain { "is not drained" } else { "keeps its labels" };
         let message = format!(
-            "node {} is not drained: {replicas} no other place; --force stops what cannot move, until there is room",
+            "node {} {refused}: {replicas} no other place; --force stops what cannot move, until there is room",
             node.facts.hostname
         );
         let problem = |stuck: control::Stuck| Problem { path: stuck.replica, message: stuck.why };

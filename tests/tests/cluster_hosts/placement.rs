@@ -72,8 +72,10 @@ fn constraints_spread_and_bounds_are_kept() {
     assert_eq!(site.by_node("even").values().collect::<BTreeSet<_>>(), BTreeSet::from([&1]));
 
     // A label that changes moves what no longer fits.
-    site.ok(&["node", "update", "h3", "--label-add", "rack=a"]);
+    let refused = site.cluster.ctl().say(&["node", "update", "h3", "--label-add", "rack=a"]);
+    assert!(refused.code == 5 && refused.err.contains("pinned.1"), "{}", refused.all());
     site.ok(&["node", "update", "h2", "--label-add", "rack=b"]);
+    site.ok(&["node", "update", "h3", "--label-add", "rack=a"]);
     site.cluster
         .wait_tasks("the pinned ones to follow their label", "pinned", PATIENCE, |tasks| {
             tasks.iter().filter(|task| task.node == "h2" && task.is_healthy()).count() == 2

@@ -498,6 +498,34 @@ fn a_node_whose_replicas_have_no_other_place_is_drained_on_request_only() {
 }
 
 #[test]
+fn label_that_a_replica_needs_is_taken_on_request_only_unless_another_node_has_it() {
+    let mut world = World::new(93);
+    let nodes = [world.join_node(), world.join_node()];
+    let label = |node: usize, zone: &str, if_room| {
+        let set_labels = vec![("zone".to_owned(), zone.to_owned())];
+        let change = NodeChange { set_labels, if_room, ..NodeChange::default() };
+        Request::UpdateNode { node: nodes[node].to_string(), change }
+    };
+    for node in nodes {
+        world.connect(node, None);
+    }
+    world.admin(label(0, "b", true));
+    let mut web = spec("web", 1);
+    web.template.placement.constraints.push("node.labels.zone==b".parse().expect("a constraint"));
+    world.admin(Request::CreateService(web.into()));
+    let is_on = |node: usize| {
+        move |world: &World| world.store(ONE).tasks_on_node(nodes[node]).any(|task| task.is_active())
+    };
+    world.until("it is placed", is_on(0));
+    let refused = world.insist(admin(), label(0, "B", true)).expect_err("refused");
+    assert!(told(&refused).contains("keeps its labels") && told(&refused).contains("web.1"), "{refused}");
+    world.admin(label(1, "b", true));
+    world.admin(label(0, "B", true));
+    world.until("it has moved", is_on(1));
+    world.admin(label(1, "B", false));
+}
+
+#[test]
 fn a_second_writer_of_a_volume_is_refused_unless_the_declaration_asks_for_it() {
     let mut world = World::new(94);
     world.join_node();

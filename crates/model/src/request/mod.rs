@@ -83,7 +83,8 @@ pub struct NodeChange {
     /// Why this is done although the node is frozen.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub despite_freeze: Option<String>,
-    /// It is drained only if other nodes have room for all of its replicas. Managers of 0.2 do not look.
+    /// It is drained, or its labels change, only if other nodes have room for the replicas that
+    /// would leave it. Managers of 0.2 do not look.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub if_room: bool,
 }
