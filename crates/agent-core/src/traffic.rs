@@ -17,7 +17,7 @@ use model::{
     route::{IngressPort, NetworkAddress, NetworkRoute, PeerRoute, RouteTable, RouteVersion, ServiceRoute},
     sealed::Clear,
     session::{AgentMessage, Assignment, RouteChange, Seen},
-    task::DesiredState,
+    task::{DesiredState, Health},
     time::Instant,
     traffic::ServiceCounts,
 };
@@ -357,7 +357,15 @@ impl Agent {
         };
         let reached = |(id, task): (&TaskId, &Task)| {
             let (_, container) = task.current().filter(|(_, container)| container.phase == Phase::Running)?;
-            Some(LocalTask { task: *id, service: task.service, address: container.addresses.first()?.1 })
+            let unready = !self.traffic.in_session
+                && !task.awaits_probes()
+                && !matches!(container.fitness().0, Health::None | Health::Healthy);
+            Some(LocalTask {
+                task: *id,
+                service: task.service,
+                address: container.addresses.first()?.1,
+                unready,
+            })
         };
         self.tasks.iter().filter(stays).filter_map(reached).collect()
     }

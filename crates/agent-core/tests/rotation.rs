@@ -4,7 +4,11 @@ mod world;
 
 use std::{net::Ipv4Addr, sync::Arc, time::Duration};
 
-use agent_core::{action::Action, engine::EngineCall, event::Event};
+use agent_core::{
+    action::Action,
+    engine::{Change, ContainerChange, EngineCall},
+    event::Event,
+};
 use mesh::control::MeshConfig;
 use model::{
     container::ContainerSpec,
@@ -12,7 +16,7 @@ use model::{
     route::{HttpPort, IngressPort, NetworkRoute, PortTls, RouteVersion, ServiceRoute},
     sealed::Clear,
     session::{AgentMessage, ManagerMessage, PortCertificate, RouteChange},
-    task::DesiredState,
+    task::{DesiredState, Health},
 };
 use world::{World, assignment};
 
@@ -295,4 +299,24 @@ fn node_that_answers_on_no_published_port_asks_for_no_certificate() {
     world.open_session();
     world.say(ManagerMessage::Routes(Box::new(RouteChange { ingress: false, ..certified(1, 1) })));
     assert_eq!(said_of_certificates(&mut world), ["mesh"]);
+}
+
+#[test]
+fn without_managers_the_agent_takes_its_own_unready_task_out_of_rotation() {
+    let mut world = running(None);
+    let unready = |world: &mut World| configs(world).pop().map(|config| config.locals[0].unready);
+    let check = |world: &mut World, health| {
+        let id = world.container_of(1).expect("it runs");
+        let container = world.engine.containers.get_mut(&id).expect("it runs");
+        container.health = health;
+        let change = ContainerChange { id, labels: container.labels, change: Change::Health(health) };
+        world.feed(Event::EngineChanged(change));
+        world.run();
+    };
+    check(&mut world, Health::Unready);
+    assert_eq!(unready(&mut world), None, "the managers do that");
+    world.close_session();
+    assert_eq!(unready(&mut world), Some(true));
+    check(&mut world, Health::Healthy);
+    assert_eq!(unready(&mut world), Some(false));
 }

@@ -29,6 +29,10 @@ pub struct LocalTask {
     pub service: ServiceId,
     /// Its container's address, reachable from this host.
     pub address: Ipv4Addr,
+    /// It takes no traffic, whatever the table says: its checks fail or have not succeeded yet, and
+    /// there is no manager to take it out of the routes.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub unready: bool,
 }
 
 /// Everything that a mesh process is to do.

@@ -1,6 +1,7 @@
 //! A configuration in the shape in which it is asked: by port, by host and path, by address, by name.
 
 use std::{
+    borrow::Cow,
     collections::{BTreeMap, BTreeSet},
     net::{IpAddr, Ipv4Addr},
     sync::Arc,
@@ -9,7 +10,10 @@ use std::{
 
 use model::{
     id::{NetworkId, NodeId, ServiceId, TaskId},
-    route::{Endpoint, HttpPort, IngressPort, NetworkRoute, PeerRoute, PortTls, RouteVersion, ServiceRoute},
+    route::{
+        Endpoint, HttpPort, IngressPort, NetworkAddress, NetworkRoute, PeerRoute, PortTls, RouteVersion,
+        ServiceRoute,
+    },
 };
 
 use crate::{
@@ -57,6 +61,8 @@ pub struct Table {
     challenges: BTreeMap<String, String>,
     by_id: BTreeMap<ServiceId, Arc<Service>>,
     locals: BTreeMap<TaskId, LocalTask>,
+    /// Some of them is [`unready`](LocalTask::unready): asked for each connection.
+    has_unready: bool,
     /// All addresses of a running container, by each of them.
     members: BTreeMap<Ipv4Addr, Vec<Ipv4Addr>>,
     /// Who is asked for names outside the cluster, by the address of a container that has its own.
@@ -190,6 +196,7 @@ impl Table {
             listen: config.listen.clone(),
             outbound: config.table.outbound || config.listen.is_none(),
             locals: config.locals.iter().map(|local| (local.task, local.clone())).collect(),
+            has_unready: config.locals.iter().any(|local| local.unready),
             networks: config.table.networks.iter().map(Network::new).collect(),
             members: config
                 .members
@@ -207,7 +214,7 @@ impl Table {
         };
         let mut problems = Vec::new();
         for route in &config.table.services {
-            table.add(route, config.table.ingress, seals, &mut problems);
+            table.add(&table.corrected(route), config.table.ingress, seals, &mut problems);
         }
         if config.table.ingress && !table.challenges.is_empty() {
             // Where nobody publishes it, it is open for as long as an authority looks.
@@ -227,7 +234,7 @@ impl Table {
 
     /// How a replica is reached; `None` when its container should run here and does not.
     pub fn reach(&self, replica: &Replica, own: NodeId) -> Option<Reach> {
-        match self.locals.get(&replica.task) {
+        match self.local(replica.task) {
             Some(local) => Some(Reach::Local(local.address)),
             None => (replica.node != own).then_some(Reach::Remote(replica.node)),
         }
@@ -245,9 +252,9 @@ impl Table {
         proxies.any(|network| network.contains(&client))
     }
 
-    /// The container of one of this node's tasks.
+    /// The container of one of this node's tasks, if it takes traffic.
     pub fn local(&self, task: TaskId) -> Option<&LocalTask> {
-        self.locals.get(&task)
+        self.locals.get(&task).filter(|local| !local.unready)
     }
 
     /// Whether a service exists, and no replica of it takes traffic on another node than this.
@@ -275,14 +282,19 @@ impl Table {
         self.is_member(source, &network.route).then_some(service)
     }
 
-    /// The task at `source`, if it calls its own service while no replica of that takes traffic. It
-    /// reaches itself then: a health check such as `pg_isready -h db` could never succeed
-    /// otherwise.
+    /// The task at `source`, if it calls its own service while no replica of that takes traffic, or
+    /// while it is [`unready`](LocalTask::unready) and nobody says whether the others are. It reaches
+    /// itself then: a health check such as `pg_isready -h db` could never succeed otherwise.
     pub fn calls_itself(&self, address: Ipv4Addr, source: Ipv4Addr) -> Option<&LocalTask> {
-        let (_, service) = self.virtuals.get(&address).filter(|(_, service)| service.endpoints.is_empty())?;
+        let (_, service) = self
+            .virtuals
+            .get(&address)
+            .filter(|(_, service)| service.endpoints.is_empty() || self.has_unready)?;
         let is_source =
             |own: Ipv4Addr| own == source || self.members.get(&source).is_some_and(|all| all.contains(&own));
-        self.locals.values().find(|local| local.service == service.id && is_source(local.address))
+        let local =
+            self.locals.values().find(|local| local.service == service.id && is_source(local.address));
+        local.filter(|local| service.endpoints.is_empty() || local.unready)
     }
 
     /// Nodes to which traffic of this one may go.
@@ -297,6 +309,33 @@ impl Table {
         let named = self.virtuals.values().chain(self.containers.values()).map(|(_, service)| service.id);
         let published = self.ports.values().flat_map(Port::services).map(|service| service.id);
         named.chain(published).collect()
+    }
+
+    /// A route with this node's containers as they are now. The managers' table may be old: after a
+    /// restart a container has another address, and another container may have its former one.
+    fn corrected<'r>(&self, route: &'r ServiceRoute) -> Cow<'r, ServiceRoute> {
+        let present = |task: TaskId, told: &NetworkAddress| {
+            let mut networks = self.networks.iter().map(|network| &network.route);
+            let Some(here) = networks.find(|network| network.is_local(told.address)) else {
+                return Some(*told);
+            };
+            let first = &self.locals.get(&task)?.address;
+            let mut all = self.members.get(first).into_iter().flatten().chain([first]);
+            Some(NetworkAddress { address: *all.find(|own| here.is_local(**own))?, ..*told })
+        };
+        let is_unready = |task: TaskId| self.locals.get(&task).is_some_and(|local| local.unready);
+        let is_true = |it: &Endpoint| {
+            !is_unready(it.task) && it.addresses.iter().all(|told| present(it.task, told) == Some(*told))
+        };
+        if route.endpoints.iter().all(is_true) {
+            return Cow::Borrowed(route);
+        }
+        let mut route = route.clone();
+        route.endpoints.retain(|endpoint| !is_unready(endpoint.task));
+        for Endpoint { task, addresses, .. } in &mut route.endpoints {
+            *addresses = addresses.iter().filter_map(|told| present(*task, told)).collect();
+        }
+        Cow::Owned(route)
     }
 
     fn add(&mut self, route: &ServiceRoute, ingress: bool, seals: Seals<'_>, problems: &mut Vec<String>) {
@@ -508,7 +547,7 @@ impl Network {
     }
 
     fn add(&mut self, route: &ServiceRoute) {
-        let here = |addresses: &[model::route::NetworkAddress]| {
+        let here = |addresses: &[NetworkAddress]| {
             addresses.iter().find(|own| own.network == self.route.network).map(|own| own.address)
         };
         let name = Name {

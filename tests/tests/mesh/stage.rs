@@ -195,6 +195,7 @@ pub fn config(port: IngressPort, tasks: &[u64]) -> MeshConfig {
     };
     let table = RouteTable { ingress: true, services: vec![service], ..RouteTable::default() };
     let locals = tasks.iter().map(|task| LocalTask {
+        unready: false,
         task: TaskId(*task),
         service: ServiceId(1),
         address: address_of(*task),

@@ -100,7 +100,8 @@ fn config(published: u16, target: u16) -> MeshConfig {
     };
     MeshConfig {
         table: RouteTable { ingress: true, services: vec![service], ..RouteTable::default() },
-        locals: [LocalTask { task, service: ServiceId(1), address: Ipv4Addr::LOCALHOST }].into(),
+        locals: [LocalTask { task, service: ServiceId(1), address: Ipv4Addr::LOCALHOST, unready: false }]
+            .into(),
         ..MeshConfig::default()
     }
 }

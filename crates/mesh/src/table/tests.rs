@@ -1,7 +1,4 @@
-use model::{
-    acme::Challenge,
-    route::{NetworkAddress, RouteTable},
-};
+use model::{acme::Challenge, route::RouteTable};
 
 use super::*;
 use crate::control::LocalTask;
@@ -13,6 +10,10 @@ fn seal(service: ServiceId, task: TaskId) -> String {
 }
 
 fn compile(services: Vec<ServiceRoute>) -> (Table, Vec<String>) {
+    Table::compile(&config(services), &seal)
+}
+
+fn config(services: Vec<ServiceRoute>) -> MeshConfig {
     let network = NetworkRoute {
         network: NETWORK,
         name: "back".into(),
@@ -21,11 +22,15 @@ fn compile(services: Vec<ServiceRoute>) -> (Table, Vec<String>) {
         internal: false,
     };
     let table = RouteTable { ingress: true, services, networks: vec![network], ..RouteTable::default() };
-    let locals =
-        vec![LocalTask { task: TaskId(1), service: ServiceId(1), address: Ipv4Addr::new(10, 20, 1, 2) }];
+    let locals = vec![LocalTask {
+        task: TaskId(1),
+        service: ServiceId(1),
+        address: Ipv4Addr::new(10, 20, 1, 2),
+        unready: false,
+    }];
     // Of one container, which is in another network as well.
     let members = vec![vec![Ipv4Addr::new(10, 21, 1, 8), Ipv4Addr::new(10, 20, 1, 8)]];
-    Table::compile(&MeshConfig { table, locals, members, ..MeshConfig::default() }, &seal)
+    MeshConfig { table, locals, members, ..MeshConfig::default() }
 }
 
 fn service(id: u64, ports: Vec<IngressPort>) -> ServiceRoute {
@@ -196,4 +201,27 @@ fn what_an_authority_looks_for_is_answered_at_port_80_whoever_has_that_or_nobody
     assert_eq!(found(&published, "any", "/.well-known/acme-challenge/other"), Some(1));
     assert_eq!(found(&compile(true, Vec::new()), "any", path), None, "the port is open for it alone");
     assert!(compile(false, Vec::new()).ports.is_empty(), "no client reaches this node");
+}
+
+#[test]
+fn names_of_tasks_follow_this_nodes_containers_when_the_table_is_old() {
+    let mut config = config(vec![service(1, Vec::new())]);
+    let named = |config: &MeshConfig| Table::compile(config, &seal).0.networks[0].names["s1"].tasks.clone();
+    let (moved, remote) = (Ipv4Addr::new(10, 20, 1, 8), Ipv4Addr::new(10, 20, 2, 2));
+    config.locals[0].address = Ipv4Addr::new(10, 21, 1, 8);
+    assert_eq!(named(&config), [moved, remote]);
+    config.locals.clear();
+    assert_eq!(named(&config), [remote]);
+}
+
+#[test]
+fn unready_task_takes_traffic_from_itself_only() {
+    let mut config = config(vec![service(1, vec![tcp()])]);
+    let (service, own) = (Ipv4Addr::new(10, 20, 255, 1), config.locals[0].address);
+    assert_eq!(Table::compile(&config, &seal).0.calls_itself(service, own), None);
+    config.locals[0].unready = true;
+    let table = Table::compile(&config, &seal).0;
+    assert_eq!((&table.endpoints, table.local(TaskId(1))), (&[TaskId(2)].into(), None));
+    assert_eq!(table.calls_itself(service, own), Some(&config.locals[0]));
+    assert_eq!(table.calls_itself(service, Ipv4Addr::new(10, 20, 1, 8)), None);
 }

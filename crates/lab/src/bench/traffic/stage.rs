@@ -489,7 +489,12 @@ fn config(lab: &Lab) -> MeshConfig {
     let services =
         vec![service(1, &[1, 2], requests), service(2, &[3], vec![port(Way::MeshBulk, BULK, None)])];
     let [first, second] = replicas(lab);
-    let local = |(task, address)| LocalTask { task: TaskId(task), service: ServiceId::default(), address };
+    let local = |(task, address)| LocalTask {
+        task: TaskId(task),
+        service: ServiceId::default(),
+        address,
+        unready: false,
+    };
     MeshConfig {
         table: RouteTable { ingress: true, services, ..RouteTable::default() },
         locals: [(1, first), (2, second), (3, first)].map(local).into(),
