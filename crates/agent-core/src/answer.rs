@@ -20,17 +20,21 @@ use crate::{
 /// A look, stop or removal that failed is tried again after this.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// Takes the answer to the task's call.
+/// Without managers, a container that cannot be made or started is tried again after this.
+const PAUSE_ALONE: Duration = Duration::from_secs(5);
+
+/// Takes the answer to the task's call. `alone`: no manager would hear of a rejection.
 pub(crate) fn answered(
     task: &mut Task,
     call: Call,
     outcome: Result<OpOutcome, EngineError>,
+    alone: bool,
     context: &mut Context<'_>,
 ) {
     task.pause_until = None;
     match outcome {
         Ok(outcome) => succeeded(task, call, outcome, context),
-        Err(error) => failed(task, call, &error, context),
+        Err(error) => failed(task, call, &error, alone, context),
     }
 }
 
@@ -76,7 +80,12 @@ fn succeeded(task: &mut Task, call: Call, outcome: OpOutcome, context: &mut Cont
     }
 }
 
-fn failed(task: &mut Task, call: Call, error: &EngineError, context: &mut Context<'_>) {
+fn failed(task: &mut Task, call: Call, error: &EngineError, alone: bool, context: &mut Context<'_>) {
+    // Nobody would start it elsewhere, and a mount may only be late, as after a power cut.
+    let start_failed = |task: &mut Task, _: &Assignment| match task.prepare.start_failed(error) {
+        Failure::Reject(_) if alone => Failure::Retry(PAUSE_ALONE),
+        other => other,
+    };
     match &call {
         Call::Pull => prepare_failed(task, error, context, |task, a| task.prepare.pull_failed(a, error)),
         Call::Create if error.kind == EngineErrorKind::ImageMissing => {
@@ -84,14 +93,14 @@ fn failed(task: &mut Task, call: Call, error: &EngineError, context: &mut Contex
         }
         Call::Create => {
             doubt_if_uncertain(task, &call, error);
-            prepare_failed(task, error, context, |task, _| task.prepare.start_failed(error));
+            prepare_failed(task, error, context, start_failed);
         }
         Call::Start { container } => {
             if error.kind == EngineErrorKind::NotFound {
                 task.gone(container, context);
             }
             doubt_if_uncertain(task, &call, error);
-            prepare_failed(task, error, context, |task, _| task.prepare.start_failed(error));
+            prepare_failed(task, error, context, start_failed);
         }
         Call::LookByName if error.kind == EngineErrorKind::NotFound => task.prepare.name_doubted = false,
         // The name belongs to a container that is not ours.

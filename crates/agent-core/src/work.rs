@@ -383,7 +383,8 @@ impl Agent {
                 }
                 let outcome = only_ours(outcome, self.cluster, self.node);
                 let volumes = task.spec().filter(|_| outcome.is_ok() && call == Call::Create).map(volumes);
-                answer::answered(task, call, outcome, &mut Self::context(&mut self.rng, now));
+                let alone = self.session.open().is_none();
+                answer::answered(task, call, outcome, alone, &mut Self::context(&mut self.rng, now));
                 self.dirty.insert(id);
                 if volumes.is_some_and(|names| self.engine.has_volumes(names)) {
                     self.refresh_facts();
