@@ -106,8 +106,13 @@ impl Agent {
             if task.observed.state != TaskState::Starting {
                 task.observed.state = TaskState::Preparing;
             }
-            task.observed.message =
-                message.unwrap_or_else(|| format!("waits for {missing} from the managers"));
+            let message = message.unwrap_or_else(|| format!("waits for {missing} from the managers"));
+            // What is stored is logged, and without managers only the log tells of it.
+            if open.is_none() && task.observed.message != message {
+                task.unsaved = true;
+                self.dirty.insert(id);
+            }
+            task.observed.message = message;
         }
         self.starts.release(id);
         Err(wait)
