@@ -43,7 +43,7 @@ pub(crate) fn inherit(previous: &Task) -> Inheritance {
 }
 
 fn after_rejection(previous: &Task) -> Inheritance {
-    let failures = previous.inherited.failures.saturating_add(1);
+    let failures = failures(previous);
     let mut avoid = previous.inherited.avoid.clone();
     avoid.retain(|node| Some(*node) != previous.node);
     avoid.extend(previous.node);
@@ -58,9 +58,11 @@ fn delay(failures: u32) -> Duration {
     FIRST_DELAY.saturating_mul(1 << doublings).min(LONGEST_DELAY)
 }
 
-/// Rejections in a row, this task's own included.
+/// Rejections in a row, this task's own included. A container that ran for a while ends a row.
 pub(crate) fn failures(task: &Task) -> u32 {
-    task.inherited.failures + u32::from(task.observed.state == TaskState::Rejected)
+    let has_run = task.observed.attempts.iter().any(|attempt| attempt.ran >= LONGEST_DELAY);
+    let before = if has_run { 0 } else { task.inherited.failures };
+    before.saturating_add(u32::from(task.observed.state == TaskState::Rejected))
 }
 
 /// The node that rejected the slot last.
