@@ -29,7 +29,7 @@ use crate::{
         slot::{SlotTasks, is_healthy, is_on_lost_node, node_of},
     },
     routes,
-    update::message_parts,
+    update::{hook, message_parts},
     volume_backup,
     words::{node_name, slot_name, times, with_cause},
 };
@@ -608,9 +608,11 @@ fn rollout_sentence(store: &Store, service: &Service) -> Option<String> {
     match rollout.state {
         RolloutState::Updating if rollout.hook.is_some() => {
             let tasks = store.tasks_of_slot(service.id, Slot::HOOK);
-            let hook = tasks.filter(|task| task.template == rollout.target).max_by_key(|task| task.created);
-            let state = hook.map_or_else(
-                || match frozen_behind(store, service) {
+            let task = tasks.filter(|task| task.template == rollout.target).max_by_key(|task| task.created);
+            let state = task.map_or_else(
+                || match frozen_behind(store, service)
+                    .or_else(|| frozen_sentence(store, hook::node(store, service)?))
+                {
                     Some(why) => format!("waits for {why}"),
                     None if store.tasks_of_slot(service.id, Slot::HOOK).any(Task::is_active) => {
                         "waits for the migration of an earlier release, which `orchctl deploy abort` stops"

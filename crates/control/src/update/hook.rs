@@ -11,12 +11,14 @@ use model::{
     time::ClusterTime,
 };
 use planted::Bug;
+use store::Store;
 
 use super::{
     bound,
     cursor::{self, Next},
 };
 use crate::{
+    home::{self, Home},
     pass::{Fill, Key, Pass},
     reconcile::slot::is_on_lost_node,
     words::{node_name, with_cause},
@@ -125,8 +127,16 @@ fn frozen(pass: &Pass<'_>, service: &Service, rollout: &Rollout) -> Option<Clust
         return None;
     }
     let replicas = pass.store.replicas_of_service(service.id).filter(|task| task.is_active());
-    let nodes = replicas.filter_map(|task| task.node);
+    let nodes = replicas.filter_map(|task| task.node).chain(node(pass.store, service));
     nodes.filter_map(|node| pass.store.freeze_of(node, pass.now)).map(|(_, until)| until).max()
+}
+
+/// Where it has to run, for its volumes: also while its service is scaled to 0.
+pub(crate) fn node(store: &Store, service: &Service) -> Option<NodeId> {
+    match home::of(store, service, &service.spec.template, Slot::HOOK) {
+        Home::At { node, .. } => Some(node),
+        Home::Open { .. } | Home::Unclear { .. } | Home::Apart { .. } => None,
+    }
 }
 
 /// What is known of it.
