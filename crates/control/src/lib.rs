@@ -54,7 +54,7 @@ pub use fetches::{Fetch, Fetches};
 pub use home::{excluded as excludes_home, stopped_for_move};
 pub use host_ports::host_port_clashes;
 pub use liveness::Liveness;
-pub use needs::circle as needs_in_a_circle;
+pub use needs::{circle as needs_in_a_circle, missing as missing_need};
 pub use plan::{IdSource, MAX_DECISIONS, Plan};
 pub use reports::NODES_CONNECT;
 pub use room::{Stuck, disturbed, lacks, stuck};

@@ -15,7 +15,7 @@ use store::Store;
 use crate::reconcile::slot::is_healthy;
 
 /// What of it is not there, in words; `None` when a task may start.
-pub(crate) fn missing(store: &Store, service: &Service) -> Option<String> {
+pub fn missing(store: &Store, service: &Service) -> Option<String> {
     service.spec.needs.iter().find_map(|name| {
         if let Some(address) = address_of(name) {
             return match store.external(address) {

@@ -13,7 +13,7 @@ use model::{
     cluster::UNKNOWN_HOME,
     command::Command,
     id::{NodeId, ServiceId},
-    node::NodeState,
+    node::{Availability, NodeState},
     request::{ApiError, ErrorCode, ExecEnd},
     service::{Mode, Service, Slot},
     task::Task,
@@ -189,7 +189,7 @@ impl Manager {
                 }
                 self.not_frozen([from, to].into_iter(), "Move it afterwards")?;
                 let users = self.users_of_move(&volume, None).map_err(conflict)?;
-                self.hinders(&users, to).map_or(Ok(()), |why| Err(conflict(why)))?;
+                self.hinders(&users, from, to).map_or(Ok(()), |why| Err(conflict(why)))?;
                 let (step, (services, problem, last_try)) = (MoveStep::Copy, Default::default());
                 VolumeMove { from, to, replace, step, services, problem, last_try, failover: None }
             }
@@ -197,14 +197,36 @@ impl Manager {
         Ok(Command::MoveVolume { volume, moving: Box::new(moving) })
     }
 
-    /// Why services cannot be stopped, and started on a node.
-    fn hinders(&self, users: &[(ServiceId, u32)], to: NodeId) -> Option<String> {
-        self.cannot_start(users, to).or_else(|| {
-            // Without replicas its release would be done, whatever it is worth.
-            let is_on_trial = |service: &&Service| service.is_rolling() && self.has_a_place(service);
-            let service = users.iter().filter_map(|(id, _)| self.store.service(*id)).find(is_on_trial)?;
-            let name = &service.spec.name;
-            Some(format!("a release of service {name} is under way: move the volume when it has ended"))
+    /// Why services cannot be stopped on one node, and started on the other or there again.
+    fn hinders(&self, users: &[(ServiceId, u32)], from: NodeId, to: NodeId) -> Option<String> {
+        let services = users.iter().filter_map(|(id, _)| self.store.service(*id));
+        let mut placed = services.filter(|service| self.has_a_place(service));
+        self.cannot_start(users, to).or_else(|| placed.find_map(|service| self.must_run_on(service, from)))
+    }
+
+    /// Why a service that runs on a node is not stopped now.
+    fn must_run_on(&self, service: &Service, node: NodeId) -> Option<String> {
+        let name = &service.spec.name;
+        // Without replicas its release would be done, whatever it is worth.
+        if service.is_rolling() {
+            return Some(format!(
+                "a release of service {name} is under way: move the volume when it has ended"
+            ));
+        }
+        // What starts again is the release before, of which the other node was asked nothing.
+        let is_behind = |task: &Task| task.is_active() && !self.store.is_current(task);
+        if !service.is_rolled_out() && self.store.replicas_of_service(service.id).any(is_behind) {
+            return Some(format!("a release of service {name} is paused: resume it or roll it back first"));
+        }
+        if let Some(needed) = control::missing_need(&self.store, service) {
+            return Some(format!("service {name} could not start again: it needs {needed}"));
+        }
+        let host = self.node_name(node);
+        (self.store.node(node)?.spec.availability == Availability::Pause).then(|| {
+            format!(
+                "node {host} is paused, so that service {name} could not start there again if the move \
+                 fails: orchctl node activate {host}"
+            )
         })
     }
 
@@ -525,14 +547,18 @@ impl Manager {
         let problem = match moving.step {
             MoveStep::Promote if !end.done => Some(format!("the secondary's hook failed: {}", end.outcome)),
             _ if !end.done => Some(end.outcome.clone()),
-            MoveStep::CopyRest => self.started(volume).or_else(|| self.hinders(&moving.services, moving.to)),
+            MoveStep::CopyRest => {
+                self.started(volume).or_else(|| self.hinders(&moving.services, moving.from, moving.to))
+            }
             MoveStep::Restore | MoveStep::Clear if used(&moving).is_some() => {
                 moving.failover.as_ref().and_then(|it| self.cannot_start(&[(it.service, 1)], moving.to))
             }
             MoveStep::Choose => self.choose_backup(volume, &mut moving, &end.snapshots).err(),
             MoveStep::CatchUp => {
                 let users = self.users_of_move(volume, None).unwrap_or_default();
-                let why = self.runs_once(volume, moving.from).or_else(|| self.hinders(&users, moving.to));
+                let why = self
+                    .runs_once(volume, moving.from)
+                    .or_else(|| self.hinders(&users, moving.from, moving.to));
                 why.or_else(|| self.add_users(volume, &mut moving).err())
             }
             MoveStep::Promote => self.add_users(volume, &mut moving).err(),

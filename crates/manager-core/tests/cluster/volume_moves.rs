@@ -280,6 +280,32 @@ fn move_ends_when_its_services_could_no_longer_start_on_the_other_node() {
 }
 
 #[test]
+fn move_does_not_stop_a_service_that_might_not_start_again() {
+    let refusal = |change: fn(&mut World)| {
+        let (mut world, other) = world(323);
+        change(&mut world);
+        world.insist(admin(), ask(Some(other))).expect_err("refused").message
+    };
+    let needs = refusal(|world| drop(world.admin(db(world, |spec| spec.needs = vec!["ldap".into()]))));
+    assert!(needs.contains("it needs service ldap"), "{needs}");
+    let paused_node = refusal(|world| {
+        let node = world.store(ONE).tasks().find_map(|task| task.node).expect("placed").to_string();
+        let change = NodeChange { availability: Some(Availability::Pause), ..NodeChange::default() };
+        world.admin(Request::UpdateNode { node, change });
+    });
+    assert!(paused_node.contains("orchctl node activate"), "{paused_node}");
+    let paused_release = refusal(|world| {
+        world.admin(db(world, |spec| {
+            spec.template.force += 1;
+            spec.update.pre_deploy.get_or_insert_default().command = vec!["migrate".into()];
+        }));
+        let step = model::service::RolloutStep::Pause;
+        world.admin(Request::SteerRollout { service: "db".into(), release: None, step });
+    });
+    assert!(paused_release.contains("a release of service db is paused"), "{paused_release}");
+}
+
+#[test]
 fn move_does_not_stop_a_service_whose_release_is_being_judged() {
     let (mut world, other) = world(322);
     world.admin(ask(Some(other)));
