@@ -3,7 +3,7 @@
 use model::{
     node::{Availability, NodeState},
     placement::Constraint,
-    service::{Service, TemplateVersion},
+    service::{ReleaseResult, Service, TemplateVersion},
     task::Task,
 };
 use store::Store;
@@ -37,5 +37,17 @@ pub(crate) fn constraints<'s>(store: &Store, service: &'s Service, task: &Task) 
 
 /// The template whose placement counts for a task, and for its successor on another node.
 pub(crate) fn template(store: &Store, service: &Service, task: &Task) -> TemplateVersion {
-    if store.is_current(task) { service.template } else { task.template }
+    if store.is_current(task) { service.template } else { last_placed(service, task.template) }
+}
+
+/// An older version as it was placed before the present release: one in between may have changed
+/// only its placement, and replaced no task.
+pub(crate) fn last_placed(service: &Service, version: TemplateVersion) -> TemplateVersion {
+    let stands_for_it = |from: &TemplateVersion| {
+        let both = service.template_of(version).zip(service.template_of(*from));
+        (*from > version && service.pins.get(from) == service.pins.get(&version))
+            && service.release(*from).is_some_and(|release| release.result == ReleaseResult::Done)
+            && both.is_some_and(|(own, later)| own != later && own.differs_in_placement_at_most(later))
+    };
+    service.rollout.as_ref().and_then(|rollout| rollout.from).filter(stands_for_it).unwrap_or(version)
 }

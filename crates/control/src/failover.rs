@@ -18,6 +18,7 @@ use model::{
 use store::Store;
 
 use crate::{
+    enforce,
     home::{self, Home},
     routes::out_of_rotation,
     scheduler::{Batch, Want, view::built},
@@ -105,8 +106,12 @@ pub fn successor(store: &Store, lost: &Lost, tried: &[NodeId]) -> Result<NodeId,
     // People switch workstations off: as for a first start, they come last.
     let workstations = store.nodes().filter(|node| node.spec.class == NodeClass::Workstation);
     let with_workstations: Vec<NodeId> = workstations.map(|node| node.id).chain(tried.clone()).collect();
+    // While a release is paused, what ran before starts again.
+    let held = store.replicas_of_service(service.id).find(|task| task.is_active() && !service.is_rolling());
+    let held = held.filter(|_| !service.is_rolled_out());
+    let version = held.map_or(service.template, |task| enforce::template(store, service, task));
     for avoid in [&with_workstations, &tried] {
-        let want = Want { service, version: service.template, only: None, avoid, hook: false };
+        let want = Want { service, version, only: None, avoid, hook: false };
         let (_, node) = Batch::default().place(&mut nodes, want, || task).map_err(|reason| reason.message)?;
         if !avoid.contains(&node) {
             return Ok(node);

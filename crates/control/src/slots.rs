@@ -228,7 +228,7 @@ pub(crate) fn version_for(
         };
         !task.observed.state.is_terminal() || rollout.is_some_and(has_ended_in)
     };
-    let own = previous.filter(is_own).map(|task| task.template);
+    let own = previous.filter(is_own).map(|task| enforce::last_placed(service, task.template));
     // What a way back comes from is the release that is being left.
     let from = rollout.and_then(|it| if it.is_paused_rollback() { Some(it.target) } else { it.from });
     match keeps_its_own(pass, service, slot) {

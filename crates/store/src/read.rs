@@ -380,8 +380,9 @@ impl Store {
         let constraints = &wanted.placement.constraints;
         let node = task.node.and_then(|node| self.node(node));
         // No constraint takes a replica away from its data.
-        let is_admitted = container.volumes().next().is_some()
-            || node.is_some_and(|node| constraints.iter().all(|constraint| constraint.admits(node)));
+        let has_data = container.volumes().next().is_some();
+        let is_admitted =
+            node.is_some_and(|node| has_data || constraints.iter().all(|constraint| constraint.admits(node)));
         same && !narrower && is_admitted
     }
 
