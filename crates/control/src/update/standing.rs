@@ -181,9 +181,12 @@ impl<'a> Standing<'a> {
         let rollout = service.rollout.as_ref().filter(|_| is_under_way(service));
         // What was paused has its whole time again when it goes on.
         let began = rollout.map(|rollout| rollout.resumed.unwrap_or(rollout.started)).unwrap_or_default();
-        let begun = self.begun(tasks, task).max(began).max(room_since(service, tasks, task));
+        let begun = self.begun(service, tasks, task).max(began).max(room_since(service, tasks, task));
         self.expect_by(pass, begun + service.spec.healthy_within());
-        self.failure = self.failure_of(pass, service, task);
+        // It was healthy in time, perhaps days ago; that its node is down says nothing of its release.
+        self.failure = self
+            .failure_of(pass, service, task)
+            .filter(|_| !(task.observed.is_healthy() && is_on_lost_node(pass.store, task)));
         self.old_failure = self.held || rollout.is_some_and(|rollout| task.created < rollout.started);
     }
 
@@ -225,11 +228,14 @@ impl<'a> Standing<'a> {
     }
 
     /// Since when the slot tries to become healthy on its template.
-    fn begun(&self, tasks: &SlotTasks<'_>, task: &Task) -> ClusterTime {
+    fn begun(&self, service: &Service, tasks: &SlotTasks<'_>, task: &Task) -> ClusterTime {
         if task.observed.state == TaskState::CrashLoop {
             return task.created;
         }
-        if (1..=MAX_STUMBLES).contains(&task.observed.restarts) {
+        // A canary that waits for weeks sees many reboots.
+        let has_run =
+            task.observed.attempts.last().is_some_and(|last| last.ran > service.spec.healthy_within());
+        if has_run || (1..=MAX_STUMBLES).contains(&task.observed.restarts) {
             return task.since;
         }
         let earlier = tasks
