@@ -53,6 +53,10 @@ pub(crate) fn look(pass: &mut Pass<'_>, service: &Service, slot: Slot, tasks: &S
         match end(pass, service, task) {
             Err(reason) => pass.stop(task, reason),
             Ok(_) if is_wanted(pass, service, slot, tasks, task) => {
+                if let Some(waiting) = tasks.active.iter().find(|active| active.node.is_none()) {
+                    pass.stop(waiting, "the replica that stands by takes its place");
+                    return true;
+                }
                 pass.act(service.id, slot);
                 let (id, expected, service) = (task.id, task.generation, service.generation);
                 let alongside = tasks.active.first().map(|active| active.id);
@@ -68,14 +72,16 @@ pub(crate) fn look(pass: &mut Pass<'_>, service: &Service, slot: Slot, tasks: &S
     pass.has_acted(service.id, slot)
 }
 
-/// Whether the slot is to have the contents of a task that stands by, and no other task has them.
+/// Whether the slot is to have the contents of a task that stands by, and no other task with a node
+/// has them.
 fn is_wanted(pass: &Pass<'_>, service: &Service, slot: Slot, tasks: &SlotTasks<'_>, task: &Task) -> bool {
-    let arrived = || tasks.active.iter().any(|active| pass.store.is_current(active));
+    let placed = || tasks.active.iter().filter(|active| active.node.is_some());
+    let arrived = || placed().any(|active| pass.store.is_current(active));
     // It would count as healthy by its node's last word, and the replica that serves would go.
     let is_heard = task.node.is_some_and(|node| !pass.soft.silent.contains(&node));
     is_heard
         && pass.store.is_current(task)
-        && tasks.active.len() < 2
+        && placed().count() < 2
         && !arrived()
         && !keeps_its_own(pass, service, slot)
 }
