@@ -182,6 +182,11 @@ fn wake_at_deadline(pass: &mut Pass<'_>, service: &Service) {
 /// Ends start-first replacements whose new task is good. A task that must leave its node while no other has room for it goes
 /// at once, as with stop-first: waiting would keep the node full, and makes no room.
 fn finish_pairs(pass: &mut Pass<'_>, service: &Service, standings: &[Standing<'_>]) {
+    let mut serving = standings.iter().filter(|standing| standing.healthy).count();
+    let is_starting = |it: &Standing<'_>| {
+        it.acted || (it.in_flight && !it.healthy && it.stays.is_some_and(|task| task.node.is_some()))
+    };
+    let mut is_coming = standings.iter().any(|standing| !standing.excluded && is_starting(standing));
     for standing in standings {
         let Some(old) = standing.goes.filter(|_| !standing.acted && !pass.is_full()) else { continue };
         // A completed successor is as good as a healthy one; it is no active task any more.
@@ -189,7 +194,11 @@ fn finish_pairs(pass: &mut Pass<'_>, service: &Service, standings: &[Standing<'_
         let leaves = enforce::must_leave(pass.store, service, old);
         let overdue = leaves.is_some() && standing.stays.is_some() && standing.overdue;
         let idle = old.node.is_none() && standing.stays.is_some();
-        let nowhere = (leaves.is_some() && standing.has_no_room(service)) || yields(pass, service, standing);
+        // Whatever its parallelism, `auto` keeps the last replica until another one serves.
+        let is_last = standing.healthy && serving == 1 && is_coming;
+        let yields = !is_last && yields(pass, service, standing);
+        (serving, is_coming) = (serving - usize::from(yields && standing.healthy), is_coming || yields);
+        let nowhere = (leaves.is_some() && standing.has_no_room(service)) || yields;
         let successor = standing.stays.filter(|_| succeeded && leaves.is_none() && !old.moves);
         if successor.is_some_and(|successor| standby::park(pass, service, old, successor)) {
             continue;
