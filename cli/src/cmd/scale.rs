@@ -35,7 +35,9 @@ pub async fn run(session: &Session, scale: Scale) -> Result<Code, Failure> {
         if targets.iter().any(|target: &Target| target.id == service.id) {
             problems.add(reference, "is named twice");
         }
-        let expected = Expected { before: service.rollout, ..Expected::default() };
+        // A way back that is under way has not failed for this change.
+        let rollback = service.rollout.as_ref().is_some_and(|it| it.state == RolloutState::RollingBack);
+        let expected = Expected { before: service.rollout, rollback, ..Expected::default() };
         targets.push(Target { id: service.id, name: service.spec.name.clone(), expected });
     }
     problems.finish(())?;
