@@ -142,11 +142,11 @@ fn keep_on_old_agents(pass: &Pass<'_>, service: &Service, standings: &mut [Stand
     }
 }
 
-/// A paused node would not take the successor of a replica that is stopped there. Unless another
-/// one would, the replica is passed over like one whose node is down.
+/// A paused node does not take the successor of its replica. Unless another one would, the replica
+/// is passed over like one whose node is down.
 fn keep_on_paused_nodes(pass: &mut Pass<'_>, service: &Service, standings: &mut [Standing<'_>]) {
     let store = pass.store;
-    for standing in standings.iter_mut().filter(|standing| standing.is_stopped_first(service)) {
+    for standing in standings.iter_mut().filter(|standing| standing.lacks_successor(service)) {
         let node = standing.goes.and_then(|old| node_of(store, old));
         if node.is_some_and(|node| node.spec.availability == Availability::Pause)
             && !room::has_place(store, pass.nodes, service, standing.slot)

@@ -350,11 +350,10 @@ impl<'a> Standing<'a> {
             && takes_new(pass, service, self)
     }
 
-    /// Whether a replica that may stay on its node is next stopped for a successor yet to be made.
-    pub(super) fn is_stopped_first(&self, service: &Service) -> bool {
+    /// Whether a replica that may stay on its node needs a successor that is yet to be made.
+    pub(super) fn lacks_successor(&self, service: &Service) -> bool {
         (self.goes.is_some() && self.stays.is_none() && !self.leaves && !self.acted)
             && service.spec.mode != Mode::Global
-            && !(service.spec.order().start_first && self.healthy)
     }
 
     /// Fails the slot before its replica is stopped; under `continue` it is given up.
