@@ -469,6 +469,10 @@ impl Task {
             || was_well && self.lease().is_some();
         let message = match unleased {
             true => "no manager renewed its lease".to_owned(),
+            // The code that an engine gives what it finds dead when it starts.
+            false if away && exit.code == 255 && exit.message.is_empty() && !unfit && named.is_none() => {
+                "exited with code 255 (often: its machine or engine went down)".to_owned()
+            }
             false => unhealthy.unwrap_or_else(|| self.cause(&exit, named, may_be_stopped)),
         };
         let exit = Exit { message, ..exit };
