@@ -3,7 +3,10 @@
 //! Level-triggered: [`Control::mark`] only notes keys; [`Control::decide`] reads the store as it is. Everything here can be
 //! dropped and found again by [`Control::mark_all`], which reaches the same decisions.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet, VecDeque},
+};
 
 use model::{
     external::address_of,
@@ -364,8 +367,8 @@ impl Control {
 }
 
 /// The services of which something is noted, in the order in which they get room that is short:
-/// services before jobs, so that an update does not lose its device to a queue; then those with a
-/// rollout, which have just freed their own room; then the oldest.
+/// services before jobs, so that an update does not lose its device to a queue; then the one
+/// whose release has last freed room; then those with a rollout; then the oldest.
 /// A global one comes first, since its task can go nowhere else, unless that waits already: it
 /// would take what an update has freed for its own successor.
 fn in_turn(
@@ -378,11 +381,20 @@ fn in_turn(
     };
     let of_slots = std::iter::successors(slots.first(), next).map(|(id, _)| id);
     let mut ids: Vec<ServiceId> = services.keys().chain(of_slots).copied().collect();
+    let made_room = |service: &Service| {
+        service.rollout.as_ref()?;
+        let (id, is_whole) = (service.id, services.contains_key(&service.id));
+        let noted = slots.range((id, Slot::Replica(0))..).take_while(|(of, _)| *of == id && !is_whole);
+        let all = is_whole.then(|| store.replicas_of_service(id)).into_iter().flatten();
+        let tasks = all.chain(noted.flat_map(|(_, slot)| store.tasks_of_slot(id, *slot)));
+        tasks.filter(|task| reconcile::has_made_room(store, service, task)).map(|task| task.since).max()
+    };
     let turn = |service: &Service| {
         let waits = || store.pending_tasks().any(|task| task.service == service.id);
         (
             service.job.is_some(),
             service.spec.mode != Mode::Global || waits(),
+            Reverse(made_room(service)),
             !service.is_rolling(),
             service.created,
         )

@@ -15,9 +15,10 @@ pub(crate) mod slot;
 
 use model::{
     id::ServiceId,
-    service::{Mode, Service, Slot},
+    service::{Mode, Rollout, Service, Slot},
     task::Task,
 };
+use store::Store;
 
 use crate::{
     pass::{Key, Pass},
@@ -56,7 +57,11 @@ pub(crate) fn service(pass: &mut Pass<'_>, id: ServiceId, resume: u32) -> Option
         return None;
     }
     let mut moves = pass.wait_for_budget.contains(&id);
-    for slot in emptied(pass, service) {
+    let tasks = service.rollout.iter().flat_map(|_| store.replicas_of_service(id));
+    let mut first: Vec<Slot> =
+        tasks.filter(|task| has_made_room(store, service, task)).map(|task| task.slot).collect();
+    first.dedup();
+    for slot in first {
         moves |= !pass.is_full() && fill::slot(pass, service, slot);
     }
     for slot in slots(pass, service, resume) {
@@ -114,19 +119,16 @@ fn is_left_behind(pass: &Pass<'_>, service: &Service, slot: Slot) -> bool {
     service.is_rolled_out() && slots::frozen(pass, service, slot).is_some()
 }
 
-/// The slots whose replica a rollout has stopped and not replaced yet. They come first, or one that
-/// is lost or has no place would take the room that was freed for them.
-fn emptied(pass: &Pass<'_>, service: &Service) -> Vec<Slot> {
-    let Some(rollout) = service.rollout.as_ref().filter(|_| service.is_rolling()) else { return Vec::new() };
-    let is_emptied = |task: &&Task| {
-        let mut slot = pass.store.tasks_of_slot(service.id, task.slot);
-        (task.node.is_some() && task.observed.state.is_terminal() && task.since >= rollout.started)
-            && !slot.any(|other| other.is_active() && other.node.is_some())
-    };
-    let mut slots: Vec<Slot> =
-        pass.store.replicas_of_service(service.id).filter(is_emptied).map(|task| task.slot).collect();
-    slots.dedup();
-    slots
+/// Whether it is a replica that a rollout has stopped and not replaced yet, also one that follows
+/// late. Its slot comes first, or one that is lost or has no place would take the room that was
+/// freed for it.
+pub(crate) fn has_made_room(store: &Store, service: &Service, task: &Task) -> bool {
+    let is_ended = |rollout: &Rollout| task.observed.state.is_terminal() && task.since >= rollout.started;
+    let is_wanted = || matches!(task.slot, Slot::Replica(number) if service.rank(number).is_some());
+    let is_placed = |other: &Task| other.is_active() && other.node.is_some();
+    (service.rollout.as_ref().is_some_and(is_ended) && task.node.is_some() && task.slot != Slot::HOOK)
+        && (service.is_rolling() || (is_wanted() && !store.is_current(task)))
+        && !store.tasks_of_slot(service.id, task.slot).any(is_placed)
 }
 
 /// The slots to look at: surplus ones first, then the wanted ones from replica `resume` on.
