@@ -149,6 +149,13 @@ fn awaits_canaries(pass: &Pass<'_>, service: &Service, slot: Slot) -> bool {
     }
 }
 
+/// Whether a task of a global service's newest release is on a node that is no canary any more.
+pub(crate) fn is_former_canary(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
+    (service.spec.mode == Mode::Global && task.template == service.template)
+        && awaits_canaries(pass, service, task.slot)
+        && version_for(pass, service, task.slot, None) != task.template
+}
+
 /// Until when a freeze holds a slot back: its task is on a node that is left alone, and the rollout is not one that goes on all the same.
 /// A slot without a task is nobody's beam time, one whose move has begun ends it, and one that waits for the canaries waits for them.
 pub(crate) fn frozen(pass: &Pass<'_>, service: &Service, slot: Slot) -> Option<ClusterTime> {

@@ -99,7 +99,9 @@ fn fill_empty(pass: &mut Pass<'_>, service: &Service, slot: Slot, tasks: &SlotTa
 /// lost.
 pub(super) fn keep(pass: &mut Pass<'_>, service: &Service, tasks: &SlotTasks<'_>, task: &Task) {
     let Some(id) = task.node else {
-        if !wants_to_move(pass, service, task) {
+        if slots::is_former_canary(pass, service, task) {
+            pass.stop(task, "another node has the canary");
+        } else if !wants_to_move(pass, service, task) {
             pass.assign(service, task);
         }
         return;
