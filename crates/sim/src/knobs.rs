@@ -110,6 +110,8 @@ pub struct Knobs {
     pub restores: bool,
     /// The global service gets releases: with other constraints, canaries and hooks.
     pub global_releases: bool,
+    /// Room is short, services are bound to zones, and nodes change theirs or are paused.
+    pub zones: bool,
     /// Operators ask for balance now and then.
     pub balance: bool,
     /// Two services are deployed, steered and returned to older releases.
@@ -148,7 +150,9 @@ impl Knobs {
     /// The knobs of a seed.
     pub fn of_seed(seed: u64) -> Self {
         let mut rng = SimRng::new(seed, "knobs");
-        let profile = if rng.permille(200) { FaultProfile::Calm } else { FaultProfile::Rough };
+        // Whether a release finds room is judged in calm worlds only.
+        let profile =
+            if rng.permille(200) || seed % 96 == 57 { FaultProfile::Calm } else { FaultProfile::Rough };
         let rough = profile == FaultProfile::Rough;
         let usual = manager_core::Knobs::default();
         let pace = Pace::of_seed(seed, profile);
@@ -181,6 +185,7 @@ impl Knobs {
             application: false,
             restores: false,
             global_releases: !mixed && matches!(seed % 24, 14 | 15),
+            zones: !mixed && matches!(seed % 96, 15 | 39 | 57 | 81),
             mixed,
             // Where nothing else happens to nodes, floors are watched.
             drains: if profile == FaultProfile::Calm && upkeep.permille(500) { 400 } else { 0 },

@@ -55,6 +55,9 @@ struct Seeds {
     /// Only seeds whose worlds release a global service
     #[arg(long, conflicts_with_all = ["seed", "kept", "trace", "databases"])]
     global: bool,
+    /// Only seeds whose worlds are short of room, and change the labels of nodes
+    #[arg(long, conflicts_with_all = ["seed", "kept", "trace", "databases"])]
+    zones: bool,
     /// Worlds at a time; as many as there are cores unless said otherwise
     #[arg(long)]
     jobs: Option<usize>,
@@ -183,10 +186,12 @@ fn seeds(options: &Seeds) -> bool {
     if options.trace {
         return (from..from + seeds).all(|seed| trace(&world(seed)));
     }
-    let (kept, seeds) = if options.databases || options.global {
+    let (kept, seeds) = if options.databases || options.global || options.zones {
         let is_wanted = |knobs: &sim::Knobs| {
-            let asked = [options.databases, options.application, options.restores, options.global];
-            let has = [knobs.databases, knobs.application, knobs.restores, knobs.global_releases];
+            let asked =
+                [options.databases, options.application, options.restores, options.global, options.zones];
+            let has =
+                [knobs.databases, knobs.application, knobs.restores, knobs.global_releases, knobs.zones];
             asked.into_iter().zip(has).all(|(asked, has)| has || !asked)
         };
         ((from..).filter(|seed| is_wanted(&world(*seed).knobs)).take(seeds as usize).collect(), 0)

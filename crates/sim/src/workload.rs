@@ -38,6 +38,8 @@ pub(crate) const SERVICES: [&str; 5] = ["web", "api", "queue", "cache", "batch"]
 pub(crate) const OWN: &str = "own:";
 /// What each node has of devices.
 pub(crate) const DEVICES: [&str; 2] = ["sim.org/gpu=0", "sim.org/gpu=1"];
+/// What the label `zone` of a node says, once it has one.
+const ZONES: [&str; 2] = ["a", "b"];
 /// The one global service's name.
 pub(crate) const GLOBAL: &str = "probe";
 
@@ -76,6 +78,8 @@ pub(crate) struct Workload {
     balance: Option<SimRng>,
     /// Where the global service gets releases: which.
     global_releases: Option<SimRng>,
+    /// Where room is short and nodes have zones: who needs what.
+    zones: Option<SimRng>,
     /// Some images are of no registry.
     own_images: bool,
     /// Where services have published ports: how long they drain.
@@ -114,6 +118,7 @@ impl Workload {
             leases: knobs.leases.then(|| SimRng::new(seed, "leases")),
             balance: knobs.balance.then(|| SimRng::new(seed, "balance")),
             global_releases: knobs.global_releases.then(|| SimRng::new(seed, "global releases")),
+            zones: knobs.zones.then(|| SimRng::new(seed, "zones")),
             own_images: knobs.own_images,
             traffic: knobs.traffic_ms.map(|_| SimRng::new(seed, "drains")),
             drains: knobs.drains,
@@ -134,6 +139,9 @@ impl Workload {
         let name = (*self.rng.pick(&SERVICES).expect("not empty")).to_owned();
         if self.drains > 0 && self.rng.permille(self.drains) {
             return self.node_change();
+        }
+        if let Some(request) = self.zone_change() {
+            return Wish { request, on: None };
         }
         if self.balance.as_mut().is_some_and(|rng| rng.permille(80)) {
             return Wish { request: Request::Rebalance, on: None };
@@ -213,6 +221,20 @@ impl Workload {
         };
         let change = NodeChange { availability: Some(availability), ..NodeChange::default() };
         Wish { request: Request::UpdateNode { node, change }, on: None }
+    }
+
+    /// A node gets another zone, or is paused.
+    fn zone_change(&mut self) -> Option<Request> {
+        let rng = self.zones.as_mut()?;
+        let change = match rng.range(0, 99) {
+            0..10 => {
+                let set_labels = vec![("zone".to_owned(), (*rng.pick(&ZONES)?).to_owned())];
+                NodeChange { set_labels, if_room: rng.permille(500), ..NodeChange::default() }
+            }
+            10..13 => NodeChange { availability: Some(Availability::Pause), ..NodeChange::default() },
+            _ => return None,
+        };
+        Some(Request::UpdateNode { node: rng.pick(&self.nodes)?.clone(), change })
     }
 
     /// A node is forgotten although it is up, or a manager leaves.
@@ -310,6 +332,9 @@ impl Workload {
             template.container.lease = Some(rng.span(10_000, 12_000));
             update.order = UpdateOrder::StopFirst;
         }
+        if let Some(rng) = &mut self.zones {
+            in_zones(rng, (&mut template, &mut update), before);
+        }
         if let Some(rng) = &mut self.traffic {
             template.container.drain =
                 Some(if rng.permille(100) { Duration::ZERO } else { rng.span(200, 3_000) });
@@ -400,6 +425,33 @@ impl Workload {
                 .expect("not empty"),
             ..UpdatePolicy::default()
         }
+    }
+}
+
+/// Makes a release one that needs much of a node and perhaps a zone. Most ask for what the one
+/// before did, and some change their placement only.
+fn in_zones(
+    rng: &mut SimRng,
+    (template, update): (&mut TaskTemplate, &mut UpdatePolicy),
+    before: Option<&ServiceSpec>,
+) {
+    let constraint = format!("node.labels.zone!={}", rng.pick(&ZONES).expect("not empty"));
+    template.placement.constraints = constraint.parse().into_iter().filter(|_| rng.permille(500)).collect();
+    template.container.resources.cpu_reserve_millis = rng.range(1, 5) * 500;
+    match (before.map(|before| &before.template), rng.range(0, 9)) {
+        (Some(before), 0..2) => {
+            *template = TaskTemplate { placement: template.placement.clone(), ..before.clone() }
+        }
+        (Some(before), 2..8) => {
+            template.placement = before.placement.clone();
+            template.container.resources.cpu_reserve_millis = before.container.resources.cpu_reserve_millis;
+        }
+        _ => {}
+    }
+    if template.container.lease.is_some() {
+        update.order = UpdateOrder::StopFirst;
+    } else if rng.permille(500) {
+        update.order = UpdateOrder::Auto;
     }
 }
 

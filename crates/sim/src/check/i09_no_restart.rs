@@ -191,7 +191,7 @@ fn has_reason(task: &Task, state: &Store) -> bool {
     let scaled = matches!(task.slot, Slot::Replica(number) if service.rank(number).is_none());
     let bad_node = task.node.is_some_and(|node| {
         state.node(node).is_none_or(|node| {
-            let admits = service.spec.template.placement.constraints.iter().all(|c| c.admits(node));
+            let admits = service.spec.template.placement.admits(node);
             let lacks_engine = node.facts.engine_lost && service.spec.order().start_first;
             let is_active = node.spec.availability == Availability::Active;
             node.state != NodeState::Ready || !is_active || !admits || lacks_engine

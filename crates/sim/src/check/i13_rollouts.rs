@@ -8,6 +8,7 @@ use std::{collections::BTreeMap, time::Duration};
 use model::{
     hash::Fnv,
     id::ServiceId,
+    node::Availability,
     service::{Mode, Promotion, RolloutState, Service, UpdatePolicy},
     time::ClusterTime,
 };
@@ -89,7 +90,7 @@ impl World {
             let (step, whole) = bounds(service, self.nodes.len() as u32);
             let frozen = if store.freezes().is_empty() { 0 } else { FREEZE };
             let (step, whole) = (step + frozen, whole + frozen);
-            if now > course.moved.max(quiet) + step {
+            if now > course.moved.max(quiet) + step && !waits_for_paused_node(store, service) {
                 late = Some((service.spec.name.clone(), course.began.1, "has not moved for", step));
             } else if now > course.since.max(quiet) + whole {
                 late = Some((service.spec.name.clone(), course.began.1, "has not ended after", whole));
@@ -120,6 +121,14 @@ fn under_way(service: &Service) -> Option<(ClusterTime, RolloutState)> {
         && rollout.holding().is_none_or(|canary| canary.promotion == Promotion::Manual);
     let going = rollout.state.is_under_way() && !waits;
     going.then_some((rollout.started, rollout.state))
+}
+
+/// Whether no replica has the release yet, and a paused node may be why: it has until its deadline.
+fn waits_for_paused_node(store: &Store, service: &Service) -> bool {
+    store.nodes().any(|node| node.spec.availability == Availability::Pause)
+        && !store
+            .replicas_of_service(service.id)
+            .any(|task| task.is_active() && task.template == service.template)
 }
 
 fn look_of(store: &Store, service: &Service) -> u64 {

@@ -176,14 +176,14 @@ impl World {
         let sound =
             Behaviour::of(&template.container).0.is_sound() && !template.container.image.contains("missing");
         let Some(node) = task.node else {
-            let free = template.placement.constraints.is_empty()
-                && template.placement.max_per_node == 0
+            let free = template.placement.max_per_node == 0
                 && template.container.ports.is_empty()
-                && template.container.resources.cpu_reserve_millis == 0
                 && template.container.counted.is_empty();
             let takes = |node: &model::node::Node| {
                 let mine = !matches!(task.slot, Slot::Node(own) if own != node.id);
-                mine && node.state == NodeState::Ready
+                let reserved = store.reserved_on(node.id).0 + template.container.resources.cpu_reserve_millis;
+                (mine && template.placement.admits(node) && reserved <= node.facts.cpu_millis)
+                    && node.state == NodeState::Ready
                     && node.spec.availability == Availability::Active
                     && node.facts.engine_ok
             };
@@ -197,6 +197,10 @@ impl World {
             };
             return stuck.then(|| (what(), about()));
         };
+        let is_bound = template.container.volumes().next().is_none() && task.template == service.template;
+        if store.node(node).is_some_and(|node| is_bound && !template.placement.admits(node)) {
+            return Some((format!("task {} is on a node that its constraints exclude", task.id), about()));
+        }
         if !sound {
             return None;
         }

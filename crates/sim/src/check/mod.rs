@@ -13,6 +13,7 @@ mod i08_alone;
 mod i09_no_restart;
 mod i09_nodes_down;
 mod i11_floor;
+mod i11_room;
 mod i12_rollback;
 mod i13_rollouts;
 mod i14_drained;
@@ -76,6 +77,7 @@ pub(crate) struct Checks {
     doubles: i05_slot_doubles::Doubles,
     starts: i08_alone::Starts,
     floors: i11_floor::Floors,
+    emptied: i11_room::Emptied,
     courses: i13_rollouts::Courses,
     events: i18_watch::Events,
     rows: i27_rows::Rows,
@@ -104,6 +106,7 @@ impl Checks {
             doubles: i05_slot_doubles::Doubles::default(),
             starts: i08_alone::Starts::default(),
             floors: i11_floor::Floors::default(),
+            emptied: BTreeMap::new(),
             courses: i13_rollouts::Courses::default(),
             events: i18_watch::Events::default(),
             rows: i27_rows::Rows::default(),
@@ -228,6 +231,7 @@ impl World {
             self.check_jobs(before, store);
             self.check_rejections(before, store);
             self.check_stops(before, store);
+            self.check_room(before, store);
             self.check_fetched(before, store);
             self.check_readiness(before, store);
             self.check_nodes_down(before, store);
@@ -302,8 +306,9 @@ impl World {
                 let (name, message, ok) = (&node.facts.hostname, &node.message, node.facts.engine_ok);
                 self.trace.line(now, || {
                     format!(
-                        "@{} node {name}: {state:?} {availability:?} engine {ok} {message}",
-                        store.applied()
+                        "@{} node {name}: {state:?} {availability:?} {:?} engine {ok} {message}",
+                        store.applied(),
+                        node.spec.labels
                     )
                 });
             }

@@ -109,10 +109,12 @@ fn too_early(before: &Store, store: &Store, service: &Service) -> Option<String>
     let held = before.service(service.id).and_then(|service| service.rollout.as_ref());
     held.filter(|held| held.target == rollout.target)?;
     let is_canary = |task: &&Task| task.is_active() && task.template == rollout.target;
-    let all = store.replicas_of_service(service.id).filter(is_canary).count();
     if service.spec.mode == Mode::Global && rollout.holding()?.promotion == Promotion::Manual {
         // While it is paused, a node that had a canary gets that again.
-        let is_new = |task: &Task| is_canary(&task) && before.task(task.id).is_none();
+        let is_placed = |task: &&Task| is_canary(task) && task.node.is_some();
+        let all = store.replicas_of_service(service.id).filter(is_placed).count();
+        let is_new =
+            |task: &Task| is_placed(&task) && before.task(task.id).is_none_or(|old| old.node.is_none());
         let is_rolling = service.is_rolling() && before.service(service.id)?.is_rolling();
         let grows = is_rolling && store.replicas_of_service(service.id).any(is_new);
         return (grows && all > canaries.max(1) as usize)
