@@ -31,6 +31,9 @@ use crate::frame;
 
 /// Between two looks whether a socket's file is still there.
 const LOOK: Duration = Duration::from_secs(1);
+/// Then the connections to a task end that is unready without managers: longer than an election,
+/// and than most requests.
+const UNREADY_GRACE: Duration = Duration::from_secs(3);
 /// Answers that an agent has not read yet. One that reads nothing is waited for no further than this.
 const ANSWERS: usize = 256;
 
@@ -81,6 +84,16 @@ impl ConfigApplier {
         *self.contradictions.lock().unwrap_or_else(PoisonError::into_inner) = contradictions;
         let locals: BTreeSet<TaskId> = config.locals.iter().map(|local| local.task).collect();
         let endpoints = table.endpoints.clone();
+        let known = self.proxy.table.load_full();
+        for task in table.unready_http.difference(&known.unready_http).copied() {
+            let proxy = self.proxy.clone();
+            tokio::spawn(async move {
+                tokio::time::sleep(UNREADY_GRACE).await;
+                if proxy.table.load().unready_http.contains(&task) {
+                    proxy.gates.end_all(task);
+                }
+            });
+        }
         self.proxy.exchange(table, &locals);
         self.http.pools.retain(&endpoints);
     }

@@ -49,11 +49,14 @@ impl Gates {
     /// Ends what is still open to a task, unless it is wanted again by now.
     pub fn cut(&self, task: TaskId) {
         let mut shared = self.lock();
-        if shared.gates.is_draining(task)
-            && let Some(cut) = shared.cuts.remove(&task)
-        {
-            cut.cancel();
+        if shared.gates.is_draining(task) {
+            shared.end_all(task);
         }
+    }
+
+    /// Ends what is open to a task, which may be opened again.
+    pub fn end_all(&self, task: TaskId) {
+        self.lock().end_all(task);
     }
 
     /// Closes the gate of a task. The receiver hears when nothing is open.
@@ -87,6 +90,12 @@ impl Gates {
 }
 
 impl Shared {
+    fn end_all(&mut self, task: TaskId) {
+        if let Some(cut) = self.cuts.remove(&task) {
+            cut.cancel();
+        }
+    }
+
     fn tell(&mut self, task: TaskId) {
         // Who does not wait any more has no use for the news.
         for waiting in self.waiting.remove(&task).into_iter().flatten() {

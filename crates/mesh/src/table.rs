@@ -57,6 +57,9 @@ pub struct Table {
     pub endpoints: BTreeSet<TaskId>,
     /// How long a replica's share of requests grows once it takes them, of services with an HTTP port.
     pub slow_starts: BTreeMap<TaskId, Duration>,
+    /// This node's [`unready`](LocalTask::unready) tasks of such services. Other nodes do not know
+    /// of it, and send requests over the connections that they keep.
+    pub unready_http: BTreeSet<TaskId>,
     /// What authorities that issue certificates look for, by token.
     challenges: BTreeMap<String, String>,
     by_id: BTreeMap<ServiceId, Arc<Service>>,
@@ -214,6 +217,11 @@ impl Table {
         };
         let mut problems = Vec::new();
         for route in &config.table.services {
+            if table.has_unready && route.ports.iter().any(|port| port.http.is_some()) {
+                let own =
+                    config.locals.iter().filter(|local| local.unready && local.service == route.service);
+                table.unready_http.extend(own.map(|local| local.task));
+            }
             table.add(&table.corrected(route), config.table.ingress, seals, &mut problems);
         }
         if config.table.ingress && !table.challenges.is_empty() {

@@ -106,6 +106,25 @@ fn a_request_goes_to_a_task_on_another_node() {
 }
 
 #[test]
+fn kept_connections_of_another_node_end_when_a_task_is_unready_without_managers() {
+    let authority = Authority::found();
+    let (mut here, mut there) = (Mesh::start(&authority, 1), Mesh::start(&authority, 2));
+    let (port, target, address) = (free_port(), free_port(), somewhere());
+    let _backend = Backend::start(1, target);
+    let wanted = config(http(port, target), &[1]);
+    let ready = MeshConfig { listen: Some(address.clone()), ..at_home(wanted.clone(), None) };
+    there.serve(&ready);
+    here.serve(&MeshConfig { listen: Some(somewhere()), ..from_afar(wanted, Some(address)) });
+    wait_until_served(port);
+    let mut unready = ready.clone();
+    unready.locals[0].unready = true;
+    there.serve(&unready);
+    wait::until_true("a refusal", LIMIT, || get(port, "/").status != 200).unwrap();
+    there.serve(&ready);
+    wait_until_served(port);
+}
+
+#[test]
 fn a_node_that_only_dials_out_serves_its_tasks_all_the_same() {
     let authority = Authority::found();
     let (mut hub, mut workstation) = (Mesh::start(&authority, 1), Mesh::start(&authority, 2));
