@@ -64,8 +64,9 @@ pub struct Table {
     challenges: BTreeMap<String, String>,
     by_id: BTreeMap<ServiceId, Arc<Service>>,
     locals: BTreeMap<TaskId, LocalTask>,
-    /// Some of them is [`unready`](LocalTask::unready): asked for each connection.
-    has_unready: bool,
+    /// Those of them that the managers' table has in rotation, and that are
+    /// [`unready`](LocalTask::unready).
+    withdrawn: BTreeSet<TaskId>,
     /// All addresses of a running container, by each of them.
     members: BTreeMap<Ipv4Addr, Vec<Ipv4Addr>>,
     /// Who is asked for names outside the cluster, by the address of a container that has its own.
@@ -199,7 +200,6 @@ impl Table {
             listen: config.listen.clone(),
             outbound: config.table.outbound || config.listen.is_none(),
             locals: config.locals.iter().map(|local| (local.task, local.clone())).collect(),
-            has_unready: config.locals.iter().any(|local| local.unready),
             networks: config.table.networks.iter().map(Network::new).collect(),
             members: config
                 .members
@@ -217,10 +217,10 @@ impl Table {
         };
         let mut problems = Vec::new();
         for route in &config.table.services {
-            if table.has_unready && route.ports.iter().any(|port| port.http.is_some()) {
-                let own =
-                    config.locals.iter().filter(|local| local.unready && local.service == route.service);
-                table.unready_http.extend(own.map(|local| local.task));
+            let tasks = route.endpoints.iter().map(|endpoint| endpoint.task);
+            for task in tasks.filter(|task| table.locals.get(task).is_some_and(|local| local.unready)) {
+                table.withdrawn.insert(task);
+                table.unready_http.extend(route.ports.iter().any(|port| port.http.is_some()).then_some(task));
             }
             table.add(&table.corrected(route), config.table.ingress, seals, &mut problems);
         }
@@ -291,18 +291,18 @@ impl Table {
     }
 
     /// The task at `source`, if it calls its own service while no replica of that takes traffic, or
-    /// while it is [`unready`](LocalTask::unready) and nobody says whether the others are. It reaches
-    /// itself then: a health check such as `pg_isready -h db` could never succeed otherwise.
+    /// while only this node knows that it has left the rotation, as the others may have too. It
+    /// reaches itself then: a health check such as `pg_isready -h db` could never succeed otherwise.
     pub fn calls_itself(&self, address: Ipv4Addr, source: Ipv4Addr) -> Option<&LocalTask> {
         let (_, service) = self
             .virtuals
             .get(&address)
-            .filter(|(_, service)| service.endpoints.is_empty() || self.has_unready)?;
+            .filter(|(_, service)| service.endpoints.is_empty() || !self.withdrawn.is_empty())?;
         let is_source =
             |own: Ipv4Addr| own == source || self.members.get(&source).is_some_and(|all| all.contains(&own));
         let local =
             self.locals.values().find(|local| local.service == service.id && is_source(local.address));
-        local.filter(|local| service.endpoints.is_empty() || local.unready)
+        local.filter(|local| service.endpoints.is_empty() || self.withdrawn.contains(&local.task))
     }
 
     /// Nodes to which traffic of this one may go.
@@ -331,7 +331,7 @@ impl Table {
             let mut all = self.members.get(first).into_iter().flatten().chain([first]);
             Some(NetworkAddress { address: *all.find(|own| here.is_local(**own))?, ..*told })
         };
-        let is_unready = |task: TaskId| self.locals.get(&task).is_some_and(|local| local.unready);
+        let is_unready = |task: TaskId| self.withdrawn.contains(&task);
         let is_true = |it: &Endpoint| {
             !is_unready(it.task) && it.addresses.iter().all(|told| present(it.task, told) == Some(*told))
         };

@@ -224,4 +224,10 @@ fn unready_task_takes_traffic_from_itself_only() {
     assert_eq!((&table.endpoints, table.local(TaskId(1))), (&[TaskId(2)].into(), None));
     assert_eq!(table.calls_itself(service, own), Some(&config.locals[0]));
     assert_eq!(table.calls_itself(service, Ipv4Addr::new(10, 20, 1, 8)), None);
+    config.table.services[0].endpoints.remove(0);
+    assert_eq!(
+        Table::compile(&config, &seal).0.calls_itself(service, own),
+        None,
+        "a new one joins the others"
+    );
 }
