@@ -1,13 +1,15 @@
 //! `node …`
 
 use model::{
+    container::MountSource,
     id::NodeId,
     node::{Availability, Node, NodeClass, NodeState, Patience},
     request::{ClusterStatus, NodeChange, NodeView, Request, ServiceRow},
+    service::Mode,
     task::Task,
 };
 
-use super::{Session, get_node, hosts, inspect, network, volume};
+use super::{Session, get_node, hosts, inspect, network};
 use crate::{
     args::{NodeCommand, NodeUpdate, WaitFlags},
     client::Client,
@@ -153,11 +155,15 @@ async fn used_volumes(client: &Client, view: &NodeView) -> Result<Vec<String>, F
         return Ok(Vec::new());
     }
     let services: Vec<ServiceRow> = client.ask(Request::ListServices).await?;
-    let users = volume::users(&services);
-    let homes = client.ask::<ClusterStatus>(Request::GetStatus).await?.settings.volume_homes;
-    let is_used = |volume: &&String| {
-        users.contains_key(*volume) && homes.get(*volume).is_none_or(|home| *home == view.node.id)
+    // Of a global service's volume, and of a cache, every node has its own.
+    let specs = services.iter().map(|row| &row.service.spec).filter(|spec| spec.mode != Mode::Global);
+    let mounts = specs.flat_map(|spec| &spec.template.container.mounts).filter(|mount| !mount.cache);
+    let is_mounted = |volume: &String| {
+        mounts.clone().any(|mount| matches!(&mount.source, MountSource::Volume(name) if name == volume))
     };
+    let homes = client.ask::<ClusterStatus>(Request::GetStatus).await?.settings.volume_homes;
+    let is_used =
+        |volume: &&String| is_mounted(volume) && homes.get(*volume).is_none_or(|home| *home == view.node.id);
     Ok(view.node.facts.volumes.iter().filter(is_used).cloned().collect())
 }
 

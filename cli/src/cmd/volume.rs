@@ -184,7 +184,7 @@ async fn rows(client: &Client) -> Result<Vec<Row>, Failure> {
 }
 
 /// Services by the volumes that they mount.
-pub(super) fn users(services: &[ServiceRow]) -> BTreeMap<String, Vec<String>> {
+fn users(services: &[ServiceRow]) -> BTreeMap<String, Vec<String>> {
     let mut users: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for row in services {
         for mount in &row.service.spec.template.container.mounts {

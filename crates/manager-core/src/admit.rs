@@ -453,10 +453,12 @@ impl Manager {
         }
         let replicas =
             if stuck.len() == 1 { "1 replica has" } else { &format!("{} replicas have", stuck.len()) };
-        let refused =
-            if spec.availability == Availability::Drain { "is not drained" } else { "keeps its labels" };
+        let (refused, force) = match spec.availability {
+            Availability::Drain => ("is not drained", "--force"),
+            Availability::Active | Availability::Pause => ("keeps its labels", "orchctl node update --force"),
+        };
         let message = format!(
-            "node {} {refused}: {replicas} no other place; --force stops what cannot move, until there is room",
+            "node {} {refused}: {replicas} no other place; {force} stops what cannot move, until there is room",
             node.facts.hostname
         );
         let problem = |stuck: control::Stuck| Problem { path: stuck.replica, message: stuck.why };
