@@ -146,11 +146,18 @@ fn keep_on_old_agents(pass: &Pass<'_>, service: &Service, standings: &mut [Stand
 /// is passed over like one whose node is down.
 fn keep_on_paused_nodes(pass: &mut Pass<'_>, service: &Service, standings: &mut [Standing<'_>]) {
     let store = pass.store;
+    // A place that is free may be meant for another successor.
+    let is_unplaced = |it: &Standing<'_>| it.in_flight && it.stays.is_none_or(|task| task.node.is_none());
+    let mut is_promised = standings.iter().any(|standing| !standing.excluded && is_unplaced(standing));
     for standing in standings.iter_mut().filter(|standing| standing.lacks_successor(service)) {
         let node = standing.goes.and_then(|old| node_of(store, old));
-        if node.is_some_and(|node| node.spec.availability == Availability::Pause)
-            && !room::has_place(store, pass.nodes, service, standing.slot)
-        {
+        if node.is_none_or(|node| node.spec.availability != Availability::Pause) {
+            continue;
+        }
+        if room::has_place(store, pass.nodes, service, standing.slot) {
+            standing.awaits_node |= is_promised;
+            is_promised |= standing.is_candidate(pass, service);
+        } else {
             standing.awaits_node = true;
             // One that is not healthy still counts against the others.
             standing.excluded |= standing.healthy;
