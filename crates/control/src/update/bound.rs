@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use model::service::{Promotion, Rollout, Service, TaskTemplate};
+use model::service::{Promotion, Rollout, Service, TaskTemplate, UpdateOrder};
 
 /// Reports, decisions and a slow engine, once a batch.
 const BATCH_SLACK: Duration = Duration::from_secs(5);
@@ -22,6 +22,11 @@ pub(super) fn whole(service: &Service, rollout: &Rollout, slots: usize) -> Durat
     // The canaries are batches of their own: their last one may be smaller than the policy allows.
     let batches =
         slots.div_ceil(policy.parallelism.max(1)).saturating_add(u32::from(rollout.canary.is_some()));
+    // Where nodes are full, `auto` keeps the last replica until the others serve.
+    let resources = &service.spec.template.container.resources;
+    let reserves = resources.memory_reserve > 0 || resources.cpu_reserve_millis > 0;
+    let keeps_last = policy.order == UpdateOrder::Auto && reserves && slots.min(policy.parallelism) > 1;
+    let batches = batches.saturating_add(u32::from(keeps_last));
     let soak = rollout.holding().filter(|canary| canary.promotion == Promotion::Automatic);
     let hook = rollout.hook.as_ref().map_or(Duration::ZERO, |hook| hook.timeout + BATCH_SLACK);
     batch.saturating_mul(batches) + hook + soak.map_or(Duration::ZERO, |canary| canary.soak)

@@ -190,10 +190,9 @@ fn wake_at_deadline(pass: &mut Pass<'_>, service: &Service) {
 /// at once, as with stop-first: waiting would keep the node full, and makes no room.
 fn finish_pairs(pass: &mut Pass<'_>, service: &Service, standings: &[Standing<'_>]) {
     let mut serving = standings.iter().filter(|standing| standing.healthy).count();
-    let is_starting = |it: &Standing<'_>| {
-        it.acted || (it.in_flight && !it.healthy && it.stays.is_some_and(|task| task.node.is_some()))
-    };
-    let mut is_coming = standings.iter().any(|standing| !standing.excluded && is_starting(standing));
+    // A successor that fits nowhere may need the room of the last replica too.
+    let is_tried = |it: &Standing<'_>| it.stays.is_some() && !it.healthy && !it.is_lost && !it.is_refused();
+    let mut is_coming = standings.iter().any(|standing| standing.acted || is_tried(standing));
     for standing in standings {
         let Some(old) = standing.goes.filter(|_| !standing.acted && !pass.is_full()) else { continue };
         // A completed successor is as good as a healthy one; it is no active task any more.

@@ -181,12 +181,13 @@ impl<'a> Standing<'a> {
         let rollout = service.rollout.as_ref().filter(|_| is_under_way(service));
         // What was paused has its whole time again when it goes on.
         let began = rollout.map(|rollout| rollout.resumed.unwrap_or(rollout.started)).unwrap_or_default();
-        let begun = self.begun(service, tasks, task).max(began).max(room_since(service, tasks, task));
+        let begun = self.begun(service, tasks, task).max(began).max(room_since(pass, service, tasks, task));
         self.expect_by(pass, begun + service.spec.healthy_within());
         // It was healthy in time, perhaps days ago; that its node is down says nothing of its release.
-        self.failure = self
-            .failure_of(pass, service, task)
-            .filter(|_| !(task.observed.is_healthy() && is_on_lost_node(pass.store, task)));
+        let is_away = task.observed.is_healthy() && is_on_lost_node(pass.store, task);
+        // The time of one that waits for the old replica's room has not begun.
+        let is_judged = !is_away && !self.needs_its_room;
+        self.failure = self.failure_of(pass, service, task).filter(|_| is_judged);
         self.old_failure = self.held || rollout.is_some_and(|rollout| task.created < rollout.started);
     }
 
@@ -384,10 +385,14 @@ pub(super) fn may_skip_unplaced(pass: &Pass<'_>, service: &Service) -> bool {
 }
 
 /// When a replica that was stopped to make room for this one was gone, or will be at the latest.
-fn room_since(service: &Service, tasks: &SlotTasks<'_>, task: &Task) -> ClusterTime {
+fn room_since(pass: &Pass<'_>, service: &Service, tasks: &SlotTasks<'_>, task: &Task) -> ClusterTime {
     let is_before = |old: &&Task| old.created < task.created && old.template != task.template;
     let gone = |old: &Task| match service.template_of(old.template).filter(|_| old.may_have_container()) {
-        Some(template) => old.since + bound::stops_within(template),
+        Some(template) if old.observed.state == TaskState::Stopping => {
+            old.since + bound::stops_within(template)
+        }
+        // Its node has not said yet that the stop has begun.
+        Some(_) => pass.now,
         None => old.since,
     };
     let old = tasks.stopping.iter().chain(&tasks.ended).copied().filter(is_before);
