@@ -244,12 +244,21 @@ fn hold(service: &Service, rollout: &Rollout, standings: &[Standing<'_>], now: C
         };
     }
     let over = rollout.since + policy.soak;
+    // As after a reboot of which only the end was reported.
+    let mut canaries = standings.iter().filter(target).filter_map(|standing| standing.stays);
+    let began_anew =
+        canaries.any(|task| task.healthy_since.is_some_and(|at| rollout.since < at && at <= now));
     match (rollout.state, policy.promotion) {
         (RolloutState::AwaitingPromotion, Promotion::Manual) => Next::Wait(None),
-        (RolloutState::AwaitingPromotion, Promotion::Automatic) if over > now => Next::Wait(Some(over)),
-        (RolloutState::AwaitingPromotion, Promotion::Automatic) => {
+        (RolloutState::AwaitingPromotion, Promotion::Automatic) if !began_anew => {
+            if over > now {
+                return Next::Wait(Some(over));
+            }
             let canary = Some(Canary { policy: policy.clone(), promoted: true });
-            Next::Change(Rollout { canary, ..moved(rollout, RolloutState::Updating, "", now) })
+            // A soak that began anew has used up the time of the others.
+            let rest = bound::whole(service, &Rollout { canary: None, ..rollout.clone() }, standings.len());
+            let deadline = rollout.deadline.max(service.spec.update.deadline.is_none().then_some(now + rest));
+            Next::Change(Rollout { canary, deadline, ..moved(rollout, RolloutState::Updating, "", now) })
         }
         _ => Next::Change(moved(rollout, RolloutState::AwaitingPromotion, "", now)),
     }
