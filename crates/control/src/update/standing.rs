@@ -315,15 +315,21 @@ impl<'a> Standing<'a> {
         self.goes.is_none() && self.has_no_room(service)
     }
 
-    /// Whether it had no room before the release either.
+    /// Whether it had no room before the release either, or was added and has never had any.
     fn never_had_room(&self, service: &Service, tasks: &SlotTasks<'_>) -> bool {
         let started = service.rollout.as_ref().map(|rollout| rollout.started);
         let waited = || tasks.ended.iter().rev().take_while(|task| task.node.is_none());
         // Not for a release before that has failed: each new try would empty another node.
         let is_done =
             |task: &&Task| service.release(task.template).is_some_and(|it| it.result == ReleaseResult::Done);
-        (self.goes.is_none() && self.is_refused() && waited().any(|task| Some(task.created) < started))
-            && (waited().any(is_done) || waited().count() == tasks.ended.len())
+        let was_never_placed = waited().count() == tasks.ended.len();
+        // A scale-up beyond the room waits, during a release as at any other time.
+        let has_no_container =
+            tasks.stopping.is_none() && tasks.standby.is_empty() && tasks.replaced.is_none();
+        let is_added = was_never_placed && has_no_container && service.spec.mode != Mode::Global;
+        let waited_before = waited().any(|task| Some(task.created) < started);
+        (self.goes.is_none() && self.is_refused())
+            && (is_added || (waited_before && (was_never_placed || waited().any(is_done))))
     }
 
     /// Outside of rollouts: whether the task that is to stay has no node, because none can take it.
