@@ -183,11 +183,8 @@ impl<'a> Standing<'a> {
         let began = rollout.map(|rollout| rollout.resumed.unwrap_or(rollout.started)).unwrap_or_default();
         let begun = self.begun(service, tasks, task).max(began).max(room_since(pass, service, tasks, task));
         self.expect_by(pass, begun + service.spec.healthy_within());
-        // It was healthy in time, perhaps days ago; that its node is down says nothing of its release.
-        let is_away = task.observed.is_healthy() && is_on_lost_node(pass.store, task);
         // The time of one that waits for the old replica's room has not begun.
-        let is_judged = !is_away && !self.needs_its_room;
-        self.failure = self.failure_of(pass, service, task).filter(|_| is_judged);
+        self.failure = self.failure_of(pass, service, task).filter(|_| !self.needs_its_room);
         self.old_failure = self.held || rollout.is_some_and(|rollout| task.created < rollout.started);
     }
 
@@ -233,6 +230,9 @@ impl<'a> Standing<'a> {
         if task.observed.state == TaskState::CrashLoop {
             return task.created;
         }
+        if let Some(since) = task.unfit_since {
+            return since;
+        }
         // A canary that waits for weeks sees many reboots.
         let has_run =
             task.observed.attempts.last().is_some_and(|last| last.ran > service.spec.healthy_within());
@@ -262,8 +262,11 @@ impl<'a> Standing<'a> {
             (TaskState::CrashLoop, _) => Some(format!("{} ends again and again{message}", place())),
             (TaskState::Failed, _) => Some(format!("{} failed{message}", place())),
             (TaskState::Running, Health::Unhealthy) => Some(format!("{} is unhealthy{message}", place())),
-            (TaskState::Running, Health::Unready) => Some(format!("{} is not ready{message}", place())),
-            _ if self.overdue => {
+            (TaskState::Running, Health::Unready) if self.overdue || !has_proved_itself(service, task) => {
+                Some(format!("{} is not ready{message}", place()))
+            }
+            // It may have been healthy for days; that its node is down says nothing of its release.
+            _ if self.overdue && !is_on_lost_node(pass.store, task) => {
                 let limit = service.spec.healthy_within().as_secs();
                 let why = match (task.observed.state, task.observed.health) {
                     (TaskState::Running, Health::Starting) if message.is_empty() => {
@@ -406,6 +409,14 @@ fn room_since(pass: &Pass<'_>, service: &Service, tasks: &SlotTasks<'_>, task: &
         .map(gone)
         .max()
         .unwrap_or_default()
+}
+
+/// Whether a replica had served for longer than any is watched when it became unready. A moment of
+/// that, as while its database restarts, fails no release that is still waiting for other replicas.
+/// Canaries are there to be judged all the time.
+fn has_proved_itself(service: &Service, task: &Task) -> bool {
+    let judged = task.since + service.spec.healthy_within() + service.spec.watched();
+    task.unfit_since > Some(judged) && service.rollout.as_ref().and_then(Rollout::holding).is_none()
 }
 
 fn fits_nowhere(task: &Task) -> bool {
