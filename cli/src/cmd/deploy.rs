@@ -14,7 +14,7 @@ use model::{
     registry::ImageName,
     request::{ErrorCode, Request, ServiceView},
     service::{
-        ImagePin, Mode, ReleaseNote, ReleaseResult, Rollout, RolloutState, RolloutStep, Service,
+        ImagePin, Mode, Promotion, ReleaseNote, ReleaseResult, Rollout, RolloutState, RolloutStep, Service,
         TemplateVersion,
     },
     task::Task,
@@ -405,7 +405,9 @@ fn describe(view: &ServiceView) -> String {
             if rollout.message.is_empty() { String::new() } else { format!(": {}", rollout.message) };
         let state = event::rollout(rollout.state);
         lines.push(format!("  {state} for {}{message}", age::since(rollout.since, now)));
-        let deadline = rollout.deadline.filter(|at| rollout.state.is_under_way() && *at > now);
+        let is_manual = rollout.holding().is_some_and(|canary| canary.promotion == Promotion::Manual);
+        let waits = is_manual && rollout.state == RolloutState::AwaitingPromotion;
+        let deadline = rollout.deadline.filter(|at| rollout.state.is_under_way() && !waits && *at > now);
         lines.extend(deadline.map(|at| format!("  ends {} at the latest", age::until(at, now))));
     } else if let Some(release) =
         service.release(service.template).filter(|r| r.result != ReleaseResult::Done)
