@@ -49,9 +49,14 @@ fn came_with(service: &Service, wanted: Deployment<'_>) -> bool {
     let goes_back =
         service.rollout.as_ref().is_some_and(|rollout| rollout.state == RolloutState::RollingBack);
     // One that only got other replicas or ports would return to the deployment before last.
-    let is_released = service.release(service.template).is_none_or(|release| is_it(&release.spec));
+    let release = service.release(service.template);
+    let is_released = release.is_none_or(|release| is_it(&release.spec));
+    // A person who has returned to it since means this service alone.
+    let is_chosen =
+        release.is_some_and(|it| it.returns_to.is_some() && !matches!(it.by, Some(Identity::Manager(_))));
     is_it(&service.spec)
         && is_released
+        && !is_chosen
         && service.previous.as_ref().is_some_and(|previous| !is_it(previous))
         && !goes_back
         && !service.is_held_by_migration()
