@@ -14,6 +14,9 @@ use crate::{pass::Pass, room};
 /// Follows the number of replicas that a rollout has passed over, in its message.
 const SKIPPED: &str = " skipped because their node is down or paused";
 
+/// Soaks that begin anew prolong a rollout to at most so many times its time.
+const MAX_SOAKS: u32 = 3;
+
 /// The next step of a rollout.
 pub(super) enum Next {
     /// The cursor moves; nothing else in this plan.
@@ -255,10 +258,16 @@ fn hold(service: &Service, rollout: &Rollout, standings: &[Standing<'_>], now: C
                 return Next::Wait(Some(over));
             }
             let canary = Some(Canary { policy: policy.clone(), promoted: true });
-            // A soak that began anew has used up the time of the others.
-            let rest = bound::whole(service, &Rollout { canary: None, ..rollout.clone() }, standings.len());
-            let deadline = rollout.deadline.max(service.spec.update.deadline.is_none().then_some(now + rest));
-            Next::Change(Rollout { canary, deadline, ..moved(rollout, RolloutState::Updating, "", now) })
+            Next::Change(Rollout { canary, ..moved(rollout, RolloutState::Updating, "", now) })
+        }
+        (_, Promotion::Automatic) if service.spec.update.deadline.is_none() => {
+            // A soak that begins anew would use up the time of the other replicas.
+            let whole = |rollout: &Rollout| bound::whole(service, rollout, standings.len());
+            let needed = now + policy.soak + whole(&Rollout { canary: None, ..rollout.clone() });
+            let deadline = rollout
+                .deadline
+                .map(|known| known.max(needed.min(rollout.begun() + whole(rollout) * MAX_SOAKS)));
+            Next::Change(Rollout { deadline, ..moved(rollout, RolloutState::AwaitingPromotion, "", now) })
         }
         _ => Next::Change(moved(rollout, RolloutState::AwaitingPromotion, "", now)),
     }
