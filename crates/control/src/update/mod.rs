@@ -149,11 +149,15 @@ fn keep_on_paused_nodes(pass: &mut Pass<'_>, service: &Service, standings: &mut 
     // A place that is free may be meant for another successor.
     let is_unplaced = |it: &Standing<'_>| it.in_flight && it.stays.is_none_or(|task| task.node.is_none());
     let mut is_promised = standings.iter().any(|standing| !standing.excluded && is_unplaced(standing));
-    for standing in standings.iter_mut().filter(|standing| standing.lacks_successor(service)) {
+    let is_paused = |standing: &Standing<'_>| {
         let node = standing.goes.and_then(|old| node_of(store, old));
-        if node.is_none_or(|node| node.spec.availability != Availability::Pause) {
-            continue;
-        }
+        node.is_some_and(|node| node.spec.availability == Availability::Pause)
+    };
+    let mut paused: Vec<_> =
+        standings.iter_mut().filter(|it| it.lacks_successor(service) && is_paused(it)).collect();
+    // In the order in which they are replaced.
+    paused.sort_by_key(|standing| (standing.healthy, standing.slot));
+    for standing in paused {
         if room::has_place(store, pass.nodes, service, standing.slot) {
             standing.awaits_node |= is_promised;
             is_promised |= standing.is_candidate(pass, service);
@@ -191,7 +195,10 @@ fn wake_at_deadline(pass: &mut Pass<'_>, service: &Service) {
 fn finish_pairs(pass: &mut Pass<'_>, service: &Service, standings: &[Standing<'_>]) {
     let mut serving = standings.iter().filter(|standing| standing.healthy).count();
     // A successor that fits nowhere may need the room of the last replica too.
-    let is_tried = |it: &Standing<'_>| it.stays.is_some() && !it.healthy && !it.is_lost && !it.is_refused();
+    let is_tried = |it: &Standing<'_>| {
+        let is_hopeless = it.is_lost || it.is_refused() || (it.old_failure && it.overdue);
+        it.stays.is_some() && !it.healthy && !is_hopeless
+    };
     let mut is_coming = standings.iter().any(|standing| standing.acted || is_tried(standing));
     for standing in standings {
         let Some(old) = standing.goes.filter(|_| !standing.acted && !pass.is_full()) else { continue };
