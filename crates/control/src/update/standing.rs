@@ -182,9 +182,14 @@ impl<'a> Standing<'a> {
         // What was paused has its whole time again when it goes on.
         let began = rollout.map(|rollout| rollout.resumed.unwrap_or(rollout.started)).unwrap_or_default();
         let begun = self.begun(service, tasks, task).max(began).max(room_since(pass, service, tasks, task));
+        let back =
+            node_of(pass.store, task).filter(|_| !is_on_lost_node(pass.store, task)).map(|node| node.since);
+        let begun = begun.max(back.unwrap_or_default());
         self.expect_by(pass, begun + service.spec.healthy_within());
-        // The time of one that waits for the old replica's room has not begun.
-        self.failure = self.failure_of(pass, service, task).filter(|_| !self.needs_its_room);
+        // The time of one that waits for the old replica's room has not begun, and this very plan may
+        // have given a node to one that waited.
+        let waits = self.needs_its_room || (self.acted && task.node.is_none());
+        self.failure = self.failure_of(pass, service, task).filter(|_| !waits);
         self.old_failure = self.held || rollout.is_some_and(|rollout| task.created < rollout.started);
     }
 
@@ -234,9 +239,11 @@ impl<'a> Standing<'a> {
             return since;
         }
         // A canary that waits for weeks sees many reboots.
-        let has_run =
-            task.observed.attempts.last().is_some_and(|last| last.ran > service.spec.healthy_within());
-        if has_run || (1..=MAX_STUMBLES).contains(&task.observed.restarts) {
+        let has_run = task.observed.attempts.iter().any(|it| it.ran > service.spec.healthy_within());
+        // Its wait for room was not held against it.
+        let has_waited =
+            task.observed.restarts == 0 && task.since > task.created + service.spec.healthy_within();
+        if has_run || has_waited || (1..=MAX_STUMBLES).contains(&task.observed.restarts) {
             return task.since;
         }
         let earlier = tasks
@@ -329,8 +336,12 @@ impl<'a> Standing<'a> {
         // A scale-up beyond the room waits, during a release as at any other time.
         let has_no_container =
             tasks.stopping.is_none() && tasks.standby.is_empty() && tasks.replaced.is_none();
-        let is_added = was_never_placed && has_no_container && service.spec.mode != Mode::Global;
         let waited_before = waited().any(|task| Some(task.created) < started);
+        let is_scaled_away =
+            |task: &&Task| task.desired == DesiredState::Stopped && Some(task.since) < started;
+        let was_empty =
+            !waited_before && tasks.ended.iter().filter(|task| task.node.is_some()).all(is_scaled_away);
+        let is_added = was_empty && has_no_container && service.spec.mode != Mode::Global;
         (self.goes.is_none() && self.is_refused())
             && (is_added || (waited_before && (was_never_placed || waited().any(is_done))))
     }
