@@ -6,8 +6,10 @@ use std::{collections::BTreeSet, time::Duration};
 use model::{
     id::NodeId,
     node::{Node, NodeState},
-    service::{CanaryPolicy, Mode, Promotion, Rollout, RolloutState, Service, Slot, TemplateVersion},
-    task::Task,
+    service::{
+        CanaryPolicy, Mode, Promotion, Rollout, RolloutState, Service, Slot, TaskTemplate, TemplateVersion,
+    },
+    task::{DesiredState, Task},
     time::ClusterTime,
 };
 use planted::Bug;
@@ -27,6 +29,8 @@ use crate::{
 const CONFIRMED_AFTER: Duration = Duration::from_secs(5);
 /// A node that is lost twice within this time is no place for a replica.
 const FLAPS_WITHIN: Duration = Duration::from_secs(600);
+/// Reports, decisions and a slow engine, for one step of a rollout.
+pub(crate) const SLACK: Duration = Duration::from_secs(5);
 
 /// The wanted slots, in order.
 pub(crate) fn wanted(pass: &Pass<'_>, service: &Service, resume: u32) -> Vec<Slot> {
@@ -173,12 +177,31 @@ pub(crate) fn frozen(pass: &Pass<'_>, service: &Service, slot: Slot) -> Option<C
     // Otherwise a hot fix that fails would keep its service down for all of the beam time.
     let is_rescued = state == RolloutState::RollingBack && !tasks().any(is_well);
     // Nothing runs there that a freeze would protect, and only a release can start it.
-    let is_held = tasks().all(Task::is_held_since_restore);
+    let is_held = tasks().next().is_some() && tasks().all(Task::is_held_since_restore);
     if tasks().any(has_arrived) || is_rescued || is_held || awaits_canaries(pass, service, slot) {
         return None;
     }
-    let nodes = tasks().filter_map(|task| task.node);
+    let newest = pass.store.tasks_of_slot(service.id, slot).max_by_key(|task| (task.created, task.id));
+    let goes_back = matches!(state, RolloutState::RollingBack | RolloutState::RolledBack);
+    let is_between =
+        |task: &&Task| !goes_back && !has_arrived(task) && was_stopped_in_freeze(pass, service, task);
+    let nodes = tasks().chain(newest.filter(is_between)).filter_map(|task| task.node);
     nodes.filter_map(|node| pass.store.freeze_of(node, pass.now)).map(|(_, until)| until).max()
+}
+
+/// Whether a task has ended that was told to stop while its node was frozen, and so by no release:
+/// it stayed unready, say. It comes back as what it was.
+fn was_stopped_in_freeze(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
+    let Some((node, template)) = task.node.zip(service.template_of(task.template)) else { return false };
+    let stop = u64::try_from(stops_within(template).as_micros()).unwrap_or(u64::MAX);
+    (task.desired == DesiredState::Stopped && task.observed.state.is_terminal())
+        && pass.store.freeze_of(node, ClusterTime(task.since.0.saturating_sub(stop))).is_some()
+}
+
+/// How long it may take until a replica that was told to stop is known to be gone.
+pub(crate) fn stops_within(template: &TaskTemplate) -> Duration {
+    let container = &template.container;
+    container.stop_grace() + container.drain.unwrap_or_default() + SLACK
 }
 
 /// Whether a slot is among the first of its service: the lowest replicas, or the nodes that have

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use model::{
     container::ContainerSpec,
-    service::{Service, Slot},
+    service::{Rollout, Service, Slot},
     task::{Health, Task, TaskState},
     time::ClusterTime,
 };
@@ -43,6 +43,23 @@ fn since(task: &Task) -> ClusterTime {
     task.unfit_since.unwrap_or(task.since)
 }
 
+/// Whether a replica had served for longer than any is watched when it became unready. A moment of
+/// that, as while its database restarts, fails no release that is still waiting for other replicas.
+/// Canaries are there to be judged all the time.
+pub(crate) fn has_proved_itself(service: &Service, task: &Task) -> bool {
+    let judged = task.since + service.spec.healthy_within() + service.spec.watched();
+    task.unfit_since > Some(judged) && service.rollout.as_ref().and_then(Rollout::holding).is_none()
+}
+
+/// Whether a task is none of those that a rollout is replacing or judging now. One may wait for
+/// days, for a person or the end of a freeze. While its hook runs, replicas may be unready by that.
+fn may_replace(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
+    !slots::is_under_way(service)
+        || ((slots::keeps_its_own(pass, service, task.slot)
+            || (pass.store.is_current(task) && has_proved_itself(service, task)))
+            && !pass.store.tasks_of_slot(service.id, Slot::HOOK).any(Task::may_have_container))
+}
+
 /// Replaces those that began before what they need was back, and have not become ready since: after
 /// a power cut nodes start their containers without asking. A start-up probe has its own deadline.
 pub(crate) fn restart_early(pass: &mut Pass<'_>, service: &Service) {
@@ -51,7 +68,7 @@ pub(crate) fn restart_early(pass: &mut Pass<'_>, service: &Service) {
     let probes = &container.probes;
     let is_judged = probes.readiness.is_some() && probes.startup.is_none() && !container.writes_data();
     let due = back + probes.restart_after.unwrap_or(SOON);
-    if !is_judged || container.restart_unready().is_none() || slots::is_under_way(service) {
+    if !is_judged || container.restart_unready().is_none() {
         return;
     }
     let store = pass.store;
@@ -63,7 +80,10 @@ pub(crate) fn restart_early(pass: &mut Pass<'_>, service: &Service) {
     for task in store.replicas_of_service(service.id).filter(starts).filter(|task| task.since < back) {
         if due > pass.now {
             pass.wake(due, Key::Service(service.id));
-        } else if !pass.is_full() && !pass.has_acted(service.id, task.slot) {
+        } else if !pass.is_full()
+            && !pass.has_acted(service.id, task.slot)
+            && may_replace(pass, service, task)
+        {
             pass.stop(
                 task,
                 format!("it started before what it needs, and is not ready{}", words::with_cause(task)),
@@ -86,7 +106,9 @@ pub(crate) fn restart(pass: &mut Pass<'_>, service: &Service) -> bool {
         pass.store.replicas_of_service(service.id).filter(|task| task.is_active()).collect();
     let unready: Vec<&Task> = tasks.iter().copied().filter(|task| is_unready(pass, task)).collect();
     let healthy: Vec<&Task> = tasks.iter().copied().filter(|task| is_healthy(pass.store, task)).collect();
-    if unready.is_empty() || slots::is_under_way(service) {
+    let candidates: Vec<&Task> =
+        unready.iter().copied().filter(|task| may_replace(pass, service, task)).collect();
+    if candidates.is_empty() {
         return !unready.is_empty();
     }
     if needs::missing(pass.store, service).is_some() {
@@ -104,8 +126,8 @@ pub(crate) fn restart(pass: &mut Pass<'_>, service: &Service) -> bool {
         return true;
     }
     let chosen = match healthy.len() {
-        0 => unready.iter().max_by_key(|task| (task.created, task.id)),
-        _ => unready.iter().min_by_key(|task| (since(task), task.id)),
+        0 => candidates.iter().max_by_key(|task| (task.created, task.id)),
+        _ => candidates.iter().min_by_key(|task| (since(task), task.id)),
     };
     let Some(chosen) = chosen.filter(|task| !pass.has_acted(service.id, task.slot)) else { return true };
     // What the database's return heals comes back within seconds of the first one.

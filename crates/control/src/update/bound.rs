@@ -5,10 +5,9 @@
 
 use std::time::Duration;
 
-use model::service::{Promotion, Rollout, Service, TaskTemplate, UpdateOrder};
+use model::service::{Promotion, Rollout, Service, UpdateOrder};
 
-/// Reports, decisions and a slow engine, once a batch.
-const BATCH_SLACK: Duration = Duration::from_secs(5);
+use crate::slots::{SLACK, stops_within};
 
 /// The whole time of a rollout of so many slots, from its start or its latest resumption.
 pub(super) fn whole(service: &Service, rollout: &Rollout, slots: usize) -> Duration {
@@ -28,12 +27,6 @@ pub(super) fn whole(service: &Service, rollout: &Rollout, slots: usize) -> Durat
     let keeps_last = policy.order == UpdateOrder::Auto && reserves && slots.min(policy.parallelism) > 1;
     let batches = batches.saturating_add(u32::from(keeps_last));
     let soak = rollout.holding().filter(|canary| canary.promotion == Promotion::Automatic);
-    let hook = rollout.hook.as_ref().map_or(Duration::ZERO, |hook| hook.timeout + BATCH_SLACK);
+    let hook = rollout.hook.as_ref().map_or(Duration::ZERO, |hook| hook.timeout + SLACK);
     batch.saturating_mul(batches) + hook + soak.map_or(Duration::ZERO, |canary| canary.soak)
-}
-
-/// How long it may take until a replica that was told to stop is known to be gone.
-pub(super) fn stops_within(template: &TaskTemplate) -> Duration {
-    let container = &template.container;
-    container.stop_grace() + container.drain.unwrap_or_default() + BATCH_SLACK
 }

@@ -9,13 +9,14 @@ use model::{
 
 use planted::Bug;
 
-use super::{bound, is_same, takes_new};
+use super::{is_same, takes_new};
 use crate::{
     enforce,
     pass::Pass,
     reconcile::slot::{SlotTasks, is_healthy, is_on_lost_node, node_of},
     restart, room,
     slots::{self, frozen, is_outdated, is_under_way, keeps_its_own, wants_to_move},
+    unready::has_proved_itself,
     words,
 };
 
@@ -143,7 +144,7 @@ impl<'a> Standing<'a> {
                 let rollout = service.rollout.as_ref().filter(|_| is_under_way(service));
                 let since = task.since.max(rollout.map(Rollout::begun).unwrap_or_default());
                 let allowed =
-                    service.template_of(task.template).map(|template| bound::stops_within(template));
+                    service.template_of(task.template).map(|template| slots::stops_within(template));
                 self.expect_by(
                     pass,
                     since + service.spec.update.progress_deadline.max(allowed.unwrap_or_default()),
@@ -409,7 +410,7 @@ fn room_since(pass: &Pass<'_>, service: &Service, tasks: &SlotTasks<'_>, task: &
     let is_before = |old: &&Task| old.created < task.created && old.template != task.template;
     let gone = |old: &Task| match service.template_of(old.template).filter(|_| old.may_have_container()) {
         Some(template) if old.observed.state == TaskState::Stopping => {
-            old.since + bound::stops_within(template)
+            old.since + slots::stops_within(template)
         }
         // Its node has not said yet that the stop has begun.
         Some(_) => pass.now,
@@ -420,14 +421,6 @@ fn room_since(pass: &Pass<'_>, service: &Service, tasks: &SlotTasks<'_>, task: &
         .map(gone)
         .max()
         .unwrap_or_default()
-}
-
-/// Whether a replica had served for longer than any is watched when it became unready. A moment of
-/// that, as while its database restarts, fails no release that is still waiting for other replicas.
-/// Canaries are there to be judged all the time.
-fn has_proved_itself(service: &Service, task: &Task) -> bool {
-    let judged = task.since + service.spec.healthy_within() + service.spec.watched();
-    task.unfit_since > Some(judged) && service.rollout.as_ref().and_then(Rollout::holding).is_none()
 }
 
 fn fits_nowhere(task: &Task) -> bool {
