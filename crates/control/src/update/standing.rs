@@ -334,7 +334,6 @@ impl<'a> Standing<'a> {
         let is_done =
             |task: &&Task| service.release(task.template).is_some_and(|it| it.result == ReleaseResult::Done);
         let was_never_placed = waited().count() == tasks.ended.len();
-        // A scale-up beyond the room waits, during a release as at any other time.
         let has_no_container =
             tasks.stopping.is_none() && tasks.standby.is_empty() && tasks.replaced.is_none();
         let waited_before = waited().any(|task| Some(task.created) < started);
@@ -342,8 +341,9 @@ impl<'a> Standing<'a> {
             |task: &&Task| task.desired == DesiredState::Stopped && Some(task.since) < started;
         let was_empty =
             !waited_before && tasks.ended.iter().filter(|task| task.node.is_some()).all(is_scaled_away);
-        let is_added = was_empty && has_no_container && service.spec.mode != Mode::Global;
-        (self.goes.is_none() && self.is_refused())
+        // A scale-up beyond the room waits, during a release as at any other time.
+        let is_added = was_empty && service.spec.mode != Mode::Global;
+        (self.goes.is_none() && has_no_container && self.is_refused())
             && (is_added || (waited_before && (was_never_placed || waited().any(is_done))))
     }
 
