@@ -42,9 +42,7 @@ pub fn stuck(store: &Store, id: NodeId, spec: &NodeSpec) -> Vec<Stuck> {
     let changed = Node { spec: spec.clone(), ..node.clone() };
     nodes.upsert(&changed);
     let leaves = |task: &&Task| {
-        let stays_with_data = store.service(task.service).is_some_and(|service| home::keeps(service, task));
-        spec.availability == Availability::Drain
-            || (!stays_with_data && broken(store, task, node, &changed).is_some())
+        spec.availability == Availability::Drain || broken(store, task, node, &changed).is_some()
     };
     let counts = |task: &&Task| match task.slot {
         Slot::HOOK => false,

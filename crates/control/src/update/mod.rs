@@ -48,7 +48,9 @@ use model::{
 use planted::Bug;
 
 use crate::{
-    enforce, needs,
+    enforce,
+    home::{self, Home},
+    needs,
     pass::{Fill, Key, Pass},
     reconcile::{
         global,
@@ -71,6 +73,7 @@ pub(crate) fn advance(pass: &mut Pass<'_>, service: &Service) {
     fetch::judge(pass, service, &mut standings);
     keep_on_old_agents(pass, service, &mut standings);
     keep_on_paused_nodes(pass, service, &mut standings);
+    keep_with_data(pass, service, &mut standings);
     tolerate(service, &mut standings);
     for at in standings.iter().flat_map(|standing| [standing.next_look, standing.frozen]).flatten() {
         pass.wake(at, Key::Service(service.id));
@@ -166,6 +169,29 @@ fn keep_on_paused_nodes(pass: &mut Pass<'_>, service: &Service, standings: &mut 
             // One that is not healthy still counts against the others.
             standing.excluded |= standing.healthy;
             pass.wait(service.id, standing.slot);
+        }
+    }
+}
+
+/// A replica stays with its volume when its node loses a label that it needs. Its successor could
+/// start nowhere, so the release fails while it still runs.
+fn keep_with_data(pass: &Pass<'_>, service: &Service, standings: &mut [Standing<'_>]) {
+    let template = &service.spec.template;
+    for standing in standings.iter_mut().filter(|standing| standing.lacks_successor(service)) {
+        let Some(node) = standing.goes.and_then(|old| node_of(pass.store, old)) else { continue };
+        if let Some(broken) =
+            template.placement.constraints.iter().find(|constraint| !constraint.admits(node))
+            && let Home::At { node: home, volume } = home::of(pass.store, service, template, standing.slot)
+            && home == node.id
+        {
+            standing.awaits_node = true;
+            if is_under_way(service) && !standing.excluded && standing.frozen.is_none() {
+                let host = &node.facts.hostname;
+                standing.fail_ahead(
+                    service,
+                    format!("node {host} has volume {volume} and does not meet {broken}"),
+                );
+            }
         }
     }
 }
