@@ -292,7 +292,8 @@ impl Table {
 
     /// The task at `source`, if it calls its own service while no replica of that takes traffic, or
     /// while only this node knows that it has left the rotation, as the others may have too. It
-    /// reaches itself then: a health check such as `pg_isready -h db` could never succeed otherwise.
+    /// reaches itself then: a health check such as `pg_isready -h db` could never succeed
+    /// otherwise.
     pub fn calls_itself(&self, address: Ipv4Addr, source: Ipv4Addr) -> Option<&LocalTask> {
         let (_, service) = self
             .virtuals

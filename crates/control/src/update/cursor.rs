@@ -75,9 +75,9 @@ pub(super) fn next(service: &Service, standings: &[Standing<'_>], now: ClusterTi
     }
 }
 
-/// Whether all replicas still are of the release before, on nodes that are paused or on servers that
-/// are down. Nobody waits for workstations, which are off for the night, for the nodes of a global
-/// service, or on a way back for what does not serve anyway.
+/// Whether all replicas still are of the release before, on nodes that are paused or on servers
+/// that are down. Nobody waits for workstations, which are off for the night, for the nodes of a
+/// global service, or on a way back for what does not serve anyway.
 fn is_untried(service: &Service, rollout: &Rollout, standings: &[Standing<'_>]) -> bool {
     let is_behind = |standing: &Standing<'_>| {
         let is_paused = standing.awaits_node && !standing.is_lost;

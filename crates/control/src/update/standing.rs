@@ -187,8 +187,8 @@ impl<'a> Standing<'a> {
             node_of(pass.store, task).filter(|_| !is_on_lost_node(pass.store, task)).map(|node| node.since);
         let begun = begun.max(back.unwrap_or_default());
         self.expect_by(pass, begun + service.spec.healthy_within());
-        // The time of one that waits for the old replica's room has not begun, and this very plan may
-        // have given a node to one that waited.
+        // The time of one that waits for the old replica's room has not begun, and this very plan
+        // may have given a node to one that waited.
         let waits = self.needs_its_room || (self.acted && task.node.is_none());
         self.failure = self.failure_of(pass, service, task).filter(|_| !waits);
         self.old_failure = self.held || rollout.is_some_and(|rollout| task.created < rollout.started);

@@ -1,5 +1,5 @@
-//! I11: a replica that a release has stopped gets a place for its successor, where that asks for the
-//! same and nothing has happened to its node. In calm worlds.
+//! I11: a replica that a release has stopped gets a place for its successor, where that asks for
+//! the same and nothing has happened to its node. In calm worlds.
 
 use std::{collections::BTreeMap, time::Duration};
 
