@@ -383,10 +383,8 @@ fn in_turn(
     let mut ids: Vec<ServiceId> = services.keys().chain(of_slots).copied().collect();
     let made_room = |service: &Service| {
         service.rollout.as_ref()?;
-        let (id, is_whole) = (
-            service.id,
-            services.get(&service.id).is_some_and(|resume| *resume == 0 || service.is_rolling()),
-        );
+        let id = service.id;
+        let is_whole = services.get(&id).is_some_and(|resume| *resume == 0 || service.is_rolling());
         let noted = slots.range((id, Slot::Replica(0))..).take_while(|(of, _)| *of == id && !is_whole);
         let all = is_whole.then(|| store.replicas_of_service(id)).into_iter().flatten();
         let tasks = all.chain(noted.flat_map(|(_, slot)| store.tasks_of_slot(id, *slot)));

@@ -161,7 +161,8 @@ pub(crate) fn is_former_canary(pass: &Pass<'_>, service: &Service, task: &Task) 
 }
 
 /// Until when a freeze holds a slot back: its task is on a node that is left alone, and the rollout is not one that goes on all the same.
-/// A slot without a task is nobody's beam time, one whose move has begun ends it, and one that waits for the canaries waits for them.
+/// A slot that was empty before is nobody's beam time, one whose move has begun ends it, and one
+/// that waits for the canaries waits for them.
 pub(crate) fn frozen(pass: &Pass<'_>, service: &Service, slot: Slot) -> Option<ClusterTime> {
     // One that is over may have ended without the slot, whose node was off.
     let state = service.rollout.as_ref()?.state;
@@ -191,7 +192,7 @@ pub(crate) fn frozen(pass: &Pass<'_>, service: &Service, slot: Slot) -> Option<C
 
 /// Whether a task has ended that was told to stop while its node was frozen, and so by no release:
 /// it stayed unready, say. It comes back as what it was.
-fn was_stopped_in_freeze(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
+pub(crate) fn was_stopped_in_freeze(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
     let Some((node, template)) = task.node.zip(service.template_of(task.template)) else { return false };
     let stop = u64::try_from(stops_within(template).as_micros()).unwrap_or(u64::MAX);
     (task.desired == DesiredState::Stopped && task.observed.state.is_terminal())

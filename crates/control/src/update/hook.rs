@@ -7,7 +7,7 @@
 use model::{
     id::NodeId,
     service::{Rollout, RolloutState, Service, Slot},
-    task::{Task, TaskState},
+    task::{DesiredState, Task, TaskState},
     time::ClusterTime,
 };
 use planted::Bug;
@@ -21,6 +21,7 @@ use crate::{
     home::{self, Home},
     pass::{Fill, Key, Pass},
     reconcile::slot::is_on_lost_node,
+    slots,
     words::{node_name, with_cause},
 };
 
@@ -126,7 +127,15 @@ fn frozen(pass: &Pass<'_>, service: &Service, rollout: &Rollout) -> Option<Clust
     if rollout.despite_freeze.is_some() {
         return None;
     }
-    let replicas = pass.store.replicas_of_service(service.id).filter(|task| task.is_active());
+    // Also one that is being replaced for staying unready.
+    let comes_back = |task: &Task| {
+        let mut slot = pass.store.tasks_of_slot(service.id, task.slot);
+        (task.desired == DesiredState::Stopped && slots::wants(pass, service, task.slot))
+            && (task.may_have_container() || slots::was_stopped_in_freeze(pass, service, task))
+            && slot.all(|other| other.created <= task.created || other.node.is_none())
+    };
+    let replicas =
+        pass.store.replicas_of_service(service.id).filter(|task| task.is_active() || comes_back(task));
     let nodes = replicas.filter_map(|task| task.node).chain(node(pass.store, service));
     nodes.filter_map(|node| pass.store.freeze_of(node, pass.now)).map(|(_, until)| until).max()
 }
