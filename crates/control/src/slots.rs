@@ -9,7 +9,7 @@ use model::{
     service::{
         CanaryPolicy, Mode, Promotion, Rollout, RolloutState, Service, Slot, TaskTemplate, TemplateVersion,
     },
-    task::{DesiredState, Task},
+    task::{DesiredState, Task, TaskState},
     time::ClusterTime,
 };
 use planted::Bug;
@@ -182,21 +182,34 @@ pub(crate) fn frozen(pass: &Pass<'_>, service: &Service, slot: Slot) -> Option<C
     if tasks().any(has_arrived) || is_rescued || is_held || awaits_canaries(pass, service, slot) {
         return None;
     }
-    let newest = pass.store.tasks_of_slot(service.id, slot).max_by_key(|task| (task.created, task.id));
-    let goes_back = matches!(state, RolloutState::RollingBack | RolloutState::RolledBack);
-    let is_between =
-        |task: &&Task| !goes_back && !has_arrived(task) && was_stopped_in_freeze(pass, service, task);
-    let nodes = tasks().chain(newest.filter(is_between)).filter_map(|task| task.node);
+    let nodes = tasks().chain(stopped_in_freeze(pass, service, slot)).filter_map(|task| task.node);
     nodes.filter_map(|node| pass.store.freeze_of(node, pass.now)).map(|(_, until)| until).max()
 }
 
-/// Whether a task has ended that was told to stop while its node was frozen, and so by no release:
-/// it stayed unready, say. It comes back as what it was.
-pub(crate) fn was_stopped_in_freeze(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
-    let Some((node, template)) = task.node.zip(service.template_of(task.template)) else { return false };
-    let stop = u64::try_from(stops_within(template).as_micros()).unwrap_or(u64::MAX);
-    (task.desired == DesiredState::Stopped && task.observed.state.is_terminal())
-        && pass.store.freeze_of(node, ClusterTime(task.since.0.saturating_sub(stop))).is_some()
+/// The last replica of a slot, if it was told to stop while a release waited for the freeze of its
+/// node, and so not by that release: it stayed unready, say. It comes back as what it was.
+pub(crate) fn stopped_in_freeze<'a>(pass: &Pass<'a>, service: &Service, slot: Slot) -> Option<&'a Task> {
+    let rollout = service.rollout.as_ref().filter(|_| service.is_rolling())?;
+    let has_run = |task: &&Task| task.node.is_some() && task.observed.state != TaskState::Rejected;
+    let last = pass
+        .store
+        .tasks_of_slot(service.id, slot)
+        .filter(has_run)
+        .max_by_key(|task| (task.created, task.id))?;
+    let before = |span: Duration| {
+        ClusterTime(last.since.0.saturating_sub(u64::try_from(span.as_micros()).unwrap_or(u64::MAX)))
+    };
+    let told = match last.observed.state {
+        state if state.is_terminal() => before(stops_within(service.template_of(last.template)?)),
+        TaskState::Stopping => before(SLACK),
+        _ => pass.now,
+    };
+    // What is held since a restore a release stops in a freeze too.
+    let is_stopped = last.desired == DesiredState::Stopped
+        && last.template != rollout.target
+        && last.inherited.unconfirmed.is_none();
+    let was_waiting = rollout.state != RolloutState::RollingBack && told >= rollout.started;
+    (is_stopped && was_waiting && pass.store.freeze_of(last.node?, told).is_some()).then_some(last)
 }
 
 /// How long it may take until a replica that was told to stop is known to be gone.

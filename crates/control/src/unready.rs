@@ -52,12 +52,21 @@ pub(crate) fn has_proved_itself(service: &Service, task: &Task) -> bool {
 }
 
 /// Whether a task is none of those that a rollout is replacing or judging now. One may wait for
-/// days, for a person or the end of a freeze. While its hook runs, replicas may be unready by that.
-fn may_replace(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
-    !slots::is_under_way(service)
-        || ((slots::keeps_its_own(pass, service, task.slot)
-            || (pass.store.is_current(task) && has_proved_itself(service, task)))
-            && !pass.store.tasks_of_slot(service.id, Slot::HOOK).any(Task::may_have_container))
+/// days, for a person or the end of a freeze. `serves`: some replica is healthy.
+fn may_replace(pass: &Pass<'_>, service: &Service, task: &Task, serves: bool) -> bool {
+    let Some(rollout) = service.rollout.as_ref().filter(|_| slots::is_under_way(service)) else {
+        return true;
+    };
+    // Replicas may be unready by what the hook does, and the old release may not start on that.
+    let migrates = service.hook_of(rollout.target).is_some_and(|hook| hook.migration);
+    if pass.store.tasks_of_slot(service.id, Slot::HOOK).any(Task::may_have_container) {
+        false
+    } else if slots::keeps_its_own(pass, service, task.slot) {
+        rollout.hook.is_some() || !migrates
+    } else {
+        // While none serves, its database may be away, and its successor would fail the release.
+        serves && pass.store.is_current(task) && has_proved_itself(service, task)
+    }
 }
 
 /// Replaces those that began before what they need was back, and have not become ready since: after
@@ -82,7 +91,7 @@ pub(crate) fn restart_early(pass: &mut Pass<'_>, service: &Service) {
             pass.wake(due, Key::Service(service.id));
         } else if !pass.is_full()
             && !pass.has_acted(service.id, task.slot)
-            && may_replace(pass, service, task)
+            && may_replace(pass, service, task, false)
         {
             pass.stop(
                 task,
@@ -106,8 +115,11 @@ pub(crate) fn restart(pass: &mut Pass<'_>, service: &Service) -> bool {
         pass.store.replicas_of_service(service.id).filter(|task| task.is_active()).collect();
     let unready: Vec<&Task> = tasks.iter().copied().filter(|task| is_unready(pass, task)).collect();
     let healthy: Vec<&Task> = tasks.iter().copied().filter(|task| is_healthy(pass.store, task)).collect();
-    let candidates: Vec<&Task> =
-        unready.iter().copied().filter(|task| may_replace(pass, service, task)).collect();
+    let candidates: Vec<&Task> = unready
+        .iter()
+        .copied()
+        .filter(|task| may_replace(pass, service, task, !healthy.is_empty()))
+        .collect();
     if candidates.is_empty() {
         return !unready.is_empty();
     }

@@ -7,7 +7,7 @@
 use model::{
     id::NodeId,
     service::{Rollout, RolloutState, Service, Slot},
-    task::{DesiredState, Task, TaskState},
+    task::{Task, TaskState},
     time::ClusterTime,
 };
 use planted::Bug;
@@ -127,15 +127,9 @@ fn frozen(pass: &Pass<'_>, service: &Service, rollout: &Rollout) -> Option<Clust
     if rollout.despite_freeze.is_some() {
         return None;
     }
-    // Also one that is being replaced for staying unready.
-    let comes_back = |task: &Task| {
-        let mut slot = pass.store.tasks_of_slot(service.id, task.slot);
-        (task.desired == DesiredState::Stopped && slots::wants(pass, service, task.slot))
-            && (task.may_have_container() || slots::was_stopped_in_freeze(pass, service, task))
-            && slot.all(|other| other.created <= task.created || other.node.is_none())
-    };
-    let replicas =
-        pass.store.replicas_of_service(service.id).filter(|task| task.is_active() || comes_back(task));
+    let wanted = slots::wanted(pass, service, 0).into_iter();
+    let replaced = wanted.filter_map(|slot| slots::stopped_in_freeze(pass, service, slot));
+    let replicas = pass.store.replicas_of_service(service.id).filter(|task| task.is_active()).chain(replaced);
     let nodes = replicas.filter_map(|task| task.node).chain(node(pass.store, service));
     nodes.filter_map(|node| pass.store.freeze_of(node, pass.now)).map(|(_, until)| until).max()
 }

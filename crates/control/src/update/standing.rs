@@ -152,6 +152,7 @@ impl<'a> Standing<'a> {
                 let slot = words::slot_name(pass.store, self.slot);
                 self.failure =
                     self.overdue.then(|| format!("the old container of slot {slot} does not stop"));
+                self.old_failure = self.held;
             }
             return;
         };
