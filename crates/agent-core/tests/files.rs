@@ -169,7 +169,7 @@ fn crash_needs_no_manager_and_a_reboot_waits_for_one() {
     world.run();
     assert_eq!(creates(&world), made, "nothing is in memory");
     assert!(observed(&world).1.contains("waits for secret db"), "{}", observed(&world).1);
-    let (_, record) = world.ledger.records.iter().next().expect("a record");
+    let (_, record) = world.ledger.records.first().expect("a record");
     assert!(record.observed.message.contains("waits for secret db"), "what is stored is logged");
     let asked = wishes(&world);
     world.open_session();
