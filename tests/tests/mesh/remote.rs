@@ -116,10 +116,16 @@ fn kept_connections_of_another_node_end_when_a_task_is_unready_without_managers(
     there.serve(&ready);
     here.serve(&MeshConfig { listen: Some(somewhere()), ..from_afar(wanted, Some(address)) });
     wait_until_served(port);
+    // Whether a request takes a kept connection is up to the pool; this one is known to be open.
+    let mut kept = Client::connect(port).unwrap();
+    kept.ask("GET", "/socket", "Connection: Upgrade\r\nUpgrade: websocket\r\n", "").unwrap();
+    let mut echoes = || kept.send(b"echo").is_ok() && kept.read(4).is_ok_and(|echo| echo == b"echo");
+    assert!(echoes());
     let mut unready = ready.clone();
     unready.locals[0].unready = true;
     there.serve(&unready);
-    wait::until_true("a refusal", LIMIT, || get(port, "/").status != 200).unwrap();
+    wait::until_true("the end of the connection", LIMIT, || !echoes()).unwrap();
+    assert_ne!(get(port, "/").status, 200);
     there.serve(&ready);
     wait_until_served(port);
 }
