@@ -454,13 +454,12 @@ impl Manager {
         let replicas =
             if stuck.len() == 1 { "1 replica has" } else { &format!("{} replicas have", stuck.len()) };
         let (refused, force) = match spec.availability {
-            Availability::Drain => ("is not drained", "--force"),
-            Availability::Active | Availability::Pause => ("keeps its labels", "orchctl node update --force"),
+            Availability::Drain => ("is not drained", "--force stops what cannot move, until there is room"),
+            Availability::Active | Availability::Pause => {
+                ("keeps its labels", "orchctl node update --force changes them all the same")
+            }
         };
-        let message = format!(
-            "node {} {refused}: {replicas} no other place; {force} stops what cannot move, until there is room",
-            node.facts.hostname
-        );
+        let message = format!("node {} {refused}: {replicas} no other place; {force}", node.facts.hostname);
         let problem = |stuck: control::Stuck| Problem { path: stuck.replica, message: stuck.why };
         let problems = stuck.into_iter().map(problem).collect();
         Err(ApiError { problems, ..ApiError::new(ErrorCode::Conflict, message) })
