@@ -1,7 +1,6 @@
 //! `node …`
 
 use model::{
-    container::MountSource,
     id::NodeId,
     node::{Availability, Node, NodeClass, NodeState, Patience},
     request::{ClusterStatus, NodeChange, NodeView, Request, ServiceRow},
@@ -157,13 +156,11 @@ async fn used_volumes(client: &Client, view: &NodeView) -> Result<Vec<String>, F
     let services: Vec<ServiceRow> = client.ask(Request::ListServices).await?;
     // Of a global service's volume, and of a cache, every node has its own.
     let specs = services.iter().map(|row| &row.service.spec).filter(|spec| spec.mode != Mode::Global);
-    let mounts = specs.flat_map(|spec| &spec.template.container.mounts).filter(|mount| !mount.cache);
-    let is_mounted = |volume: &String| {
-        mounts.clone().any(|mount| matches!(&mount.source, MountSource::Volume(name) if name == volume))
-    };
+    let mounted: Vec<&str> = specs.flat_map(|spec| spec.template.container.volumes()).collect();
     let homes = client.ask::<ClusterStatus>(Request::GetStatus).await?.settings.volume_homes;
-    let is_used =
-        |volume: &&String| is_mounted(volume) && homes.get(*volume).is_none_or(|home| *home == view.node.id);
+    let is_used = |volume: &&String| {
+        mounted.contains(&volume.as_str()) && homes.get(*volume).is_none_or(|home| *home == view.node.id)
+    };
     Ok(view.node.facts.volumes.iter().filter(is_used).cloned().collect())
 }
 

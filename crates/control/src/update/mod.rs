@@ -136,12 +136,9 @@ fn keep_on_old_agents(pass: &Pass<'_>, service: &Service, standings: &mut [Stand
     for standing in standings.iter_mut().filter(|standing| !standing.leaves) {
         let node = standing.goes.and_then(|old| node_of(pass.store, old));
         let Some(node) = node.filter(|node| node.facts.has_old_agent()) else { continue };
-        standing.awaits_node = true;
-        if is_under_way(service) && !standing.excluded && standing.frozen.is_none() {
-            let host = &node.facts.hostname;
-            let why = format!("the agent of node {host} is too old for {what}: orchctl upgrade");
-            standing.fail_ahead(service, why);
-        }
+        let host = &node.facts.hostname;
+        standing
+            .hold_back(service, format!("the agent of node {host} is too old for {what}: orchctl upgrade"));
     }
 }
 
@@ -174,7 +171,8 @@ fn keep_on_paused_nodes(pass: &mut Pass<'_>, service: &Service, standings: &mut 
 }
 
 /// A replica stays with its volume when its node loses a label that it needs. Its successor could
-/// start nowhere, so the release fails while it still runs.
+/// start nowhere, so the release fails while it still runs. For the releases that
+/// [`home::excluded`] has not refused when they were declared.
 fn keep_with_data(pass: &Pass<'_>, service: &Service, standings: &mut [Standing<'_>]) {
     let template = &service.spec.template;
     for standing in standings.iter_mut().filter(|standing| standing.lacks_successor(service)) {
@@ -184,14 +182,9 @@ fn keep_with_data(pass: &Pass<'_>, service: &Service, standings: &mut [Standing<
             && let Home::At { node: home, volume } = home::of(pass.store, service, template, standing.slot)
             && home == node.id
         {
-            standing.awaits_node = true;
-            if is_under_way(service) && !standing.excluded && standing.frozen.is_none() {
-                let host = &node.facts.hostname;
-                standing.fail_ahead(
-                    service,
-                    format!("node {host} has volume {volume} and does not meet {broken}"),
-                );
-            }
+            let host = &node.facts.hostname;
+            standing
+                .hold_back(service, format!("node {host} has volume {volume} and does not meet {broken}"));
         }
     }
 }

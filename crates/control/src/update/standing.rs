@@ -66,8 +66,8 @@ pub(super) struct Standing<'a> {
     pub(super) frozen: Option<ClusterTime>,
     /// The successor has no room but the old replica's, and nobody insisted on start-first.
     pub(super) needs_its_room: bool,
-    /// Its node cannot run its successor yet: it is paused, its agent is too old, or it lacks the
-    /// new image and no waiting rollout holds the slot.
+    /// Its node cannot run its successor yet: it is paused, its agent is too old, it lacks a label,
+    /// or it lacks the new image and no waiting rollout holds the slot.
     pub(super) awaits_node: bool,
     /// Not counted because its new template did not become healthy here.
     given_up: bool,
@@ -377,6 +377,15 @@ impl<'a> Standing<'a> {
     pub(super) fn lacks_successor(&self, service: &Service) -> bool {
         (self.goes.is_some() && self.stays.is_none() && !self.leaves && !self.acted)
             && service.spec.mode != Mode::Global
+    }
+
+    /// Leaves a replica running whose successor its node cannot run; a release that is due here
+    /// fails.
+    pub(super) fn hold_back(&mut self, service: &Service, why: String) {
+        self.awaits_node = true;
+        if is_under_way(service) && !self.excluded && self.frozen.is_none() {
+            self.fail_ahead(service, why);
+        }
     }
 
     /// Fails the slot before its replica is stopped; under `continue` it is given up.
