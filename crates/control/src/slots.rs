@@ -153,6 +153,14 @@ fn awaits_canaries(pass: &Pass<'_>, service: &Service, slot: Slot) -> bool {
     }
 }
 
+/// Whether a rollout's canaries were good once and a person is to decide, which may take weeks.
+pub(crate) fn awaits_decision(rollout: &Rollout) -> bool {
+    // Before their promotion it is updating again only for a canary that is not what it was.
+    let has_waited = rollout.state == RolloutState::AwaitingPromotion
+        || (rollout.state == RolloutState::Updating && rollout.since > rollout.begun());
+    has_waited && rollout.holding().is_some_and(|policy| policy.promotion == Promotion::Manual)
+}
+
 /// Whether a task of a global service's newest release is on a node that is no canary any more.
 pub(crate) fn is_former_canary(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
     (service.spec.mode == Mode::Global && task.template == service.template)

@@ -9,7 +9,7 @@ use model::{
 use planted::Bug;
 
 use super::{bound, standing::Standing};
-use crate::{pass::Pass, room};
+use crate::{pass::Pass, room, slots};
 
 /// Follows the number of replicas that a rollout has passed over, in its message.
 const SKIPPED: &str = " skipped because their node is down or paused";
@@ -226,13 +226,15 @@ fn hold(service: &Service, rollout: &Rollout, standings: &[Standing<'_>], now: C
         task.is_some_and(is_target) && standing.good && !standing.excluded
     };
     if !standings.is_empty() && standings.iter().filter(target).count() == 0 {
-        // A person may take weeks to decide, in which the nodes of good canaries are away at times.
-        let is_decided_later =
-            rollout.state == RolloutState::AwaitingPromotion && waits_for_a_person(rollout);
+        // While a person decides, the nodes of good canaries are away at times.
+        let is_decided_later = slots::awaits_decision(rollout);
         // As many as fail may fail, but with no good canary nothing tells the others to follow.
         let failed = standings.iter().filter(|it| !(it.held || (it.is_lost && is_decided_later)));
         if let Some(failure) = failed.filter_map(|standing| standing.failure.as_deref()).next() {
             return give_up(service, rollout, standings, failure, now);
+        }
+        if is_decided_later && rollout.state == RolloutState::Updating {
+            return Next::Change(moved(rollout, RolloutState::AwaitingPromotion, "", now));
         }
         return match is_late(rollout, now) && !is_decided_later {
             true if standings.iter().all(|standing| standing.held || standing.excluded) => give_up(

@@ -131,7 +131,11 @@ impl<'a> Standing<'a> {
         };
         standing.watch(pass, service, &tasks, arrived);
         let never_had_room = may_skip && standing.never_had_room(service, &tasks);
-        standing.classify(pass, service, never_had_room);
+        // That a good canary has lost its place says nothing of its release.
+        let is_displaced = service.rollout.as_ref().is_some_and(slots::awaits_decision)
+            && standing.is_refused()
+            && stays.is_some_and(|task| restart::failures(task) == 0);
+        standing.classify(pass, service, never_had_room || is_displaced);
         standing
     }
 
@@ -289,7 +293,7 @@ impl<'a> Standing<'a> {
         }
     }
 
-    fn classify(&mut self, pass: &Pass<'_>, service: &Service, never_had_room: bool) {
+    fn classify(&mut self, pass: &Pass<'_>, service: &Service, may_lack_room: bool) {
         let active = self.goes.or(self.stays);
         self.is_lost = active.is_some_and(|task| is_on_lost_node(pass.store, task)) && !self.acted;
         let unreachable = match service.spec.mode {
@@ -300,8 +304,8 @@ impl<'a> Standing<'a> {
             true => self.failure.is_some() && (continues(service) || self.old_failure && self.overdue),
             false => self.overdue || self.failed_for_good,
         };
-        self.failure.take_if(|_| never_had_room);
-        let homeless = self.is_homeless(service) || never_had_room;
+        self.failure.take_if(|_| may_lack_room);
+        let homeless = self.is_homeless(service) || may_lack_room;
         self.excluded = unreachable || given_up || homeless;
         self.given_up = given_up && !unreachable && !homeless;
         let empty = active.is_none() && !self.ended_outdated && !self.completed;
