@@ -41,7 +41,7 @@ use model::{
     command::Decision,
     compat,
     node::{Availability, Node},
-    service::{Mode, Service},
+    service::{Mode, RolloutState, Service},
     task::Task,
 };
 
@@ -170,21 +170,24 @@ fn keep_on_paused_nodes(pass: &mut Pass<'_>, service: &Service, standings: &mut 
     }
 }
 
-/// A replica stays with its volume when its node loses a label that it needs. Its successor could
-/// start nowhere, so the release fails while it still runs. For the releases that
-/// [`home::excluded`] has not refused when they were declared.
+/// A replica stays with its volume when its node loses a label that it needs, or has a full disk.
+/// Its successor could start nowhere, so the release fails while it still runs. For the releases
+/// that [`home::excluded`] has not refused when they were declared.
 fn keep_with_data(pass: &Pass<'_>, service: &Service, standings: &mut [Standing<'_>]) {
     let template = &service.spec.template;
+    let is_way_back = service.rollout.as_ref().is_some_and(|it| it.state == RolloutState::RollingBack);
     for standing in standings.iter_mut().filter(|standing| standing.lacks_successor(service)) {
         let Some(node) = standing.goes.and_then(|old| node_of(pass.store, old)) else { continue };
-        if let Some(broken) =
-            template.placement.constraints.iter().find(|constraint| !constraint.admits(node))
+        let broken = template.placement.constraints.iter().find(|constraint| !constraint.admits(node));
+        // The release that is being left may be what fills the disk.
+        let full = node.facts.full_disk().filter(|_| standing.healthy && !is_way_back);
+        let lacks = broken.map(|broken| format!("does not meet {broken}"));
+        if let Some(lacks) = lacks.or_else(|| full.map(|full| format!("says that {full}")))
             && let Home::At { node: home, volume } = home::of(pass.store, service, template, standing.slot)
             && home == node.id
         {
             let host = &node.facts.hostname;
-            standing
-                .hold_back(service, format!("node {host} has volume {volume} and does not meet {broken}"));
+            standing.hold_back(service, format!("node {host} has volume {volume} and {lacks}"));
         }
     }
 }
