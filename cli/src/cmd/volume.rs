@@ -27,9 +27,10 @@ use crate::{
 };
 
 /// A named volume on one node.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 struct Row {
     name: String,
+    /// Empty: its home was removed, and no node has a copy.
     node: String,
     /// The node can be reached.
     ready: bool,
@@ -152,9 +153,18 @@ async fn rows(client: &Client) -> Result<Vec<Row>, Failure> {
     let users = users(&services);
     let owners: Vec<Volume> = client.ask(Request::List(ObjectKind::Volume)).await?;
     let owner = |name: &str| owners.iter().find(|volume| volume.spec.name == name);
+    let is_node = |id: &NodeId| nodes.iter().any(|view| view.node.id == *id);
+    let anywhere = |name: &String| Row {
+        name: name.clone(),
+        home_unknown: homes.get(name).is_some_and(|home| !is_node(home)),
+        owner: owner(name).map(|volume| volume.spec.service.clone()).unwrap_or_default(),
+        services: users.get(name).cloned().unwrap_or_default(),
+        backed_up: owner(name).and_then(|volume| volume.spec.backed_up),
+        backup_problem: owner(name).map(|volume| volume.spec.backup_problem.clone()).unwrap_or_default(),
+        ..Row::default()
+    };
     let of_node = |view: &NodeView| {
         let (node, users, homes) = (view.node.clone(), &users, &homes);
-        let is_node = |id: &NodeId| nodes.iter().any(|view| view.node.id == *id);
         let is_news = |name: &String, moving: &VolumeMove| {
             // After a secondary's failover the lost node may be its home again, with a new copy.
             let is_left = moving.failover.is_some() && homes.get(name) != Some(&node.id);
@@ -162,23 +172,22 @@ async fn rows(client: &Client) -> Result<Vec<Row>, Failure> {
         };
         let is_old = |name: &String| homes.get(name).is_some_and(|home| *home != node.id && is_node(home));
         let row = |name: &String| Row {
-            name: name.clone(),
             node: node.facts.hostname.clone(),
             ready: node.state == NodeState::Ready,
             declared: homes.get(name) == Some(&node.id),
             old_copy: is_old(name),
-            home_unknown: homes.get(name).is_some_and(|home| !is_node(home)),
-            owner: owner(name).map(|volume| volume.spec.service.clone()).unwrap_or_default(),
             services: users.get(name).filter(|_| !is_old(name)).cloned().unwrap_or_default(),
-            backed_up: owner(name).and_then(|volume| volume.spec.backed_up),
-            backup_problem: owner(name).map(|volume| volume.spec.backup_problem.clone()).unwrap_or_default(),
             moving: owner(name)
                 .and_then(|volume| volume.spec.moving.clone())
                 .filter(|moving| is_news(name, moving)),
+            ..anywhere(name)
         };
         node.facts.volumes.iter().map(row).collect::<Vec<_>>()
     };
     let mut rows: Vec<Row> = nodes.iter().flat_map(of_node).collect();
+    // Whoever has lost a node looks here for what to restore, and for the age of its backup.
+    let is_gone = |name: &&String| !nodes.iter().any(|view| view.node.facts.volumes.contains(*name));
+    rows.extend(users.keys().filter(is_gone).map(anywhere).filter(|row| row.home_unknown));
     rows.sort_by(|a, b| (&a.name, &a.node).cmp(&(&b.name, &b.node)));
     Ok(rows)
 }
@@ -199,11 +208,13 @@ fn users(services: &[ServiceRow]) -> BTreeMap<String, Vec<String>> {
 fn note(row: &Row) -> String {
     let home = row.declared.then(|| "declared its home".to_owned());
     let home = home.or_else(|| row.old_copy.then(|| "an old copy: another node is its home".to_owned()));
-    let unclear = || {
-        format!(
-            "its home is not known; if this is the newest copy: orchctl volume set-home {} {}",
-            row.name, row.node
-        )
+    let unclear = || match (&row.name, &*row.node) {
+        (name, "") => format!("no node has it: orchctl volume restore {name}"),
+        (name, node) => {
+            format!(
+                "its home is not known; if this is the newest copy: orchctl volume set-home {name} {node}"
+            )
+        }
     };
     let home = home.or_else(|| row.home_unknown.then(unclear));
     let former = replaced_of(&row.name).filter(|_| row.services.is_empty());
