@@ -409,6 +409,8 @@ fn describe(view: &ServiceView) -> String {
         let waits = is_manual && rollout.state == RolloutState::AwaitingPromotion;
         let deadline = rollout.deadline.filter(|at| rollout.state.is_under_way() && !waits && *at > now);
         lines.extend(deadline.map(|at| format!("  ends {} at the latest", age::until(at, now))));
+        let hook = rollout.awaited_hook();
+        lines.extend(hook.map(|_| format!("  its pre-deploy hook comes first (orchctl why {name})")));
     } else if let Some(release) =
         service.release(service.template).filter(|r| r.result != ReleaseResult::Done)
     {

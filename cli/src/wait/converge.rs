@@ -12,6 +12,7 @@ use std::{
 use model::{
     container::{ContainerSpec, PullPolicy},
     id::{NodeId, TaskId},
+    node::NodeState,
     registry::{ImageName, tells_registry},
     request::ServiceView,
     service::{
@@ -351,7 +352,12 @@ pub fn is_current(task: &Task, service: &Service) -> bool {
 pub fn moved(view: &ServiceView) -> (usize, usize) {
     let replicas = view.tasks.iter().filter(|task| task.slot != Slot::HOOK && task.is_active());
     let moved = replicas.filter(|task| task.node.is_some() && is_current(task, &view.service));
-    moved.fold((0, 0), |(there, good), task| (there + 1, good + usize::from(task.observed.is_healthy())))
+    // What a node that is down has reported last says nothing.
+    let is_lost = |task: &Task| {
+        view.nodes.iter().any(|node| Some(node.id) == task.node && node.state == NodeState::Down)
+    };
+    let is_good = |task: &Task| task.observed.is_healthy() && !is_lost(task);
+    moved.fold((0, 0), |(there, good), task| (there + 1, good + usize::from(is_good(task))))
 }
 
 fn slot_line(

@@ -223,8 +223,12 @@ fn a_release_with_the_contents_of_an_earlier_one_counts_the_replicas_that_stayed
     service.templates = templates.map(|(version, force)| (TemplateVersion(version), template(force))).into();
     service.template = TemplateVersion(3);
     let tasks = vec![task(1, 1, 1, TaskState::Running)];
-    let view = ServiceView { service, tasks, nodes: Vec::new(), wanted: None };
+    let mut view = ServiceView { service, tasks, nodes: Vec::new(), wanted: None };
     assert_eq!(moved(&view), (1, 1));
+    let (id, state) = (view.tasks[0].node.expect("placed"), model::node::NodeState::Down);
+    let name = "off".to_owned();
+    view.nodes.push(model::request::TaskNode { id, name, state, frozen: false, engine_lost: false });
+    assert_eq!(moved(&view), (1, 0), "one whose node is down is not known to be healthy");
 }
 
 #[test]
