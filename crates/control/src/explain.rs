@@ -174,9 +174,21 @@ fn waiting_service(store: &Store, service: &Service) -> Vec<Waiting> {
         why,
         since: service.updated,
     }));
+    list.extend(without_ingress(store, service).filter(|_| serves));
     list.extend(certificates::waiting(store, service));
     list.extend(failover::unprotected(store, service));
     list
+}
+
+/// That nobody answers on a service's published ports.
+fn without_ingress(store: &Store, service: &Service) -> Option<Waiting> {
+    let servers = || store.nodes().filter(|node| routes::is_ingress(node));
+    if service.spec.ports.is_empty() || servers().any(|node| node.state == NodeState::Ready) {
+        return None;
+    }
+    let why = "no node of class server is up, so that nobody answers on its published ports".to_owned();
+    let since = servers().map(|node| node.since).max().unwrap_or(service.updated);
+    Some(Waiting { what: format!("service {}", service.spec.name), why, since })
 }
 
 /// What of a service's ports and networks does not hold on nodes with agents of 0.2.
@@ -432,6 +444,7 @@ fn explain_service(store: &Store, service: &Service) -> Vec<String> {
             .map(|volume| format!("it is stopped until volume {volume} has moved")),
     );
     lines.extend(home::reads_apart(store, service));
+    lines.extend(misplaced(store, service));
     lines.extend(standby(store, service));
     lines.extend(follows_later(store, service));
     lines.extend(waiting_service(store, service).into_iter().filter(|w| !w.what.starts_with("rollout")).map(
@@ -451,6 +464,20 @@ fn explain_service(store: &Store, service: &Service) -> Vec<String> {
         lines.push(format!("last end: slot {slot} {}{}", last.observed.state, with_cause(last)));
     }
     lines
+}
+
+/// The replicas that stay with their volumes on a node that the constraints exclude.
+fn misplaced(store: &Store, service: &Service) -> Vec<String> {
+    let line = |task: &Task| {
+        let node = node_of(store, task).filter(|_| task.is_active() && home::keeps(service, task))?;
+        let broken = enforce::constraints(store, service, task)?.iter().find(|it| !it.admits(node))?;
+        Some(format!(
+            "slot {} stays with its volume on node {}, which no longer meets {broken}: no successor could start",
+            slot_name(store, task.slot),
+            node.facts.hostname
+        ))
+    };
+    store.replicas_of_service(service.id).filter_map(line).collect()
 }
 
 /// Data that a lost node took with it.
@@ -560,10 +587,6 @@ fn traffic(store: &Store, service: &Service) -> Vec<String> {
     }
     lines.extend(served_without(store, service).map(|why| format!("traffic: {why}")));
     let ready = |node: &&Node| node.state == NodeState::Ready;
-    if !route.ports.is_empty() && !store.nodes().filter(ready).any(routes::is_ingress) {
-        lines
-            .push("traffic: no node of class server is up, so that nobody answers on published ports".into());
-    }
     for node in store.nodes().filter(ready) {
         let problems = node.facts.problems.iter().map(String::as_str);
         let problems = problems.filter(|problem| !problem.starts_with(FULL_DISK));
