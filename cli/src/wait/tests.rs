@@ -80,6 +80,7 @@ fn rollout(state: RolloutState) -> Rollout {
         canary: None,
         resumed: None,
         paused_from: None,
+        hook_waits: false,
         despite_freeze: None,
         hook: None,
     }

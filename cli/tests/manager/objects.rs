@@ -79,6 +79,7 @@ pub fn failed(state: RolloutState) -> ServiceView {
         canary: None,
         resumed: None,
         paused_from: None,
+        hook_waits: false,
         despite_freeze: None,
         hook: None,
     });
@@ -130,6 +131,7 @@ pub fn with_migration() -> Service {
             result: ReleaseResult::Running,
             message: String::new(),
             unprepared: false,
+            hook_waits: false,
             former_ports: Vec::new(),
         })
     };

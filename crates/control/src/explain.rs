@@ -628,6 +628,12 @@ fn rollout_sentence(store: &Store, service: &Service) -> Option<String> {
     let behind =
         store.replicas_of_service(service.id).filter(|task| task.is_active() && !store.is_current(task));
     let behind = behind.count();
+    if let Some(needed) = needs::awaited_release(store, service) {
+        let name = &needed.spec.name;
+        return Some(format!(
+            "begins when service {name}, which it needs, has its new release: orchctl why {name}"
+        ));
+    }
     match rollout.state {
         RolloutState::Updating if rollout.hook.is_some() => {
             let tasks = store.tasks_of_slot(service.id, Slot::HOOK);

@@ -6,13 +6,13 @@ use std::collections::BTreeSet;
 use model::{
     external::address_of,
     job::JobState,
-    service::{Service, ServiceSpec},
+    service::{RolloutState, Service, ServiceSpec},
     task::{Task, TaskState},
     time::ClusterTime,
 };
 use store::Store;
 
-use crate::reconcile::slot::is_healthy;
+use crate::{reconcile::slot::is_healthy, stack};
 
 /// What of it is not there, in words; `None` when a task may start.
 pub fn missing(store: &Store, service: &Service) -> Option<String> {
@@ -36,6 +36,36 @@ pub fn missing(store: &Store, service: &Service) -> Option<String> {
         };
         Some(format!("service {name}, {why}"))
     })
+}
+
+/// The needed service for whose release that of this one waits before its first step, until a
+/// replica of the other release is healthy: it came with the same deployment, or is about to stop
+/// what this one's pre-deploy hook would use.
+pub(crate) fn awaited_release<'s>(store: &'s Store, service: &Service) -> Option<&'s Service> {
+    let rollout = service.rollout.as_ref().filter(|rollout| rollout.state == RolloutState::Updating)?;
+    let is_awaited = |needed: &&Service| {
+        let replicas = || store.replicas_of_service(needed.id).filter(|task| task.is_active());
+        let is_frozen = |task: &Task| {
+            !needed.overrides_freezes()
+                && task.node.is_some_and(|node| store.freeze_of(node, store.time()).is_some())
+        };
+        let is_open = needed.rollout.as_ref().is_some_and(|rollout| rollout.state.is_open());
+        // Canaries that were good may have lost their node.
+        let is_watched =
+            needed.rollout.as_ref().is_some_and(|it| it.state == RolloutState::AwaitingPromotion);
+        let is_due = || {
+            stack::are_released_together(service, needed)
+                || (rollout.hook.is_some() && needed.is_rolling() && !replicas().any(is_frozen))
+        };
+        let has_arrived = || replicas().any(|task| store.is_current(task) && is_healthy(store, task));
+        stack::follows_back(service, needed) || (is_open && !is_watched && is_due() && !has_arrived())
+    };
+    let needed = service.spec.needs.iter().filter_map(|name| store.service_by_name(name)).find(is_awaited)?;
+    let is_step = |task: &Task| {
+        (task.template == rollout.target && task.node.is_some())
+            && (task.is_active() || task.created >= rollout.begun())
+    };
+    (!store.tasks_of_service(service.id).any(is_step)).then_some(needed)
 }
 
 /// Since when everything is there; `None` when something is not, or nothing is needed.

@@ -16,7 +16,7 @@ use planted::Bug;
 use store::Store;
 
 use crate::{
-    enforce,
+    enforce, needs,
     pass::{Key, Pass},
     reconcile::{
         global,
@@ -142,7 +142,9 @@ pub(crate) fn is_outdated(pass: &Pass<'_>, service: &Service, task: &Task) -> bo
 pub(crate) fn keeps_its_own(pass: &Pass<'_>, service: &Service, slot: Slot) -> bool {
     let paused = service.rollout.as_ref().is_some_and(|rollout| rollout.state == RolloutState::Paused);
     let awaits_hook = service.rollout.as_ref().is_some_and(|rollout| rollout.awaited_hook().is_some());
-    paused || awaits_hook || awaits_canaries(pass, service, slot) || frozen(pass, service, slot).is_some()
+    (paused || awaits_hook || awaits_canaries(pass, service, slot))
+        || frozen(pass, service, slot).is_some()
+        || needs::awaited_release(pass.store, service).is_some()
 }
 
 fn awaits_canaries(pass: &Pass<'_>, service: &Service, slot: Slot) -> bool {

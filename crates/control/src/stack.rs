@@ -30,6 +30,21 @@ pub(crate) fn follow(pass: &mut Pass<'_>, failed: &Service) {
     }
 }
 
+/// Whether one deployment has brought the newest releases of two services.
+pub(crate) fn are_released_together(one: &Service, other: &Service) -> bool {
+    // A later update keeps the labels.
+    let is_brought_by = |service: &Service, wanted| {
+        deployment(&service.spec) == Some(wanted)
+            && service.previous.as_ref().is_some_and(|previous| deployment(previous) != Some(wanted))
+    };
+    deployment(&one.spec).is_some_and(|own| is_brought_by(one, own) && is_brought_by(other, own))
+}
+
+/// Whether a service is about to follow another one of its deployment back.
+pub(crate) fn follows_back(service: &Service, failed: &Service) -> bool {
+    left(failed).is_some_and(|left| came_with(service, left))
+}
+
 /// The deployment that the managers took back here. A person who goes back means this service alone.
 fn left(service: &Service) -> Option<Deployment<'_>> {
     let state = service.rollout.as_ref()?.state;

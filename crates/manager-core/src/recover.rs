@@ -153,6 +153,7 @@ fn under_way(state: &store::Store, from_backup: bool) -> Vec<(Decision, String)>
             let rollout = Rollout {
                 state: RolloutState::Paused,
                 paused_from: Some(rollout.state),
+                hook_waits: false,
                 since: now,
                 message: "the managers were restored or recovered, and newer releases may have run".into(),
                 ..rollout.clone()

@@ -77,6 +77,9 @@ pub struct Release {
     /// Its pre-deploy hook has not succeeded: no replica has ever run it, and none may.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub unprepared: bool,
+    /// Its hook is known not to have begun, so that it has changed no data.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub hook_waits: bool,
     /// The published ports just before it, if it gave one of them another target; else empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub former_ports: Vec<IngressPort>,

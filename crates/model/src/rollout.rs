@@ -374,6 +374,9 @@ pub struct Rollout {
     /// The hook that has not succeeded yet; `None` when it has, or when there is none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub hook: Option<Hook>,
+    /// Its hook is known not to have begun: it waits for a freeze, another release or a node.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub hook_waits: bool,
 }
 
 impl Rollout {

@@ -384,7 +384,10 @@ impl Service {
             |release: &Release| release.spec.update.pre_deploy.as_ref().is_some_and(|hook| hook.migration);
         // The first declaration is no rollout, and a way back runs no hook.
         let ran = |release: &Release| {
-            release.number.0 > 1 && release.number > number && release.returns_to.is_none()
+            release.number.0 > 1
+                && release.number > number
+                && release.returns_to.is_none()
+                && !release.hook_waits
         };
         let ran = self.releases.iter().filter(|release| ran(release) && migrates(release));
         ran.map(|release| release.number).collect()

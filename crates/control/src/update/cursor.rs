@@ -1,5 +1,7 @@
 //! What becomes of the stored cursor: it pauses, returns, waits for its promotion, ends, or waits between two batches.
 
+use std::time::Duration;
+
 use model::{
     node::{Availability, Node},
     service::{Canary, FailureAction, Mode, Promotion, Rollout, RolloutState, Service, Slot},
@@ -9,7 +11,11 @@ use model::{
 use planted::Bug;
 
 use super::{bound, standing::Standing};
-use crate::{pass::Pass, room, slots};
+use crate::{
+    pass::Pass,
+    room,
+    slots::{self, SLACK},
+};
 
 /// Follows the number of replicas that a rollout has passed over, in its message.
 const SKIPPED: &str = " skipped because their node is down or paused";
@@ -99,6 +105,22 @@ pub(super) fn bounded(service: &Service, slots: usize, begin: ClusterTime) -> Op
         .filter(|rollout| super::is_under_way(service) && rollout.deadline.is_none())?;
     let deadline = Some(begin + bound::whole(service, rollout, slots));
     Some(Rollout { deadline, ..rollout.clone() })
+}
+
+/// The cursor with no more than its whole time from `begin` on, once what it has waited for is over
+/// sooner than was thought: a freeze that was removed, say.
+pub(super) fn shortened(
+    service: &Service,
+    standings: &[Standing<'_>],
+    begin: ClusterTime,
+) -> Option<Rollout> {
+    let rollout = service.rollout.as_ref().filter(|_| super::is_under_way(service))?;
+    let deadline = begin + bound::whole(service, rollout, standings.len());
+    // What a hook has left of its time is no reason for an entry.
+    let hook = service.spec.update.pre_deploy.as_ref().map_or(Duration::ZERO, |hook| hook.timeout + SLACK);
+    let is_beyond = rollout.deadline.is_some_and(|known| known > deadline + hook);
+    (is_beyond && standings.iter().all(|standing| standing.frozen.is_none()))
+        .then(|| Rollout { deadline: Some(deadline), ..rollout.clone() })
 }
 
 /// A rollout cannot move while no manager leads. After an outage, or if its time ended during an

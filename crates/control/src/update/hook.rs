@@ -19,11 +19,41 @@ use super::{
 };
 use crate::{
     home::{self, Home},
+    needs,
     pass::{Fill, Key, Pass},
     reconcile::slot::is_on_lost_node,
     slots,
     words::{node_name, with_cause},
 };
+
+/// The next step of a rollout that waits for the release of a service that it needs. It has its
+/// whole time after that one's.
+pub(super) fn after_needed(pass: &Pass<'_>, service: &Service, slots: usize) -> Option<Next> {
+    let (rollout, needed) = (service.rollout.as_ref()?, needs::awaited_release(pass.store, service)?);
+    if let Some(noted) = noted_as_waiting(pass.store, service, rollout) {
+        return Some(noted);
+    }
+    let until = needed.rollout.as_ref().and_then(|rollout| rollout.deadline);
+    let deadline = until.map(|until| until + bound::whole(service, rollout, slots));
+    if rollout.deadline < deadline {
+        return Some(Next::Change(Rollout { deadline, ..rollout.clone() }));
+    }
+    if cursor::is_late(rollout, pass.now) {
+        let why = format!("no replica of service {}, which it needs, has its new release", needed.spec.name);
+        return Some(cursor::give_up(service, rollout, &[], &why, pass.now));
+    }
+    Some(Next::Wait(None))
+}
+
+/// Writes down that a hook has not begun, so that nobody takes its migration for done.
+fn noted_as_waiting(store: &Store, service: &Service, rollout: &Rollout) -> Option<Next> {
+    let has_begun = |task: &Task| task.template == rollout.target && task.node.is_some();
+    // A leader of before would start it without taking the note back.
+    let is_new = (rollout.hook.is_some() && !rollout.hook_waits && rollout.resumed.is_none())
+        && store.has_one_version()
+        && !store.tasks_of_slot(service.id, Slot::HOOK).any(has_begun);
+    is_new.then(|| Next::Change(Rollout { hook_waits: true, ..rollout.clone() }))
+}
 
 /// The next step of a rollout whose hook has not succeeded yet; `None` when there is no such hook.
 pub(super) fn next(pass: &mut Pass<'_>, service: &Service, slots: usize) -> Option<Next> {
@@ -42,7 +72,12 @@ pub(super) fn next(pass: &mut Pass<'_>, service: &Service, slots: usize) -> Opti
     let own = |task: &&Task| task.template == rollout.target;
     let succeeded = |task: &Task| task.observed.state == TaskState::Completed;
     if tasks().filter(own).any(succeeded) || planted::is(Bug::HookNotAwaited) {
-        return Some(Next::Change(Rollout { hook: None, ..rollout.clone() }));
+        return Some(Next::Change(Rollout { hook: None, hook_waits: false, ..rollout.clone() }));
+    }
+    let begins_now = || Next::Change(Rollout { hook_waits: false, ..rollout.clone() });
+    // The plan that gave it a node was applied in part.
+    if rollout.hook_waits && tasks().filter(own).any(|task| task.node.is_some()) {
+        return Some(begins_now());
     }
     let live = tasks().find(|task| !task.observed.state.is_terminal());
     let failed = tasks().filter(own).filter(|task| live.is_none() && task.created >= rollout.begun());
@@ -68,7 +103,8 @@ pub(super) fn next(pass: &mut Pass<'_>, service: &Service, slots: usize) -> Opti
     if live.is_none()
         && let Some(until) = frozen(pass, service, rollout)
     {
-        return Some(cursor::thaw(service, rollout, slots, until));
+        let noted = noted_as_waiting(store, service, rollout);
+        return noted.or_else(|| Some(cursor::thaw(service, rollout, slots, until)));
     }
     let ours = live.filter(own).filter(|task| task.is_active());
     if let Some(other) = live.filter(|task| ours.is_none() && is_on_lost_node(pass.store, task)) {
@@ -76,10 +112,23 @@ pub(super) fn next(pass: &mut Pass<'_>, service: &Service, slots: usize) -> Opti
         return Some(cursor::give_up(service, rollout, &[], &why, pass.now));
     }
     let migrates_until = live.filter(|_| ours.is_none()).and_then(|other| migrates_until(service, other));
-    // Its own hook and its replicas have all of their time afterwards.
-    let deadline = migrates_until.map(|until| until + bound::whole(service, rollout, slots));
+    // Its own hook and its replicas have all of their time afterwards, and after a wait for a node.
+    let late_start = ours.map(|task| task.created).filter(|at| *at > rollout.begun() + slots::SLACK);
+    let deadline = migrates_until.or(late_start).map(|at| at + bound::whole(service, rollout, slots));
     if rollout.deadline < deadline {
         return Some(Next::Change(Rollout { deadline, ..rollout.clone() }));
+    }
+    if let Some(task) = ours.filter(|task| task.node.is_none() && !cursor::is_late(rollout, pass.now)) {
+        // A new task, whose time begins now: what is left of this one's may end in a migration.
+        let (slot, version) = (Slot::HOOK, task.template);
+        let fill = Fill { service, slot, version, previous: None, alongside: None };
+        pass.replace_if_possible(task, fill, "it has a node now, and begins anew".to_owned());
+        if pass.has_acted(service.id, slot) {
+            return Some(if rollout.hook_waits { begins_now() } else { Next::Go });
+        }
+        if let Some(noted) = noted_as_waiting(store, service, rollout) {
+            return Some(noted);
+        }
     }
     let begins = ours.map(|task| task.created).or(migrates_until);
     let over = begins.map_or(rollout.begun(), |at| at.max(rollout.begun())) + hook.timeout;
@@ -99,6 +148,7 @@ pub(super) fn next(pass: &mut Pass<'_>, service: &Service, slots: usize) -> Opti
             _ => pass.stop(other, "another release has come"),
         },
         (Some(_), None) => {}
+        (None, None) if rollout.hook_waits => return Some(begins_now()),
         (None, None) => {
             let (slot, version) = (Slot::HOOK, rollout.target);
             pass.create(Fill { service, slot, version, previous: None, alongside: None });

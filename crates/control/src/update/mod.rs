@@ -26,7 +26,8 @@
 //! To a slot on a frozen node ([`frozen`](slots::frozen)) a rollout is paused as well. It waits for the last one, and that time
 //! does not count.
 //!
-//! While the pre-deploy hook has not succeeded, a rollout is paused to every slot.
+//! While the pre-deploy hook has not succeeded, a rollout is paused to every slot. So it is while
+//! it waits for the release of a service that it [needs](needs::awaited_release).
 //!
 //! Read in this order: [`standing`] (one slot judged), [`cursor`] (what becomes of the rollout), [`hook`] (what comes before
 //! the first slot), [`bound`] (how long it may take), [`fetch`] (images before stops), then this file.
@@ -87,13 +88,15 @@ pub(crate) fn advance(pass: &mut Pass<'_>, service: &Service) {
         pass.stop_beside(surplus, standing.stays.or(standing.goes), "its slot keeps the healthier task");
     }
     let renewed = cursor::renewed(pass, service, standings.len()).or_else(|| cursor::nowhere(pass, service));
-    let next =
-        renewed.or_else(|| hook::next(pass, service, standings.len())).unwrap_or_else(|| match cursor::next(
-            service, &standings, pass.now,
-        ) {
-            Next::Go => fetch::next(pass, service),
-            other => other,
-        });
+    let first = renewed
+        .or_else(|| hook::after_needed(pass, service, standings.len()))
+        .or_else(|| hook::next(pass, service, standings.len()));
+    let fetching = fetch::time(pass, service);
+    let next = first.unwrap_or_else(|| match cursor::next(service, &standings, pass.now) {
+        Next::Go => cursor::shortened(service, &standings, pass.now + fetching)
+            .map_or_else(|| fetch::next(pass, service), Next::Change),
+        other => other,
+    });
     let delay = match next {
         Next::Change(rollout) => {
             let (service, expected) = (service.id, service.generation);
@@ -114,7 +117,6 @@ pub(crate) fn advance(pass: &mut Pass<'_>, service: &Service) {
     wake_at_deadline(pass, service);
     finish_pairs(pass, service, &standings);
     spend(pass, service, &standings, delay);
-    let fetching = fetch::time(pass, service);
     let bounded = cursor::bounded(service, standings.len(), pass.now + fetching);
     if let Some(rollout) = bounded.or_else(|| fetch::catch_up(pass, service, &standings)) {
         // Behind the others: they were decided on the generation that this one ends.

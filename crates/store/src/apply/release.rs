@@ -302,6 +302,7 @@ impl Writer<'_> {
             paused_from: None,
             despite_freeze: note.despite_freeze.clone(),
             hook: service.spec.update.pre_deploy.clone().filter(|_| state == RolloutState::Updating),
+            hook_waits: false,
         });
         self.record(service, note, returns_to, message);
     }
@@ -330,6 +331,7 @@ impl Writer<'_> {
             result: ReleaseResult::Running,
             message: message.to_owned(),
             unprepared: service.rollout.as_ref().is_some_and(|rollout| rollout.hook.is_some()),
+            hook_waits: false,
             former_ports: Vec::new(),
         }));
         let most = service.spec.update.history.clamp(1, MAX_HISTORY) as usize;
@@ -351,7 +353,9 @@ impl Writer<'_> {
     /// Writes down what became of a release, if it is kept.
     fn settle(&self, service: &mut Service, number: TemplateVersion, result: ReleaseResult, message: &str) {
         let awaits = |rollout: &Rollout| rollout.target == number && rollout.hook.is_some();
-        let awaits_hook = service.rollout.as_ref().is_some_and(awaits);
+        let awaited = service.rollout.as_ref().filter(|rollout| awaits(rollout));
+        let (awaits_hook, hook_waits) =
+            (awaited.is_some(), awaited.is_some_and(|rollout| rollout.hook_waits));
         let Some(kept) = service.releases.iter_mut().find(|release| release.number == number) else { return };
         let mut release = (**kept).clone();
         let ended = (result != ReleaseResult::Running).then_some(self.at);
@@ -359,6 +363,7 @@ impl Writer<'_> {
         release.ended = if release.result == ReleaseResult::Done { release.ended.or(ended) } else { ended };
         release.result = result;
         release.unprepared &= awaits_hook;
+        release.hook_waits = hook_waits;
         message.clone_into(&mut release.message);
         *kept = Arc::new(release);
     }
