@@ -78,3 +78,21 @@ fn a_service_is_told_of_its_own_certificates_only() {
         assert_eq!(why.contains("the certificate db"), name == "secured", "{why}");
     }
 }
+
+#[test]
+fn a_rollback_says_that_it_undoes_a_new_value_which_came_beside_what_failed() {
+    let mut world = world();
+    join(&mut world, "a", true);
+    let mut spec = mounting();
+    spec.update.failure_action = model::service::FailureAction::Rollback;
+    let id = world.create(spec);
+    world.settle();
+    world.update(id, |spec| spec.template.container.image = "sick:2".into());
+    let value = Sealed { key: KeyId(1), nonce: [0; 12], bytes: vec![4].into() };
+    let version = NewVersion { number: 2, value, size: 1, names: vec![] };
+    let (kind, name, skipping) = (ItemKind::Secret, "db".into(), vec!["web".into()]);
+    world.must(Command::UpdateItem { kind, name, version, except: vec![], skipping });
+    world.settle();
+    let message = &world.service(id).rollout.as_ref().expect("a rollout").message;
+    assert!(message.ends_with("; secret db is back at version 1"), "{message}");
+}

@@ -1,6 +1,6 @@
 //! What becomes of the stored cursor: it pauses, returns, waits for its promotion, ends, or waits between two batches.
 
-use std::time::Duration;
+use std::{collections::BTreeSet, time::Duration};
 
 use model::{
     node::{Availability, Node},
@@ -190,7 +190,18 @@ fn give_back(
         let why = format!("{why}; it does not return to the release before, of which no replica is healthy");
         return stop(rollout, &why, now);
     }
-    Next::Return(why.to_owned())
+    Next::Return(why.to_owned() + &older_secrets(service))
+}
+
+/// The new values of secrets that the way back undoes, which may have come beside what has failed.
+fn older_secrets(service: &Service) -> String {
+    let before = service.previous.iter().flat_map(|previous| &previous.template.container.secrets);
+    let older = before.filter_map(|old| {
+        let mut now = service.spec.template.container.secrets.iter();
+        now.find(|new| new.name == old.name && new.version > old.version)?;
+        Some(format!("; secret {} is back at version {}", old.name, old.version?))
+    });
+    older.collect::<BTreeSet<_>>().into_iter().collect()
 }
 
 /// Its time is over: it ends even where a failed slot would not end it.
