@@ -24,7 +24,7 @@ use crate::{
     pass::{Key, Pass, Soft, Taken},
     plan::{IdSource, Plan},
     reap, reconcile,
-    reports::{FirstReports, NODES_CONNECT},
+    reports::{FirstReports, NODES_CONNECT, READY_NODES_REPORT},
     scheduler::{
         Batch, Want,
         bits::Bits,
@@ -183,7 +183,7 @@ impl Control {
         self.take_timers(now);
         let waiting = self.first_reports.as_mut().map(|first| std::mem::take(&mut first.waiting));
         waiting.into_iter().flatten().for_each(|key| self.note(key));
-        self.first_reports.take_if(|_| now >= self.began + NODES_CONNECT);
+        self.first_reports.take_if(|_| now >= self.began + READY_NODES_REPORT);
         self.look_at_dependents(store);
         let mut pass = Pass {
             store,

@@ -19,6 +19,10 @@ use crate::pass::{Key, Pass};
 /// For so long after an election a node that is not connected is taken to be on its way.
 pub const NODES_CONNECT: Duration = Duration::from_secs(15);
 
+/// For so long one is waited for that the state has as ready. It reports or is found down sooner,
+/// but not always within [`NODES_CONNECT`]: most may be silent, or it is a workstation.
+pub(crate) const READY_NODES_REPORT: Duration = Duration::from_secs(60);
+
 /// The first reports of one leadership.
 #[derive(Default)]
 pub(crate) struct FirstReports {
@@ -31,12 +35,13 @@ pub(crate) struct FirstReports {
 /// Whether the tasks of a service may be other than the state says; `key` is looked at again then.
 pub(crate) fn are_awaited(pass: &mut Pass<'_>, service: &Service, key: Key) -> bool {
     let (store, began) = (pass.store, pass.began);
+    let is_early = pass.now < began + NODES_CONNECT;
     let Some(first) = pass.first_reports.as_mut() else { return false };
     let is_awaited = |task: &Task| {
         let node = task.node.filter(|node| !first.heard.contains(node)).and_then(|node| store.node(node));
         // One that was down before may be back too. Only work that has an end is worth the wait:
         // some workstation is always off.
-        let has_end = task.is_active() && (service.job.is_some() || task.slot == Slot::HOOK);
+        let has_end = is_early && task.is_active() && (service.job.is_some() || task.slot == Slot::HOOK);
         task.may_have_container()
             && node.is_some_and(|node| node.state == NodeState::Ready || (has_end && node.since < began))
     };
@@ -44,6 +49,6 @@ pub(crate) fn are_awaited(pass: &mut Pass<'_>, service: &Service, key: Key) -> b
         return false;
     }
     first.waiting.insert(key);
-    pass.wake(began + NODES_CONNECT, key);
+    pass.wake(began + if is_early { NODES_CONNECT } else { READY_NODES_REPORT }, key);
     true
 }

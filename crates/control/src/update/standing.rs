@@ -190,7 +190,9 @@ impl<'a> Standing<'a> {
         let begun = self.begun(service, tasks, task).max(began).max(room_since(pass, service, tasks, task));
         let back =
             node_of(pass.store, task).filter(|_| !is_on_lost_node(pass.store, task)).map(|node| node.since);
-        let begun = begun.max(back.unwrap_or_default());
+        // Without managers it may not have got its image, or its secrets.
+        let led = Some(pass.began).filter(|_| pass.after_outage && rollout.is_some());
+        let begun = begun.max(back.max(led).unwrap_or_default());
         self.expect_by(pass, begun + service.spec.healthy_within());
         // The time of one that waits for the old replica's room has not begun, and this very plan
         // may have given a node to one that waited.
