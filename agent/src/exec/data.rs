@@ -295,6 +295,8 @@ pub async fn work(
             // Whoever gives up now must not leave them with what is no longer the volume's.
             let own = engine.clone();
             let restarting = tokio::spawn(async move { own.restart(users).await });
+            // Left by an agent that ends now, it would say that nothing was replaced.
+            let _ = engine.remove_volume(unfinished).await;
             patiently(&to, restarting).await?.map_err(|error| Cut::Over(error.to_string()))?;
             sync(&old).await?;
             let had_files = place.read_dir().is_ok_and(|mut files| files.next().is_some());

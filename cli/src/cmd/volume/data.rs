@@ -236,6 +236,9 @@ pub(super) async fn ask<T: DeserializeOwned>(
             Frame::Data { stderr: false, bytes } => answer.extend_from_slice(&bytes),
             Frame::Data { bytes, .. } => output::note(String::from_utf8_lossy(&bytes).trim_end()),
             Frame::Exited(_) => break,
+            Frame::Failed(why) if why.starts_with("the connection") => {
+                return Err(Failure::error(why + &doubt));
+            }
             Frame::Failed(why) => return Err(Failure::error(why)),
             Frame::Ready | Frame::Found { .. } | Frame::Has(_) | Frame::End | Frame::Resize(_) => {}
         }
