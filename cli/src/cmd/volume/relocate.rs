@@ -42,8 +42,15 @@ pub(super) async fn run(session: &Session, client: &Client, wanted: Move) -> Res
     let moved = tokio::select! {
         moved = follow(client, &name, host) => moved?,
         _ = tokio::signal::ctrl_c() => {
-            client.change(request(None)).await?;
-            let message = format!("{name} stays where it was, with its services");
+            output::note("the move is being given up; another Ctrl-C ends only this command");
+            let message = tokio::select! {
+                ended = client.change(request(None)) => {
+                    ended.map(|_| format!("{name} stays where it was, with its services"))?
+                }
+                _ = tokio::signal::ctrl_c() => format!(
+                    "no manager has answered, and the move of {name} may go on: `orchctl volume ls` tells"
+                ),
+            };
             return Err(Failure::new(Code::INTERRUPTED, message));
         }
     };
