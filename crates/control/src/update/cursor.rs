@@ -81,13 +81,13 @@ pub(super) fn next(service: &Service, standings: &[Standing<'_>], now: ClusterTi
     }
 }
 
-/// Whether all replicas still are of the release before, on nodes that are paused or on servers
-/// that are down. Nobody waits for workstations, which are off for the night, for the nodes of a
-/// global service, or on a way back for what does not serve anyway.
+/// Whether no replica has been healthy with the release: all are on nodes that are paused or on
+/// servers that are down. Nobody waits for workstations, which are off for the night, for the nodes
+/// of a global service, or on a way back for what does not serve anyway.
 fn is_untried(service: &Service, rollout: &Rollout, standings: &[Standing<'_>]) -> bool {
     let is_behind = |standing: &Standing<'_>| {
         let is_paused = standing.awaits_node && !standing.is_lost;
-        let is_down = standing.goes_from_server && rollout.state == RolloutState::Updating;
+        let is_down = standing.is_untried_on_server && rollout.state == RolloutState::Updating;
         standing.excluded && standing.failure.is_none() && (is_paused || is_down)
     };
     service.spec.mode != Mode::Global && !standings.is_empty() && standings.iter().all(is_behind)

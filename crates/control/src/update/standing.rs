@@ -35,8 +35,8 @@ pub(super) struct Standing<'a> {
     pub(super) stays: Option<&'a Task>,
     /// The task to be replaced.
     pub(super) goes: Option<&'a Task>,
-    /// There is one, and it is on a server.
-    pub(super) goes_from_server: bool,
+    /// On a server there is one, or a successor that is not healthy yet.
+    pub(super) is_untried_on_server: bool,
     /// The slot is kept by an ended task of an older template.
     pub(super) ended_outdated: bool,
     /// The slot is kept by a task of the wanted template that failed and is not restarted.
@@ -98,12 +98,17 @@ impl<'a> Standing<'a> {
             done.filter(|task| task.observed.state.is_terminal()).filter(current)
         });
         let leaving = surplus.iter().any(|task| task.node.is_some());
+        let is_new = |task: &&Task| {
+            !task.observed.is_healthy()
+                && service.rollout.as_ref().is_some_and(|it| task.created >= it.started)
+        };
         let mut standing = Self {
             slot,
             acted,
             stays,
             goes,
-            goes_from_server: goes
+            is_untried_on_server: goes
+                .or(stays.filter(is_new))
                 .and_then(|task| node_of(pass.store, task))
                 .is_some_and(|node| node.spec.class == NodeClass::Server),
             ended_outdated: occupant.is_some_and(|task| !current(&task)),
