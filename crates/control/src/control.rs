@@ -190,6 +190,7 @@ impl Control {
             now,
             began: self.began,
             canaries: Default::default(),
+            awaits_needed: Default::default(),
             after_outage: self.after_outage,
             first_reports: self.first_reports.as_mut(),
             ids,

@@ -739,9 +739,7 @@ fn held_by_pause(store: &Store, service: &Service) -> Option<String> {
 
 /// The freeze that keeps a replica from the newest release.
 pub fn frozen_behind(store: &Store, service: &Service) -> Option<String> {
-    let mut behind =
-        store.replicas_of_service(service.id).filter(|task| task.is_active() && !store.is_current(task));
-    behind.find_map(|task| frozen_sentence(store, task.node?)).filter(|_| !service.overrides_freezes())
+    frozen_sentence(store, needs::frozen_node(store, service)?)
 }
 
 /// Whose freeze a node is in, and for how long; `None` when it is in none.

@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 
 use model::{
     external::address_of,
+    id::NodeId,
     job::JobState,
     service::{RolloutState, Service, ServiceSpec},
     task::{Task, TaskState},
@@ -12,7 +13,10 @@ use model::{
 };
 use store::Store;
 
-use crate::{reconcile::slot::is_healthy, stack};
+use crate::{
+    reconcile::slot::{fits_nowhere, is_healthy},
+    stack,
+};
 
 /// What of it is not there, in words; `None` when a task may start.
 pub fn missing(store: &Store, service: &Service) -> Option<String> {
@@ -45,20 +49,21 @@ pub(crate) fn awaited_release<'s>(store: &'s Store, service: &Service) -> Option
     let rollout = service.rollout.as_ref().filter(|rollout| rollout.state == RolloutState::Updating)?;
     let is_awaited = |needed: &&Service| {
         let replicas = || store.replicas_of_service(needed.id).filter(|task| task.is_active());
-        let is_frozen = |task: &Task| {
-            !needed.overrides_freezes()
-                && task.node.is_some_and(|node| store.freeze_of(node, store.time()).is_some())
-        };
-        let is_open = needed.rollout.as_ref().is_some_and(|rollout| rollout.state.is_open());
+        let state = needed.rollout.as_ref().map(|rollout| rollout.state);
         // Canaries that were good may have lost their node.
-        let is_watched =
-            needed.rollout.as_ref().is_some_and(|it| it.state == RolloutState::AwaitingPromotion);
-        let is_due = || {
-            stack::are_released_together(service, needed)
-                || (rollout.hook.is_some() && needed.is_rolling() && !replicas().any(is_frozen))
+        let is_open = state.is_some_and(|state| state.is_open() && state != RolloutState::AwaitingPromotion);
+        let has_hook = rollout.hook.is_some();
+        let is_due = || match stack::are_released_together(service, needed) {
+            true => !service.overrides_freezes() || frozen_node(store, needed).is_none(),
+            false => has_hook && needed.is_rolling() && frozen_node(store, needed).is_none(),
         };
-        let has_arrived = || replicas().any(|task| store.is_current(task) && is_healthy(store, task));
-        stack::follows_back(service, needed) || (is_open && !is_watched && is_due() && !has_arrived())
+        // The room that it lacks may be what this release frees.
+        let has_arrived = |task: &Task| {
+            store.is_current(task) && (is_healthy(store, task) || (!has_hook && fits_nowhere(task)))
+        };
+        // A way back can close a circle, in which each would wait for the next.
+        stack::follows_back(service, needed)
+            || (is_open && circle(store, &service.spec).is_none() && is_due() && !replicas().any(has_arrived))
     };
     let needed = service.spec.needs.iter().filter_map(|name| store.service_by_name(name)).find(is_awaited)?;
     let is_step = |task: &Task| {
@@ -66,6 +71,16 @@ pub(crate) fn awaited_release<'s>(store: &'s Store, service: &Service) -> Option
             && (task.is_active() || task.created >= rollout.begun())
     };
     (!store.tasks_of_service(service.id).any(is_step)).then_some(needed)
+}
+
+/// A frozen node that keeps a service from its newest release: it has a replica that is behind, or
+/// one of a service whose release comes first.
+pub(crate) fn frozen_node(store: &Store, service: &Service) -> Option<NodeId> {
+    let behind =
+        store.replicas_of_service(service.id).filter(|task| task.is_active() && !store.is_current(task));
+    let own = behind.filter_map(|task| task.node).find(|node| store.freeze_of(*node, store.time()).is_some());
+    own.filter(|_| !service.overrides_freezes())
+        .or_else(|| frozen_node(store, awaited_release(store, service)?))
 }
 
 /// Since when everything is there; `None` when something is not, or nothing is needed.

@@ -108,6 +108,8 @@ pub(crate) struct Pass<'a> {
     pub(crate) placed_with_volumes: BTreeSet<ServiceId>,
     /// The nodes with the canaries of global services: each slot asks several times.
     pub(crate) canaries: RefCell<FxHashMap<ServiceId, BTreeSet<NodeId>>>,
+    /// Whether a service's release waits for that of another one: each slot asks as well.
+    pub(crate) awaits_needed: RefCell<FxHashMap<ServiceId, bool>>,
 }
 
 /// A place that was taken for a task, or why there is none.

@@ -144,7 +144,12 @@ pub(crate) fn keeps_its_own(pass: &Pass<'_>, service: &Service, slot: Slot) -> b
     let awaits_hook = service.rollout.as_ref().is_some_and(|rollout| rollout.awaited_hook().is_some());
     (paused || awaits_hook || awaits_canaries(pass, service, slot))
         || frozen(pass, service, slot).is_some()
-        || needs::awaited_release(pass.store, service).is_some()
+        || (!service.spec.needs.is_empty() && awaits_needed(pass, service))
+}
+
+fn awaits_needed(pass: &Pass<'_>, service: &Service) -> bool {
+    let mut known = pass.awaits_needed.borrow_mut();
+    *known.entry(service.id).or_insert_with(|| needs::awaited_release(pass.store, service).is_some())
 }
 
 fn awaits_canaries(pass: &Pass<'_>, service: &Service, slot: Slot) -> bool {

@@ -149,10 +149,12 @@ fn under_way(state: &store::Store, from_backup: bool) -> Vec<(Decision, String)>
         let goes_back = known.rollout.as_ref().is_some_and(|it| it.state == RolloutState::RollingBack);
         // A rollback runs no hook, and flees from a bad release.
         let is_harmless = goes_back && !known.spec.template.container.has_exclusive_volume();
-        if let Some(rollout) = known.rollout.as_ref().filter(|it| it.state.is_under_way() && !is_harmless) {
+        // The hook of one that was paused may have run since.
+        let is_doubtful = |it: &&Rollout| (it.state.is_under_way() && !is_harmless) || it.hook_waits;
+        if let Some(rollout) = known.rollout.as_ref().filter(is_doubtful) {
             let rollout = Rollout {
                 state: RolloutState::Paused,
-                paused_from: Some(rollout.state),
+                paused_from: rollout.paused_from.or(Some(rollout.state)),
                 hook_waits: false,
                 since: now,
                 message: "the managers were restored or recovered, and newer releases may have run".into(),

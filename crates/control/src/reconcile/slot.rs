@@ -94,3 +94,8 @@ pub(crate) fn is_healthy(store: &Store, task: &Task) -> bool {
     let known = task.observed.is_healthy() && !is_on_lost_node(store, task);
     known || planted::is(Bug::UnknownIsHealthy)
 }
+
+/// Whether a task waits because no node takes it.
+pub(crate) fn fits_nowhere(task: &Task) -> bool {
+    task.node.is_none() && task.pending.as_ref().is_some_and(|reason| !reason.filters.is_empty())
+}

@@ -227,7 +227,7 @@ pub(super) fn give_up(
 }
 
 /// A rollback that fails has nowhere to go: it says so.
-fn stop(rollout: &Rollout, why: &str, now: ClusterTime) -> Next {
+pub(super) fn stop(rollout: &Rollout, why: &str, now: ClusterTime) -> Next {
     let message = match rollout.state {
         RolloutState::RollingBack => format!("the rollback failed: {why}"),
         _ => why.to_owned(),

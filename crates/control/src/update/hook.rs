@@ -21,7 +21,7 @@ use crate::{
     home::{self, Home},
     needs,
     pass::{Fill, Key, Pass},
-    reconcile::slot::is_on_lost_node,
+    reconcile::slot::{is_healthy, is_on_lost_node},
     slots,
     words::{node_name, with_cause},
 };
@@ -38,9 +38,10 @@ pub(super) fn after_needed(pass: &Pass<'_>, service: &Service, slots: usize) -> 
     if rollout.deadline < deadline {
         return Some(Next::Change(Rollout { deadline, ..rollout.clone() }));
     }
-    if cursor::is_late(rollout, pass.now) {
+    // A way back from here would take all of their stack with it.
+    if cursor::is_late(rollout, pass.now) && !needed.is_rolling() {
         let why = format!("no replica of service {}, which it needs, has its new release", needed.spec.name);
-        return Some(cursor::give_up(service, rollout, &[], &why, pass.now));
+        return Some(cursor::stop(rollout, &why, pass.now));
     }
     Some(Next::Wait(None))
 }
@@ -105,6 +106,15 @@ pub(super) fn next(pass: &mut Pass<'_>, service: &Service, slots: usize) -> Opti
     {
         let noted = noted_as_waiting(store, service, rollout);
         return noted.or_else(|| Some(cursor::thaw(service, rollout, slots, until)));
+    }
+    // No replica would be stopped for its successor there, and the data would be changed by then.
+    let home = node(store, service).and_then(|node| store.node(node)).filter(|_| live.is_none());
+    if let Some((host, full)) = home.and_then(|node| Some((&node.facts.hostname, node.facts.full_disk()?)))
+        && store.replicas_of_service(service.id).any(|task| task.is_active() && is_healthy(store, task))
+    {
+        return Some(noted_as_waiting(store, service, rollout).unwrap_or_else(|| {
+            cursor::give_up(service, rollout, &[], &format!("node {host} says that {full}"), pass.now)
+        }));
     }
     let ours = live.filter(own).filter(|task| task.is_active());
     if let Some(other) = live.filter(|task| ours.is_none() && is_on_lost_node(pass.store, task)) {

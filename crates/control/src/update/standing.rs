@@ -13,7 +13,7 @@ use super::{is_same, takes_new};
 use crate::{
     enforce,
     pass::Pass,
-    reconcile::slot::{SlotTasks, is_healthy, is_on_lost_node, node_of},
+    reconcile::slot::{SlotTasks, fits_nowhere, is_healthy, is_on_lost_node, node_of},
     restart, room,
     slots::{self, frozen, is_outdated, is_under_way, keeps_its_own, wants_to_move},
     unready::has_proved_itself,
@@ -442,10 +442,6 @@ fn room_since(pass: &Pass<'_>, service: &Service, tasks: &SlotTasks<'_>, task: &
         .map(gone)
         .max()
         .unwrap_or_default()
-}
-
-fn fits_nowhere(task: &Task) -> bool {
-    task.node.is_none() && task.pending.as_ref().is_some_and(|reason| !reason.filters.is_empty())
 }
 
 fn needs_its_room(pass: &Pass<'_>, service: &Service, (old, new): (&Task, &Task)) -> bool {
