@@ -23,7 +23,7 @@ use store::Store;
 use crate::{
     certificates, counted, enforce,
     explain_jobs::{cron, job_summary, waiting_cron},
-    failover, home, lease, needs,
+    failover, home, lease, needs, order,
     reconcile::{
         global, job,
         slot::{SlotTasks, is_healthy, is_on_lost_node, node_of},
@@ -628,7 +628,7 @@ fn rollout_sentence(store: &Store, service: &Service) -> Option<String> {
     let behind =
         store.replicas_of_service(service.id).filter(|task| task.is_active() && !store.is_current(task));
     let behind = behind.count();
-    if let Some(needed) = needs::awaited_release(store, service) {
+    if let Some(needed) = order::awaited(store, service) {
         let name = &needed.spec.name;
         return Some(format!(
             "begins when service {name}, which it needs, has its new release: orchctl why {name}"
@@ -739,7 +739,7 @@ fn held_by_pause(store: &Store, service: &Service) -> Option<String> {
 
 /// The freeze that keeps a replica from the newest release.
 pub fn frozen_behind(store: &Store, service: &Service) -> Option<String> {
-    frozen_sentence(store, needs::frozen_node(store, service)?)
+    frozen_sentence(store, order::frozen_node(store, service)?)
 }
 
 /// Whose freeze a node is in, and for how long; `None` when it is in none.

@@ -28,6 +28,7 @@ mod host_ports;
 mod lease;
 pub mod liveness;
 mod needs;
+mod order;
 mod pass;
 pub mod plan;
 mod reap;

@@ -5,18 +5,14 @@ use std::collections::BTreeSet;
 
 use model::{
     external::address_of,
-    id::NodeId,
     job::JobState,
-    service::{RolloutState, Service, ServiceSpec},
+    service::{Service, ServiceSpec},
     task::{Task, TaskState},
     time::ClusterTime,
 };
 use store::Store;
 
-use crate::{
-    reconcile::slot::{fits_nowhere, is_healthy},
-    stack,
-};
+use crate::reconcile::slot::is_healthy;
 
 /// What of it is not there, in words; `None` when a task may start.
 pub fn missing(store: &Store, service: &Service) -> Option<String> {
@@ -40,47 +36,6 @@ pub fn missing(store: &Store, service: &Service) -> Option<String> {
         };
         Some(format!("service {name}, {why}"))
     })
-}
-
-/// The needed service for whose release that of this one waits before its first step, until a
-/// replica of the other release is healthy: it came with the same deployment, or is about to stop
-/// what this one's pre-deploy hook would use.
-pub(crate) fn awaited_release<'s>(store: &'s Store, service: &Service) -> Option<&'s Service> {
-    let rollout = service.rollout.as_ref().filter(|rollout| rollout.state == RolloutState::Updating)?;
-    let is_awaited = |needed: &&Service| {
-        let replicas = || store.replicas_of_service(needed.id).filter(|task| task.is_active());
-        let state = needed.rollout.as_ref().map(|rollout| rollout.state);
-        // Canaries that were good may have lost their node.
-        let is_open = state.is_some_and(|state| state.is_open() && state != RolloutState::AwaitingPromotion);
-        let has_hook = rollout.hook.is_some();
-        let is_due = || match stack::are_released_together(service, needed) {
-            true => !service.overrides_freezes() || frozen_node(store, needed).is_none(),
-            false => has_hook && needed.is_rolling() && frozen_node(store, needed).is_none(),
-        };
-        // The room that it lacks may be what this release frees.
-        let has_arrived = |task: &Task| {
-            store.is_current(task) && (is_healthy(store, task) || (!has_hook && fits_nowhere(task)))
-        };
-        // A way back can close a circle, in which each would wait for the next.
-        stack::follows_back(service, needed)
-            || (is_open && circle(store, &service.spec).is_none() && is_due() && !replicas().any(has_arrived))
-    };
-    let needed = service.spec.needs.iter().filter_map(|name| store.service_by_name(name)).find(is_awaited)?;
-    let is_step = |task: &Task| {
-        (task.template == rollout.target && task.node.is_some())
-            && (task.is_active() || task.created >= rollout.begun())
-    };
-    (!store.tasks_of_service(service.id).any(is_step)).then_some(needed)
-}
-
-/// A frozen node that keeps a service from its newest release: it has a replica that is behind, or
-/// one of a service whose release comes first.
-pub(crate) fn frozen_node(store: &Store, service: &Service) -> Option<NodeId> {
-    let behind =
-        store.replicas_of_service(service.id).filter(|task| task.is_active() && !store.is_current(task));
-    let own = behind.filter_map(|task| task.node).find(|node| store.freeze_of(*node, store.time()).is_some());
-    own.filter(|_| !service.overrides_freezes())
-        .or_else(|| frozen_node(store, awaited_release(store, service)?))
 }
 
 /// Since when everything is there; `None` when something is not, or nothing is needed.

@@ -20,7 +20,7 @@ use crate::{
     enforce, failover,
     fetches::Fetches,
     home::{self, Home},
-    lease, needs,
+    lease, needs, order,
     plan::{IdSource, MAX_DECISIONS},
     reports::FirstReports,
     restart,
@@ -341,6 +341,17 @@ impl Pass<'_> {
         let template = fill.service.template_of(fill.version).expect("a wanted template is kept");
         if let Some(needed) = needs::missing(self.store, fill.service) {
             let message = format!("waits for {needed}");
+            return Err(PendingReason { message, ..PendingReason::default() });
+        }
+        if let Some(needed) = fill.service.job.as_ref().and_then(|_| order::awaited(self.store, fill.service))
+        {
+            let name = &needed.spec.name;
+            let message = match order::has_gone_back(fill.service, needed) {
+                true => {
+                    format!("service {name} has gone back from the release that it came with: deploy again")
+                }
+                false => format!("waits for the new release of service {name}"),
+            };
             return Err(PendingReason { message, ..PendingReason::default() });
         }
         if let Some(volume) = home::changing(self.store, template) {

@@ -16,7 +16,7 @@ use planted::Bug;
 use store::Store;
 
 use crate::{
-    enforce, needs,
+    enforce, order,
     pass::{Key, Pass},
     reconcile::{
         global,
@@ -148,8 +148,10 @@ pub(crate) fn keeps_its_own(pass: &Pass<'_>, service: &Service, slot: Slot) -> b
 }
 
 fn awaits_needed(pass: &Pass<'_>, service: &Service) -> bool {
+    // On a way back nothing is to start with the release that is being left.
+    let is_forward = service.rollout.as_ref().is_some_and(|it| it.state == RolloutState::Updating);
     let mut known = pass.awaits_needed.borrow_mut();
-    *known.entry(service.id).or_insert_with(|| needs::awaited_release(pass.store, service).is_some())
+    is_forward && *known.entry(service.id).or_insert_with(|| order::awaited(pass.store, service).is_some())
 }
 
 fn awaits_canaries(pass: &Pass<'_>, service: &Service, slot: Slot) -> bool {

@@ -30,14 +30,31 @@ pub(crate) fn follow(pass: &mut Pass<'_>, failed: &Service) {
     }
 }
 
-/// Whether one deployment has brought the newest releases of two services.
-pub(crate) fn are_released_together(one: &Service, other: &Service) -> bool {
-    // A later update keeps the labels.
-    let is_brought_by = |service: &Service, wanted| {
-        deployment(&service.spec) == Some(wanted)
-            && service.previous.as_ref().is_some_and(|previous| deployment(previous) != Some(wanted))
+/// The stack whose deployment has brought a service's newest release, or a job that is no cron's.
+fn deployed_in(service: &Service) -> Option<&str> {
+    let own = deployment(&service.spec)?;
+    let is_brought = match &service.job {
+        Some(job) => job.cron.is_none(),
+        // A later update keeps the labels.
+        None => service.previous.as_ref().is_some_and(|previous| deployment(previous) != Some(own)),
     };
-    deployment(&one.spec).is_some_and(|own| is_brought_by(one, own) && is_brought_by(other, own))
+    is_brought.then_some(own.0)
+}
+
+/// Whether deployments of one stack have brought what is newest of two services. They may be two:
+/// one whose release still waits is no change to the next deployment.
+pub(crate) fn are_deployed_together(one: &Service, other: &Service) -> bool {
+    deployed_in(one).is_some_and(|stack| deployed_in(other) == Some(stack))
+}
+
+/// Whether `other` goes back from what a deployment of the stack has brought that `one` is new in.
+pub(crate) fn has_left_deployment(one: &Service, other: &Service) -> bool {
+    let state = other.rollout.as_ref().map(|rollout| rollout.state);
+    let left = other.releases.iter().rfind(|release| release.number < other.template);
+    let left =
+        left.and_then(|left| deployment(&left.spec)).filter(|left| deployment(&other.spec) != Some(*left));
+    matches!(state, Some(RolloutState::RollingBack | RolloutState::RolledBack))
+        && left.is_some_and(|(stack, _)| deployed_in(one) == Some(stack))
 }
 
 /// Whether a service is about to follow another one of its deployment back.

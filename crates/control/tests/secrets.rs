@@ -88,11 +88,31 @@ fn a_rollback_says_that_it_undoes_a_new_value_which_came_beside_what_failed() {
     let id = world.create(spec);
     world.settle();
     world.update(id, |spec| spec.template.container.image = "sick:2".into());
-    let value = Sealed { key: KeyId(1), nonce: [0; 12], bytes: vec![4].into() };
-    let version = NewVersion { number: 2, value, size: 1, names: vec![] };
-    let (kind, name, skipping) = (ItemKind::Secret, "db".into(), vec!["web".into()]);
-    world.must(Command::UpdateItem { kind, name, version, except: vec![], skipping });
+    rotate(&mut world, vec!["web".into()]);
     world.settle();
     let message = &world.service(id).rollout.as_ref().expect("a rollout").message;
     assert!(message.ends_with("; secret db is back at version 1"), "{message}");
+}
+
+#[test]
+fn a_new_value_comes_to_the_database_before_the_application_that_needs_it() {
+    let mut world = world();
+    join(&mut world, "a", true);
+    let one = |name: &str| ServiceSpec { name: name.into(), mode: Mode::Replicated(1), ..mounting() };
+    let db = world.create(one("db"));
+    let app = world.create(ServiceSpec { needs: vec!["db".into()], ..one("app") });
+    world.settle();
+    rotate(&mut world, vec![]);
+    world.decide();
+    let has_begun = |id| world.store.tasks_of_service(id).count() > 1;
+    assert_eq!((has_begun(db), has_begun(app)), (true, false));
+    world.settle();
+    assert_eq!(world.store.tasks_of_service(app).count(), 2);
+}
+
+fn rotate(world: &mut World, skipping: Vec<String>) {
+    let value = Sealed { key: KeyId(1), nonce: [0; 12], bytes: vec![4].into() };
+    let version = NewVersion { number: 2, value, size: 1, names: vec![] };
+    let (kind, name) = (ItemKind::Secret, "db".into());
+    world.must(Command::UpdateItem { kind, name, version, except: vec![], skipping });
 }

@@ -106,6 +106,9 @@ pub(super) async fn run(
         let known = present.service(&service.name);
         let kept = with_image_of_start(&client, service, known, digests.get(&service.name)).await;
         let service = kept.as_ref().unwrap_or(service);
+        // Updates could stop replicas whose successors cannot start before the job is complete.
+        let is_awaited = (service.spec.job.is_some() && !present.services.is_empty() && !flags.detach)
+            && stack.services.iter().any(|other| other.needs.contains(&service.name));
         if service.change == Change::Same {
             // A deployment that is repeated has arrived no more than the first.
             let Some(known) = known.filter(|_| present.unsettled.contains(&service.name)) else { continue };
@@ -117,9 +120,11 @@ pub(super) async fn run(
                 .iter()
                 .filter_map(|known| known.spreads_paused_image(&service.spec))
                 .for_each(output::warn);
-            let mut givers = targets.clone();
-            givers.retain(|other: &Target| gives_volume(&other.name, service, &plan, &present));
-            if let Err(failure) = await_services(session, &client, givers, index, flags).await {
+            let mut first = targets.clone();
+            // A migration must not run on what a release that fails leaves behind.
+            let is_needed = |other: &Target| is_awaited && service.spec.needs.contains(&other.name);
+            first.retain(|other| is_needed(other) || gives_volume(&other.name, service, &plan, &present));
+            if let Err(failure) = await_services(session, &client, first, index, flags).await {
                 let failure = go_back(session, &client, stack, &changed, flags, failure).await;
                 return Err(with_what_is_left(failure, &plan, prune));
             }
@@ -168,10 +173,7 @@ pub(super) async fn run(
             targets.push(Target { id, name: service.name.clone(), expected });
             changed.push((id, Undo::of(service, known)));
         }
-        // Updates could stop replicas whose successors cannot start before the job is complete.
-        let is_needed = stack.services.iter().any(|other| other.needs.contains(&service.name));
-        let is_awaited = service.spec.job.is_some() && is_needed && !present.services.is_empty();
-        if is_awaited && !flags.detach {
+        if is_awaited {
             if let Err(failure) = await_job(session, &client, &service.spec, (&targets, index), flags).await {
                 let failure = go_back(session, &client, stack, &changed, flags, failure).await;
                 return Err(with_what_is_left(failure, &plan, prune));

@@ -330,6 +330,8 @@ pub(super) async fn rollback(
              deploy the files of before"
         ));
     }
+    // The others wait for a database that is on its way back when they are told.
+    going.sort_by_key(|it| !it.spec.needs.is_empty());
     // A service gets a volume back only when the one that has it now has gone back.
     going.sort_by_key(|it| it.previous.iter().any(|before| volumes_given_up(before, &it.spec).count() > 0));
     let (mut targets, mut index, mut refused) = (Vec::new(), 0, Vec::new());

@@ -21,6 +21,7 @@ use model::{
 use store::Store;
 
 use crate::{
+    order,
     pass::{Key, Pass},
     reap, reports,
     slots::{self, wanted, wants},
@@ -41,7 +42,7 @@ pub(crate) fn service(pass: &mut Pass<'_>, id: ServiceId, resume: u32) -> Option
     if service.spec.mode == Mode::Global {
         pass.soft.global.insert(id);
     }
-    for name in &service.spec.needs {
+    for name in service.spec.needs.iter().chain(order::needed(store, service).map(|it| &it.spec.name)) {
         pass.soft.needed.entry(name.clone()).or_default().insert(id);
     }
     if let (Some(policy), Some(status)) = (&service.spec.job, &service.job) {

@@ -19,31 +19,37 @@ use super::{
 };
 use crate::{
     home::{self, Home},
-    needs,
+    order,
     pass::{Fill, Key, Pass},
     reconcile::slot::{is_healthy, is_on_lost_node},
-    slots,
+    slots, stack,
     words::{node_name, with_cause},
 };
 
 /// The next step of a rollout that waits for the release of a service that it needs. It has its
-/// whole time after that one's.
+/// whole time after that one's, and after a job that it needs.
 pub(super) fn after_needed(pass: &Pass<'_>, service: &Service, slots: usize) -> Option<Next> {
-    let (rollout, needed) = (service.rollout.as_ref()?, needs::awaited_release(pass.store, service)?);
-    if let Some(noted) = noted_as_waiting(pass.store, service, rollout) {
+    let rollout = service.rollout.as_ref().filter(|_| service.is_rolling())?;
+    let needed = order::awaited(pass.store, service);
+    if let Some(noted) = needed.and_then(|_| noted_as_waiting(pass.store, service, rollout)) {
         return Some(noted);
     }
-    let until = needed.rollout.as_ref().and_then(|rollout| rollout.deadline);
+    let job_ended = order::jobs_ended(pass.store, service).filter(|at| *at > rollout.begun());
+    let until = needed.and_then(|needed| needed.rollout.as_ref()?.deadline).max(job_ended);
     let deadline = until.map(|until| until + bound::whole(service, rollout, slots));
     if rollout.deadline < deadline {
         return Some(Next::Change(Rollout { deadline, ..rollout.clone() }));
     }
+    let needed = needed?;
+    let why = if order::has_gone_back(service, needed) && !stack::follows_back(service, needed) {
+        "has gone back from the release that this one came with"
+    } else if cursor::is_late(rollout, pass.now) && !needed.is_rolling() {
+        "has not come to its new release"
+    } else {
+        return Some(Next::Wait(None));
+    };
     // A way back from here would take all of their stack with it.
-    if cursor::is_late(rollout, pass.now) && !needed.is_rolling() {
-        let why = format!("no replica of service {}, which it needs, has its new release", needed.spec.name);
-        return Some(cursor::stop(rollout, &why, pass.now));
-    }
-    Some(Next::Wait(None))
+    Some(cursor::stop(rollout, &format!("service {}, which it needs, {why}", needed.spec.name), pass.now))
 }
 
 /// Writes down that a hook has not begun, so that nobody takes its migration for done.

@@ -27,7 +27,7 @@
 //! does not count.
 //!
 //! While the pre-deploy hook has not succeeded, a rollout is paused to every slot. So it is while
-//! it waits for the release of a service that it [needs](needs::awaited_release).
+//! it waits for the release of a service that it needs ([`order`](crate::order)).
 //!
 //! Read in this order: [`standing`] (one slot judged), [`cursor`] (what becomes of the rollout), [`hook`] (what comes before
 //! the first slot), [`bound`] (how long it may take), [`fetch`] (images before stops), then this file.

@@ -11,7 +11,7 @@ use planted::Bug;
 
 use super::{is_same, takes_new};
 use crate::{
-    enforce,
+    enforce, order,
     pass::Pass,
     reconcile::slot::{SlotTasks, fits_nowhere, is_healthy, is_on_lost_node, node_of},
     restart, room,
@@ -197,7 +197,8 @@ impl<'a> Standing<'a> {
             node_of(pass.store, task).filter(|_| !is_on_lost_node(pass.store, task)).map(|node| node.since);
         // Without managers it may not have got its image, or its secrets.
         let led = Some(pass.began).filter(|_| pass.after_outage && rollout.is_some());
-        let begun = begun.max(back.max(led).unwrap_or_default());
+        let job_ended = order::jobs_ended(pass.store, service);
+        let begun = begun.max(back.max(led).max(job_ended).unwrap_or_default());
         self.expect_by(pass, begun + service.spec.healthy_within());
         // The time of one that waits for the old replica's room has not begun, and this very plan
         // may have given a node to one that waited.
