@@ -447,6 +447,13 @@ impl Manager {
     /// # Errors
     /// Some replicas of the node would have no other place; each with what is missing.
     fn has_room_elsewhere(&self, node: &Node, spec: &NodeSpec) -> Result<(), ApiError> {
+        // Of two drains at once each would count on the other's node.
+        let is_of_node =
+            |purpose: &Purpose| matches!(purpose, Purpose::Declare { subject: Some(Subject::Node(_)), .. });
+        if self.proposals.any(is_of_node) && self.store.tasks_on_node(node.id).next().is_some() {
+            let message = "another node is being changed at this moment: ask again";
+            return Err(ApiError::new(ErrorCode::Unavailable, message));
+        }
         let stuck = control::stuck(&self.store, node.id, spec);
         if stuck.is_empty() {
             return Ok(());

@@ -473,6 +473,22 @@ fn a_deployment_changes_the_image_alone_and_a_second_one_is_told_who_is_in_the_w
 }
 
 #[test]
+fn of_two_drains_at_once_neither_counts_on_the_node_of_the_other() {
+    let mut world = World::new(94);
+    let nodes = [world.join_node(), world.join_node()];
+    nodes.iter().for_each(|node| world.connect(*node, None));
+    world.create("web", 2);
+    let has_task = |world: &World, node| world.store(ONE).tasks_on_node(node).next().is_some();
+    world.until("both have one", |world| nodes.iter().all(|node| has_task(world, *node)));
+    let change =
+        NodeChange { availability: Some(Availability::Drain), if_room: true, ..NodeChange::default() };
+    let [first, second] =
+        nodes.map(|node| Request::UpdateNode { node: node.to_string(), change: change.clone() });
+    world.ask(ONE, admin(), Some(9_001), first);
+    assert_eq!(world.insist(admin(), second).expect_err("no place is left").code, ErrorCode::Conflict);
+}
+
+#[test]
 fn a_node_whose_replicas_have_no_other_place_is_drained_on_request_only() {
     let mut world = World::new(93);
     let node = world.join_node();
