@@ -308,7 +308,9 @@ pub async fn work(
         }
         (Step::Dump { snapshot }, Some(hook)) => {
             let process = restic.dump(snapshot, volume)?;
-            patiently(&to, feed(engine, restic, process, hook)).await?.map_err(|why| of_hook(&why))?;
+            patiently(&to, feed(engine, restic, process, hook))
+                .await?
+                .map_err(|why| of_hook(&format!("{why}; a part of the dump may have been applied")))?;
             answer(&to, &Restored { snapshot: snapshot.clone(), former: None, restarted: 0 }).await
         }
         (Step::Dump { .. }, None) => Err(Cut::Over("there is no hook that reads".into())),

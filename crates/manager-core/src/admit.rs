@@ -139,6 +139,7 @@ impl Manager {
         if let Some(subject) = Subject::of(command).filter(|subject| *subject != Subject::Settings) {
             self.proposals.has_no_change_of(&subject)?;
         }
+        self.execs.is_not_cut_by(&self.store, command)?;
         self.awaits_no_move(command)
     }
 

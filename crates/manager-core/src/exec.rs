@@ -15,11 +15,12 @@ use model::{
     identity::Identity,
     node::NodeState,
     request::{ApiError, ErrorCode, ExecEnd, ExecPlace, Request, Response},
-    service::ServiceSpec,
+    service::{Mode, Service, ServiceSpec},
     session::ManagerMessage,
     task::{DesiredState, Task, TaskState},
     volume::DataTask,
 };
+use store::Store;
 
 use crate::{
     Action, Manager,
@@ -49,6 +50,8 @@ struct Running {
     on: NodeId,
     /// The volume that it restores.
     restores: Option<String>,
+    /// It does so in a replica, by a hook.
+    has_hook: bool,
     /// The volume that it backs up.
     backs_up: Option<String>,
 }
@@ -67,6 +70,25 @@ impl Execs {
     pub(crate) fn not_restoring_elsewhere(&self, volume: &str, home: NodeId) -> Result<(), ApiError> {
         let is_elsewhere = |it: &Running| it.restores.as_deref() == Some(volume) && it.on != home;
         if self.0.values().any(is_elsewhere) { self.not_restoring(volume) } else { Ok(()) }
+    }
+
+    /// # Errors
+    /// The command would stop a replica that reads a dump, and leave a part of that in service.
+    pub(crate) fn is_not_cut_by(&self, store: &Store, command: &Command) -> Result<(), ApiError> {
+        let is_stopped = |service: &Service| match command {
+            Command::ScaleServices(scales) => scales.contains(&(service.id, 0)),
+            Command::UpdateService { id, spec, .. } => {
+                *id == service.id
+                    && (spec.template != service.spec.template || spec.mode == Mode::Replicated(0))
+            }
+            Command::RollbackService { id, .. } => *id == service.id,
+            _ => false,
+        };
+        let mut volumes = self.0.values().filter(|it| it.has_hook).filter_map(|it| it.restores.as_deref());
+        let is_cut = |volume: &&str| {
+            store.services().any(|it| it.spec.template.container.writes_volume(volume) && is_stopped(it))
+        };
+        volumes.find(is_cut).map_or(Ok(()), |volume| self.not_restoring(volume))
     }
 
     /// Who backs this volume up by hand.
@@ -355,7 +377,8 @@ impl Manager {
         let (stream, task): (u64, TaskId) = (self.next_id(), place.task);
         let restores = matches!(data, Some(DataTask::Restore { .. })).then(|| place.label.clone());
         let is_confirmed = matches!(data, Some(DataTask::Restore { replace: true, .. }));
-        if is_confirmed && matches!(&exec.work, Work::Data(work) if work.hook.is_some()) {
+        let has_hook = matches!(&exec.work, Work::Data(work) if work.hook.is_some());
+        if is_confirmed && has_hook {
             // Until it has ended well: a hook that fails or is cut off leaves a part of the data.
             self.suspend_backups_on(place.on, &place.label);
         }
@@ -365,7 +388,9 @@ impl Manager {
         let backs_up = (data == Some(DataTask::Backup)).then(|| place.label.clone());
         self.act(Action::SendAgent { connection, message: ManagerMessage::OpenExec { stream, task, exec } });
         self.queries.lift_deadline(handle);
-        self.execs.0.insert(handle, Running { whose: holder(&identity), on: place.on, restores, backs_up });
+        self.execs
+            .0
+            .insert(handle, Running { whose: holder(&identity), on: place.on, restores, has_hook, backs_up });
         self.stream(handle, Response::Exec(Box::new(ExecPlace { stream, ..place })), false);
     }
 }

@@ -239,6 +239,11 @@ fn schedule_is_suspended_from_the_start_of_a_restore_by_hook_until_one_has_ended
     let settings = world.store(ONE).cluster().expect("founded").settings.clone();
     let refused = world.insist(admin(), Request::SetSettings(ClusterSettings { volume_homes, ..settings }));
     assert!(refused.expect_err("it would restore the old copy").message.contains("is being restored"));
+    let deploy = Request::Deploy { service: "db".into(), image: "db:2".into(), note: Box::default() };
+    for stops in [deploy, Request::ScaleServices(vec![("db".into(), 0)])] {
+        let refused = world.insist(admin(), stops).expect_err("a part of the dump would stay");
+        assert!(refused.message.contains("is being restored"), "{refused}");
+    }
     for done in [false, true] {
         assert!(volume(&world).spec.backup_suspended);
         let end = ExecEnd::new(admin(), "restore", "data");
