@@ -127,7 +127,11 @@ async fn update(session: &Session, kind: ItemKind, update: ItemUpdate) -> Result
         let is_open = service.rollout.as_ref().is_some_and(|rollout| rollout.state.is_open())
             && service.previous.as_deref().is_some_and(had_other);
         let expected = match services.contains(&service.spec.name) {
-            true => Expected { before: service.rollout, ..Expected::default() },
+            true => {
+                let made =
+                    Expected::release_of(&service, &service.spec.with_version(kind, &update.name, version));
+                Expected { before: service.rollout, made, ..Expected::default() }
+            }
             // A command that is repeated has arrived no more than the first.
             false if known && is_open => Expected::again(service.rollout),
             false => return None,

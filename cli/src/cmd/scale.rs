@@ -27,7 +27,7 @@ pub async fn run(session: &Session, scale: Scale) -> Result<Code, Failure> {
     let client = session.client()?;
     let mut targets = Vec::new();
     let mut problems = Problems::default();
-    for (reference, _) in &wanted {
+    for (reference, count) in &wanted {
         let service = wait::view(&client, reference.clone()).await?.0.service;
         if service.spec.mode == Mode::Global {
             problems.add(reference, "is global: it has one task on every node that fits, no count");
@@ -37,7 +37,8 @@ pub async fn run(session: &Session, scale: Scale) -> Result<Code, Failure> {
         }
         // A way back that is under way has not failed for this change.
         let rollback = service.rollout.as_ref().is_some_and(|it| it.state == RolloutState::RollingBack);
-        let expected = Expected { before: service.rollout, rollback, ..Expected::default() };
+        let expected =
+            Expected { before: service.rollout, rollback, replicas: Some(*count), ..Expected::default() };
         targets.push(Target { id: service.id, name: service.spec.name.clone(), expected });
     }
     problems.finish(())?;

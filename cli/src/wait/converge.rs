@@ -45,6 +45,8 @@ pub struct Expected {
     pub release: bool,
     /// The release that the change made, where a later one must not pass for it.
     pub made: Option<TemplateVersion>,
+    /// The count that the change asked for, where another one must not pass for it.
+    pub replicas: Option<u32>,
 }
 
 impl Expected {
@@ -195,7 +197,9 @@ fn verdict(
     nodes: &Nodes,
 ) -> Verdict {
     let made = expected.made.and_then(|number| view.service.release(number));
-    if made.is_some_and(|release| release.result == ReleaseResult::Superseded) {
+    let is_rescaled =
+        expected.replicas.is_some_and(|count| view.service.spec.mode != Mode::Replicated(count));
+    if is_rescaled || made.is_some_and(|release| release.result == ReleaseResult::Superseded) {
         return Verdict::Superseded;
     }
     match ours.map(|rollout| (rollout.state, rollout)) {

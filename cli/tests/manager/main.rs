@@ -115,6 +115,13 @@ async fn a_change_that_ends_with_canaries_says_how_the_others_follow() {
     site.run(&manager, "scale ispyb=1").await.check(0, &["orchctl deploy promote ispyb"]);
 }
 
+#[tokio::test]
+async fn a_scale_that_somebody_else_has_undone_exits_5() {
+    let site = Site::new();
+    let manager = site.manager(Vec::new(), standing(|| view(TaskState::Running))).await;
+    site.run(&manager, "scale ispyb=3").await.check(5, &["another change of service ispyb"]);
+}
+
 /// A way back over a migration needs a word, and without it nothing is asked of the cluster.
 #[tokio::test]
 async fn a_way_back_says_which_migration_stays_before_anything_changes() {
