@@ -188,6 +188,11 @@ fn job_task(view: &ServiceView, slot: Slot) -> Option<&Task> {
     tasks.max_by_key(|task| (task.observed.state == TaskState::Completed, task.is_active(), task.created))
 }
 
+/// Ends what is said of a release that is paused.
+pub fn how_to_end_pause(service: &str) -> String {
+    format!("\nmend it, or: orchctl service rollback {service}")
+}
+
 fn verdict(
     view: &ServiceView,
     expected: &Expected,
@@ -209,7 +214,7 @@ fn verdict(
                 true => format!(
                     "{why}\nmend it and: orchctl deploy resume {name}; or: orchctl service rollback {name} --to NUMBER"
                 ),
-                false => format!("{why}\nmend it, or: orchctl service rollback {name}"),
+                false => why + &how_to_end_pause(name),
             });
         }
         Some((RolloutState::RolledBack, rollout)) if !expected.rollback => {

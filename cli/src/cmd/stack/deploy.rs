@@ -133,7 +133,7 @@ pub(super) async fn run(
                 Err(failure) => {
                     // A job is removed before its successor can be refused.
                     let removed = known.filter(|_| service.change == Change::Again);
-                    changed.extend(removed.map(|known| (known.id, Undo::of(service, Some(known)))));
+                    changed.extend(removed.map(|known| (known.id, Undo::of(service, Some(known), None))));
                     let (back, is_whole) = take_back(&client, &changed).await;
                     if changed.iter().any(|(_, undo)| undo.removed().is_some()) {
                         back.wait(session, &client, flags).await;
@@ -171,7 +171,7 @@ pub(super) async fn run(
             let before = known.and_then(|known| known.rollout.clone());
             let expected = Expected { before, made, ..Expected::default() };
             targets.push(Target { id, name: service.name.clone(), expected });
-            changed.push((id, Undo::of(service, known)));
+            changed.push((id, Undo::of(service, known, made)));
         }
         if is_awaited {
             if let Err(failure) = await_job(session, &client, &service.spec, (&targets, index), flags).await {
@@ -514,6 +514,18 @@ async fn send(
 ) -> Result<(ServiceId, u64, Option<TemplateVersion>), Failure> {
     let spec = Arc::new(service.spec.clone());
     if let (Change::Update, Some(known)) = (service.change, known) {
+        // A job may have been waited for since the plan was made.
+        let mut now = ServiceSpec::clone(&wait::view(client, known.id.to_string()).await?.0.service.spec);
+        let mut planned = ServiceSpec::clone(&known.spec);
+        for spec in [&mut now, &mut planned] {
+            spec.template.container.files_mut().for_each(|(_, mount)| mount.version = None);
+        }
+        if now != planned {
+            let name = &now.name;
+            output::warn(format!(
+                "service {name} was changed during this deployment; the files replace that"
+            ));
+        }
         let (index, release) = declare(client, known.id, &spec).await?;
         return Ok((known.id, index, release));
     }
@@ -559,7 +571,11 @@ async fn remove_one(client: &Client, stack: &str) -> Result<(), Failure> {
         match client.change(request).await {
             // Somebody else removes the stack too.
             Err(gone) if gone.api == Some(ErrorCode::NotFound) => {}
-            removed => drop(removed?),
+            Err(failure) => {
+                let message = format!("{failure}; stack {stack} is removed in part");
+                return Err(Failure { message, ..failure });
+            }
+            Ok(_) => {}
         }
     }
     Ok(())

@@ -7,7 +7,7 @@ use model::{
     id::ServiceId,
     job::JobState,
     request::{ApiError, ErrorCode, Request},
-    service::{ImagePin, RolloutState, Service, ServiceSpec},
+    service::{ImagePin, RolloutState, Service, ServiceSpec, TemplateVersion},
     stack::REMOVED,
 };
 
@@ -23,14 +23,17 @@ use crate::{
     compose::Stack,
     exit::{Code, Failure},
     output::{self, progress::Progress},
-    wait::{self, Target, converge::Expected},
+    wait::{
+        self, Target,
+        converge::{Expected, how_to_end_pause},
+    },
 };
 
 /// How the change of one service is taken back.
 pub(super) enum Undo {
     Remove,
-    /// To the deployment with this stamp.
-    RollBack(Option<u64>),
+    /// To the deployment with this stamp, from the release that was made.
+    RollBack(Option<u64>, Option<TemplateVersion>),
     /// It made no release, so a rollback would go to an earlier one.
     Declare(Arc<ServiceSpec>),
     /// It took the place of this one, without which those that need it could start no replica.
@@ -40,7 +43,7 @@ pub(super) enum Undo {
 }
 
 impl Undo {
-    pub(super) fn of(service: &ServicePlan, known: Option<&Service>) -> Self {
+    pub(super) fn of(service: &ServicePlan, known: Option<&Service>, made: Option<TemplateVersion>) -> Self {
         match known {
             None => Self::Remove,
             Some(Service { job: Some(job), .. }) if job.state == JobState::Failed => Self::Keep,
@@ -56,7 +59,7 @@ impl Undo {
                 Self::Restore(spec)
             }
             Some(known) if known.spec.template == service.spec.template => Self::Declare(known.spec.clone()),
-            Some(known) => Self::RollBack(stamp(&known.spec)),
+            Some(known) => Self::RollBack(stamp(&known.spec), made),
         }
     }
 
@@ -95,7 +98,7 @@ pub(super) async fn go_back(
     stack: &Stack,
     changed: &[(ServiceId, Undo)],
     flags: &WaitFlags,
-    failure: Failure,
+    mut failure: Failure,
 ) -> Failure {
     if failure.code != Code::ROLLED_BACK {
         for name in changed.iter().filter_map(|(_, undo)| undo.removed()) {
@@ -111,6 +114,10 @@ pub(super) async fn go_back(
         stack.name,
         if is_whole { "as a whole" } else { "in part" }
     ));
+    // Whoever followed that advice now would return to the release that has failed.
+    for Target { name, .. } in &back.targets {
+        failure.message = failure.message.replace(&how_to_end_pause(name), "");
+    }
     back.wait(session, client, flags).await;
     failure
 }
@@ -125,7 +132,7 @@ pub(super) async fn take_back(client: &Client, changed: &[(ServiceId, Undo)]) ->
             // It keeps its ports until it is gone.
             Undo::Remove if restores => remove_services(client, &[id.to_string()]).await,
             Undo::Remove => client.change(Request::RemoveService(id.to_string())).await.map(drop),
-            Undo::RollBack(before) => roll_back(client, *id).await.map(|(target, at, reached)| {
+            Undo::RollBack(before, made) => roll_back(client, *id, *made).await.map(|(target, at, reached)| {
                 if reached != *before {
                     output::warn(format!(
                         "service {} goes back further than the others, since its release before was not done: deploy \
@@ -146,7 +153,9 @@ pub(super) async fn take_back(client: &Client, changed: &[(ServiceId, Undo)]) ->
             }),
         };
         if let Err(failure) = undone {
-            output::warn(format!("service {id} stays as it is: {failure}"));
+            let known = wait::view(client, id.to_string()).await.ok();
+            let name = known.map_or_else(|| id.to_string(), |(view, _)| view.service.spec.name.clone());
+            output::warn(format!("service {name} stays as it is: {failure}"));
             is_whole = false;
         }
     }
@@ -190,7 +199,11 @@ async fn restore(client: &Client, spec: &ServiceSpec) -> Result<Option<(Target, 
 
 /// Returns to the declaration before, unless the managers do so already; gives the log index, and
 /// the stamp of that declaration.
-async fn roll_back(client: &Client, id: ServiceId) -> Result<(Target, u64, Option<u64>), Failure> {
+async fn roll_back(
+    client: &Client,
+    id: ServiceId,
+    made: Option<TemplateVersion>,
+) -> Result<(Target, u64, Option<u64>), Failure> {
     let (view, at) = wait::view(client, id.to_string()).await?;
     let service = view.service;
     let goes_back = service
@@ -201,8 +214,15 @@ async fn roll_back(client: &Client, id: ServiceId) -> Result<(Target, u64, Optio
         let expected = Expected { rollback: true, ..Expected::default() };
         return Ok((Target { id, name: service.spec.name.clone(), expected }, at, stamp(&service.spec)));
     }
+    let name = &service.spec.name;
+    // The way back from a later release may lead to the very one that is to be undone.
+    let left_to = service.previous_template();
+    if made.is_some_and(|made| made != service.template && left_to.is_none_or(|left_to| left_to >= made)) {
+        return Err(Failure::error(format!(
+            "somebody has made another release meanwhile: orchctl service history {name}"
+        )));
+    }
     if service.is_held_by_migration() {
-        let name = &service.spec.name;
         return Err(Failure::error(format!(
             "the release of {name} came with a migration, and it pauses at failures; if the release before works \
              with the database as it is now: orchctl service rollback {name} --keep-migration"
