@@ -345,13 +345,7 @@ impl Pass<'_> {
         }
         if let Some(needed) = fill.service.job.as_ref().and_then(|_| order::awaited(self.store, fill.service))
         {
-            let name = &needed.spec.name;
-            let message = match order::has_gone_back(fill.service, needed) {
-                true => {
-                    format!("service {name} has gone back from the release that it came with: deploy again")
-                }
-                false => format!("waits for the new release of service {name}"),
-            };
+            let message = format!("waits for the new release of service {}", needed.spec.name);
             return Err(PendingReason { message, ..PendingReason::default() });
         }
         if let Some(volume) = home::changing(self.store, template) {

@@ -30,31 +30,25 @@ pub(crate) fn follow(pass: &mut Pass<'_>, failed: &Service) {
     }
 }
 
-/// The stack whose deployment has brought a service's newest release, or a job that is no cron's.
-fn deployed_in(service: &Service) -> Option<&str> {
-    let own = deployment(&service.spec)?;
-    let is_brought = match &service.job {
+/// The deployment that has brought a service's newest release, or a job that is no cron's.
+pub(crate) fn brought_by(service: &Service) -> Option<Deployment<'_>> {
+    deployment(&service.spec).filter(|own| match &service.job {
         Some(job) => job.cron.is_none(),
         // A later update keeps the labels.
-        None => service.previous.as_ref().is_some_and(|previous| deployment(previous) != Some(own)),
-    };
-    is_brought.then_some(own.0)
+        None => service.previous.as_ref().is_some_and(|previous| deployment(previous) != Some(*own)),
+    })
 }
 
-/// Whether deployments of one stack have brought what is newest of two services. They may be two:
-/// one whose release still waits is no change to the next deployment.
-pub(crate) fn are_deployed_together(one: &Service, other: &Service) -> bool {
-    deployed_in(one).is_some_and(|stack| deployed_in(other) == Some(stack))
-}
-
-/// Whether `other` goes back from what a deployment of the stack has brought that `one` is new in.
+/// Whether `other` goes back from what was deployed with the newest of `one`, or before that.
 pub(crate) fn has_left_deployment(one: &Service, other: &Service) -> bool {
     let state = other.rollout.as_ref().map(|rollout| rollout.state);
     let left = other.releases.iter().rfind(|release| release.number < other.template);
     let left =
         left.and_then(|left| deployment(&left.spec)).filter(|left| deployment(&other.spec) != Some(*left));
+    // The job of an earlier deployment is made again on the way back.
+    let time = |text: &str| text.parse::<u64>().ok();
     matches!(state, Some(RolloutState::RollingBack | RolloutState::RolledBack))
-        && left.is_some_and(|(stack, _)| deployed_in(one) == Some(stack))
+        && left.zip(brought_by(one)).is_some_and(|(left, own)| left.0 == own.0 && time(left.1) <= time(own.1))
 }
 
 /// Whether a service is about to follow another one of its deployment back.

@@ -26,7 +26,7 @@ use super::{
     slot::{SlotTasks, is_on_lost_node, node_of},
 };
 use crate::{
-    enforce,
+    enforce, order,
     pass::{Fill, Key, Pass},
     reap,
     restart::{self, runs_once},
@@ -139,6 +139,14 @@ fn end(
         if let Some(why) = failed(pass, service, tasks, policy) {
             return Some((JobState::Failed, format!("slot {} {why}", words::slot_name(pass.store, *slot))));
         }
+    }
+    if let Some(needed) = order::awaited(pass.store, service).filter(|it| order::has_gone_back(service, it)) {
+        let message = format!(
+            "it has not run, since service {} went back from the release that it came with; what needs it \
+             starts no replica until the stack is deployed again",
+            needed.spec.name
+        );
+        return Some((JobState::Failed, message));
     }
     if pass.now >= status.deadline && !planted::is(Bug::JobDeadlineIgnored) {
         let done = slots.iter().filter(|(_, tasks)| completed(tasks)).count();

@@ -34,7 +34,9 @@ pub(super) fn after_needed(pass: &Pass<'_>, service: &Service, slots: usize) -> 
     if let Some(noted) = needed.and_then(|_| noted_as_waiting(pass.store, service, rollout)) {
         return Some(noted);
     }
-    let job_ended = order::jobs_ended(pass.store, service).filter(|at| *at > rollout.begun());
+    // One without a deadline, as after a promotion, is about to have all of its time from now.
+    let job_ended = order::jobs_ended(pass.store, service)
+        .filter(|at| *at > rollout.begun() && rollout.deadline.is_some());
     let until = needed.and_then(|needed| needed.rollout.as_ref()?.deadline).max(job_ended);
     let deadline = until.map(|until| until + bound::whole(service, rollout, slots));
     if rollout.deadline < deadline {
