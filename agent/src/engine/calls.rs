@@ -147,7 +147,10 @@ impl Engine {
         let client = self.client().await.map_err(creating)?;
         if let Some(networks) = &self.0.networks {
             let made = networks.make(self, &request.networks).await;
-            made.map_err(|message| EngineError { kind: EngineErrorKind::Other, message })?;
+            made.map_err(|message| match message.ends_with(crate::network::STILL_TAKEN) {
+                true => EngineError { kind: EngineErrorKind::InUse, message },
+                false => EngineError { kind: EngineErrorKind::Other, message },
+            })?;
         }
         let options = CreateContainerOptionsBuilder::new().name(&request.name).build();
         let mut files = self.files(request)?;

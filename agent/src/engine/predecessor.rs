@@ -89,7 +89,7 @@ impl Engine {
                     (_, false) => continue,
                 };
                 let message = format!("waits for volume {volume}, {why}");
-                return Err(EngineError { kind: EngineErrorKind::VolumeInUse, message });
+                return Err(EngineError { kind: EngineErrorKind::InUse, message });
             }
         }
         Ok(())

@@ -87,8 +87,8 @@ impl Networks {
             self.refuse_managers(network).await?;
             refuse_resolvers(network, &RESOLV_CONFS.map(Path::new))?;
         }
-        kernel.refuse_overlap(network, present).await?;
         let alias = plan::bridge_alias(self.0.ours.node);
+        kernel.refuse_overlap(network, present, || bridges(&[&alias])).await?;
         let bridge = kernel.bridge(&name, alias, plan::bridge_address(network)).await?;
         engine.make_network(network, self.0.ours).await?;
         kernel.gateway(network, bridge).await?;

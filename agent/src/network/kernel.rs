@@ -14,7 +14,7 @@ use rustix::{
     net::{AddressFamily, SocketType, netdevice::name_to_index, socket},
 };
 
-use super::{REMEDY, plan};
+use super::{REMEDY, STILL_TAKEN, plan};
 
 /// No link has this index.
 const NO_LINK: u32 = 0;
@@ -120,14 +120,29 @@ impl Kernel {
         Ok(found)
     }
 
-    /// A network whose addresses this machine reaches elsewhere would cut that off.
-    pub async fn refuse_overlap(&self, network: &NetworkRoute, bridge: Option<u32>) -> Result<(), String> {
+    /// A network whose addresses this machine reaches elsewhere would cut that off. `own` names
+    /// this node's bridges.
+    pub async fn refuse_overlap(
+        &self,
+        network: &NetworkRoute,
+        bridge: Option<u32>,
+        own: impl Fn() -> Vec<String>,
+    ) -> Result<(), String> {
         let all = RouteMessageBuilder::<Ipv4Addr>::new().build();
         let mut routes = self.handle.route().get(all).execute();
         while let Some(route) = routes.try_next().await.map_err(|error| format!("routes: {error}"))? {
             if let Some((base, length)) = foreign(&route, bridge.unwrap_or(NO_LINK))
                 && clashes(network.base, base, length, route.header.scope == RouteScope::Link)
             {
+                let leads_to = |name: &String| {
+                    index(name)
+                        .ok()
+                        .flatten()
+                        .is_some_and(|link| route.attributes.contains(&RouteAttribute::Oif(link)))
+                };
+                if own().iter().any(leads_to) {
+                    return Err(STILL_TAKEN.to_owned());
+                }
                 return Err(format!(
                     "its addresses, {}, overlap {base}/{length}, which this machine reaches by another way; change that \
                      route, or {REMEDY}",

@@ -263,9 +263,9 @@ pub enum EngineErrorKind {
     PortTaken,
     /// A bind mount's source does not exist.
     MountMissing,
-    /// Another orchestrator's container of the same service still writes to a volume; it is waited
-    /// for.
-    VolumeInUse,
+    /// Another orchestrator's container of the same service still writes to a volume, or a network
+    /// that was removed still has the addresses; that is waited for.
+    InUse,
     /// The engine cannot make a container of this declaration; trying again will not help.
     Invalid,
     /// The engine is not reachable. It may have done what was asked before the connection broke.

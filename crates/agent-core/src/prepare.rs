@@ -233,7 +233,7 @@ impl Prepare {
                 self.starts -= 1;
                 Failure::Retry(START_PAUSE)
             }
-            EngineErrorKind::VolumeInUse => {
+            EngineErrorKind::InUse => {
                 self.starts -= 1;
                 Failure::Retry(VOLUME_PAUSE)
             }

@@ -303,7 +303,7 @@ fn kind(text: &str) -> EngineErrorKind {
         "image-denied" => E::ImageDenied,
         "pull-blocked" => E::PullBlocked,
         "port-taken" => E::PortTaken,
-        "volume-in-use" => E::VolumeInUse,
+        "volume-in-use" => E::InUse,
         "mount-missing" => E::MountMissing,
         "invalid" => E::Invalid,
         "unavailable" => E::Unavailable,
