@@ -66,6 +66,11 @@ pub(crate) fn is_held(store: &Store, task: &Task, now: ClusterTime) -> bool {
     held.is_some_and(|held| held.until.is_none_or(|until| until > now))
 }
 
+/// When the container of a task whose node is lost has surely ended by its lease.
+pub(crate) fn ends(store: &Store, service: &Service, task: &Task, began: ClusterTime) -> Option<ClusterTime> {
+    by(store, service, task, began)?.until
+}
+
 fn by(store: &Store, service: &Service, task: &Task, began: ClusterTime) -> Option<Held> {
     let lease = service.template_of(task.template).and_then(|template| template.container.lease);
     let name = node_name(store, task.node?);

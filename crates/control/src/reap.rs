@@ -49,10 +49,16 @@ pub(crate) fn removed_service(pass: &mut Pass<'_>, service: &Service) -> bool {
             return true;
         }
         tasks += 1;
-        if task.observed.state.is_terminal() {
-            pass.reap(task);
-        } else if task.desired.has_container() {
+        // One that is lost while its node is still known was given up here, after its lease.
+        let is_given_up = task.observed.state == TaskState::Lost && node_of(pass.store, task).is_some();
+        let lease_ends = lease::ends(pass.store, service, task, pass.began).filter(|_| !is_given_up);
+        if task.desired.has_container() && !task.observed.state.is_terminal() {
             pass.stop(task, "the service was removed");
+        } else if let Some(until) = lease_ends.filter(|until| *until > pass.now) {
+            // Its name stays taken, or a new service of that name would run beside the container.
+            pass.wake(until, Key::Service(service.id));
+        } else if task.observed.state.is_terminal() {
+            pass.reap(task);
         } else if node_of(pass.store, task).is_none_or(|node| node.state == NodeState::Down) {
             // Nobody answers for it; on its return the node's agent removes what it is not assigned.
             pass.lose(task, "the service was removed while its node was down");
