@@ -106,7 +106,8 @@ impl Execs {
     /// Runs one command to its end, whichever comes first. `address`: of the manager that asked;
     /// `None` when its connection has ended.
     pub async fn run(self, address: Option<String>, wanted: Wanted) {
-        let read = wanted.container.clone().filter(|_| wanted.exec.work.is_in_previous());
+        let work = &wanted.exec.work;
+        let read = wanted.container.clone().filter(|_| work.is_in_previous() || work.reads_dump());
         if let Some(address) = address {
             self.carry(address, wanted).await;
         }

@@ -47,6 +47,9 @@ struct Row {
     backed_up: Option<ClusterTime>,
     /// Why the last scheduled backup failed; empty: it did not.
     backup_problem: String,
+    /// That a restore by hook was cut off, in words.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    partial: Option<String>,
     /// Its way to another node, if it is under way or failed last time, or if the node was lost meanwhile.
     #[serde(skip_serializing_if = "Option::is_none")]
     moving: Option<Box<VolumeMove>>,
@@ -176,6 +179,7 @@ async fn rows(client: &Client) -> Result<Vec<Row>, Failure> {
             ready: node.state == NodeState::Ready,
             declared: homes.get(name) == Some(&node.id),
             old_copy: is_old(name),
+            partial: owner(name).filter(|_| !is_old(name)).and_then(|volume| volume.spec.why_partial()),
             services: users.get(name).filter(|_| !is_old(name)).cloned().unwrap_or_default(),
             moving: owner(name)
                 .and_then(|volume| volume.spec.moving.clone())
@@ -233,7 +237,7 @@ fn note(row: &Row) -> String {
         }
         (problem, _) => format!("its move to another node failed: {problem}"),
     });
-    home.into_iter().chain(problem).chain(moving).collect::<Vec<_>>().join("; ")
+    home.into_iter().chain(row.partial.clone()).chain(problem).chain(moving).collect::<Vec<_>>().join("; ")
 }
 
 fn table(rows: &[Row]) -> Table {

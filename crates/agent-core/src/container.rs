@@ -53,7 +53,7 @@ pub(crate) struct Container {
     pub told_standby: Option<bool>,
     /// How the hook that told it so has failed; empty if it has not.
     pub hook_failure: Box<str>,
-    /// Copies from it that are under way after its end.
+    /// Dumps that it reads, or copies from it after its end, that are under way.
     pub readers: u8,
     /// It ran already when this agent first saw it.
     pub adopted: bool,

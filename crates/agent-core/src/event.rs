@@ -104,7 +104,8 @@ pub enum Event {
         /// The answer; an error is one short line.
         answer: Result<(), String>,
     },
-    /// A copy from a container that has ended is over, well or not: the answer to each `OpenExec` for one.
+    /// A copy from a container that has ended is over, or a container's reading of a dump, well or
+    /// not: the answer to each `OpenExec` for one.
     ReadEnded {
         /// The engine's id.
         container: String,

@@ -132,6 +132,12 @@ impl Agent {
                     true => self.begin_read(task),
                     false => self.containers_of(task).pop().map(|(_, container)| container),
                 };
+                if exec.work.reads_dump()
+                    && let Some((task, id)) = self.tasks.get_mut(&task).zip(container.as_ref())
+                    && let Some(container) = task.containers.get_mut(id)
+                {
+                    container.readers = container.readers.saturating_add(1);
+                }
                 self.actions.push_back(Action::OpenExec { connection, stream, container, exec });
             }
         }

@@ -77,6 +77,10 @@ fn run(task: &Task, now: Instant) -> Step {
             if task.lease_stops_at().is_some_and(|at| at <= now) {
                 return paused(task, stop(id, container), now);
             }
+            // Its probes may fail because it reads a dump, of which a restart would leave a part.
+            if container.readers > 0 {
+                return tidy(task, now);
+            }
             if is_unexplained(container) {
                 return Step::Do(Call::Examine { container: id.clone() });
             }

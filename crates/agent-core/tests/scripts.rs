@@ -15,12 +15,14 @@ use agent_core::{
 };
 use model::{
     container::{ContainerSpec, Mount, MountSource, PullPolicy},
+    exec::{Exec, Work},
     id::TaskId,
     probe::{Check, Diagnosis, DiagnosisBy, Probe},
     registry::DefaultRegistry,
     service::{ImagePin, RestartCondition, RestartPolicy},
     session::{FetchWish, LogOptions, ManagerAddress, ManagerMessage},
     task::{DesiredState, Health},
+    volume::{DataTask, DataWork},
 };
 use world::{World, assignment, print};
 
@@ -219,6 +221,13 @@ fn command(world: &mut World, words: &[&str]) {
             let registry = world.registry.clone();
             world.say(ManagerMessage::ResolveImage { image: words[1].into(), registry, current: false });
         }
+        "load" => {
+            let task = DataTask::Restore { snapshot: "latest".into(), replace: true };
+            let work = DataWork { task, hook: Some("mariadb".into()), ..DataWork::default() };
+            let exec = Box::new(Exec { work: Work::Data(Box::new(work)), ..Exec::default() });
+            world.say(ManagerMessage::OpenExec { stream: 1, task: TaskId(number(1)), exec });
+        }
+        "loaded" => world.feed(Event::ReadEnded { container: world.container_of(number(1)).unwrap() }),
         "logs" => world.say(ManagerMessage::OpenLogs {
             stream: 1,
             task: TaskId(number(1)),

@@ -9,7 +9,6 @@ use std::{
 };
 
 use model::{
-    external::address_of,
     id::{CronId, NodeId, ServiceId, TaskId, TokenId},
     service::{Mode, Service, Slot},
     task::Task,
@@ -271,12 +270,14 @@ impl Control {
 
     fn take_changes(&mut self, store: &Store) {
         if std::mem::take(&mut self.cluster) {
-            // Freezes hold rollouts, volumes may be at home elsewhere, and an external address may be back.
-            let needs_address =
-                |service: &Service| service.spec.needs.iter().any(|need| address_of(need).is_some());
+            // Freezes hold rollouts, volumes may be at home elsewhere or restored, and an external
+            // address may be back.
+            let may_wait = |service: &Service| {
+                !service.spec.needs.is_empty() || service.job.as_ref().is_some_and(|job| !job.is_over())
+            };
             let concerned = |service: &&Service| {
                 let moves = service.is_rolling() || self.soft.moving.contains(&service.id);
-                moves || home::is_declared(store, service) || needs_address(service)
+                moves || home::is_declared(store, service) || may_wait(service)
             };
             self.services.extend(store.services().filter(concerned).map(|service| (service.id, 0)));
         }

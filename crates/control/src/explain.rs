@@ -8,6 +8,7 @@ use model::{
     alert::Delivery,
     compat,
     deployer::DeployToken,
+    external::address_of,
     id::NodeId,
     job::JobStatus,
     node::{Availability, FULL_DISK, HIDDEN_CONTAINERS, Node, NodeClass, NodeState},
@@ -23,7 +24,7 @@ use store::Store;
 use crate::{
     certificates, counted, enforce,
     explain_jobs::{cron, job_summary, waiting_cron},
-    failover, home, lease, needs, order,
+    failover, home, lease, loads, needs, order,
     reconcile::{
         global, job,
         slot::{SlotTasks, is_healthy, is_on_lost_node, node_of},
@@ -442,6 +443,19 @@ fn explain_service(store: &Store, service: &Service) -> Vec<String> {
     lines.extend(
         home::stopped_for_move(store, service)
             .map(|volume| format!("it is stopped until volume {volume} has moved")),
+    );
+    lines.extend(loads::by(store, service).map(|(volume, _)| {
+        format!("it reads a dump into volume {volume}: its probes stop no replica, and releases wait")
+    }));
+    let gone = service
+        .spec
+        .needs
+        .iter()
+        .filter(|it| address_of(it).is_none() && store.service_by_name(it).is_none());
+    // Replicas that wait say so themselves.
+    let gone = gone.filter(|_| store.replicas_of_service(service.id).all(|task| task.pending.is_none()));
+    lines.extend(
+        gone.map(|name| format!("it needs service {name}, which does not exist: no new replica can start")),
     );
     lines.extend(home::reads_apart(store, service));
     lines.extend(misplaced(store, service));

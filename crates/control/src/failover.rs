@@ -218,8 +218,15 @@ pub fn backup(volume: &Volume, to: FailoverTo, all: &[Snapshot]) -> Result<UsedB
             "nobody has said which command reads the dumps of volume {name} into a new database: orchctl volume set {name} --verify COMMAND"
         ));
     }
+    let taken = |time: &str| {
+        let at = time.parse::<jiff::Timestamp>().ok()?;
+        u64::try_from(at.as_microsecond()).ok().map(ClusterTime)
+    };
+    // Snapshots go by the name, which a volume that somebody removed has had before.
+    let is_own =
+        |it: &Snapshot| !it.foreign && taken(&it.time).is_none_or(|at| Some(at) > volume.spec.removed);
     let good = |verified: Option<bool>| {
-        let mut same = all.iter().rev().filter(|snapshot| snapshot.dump == dump && !snapshot.foreign);
+        let mut same = all.iter().rev().filter(|snapshot| snapshot.dump == dump && is_own(snapshot));
         same.find(|snapshot| snapshot.verified == verified)
     };
     let found = good(Some(true)).or_else(|| good(None).filter(|_| to == FailoverTo::AnyBackup));
@@ -227,9 +234,8 @@ pub fn backup(volume: &Volume, to: FailoverTo, all: &[Snapshot]) -> Result<UsedB
         let kind = if to == FailoverTo::Backup { "verified backup" } else { "good backup" };
         return Err(format!("it sees no {kind} of volume {name}"));
     };
-    let taken = time.parse::<jiff::Timestamp>().ok().and_then(|at| u64::try_from(at.as_microsecond()).ok());
-    let taken = taken.ok_or_else(|| format!("the time of backup {id} is not understood: {time}"))?;
-    Ok(UsedBackup { snapshot: id.clone(), taken: ClusterTime(taken), dump, verified: verified.is_some() })
+    let taken = taken(time).ok_or_else(|| format!("the time of backup {id} is not understood: {time}"))?;
+    Ok(UsedBackup { snapshot: id.clone(), taken, dump, verified: verified.is_some() })
 }
 
 /// How a replica's volume gets to another node, or why it does not; `None`: it waits for its node.

@@ -12,7 +12,7 @@ use model::{
 };
 use store::Store;
 
-use crate::reconcile::slot::is_healthy;
+use crate::{loads, reconcile::slot::is_healthy};
 
 /// What of it is not there, in words; `None` when a task may start.
 pub fn missing(store: &Store, service: &Service) -> Option<String> {
@@ -26,12 +26,17 @@ pub fn missing(store: &Store, service: &Service) -> Option<String> {
                 Some(_) => None,
             };
         }
+        // The commits of a primary that reads a dump may wait for its secondary.
+        let is_peer = service.spec.failover.as_ref().is_some_and(|failover| failover.peer == *name);
         let why = match store.service_by_name(name) {
             None => "which does not exist",
             Some(needed) if needed.job.is_some() && since(store, needed, healthy_since).is_none() => {
                 "a job that is not complete"
             }
             Some(needed) if since(store, needed, healthy_since).is_none() => "of which no replica is healthy",
+            Some(needed) if needed.job.is_none() && !is_peer && loads::by(store, needed).is_some() => {
+                "which is being restored"
+            }
             Some(_) => return None,
         };
         Some(format!("service {name}, {why}"))

@@ -20,7 +20,7 @@ use crate::{
     enforce, failover,
     fetches::Fetches,
     home::{self, Home},
-    lease, needs, order,
+    lease, loads, needs, order,
     plan::{IdSource, MAX_DECISIONS},
     reports::FirstReports,
     restart,
@@ -346,6 +346,12 @@ impl Pass<'_> {
         if let Some(needed) = fill.service.job.as_ref().and_then(|_| order::awaited(self.store, fill.service))
         {
             let message = format!("waits for the new release of service {}", needed.spec.name);
+            return Err(PendingReason { message, ..PendingReason::default() });
+        }
+        if let Some(volume) =
+            fill.service.job.as_ref().and_then(|_| loads::under(self.store, &template.container))
+        {
+            let message = format!("waits for volume {volume}, which is being restored");
             return Err(PendingReason { message, ..PendingReason::default() });
         }
         if let Some(volume) = home::changing(self.store, template) {

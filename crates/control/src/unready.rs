@@ -18,7 +18,7 @@ use model::{
 };
 
 use crate::{
-    needs,
+    loads, needs,
     pass::{Key, Pass},
     reconcile::slot::{is_healthy, is_on_lost_node},
     slots, words,
@@ -54,6 +54,9 @@ pub(crate) fn has_proved_itself(service: &Service, task: &Task) -> bool {
 /// Whether a task is none of those that a rollout is replacing or judging now. One may wait for
 /// days, for a person or the end of a freeze. `serves`: some replica is healthy.
 fn may_replace(pass: &Pass<'_>, service: &Service, task: &Task, serves: bool) -> bool {
+    if loads::by(pass.store, service).is_some() {
+        return false;
+    }
     let Some(rollout) = service.rollout.as_ref().filter(|_| slots::is_under_way(service)) else {
         return true;
     };

@@ -56,9 +56,13 @@ pub(crate) fn late(store: &Store, volume: &Volume) -> Option<Waiting> {
     Some(Waiting { what: format!("volume {name}"), why, since: since(volume) })
 }
 
-/// A volume that its home has lost within the last day, and that a service mounts.
+/// A volume that was restored in part, or that its home has lost within the last day while a
+/// service mounts it.
 pub(crate) fn lost(store: &Store, volume: &Volume) -> Option<Waiting> {
     let name = &volume.spec.name;
+    if let Some((why, load)) = volume.spec.why_partial().zip(volume.spec.load) {
+        return Some(Waiting { what: format!("volume {name}"), why, since: load.since });
+    }
     let since = volume.spec.lost.filter(|since| store.time() < *since + LOSS_IS_TOLD)?;
     let mounts = |service: &&Service| service.spec.template.container.volumes().any(|own| own == name);
     let service = &store.services().find(mounts).filter(|service| service.created < since)?.spec.name;

@@ -24,6 +24,7 @@ use model::{
     },
     stack::{DEPLOYED, NAMESPACE},
     task::{DesiredState, Exit, Health, Task, TaskState},
+    volume::{DataNote, VolumeSpec},
 };
 
 #[test]
@@ -147,6 +148,20 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
             let mut settings = world.store.cluster().expect(at).settings.clone();
             settings.volume_homes.insert((*volume).into(), node(world, name));
             world.must(Command::SetSettings(settings));
+        }
+        ["data", volume, note] => {
+            let note = match *note {
+                "loading" => DataNote::Loading,
+                "cut" => DataNote::Cut,
+                "restored" => DataNote::Restored,
+                _ => panic!("{at}: {note}"),
+            };
+            if note == DataNote::Loading {
+                let spec =
+                    VolumeSpec { name: (*volume).into(), service: "db".into(), ..VolumeSpec::default() };
+                world.must(Command::put(Object::Volume(spec)));
+            }
+            world.must(Command::NoteData { volume: (*volume).into(), note });
         }
         ["forget", name] => {
             let id = node(world, name);

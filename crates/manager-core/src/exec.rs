@@ -377,10 +377,9 @@ impl Manager {
         let (stream, task): (u64, TaskId) = (self.next_id(), place.task);
         let restores = matches!(data, Some(DataTask::Restore { .. })).then(|| place.label.clone());
         let is_confirmed = matches!(data, Some(DataTask::Restore { replace: true, .. }));
-        let has_hook = matches!(&exec.work, Work::Data(work) if work.hook.is_some());
+        let has_hook = exec.work.reads_dump();
         if is_confirmed && has_hook {
-            // Until it has ended well: a hook that fails or is cut off leaves a part of the data.
-            self.suspend_backups_on(place.on, &place.label);
+            self.note_load(place.on, &place.label);
         }
         if let Some(lead) = self.lead.as_mut().filter(|_| matches!(data, Some(DataTask::Remove { .. }))) {
             lead.volume_plans.removed.insert(place.label.clone());

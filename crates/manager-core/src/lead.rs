@@ -236,6 +236,7 @@ impl Manager {
         self.pin_as_admitted();
         self.look_at_externals();
         self.move_volumes();
+        self.follow_loads();
         self.back_up_volumes();
         self.order_certificates();
         self.decide();

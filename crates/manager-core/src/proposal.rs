@@ -66,7 +66,7 @@ pub(crate) enum Purpose {
     Keys,
     /// How far a certificate has come.
     Certificate,
-    /// How far a volume has come on its way to another node.
+    /// How far a volume has come on its way to another node, or with a dump.
     VolumeMove,
     /// Nobody.
     Nobody,

@@ -124,6 +124,16 @@ impl Manager {
             return Ok(());
         }
         self.execs.not_restoring(volume)?;
+        // What runs once would be killed, or work on half of the data.
+        let migration = || {
+            let name = &control::migrates(&self.store, volume)?.spec.name;
+            Some(format!("the migration of service {name} uses it"))
+        };
+        if matches!(task, DataTask::Restore { .. })
+            && let Some(user) = self.runs_once(volume, on).or_else(migration)
+        {
+            return Err(conflict(format!("volume {volume}: {user}; restore it when that has ended")));
+        }
         let is_scheduled = self.lead.as_ref().is_some_and(|lead| lead.volume_plans.is_running(volume));
         let schedule =
             format!("its schedule; this ends that within 10 s: orchctl volume set {volume} --no-backup");

@@ -378,7 +378,7 @@ impl Manager {
             && !is_begun
             && let Some(why) = self.runs_once(volume, moving.from)
         {
-            return self.step_is_over(volume, moving, Some(why));
+            return self.step_is_over(volume, moving, Some(format!("{why}: move it when that has ended")));
         }
         let waits = match moving.step {
             _ if is_begun => None,
@@ -512,7 +512,7 @@ impl Manager {
     }
 
     /// That a job or a hook, which no move stops, mounts a volume on a node.
-    fn runs_once(&self, volume: &str, node: NodeId) -> Option<String> {
+    pub(crate) fn runs_once(&self, volume: &str, node: NodeId) -> Option<String> {
         self.store.tasks_on_node(node).filter(|task| task.may_have_container()).find_map(|task| {
             let service = self.store.service(task.service)?;
             let what = match task.slot {
@@ -520,7 +520,7 @@ impl Manager {
                 _ => service.job.as_ref().map(|_| "job")?,
             };
             let mounts = service.template_of(task.template)?.container.has_volume(volume);
-            mounts.then(|| format!("{what} {} uses it: move it when that has ended", service.spec.name))
+            mounts.then(|| format!("{what} {} uses it", service.spec.name))
         })
     }
 

@@ -22,7 +22,7 @@ use model::{
     session::ManagerMessage,
     time::Instant,
     validate::Problem,
-    volume::{BackupPlan, DataTask, DataWork, Volume, VolumeMove, VolumeSpec},
+    volume::{BackupPlan, DataNote, DataTask, DataWork, Volume, VolumeMove, VolumeSpec},
 };
 
 use crate::{Action, Manager, exec::Opening, proposal::Purpose};
@@ -126,7 +126,9 @@ impl Manager {
         let due = planned()
             .filter(|volume| !moves && !plans.failed.contains_key(&volume.spec.name))
             .filter(|volume| {
-                backup_is_due(volume, time) && self.execs.not_restoring(&volume.spec.name).is_ok()
+                // Half of a migration would count as the newest backup, and push a good one out.
+                (backup_is_due(volume, time) && self.execs.not_restoring(&volume.spec.name).is_ok())
+                    && control::migrates(&self.store, &volume.spec.name).is_none()
             })
             .min_by_key(|volume| volume.spec.backed_up);
         let Some(name) = due.map(|volume| volume.spec.name.clone()) else { return };
@@ -227,25 +229,66 @@ impl Manager {
         let Some(node) = end.node.filter(|_| end.done && self.other_version().is_none()) else { return };
         let Some(spec) = self.volume(&end.task).map(|volume| &volume.spec) else { return };
         let restore = DataTask::Restore { snapshot: String::new(), replace: false };
-        let suspended = match &*end.verb {
-            verb if verb == DataTask::Remove { with_data: true }.verb() && spec.scheduled().is_some() => true,
-            verb if verb == DataTask::Backup.verb() || verb == restore.verb() => false,
+        let (suspended, note) = match &*end.verb {
+            verb if verb == DataTask::Remove { with_data: true }.verb() => (true, DataNote::Removed),
+            verb if verb == DataTask::Backup.verb() => (false, DataNote::Accepted),
+            verb if verb == restore.verb() => (false, DataNote::Restored),
             _ => return,
         };
         let home = self.node_with(&end.task, &DataWork { task: DataTask::Backup, ..DataWork::default() });
         // What a restore proposed when it began may not be applied yet.
-        let may_differ =
-            suspended != spec.backup_suspended || end.verb == restore.verb() && spec.scheduled().is_some();
+        let may_differ = match spec.scheduled() {
+            Some(_) => suspended != spec.backup_suspended || note == DataNote::Restored,
+            None => spec.backup_suspended && !suspended,
+        };
         // Where nobody knows its home, it had better rest.
-        let is_home = home.map_or(suspended, |home| home == node);
-        let is_back =
-            is_home && spec.lost.is_some() && !suspended && !matches!(end.who, Identity::Manager(_));
+        let (is_known, is_home) = (home.is_ok(), home.map_or(suspended, |home| home == node));
+        let is_by_hand = is_home && !matches!(end.who, Identity::Manager(_));
+        let is_back = is_by_hand && spec.lost.is_some() && !suspended;
+        let is_news = match note {
+            DataNote::Accepted => spec.load.is_some(),
+            // Otherwise it may be one copy of several, or have stood in the way of a failover.
+            DataNote::Removed => {
+                let mut others = self.store.nodes().filter(|other| other.id != node);
+                (is_known || !others.any(|other| other.facts.volumes.contains(&end.task)))
+                    && !self.store.services().any(|it| it.spec.template.container.has_volume(&end.task))
+            }
+            DataNote::Loading | DataNote::Cut | DataNote::Restored => true,
+        };
+        if is_by_hand && is_news {
+            self.propose_own(Command::NoteData { volume: end.task.clone(), note }, Purpose::Nobody);
+        }
         if may_differ && is_home {
             let volume = end.task.clone();
             self.propose_own(Command::SuspendBackups { volume, suspended }, Purpose::Nobody);
         }
         if is_back {
             self.propose_own(Command::NoteLoss { volume: end.task.clone(), lost: false }, Purpose::Nobody);
+        }
+    }
+
+    /// A replica on a node begins to read a dump. Until that has ended well the volume has a part
+    /// of the data.
+    pub(crate) fn note_load(&mut self, node: NodeId, volume: &str) {
+        self.suspend_backups_on(node, volume);
+        if self.kept_on(node, volume).is_some() {
+            let (volume, note) = (volume.to_owned(), DataNote::Loading);
+            self.propose_own(Command::NoteData { volume, note }, Purpose::Nobody);
+        }
+    }
+
+    /// Notes a dump as cut off of which this leader knows no client. One that a former leader still
+    /// carries to its end takes that back.
+    pub(crate) fn follow_loads(&mut self) {
+        let mut volumes = self.store.cluster().into_iter().flat_map(|cluster| cluster.volumes.iter());
+        let is_over = |volume: &&Volume| {
+            volume.spec.load.is_some_and(|load| !load.is_cut)
+                && self.execs.not_restoring(&volume.spec.name).is_ok()
+        };
+        if let Some(volume) = volumes.find(is_over).map(|volume| volume.spec.name.clone())
+            && !self.proposals.any(|purpose| matches!(purpose, Purpose::VolumeMove))
+        {
+            self.propose_own(Command::NoteData { volume, note: DataNote::Cut }, Purpose::VolumeMove);
         }
     }
 

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, fmt, time::Duration};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::volume::DataWork;
+use crate::volume::{DataTask, DataWork};
 
 /// The longest life of a command: a working day.
 pub const MAX_LIFE: Duration = Duration::from_secs(12 * 3600);
@@ -135,6 +135,12 @@ impl Work {
     /// Whether it is done in the task's container that ended last.
     pub fn is_in_previous(&self) -> bool {
         matches!(self, Self::ReadPrevious { .. })
+    }
+
+    /// Whether a container reads a dump for it.
+    pub fn reads_dump(&self) -> bool {
+        let is_restore = |work: &DataWork| matches!(work.task, DataTask::Restore { .. });
+        matches!(self, Self::Data(work) if is_restore(work) && work.hook.is_some())
     }
 
     /// What it is done to, as the audit calls it.

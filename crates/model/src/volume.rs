@@ -50,6 +50,13 @@ pub struct VolumeSpec {
     /// since. Written as the fields before.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lost: Option<ClusterTime>,
+    /// When somebody removed it at its home, unless it was restored since: older snapshots are of
+    /// other data. Written as the fields before.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub removed: Option<ClusterTime>,
+    /// A restore by hook that has not ended well yet. Written as the fields before.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub load: Option<DumpLoad>,
     /// Its way to another node: the one that is under way, or the last one. Written as the fields before.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub moving: Option<Box<VolumeMove>>,
@@ -57,6 +64,32 @@ pub struct VolumeSpec {
     /// is of earlier times, and is set aside before it starts. Written as the fields before.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub outdated: bool,
+}
+
+/// A dump that a replica reads into a volume.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct DumpLoad {
+    /// When it began, or was cut off.
+    pub since: ClusterTime,
+    /// It failed or was cut off, and the volume may have a part of the data.
+    pub is_cut: bool,
+}
+
+/// What has happened to a volume's data at its home.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum DataNote {
+    /// A replica begins to read a dump.
+    Loading,
+    /// It does so no more. Says nothing of a restore that has ended well.
+    Cut,
+    /// A restore has ended well.
+    Restored,
+    /// Somebody has backed it up by hand, and so says that it is right.
+    Accepted,
+    /// Somebody has removed it.
+    Removed,
 }
 
 /// A volume's way to another node, with the services that use it.
@@ -263,6 +296,17 @@ impl VolumeSpec {
     pub fn as_declared(self) -> Self {
         let Self { name, service, labels, backup, .. } = self;
         Self { name, service, labels, backup, ..Self::default() }
+    }
+
+    /// That a restore by hook was cut off, and the ways on, in words.
+    pub fn why_partial(&self) -> Option<String> {
+        let name = &self.name;
+        self.load.filter(|load| load.is_cut).map(|_| {
+            format!(
+                "a restore by hook failed or was cut off, and may have left a part of the data: restore it again, \
+                 or `orchctl volume backup {name}` if the data is right"
+            )
+        })
     }
 
     /// That its schedule is [suspended](Self::backup_suspended), and the ways on, in words.

@@ -7,6 +7,7 @@
 
 use std::collections::BTreeMap;
 
+use agent_core::event::Event as Input;
 use model::{
     exec::{Exec, Work},
     id::NodeId,
@@ -20,7 +21,7 @@ use crate::{
     queue::{SEC, Time},
     rng::SimRng,
     workload::Wish,
-    world::{Event, Phase, World},
+    world::{AgentInput, Event, Phase, World},
 };
 
 /// A manager waits so long for an agent's stream.
@@ -50,6 +51,7 @@ struct Attended {
     progress: Progress,
 }
 
+#[derive(Clone)]
 struct Part {
     node: usize,
     life: u64,
@@ -106,13 +108,31 @@ impl World {
         let (own, life) = ((self.nodes[node].node, stream), self.nodes[node].life());
         let mut waiting = self.data.attended.values_mut().filter(|attended| attended.manager.is_some());
         let found = waiting.find_map(|it| Some((it.streams.iter().position(|other| *other == own)?, it)));
-        if let Some((place, attended)) = found {
-            attended.parts.insert(place, Part { node, life, container, exec });
+        let part = Part { node, life, container, exec };
+        match found {
+            Some((place, attended)) => drop(attended.parts.insert(place, part)),
+            None => self.end_part(&part),
+        }
+    }
+
+    /// Tells an agent that its container reads a dump no more.
+    fn end_part(&mut self, part: &Part) {
+        let is_told = part.exec.work.reads_dump() && self.nodes[part.node].life() == part.life;
+        if let Some(container) = part.container.clone().filter(|_| is_told) {
+            self.later_agent(part.node, 1, AgentInput::Core(Input::ReadEnded { container }));
         }
     }
 
     /// Work goes on, as far as its hosts and links allow.
     pub(crate) fn data_work(&mut self, id: u64) {
+        let parts = self.data.attended.get(&id).map(|work| work.parts.clone()).unwrap_or_default();
+        self.advance_data(id);
+        if !self.data.attended.contains_key(&id) {
+            parts.values().for_each(|part| self.end_part(part));
+        }
+    }
+
+    fn advance_data(&mut self, id: u64) {
         let Some(mut work) = self.data.attended.remove(&id) else { return };
         let now = self.now();
         let lives = |(manager, life): &(usize, u64)| {

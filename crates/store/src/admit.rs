@@ -88,6 +88,7 @@ impl Store {
             | Command::NoteBackup { .. }
             | Command::SuspendBackups { .. }
             | Command::NoteLoss { .. }
+            | Command::NoteData { .. }
             | Command::MoveVolume { .. }
             | Command::NoteCertificate { .. }
             | Command::ForgetCertificate { .. }

@@ -174,6 +174,14 @@ pub async fn remove(session: &Session, services: &[String], flags: &WaitFlags) -
     }
     let index = wait::begin_removal(&client, &views).await?;
     let seen: Vec<_> = views.into_iter().map(|view| view.service).collect();
+    // Only a warning: the removal is done, whatever becomes of this question.
+    let rows: Vec<model::request::ServiceRow> = client.ask(Request::ListServices).await.unwrap_or_default();
+    for other in rows.iter().map(|row| &row.service).filter(|other| !other.removing && other.job.is_none()) {
+        for gone in seen.iter().map(|gone| &gone.spec.name).filter(|gone| other.spec.needs.contains(gone)) {
+            let name = &other.spec.name;
+            output::warn(format!("service {name} needs {gone}, and starts no new replica without it"));
+        }
+    }
     let ids: Vec<ServiceId> = seen.iter().map(|service| service.id).collect();
     if !flags.detach {
         let mut progress = Progress::new(flags.quiet || session.global.json);

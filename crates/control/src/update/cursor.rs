@@ -12,6 +12,7 @@ use planted::Bug;
 
 use super::{bound, standing::Standing};
 use crate::{
+    loads,
     pass::Pass,
     room,
     slots::{self, SLACK},
@@ -234,6 +235,16 @@ pub(super) fn stop(rollout: &Rollout, why: &str, now: ClusterTime) -> Next {
     };
     let paused_from = Some(rollout.state);
     Next::Change(Rollout { paused_from, ..moved(rollout, RolloutState::Paused, &message, now) })
+}
+
+/// A replica that reads a dump is neither judged nor replaced, and the rollout has its whole time
+/// afterwards.
+pub(super) fn after_load(pass: &Pass<'_>, service: &Service, slots: usize) -> Option<Next> {
+    let (_, since) = loads::by(pass.store, service)?;
+    Some(match service.rollout.as_ref().filter(|_| super::is_under_way(service)) {
+        Some(rollout) => thaw(service, rollout, slots, since + model::exec::MAX_LIFE),
+        None => Next::Wait(None),
+    })
 }
 
 /// Only slots on frozen nodes are left: they have the whole time once their freeze is over.

@@ -11,10 +11,11 @@ use model::{
     node::Facts,
     request::{ApiError, ErrorCode, ExecEnd, Request, Response},
     sealed::Clear,
+    service::FailoverTo,
     session::AgentMessage,
     session::LogOptions,
     task::TaskState,
-    volume::{BackupPlan, DataTask, DataWork, Volume, VolumeSpec},
+    volume::{BackupPlan, DataTask, DataWork, Snapshot, Volume, VolumeSpec},
 };
 
 use crate::world::{ONE, World, admin, spec};
@@ -261,4 +262,67 @@ fn rehearsal_neither_begins_nor_misses_a_backup() {
     world.run_for(31 * MINUTE);
     let waiting = waiting(&mut world);
     assert!(world.volume_backups.is_empty() && !waiting.contains("volume data"), "{waiting}");
+}
+
+fn restore(hook: Option<&str>) -> Request {
+    let task = DataTask::Restore { snapshot: "latest".into(), replace: true };
+    let work = DataWork { task, hook: hook.map(Into::into), ..DataWork::default() };
+    Request::Exec {
+        of: "data".into(),
+        exec: Box::new(Exec { work: Work::Data(Box::new(work)), ..Exec::default() }),
+    }
+}
+
+/// Tells the leader that an admin's work at the volume's home has ended well.
+fn done_by_hand(world: &mut World, task: &DataTask) {
+    let (node, end) =
+        (world.store(ONE).nodes().next().map(|it| it.id), ExecEnd::new(admin(), task.verb(), "data"));
+    let end = ExecEnd { volume: true, node, done: true, outcome: "exit code 0".into(), ..end };
+    world.insist(Identity::Manager(ONE), Request::NoteExec(Box::new(end))).expect("noted");
+    world.run_for(Duration::from_secs(1));
+}
+
+#[test]
+fn restore_by_hook_that_ends_with_its_leader_is_told_until_somebody_accepts_the_data() {
+    let mut world = world(309);
+    world.ask(ONE, admin(), Some(9_001), restore(Some("exec mariadb")));
+    world.run_for(Duration::from_secs(1));
+    assert_eq!(volume(&world).spec.load.map(|load| load.is_cut), Some(false));
+    world.crash(ONE);
+    world.restart(ONE);
+    world.until("it is noted", |world| volume(world).spec.load.is_some_and(|load| load.is_cut));
+    assert!(waiting(&mut world).contains("may have left a part of the data"));
+    done_by_hand(&mut world, &DataTask::Backup);
+    assert_eq!(volume(&world).spec.load, None);
+}
+
+#[test]
+fn volume_is_neither_restored_nor_backed_up_by_its_schedule_during_a_migration() {
+    let mut world = world(309);
+    let db = world.store(ONE).service_by_name("db").expect("declared");
+    let (mut spec, expected) = ((*db.spec).clone(), db.generation);
+    spec.template.force += 1;
+    let hook = spec.update.pre_deploy.insert(Default::default());
+    (hook.command, hook.migration, hook.timeout) = (vec!["migrate".into()], true, 60 * MINUTE);
+    world.admin(Request::UpdateService { service: "db".into(), expected, spec: spec.into() });
+    world.run_for(11 * MINUTE);
+    assert!(world.volume_backups.is_empty());
+    let refused = world.insist(admin(), restore(None)).expect_err("it would kill the migration");
+    assert!(refused.message.contains("the pre-deploy hook of service db uses it"), "{refused}");
+}
+
+#[test]
+fn snapshots_of_a_removed_volume_are_none_of_the_next_one_of_its_name() {
+    let mut world = world(309);
+    done_by_hand(&mut world, &DataTask::Backup);
+    let time = "2001-01-01T00:00:00Z".into();
+    let (id, host, verified) = ("old".into(), "h".into(), Some(true));
+    let old = [Snapshot { id, time, host, dump: false, verified, foreign: false, partial: false }];
+    let is_used = |world: &World| control::failover::backup(&volume(world), FailoverTo::Backup, &old).is_ok();
+    done_by_hand(&mut world, &DataTask::Remove { with_data: true });
+    assert!(is_used(&world), "its service may wait for a failover");
+    world.admin(Request::RemoveService("db".into()));
+    world.until("it is gone", |world| world.store(ONE).services().next().is_none());
+    done_by_hand(&mut world, &DataTask::Remove { with_data: true });
+    assert!(!is_used(&world) && volume(&world).spec.backed_up.is_none());
 }

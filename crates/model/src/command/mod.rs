@@ -175,6 +175,13 @@ pub enum Command {
         /// `false`: its data is right again.
         lost: bool,
     },
+    /// What has happened to a volume's data.
+    NoteData {
+        /// Its name.
+        volume: String,
+        /// What.
+        note: crate::volume::DataNote,
+    },
     /// A volume's way to another node begins, or has come further. Rejected when it has already.
     MoveVolume {
         /// The volume's name.

@@ -124,6 +124,7 @@ impl Writer<'_> {
             Command::NoteExternal { address, problem } => self.note_external(address, problem),
             Command::NoteDelivery { alert, told, problem } => self.note_delivery(alert, told, problem),
             Command::NoteBackup { volume, problem } => self.note_backup(volume, problem),
+            Command::NoteData { volume, note } => self.note_data(volume, *note),
             Command::NoteLoss { volume, lost } => self.note_loss(volume, *lost),
             Command::SuspendBackups { volume, suspended } => self.suspend_backups(volume, *suspended),
             Command::MoveVolume { volume, moving } => self.move_volume(volume, moving),

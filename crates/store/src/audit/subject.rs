@@ -164,6 +164,7 @@ impl Subject {
             | Command::NoteBackup { .. }
             | Command::SuspendBackups { .. }
             | Command::NoteLoss { .. }
+            | Command::NoteData { .. }
             | Command::NoteCertificate { value: None, .. }
             | Command::ForgetCertificate { .. }
             | Command::UseKey { .. }

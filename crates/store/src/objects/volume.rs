@@ -13,7 +13,7 @@ use model::{
     service::{Mode, Service},
     share::{Resource, ResourceKind},
     task::{DesiredState, Task},
-    volume::{MAX_VOLUMES, MoveStep, Volume, VolumeFailover, VolumeMove, VolumeSpec},
+    volume::{DataNote, DumpLoad, MAX_VOLUMES, MoveStep, Volume, VolumeFailover, VolumeMove, VolumeSpec},
 };
 
 use super::{Access, Rules, share::end_share};
@@ -54,12 +54,16 @@ impl Rules for VolumeSpec {
     /// A backup may have ended since the declaration was written.
     fn with_known(&self, old: Option<&Volume>) -> Cow<'_, Self> {
         let known = old.map(|old| old.spec.clone()).unwrap_or_default();
-        let Self { backed_up, backup_problem, backup_suspended, lost, moving, outdated, .. } = known;
+        let Self {
+            backed_up, backup_problem, backup_suspended, lost, removed, load, moving, outdated, ..
+        } = known;
         Cow::Owned(Self {
             backed_up,
             backup_problem,
             backup_suspended,
             lost,
+            removed,
+            load,
             moving,
             outdated,
             ..self.clone()
@@ -160,6 +164,25 @@ impl Writer<'_> {
         Ok(Answer::Done)
     }
 
+    pub(crate) fn note_data(&mut self, volume: &str, note: DataNote) -> Outcome {
+        let mut cluster = (*self.cluster()?).clone();
+        let (spec, since) = (spec_of(&mut cluster, volume)?, self.at);
+        spec.load = match note {
+            DataNote::Loading => Some(DumpLoad { since, is_cut: false }),
+            DataNote::Cut => spec.load.map(|_| DumpLoad { since, is_cut: true }),
+            DataNote::Restored | DataNote::Accepted | DataNote::Removed => None,
+        };
+        spec.removed.take_if(|_| note == DataNote::Restored);
+        if note == DataNote::Removed {
+            // Also a schedule that is declared later would push its snapshots out.
+            spec.backup_suspended |= spec.backed_up.take().is_some();
+            spec.moving.take_if(|moving| !moving.is_under_way());
+            spec.removed = Some(since);
+        }
+        self.put_cluster(cluster);
+        Ok(Answer::Done)
+    }
+
     /// What became of a volume's last backup.
     pub(crate) fn note_backup(&mut self, volume: &str, problem: &str) -> Outcome {
         let mut cluster = (*self.cluster()?).clone();
@@ -210,6 +233,7 @@ impl Writer<'_> {
         spec.outdated &= !has_arrived;
         // A failover brings good data.
         spec.backup_suspended &= !(has_arrived && moving.failover.is_some());
+        spec.load.take_if(|_| has_arrived && moving.failover.is_some());
         if let Some(failover) = moving.failover.as_ref().filter(|failover| failover.secondary.is_none()) {
             return self.fail_over(cluster, volume, (before, moving), failover);
         }

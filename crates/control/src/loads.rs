@@ -1,0 +1,45 @@
+//! What is left alone while a volume's data is changed as a whole: by a replica that reads a dump
+//! (`volume restore --hook`), or by a migration.
+
+use model::{
+    container::ContainerSpec,
+    service::{Service, Slot},
+    task::Task,
+    time::ClusterTime,
+};
+use store::Store;
+
+use crate::reconcile::slot::is_on_lost_node;
+
+/// A volume among those that `is_meant` into which a dump is being read, and since when.
+fn find(store: &Store, is_meant: impl Fn(&str) -> bool) -> Option<(&str, ClusterTime)> {
+    store.cluster()?.volumes.iter().find_map(|volume| {
+        let load = volume.spec.load.filter(|load| !load.is_cut && is_meant(&volume.spec.name))?;
+        Some((&*volume.spec.name, load.since))
+    })
+}
+
+/// The volume into which a replica of a service reads a dump, and since when.
+pub(crate) fn by<'s>(store: &'s Store, service: &Service) -> Option<(&'s str, ClusterTime)> {
+    find(store, |volume| service.spec.template.container.writes_volume(volume))
+}
+
+/// A volume that a container would find half filled.
+pub(crate) fn under<'s>(store: &'s Store, container: &ContainerSpec) -> Option<&'s str> {
+    Some(find(store, |volume| container.has_volume(volume))?.0)
+}
+
+/// The service whose migration may be changing a volume now: it mounts it, or needs a service that
+/// writes to it. Linear in the services.
+pub fn migrates<'s>(store: &'s Store, volume: &str) -> Option<&'s Service> {
+    let writes = |service: &Service| service.spec.template.container.writes_volume(volume);
+    store.services().find(|service| {
+        let is_migration = |task: &Task| {
+            (task.may_have_container() && !is_on_lost_node(store, task))
+                && service.hook_of(task.template).is_some_and(|hook| hook.migration)
+        };
+        let mut needed = service.spec.needs.iter().filter_map(|name| store.service_by_name(name));
+        store.tasks_of_slot(service.id, Slot::HOOK).any(is_migration)
+            && (writes(service) || needed.any(writes))
+    })
+}
