@@ -72,10 +72,11 @@ fn comes_first(store: &Store, service: &Service, needed: &Service) -> bool {
     let may_migrate = service.job.is_some() || own.is_some_and(|own| own.hook.is_some());
     let is_frozen = || frozen_node(store, needed).is_some();
     // A release that still waits is no change to the next deployment of its stack.
-    let supersedes = own.is_some_and(|own| own.from.is_some_and(|from| from.0 + 1 < own.target.0));
+    let has_waited = own
+        .is_some_and(|own| own.resumed.is_some() || own.from.is_some_and(|from| from.0 + 1 < own.target.0));
     let deployments = stack::brought_by(service).zip(stack::brought_by(needed));
     let is_deployed_with = deployments
-        .is_some_and(|(own, other)| own == other || (own.0 == other.0 && (may_migrate || supersedes)));
+        .is_some_and(|(own, other)| own == other || (own.0 == other.0 && (may_migrate || has_waited)));
     let is_due = if goes_back {
         other.state == RolloutState::RollingBack && !needed.spec.order().start_first && !is_frozen()
     } else if is_deployed_with {

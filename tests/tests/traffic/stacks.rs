@@ -183,3 +183,23 @@ fn a_migration_that_fails_stops_no_replica_and_no_deployment_loses_its_job() {
     site.whole("app_web", 1);
     assert!(ends(2, &[("INTERNAL", "true")]).contains("cannot change to internal"));
 }
+
+#[test]
+fn a_release_waits_for_its_database_and_the_next_deployment_ends_its_pause() {
+    let Some(site) = Site::start("the order of releases", 1) else { return };
+    let deploy = |image, flags: &[&str]| {
+        let variables = [("IMAGE", image), ("DB", image), ("PORT", "8080")];
+        let (code, said) = stack(&site, &variables, &[&["deploy", "lab"], flags].concat());
+        assert_eq!(code, 0, "{said}");
+    };
+    deploy(MIMIC_1, &[]);
+    site.ok(&["freeze", "set", "beam", "--until", "2099-01-01T00:00"]);
+    deploy(MIMIC_2, &["--detach"]);
+    let says = |words| site.ok(&["why", "lab_web"]).contains(words).then_some(());
+    wait::until("its wait", PATIENCE, || says("begins when service lab_db")).expect("it waits");
+    site.ok(&["deploy", "abort", "lab_db"]);
+    wait::until("its pause", PATIENCE, || says("has gone back")).expect("it is paused");
+    site.ok(&["freeze", "rm", "beam"]);
+    deploy(MIMIC_2, &[]);
+    assert!(site.ok(&["deploy", "status", "lab_web"]).contains("2 replicas run it"));
+}

@@ -15,13 +15,15 @@ use model::{
     job::JobState,
     request::{ApiError, ErrorCode, Preview, Request},
     sealed::Clear,
-    service::{Mode, Service, ServiceSpec, TaskTemplate, TemplateVersion},
+    service::{
+        Mode, Rollout, RolloutState, RolloutStep, Service, ServiceSpec, TaskTemplate, TemplateVersion,
+    },
 };
 
 use super::{
     admit::{Quotas, ask_ahead},
     migrations::{digests_before_jobs, no_job_runs_ahead, with_image_of_start},
-    plan::{Change, Plan, Present, ServicePlan, Surplus, is_of},
+    plan::{Change, Plan, Present, ServicePlan, Surplus, is_of, stamp},
     present, present_with_tags, services,
     undo::{Undo, go_back, take_back},
 };
@@ -37,6 +39,9 @@ use crate::{
 
 /// The cluster may touch a service between our reading and our writing; so often we look again.
 const ATTEMPTS: usize = 5;
+
+/// Part of the reason of a release that is paused for that of another service.
+const FOR_NEEDED: &str = ", which it needs, ";
 /// Of a job that has failed, so many lines are shown.
 const LAST_LINES: u32 = 20;
 
@@ -112,7 +117,18 @@ pub(super) async fn run(
         if service.change == Change::Same {
             // A deployment that is repeated has arrived no more than the first.
             let Some(known) = known.filter(|_| present.unsettled.contains(&service.name)) else { continue };
-            let expected = Expected::again(known.rollout.clone());
+            let mut before = known.rollout.clone();
+            // It has not failed itself: its pause would take this deployment back, migration and
+            // all.
+            let has_waited =
+                |it: &mut Rollout| it.state == RolloutState::Paused && it.message.contains(FOR_NEEDED);
+            if before.take_if(has_waited).is_some() {
+                let (service, release) = (known.id.to_string(), Some(known.template));
+                let resume = Request::SteerRollout { service, release, step: RolloutStep::Resume };
+                index = index.max(client.change(resume).await?.1);
+                changed.push((known.id, Undo::RollBack(known.previous.as_deref().and_then(stamp), release)));
+            }
+            let expected = Expected::again(before);
             targets.push(Target { id: known.id, name: service.name.clone(), expected });
         } else {
             let updated = known.filter(|_| service.change == Change::Update);
