@@ -127,18 +127,21 @@ async fn update(session: &Session, kind: ItemKind, update: ItemUpdate) -> Result
         let is_open = service.rollout.as_ref().is_some_and(|rollout| rollout.state.is_open())
             && service.previous.as_deref().is_some_and(had_other);
         let expected = match services.contains(&service.spec.name) {
-            true => {
-                let made =
-                    Expected::release_of(&service, &service.spec.with_version(kind, &update.name, version));
-                Expected { before: service.rollout, made, ..Expected::default() }
-            }
+            true => Expected { before: service.rollout, ..Expected::default() },
             // A command that is repeated has arrived no more than the first.
             false if known && is_open => Expected::again(service.rollout),
             false => return None,
         };
         Some(Target { id: service.id, name: service.spec.name.clone(), expected })
     };
-    let targets: Vec<Target> = before.into_iter().filter_map(target).collect();
+    let mut targets: Vec<Target> = before.into_iter().filter_map(target).collect();
+    // Somebody else's value may have come just before this one, or after it.
+    for target in targets.iter_mut().filter(|target| services.contains(&target.name)) {
+        let Ok((now, _)) = wait::view(&client, target.id.to_string()).await else { continue };
+        let has_it = |spec: &ServiceSpec| spec.with_version(kind, &update.name, version) == *spec;
+        let made = now.service.releases.iter().rfind(|it| it.returns_to.is_none() && has_it(&it.spec));
+        target.expected.made = made.map(|release| release.number);
+    }
     if targets.is_empty() {
         let told = serde_json::json!({ "name": update.name, "version": version, "services": services });
         session.print(&told, || update.name.clone());
