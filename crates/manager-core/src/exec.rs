@@ -256,19 +256,16 @@ impl Manager {
                 ));
             }
         } else if task.observed.state != TaskState::Running || task.desired != DesiredState::Running {
-            let state = if task.observed.state == TaskState::Running {
-                "being stopped".to_owned()
-            } else {
-                task.observed.state.to_string()
+            let state = match task.observed.state {
+                TaskState::Running => "being stopped".to_owned(),
+                state => format!("{state} since {since} s"),
             };
             let cause = control::with_cause(task);
             let hint = match work {
                 Work::Read { .. } if has_previous => "; --previous copies from its container that ended last",
                 _ => "",
             };
-            return conflict(format!(
-                "task {label} does not run: it is {state} since {since} s{cause}{hint}"
-            ));
+            return conflict(format!("task {label} does not run: it is {state}{cause}{hint}"));
         }
         let needs = if work.is_in_previous() { PREVIOUS_SINCE } else { SINCE };
         match self.agent_of(task.node) {

@@ -62,6 +62,11 @@ impl Manager {
             Some(node) => self.store.resolve_node(node)?.id,
             None => self.node_with(volume, work)?,
         };
+        if self.store.node(on).is_none() {
+            return Err(conflict(format!(
+                "the home of volume \"{volume}\" was removed or is not known: orchctl volume set-home {volume} NODE"
+            )));
+        }
         let node = self.node_name(on);
         if work.task == DataTask::Backup
             && let Some(home) = self.node_with(volume, work).ok().filter(|home| *home != on)

@@ -17,7 +17,7 @@ use super::Session;
 use crate::{
     args::{ListFlags, VolumeBackup, VolumeCreate, VolumeRestore, VolumeSet},
     client::Client,
-    exit::Failure,
+    exit::{Code, Failure},
     output::{self, rows::size, table::Table},
 };
 
@@ -226,12 +226,19 @@ pub(super) async fn ask<T: DeserializeOwned>(
     work: DataWork,
     despite_freeze: Option<String>,
 ) -> Result<(T, ExecPlace), Failure> {
-    let doubt = doubt(&work, volume);
+    let (doubt, is_restore) = (doubt(&work, volume), matches!(work.task, DataTask::Restore { .. }));
     let exec = Exec { work: Work::Data(Box::new(work)), limit: session.global.timeout, despite_freeze };
     let mut stream = client.exec(Request::Exec { of: volume.to_owned(), exec: Box::new(exec) }).await?;
     let mut answer = Vec::new();
+    let mut interrupted = std::pin::pin!(tokio::signal::ctrl_c());
     loop {
-        let frame = stream.output.next().await;
+        let frame = tokio::select! {
+            frame = stream.output.next() => frame,
+            // Asked only where there is something to say: the signal would end nothing afterwards.
+            _ = &mut interrupted, if is_restore => {
+                return Err(Failure::new(Code::INTERRUPTED, format!("interrupted{doubt}")));
+            }
+        };
         match frame.map_err(|why| Failure::error(format!("the connection broke: {why}{doubt}")))? {
             Frame::Data { stderr: false, bytes } => answer.extend_from_slice(&bytes),
             Frame::Data { bytes, .. } => output::note(String::from_utf8_lossy(&bytes).trim_end()),
