@@ -715,7 +715,7 @@ fn holds_rollout(store: &Store, service: &Service) -> String {
     if let Some(fetches) = service.rollout.as_ref().and_then(|rollout| message_parts(rollout).1) {
         return format!("; it {fetches} before it stops a replica");
     }
-    if let Some((volume, _)) = loads::by(store, service) {
+    if let Some((volume, _)) = loads::awaited(store, service) {
         return format!("; waits for the restore of volume {volume}");
     }
     let next = service.rollout.as_ref().map_or(store.time(), |rollout| rollout.next_batch_at);

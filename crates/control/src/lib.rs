@@ -10,8 +10,8 @@
 //!
 //! Read in this order: [`plan`], `control`, `pass`, `slots`, `reconcile/`, `update/` with `fetches`,
 //! `scheduler/`, `standby`, `cron` with [`schedule`], then the small ones: `restart`, `enforce`,
-//! `reports`, `balance`, `reap`, `stack`, [`certificates`], [`failover`], `explain` with `words`,
-//! `counted`, [`liveness`].
+//! `reports`, `balance`, `reap`, `stack`, `needs`, `order`, `loads`, [`certificates`],
+//! [`failover`], `explain` with `words`, `counted`, [`liveness`].
 
 mod balance;
 pub mod certificates;

@@ -24,6 +24,23 @@ pub(crate) fn by<'s>(store: &'s Store, service: &Service) -> Option<(&'s str, Cl
     find(store, |volume| service.spec.template.container.writes_volume(volume))
 }
 
+/// The same of a service that another one needs. A primary's secondary goes on: the commits of the
+/// dump may wait for it.
+pub(crate) fn by_needed<'s>(
+    store: &'s Store,
+    service: &Service,
+    needed: &Service,
+) -> Option<(&'s str, ClusterTime)> {
+    let is_peer = service.spec.failover.as_ref().is_some_and(|failover| failover.peer == needed.spec.name);
+    by(store, needed).filter(|_| needed.job.is_none() && !is_peer)
+}
+
+/// The same of a service or of one that it needs: its release waits for that.
+pub(crate) fn awaited<'s>(store: &'s Store, service: &Service) -> Option<(&'s str, ClusterTime)> {
+    let mut needed = service.spec.needs.iter().filter_map(|name| store.service_by_name(name));
+    by(store, service).or_else(|| needed.find_map(|needed| by_needed(store, service, needed)))
+}
+
 /// A volume that a container would find half filled.
 pub(crate) fn under<'s>(store: &'s Store, container: &ContainerSpec) -> Option<&'s str> {
     Some(find(store, |volume| container.has_volume(volume))?.0)

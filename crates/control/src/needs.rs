@@ -26,17 +26,13 @@ pub fn missing(store: &Store, service: &Service) -> Option<String> {
                 Some(_) => None,
             };
         }
-        // The commits of a primary that reads a dump may wait for its secondary.
-        let is_peer = service.spec.failover.as_ref().is_some_and(|failover| failover.peer == *name);
         let why = match store.service_by_name(name) {
             None => "which does not exist",
             Some(needed) if needed.job.is_some() && since(store, needed, healthy_since).is_none() => {
                 "a job that is not complete"
             }
             Some(needed) if since(store, needed, healthy_since).is_none() => "of which no replica is healthy",
-            Some(needed) if needed.job.is_none() && !is_peer && loads::by(store, needed).is_some() => {
-                "which is being restored"
-            }
+            Some(needed) if loads::by_needed(store, service, needed).is_some() => "which is being restored",
             Some(_) => return None,
         };
         Some(format!("service {name}, {why}"))

@@ -12,6 +12,7 @@ use store::Store;
 use crate::{
     enforce,
     home::{self, Home},
+    needs,
     restart::runs_once,
     scheduler::{
         Batch, Want, fits, lack,
@@ -73,6 +74,9 @@ pub fn stuck(store: &Store, id: NodeId, spec: &NodeSpec) -> Vec<Stuck> {
             }
             Home::At { node, volume } if node == id => {
                 format!("its volume {volume} is on this node (orchctl volume move {volume} --to NODE)")
+            }
+            _ if let Some(needed) = needs::missing(store, service).filter(|_| task.observed.is_healthy()) => {
+                format!("its successor would wait for {needed}")
             }
             _ => match batch.place(&mut nodes, want, || task.id) {
                 Ok(_) => continue,

@@ -237,10 +237,10 @@ pub(super) fn stop(rollout: &Rollout, why: &str, now: ClusterTime) -> Next {
     Next::Change(Rollout { paused_from, ..moved(rollout, RolloutState::Paused, &message, now) })
 }
 
-/// A replica that reads a dump is neither judged nor replaced, and the rollout has its whole time
-/// afterwards.
+/// While a replica of the service, or of one that it needs, reads a dump, none is judged or
+/// replaced, and the rollout has its whole time afterwards.
 pub(super) fn after_load(pass: &Pass<'_>, service: &Service, slots: usize) -> Option<Next> {
-    let (_, since) = loads::by(pass.store, service)?;
+    let (_, since) = loads::awaited(pass.store, service)?;
     Some(match service.rollout.as_ref().filter(|_| super::is_under_way(service)) {
         Some(rollout) => thaw(service, rollout, slots, since + model::exec::MAX_LIFE),
         None => Next::Wait(None),
