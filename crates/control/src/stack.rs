@@ -45,10 +45,14 @@ pub(crate) fn has_left_deployment(one: &Service, other: &Service) -> bool {
     let left = other.releases.iter().rfind(|release| release.number < other.template);
     let left =
         left.and_then(|left| deployment(&left.spec)).filter(|left| deployment(&other.spec) != Some(*left));
-    // The job of an earlier deployment is made again on the way back.
+    // The job of an earlier deployment is made again on the way back. A release that a later one
+    // has resumed keeps its label.
     let time = |text: &str| text.parse::<u64>().ok();
+    let is_resumed = one.rollout.as_ref().is_some_and(|rollout| rollout.resumed.is_some());
     matches!(state, Some(RolloutState::RollingBack | RolloutState::RolledBack))
-        && left.zip(brought_by(one)).is_some_and(|(left, own)| left.0 == own.0 && time(left.1) <= time(own.1))
+        && left
+            .zip(brought_by(one))
+            .is_some_and(|(left, own)| left.0 == own.0 && (is_resumed || time(left.1) <= time(own.1)))
 }
 
 /// Whether a service is about to follow another one of its deployment back.

@@ -107,6 +107,16 @@ pub(super) async fn run(
         output::note(format!("service {name} is not declared any more and was removed"));
     }
     let digests = digests_before_jobs(&client, &plan, &present).await;
+    let is_paused = |rollout: &Rollout, for_needed: bool| {
+        rollout.state == RolloutState::Paused && rollout.message.contains(FOR_NEEDED) == for_needed
+    };
+    // Then the deployment fails, and would take back only what it had resumed.
+    let stays_paused = plan.services.iter().filter(|service| service.change == Change::Same).any(|service| {
+        present
+            .service(&service.name)
+            .and_then(|it| it.rollout.as_ref())
+            .is_some_and(|it| is_paused(it, false))
+    });
     for service in &plan.services {
         let known = present.service(&service.name);
         let kept = with_image_of_start(&client, service, known, digests.get(&service.name)).await;
@@ -120,12 +130,14 @@ pub(super) async fn run(
             let mut before = known.rollout.clone();
             // It has not failed itself: its pause would take this deployment back, migration and
             // all.
-            let has_waited =
-                |it: &mut Rollout| it.state == RolloutState::Paused && it.message.contains(FOR_NEEDED);
-            if before.take_if(has_waited).is_some() {
+            if before.take_if(|rollout| is_paused(rollout, true) && !stays_paused).is_some() {
                 let (service, release) = (known.id.to_string(), Some(known.template));
                 let resume = Request::SteerRollout { service, release, step: RolloutStep::Resume };
-                index = index.max(client.change(resume).await?.1);
+                let (_, at) = client.change(resume).await.map_err(|failure| Failure {
+                    message: format!("service {}: {failure}; the stack is deployed in part", known.spec.name),
+                    ..failure
+                })?;
+                index = index.max(at);
                 changed.push((known.id, Undo::RollBack(known.previous.as_deref().and_then(stamp), release)));
             }
             let expected = Expected::again(before);
