@@ -52,7 +52,11 @@ struct Site {
 
 impl Site {
     fn start() -> Site {
-        let cluster = Cluster::start(Plan::loopback(1)).expect("a manager");
+        Site::of(Plan::loopback(1))
+    }
+
+    fn of(plan: Plan) -> Site {
+        let cluster = Cluster::start(plan).expect("a manager");
         let certificates = cluster.dir().join("docker");
         let dir = certificates.display().to_string();
         cluster.ctl().ok(&["context", "docker", "--dir", &dir]).expect("an admin's certificate");
@@ -504,7 +508,8 @@ fn the_overview_is_answered_by_a_manager_that_is_alone_and_says_so() {
 
 #[test]
 fn no_way_back_leads_past_a_migration_unasked() {
-    let site = Site::start();
+    // A migration counts once it has had a node.
+    let site = Site::of(Plan::preview(1, 1));
     let hook = ["--pre-deploy", "migrate", "--pre-deploy-migration=true"];
     let create =
         [&["service", "create", "--detach", "--name", "web"], &hook[..], &["registry.example/web:1"]];

@@ -459,10 +459,10 @@ fn a_team_takes_no_stack_of_another_and_removes_no_half_of_one() {
 
 #[test]
 fn a_stack_goes_back_past_a_migration_only_when_asked_to() {
-    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let cluster = Cluster::start(Plan::preview(1, 1)).expect("a manager and a node");
     let (ctl, file) = (cluster.ctl(), cluster.dir().join("compose.yaml"));
     let deploy = |image: u32| {
-        // No node runs the hook, so its time runs out.
+        // The hook has a node, and so may have migrated, but it does not succeed there.
         let hook = "{ pre-deploy: migrate, pre-deploy-migration: true, update-failure-action: pause, pre-deploy-timeout: 1s }";
         let web = format!("{{ image: 'orch/mimic:{image}', deploy: {{ replicas: 0 }}, x-orch: {hook} }}");
         std::fs::write(&file, format!("services: {{ web: {web} }}")).expect("written");
