@@ -6,14 +6,12 @@ use std::{collections::BTreeSet, ops::Range, time::Duration};
 
 use model::{
     alert::Delivery,
-    compat,
     deployer::DeployToken,
     external::address_of,
     id::NodeId,
     job::JobStatus,
-    node::{Availability, FULL_DISK, HIDDEN_CONTAINERS, Node, NodeClass, NodeState},
+    node::{Availability, HIDDEN_CONTAINERS, Node, NodeClass, NodeState},
     request::Waiting,
-    route::{IngressPort, PortTls},
     service::{Mode, Promotion, RolloutState, Service, Slot},
     task::{DesiredState, HOOK_FAILED, Health, PULLING, Task, TaskState},
     time::ClusterTime,
@@ -24,12 +22,12 @@ use store::Store;
 use crate::{
     certificates, counted, enforce,
     explain_jobs::{cron, job_summary, waiting_cron},
+    explain_traffic::{served_without, traffic, without_ingress},
     failover, home, lease, loads, needs, order,
     reconcile::{
         global, job,
         slot::{SlotTasks, is_healthy, is_on_lost_node, node_of},
     },
-    routes,
     update::{hook, message_parts},
     volume_backup,
     words::{node_name, slot_name, times, with_cause},
@@ -179,32 +177,6 @@ fn waiting_service(store: &Store, service: &Service) -> Vec<Waiting> {
     list.extend(certificates::waiting(store, service));
     list.extend(failover::unprotected(store, service));
     list
-}
-
-/// That nobody answers on a service's published ports.
-fn without_ingress(store: &Store, service: &Service) -> Option<Waiting> {
-    let servers = || store.nodes().filter(|node| routes::is_ingress(node));
-    if service.spec.ports.is_empty() || servers().any(|node| node.state == NodeState::Ready) {
-        return None;
-    }
-    let why = "no node of class server is up, so that nobody answers on its published ports".to_owned();
-    let since = servers().map(|node| node.since).max().unwrap_or(service.updated);
-    Some(Waiting { what: format!("service {}", service.spec.name), why, since })
-}
-
-/// What of a service's ports and networks does not hold on nodes with agents of 0.2.
-fn served_without(store: &Store, service: &Service) -> Option<String> {
-    let is_old = |node: &&Node| node.state == NodeState::Ready && node.facts.has_old_agent();
-    let at_ingress = compat::unknown_to_old_ingress(&service.spec)
-        .and_then(|what| Some((store.nodes().filter(is_old).find(|node| routes::is_ingress(node))?, what)));
-    let at_replica = || {
-        routes::networks_of(store, service).find(|network| network.spec.internal)?;
-        let tasks = store.tasks_of_service(service.id).filter(|task| task.is_active());
-        Some((tasks.filter_map(|task| node_of(store, task)).find(is_old)?, "an internal network"))
-    };
-    let (node, what) = at_ingress.or_else(at_replica)?;
-    let host = &node.facts.hostname;
-    Some(format!("the agent of node {host} is too old for {what}, and goes without: orchctl upgrade"))
 }
 
 /// Why a global service runs nowhere: no task waits for a node, because there is one for each node
@@ -544,80 +516,6 @@ fn standby(store: &Store, service: &Service) -> Option<String> {
     Some(format!(
         "rollback: {tasks} replicas of the release before stand by{until}; `orchctl service rollback` takes no start{whose}"
     ))
-}
-
-/// How a service is reached, and what stands in the way.
-fn traffic(store: &Store, service: &Service) -> Vec<String> {
-    let Some(route) = routes::service_route(store, service) else { return Vec::new() };
-    let mut lines = Vec::new();
-    let tasks = || store.replicas_of_service(service.id).filter(|task| task.is_active());
-    let ports: Vec<String> = route.ports.iter().map(|port| port.published.to_string()).collect();
-    let names: Vec<&str> =
-        routes::networks_of(store, service).map(|network| network.spec.name.as_str()).collect();
-    let places = match (ports.is_empty(), names.is_empty()) {
-        (false, true) => format!("port {}", ports.join(", ")),
-        (true, _) => format!("its name in network {}", names.join(", ")),
-        (false, false) => format!("port {} and its name in network {}", ports.join(", "), names.join(", ")),
-    };
-    lines.push(format!(
-        "traffic: {} of {} tasks take it, by {places}",
-        route.endpoints.len(),
-        tasks().count()
-    ));
-    let nodes = tasks().filter_map(|task| store.node(task.node?));
-    let mut workstations = nodes.filter(|node| node.spec.class == model::node::NodeClass::Workstation);
-    if let Some(node) = workstations.next().filter(|_| !ports.is_empty()) {
-        lines.push(format!(
-            "traffic: ports are open on server nodes, not on workstation {}; one with mode=host is open where its \
-             replica runs",
-            node.facts.hostname
-        ));
-    }
-    if route.endpoints.is_empty() {
-        lines.push("traffic: nobody takes it, so that HTTP ports answer 503 and others close at once".into());
-    }
-    for task in tasks() {
-        if let Some(why) = routes::out_of_rotation(store, task) {
-            lines.push(format!("traffic: slot {} takes none: {why}", slot_name(store, task.slot)));
-        }
-    }
-    for &network in &names {
-        for name in service.spec.names_in(network) {
-            let others = store.found_as(network, name).filter(|other| {
-                other.name != service.spec.name
-                    && other.template.container.networks.iter().any(|own| own == network)
-            });
-            lines.extend(others.map(|other| {
-                format!(
-                    "traffic: service {} is called \"{name}\" in network {network} too; only one of them is found by it",
-                    other.name
-                )
-            }));
-        }
-    }
-    let is_inside = !names.is_empty() && routes::networks_of(store, service).all(|it| it.spec.internal);
-    if is_inside && !service.spec.template.container.ports.is_empty() {
-        lines.push("traffic: its networks are internal, so that its own node opens no port for it".into());
-    }
-    lines.extend(served_without(store, service).map(|why| format!("traffic: {why}")));
-    let ready = |node: &&Node| node.state == NodeState::Ready;
-    for node in store.nodes().filter(ready) {
-        let problems = node.facts.problems.iter().map(String::as_str);
-        let problems = problems.filter(|problem| !problem.starts_with(FULL_DISK));
-        let own: Vec<&str> = problems.filter(|problem| !is_of_others(problem, &route.ports)).collect();
-        if !own.is_empty() {
-            lines.push(format!("traffic: on node {}: {}", node.facts.hostname, own.join("; ")));
-        }
-    }
-    lines
-}
-
-/// Whether a node's problem is one of a certificate that none of these ports presents.
-fn is_of_others(problem: &str, ports: &[IngressPort]) -> bool {
-    let named = problem.strip_prefix("the certificate ").and_then(|rest| rest.split(' ').next());
-    // Certificates that are files of the nodes are not always named.
-    let may_be = |tls: &PortTls| tls.secret().is_none_or(|secret| Some(secret) == named);
-    named.is_some() && !ports.iter().filter_map(IngressPort::tls).any(may_be)
 }
 
 fn summary(store: &Store, service: &Service) -> String {

@@ -21,6 +21,7 @@ mod cron;
 mod enforce;
 mod explain;
 mod explain_jobs;
+mod explain_traffic;
 pub mod failover;
 mod fetches;
 mod home;
