@@ -419,16 +419,7 @@ fn explain_service(store: &Store, service: &Service) -> Vec<String> {
     lines.extend(loads::by(store, service).map(|(volume, _)| {
         format!("it reads a dump into volume {volume}: its probes stop no replica, and releases wait")
     }));
-    let gone = service
-        .spec
-        .needs
-        .iter()
-        .filter(|it| address_of(it).is_none() && store.service_by_name(it).is_none());
-    // Replicas that wait say so themselves.
-    let gone = gone.filter(|_| store.replicas_of_service(service.id).all(|task| task.pending.is_none()));
-    lines.extend(
-        gone.map(|name| format!("it needs service {name}, which does not exist: no new replica can start")),
-    );
+    lines.extend(needs_what_is_gone(store, service));
     lines.extend(home::reads_apart(store, service));
     lines.extend(misplaced(store, service));
     lines.extend(standby(store, service));
@@ -450,6 +441,16 @@ fn explain_service(store: &Store, service: &Service) -> Vec<String> {
         lines.push(format!("last end: slot {slot} {}{}", last.observed.state, with_cause(last)));
     }
     lines
+}
+
+/// The services that one needs and that do not exist, unless replicas that wait say so themselves.
+fn needs_what_is_gone(store: &Store, service: &Service) -> Vec<String> {
+    if store.replicas_of_service(service.id).any(|task| task.pending.is_some()) {
+        return Vec::new();
+    }
+    let is_gone = |name: &&String| address_of(name).is_none() && store.service_by_name(name).is_none();
+    let line = |name| format!("it needs service {name}, which does not exist: no new replica can start");
+    service.spec.needs.iter().filter(is_gone).map(line).collect()
 }
 
 /// The replicas that stay with their volumes on a node that the constraints exclude.

@@ -343,15 +343,7 @@ impl Pass<'_> {
             let message = format!("waits for {needed}");
             return Err(PendingReason { message, ..PendingReason::default() });
         }
-        if let Some(needed) = fill.service.job.as_ref().and_then(|_| order::awaited(self.store, fill.service))
-        {
-            let message = format!("waits for the new release of service {}", needed.spec.name);
-            return Err(PendingReason { message, ..PendingReason::default() });
-        }
-        if let Some(volume) =
-            fill.service.job.as_ref().and_then(|_| loads::under(self.store, &template.container))
-        {
-            let message = format!("waits for volume {volume}, which is being restored");
+        if let Some(message) = job_waits(self.store, fill.service, template) {
             return Err(PendingReason { message, ..PendingReason::default() });
         }
         if let Some(volume) = home::changing(self.store, template) {
@@ -482,4 +474,14 @@ impl Pass<'_> {
             alongside,
         });
     }
+}
+
+/// Why a job's task has to wait where a replica would not.
+fn job_waits(store: &Store, service: &Service, template: &TaskTemplate) -> Option<String> {
+    service.job.as_ref()?;
+    if let Some(needed) = order::awaited(store, service) {
+        return Some(format!("waits for the new release of service {}", needed.spec.name));
+    }
+    let volume = loads::under(store, &template.container)?;
+    Some(format!("waits for volume {volume}, which is being restored"))
 }

@@ -167,7 +167,12 @@ pub(crate) fn awaits_decision(rollout: &Rollout) -> bool {
     // Before their promotion it is updating again only for a canary that is not what it was.
     let has_waited = rollout.state == RolloutState::AwaitingPromotion
         || (rollout.state == RolloutState::Updating && rollout.since > rollout.begun());
-    has_waited && rollout.holding().is_some_and(|policy| policy.promotion == Promotion::Manual)
+    has_waited && waits_for_a_person(rollout)
+}
+
+/// Whether the replicas behind a rollout's canaries follow only on a person's word.
+pub(crate) fn waits_for_a_person(rollout: &Rollout) -> bool {
+    rollout.holding().is_some_and(|policy| policy.promotion == Promotion::Manual)
 }
 
 /// Whether a task of a global service's newest release is on a node that is no canary any more.

@@ -15,7 +15,7 @@ use crate::{
     loads,
     pass::Pass,
     room,
-    slots::{self, SLACK},
+    slots::{self, SLACK, waits_for_a_person},
 };
 
 /// Follows the number of replicas that a rollout has passed over, in its message.
@@ -317,10 +317,6 @@ fn hold(service: &Service, rollout: &Rollout, standings: &[Standing<'_>], now: C
         }
         _ => Next::Change(moved(rollout, RolloutState::AwaitingPromotion, "", now)),
     }
-}
-
-fn waits_for_a_person(rollout: &Rollout) -> bool {
-    rollout.holding().is_some_and(|policy| policy.promotion == Promotion::Manual)
 }
 
 fn end(rollout: &Rollout, standings: &[Standing<'_>], now: ClusterTime) -> Rollout {
