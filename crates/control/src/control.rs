@@ -368,43 +368,48 @@ impl Control {
     }
 }
 
-/// The services of which something is noted, in the order in which they get room that is short:
-/// services before jobs, so that an update does not lose its device to a queue; then the one
-/// whose release has last freed room; then those with a rollout; then the oldest.
+/// The services of which something is noted, and ahead of them the slots in which a release has
+/// freed room, in the order in which they get room that is short: services before jobs, so that an
+/// update does not lose its device to a queue; then the slots of the release that has last freed
+/// room; then services with a rollout; then the oldest.
 /// A global one comes first, since its task can go nowhere else, unless that waits already: it
 /// would take what an update has freed for its own successor.
+///
+/// A slot's turn is not that of its whole service, or the order would depend on slots that are
+/// not noted because they can do nothing.
 fn in_turn(
     store: &Store,
     services: &BTreeMap<ServiceId, u32>,
     slots: &BTreeSet<(ServiceId, Slot)>,
-) -> Vec<ServiceId> {
+) -> Vec<(ServiceId, Option<Slot>)> {
     let next = |(id, _): &&(ServiceId, Slot)| {
         slots.range((ServiceId(id.0.checked_add(1)?), Slot::Replica(0))..).next()
     };
     let of_slots = std::iter::successors(slots.first(), next).map(|(id, _)| id);
-    let mut ids: Vec<ServiceId> = services.keys().chain(of_slots).copied().collect();
     let made_room = |service: &Service| {
+        let (id, has_made) = (service.id, |task: &&Task| reconcile::has_made_room(store, service, task));
+        let noted = slots.range((id, Slot::Replica(0))..).take_while(|(of, _)| *of == id);
+        let mut noted = noted.flat_map(|(_, slot)| store.tasks_of_slot(id, *slot)).filter(has_made);
         service.rollout.as_ref()?;
-        let id = service.id;
-        let is_whole = services.get(&id).is_some_and(|resume| *resume == 0 || service.is_rolling());
-        let noted = slots.range((id, Slot::Replica(0))..).take_while(|(of, _)| *of == id && !is_whole);
-        let all = is_whole.then(|| store.replicas_of_service(id)).into_iter().flatten();
-        let tasks = all.chain(noted.flat_map(|(_, slot)| store.tasks_of_slot(id, *slot)));
-        tasks.filter(|task| reconcile::has_made_room(store, service, task)).map(|task| task.since).max()
+        (service.is_rolling() || services.get(&id) == Some(&0) || noted.next().is_some()).then_some(())?;
+        let made: Vec<&Task> = store.replicas_of_service(id).filter(has_made).collect();
+        let last = made.iter().map(|task| task.since).max()?;
+        // Which slots stay after a scale-down is written down first.
+        reconcile::replicated::choose(store, service).is_none().then_some(())?;
+        Some(made.into_iter().map(move |task| (Some(last), Some(task.slot))).collect::<Vec<_>>())
     };
-    let turn = |service: &Service| {
-        let waits = || store.pending_tasks().any(|task| task.service == service.id);
-        (
-            service.job.is_some(),
-            service.spec.mode != Mode::Global || waits(),
-            Reverse(made_room(service)),
-            !service.is_rolling(),
-            service.created,
-        )
-    };
-    ids.sort_by_cached_key(|id| (store.service(*id).map(turn), *id));
-    ids.dedup();
-    ids
+    let mut turns = Vec::new();
+    for id in services.keys().chain(of_slots.filter(|id| !services.contains_key(id))) {
+        let service = store.service(*id);
+        let waits = || store.pending_tasks().any(|task| task.service == *id);
+        let kind = service.map(|it| (it.job.is_some(), it.spec.mode != Mode::Global || waits()));
+        let age = service.map(|it| (!it.is_rolling(), it.created));
+        let ahead = service.and_then(made_room).into_iter().flatten();
+        turns.extend(ahead.chain([(None, None)]).map(|(last, slot)| (kind, Reverse(last), age, *id, slot)));
+    }
+    turns.sort_unstable();
+    turns.dedup();
+    turns.into_iter().map(|(.., id, slot)| (id, slot)).collect()
 }
 
 /// Looks at what was noted, service by service, until the plan is full.
@@ -413,9 +418,15 @@ fn look(
     services: &mut BTreeMap<ServiceId, u32>,
     slots: &mut BTreeSet<(ServiceId, Slot)>,
 ) {
-    for id in in_turn(pass.store, services, slots) {
+    for (id, ahead) in in_turn(pass.store, services, slots) {
         if pass.is_full() {
             return;
+        }
+        if let Some(slot) = ahead {
+            if reconcile::slot(pass, id, slot) {
+                services.insert(id, 0);
+            }
+            continue;
         }
         let first = |slots: &BTreeSet<(ServiceId, Slot)>| {
             slots.range((id, Slot::Replica(0))..).next().filter(|(of, _)| *of == id).map(|(_, slot)| *slot)

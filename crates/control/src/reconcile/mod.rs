@@ -58,14 +58,6 @@ pub(crate) fn service(pass: &mut Pass<'_>, id: ServiceId, resume: u32) -> Option
         return None;
     }
     let mut moves = pass.wait_for_budget.contains(&id);
-    let rollout = service.rollout.iter().filter(|_| resume == 0 || service.is_rolling());
-    let tasks = rollout.flat_map(|_| store.replicas_of_service(id));
-    let mut first: Vec<Slot> =
-        tasks.filter(|task| has_made_room(store, service, task)).map(|task| task.slot).collect();
-    first.dedup();
-    for slot in first {
-        moves |= !pass.is_full() && fill::slot(pass, service, slot);
-    }
     for slot in slots(pass, service, resume) {
         if pass.is_full() {
             return Some(match slot {
