@@ -12,7 +12,7 @@ use model::{
     container::PortSpec,
     id::{NodeId, ServiceId, TaskId},
     node::{Availability, NodeSpec, NodeState},
-    service::{FailureAction, Mode, RolloutState, ServiceSpec, Slot, UpdateOrder},
+    service::{FailureAction, Mode, RolloutState, Service, ServiceSpec, Slot, UpdateOrder},
     task::{DesiredState, Health, Task, TaskState},
 };
 use proptest::prelude::*;
@@ -39,7 +39,7 @@ enum Op {
 }
 
 /// A service to create.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 struct Shape {
     global: bool,
     replicas: u32,
@@ -314,8 +314,9 @@ fn containers_are_single(world: &World) {
     }
 }
 
-/// I11: the plan's own stops keep enough replicas healthy. Not counted are slots that wait for a node that is down, and,
-/// slots whose task no node can take; in a rollout only if that was so before.
+/// I11: the plan's own stops keep enough replicas healthy. Not counted are slots that wait for a
+/// node that is down, and slots whose task no node can take; in a rollout only if they have had no
+/// place since it began.
 fn availability_holds(
     world: &World,
     before: &store::Store,
@@ -351,11 +352,11 @@ fn availability_holds(
         }
         return;
     }
+    let down = |task: &Task| {
+        task.node.and_then(|node| before.node(node)).is_some_and(|node| node.state == NodeState::Down)
+    };
     let waits = |slot: Slot| {
         let mut active = before.tasks_of_slot(id, slot).filter(|task| task.is_active()).peekable();
-        let down = |task: &Task| {
-            task.node.and_then(|node| before.node(node)).is_some_and(|node| node.state == NodeState::Down)
-        };
         active.peek().is_some() && active.all(down)
     };
     let homeless = |slot: Slot| {
@@ -363,7 +364,11 @@ fn availability_holds(
         let ended = before.tasks_of_slot(id, slot).filter(|task| !task.is_active());
         let had_no_room =
             ended.max_by_key(|task| (task.created, task.id)).is_some_and(|task| task.node.is_none());
-        (!updating || had_no_room)
+        let started = service.rollout.as_ref().map(|rollout| rollout.started);
+        let was_gone =
+            |task: &Task| task.desired == DesiredState::Stopped && (Some(task.since) < started || down(task));
+        let was_empty = before.tasks_of_slot(id, slot).all(|task| task.node.is_none() || was_gone(task));
+        (!updating || had_no_room || was_empty)
             && active.peek().is_some()
             && active.all(|task| task.node.is_none() && refused(task))
     };
@@ -371,7 +376,19 @@ fn availability_holds(
     let counted: Vec<Slot> = slots.filter(|slot| !waits(*slot) && !homeless(*slot)).collect();
     let left = counted.iter().filter(|slot| fit(**slot)).count();
     let least = counted.len().saturating_sub(service.spec.update.parallelism as usize);
-    assert!(left >= least, "{left} healthy of {}, at least {least} promised", counted.len());
+    let (of, tasks) = (counted.len(), || described(before, service));
+    assert!(left >= least, "{left} healthy of {of}, at least {least} promised\n{}{decisions:?}", tasks());
+}
+
+/// The rollout and the tasks of a service, one a line.
+fn described(store: &store::Store, service: &Service) -> String {
+    let rollout = service.rollout.as_ref().map(|it| (it.state, it.target, it.started));
+    let line = |task: &Task| {
+        let Task { id, slot, template, node, desired, created, since, .. } = task;
+        let state = task.observed.state;
+        format!("{id} slot {slot} {template:?} on {node:?} {desired:?} {state} {} {}\n", created.0, since.0)
+    };
+    format!("{rollout:?}\n") + &store.tasks_of_service(service.id).map(line).collect::<String>()
 }
 
 /// Everything healed: every service is whole, and nobody has anything left to decide.
@@ -427,7 +444,7 @@ fn heal(world: &mut World) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 128, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(common::cases(128))]
 
     #[test]
     fn whatever_happens_no_promise_is_broken_and_it_heals(
@@ -568,24 +585,20 @@ fn a_problem_of_a_node_is_dated_from_its_own_beginning() {
 }
 
 #[test]
+fn replica_that_never_had_room_is_none_that_a_release_has_stopped() {
+    use Op::{Agents, Decide, Image, Scale};
+    let mut world = World::new();
+    (0..3).for_each(|_| join(&mut world));
+    world.create(spec("web".into(), &Shape { replicas: 3, parallelism: 1, max: 1, ..Shape::default() }));
+    let ops = [Decide, Agents, Scale(0, 4), Image(0, "app:2"), Decide, Decide];
+    ops.iter().for_each(|op| apply(&mut world, op));
+    assert_eq!(world.healthy(ServiceId(1)), 2);
+}
+
+#[test]
 fn skipped_replica_is_still_behind_when_its_late_successor_is_lost() {
     use Op::{Agents, Decide, Down, Image, Join};
-    let plain = Shape {
-        global: false,
-        replicas: 0,
-        start_first: false,
-        parallelism: 1,
-        rollback: false,
-        monitor: 0,
-        delay: 0,
-        pinned: false,
-        spread: false,
-        port: false,
-        cpu: 0,
-        max: 0,
-        gpus: 0,
-        licences: 0,
-    };
+    let plain = Shape { parallelism: 1, ..Shape::default() };
     let licensed = Shape { replicas: 2, max: 1, licences: 1, ..plain.clone() };
     let with_gpus = Shape { replicas: 3, start_first: true, rollback: true, gpus: 2, ..plain.clone() };
     let mut world = World::new();

@@ -16,6 +16,7 @@ use model::{
     task::{Attempt, DesiredState, Exit, Health, Observed, Task, TaskState},
     time::ClusterTime,
 };
+use proptest::test_runner::{Config as ProptestConfig, RngSeed};
 use store::Store;
 
 /// Ids 1, 2, 3, …
@@ -325,5 +326,18 @@ pub fn facts(name: &str, cpu_millis: u64, memory: u64) -> Facts {
         engine_ok: true,
         standby: true,
         ..Facts::default()
+    }
+}
+
+/// So many cases, the same in every run: a failure belongs to the change that brought it, and can
+/// be had again. `PROPTEST_CASES` and `PROPTEST_RNG_SEED` ask for more and for others.
+pub fn cases(cases: u32) -> ProptestConfig {
+    let rng_seed = RngSeed::Fixed(1);
+    ProptestConfig {
+        cases,
+        rng_seed,
+        failure_persistence: None,
+        max_shrink_iters: 10_000,
+        ..Default::default()
     }
 }
