@@ -296,8 +296,12 @@ impl Control {
             if let Some(number) = follow(&mut self.nodes, store, id, task) {
                 self.room.freed.insert(number);
             }
-            if let Some(task) = task {
-                self.slots.insert((task.service, task.slot));
+            let Some(task) = task else { continue };
+            self.slots.insert((task.service, task.slot));
+            // What waits for room may have that of a task that stands by.
+            if let Some(node) = task.node.filter(|_| task.stands_by()) {
+                self.soft.standby.insert((task.service, task.slot), node);
+                self.nodes.number(node).into_iter().for_each(|number| self.room.freed.insert(number));
             }
         }
     }

@@ -98,6 +98,10 @@ fn end(pass: &Pass<'_>, service: &Service, task: &Task) -> Result<Option<Cluster
     if node_of(pass.store, task).is_some_and(|node| node.facts.engine_lost) {
         return Err("it stood by, and may have ended with its node's engine".into());
     }
+    // A rollback brings back the order too, and could not recall it beside the other one.
+    if !service.spec.order().start_first {
+        return Err("its service stops a replica before it starts the next".into());
+    }
     let contents = |version| service.template_of(version);
     // A release that changed only the placement may have left it as it was.
     let before = contents(task.template).zip(rollout.from.and_then(contents));
@@ -154,7 +158,18 @@ pub(crate) fn make_room(pass: &mut Pass<'_>, template: &TaskTemplate, reason: &P
             && store.node(node).is_some_and(|node| room::is_large_enough(node, template));
         for task in store.tasks_of_slot(service, slot).filter(|task| task.stands_by() && is_candidate) {
             if !pass.is_full() && !pass.has_acted(service, slot) {
-                pass.stop(task, "another task needs its place");
+                // Whatever else this plan changes of its service.
+                let (id, expected, reason) =
+                    (task.id, task.generation, "another task needs its place".into());
+                pass.act(service, slot);
+                pass.decisions.push(Decision::StopTask {
+                    id,
+                    expected,
+                    service: None,
+                    keeps: None,
+                    node: None,
+                    reason,
+                });
             }
         }
     }
