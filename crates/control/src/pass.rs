@@ -25,7 +25,7 @@ use crate::{
     reports::FirstReports,
     restart,
     scheduler::{Batch, Want, nodes::Nodes},
-    standby, words,
+    standby, words, writers,
 };
 
 /// Decisions that one slot may need at once; a pass stops before its plan could overflow.
@@ -343,7 +343,8 @@ impl Pass<'_> {
             let message = format!("waits for {needed}");
             return Err(PendingReason { message, ..PendingReason::default() });
         }
-        if let Some(message) = job_waits(self.store, fill.service, template) {
+        let second_writer = || writers::lacks_limit(self.store, fill.service, template, fill.slot);
+        if let Some(message) = job_waits(self.store, fill.service, template).or_else(second_writer) {
             return Err(PendingReason { message, ..PendingReason::default() });
         }
         if let Some(volume) = home::changing(self.store, template) {

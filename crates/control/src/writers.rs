@@ -6,7 +6,7 @@
 
 use model::{
     container::{Mount, MountSource},
-    service::{Mode, Service, ServiceSpec, TaskTemplate, UpdateOrder},
+    service::{Mode, Service, ServiceSpec, Slot, TaskTemplate, UpdateOrder},
     stack::NAMESPACE,
     validate::Problem,
 };
@@ -83,6 +83,25 @@ pub fn volume_taken_since(store: &Store, service: &Service, earlier: &ServiceSpe
         };
         let other = &store.services().find(has_it)?.spec.name;
         Some(format!("that release writes to volume {volume}, which is service {other}'s by now"))
+    })
+}
+
+/// Why a further replica cannot begin with an earlier template: its service could be scaled up only
+/// because a later one has one replica on each node.
+pub(crate) fn lacks_limit(
+    store: &Store,
+    service: &Service,
+    template: &TaskTemplate,
+    slot: Slot,
+) -> Option<String> {
+    let volume = template.container.mounts.iter().find_map(Mount::exclusive_volume)?;
+    let has_limit = |template: &TaskTemplate| template.placement.max_per_node == 1;
+    let is_further =
+        matches!(slot, Slot::Replica(number) if service.rank(number).is_some_and(|rank| rank > 0));
+    let is_new = store.tasks_of_slot(service.id, slot).all(|task| task.node.is_none());
+    let had_limit = service.releases.iter().any(|release| has_limit(&release.spec.template));
+    (is_further && is_new && had_limit && !has_limit(template)).then(|| {
+        format!("waits for a release with --replicas-max-per-node 1: two replicas on one node would write to volume {volume}")
     })
 }
 
