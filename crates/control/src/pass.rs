@@ -106,8 +106,8 @@ pub(crate) struct Pass<'a> {
     pub(crate) advanced: BTreeSet<ServiceId>,
     /// Services of which this plan has placed a task with a volume.
     pub(crate) placed_with_volumes: BTreeSet<ServiceId>,
-    /// The nodes with the canaries of global services: each slot asks several times.
-    pub(crate) canaries: RefCell<FxHashMap<ServiceId, BTreeSet<NodeId>>>,
+    /// The slots of each service's canaries: each slot asks several times.
+    pub(crate) canaries: RefCell<FxHashMap<ServiceId, BTreeSet<Slot>>>,
     /// Whether a service's release waits for that of another one: each slot asks as well.
     pub(crate) awaits_needed: RefCell<FxHashMap<ServiceId, bool>>,
 }

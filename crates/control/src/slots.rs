@@ -4,7 +4,6 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use model::{
-    id::NodeId,
     node::{Node, NodeState},
     service::{
         CanaryPolicy, Mode, Promotion, Rollout, RolloutState, Service, Slot, TaskTemplate, TemplateVersion,
@@ -20,7 +19,7 @@ use crate::{
     pass::{Key, Pass},
     reconcile::{
         global,
-        slot::{SlotTasks, is_on_lost_node, node_of},
+        slot::{SlotTasks, is_healthy, is_on_lost_node, node_of},
     },
 };
 
@@ -240,39 +239,51 @@ pub(crate) fn stops_within(template: &TaskTemplate) -> Duration {
     container.stop_grace() + container.drain.unwrap_or_default() + SLACK
 }
 
-/// Whether a slot is among the first of its service: the lowest replicas, or the nodes that have
-/// the release and then the first that take a task. A rule without memory, so that every leader
-/// means the same ones, and a lost canary comes back as one.
+/// Whether a slot is among the first of its service: those that have the release, then the lowest
+/// replicas or the first nodes that take a task. A rule without memory, so that every leader means
+/// the same ones, and a lost canary comes back as one.
 fn is_canary(pass: &Pass<'_>, service: &Service, policy: &CanaryPolicy, slot: Slot) -> bool {
-    match (service.spec.mode, slot) {
-        (Mode::Replicated(replicas), Slot::Replica(number)) => {
-            service.rank(number).is_some_and(|rank| rank < policy.replicas.some_of(replicas))
-        }
-        (Mode::Global, Slot::Node(node)) => {
-            let mut known = pass.canaries.borrow_mut();
-            known
-                .entry(service.id)
-                .or_insert_with(|| canary_nodes(pass.store, service, policy))
-                .contains(&node)
-        }
-        (Mode::Replicated(_) | Mode::Global, _) => false,
-    }
+    let mut known = pass.canaries.borrow_mut();
+    known.entry(service.id).or_insert_with(|| canaries(pass.store, service, policy)).contains(&slot)
 }
 
-fn canary_nodes(store: &Store, service: &Service, policy: &CanaryPolicy) -> BTreeSet<NodeId> {
-    let rank = |node: &Node| {
-        let tasks = || store.tasks_of_slot(service.id, Slot::Node(node.id));
-        let never_had_room = tasks().next().is_some() && tasks().all(|task| task.node.is_none());
-        let has_one = tasks().any(|task| task.is_active() && task.template == service.template);
+fn canaries(store: &Store, service: &Service, policy: &CanaryPolicy) -> BTreeSet<Slot> {
+    let tasks = |slot| store.tasks_of_slot(service.id, slot);
+    let newest = |slot| tasks(slot).max_by_key(|task| (task.created, task.id));
+    let of_node = |node: &Node| {
+        let slot = Slot::Node(node.id);
+        let never_had_room = tasks(slot).next().is_some() && tasks(slot).all(|task| task.node.is_none());
+        let has_one = tasks(slot).any(|task| task.is_active() && task.template == service.template);
         // Where a person decides, a canary whose node is away is not made up for: with time all
         // nodes would have one.
         let stays = has_one && policy.promotion == Promotion::Manual;
-        global::wants(&service.spec.template, node, stays).then_some((never_had_room, !has_one, node.id))
+        // One that was rejected is tried again there, after its pause.
+        let had_one = newest(slot)
+            .is_some_and(|it| it.template == service.template && it.desired == DesiredState::Running);
+        global::wants(&service.spec.template, node, stays).then_some((
+            never_had_room,
+            has_one || had_one,
+            slot,
+        ))
     };
-    let mut nodes: Vec<_> = store.nodes().filter_map(rank).collect();
-    nodes.sort_unstable();
-    let some = policy.replicas.some_of(u32::try_from(nodes.len()).unwrap_or(u32::MAX));
-    nodes.into_iter().take(some as usize).map(|(.., node)| node).collect()
+    let of_replica = |slot| (false, newest(slot).is_some_and(|task| task.template == service.template), slot);
+    let mut slots: Vec<_> = match service.spec.mode {
+        Mode::Global => store.nodes().filter_map(of_node).collect(),
+        Mode::Replicated(_) => service.slots().map(Slot::Replica).map(of_replica).collect(),
+    };
+    let is_sick = |slot| {
+        newest(slot).is_some_and(|task| !store.is_current(task) && !is_on_lost_node(store, task))
+            && !tasks(slot).any(|task| task.is_active() && is_healthy(store, task))
+    };
+    // No healthy replica could be stopped then, and the release may be what mends the others.
+    let last_allowed = service.spec.update.parallelism.saturating_sub(1) as usize;
+    let sick_first = !service.spec.order().start_first
+        && slots.iter().filter(|(.., slot)| is_sick(*slot)).nth(last_allowed).is_some();
+    slots.sort_by_cached_key(|&(never_had_room, has_one, slot)| {
+        (never_had_room, !has_one, !(sick_first && is_sick(slot)), slot)
+    });
+    let some = policy.replicas.some_of(u32::try_from(slots.len()).unwrap_or(u32::MAX));
+    slots.into_iter().take(some as usize).map(|(.., slot)| slot).collect()
 }
 
 /// The template for a new task of the slot: the newest one, but nothing new is started where a rollout is held.

@@ -125,6 +125,10 @@ fn too_early(before: &Store, store: &Store, service: &Service) -> Option<String>
         let beyond = matches!(task.slot, Slot::Replica(number) if rank(number) >= canaries.max(1));
         beyond && task.template == rollout.target && before.task(task.id).is_none()
     })?;
+    // A replica that is not healthy may be taken instead of a lower one.
+    let has_it =
+        |number: &u32| store.tasks_of_slot(service.id, Slot::Replica(*number)).any(|task| is_canary(&task));
+    service.slots().filter(has_it).nth(canaries.max(1) as usize)?;
     Some(format!("slot {} runs release {} before its canaries are good", early.slot, rollout.target.0))
 }
 
