@@ -325,7 +325,11 @@ impl Control {
         }
         let looked_at = self.services.keys().chain(self.slots.iter().map(|(service, _)| service));
         let names = looked_at.filter_map(|id| Some(&store.service(*id)?.spec.name));
-        let dependents = names.filter_map(|name| self.soft.needed.get(name)).flatten();
+        // The name of one that is gone is not known any more.
+        let any_is_gone = self.services.keys().any(|id| store.service(*id).is_none());
+        let gone = self.soft.needed.keys().take_while(|_| any_is_gone);
+        let gone = gone.filter(|name| store.service_by_name(name).is_none());
+        let dependents = names.chain(gone).filter_map(|name| self.soft.needed.get(name)).flatten();
         let dependents: Vec<_> = dependents.map(|id| (*id, 0)).collect();
         self.services.extend(dependents);
     }

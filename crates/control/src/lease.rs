@@ -59,11 +59,10 @@ pub(crate) fn has_one(service: &Service, task: &Task) -> bool {
     service.template_of(task.template).is_some_and(|template| template.container.lease.is_some())
 }
 
-/// Whether a task that was lost may still have its container.
-pub(crate) fn is_held(store: &Store, task: &Task, now: ClusterTime) -> bool {
-    let lost = store.service(task.service).filter(|_| task.observed.state == TaskState::Lost);
-    let held = lost.and_then(|service| by(store, service, task, ClusterTime(0)));
-    held.is_some_and(|held| held.until.is_none_or(|until| until > now))
+/// Until when a task that was lost may still have its container.
+pub(crate) fn lost_until(store: &Store, task: &Task) -> Option<ClusterTime> {
+    let service = store.service(task.service).filter(|_| task.observed.state == TaskState::Lost)?;
+    ends(store, service, task, ClusterTime(0))
 }
 
 /// When the container of a task whose node is lost has surely ended by its lease.

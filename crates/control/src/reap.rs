@@ -30,9 +30,11 @@ pub(crate) fn trim(pass: &mut Pass<'_>, tasks: &SlotTasks<'_>, kept: usize) {
         |task: &Task| pass.store.service(task.service).is_some_and(|service| service.spec.job.is_some());
     let done = |task: &&&Task| task.observed.state == TaskState::Completed && job(task);
     // Nobody else knows that its container may run on.
-    let leased = |task: &&&Task| lease::is_held(pass.store, task, pass.now);
-    let is_over = |task: &&&Task| !done(task) && !leased(task);
+    let leased = |task: &Task| lease::lost_until(pass.store, task).filter(|until| *until > pass.now);
+    let is_over = |task: &&&Task| !done(task) && leased(task).is_none();
     let ended: Vec<&Task> = tasks.ended.iter().filter(is_over).copied().collect();
+    let next = tasks.ended.iter().find_map(|task| Some((leased(task)?, Key::Slot(task.service, task.slot))));
+    next.into_iter().for_each(|(at, key)| pass.wake(at, key));
     let excess = ended.len().saturating_sub(kept);
     let room = (MAX_DECISIONS - 8).saturating_sub(pass.decisions.len());
     ended.iter().take(excess.min(room)).for_each(|task| pass.reap(task));

@@ -125,13 +125,13 @@ pub(crate) fn has_made_room(store: &Store, service: &Service, task: &Task) -> bo
         && !store.tasks_of_slot(service.id, task.slot).any(is_placed)
 }
 
-/// The slots to look at: surplus ones first, then the wanted ones from replica `resume` on.
+/// The slots to look at: surplus ones and the hook's first, then the wanted ones from replica `resume` on.
 fn slots(pass: &Pass<'_>, service: &Service, resume: u32) -> Vec<Slot> {
     let mut slots: Vec<Slot> = Vec::new();
     if resume == 0 {
         let mut present: Vec<Slot> = pass.store.tasks_of_service(service.id).map(|task| task.slot).collect();
         present.dedup();
-        slots.extend(present.into_iter().filter(|slot| !wants(pass, service, *slot)));
+        slots.extend(present.into_iter().filter(|slot| *slot == Slot::HOOK || !wants(pass, service, *slot)));
     }
     slots.extend(wanted(pass, service, resume));
     slots

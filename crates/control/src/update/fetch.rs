@@ -178,7 +178,9 @@ pub(super) fn catch_up(
         let is_old = standing.goes.is_some_and(|task| !pass.store.is_current(task));
         // With start-first, the first thing that is done in a slot leaves the old replica there.
         let stays = service.spec.order().start_first && standing.healthy && !standing.good;
-        (is_old || standing.ended_outdated) && (stays || !pass.has_acted(service.id, standing.slot))
+        let is_left =
+            (is_old || standing.ended_outdated) && (stays || !pass.has_acted(service.id, standing.slot));
+        is_left || standing.frozen.is_some()
     };
     let (reason, _) = parts(rollout);
     let reason = if standings.iter().any(is_behind) { reason } else { cursor::without_skipped(reason) };

@@ -210,7 +210,10 @@ fn tolerate(service: &Service, standings: &mut [Standing<'_>]) {
 
 fn wake_at_deadline(pass: &mut Pass<'_>, service: &Service) {
     let deadline = service.rollout.as_ref().filter(|_| is_under_way(service)).and_then(|r| r.deadline);
-    if let Some(at) = deadline.filter(|at| *at > pass.now) {
+    // What waits is judged otherwise once its node is frozen.
+    let freezes = pass.store.freezes().iter().filter(|_| is_under_way(service));
+    let frozen = freezes.filter_map(|freeze| Some(freeze.next(pass.now)?.from));
+    if let Some(at) = frozen.chain(deadline).filter(|at| *at > pass.now).min() {
         pass.wake(at, Key::Service(service.id));
     }
 }
