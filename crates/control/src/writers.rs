@@ -8,6 +8,7 @@ use model::{
     container::{Mount, MountSource},
     service::{Mode, Service, ServiceSpec, Slot, TaskTemplate, UpdateOrder},
     stack::NAMESPACE,
+    task::Task,
     validate::Problem,
 };
 use store::Store;
@@ -86,8 +87,8 @@ pub fn volume_taken_since(store: &Store, service: &Service, earlier: &ServiceSpe
     })
 }
 
-/// Why a further replica cannot begin with an earlier template: its service could be scaled up only
-/// because a later one has one replica on each node.
+/// Why a further replica cannot begin with a template: its service may have been scaled up only
+/// because a later one has one replica on each node, or no such volume.
 pub(crate) fn lacks_limit(
     store: &Store,
     service: &Service,
@@ -95,12 +96,18 @@ pub(crate) fn lacks_limit(
     slot: Slot,
 ) -> Option<String> {
     let volume = template.container.mounts.iter().find_map(Mount::exclusive_volume)?;
-    let has_limit = |template: &TaskTemplate| template.placement.max_per_node == 1;
+    let has_it =
+        |it: &TaskTemplate| it.container.mounts.iter().any(|mount| mount.exclusive_volume() == Some(volume));
+    let may_meet = |it: &TaskTemplate| has_it(it) && it.placement.max_per_node != 1;
     let is_further =
         matches!(slot, Slot::Replica(number) if service.rank(number).is_some_and(|rank| rank > 0));
-    let is_new = store.tasks_of_slot(service.id, slot).all(|task| task.node.is_none());
-    let had_limit = service.releases.iter().any(|release| has_limit(&release.spec.template));
-    (is_further && is_new && had_limit && !has_limit(template)).then(|| {
+    let had_it =
+        |task: &Task| task.node.is_some() && service.template_of(task.template).is_some_and(|it| has_it(it));
+    let mut since =
+        service.releases.iter().map(|release| &release.spec.template).skip_while(|it| !may_meet(it));
+    let waits = (is_further && may_meet(template) && since.any(|it| !may_meet(it)))
+        && !store.tasks_of_slot(service.id, slot).any(had_it);
+    waits.then(|| {
         format!("waits for a release with --replicas-max-per-node 1: two replicas on one node would write to volume {volume}")
     })
 }
