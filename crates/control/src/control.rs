@@ -30,6 +30,7 @@ use crate::{
         nodes::Nodes,
         view::{built, follow},
     },
+    stack,
 };
 
 /// The control loop of a leader.
@@ -306,7 +307,8 @@ impl Control {
         }
     }
 
-    /// What becomes of a service concerns those that need it, and those that wait for a volume.
+    /// What becomes of a service concerns those that need it, those that wait for a volume, and
+    /// its stack.
     fn look_at_dependents(&mut self, store: &Store) {
         if !self.soft.waiting_for_home.is_empty() {
             // One that is gone may have had some.
@@ -320,6 +322,10 @@ impl Control {
                 }
             }
         }
+        // A deployment may still be arriving when one of its services has been taken back.
+        let changed = self.services.keys().filter_map(|id| store.service(*id));
+        let failed: Vec<_> = changed.filter_map(|service| stack::failed_before(store, service)).collect();
+        self.services.extend(failed.into_iter().map(|failed| (failed.id, 0)));
         if self.soft.needed.is_empty() {
             return;
         }

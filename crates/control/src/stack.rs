@@ -9,6 +9,7 @@ use model::{
     service::{ReleaseResult, RolloutState, Service},
     stack::{Deployment, deployment},
 };
+use store::Store;
 
 use crate::pass::{Key, Pass};
 
@@ -58,6 +59,12 @@ pub(crate) fn has_left_deployment(one: &Service, other: &Service) -> bool {
 /// Whether a service is about to follow another one of its deployment back.
 pub(crate) fn follows_back(service: &Service, failed: &Service) -> bool {
     left(failed).is_some_and(|left| came_with(service, left))
+}
+
+/// The service that one with a rollout is to follow back.
+pub(crate) fn failed_before<'s>(store: &'s Store, service: &Service) -> Option<&'s Service> {
+    brought_by(service).filter(|_| service.is_rolling())?;
+    store.services().find(|failed| follows_back(service, failed))
 }
 
 /// The deployment that the managers took back here. A person who goes back means this service alone.

@@ -84,7 +84,8 @@ pub(crate) fn service(pass: &mut Pass<'_>, id: ServiceId, resume: u32) -> Option
     if pass.is_full() {
         return Some(0);
     }
-    if pass.advanced.insert(id) {
+    // No replica is stopped for a release that this plan takes back.
+    if pass.advanced.insert(id) && stack::failed_before(store, service).is_none() {
         update::advance(pass, service);
     }
     None
