@@ -312,6 +312,8 @@ pub(crate) fn version_for(
         true => own
             .into_iter()
             .chain(from)
+            // `from` is forgotten with its last task if a later release had the same contents.
+            .chain(service.previous_template())
             .chain(previous.map(|task| task.template))
             .find(kept)
             .unwrap_or(service.template),

@@ -93,9 +93,10 @@ pub(crate) fn advance(pass: &mut Pass<'_>, service: &Service) {
         .or_else(|| hook::after_needed(pass, service, standings.len()))
         .or_else(|| hook::next(pass, service, standings.len()));
     let fetching = fetch::time(pass, service);
+    let shortened = |now| cursor::shortened(service, &standings, now + fetching);
     let next = first.unwrap_or_else(|| match cursor::next(service, &standings, pass.now) {
-        Next::Go => cursor::shortened(service, &standings, pass.now + fetching)
-            .map_or_else(|| fetch::next(pass, service), Next::Change),
+        Next::Go => shortened(pass.now).map_or_else(|| fetch::next(pass, service), Next::Change),
+        Next::Wait(None) => shortened(pass.now).map_or(Next::Wait(None), Next::Change),
         other => other,
     });
     let delay = match next {
