@@ -5,6 +5,8 @@
 mod common;
 #[path = "common/jobs.rs"]
 mod jobs;
+#[path = "common/random.rs"]
+mod random;
 
 use std::{fmt::Write as _, path::Path, time::Duration};
 
@@ -168,17 +170,17 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
             world.must(Command::RemoveNode { id, force: true });
         }
         ["service", name, options @ ..] => {
-            let mut spec = ServiceSpec { name: (*name).into(), ..ServiceSpec::default() };
-            spec.update.monitor = Duration::ZERO;
-            spec.update.order = UpdateOrder::StopFirst;
-            spec.template.container.image = "app:1".into();
+            let mut spec = plain(name);
             options.iter().for_each(|option| set(&mut spec, option, at));
             world.create(spec);
         }
         ["job" | "cron" | "uncron" | "run" | "jobs" | "crons", ..] => jobs::operate(world, words, at, output),
         ["update", name, options @ ..] => {
-            world
-                .update(service(world, name), |spec| options.iter().for_each(|option| set(spec, option, at)));
+            let old = world.service(service(world, name));
+            let (id, expected, mut spec) = (old.id, old.generation, (*old.spec).clone());
+            options.iter().for_each(|option| set(&mut spec, option, at));
+            let note = ReleaseNote { skips_unfinished: options.contains(&"skips"), ..ReleaseNote::default() };
+            tell(world.commit(Command::UpdateService { id, expected, spec: spec.into(), note }).0, output);
         }
         ["restored"] => {
             let (survivor, address) = (model::id::MemberId(1_000), "elsewhere:7443".into());
@@ -331,8 +333,9 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
                 writeln!(output, "  wakes in {} s", wait.div_ceil(1_000)).expect("text");
             }
         }
-        ["agents"] => {
-            world.agents();
+        ["plan"] => world.planned = Some(world.plan()),
+        ["agents", only @ ..] => {
+            world.agents_of(only.first().map(|name| node(world, name)));
         }
         ["settle"] => {
             let decisions = world.settle();
@@ -364,6 +367,15 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
         }
         _ => panic!("{at}: no such operation: {line}"),
     }
+}
+
+/// A service without options.
+fn plain(name: &str) -> ServiceSpec {
+    let mut spec = ServiceSpec { name: name.into(), ..ServiceSpec::default() };
+    spec.update.monitor = Duration::ZERO;
+    spec.update.order = UpdateOrder::StopFirst;
+    spec.template.container.image = "app:1".into();
+    spec
 }
 
 /// The newest release is the one that is compared with, unless `after=` says another.
@@ -430,6 +442,8 @@ fn set(spec: &mut ServiceSpec, option: &str, at: &str) {
         "replicas" => spec.mode = Mode::Replicated(value.parse().expect(at)),
         "connections" => spec.connections = value.parse().expect(at),
         "global" => spec.mode = Mode::Global,
+        // Of the release, not of the declaration.
+        "skips" => {}
         "image" => spec.template.container.image = value.into(),
         "cpu" => resources.cpu_reserve_millis = value.parse().expect(at),
         "memory" => resources.memory_reserve = value.parse().expect(at),

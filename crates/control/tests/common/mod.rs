@@ -40,6 +40,8 @@ pub struct World {
     pub leader: Option<(ClusterTime, ClusterTime, Vec<NodeId>)>,
     /// Images are fetched before stops, of which only the leader knows.
     pub fetches: bool,
+    /// On its way into the log: other entries come first, and the next `decide` applies it.
+    pub planned: Option<Plan>,
     index: u64,
     next_node: u64,
     next_service: u64,
@@ -62,6 +64,7 @@ impl World {
             ids: Counter(0),
             leader: None,
             fetches: false,
+            planned: None,
             index: 0,
             next_node: 0,
             next_service: 0,
@@ -136,7 +139,9 @@ impl World {
     }
 
     pub fn create(&mut self, spec: ServiceSpec) -> ServiceId {
-        self.next_service += 1;
+        // A cron's run may have the next one.
+        let is_free = |number: &u64| self.store.service(ServiceId(*number)).is_none();
+        self.next_service = (self.next_service + 1..).find(is_free).expect("endless");
         let id = ServiceId(self.next_service);
         self.must(Command::CreateService { id, spec: Arc::new(spec) });
         id
@@ -190,7 +195,7 @@ impl World {
 
     /// One plan, applied; returns its decisions and those refused.
     pub fn decide(&mut self) -> (Plan, Vec<(usize, Rejection)>) {
-        let plan = self.plan();
+        let plan = self.planned.take().unwrap_or_else(|| self.plan());
         if plan.decisions.is_empty() {
             return (plan, Vec::new());
         }
@@ -217,9 +222,15 @@ impl World {
 
     /// Agents on ready nodes do what they are told, by what the image is called. Returns whether anything changed.
     pub fn agents(&mut self) -> bool {
+        self.agents_of(None)
+    }
+
+    /// The same of one node alone, if it is named.
+    pub fn agents_of(&mut self, only: Option<NodeId>) -> bool {
         let todo: Vec<(TaskId, Observed)> = self
             .store
             .tasks()
+            .filter(|task| only.is_none_or(|only| task.node == Some(only)))
             .filter(|task| {
                 task.node.and_then(|id| self.store.node(id)).is_some_and(|n| n.state == NodeState::Ready)
             })
