@@ -12,7 +12,7 @@ use model::{
     job::OnLost,
     node::{Availability, NodeState},
     release::Release,
-    service::{Mode, RolloutState, Service, ServiceSpec, Slot, UpdateOrder},
+    service::{FailureAction, Mode, RolloutState, Service, ServiceSpec, Slot, UpdateOrder},
     task::{Task, TaskState},
     validate::validate_service,
 };
@@ -55,6 +55,10 @@ const OPTIONS: &[&str] = &[
     "volume=SELF",
     "shared=common",
     "lease=30s",
+    "counted=licence=1",
+    "spread=node.labels.on",
+    "failover=60s",
+    "whole=300s",
     "readiness",
     "needs=db",
     "needs=db",
@@ -101,7 +105,7 @@ fn line() -> impl Strategy<Value = String> {
         1 => phrase(&["label"], NODES, &[" on=no", " on=yes"]),
         1 => phrase(&["engine"], NODES, &[" on", " on", " off", " lost"]),
         1 => phrase(&["disk"], NODES, &[" full", " free"]),
-        1 => phrase(&["node"], NODES, &[" files=kept", " files=kept class=workstation"]),
+        1 => phrase(&["node"], NODES, &[" files=kept resource=licence=3", " files=kept resource=licence=3 class=workstation"]),
         1 => phrase(&["forget"], NODES, &[""]),
         2 => select(&["freeze beam 0 300", "freeze beam 10 5000 on=yes", "thaw beam"][..]).prop_map(String::from),
         1 => Just("elect".into()),
@@ -120,6 +124,7 @@ fn line() -> impl Strategy<Value = String> {
         8 => Just("plan".into()),
         3 => phrase(&["agents"], NODES, &[""]),
         1 => Just("balance".into()),
+        5 => select(&["fetched", "fetched", "fetched", "unfetchable"][..]).prop_map(String::from),
         1 => phrase(&["data"], &["db"], &[" loading", " cut", " restored", " restored"]),
         1 => phrase(&["fault", "restarted"], &["0", "1", "2", "3"], &[""]),
         1 => phrase(&["cron"], &["report */5_*_*_*_*"], &[" image=job:1", " overlap=replace needs=db", " shared=common"]),
@@ -131,6 +136,8 @@ fn line() -> impl Strategy<Value = String> {
 struct Run {
     world: World,
     script: Vec<String>,
+    /// Nodes get every image that they ask for.
+    is_mended: bool,
 }
 
 impl Run {
@@ -148,6 +155,7 @@ impl Run {
             ["up", _] => node.is_some_and(|node| node.state != NodeState::Ready),
             ["drain" | "pause" | "activate" | "label" | "forget", ..] | ["agents", _] => node.is_some(),
             ["plan" | "elect"] => self.world.planned.is_none(),
+            ["fetched" | "unfetchable"] => !self.world.control.fetches().open(store).is_empty(),
             ["balance"] => !control::moves(store).is_empty(),
             ["cron", ..] => store.cron_by_name(name).is_none(),
             ["uncron", _] => store.cron_by_name(name).is_some(),
@@ -200,6 +208,13 @@ impl Run {
             }
             _ => operate(&mut self.world, &Vec::from_iter(line.split(' ')), line, line, &mut String::new()),
         }
+        if line == "settle"
+            && self.is_mended
+            && !self.world.control.fetches().open(&self.world.store).is_empty()
+        {
+            self.run("fetched");
+            self.run("settle");
+        }
         if line == "elect" {
             self.ready_nodes().into_iter().for_each(|node| self.run(&format!("heard {node}")));
         }
@@ -246,6 +261,7 @@ impl Run {
                 self.world.store.task(*id).into_iter().for_each(|task| may_start(&before, task));
             }
         }
+        before.services().for_each(|service| release_holds(&self.world, &before, service, &plan.decisions));
         volumes_have_one_writer(&self.world.store);
         !plan.decisions.is_empty()
     }
@@ -313,10 +329,16 @@ impl Run {
 
     /// I16: with every fault mended and a good release, every service is whole.
     fn heals(&mut self) {
+        self.is_mended = true;
         for node in NODES {
-            for line in
-                ["node _ files=kept", "up _", "activate _", "label _ on=yes", "engine _ on", "disk _ free"]
-            {
+            for line in [
+                "node _ files=kept resource=licence=3",
+                "up _",
+                "activate _",
+                "label _ on=yes",
+                "engine _ on",
+                "disk _ free",
+            ] {
                 self.offer(&line.replace('_', node));
             }
         }
@@ -355,15 +377,20 @@ impl Run {
         for _ in 0..12 {
             self.run("settle");
             if self.world.store.services().all(|service| self.unwell(service).is_none()) {
+                for service in self.world.store.services().filter(|service| service.job.is_none()) {
+                    let why = service.rollout.as_ref().map_or("", |rollout| &rollout.message);
+                    let is_kept = service.spec.template.container.image == "app:9"
+                        || wants_a_person(why)
+                        || why.contains("same deployment");
+                    assert!(is_kept, "a good release of {} went back: {why}", service.spec.name);
+                }
                 return;
             }
             self.run("advance 70s");
             for name in SERVICES {
                 let rollout = self.world.store.service_by_name(name).and_then(|it| it.rollout.as_ref());
-                match rollout.map(|rollout| rollout.state) {
-                    Some(RolloutState::AwaitingPromotion) => self.offer(&format!("steer {name} promote")),
-                    Some(RolloutState::Paused) => self.offer(&format!("steer {name} resume")),
-                    _ => {}
+                if rollout.is_some_and(|rollout| rollout.state == RolloutState::AwaitingPromotion) {
+                    self.offer(&format!("steer {name} promote"));
                 }
             }
         }
@@ -382,11 +409,13 @@ impl Run {
         let is_whole =
             store.replicas_of_service(service.id).filter(is_new).count() == wanted && !service.is_rolling();
         let why = control::explain(&store.seen_at(self.world.now), &service.spec.name);
-        // Data on a removed node, a port of two services, and a need without replicas want a person.
-        let wants_a_person =
-            |line: &String| ["volume", "port", "waits for service"].iter().any(|word| line.contains(word));
-        (service.job.is_none() && !is_whole && !why.iter().any(wants_a_person)).then_some(why)
+        (service.job.is_none() && !is_whole && !why.iter().any(|line| wants_a_person(line))).then_some(why)
     }
+}
+
+/// Data on a removed node, a port of two services, and a need without replicas.
+fn wants_a_person(why: &str) -> bool {
+    ["volume set-home", "has volume", "/tcp taken", "waits for service"].iter().any(|word| why.contains(word))
 }
 
 fn is_good(store: &Store, task: &Task) -> bool {
@@ -413,6 +442,48 @@ fn freeze_holds(world: &World, before: &Store, decision: &Decision) {
     let is_frozen = task.node.is_some_and(|node| before.freeze_of(node, world.now).is_some());
     let is_protected = is_frozen && task.observed.is_healthy() && !service.overrides_freezes();
     assert!(!(is_protected && reason.starts_with("replaced by")), "{id} is stopped in a freeze");
+}
+
+/// I11: a release takes no more replicas down than it may, and is not done while one is down by it.
+fn release_holds(world: &World, before: &Store, service: &Service, decisions: &[Decision]) {
+    let (store, update) = (&world.store, &service.spec.update);
+    let is_strict = update.failure_action != FailureAction::Continue && update.max_failures.of(10) == 0;
+    let Some(rollout) = service.rollout.as_ref().filter(|_| service.is_rolling() && is_strict) else {
+        return;
+    };
+    let is_heard = |task: &Task| {
+        task.node.and_then(|id| store.node(id)).is_some_and(|it| {
+            it.state == NodeState::Ready && it.facts.engine_ok && it.spec.availability == Availability::Active
+        })
+    };
+    let is_empty = |slot: &Slot| {
+        !store.tasks_of_slot(service.id, *slot).any(|task| task.is_active() && world.is_healthy(task))
+    };
+    let empty: Vec<Slot> = service.slots().map(Slot::Replica).filter(is_empty).collect();
+    let count = |is_one: &dyn Fn(&Task) -> bool| {
+        empty
+            .iter()
+            .filter(|slot| {
+                before.tasks_of_slot(service.id, **slot).any(|task| is_heard(task) && is_one(task))
+            })
+            .count()
+    };
+    let is_stopped = |task: &Task| {
+        decisions.iter().any(|decision| matches!(decision, Decision::StopTask { id, reason, .. } if *id == task.id && reason.starts_with("replaced by")))
+    };
+    let stopped = count(&|task| task.is_active() && world.is_healthy(task) && is_stopped(task));
+    let down = count(&|task| task.is_active() && task.template == rollout.target && !world.is_healthy(task));
+    let name = &service.spec.name;
+    let is_auto = service.spec.order().start_first;
+    assert!(
+        is_auto || stopped == 0 || stopped + down <= update.parallelism as usize,
+        "{name}: {stopped} stop while {down} are down"
+    );
+    let is_done = store
+        .service(service.id)
+        .and_then(|it| it.rollout.as_ref())
+        .is_some_and(|it| it.state == RolloutState::Done);
+    assert!(!is_done || down == 0, "{name} is done while {down} are down");
 }
 
 /// What must be so before a task gets its node.
@@ -468,12 +539,16 @@ proptest! {
     #[test]
     fn whatever_happens_at_once_no_promise_is_broken(
         nodes in 1..=NODES.len(),
+        fetches in any::<bool>(),
         first in (declaration(Just("db")), declaration(Just("web"))),
         lines in vec(line(), 0..70),
     ) {
         let mut run = Run::default();
         let outcome = catch_unwind(AssertUnwindSafe(|| {
-            NODES[..nodes].iter().for_each(|node| run.offer(&format!("node {node} files=kept on=yes")));
+            if fetches {
+                run.offer("fetching");
+            }
+            NODES[..nodes].iter().for_each(|node| run.offer(&format!("node {node} files=kept resource=licence=3 on=yes")));
             [&first.0, &first.1, "settle"].into_iter().for_each(|line| run.offer(line));
             lines.iter().for_each(|line| run.offer(line));
             run.rollouts_end();
