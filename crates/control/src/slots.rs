@@ -19,7 +19,7 @@ use crate::{
     pass::{Key, Pass},
     reconcile::{
         global,
-        slot::{SlotTasks, is_healthy, is_on_lost_node, node_of},
+        slot::{SlotTasks, fits_nowhere, is_healthy, is_on_lost_node, node_of},
     },
 };
 
@@ -272,15 +272,20 @@ fn canaries(store: &Store, service: &Service, policy: &CanaryPolicy) -> BTreeSet
         Mode::Replicated(_) => service.slots().map(Slot::Replica).map(of_replica).collect(),
     };
     let is_sick = |slot| {
-        newest(slot).is_some_and(|task| !store.is_current(task) && !is_on_lost_node(store, task))
+        newest(slot)
+            .is_some_and(|it| !store.is_current(it) && !is_on_lost_node(store, it) && !fits_nowhere(it))
             && !tasks(slot).any(|task| task.is_active() && is_healthy(store, task))
     };
     // No healthy replica could be stopped then, and the release may be what mends the others.
     let last_allowed = service.spec.update.parallelism.saturating_sub(1) as usize;
     let sick_first = !service.spec.order().start_first
         && slots.iter().filter(|(.., slot)| is_sick(*slot)).nth(last_allowed).is_some();
+    // The canaries of a release that this one has superseded.
+    let from = service.rollout.as_ref().and_then(|rollout| rollout.from).unwrap_or(service.template);
+    let was_one =
+        |slot| newest(slot).is_some_and(|task| task.template > from && !is_on_lost_node(store, task));
     slots.sort_by_cached_key(|&(never_had_room, has_one, slot)| {
-        (never_had_room, !has_one, !(sick_first && is_sick(slot)), slot)
+        (never_had_room, !has_one, !was_one(slot), !(sick_first && is_sick(slot)), slot)
     });
     let some = policy.replicas.some_of(u32::try_from(slots.len()).unwrap_or(u32::MAX));
     slots.into_iter().take(some as usize).map(|(.., slot)| slot).collect()

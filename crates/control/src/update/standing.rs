@@ -135,7 +135,11 @@ impl<'a> Standing<'a> {
             next_look: None,
         };
         standing.watch(pass, service, &tasks, arrived);
-        let never_had_room = may_skip && standing.never_had_room(service, &tasks);
+        // Canaries by number cannot be done without.
+        let is_canary = matches!(slot, Slot::Replica(_))
+            && !standing.held
+            && service.rollout.as_ref().is_some_and(|it| it.holding().is_some());
+        let never_had_room = may_skip && !is_canary && standing.never_had_room(service, &tasks);
         // That a good canary has lost its place says nothing of its release.
         let is_displaced = service.rollout.as_ref().is_some_and(slots::awaits_decision)
             && standing.is_refused()
@@ -410,11 +414,9 @@ impl<'a> Standing<'a> {
 }
 
 /// Whether a rollout may go on without the slots that have no room: others have some, and of a
-/// replicated service more than it stops at a time. A way back goes on with any. Canaries by number
-/// cannot be done without.
+/// replicated service more than it stops at a time. A way back goes on with any.
 pub(super) fn may_skip_unplaced(pass: &Pass<'_>, service: &Service) -> bool {
     let Some(rollout) = &service.rollout else { return false };
-    let is_global = service.spec.mode == Mode::Global;
     let is_placed = |task: &&Task| {
         (task.node.is_some() && !is_on_lost_node(pass.store, task) && slots::wants(pass, service, task.slot))
             && (task.since >= rollout.started || !task.observed.state.is_terminal())
@@ -422,9 +424,9 @@ pub(super) fn may_skip_unplaced(pass: &Pass<'_>, service: &Service) -> bool {
     let mut last = None;
     let placed = pass.store.replicas_of_service(service.id).filter(is_placed);
     let mut slots = placed.filter(|task| last.replace(task.slot) != Some(task.slot));
-    let is_any_enough = is_global || rollout.state == RolloutState::RollingBack;
+    let is_any_enough = service.spec.mode == Mode::Global || rollout.state == RolloutState::RollingBack;
     let stopped = if is_any_enough { 0 } else { service.spec.update.parallelism.max(1) as usize };
-    (is_global || rollout.holding().is_none()) && slots.nth(stopped).is_some()
+    slots.nth(stopped).is_some()
 }
 
 /// When a replica that was stopped to make room for this one was gone, or will be at the latest.
