@@ -105,7 +105,12 @@ pub(crate) fn lacks_limit(
         |task: &Task| task.node.is_some() && service.template_of(task.template).is_some_and(|it| has_it(it));
     let mut since =
         service.releases.iter().map(|release| &release.spec.template).skip_while(|it| !may_meet(it));
-    let waits = (is_further && may_meet(template) && since.any(|it| !may_meet(it)))
+    // As 0.2 allowed it.
+    let was_declared = service
+        .releases
+        .iter()
+        .any(|it| it.returns_to.is_none() && has_it(&it.spec.template) && meets_itself(&it.spec));
+    let waits = (is_further && !was_declared && may_meet(template) && since.any(|it| !may_meet(it)))
         && !store.tasks_of_slot(service.id, slot).any(had_it);
     waits.then(|| {
         format!("waits for a release with --replicas-max-per-node 1: two replicas on one node would write to volume {volume}")
