@@ -9,7 +9,7 @@
 use model::{
     command::Decision,
     policy,
-    service::{RolloutState, Service, Slot, TaskTemplate},
+    service::{RolloutState, Service, Slot, TaskTemplate, UpdateOrder},
     task::{PendingReason, Task},
     time::ClusterTime,
 };
@@ -99,7 +99,7 @@ fn end(pass: &Pass<'_>, service: &Service, task: &Task) -> Result<Option<Cluster
         return Err("it stood by, and may have ended with its node's engine".into());
     }
     // A rollback brings back the order too, and could not recall it beside the other one.
-    if !service.spec.order().start_first {
+    if service.spec.update.order == UpdateOrder::StopFirst {
         return Err("its service stops a replica before it starts the next".into());
     }
     let contents = |version| service.template_of(version);

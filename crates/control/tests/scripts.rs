@@ -472,6 +472,7 @@ fn set(spec: &mut ServiceSpec, option: &str, at: &str) {
             cache: key == "cache",
             shared: key == "shared",
         }),
+        "unpublish" => spec.template.container.ports.clear(),
         "unmount" => spec.template.container.mounts.clear(),
         "start-deadline" => {
             let probes = &mut spec.template.container.probes;
