@@ -184,13 +184,15 @@ impl Control {
         let waiting = self.first_reports.as_mut().map(|first| std::mem::take(&mut first.waiting));
         waiting.into_iter().flatten().for_each(|key| self.note(key));
         self.first_reports.take_if(|_| now >= self.began + READY_NODES_REPORT);
-        self.look_at_dependents(store);
+        let failed = stack::Failed::default();
+        self.look_at_dependents(store, &failed);
         let mut pass = Pass {
             store,
             now,
             began: self.began,
             canaries: Default::default(),
             awaits_needed: Default::default(),
+            failed,
             after_outage: self.after_outage,
             first_reports: self.first_reports.as_mut(),
             ids,
@@ -309,7 +311,7 @@ impl Control {
 
     /// What becomes of a service concerns those that need it, those that wait for a volume, and
     /// its stack.
-    fn look_at_dependents(&mut self, store: &Store) {
+    fn look_at_dependents<'s>(&mut self, store: &'s Store, failed: &stack::Failed<'s>) {
         if !self.soft.waiting_for_home.is_empty() {
             // One that is gone may have had some.
             let has_volumes = |id: &ServiceId| {
@@ -324,19 +326,20 @@ impl Control {
         }
         // A deployment may still be arriving when one of its services has been taken back.
         let changed = self.services.keys().filter_map(|id| store.service(*id));
-        let failed: Vec<_> = changed.filter_map(|service| stack::failed_before(store, service)).collect();
+        let failed: Vec<_> = changed.filter_map(|service| failed.before(store, service)).collect();
         self.services.extend(failed.into_iter().map(|failed| (failed.id, 0)));
         if self.soft.needed.is_empty() {
             return;
         }
         let looked_at = self.services.keys().chain(self.slots.iter().map(|(service, _)| service));
         let names = looked_at.filter_map(|id| Some(&store.service(*id)?.spec.name));
-        // The name of one that is gone is not known any more.
-        let any_is_gone = self.services.keys().any(|id| store.service(*id).is_none());
-        let gone = self.soft.needed.keys().take_while(|_| any_is_gone);
-        let gone = gone.filter(|name| store.service_by_name(name).is_none());
-        let dependents = names.chain(gone).filter_map(|name| self.soft.needed.get(name)).flatten();
-        let dependents: Vec<_> = dependents.map(|id| (*id, 0)).collect();
+        let dependents = names.filter_map(|name| self.soft.needed.get(name)).flatten();
+        let mut dependents: Vec<_> = dependents.map(|id| (*id, 0)).collect();
+        // The name of one that is gone is not known any more. Who still needs it says so again.
+        if self.services.keys().any(|id| store.service(*id).is_none()) {
+            let gone = self.soft.needed.extract_if(.., |name, _| store.service_by_name(name).is_none());
+            dependents.extend(gone.flat_map(|(_, ids)| ids).map(|id| (id, 0)));
+        }
         self.services.extend(dependents);
     }
 

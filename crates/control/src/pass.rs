@@ -25,7 +25,7 @@ use crate::{
     reports::FirstReports,
     restart,
     scheduler::{Batch, Want, nodes::Nodes},
-    standby, words, writers,
+    stack, standby, words, writers,
 };
 
 /// Decisions that one slot may need at once; a pass stops before its plan could overflow.
@@ -110,6 +110,7 @@ pub(crate) struct Pass<'a> {
     pub(crate) canaries: RefCell<FxHashMap<ServiceId, BTreeSet<Slot>>>,
     /// Whether a service's release waits for that of another one: each slot asks as well.
     pub(crate) awaits_needed: RefCell<FxHashMap<ServiceId, bool>>,
+    pub(crate) failed: stack::Failed<'a>,
 }
 
 /// A place that was taken for a task, or why there is none.

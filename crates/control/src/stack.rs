@@ -3,6 +3,8 @@
 //!
 //! A stack is no object of the cluster. The labels of its services say what came together.
 
+use std::cell::OnceCell;
+
 use model::{
     command::Decision,
     identity::Identity,
@@ -61,10 +63,18 @@ pub(crate) fn follows_back(service: &Service, failed: &Service) -> bool {
     left(failed).is_some_and(|left| came_with(service, left))
 }
 
-/// The service that one with a rollout is to follow back.
-pub(crate) fn failed_before<'s>(store: &'s Store, service: &Service) -> Option<&'s Service> {
-    brought_by(service).filter(|_| service.is_rolling())?;
-    store.services().find(|failed| follows_back(service, failed))
+/// The services that the managers have taken back, found when they are first asked for.
+#[derive(Default)]
+pub(crate) struct Failed<'s>(OnceCell<Vec<&'s Service>>);
+
+impl<'s> Failed<'s> {
+    /// The one that a service with a rollout is to follow back.
+    pub(crate) fn before(&self, store: &'s Store, service: &Service) -> Option<&'s Service> {
+        brought_by(service).filter(|_| service.is_rolling())?;
+        let all =
+            self.0.get_or_init(|| store.services().filter(|it| !it.removing && left(it).is_some()).collect());
+        all.iter().copied().find(|failed| follows_back(service, failed))
+    }
 }
 
 /// The deployment that the managers took back here. A person who goes back means this service alone.

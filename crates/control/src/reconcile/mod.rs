@@ -85,7 +85,7 @@ pub(crate) fn service(pass: &mut Pass<'_>, id: ServiceId, resume: u32) -> Option
         return Some(0);
     }
     // No replica is stopped for a release that this plan takes back.
-    if pass.advanced.insert(id) && stack::failed_before(store, service).is_none() {
+    if pass.advanced.insert(id) && pass.failed.before(store, service).is_none() {
         update::advance(pass, service);
     }
     None
