@@ -410,6 +410,15 @@ impl Rollout {
     pub fn is_paused_rollback(&self) -> bool {
         self.paused_from == Some(RolloutState::RollingBack)
     }
+
+    /// Whether it is on its way forward, paused or not, and may still be taken back.
+    pub fn is_unfinished(&self) -> bool {
+        match self.state {
+            RolloutState::Updating | RolloutState::AwaitingPromotion => true,
+            RolloutState::Paused => !self.is_paused_rollback(),
+            RolloutState::RollingBack | RolloutState::Done | RolloutState::RolledBack => false,
+        }
+    }
 }
 
 /// What a person does to a rollout.

@@ -182,7 +182,7 @@ impl Writer<'_> {
             (RolloutStep::Abort, RolloutState::Updating | RolloutState::AwaitingPromotion) => {
                 return self.abort(&old, &by);
             }
-            (RolloutStep::Abort, RolloutState::Paused) if is_forward(rollout) => {
+            (RolloutStep::Abort, RolloutState::Paused) if rollout.is_unfinished() => {
                 return self.abort(&old, &by);
             }
             (RolloutStep::Abort, RolloutState::RollingBack) => return Ok(self.answer(id)),
@@ -400,21 +400,13 @@ fn is_unprepared(service: &Service) -> bool {
 
 /// Whether the newest release is none to return to: no replica may run it, or it was never done.
 fn is_skipped(service: &Service, note: &ReleaseNote) -> bool {
-    let is_unfinished = |rollout: &Rollout| match rollout.state {
-        RolloutState::Updating | RolloutState::AwaitingPromotion => true,
-        RolloutState::Paused => is_forward(rollout),
-        RolloutState::RollingBack | RolloutState::Done | RolloutState::RolledBack => false,
-    };
-    is_unprepared(service) || (note.skips_unfinished && service.rollout.as_ref().is_some_and(is_unfinished))
+    is_unprepared(service)
+        || (note.skips_unfinished && service.rollout.as_ref().is_some_and(Rollout::is_unfinished))
 }
 
 /// What a release that comes next could return to.
 pub(super) fn left_behind(old: &Service, note: &ReleaseNote) -> Option<Arc<ServiceSpec>> {
     if is_skipped(old, note) { old.previous.clone() } else { Some(old.spec.clone()) }
-}
-
-fn is_forward(rollout: &Rollout) -> bool {
-    !rollout.is_paused_rollback()
 }
 
 fn way_to_previous(old: &Service) -> Result<Return, Rejection> {
