@@ -161,7 +161,8 @@ impl<'a> Person<'a> {
                 self.on_service(service, |old| match declared_by(old, to) {
                     Some(spec) => {
                         self.declares("roll back", Some(Owner::of(&old.spec)), Owner::of(spec))?;
-                        self.names(Some(&old.spec), spec)
+                        let is_undone = to.is_none() && self.has_made_unfinished(old);
+                        if is_undone { Ok(()) } else { self.names(Some(&old.spec), spec) }
                     }
                     // There is no way back: whoever is asked says so.
                     None => self.owns(Verb::Rollback.word(), Owner::of(&old.spec)),
@@ -349,6 +350,20 @@ impl<'a> Person<'a> {
                 self.must(some, || format!("{doing} {kind} \"{name}\""), "operator")
             }
         }
+    }
+
+    /// Whether all that a way back would undo is unfinished and their own. An operator's release
+    /// may be what takes a secret away from them.
+    fn has_made_unfinished(&self, service: &Service) -> bool {
+        let from = service.rollout.as_ref().filter(|it| it.is_unfinished()).and_then(|it| it.from);
+        from.is_some_and(|from| {
+            let is_own = |number| {
+                service
+                    .release(TemplateVersion(number))
+                    .is_some_and(|it| it.by.as_ref() == Some(self.identity))
+            };
+            (from.0 + 1..=service.template.0).all(is_own)
+        })
     }
 
     fn overrides(&self, despite_freeze: bool) -> Result<(), ApiError> {

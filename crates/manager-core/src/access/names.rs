@@ -10,7 +10,7 @@ use std::collections::BTreeSet;
 use super::decide::Person;
 use model::{
     access::UserRole,
-    container::ContainerSpec,
+    container::{ContainerSpec, MountSource},
     item::ItemKind,
     request::ApiError,
     route::IngressPort,
@@ -27,6 +27,8 @@ enum Name<'a> {
     /// A secret that is the certificate of a published port.
     Certificate(&'a str),
     Volume(&'a str),
+    /// A volume that it does not only read.
+    Written(&'a str),
     Network(&'a str),
     /// The service whose data it gets in a failover, or gives its own to.
     Peer(&'a str),
@@ -113,7 +115,13 @@ fn in_container(container: &ContainerSpec) -> Vec<Name<'_>> {
     } = container;
     let files = container.files().map(|(kind, mount)| Name::File(kind, &mount.name));
     let volumes = container.volume_names().map(Name::Volume);
-    files.chain(volumes).chain(networks.iter().map(|network| Name::Network(network))).collect()
+    let written = container.mounts.iter().filter_map(|mount| match &mount.source {
+        MountSource::Volume(name) | MountSource::Remote { name, .. } if !mount.read_only => {
+            Some(Name::Written(name))
+        }
+        _ => None,
+    });
+    files.chain(volumes).chain(written).chain(networks.iter().map(|network| Name::Network(network))).collect()
 }
 
 /// What a declaration names and another team has.
@@ -164,12 +172,14 @@ impl Person<'_> {
                 )
             }
             // Versions up to 0.2 asked for nothing else.
-            name if self.store.asks_owners() => self.foreign(&name).map_or(Ok(()), |foreign| {
-                let team = self.scopes().find(|team| Owner::of(new).is_in(team)).or(self.scopes().next());
-                let command = foreign.share_command(self.store, team.cloned().map(UserRole::Team));
-                let role = format!("operator, or its team's word (`{command}`)");
-                self.refuse(&foreign.doing, &role)
-            }),
+            name if self.store.asks_owners() => {
+                self.foreign(&name).or_else(|| self.widened(&name, new)).map_or(Ok(()), |foreign| {
+                    let team = self.scopes().find(|team| Owner::of(new).is_in(team)).or(self.scopes().next());
+                    let command = foreign.share_command(self.store, team.cloned().map(UserRole::Team));
+                    let role = format!("operator, or its team's word (`{command}`)");
+                    self.refuse(&foreign.doing, &role)
+                })
+            }
             _ => Ok(()),
         })
     }
@@ -180,10 +190,18 @@ impl Person<'_> {
     }
 
     fn uses_item(&self, doing: &str, kind: ItemKind, name: &str) -> Result<(), ApiError> {
-        match self.is_shared(&Resource::new(kind, name)) {
-            true => Ok(()),
-            false => self.item(doing, kind, name),
+        let resource = Resource::new(kind, name);
+        if self.is_shared(&resource) {
+            return Ok(());
         }
+        self.item(doing, kind, name).map_err(|mut refusal| {
+            if let Some(team) = self.scopes().next().cloned().map(UserRole::Team) {
+                let command =
+                    Foreign { doing: String::new(), resource }.share_command(self.store, Some(team));
+                refusal.message += &format!(", or its team for `{command}`");
+            }
+            refusal
+        })
     }
 
     fn foreign(&self, name: &Name<'_>) -> Option<Foreign> {
@@ -193,6 +211,8 @@ impl Person<'_> {
         match name {
             // Judged by who may change them.
             Name::File(..) | Name::Certificate(_) => None,
+            // Said of its mount.
+            Name::Written(_) => None,
             Name::Volume(name) => self.of_others("mount", Resource::new(ResourceKind::Volume, name)),
             Name::Peer(name) => self.of_others("fail over with", Resource::new(ResourceKind::Service, name)),
             Name::Network(name) => self.of_others("join", Resource::new(ResourceKind::Network, name)),
@@ -211,6 +231,20 @@ impl Person<'_> {
                 let doing = format!("take requests on port {} from", port.published);
                 beside(doing, Box::new(self.store.losing_to(port)))
             }
+        }
+    }
+
+    /// What a guest would gain in a volume or a network that it has kept since their share ended.
+    fn widened(&self, name: &Name<'_>, spec: &ServiceSpec) -> Option<Foreign> {
+        match name {
+            Name::Written(name) => self.of_others("write to", Resource::new(ResourceKind::Volume, name)),
+            Name::Host { network, name } if *name != spec.name => {
+                let network = Resource::new(ResourceKind::Network, network);
+                // One without labels is that of all who are in it.
+                let is_theirs = self.store.owners(&network).iter().any(|owner| self.has(*owner));
+                self.of_others(&format!("be called \"{name}\" in"), network).filter(|_| !is_theirs)
+            }
+            _ => None,
         }
     }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use model::{
     access::{UserRole, UserSpec},
-    cluster::{ClusterSettings, Object, Ownership},
+    cluster::{ClusterSettings, Object, ObjectKind, Ownership},
     container::{Mount, MountSource},
     cron::CronSpec,
     identity::Identity,
@@ -12,7 +12,7 @@ use model::{
     network::NetworkSpec,
     policy::{PolicySpec, Quota},
     request::{ErrorCode, Request, Response},
-    service::{RestartCondition, ServiceSpec},
+    service::{CanaryPolicy, Mode, Promotion, RestartCondition, RolloutStep, ServiceSpec},
     session::{LogOptions, LogSearch},
     share::ShareSpec,
 };
@@ -134,6 +134,68 @@ fn a_guest_in_a_network_takes_no_name_that_its_members_find_elsewhere() {
     assert_eq!(create(&mal, "guest", &["front"], Some("db")), Err(ErrorCode::Denied));
     create(&mal, "guest", &["front"], Some("cache")).expect("nobody's");
     assert_eq!(create(&ann, "cache", &[], None), Err(ErrorCode::Denied), "in the default network too");
+}
+
+#[test]
+fn a_guest_keeps_what_it_had_when_a_share_ends_and_gains_nothing() {
+    let (mut world, [ann, mal]) = world(97);
+    let labels = [("app".to_owned(), "mx".to_owned())].into();
+    world.admin(Request::CreateNetwork(NetworkSpec { name: "front".into(), labels, ..Default::default() }));
+    world.insist(ann, Request::CreateService(with_volume("db", "mx").into())).expect("its own");
+    let mut guest = with_volume("guest", "mal");
+    guest.template.container.mounts[0].read_only = true;
+    guest.template.container.networks = vec!["front".into()];
+    let shares = ["volume/data", "network/front"];
+    for name in shares {
+        world.admin(Request::put(Object::Share(ShareSpec { name: name.into(), with: Vec::new() })));
+    }
+    world.insist(mal.clone(), Request::CreateService(guest.clone().into())).expect("shared");
+    for name in shares {
+        world.admin(Request::Delete { kind: ObjectKind::Share, name: name.into() });
+    }
+    let update = |world: &mut World, change: fn(&mut ServiceSpec)| {
+        let mut spec = guest.clone();
+        change(&mut spec);
+        let expected = world.store(ONE).resolve_service("guest").expect("there").generation;
+        world.insist(
+            mal.clone(),
+            Request::UpdateService { service: "guest".into(), expected, spec: spec.into() },
+        )
+    };
+    let writes = update(&mut world, |spec| {
+        let mount = &mut spec.template.container.mounts[0];
+        (mount.read_only, mount.shared) = (false, true);
+    });
+    assert!(writes.expect_err("it only read").message.contains("may not write to volume \"data\""));
+    let alias = update(&mut world, |spec| spec.aliases = [("front".into(), vec!["cache".into()])].into());
+    assert!(alias.expect_err("it had none").message.contains("be called \"cache\" in network"));
+
+    let gives_up = |spec: &mut ServiceSpec| {
+        spec.template.container.mounts.clear();
+        spec.update.canary = Some(CanaryPolicy { promotion: Promotion::Manual, ..Default::default() });
+    };
+    let steer = |step| Request::SteerRollout { service: "guest".into(), release: None, step };
+    update(&mut world, gives_up).expect("it keeps the network");
+    world.insist(mal.clone(), steer(RolloutStep::Abort)).expect("back to what ran");
+    world.run_for(Duration::from_secs(1));
+    let mut without = guest.clone();
+    gives_up(&mut without);
+    let expected = world.store(ONE).resolve_service("guest").expect("there").generation;
+    world.admin(Request::UpdateService { service: "guest".into(), expected, spec: without.into() });
+    let undone = world.insist(mal.clone(), steer(RolloutStep::Abort));
+    assert_eq!(undone.expect_err("an admin has taken it away").code, ErrorCode::Denied);
+    world.admin(steer(RolloutStep::Abort));
+    world.run_for(Duration::from_secs(1));
+    let done = |spec: &mut ServiceSpec| {
+        spec.template.container.mounts.clear();
+        spec.mode = Mode::Replicated(0);
+    };
+    update(&mut world, done).expect("it keeps the network");
+    world.until("it is done", |world| {
+        world.store(ONE).resolve_service("guest").is_ok_and(|it| it.is_rolled_out())
+    });
+    let back = world.insist(mal, Request::RollbackService("guest".into()));
+    assert_eq!(back.expect_err("it has given the volume up").code, ErrorCode::Denied);
 }
 
 #[test]

@@ -323,6 +323,9 @@ fn snapshots_of_a_removed_volume_are_none_of_the_next_one_of_its_name() {
     assert!(is_used(&world), "its service may wait for a failover");
     world.admin(Request::RemoveService("db".into()));
     world.until("it is gone", |world| world.store(ONE).services().next().is_none());
+    let name = format!("volume/{}", volume(&world).spec.name);
+    world.admin(Request::put(Object::Share(model::share::ShareSpec { name, with: Vec::new() })));
     done_by_hand(&mut world, &DataTask::Remove { with_data: true });
+    assert!(world.store(ONE).cluster().is_some_and(|it| it.shares.is_empty()), "nor is its share");
     assert!(!is_used(&world) && volume(&world).spec.backed_up.is_none());
 }

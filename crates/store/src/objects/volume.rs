@@ -178,6 +178,8 @@ impl Writer<'_> {
             spec.backup_suspended |= spec.backed_up.take().is_some();
             spec.moving.take_if(|moving| !moving.is_under_way());
             spec.removed = Some(since);
+            // Its team stays, for the snapshots.
+            end_share(&mut cluster, &Resource::new(ResourceKind::Volume, volume));
         }
         self.put_cluster(cluster);
         Ok(Answer::Done)
