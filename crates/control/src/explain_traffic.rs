@@ -79,6 +79,10 @@ pub(crate) fn traffic(store: &Store, service: &Service) -> Vec<String> {
 
 /// Whether a node's problem is one of a certificate that none of these ports presents.
 fn is_of_others(problem: &str, ports: &[IngressPort]) -> bool {
+    let closed = problem.strip_prefix("port ").and_then(|rest| rest.split_once(" cannot be opened"));
+    if let Some((number, _)) = closed {
+        return ports.iter().all(|port| port.published.to_string() != number);
+    }
     let named = problem.strip_prefix("the certificate ").and_then(|rest| rest.split(' ').next());
     // Certificates that are files of the nodes are not always named.
     let may_be = |tls: &PortTls| tls.secret().is_none_or(|secret| Some(secret) == named);

@@ -49,7 +49,37 @@ pub fn host_port_clashes(store: &Store, old: Option<&Service>, new: &ServiceSpec
             problems.push(Problem { path: format!("ports[{position}].published"), message });
         }
     }
+    problems.extend(old.and_then(|old| changes_mode_while_held(store, old, new)));
     problems
+}
+
+/// A port of all nodes opens and closes at once, and one with `mode=host` with the replicas. While
+/// their release waits the number would be closed, or taken twice.
+fn changes_mode_while_held(store: &Store, old: &Service, new: &ServiceSpec) -> Option<Problem> {
+    let moved = |(from, to): (&ServiceSpec, &ServiceSpec)| {
+        let is_taken = |port: &u16| to.template.container.ports.iter().any(|other| is_same(other, *port));
+        let is_kept = |port: &u16| to.ports.iter().any(|other| other.published == *port);
+        from.ports.iter().map(|port| port.published).find(|port| is_taken(port) && !is_kept(port))
+    };
+    let port = [(&*old.spec, new), (new, &*old.spec)].into_iter().find_map(moved)?;
+    let mut nodes = store
+        .replicas_of_service(old.id)
+        .filter(|task| task.is_active())
+        .filter_map(|task| task.node)
+        .peekable();
+    nodes.peek()?;
+    let waits_for = match (&new.update.pre_deploy, &new.update.canary) {
+        (Some(_), _) => "its pre-deploy hook",
+        (None, Some(_)) => "its canaries",
+        (None, None) => {
+            nodes.find_map(|node| store.freeze_of(node, store.time())).map(|_| "the end of a freeze")?
+        }
+    };
+    let message = format!(
+        "port {port} changes its mode, and would not serve while this release waits for {waits_for}; change it in a release \
+         that does not wait, or take another number"
+    );
+    Some(Problem { path: "ports".to_owned(), message })
 }
 
 fn is_same(on_node: &PortSpec, published: u16) -> bool {

@@ -129,6 +129,6 @@ fn stays(refusal: &Failure, lacks_quota: bool) -> bool {
     };
     match refusal.api {
         Some(ErrorCode::Denied) => lacks_quota || !is_of_quotas,
-        _ => refusal.problems.iter().any(|problem| problem.path == "image"),
+        _ => refusal.problems.iter().any(|problem| ["image", "mode", "ports"].contains(&&*problem.path)),
     }
 }

@@ -74,6 +74,29 @@ fn a_port_of_a_nodes_own_and_one_of_all_nodes_do_not_meet() {
 }
 
 #[test]
+fn a_port_does_not_change_its_mode_in_a_release_that_waits() {
+    let mut world = World::new(96);
+    world.join_node();
+    world.admin(Request::CreateService(publishing("web", 9100).into()));
+    let mut update = |spec: &ServiceSpec| {
+        world.run_for(Duration::from_secs(1));
+        let expected = world.store(ONE).resolve_service("web").expect("there").generation;
+        world.insist(
+            admin(),
+            Request::UpdateService { service: "web".into(), expected, spec: spec.clone().into() },
+        )
+    };
+    let mut on_its_node = spec("web", 1);
+    on_its_node.template.container.ports =
+        vec![PortSpec { target: 80, published: 9100, protocol: Protocol::Tcp }];
+    on_its_node.update.canary = Some(Default::default());
+    let text = told(&update(&on_its_node).expect_err("the other replicas would get no request"));
+    assert!(text.contains("port 9100 changes its mode"), "{text}");
+    on_its_node.update.canary = None;
+    update(&on_its_node).expect("nothing holds it");
+}
+
+#[test]
 fn what_was_declared_before_goes_on_gets_images_and_is_listed() {
     let mut world = World::new(92);
     // An entry of 0.2, which asked nothing of ports.
