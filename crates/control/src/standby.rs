@@ -98,8 +98,9 @@ fn end(pass: &Pass<'_>, service: &Service, task: &Task) -> Result<Option<Cluster
     if node_of(pass.store, task).is_some_and(|node| node.facts.engine_lost) {
         return Err("it stood by, and may have ended with its node's engine".into());
     }
-    // A rollback brings back the order too, and could not recall it beside the other one.
-    if service.spec.update.order == UpdateOrder::StopFirst {
+    // A rollback brings back the order too; only with `auto` can it recall one beside the other.
+    let may_be_recalled = service.spec.update.order != UpdateOrder::StopFirst && pass.store.is_current(task);
+    if !service.spec.order().start_first && !may_be_recalled {
         return Err("its service stops a replica before it starts the next".into());
     }
     let contents = |version| service.template_of(version);
