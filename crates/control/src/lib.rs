@@ -64,4 +64,4 @@ pub use reports::NODES_CONNECT;
 pub use room::{Stuck, disturbed, lacks, stuck};
 pub use volume_backup::{backup_is_due, backup_is_late};
 pub use words::with_cause;
-pub use writers::{two_writers, volume_taken_since};
+pub use writers::{two_writers, two_writers_on_return};

@@ -6,7 +6,7 @@
 
 use model::{
     container::{Mount, MountSource},
-    service::{Mode, Service, ServiceSpec, Slot, TaskTemplate, UpdateOrder},
+    service::{Mode, Rollout, Service, ServiceSpec, Slot, TaskTemplate, TemplateVersion, UpdateOrder},
     stack::NAMESPACE,
     task::Task,
     validate::Problem,
@@ -69,12 +69,71 @@ pub fn two_writers(
             problems.push(Problem { path: "update.order".to_owned(), message });
         }
     }
+    problems.extend(old.and_then(|old| beyond_way_back(old, new)));
     problems
 }
 
-/// Why a service cannot go back to an earlier declaration: that has a volume which it has given up,
-/// and which another service has taken.
-pub fn volume_taken_since(store: &Store, service: &Service, earlier: &ServiceSpec) -> Option<String> {
+/// A way back keeps a count that was changed during its release, and cannot be refused then.
+fn beyond_way_back(old: &Service, new: &ServiceSpec) -> Option<Problem> {
+    let rollout =
+        old.rollout.as_ref().filter(|it| it.is_unfinished() && new.template == old.spec.template)?;
+    let is_more =
+        matches!((old.spec.mode, new.mode), (Mode::Replicated(old), Mode::Replicated(new)) if new > old);
+    let previous = old.previous.as_ref().filter(|previous| is_more && !meets_itself(previous))?;
+    let message = format!(
+        "if release {} went back, two replicas on one node would write to volume {} at once; scale up when it is done",
+        rollout.target.0,
+        newly_shared(old, previous, new.mode)?
+    );
+    Some(Problem { path: "mode".to_owned(), message })
+}
+
+/// Why a service cannot go back to its previous declaration, or to a release. An unfinished release
+/// was never scaled beyond its way back: see [`two_writers`].
+pub fn two_writers_on_return(
+    store: &Store,
+    service: &Service,
+    to: Option<TemplateVersion>,
+) -> Option<String> {
+    let (earlier, mode) = match to {
+        Some(to) => (&service.release(to)?.spec, service.spec.mode),
+        None => service.previous.as_ref().map(|previous| (previous, previous.mode))?,
+    };
+    let is_undone = to.is_none() && service.rollout.as_ref().is_some_and(Rollout::is_unfinished);
+    // So many ran side by side before, as 0.2 allowed.
+    let is_as_left = to.is_none() && service.release(service.template).is_some_and(|it| it.spec.mode == mode);
+    let shared = newly_shared(service, earlier, mode).filter(|_| !is_undone && !is_as_left).map(|volume| {
+        format!(
+            "with that release two replicas on one node would write to volume {volume} at once: scale the service to 1 \
+             first, or declare what is to come back with orchctl service update"
+        )
+    });
+    shared.or_else(|| volume_taken_since(store, service, earlier))
+}
+
+/// The volume on which so many replicas of an earlier declaration could meet, as none did before.
+fn newly_shared<'a>(service: &Service, earlier: &'a ServiceSpec, mode: Mode) -> Option<&'a str> {
+    let could_meet = meets_itself(&ServiceSpec { mode, ..earlier.clone() });
+    let mut volumes = earlier.template.container.mounts.iter().filter_map(Mount::exclusive_volume);
+    volumes.find(|volume| {
+        let mut specs = service.releases.iter().map(|release| &release.spec).chain([&service.spec]);
+        could_meet && !specs.any(|spec| meets_itself(spec) && has_alone(&spec.template, volume))
+    })
+}
+
+/// Whether it mounts a volume as its only writer.
+fn has_alone(template: &TaskTemplate, volume: &str) -> bool {
+    template.container.mounts.iter().any(|mount| mount.exclusive_volume() == Some(volume))
+}
+
+/// Whether a replica must be gone before one of another template starts, although that allows two.
+pub(crate) fn must_end_first(old: &TaskTemplate, new: &TaskTemplate) -> bool {
+    let mut volumes = old.container.mounts.iter().filter_map(Mount::exclusive_volume);
+    old.container.lease.is_some() || volumes.any(|volume| writes(new, volume))
+}
+
+/// That an earlier declaration has a volume which the service has given up, and another has taken.
+fn volume_taken_since(store: &Store, service: &Service, earlier: &ServiceSpec) -> Option<String> {
     let volumes = earlier.template.container.mounts.iter().filter_map(Mount::exclusive_volume);
     volumes.filter(|volume| !may_write(store, service, volume)).find_map(|volume| {
         let has_it = |other: &&Service| {
@@ -96,8 +155,7 @@ pub(crate) fn lacks_limit(
     slot: Slot,
 ) -> Option<String> {
     let volume = template.container.mounts.iter().find_map(Mount::exclusive_volume)?;
-    let has_it =
-        |it: &TaskTemplate| it.container.mounts.iter().any(|mount| mount.exclusive_volume() == Some(volume));
+    let has_it = |it: &TaskTemplate| has_alone(it, volume);
     let may_meet = |it: &TaskTemplate| has_it(it) && it.placement.max_per_node != 1;
     let is_further =
         matches!(slot, Slot::Replica(number) if service.rank(number).is_some_and(|rank| rank > 0));

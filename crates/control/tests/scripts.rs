@@ -269,6 +269,11 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
                 writeln!(output, "  {problem}").expect("text");
             }
         }
+        ["writers-back", name, to @ ..] => {
+            let to = to.first().map(|to| TemplateVersion(to.parse().expect(at)));
+            let why = control::two_writers_on_return(&world.store, world.service(service(world, name)), to);
+            writeln!(output, "  {}", why.as_deref().unwrap_or("accepted")).expect("text");
+        }
         ["excluded", name, option] => {
             let old = world.service(service(world, name));
             let mut spec = (*old.spec).clone();
@@ -486,6 +491,7 @@ fn set(spec: &mut ServiceSpec, option: &str, at: &str) {
         "max" => spec.template.placement.max_per_node = value.parse().expect(at),
         "parallelism" => spec.update.parallelism = value.parse().expect(at),
         "start-first" => spec.update.order = UpdateOrder::StartFirst,
+        "stop-first" => spec.update.order = UpdateOrder::StopFirst,
         "auto" => spec.update.order = UpdateOrder::Auto,
         "max-failures" => spec.update.max_failures = value.parse().expect(at),
         "whole" => spec.update.deadline = Some(duration(value, at)),

@@ -174,9 +174,9 @@ impl Manager {
             }
             Request::UpdateService { service, expected, spec } => {
                 let old = self.store.resolve_service(&service)?;
-                self.has_one_writer(Some(old), None, &spec)?;
                 self.host_ports_are_free(Some(old), &spec)?;
                 let spec = self.pinned(self.plain(self.in_a_network(spec, Some(&old.spec)))?)?;
+                self.has_one_writer(Some(old), None, &spec)?;
                 if let Some(why) = control::excludes_home(&self.store, old, &spec) {
                     let has_same_mounts =
                         old.spec.template.container.mounts == spec.template.container.mounts;

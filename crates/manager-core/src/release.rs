@@ -142,8 +142,7 @@ impl Manager {
         if to.is_some() {
             self.same_versions("a way back to a release by its number")?;
         }
-        let target = to.map_or(service.previous.as_ref(), |to| Some(&service.release(to)?.spec));
-        if let Some(why) = target.and_then(|spec| control::volume_taken_since(&self.store, service, spec)) {
+        if let Some(why) = control::two_writers_on_return(&self.store, service, to) {
             return Err(ApiError::new(ErrorCode::Conflict, why));
         }
         Ok(Command::RollbackService { id, to, note: ReleaseNote { skips_unfinished: false, ..note } })

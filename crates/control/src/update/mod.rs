@@ -7,7 +7,8 @@
 //! tasks are outdated".
 //!
 //! Guarantees (I11): stop-first never stops a healthy replica unless at least N - parallelism stay healthy; start-first never
-//! stops one before its successor is good, unless it must leave its node and no node can take the successor. A replica that
+//! stops one before its successor is good, unless it must leave its node and no node can take the successor, or a way
+//! back leaves a release with a lease or a volume of its own. A replica that
 //! is not healthy is replaced first and costs nothing. What a lost node last said counts as not healthy.
 //!
 //! Not counted in N, or one dead machine would hold an update for ever: slots whose node is down or
@@ -59,7 +60,7 @@ use crate::{
     },
     room,
     slots::{self, is_under_way},
-    standby,
+    standby, writers,
 };
 use cursor::Next;
 pub(crate) use fetch::parts as message_parts;
@@ -278,7 +279,8 @@ fn spend(pass: &mut Pass<'_>, service: &Service, standings: &[Standing<'_>], del
         if delay && !standing.leaves {
             continue;
         }
-        let start_first = service.spec.order().start_first && standing.healthy;
+        let start_first =
+            service.spec.order().start_first && standing.healthy && !is_alone(service, standing);
         if start_first {
             replace(pass, service, standing, true);
         } else if !standing.healthy {
@@ -296,6 +298,17 @@ fn spend(pass: &mut Pass<'_>, service: &Service, standings: &[Standing<'_>], del
         }
         in_flight += 1;
     }
+}
+
+/// Whether a way back leaves a release that allows no second container. Whoever declares a new one
+/// knows both.
+fn is_alone(service: &Service, standing: &Standing<'_>) -> bool {
+    let goes_back = service
+        .rollout
+        .as_ref()
+        .is_some_and(|it| matches!(it.state, RolloutState::RollingBack | RolloutState::RolledBack));
+    let old = standing.goes.filter(|_| goes_back).and_then(|old| service.template_of(old.template));
+    old.is_some_and(|old| writers::must_end_first(old, &service.spec.template))
 }
 
 fn replace(pass: &mut Pass<'_>, service: &Service, standing: &Standing<'_>, start_first: bool) {

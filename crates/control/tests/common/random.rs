@@ -12,7 +12,7 @@ use model::{
     job::OnLost,
     node::{Availability, NodeState},
     release::Release,
-    service::{FailureAction, Mode, RolloutState, Service, ServiceSpec, Slot, UpdateOrder},
+    service::{FailureAction, Mode, RolloutState, Service, ServiceSpec, Slot, TemplateVersion, UpdateOrder},
     task::{Task, TaskState},
     validate::validate_service,
 };
@@ -59,6 +59,14 @@ const OPTIONS: &[&str] = &[
     "spread=node.labels.on",
     "failover=60s",
     "whole=300s",
+    "stop-first",
+    "unmount",
+    "unpublish",
+    "anywhere",
+    "max=0",
+    "memory=1000",
+    "hook=none",
+    "history=1",
     "readiness",
     "needs=db",
     "needs=db",
@@ -111,7 +119,7 @@ fn line() -> impl Strategy<Value = String> {
         1 => Just("elect".into()),
         1 => declaration(select(SERVICES)),
         1 => options(JOB_OPTIONS, 3).prop_map(|options| format!("job migrate {options}")),
-        8 => (select(SERVICES), select(IMAGES), options(OPTIONS, 1))
+        8 => (select(SERVICES), select(IMAGES), options(OPTIONS, 3))
             .prop_map(|(name, image, option)| format!("update {name} image={image} skips {option}")),
         2 => phrase(&["scale"], SERVICES, &["=0", "=1", "=2", "=4"]),
         2 => phrase(&["rollback"], SERVICES, &[""]),
@@ -124,6 +132,8 @@ fn line() -> impl Strategy<Value = String> {
         8 => Just("plan".into()),
         3 => phrase(&["agents"], NODES, &[""]),
         1 => Just("balance".into()),
+        1 => phrase(&["rollback"], SERVICES, &[" 1", " 2", " 3"]),
+        3 => (select(SERVICES), options(OPTIONS, 2)).prop_map(|(name, options)| format!("update {name} skips {options}")),
         5 => select(&["fetched", "fetched", "fetched", "unfetchable"][..]).prop_map(String::from),
         1 => phrase(&["data"], &["db"], &[" loading", " cut", " restored", " restored"]),
         1 => phrase(&["fault", "restarted"], &["0", "1", "2", "3"], &[""]),
@@ -162,8 +172,8 @@ impl Run {
             ["data", _, note] => {
                 let is_loading =
                     store.cluster().is_some_and(|it| it.volumes.iter().any(|it| it.spec.load.is_some()));
-                live.is_some_and(|it| it.spec.template.container.has_volume(name))
-                    && (note == "loading") != is_loading
+                let has_it = live.is_some_and(|it| it.spec.template.container.has_volume(name));
+                if note == "loading" { has_it && !is_loading } else { is_loading }
             }
             ["service", _, ref options @ ..] => service.is_none() && is_accepted(store, None, name, options),
             ["job", ..] => service.is_none(),
@@ -173,7 +183,11 @@ impl Run {
                 live.is_some_and(|it| it.spec.mode != Mode::Global)
                     && is_accepted(store, live, name, &[&option])
             }
-            ["rollback" | "steer" | "rm", ..] => live.is_some(),
+            ["rollback", _, ref to @ ..] => {
+                let to = to.first().map(|to| TemplateVersion(to.parse().expect("a number")));
+                live.is_some_and(|it| control::two_writers_on_return(store, it, to).is_none())
+            }
+            ["steer" | "rm", ..] => live.is_some(),
             [verb @ ("report" | "fault" | "restarted"), number, ref rest @ ..] => {
                 let state = rest.first().copied().unwrap_or("\"killed\"");
                 let is_heard = |task: &&Task| {
@@ -440,7 +454,8 @@ fn freeze_holds(world: &World, before: &Store, decision: &Decision) {
     let task = before.task(*id).expect("decided on it");
     let service = before.service(task.service).expect("it has a task");
     let is_frozen = task.node.is_some_and(|node| before.freeze_of(node, world.now).is_some());
-    let is_protected = is_frozen && task.observed.is_healthy() && !service.overrides_freezes();
+    let is_protected =
+        is_frozen && task.observed.is_healthy() && task.faulted.is_none() && !service.overrides_freezes();
     assert!(!(is_protected && reason.starts_with("replaced by")), "{id} is stopped in a freeze");
 }
 
@@ -504,6 +519,7 @@ fn may_start(before: &Store, task: &Task) {
         service.template_of(task.template).is_some_and(|it| **it == release.spec.template)
     };
     let unprepared = service.releases.iter().filter(has_contents).map(|it| it.unprepared).min() == Some(true);
+    let unprepared = unprepared && service.release(task.template).is_some();
     let awaits_hook =
         service.rollout.as_ref().is_some_and(|it| it.target == task.template && it.hook.is_some());
     assert!(!unprepared && !awaits_hook, "{id} begins without its hook");

@@ -96,12 +96,11 @@ impl World {
 
 fn least(service: &Service, replicas: u32) -> usize {
     let policy = &service.spec.update;
-    match policy.order {
-        // Where there is no room for two, `auto` is as stop-first.
-        UpdateOrder::StopFirst | UpdateOrder::Auto => {
-            replicas.saturating_sub(policy.parallelism.max(1)) as usize
-        }
-        UpdateOrder::StartFirst => replicas as usize,
+    // Where there is no room for two, `auto` is as stop-first. So is the way back from a lease.
+    let has_lease = service.templates.values().any(|template| template.container.lease.is_some());
+    match policy.order == UpdateOrder::StartFirst && !has_lease {
+        true => replicas as usize,
+        false => replicas.saturating_sub(policy.parallelism.max(1)) as usize,
     }
 }
 
