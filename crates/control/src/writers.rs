@@ -27,9 +27,8 @@ pub fn two_writers(
     let earlier: Vec<&ServiceSpec> = releases.map(|spec| &**spec).chain(cron).collect();
     for (position, mount) in new.template.container.mounts.iter().enumerate() {
         let Some(volume) = mount.exclusive_volume() else { continue };
-        let same = |mount: &Mount| mount.exclusive_volume() == Some(volume);
         let before = |did: fn(&ServiceSpec) -> bool| {
-            earlier.iter().any(|spec| spec.template.container.mounts.iter().any(same) && did(spec))
+            earlier.iter().any(|spec| has_alone(&spec.template, volume) && did(spec))
         };
         let path = format!("template.container.mounts[{position}].shared");
         if meets_itself(new) && !before(meets_itself) {
@@ -39,21 +38,7 @@ pub fn two_writers(
             );
             problems.push(Problem { path: path.clone(), message });
         }
-        let is_other = |other: &&Service| old.is_none_or(|old| old.id != other.id) && !is_over(other);
-        let meets =
-            |other: &&Service| may_write(store, other, volume) && share_a_node(store, &other.spec, new);
-        let service =
-            store.services().filter(is_other).find(meets).map(|other| ("service", &other.spec.name));
-        // Jobs may be timed so that they never meet; a service is always there.
-        let crons = store.crons().filter(|_| new.job.is_none()).map(|cron| &cron.spec);
-        // A stack changes its crons last, and its file was judged as a whole.
-        let stack = new.labels.get(NAMESPACE);
-        let mut crons = crons.filter(|cron| stack.is_none() || cron.job.labels.get(NAMESPACE) != stack);
-        let mut cron =
-            || crons.find(|cron| writes(&cron.job.template, volume) && share_a_node(store, &cron.job, new));
-        // A release of long ago gives no right to a volume that another service has taken since.
-        let has_it = old.is_none_or(|old| may_write(store, old, volume)) && before(|_| true);
-        if !has_it && let Some((kind, name)) = service.or_else(|| Some(("cron", &cron()?.name))) {
+        if let Some((kind, name)) = other_writer(store, old, cron, new, volume) {
             let message = format!(
                 "{kind} {name} writes to volume {volume} already; add \"ro\" to the --mount to read only, \"shared\" if both can write at \
                  once, or use another volume"
@@ -71,6 +56,43 @@ pub fn two_writers(
     }
     problems.extend(old.and_then(|old| beyond_way_back(old, new)));
     problems
+}
+
+/// The service or cron that writes to a volume on a node where this declaration would, and where
+/// what it replaces could not meet that one.
+fn other_writer<'s>(
+    store: &'s Store,
+    old: Option<&Service>,
+    cron: Option<&ServiceSpec>,
+    new: &ServiceSpec,
+    volume: &str,
+) -> Option<(&'static str, &'s str)> {
+    let releases =
+        old.iter().flat_map(|old| old.releases.iter().map(|release| &release.spec).chain([&old.spec]));
+    // A release of long ago gives no right to a volume that another service has taken since.
+    let has_it = old.is_none_or(|old| may_write(store, old, volume))
+        && releases.map(|spec| &**spec).chain(cron).any(|spec| has_alone(&spec.template, volume));
+    let is_new = |other: &ServiceSpec| {
+        let mut had = old.into_iter().flat_map(in_use).chain(cron);
+        share_a_node(store, other, new) && !(has_it && had.any(|own| share_a_node(store, other, own)))
+    };
+    let is_other = |other: &&Service| old.is_none_or(|old| old.id != other.id) && !is_over(other);
+    let meets = |other: &&Service| may_write(store, other, volume) && in_use(other).any(is_new);
+    let service = store.services().filter(is_other).find(meets).map(|other| ("service", &*other.spec.name));
+    // Jobs may be timed so that they never meet; a service is always there.
+    let crons = store.crons().filter(|_| new.job.is_none()).map(|cron| &cron.spec);
+    // A stack changes its crons last, and its file was judged as a whole.
+    let stack = new.labels.get(NAMESPACE);
+    let mut crons = crons.filter(|cron| stack.is_none() || cron.job.labels.get(NAMESPACE) != stack);
+    service.or_else(|| {
+        Some(("cron", &*crons.find(|cron| writes(&cron.job.template, volume) && is_new(&cron.job))?.name))
+    })
+}
+
+/// The declarations that its replicas may have: its own, and the one before while a release is open.
+fn in_use(service: &Service) -> impl Iterator<Item = &ServiceSpec> {
+    let is_open = service.rollout.as_ref().is_some_and(|rollout| rollout.state.is_open());
+    service.previous.iter().filter(move |_| is_open).chain([&service.spec]).map(|spec| &**spec)
 }
 
 /// A way back keeps a count that was changed during its release, and cannot be refused then.
@@ -108,7 +130,12 @@ pub fn two_writers_on_return(
              first, or declare what is to come back with orchctl service update"
         )
     });
-    shared.or_else(|| volume_taken_since(store, service, earlier))
+    let mut volumes = earlier.template.container.mounts.iter().filter_map(Mount::exclusive_volume);
+    let taken = |volume| {
+        let (kind, name) = other_writer(store, Some(service), None, earlier, volume)?;
+        Some(format!("that release writes to volume {volume}, which is {kind} {name}'s by now"))
+    };
+    shared.or_else(|| volumes.find_map(taken))
 }
 
 /// The volume on which so many replicas of an earlier declaration could meet, as none did before.
@@ -130,20 +157,6 @@ fn has_alone(template: &TaskTemplate, volume: &str) -> bool {
 pub(crate) fn must_end_first(old: &TaskTemplate, new: &TaskTemplate) -> bool {
     let mut volumes = old.container.mounts.iter().filter_map(Mount::exclusive_volume);
     old.container.lease.is_some() || volumes.any(|volume| writes(new, volume))
-}
-
-/// That an earlier declaration has a volume which the service has given up, and another has taken.
-fn volume_taken_since(store: &Store, service: &Service, earlier: &ServiceSpec) -> Option<String> {
-    let volumes = earlier.template.container.mounts.iter().filter_map(Mount::exclusive_volume);
-    volumes.filter(|volume| !may_write(store, service, volume)).find_map(|volume| {
-        let has_it = |other: &&Service| {
-            !is_over(other)
-                && writes(&other.spec.template, volume)
-                && share_a_node(store, &other.spec, earlier)
-        };
-        let other = &store.services().find(has_it)?.spec.name;
-        Some(format!("that release writes to volume {volume}, which is service {other}'s by now"))
-    })
 }
 
 /// Why a further replica cannot begin with a template: its service may have been scaled up only
@@ -177,10 +190,8 @@ pub(crate) fn lacks_limit(
 
 /// Whether a service writes to a volume, or has not finished the release that gives it up.
 fn may_write(store: &Store, service: &Service, volume: &str) -> bool {
-    let may_return = service.rollout.as_ref().is_some_and(|rollout| rollout.state.is_open());
     let active = store.tasks_of_service(service.id).filter(|task| task.is_active());
-    let previous = service.previous.iter().filter(|_| may_return);
-    previous.chain([&service.spec]).any(|spec| writes(&spec.template, volume))
+    in_use(service).any(|spec| writes(&spec.template, volume))
         || active
             .filter_map(|task| service.template_of(task.template))
             .any(|template| writes(template, volume))
