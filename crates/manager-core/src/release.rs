@@ -8,7 +8,9 @@ use model::{
     command::Command,
     compat,
     id::NodeId,
+    item::ItemKind,
     request::{ApiError, ErrorCode},
+    route::IngressPort,
     service::{ReleaseNote, Rollout, RolloutStep, Service, ServiceSpec, TemplateVersion, UpdateOrder},
     time::ClusterTime,
 };
@@ -142,10 +144,42 @@ impl Manager {
         if to.is_some() {
             self.same_versions("a way back to a release by its number")?;
         }
-        if let Some(why) = control::two_writers_on_return(&self.store, service, to) {
+        let two_writers = control::two_writers_on_return(&self.store, service, to);
+        if let Some(why) = two_writers.or_else(|| self.outdated_since(service, to)) {
             return Err(ApiError::new(ErrorCode::Conflict, why));
         }
         Ok(Command::RollbackService { id, to, note: ReleaseNote { skips_unfinished: false, ..note } })
+    }
+
+    /// Why an earlier declaration would be refused as an update, by what has changed around it. The
+    /// way back from an unfinished release stays open: the managers would take it too.
+    fn outdated_since(&self, service: &Service, to: Option<TemplateVersion>) -> Option<String> {
+        let is_unfinished = service.rollout.as_ref().is_some_and(Rollout::is_unfinished);
+        let mut spec = match to {
+            Some(to) => {
+                let ports = service.ports_of(to).into_owned();
+                ServiceSpec { ports, mode: service.spec.mode, ..(*service.release(to)?.spec).clone() }
+            }
+            None => ServiceSpec::clone(service.previous.as_ref().filter(|_| !is_unfinished)?),
+        };
+        // A way back waits for neither.
+        (spec.update.pre_deploy, spec.update.canary) = (None, None);
+        let store = &self.store;
+        let mut certificates = spec.ports.iter().filter_map(IngressPort::certificate);
+        let removed = certificates.find(|name| store.item(ItemKind::Secret, name).is_none());
+        let circle = || {
+            Some(format!(
+                "it would wait for itself, by {}",
+                control::needs_in_a_circle(store, &spec)?.join(", ")
+            ))
+        };
+        let why = (removed.map(|name| format!("the certificate of its port, secret {name}, was removed")))
+            .or_else(|| Some(control::host_port_clashes(store, Some(service), &spec).pop()?.message))
+            .or_else(|| control::excludes_home(store, service, &spec))
+            .or_else(circle)?;
+        Some(format!(
+            "that release cannot come back as it was: {why}. Declare what is to come back with orchctl service update"
+        ))
     }
 
     pub(crate) fn steer(

@@ -97,6 +97,34 @@ fn a_port_does_not_change_its_mode_in_a_release_that_waits() {
 }
 
 #[test]
+fn a_rollback_is_refused_where_an_update_would_be() {
+    let mut world = World::new(97);
+    world.join_node();
+    let update = |world: &mut World, spec: ServiceSpec| {
+        let (service, expected) =
+            (spec.name.clone(), world.store(ONE).resolve_service(&spec.name).expect("there").generation);
+        world.admin(Request::UpdateService { service, expected, spec: spec.into() });
+        world.run_for(Duration::from_secs(1));
+    };
+    let (mut first, mut second) = (spec("web", 0), spec("web", 0));
+    first.template.container.ports = vec![PortSpec { target: 80, published: 9100, protocol: Protocol::Tcp }];
+    (first.needs, second.template.force) = (vec!["api".into()], 1);
+    world.admin(Request::CreateService(first.into()));
+    update(&mut world, second);
+    world.admin(Request::CreateService(
+        ServiceSpec { ports: publishing("", 9100).ports, ..spec("api", 0) }.into(),
+    ));
+    let back = |world: &mut World| {
+        world.insist(admin(), Request::RollbackService("web".into())).map_err(|error| error.message)
+    };
+    assert!(back(&mut world).expect_err("taken").contains("port 9100 answers for service api"));
+    update(&mut world, ServiceSpec { needs: vec!["web".into()], ..spec("api", 0) });
+    assert!(back(&mut world).expect_err("a circle").contains("it would wait for itself, by api, web"));
+    update(&mut world, spec("api", 0));
+    back(&mut world).expect("nothing is in its way");
+}
+
+#[test]
 fn what_was_declared_before_goes_on_gets_images_and_is_listed() {
     let mut world = World::new(92);
     // An entry of 0.2, which asked nothing of ports.

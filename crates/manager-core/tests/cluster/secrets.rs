@@ -377,6 +377,29 @@ fn a_certificate_that_clients_would_refuse_for_its_dates_replaces_none_that_a_po
 }
 
 #[test]
+fn a_way_back_does_not_lose_its_certificate() {
+    let mut world = World::new(81);
+    let mut next = certified("new-tls");
+    ["old-tls", "new-tls"].into_iter().for_each(|name| _ = create(&mut world, name, CERTIFICATE));
+    declare(&mut world, certified("old-tls")).expect("declared");
+    next.template.force += 1;
+    let expected = world.store(ONE).resolve_service("web").expect("there").generation;
+    // It waits for a node.
+    world.admin(Request::UpdateService { service: "web".into(), expected, spec: next.into() });
+    let remove = || Request::RemoveItem { kind: ItemKind::Secret, name: "old-tls".into() };
+    let held = world.insist(admin(), remove()).expect_err("the managers may go back");
+    assert!(held.message.contains("if its release goes back"), "{held}");
+    world.admin(Request::ScaleServices(vec![("web".into(), 0)]));
+    world.until("it is done", |world| {
+        world.store(ONE).service_by_name("web").is_some_and(|it| it.is_rolled_out())
+    });
+    world.admin(remove());
+    let back =
+        world.insist(admin(), Request::RollbackService("web".into())).expect_err("nobody would be served");
+    assert!(back.message.contains("secret old-tls, was removed"), "{back}");
+}
+
+#[test]
 fn a_certificate_is_there_and_whole_for_as_long_as_a_port_presents_it() {
     let mut world = World::new(80);
     let missing = declare(&mut world, certified("web-tls")).expect_err("there is none");
