@@ -13,8 +13,21 @@ use crate::routes::is_ingress;
 
 /// What in a declaration is published on a port that has another meaning on some node. `old`: the service that it changes.
 pub fn host_port_clashes(store: &Store, old: Option<&Service>, new: &ServiceSpec) -> Vec<Problem> {
+    let mut problems = clashes(store, old, new, |_| true);
+    problems.extend(old.and_then(|old| changes_mode_while_held(store, old, new)));
+    problems
+}
+
+/// The same of a way back, with those of the other services that `counts`.
+pub fn clashes(
+    store: &Store,
+    old: Option<&Service>,
+    new: &ServiceSpec,
+    counts: impl Fn(&Service) -> bool,
+) -> Vec<Problem> {
     let others = || {
-        let is_other = |other: &&Service| old.is_none_or(|old| old.id != other.id) && !other.removing;
+        let is_other =
+            |other: &&Service| old.is_none_or(|old| old.id != other.id) && !other.removing && counts(other);
         store.services().filter(is_other).map(|other| &*other.spec)
     };
     let (had, had_on_nodes) =
@@ -49,7 +62,6 @@ pub fn host_port_clashes(store: &Store, old: Option<&Service>, new: &ServiceSpec
             problems.push(Problem { path: format!("ports[{position}].published"), message });
         }
     }
-    problems.extend(old.and_then(|old| changes_mode_while_held(store, old, new)));
     problems
 }
 

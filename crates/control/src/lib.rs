@@ -55,7 +55,7 @@ pub use control::Control;
 pub use explain::{explain, frozen_behind, frozen_sentence, is_given_up, keeps_slot, waiting};
 pub use fetches::{Fetch, Fetches};
 pub use home::{excluded as excludes_home, stopped_for_move};
-pub use host_ports::host_port_clashes;
+pub use host_ports::{clashes as host_port_clashes_with, host_port_clashes};
 pub use liveness::Liveness;
 pub use loads::migrates;
 pub use needs::{circle as needs_in_a_circle, missing as missing_need};

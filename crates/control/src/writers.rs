@@ -38,7 +38,7 @@ pub fn two_writers(
             );
             problems.push(Problem { path: path.clone(), message });
         }
-        if let Some((kind, name)) = other_writer(store, old, cron, new, volume) {
+        if let Some((kind, name)) = other_writer(store, old, cron, new, volume, false) {
             let message = format!(
                 "{kind} {name} writes to volume {volume} already; add \"ro\" to the --mount to read only, \"shared\" if both can write at \
                  once, or use another volume"
@@ -59,34 +59,40 @@ pub fn two_writers(
 }
 
 /// The service or cron that writes to a volume on a node where this declaration would, and where
-/// what it replaces could not meet that one.
+/// what it replaces could not meet that one. `is_return`: what others are leaving does not count,
+/// since the services of a stack go back together.
 fn other_writer<'s>(
     store: &'s Store,
     old: Option<&Service>,
     cron: Option<&ServiceSpec>,
     new: &ServiceSpec,
     volume: &str,
+    is_return: bool,
 ) -> Option<(&'static str, &'s str)> {
     let releases =
-        old.iter().flat_map(|old| old.releases.iter().map(|release| &release.spec).chain([&old.spec]));
+        old.iter().flat_map(|old| old.releases.iter().map(|release| &*release.spec).chain(in_use(old)));
     // A release of long ago gives no right to a volume that another service has taken since.
     let has_it = old.is_none_or(|old| may_write(store, old, volume))
-        && releases.map(|spec| &**spec).chain(cron).any(|spec| has_alone(&spec.template, volume));
+        && releases.chain(cron).any(|spec| has_alone(&spec.template, volume));
     let is_new = |other: &ServiceSpec| {
         let mut had = old.into_iter().flat_map(in_use).chain(cron);
         share_a_node(store, other, new) && !(has_it && had.any(|own| share_a_node(store, other, own)))
     };
     let is_other = |other: &&Service| old.is_none_or(|old| old.id != other.id) && !is_over(other);
-    let meets = |other: &&Service| may_write(store, other, volume) && in_use(other).any(is_new);
+    let writes_there = |spec: &ServiceSpec| writes(&spec.template, volume) && is_new(spec);
+    let meets = |other: &&Service| match is_return {
+        true => writes_there(&other.spec),
+        false => {
+            in_use(other).any(writes_there) || (still_writes(store, other, volume) && is_new(&other.spec))
+        }
+    };
     let service = store.services().filter(is_other).find(meets).map(|other| ("service", &*other.spec.name));
     // Jobs may be timed so that they never meet; a service is always there.
     let crons = store.crons().filter(|_| new.job.is_none()).map(|cron| &cron.spec);
     // A stack changes its crons last, and its file was judged as a whole.
     let stack = new.labels.get(NAMESPACE);
     let mut crons = crons.filter(|cron| stack.is_none() || cron.job.labels.get(NAMESPACE) != stack);
-    service.or_else(|| {
-        Some(("cron", &*crons.find(|cron| writes(&cron.job.template, volume) && is_new(&cron.job))?.name))
-    })
+    service.or_else(|| Some(("cron", &*crons.find(|cron| writes_there(&cron.job))?.name)))
 }
 
 /// The declarations that its replicas may have: its own, and the one before while a release is open.
@@ -132,7 +138,7 @@ pub fn two_writers_on_return(
     });
     let mut volumes = earlier.template.container.mounts.iter().filter_map(Mount::exclusive_volume);
     let taken = |volume| {
-        let (kind, name) = other_writer(store, Some(service), None, earlier, volume)?;
+        let (kind, name) = other_writer(store, Some(service), None, earlier, volume, true)?;
         Some(format!("that release writes to volume {volume}, which is {kind} {name}'s by now"))
     };
     shared.or_else(|| volumes.find_map(taken))
@@ -190,11 +196,13 @@ pub(crate) fn lacks_limit(
 
 /// Whether a service writes to a volume, or has not finished the release that gives it up.
 fn may_write(store: &Store, service: &Service, volume: &str) -> bool {
+    in_use(service).any(|spec| writes(&spec.template, volume)) || still_writes(store, service, volume)
+}
+
+/// Whether a task that is wanted writes to a volume, of whatever release.
+fn still_writes(store: &Store, service: &Service, volume: &str) -> bool {
     let active = store.tasks_of_service(service.id).filter(|task| task.is_active());
-    in_use(service).any(|spec| writes(&spec.template, volume))
-        || active
-            .filter_map(|task| service.template_of(task.template))
-            .any(|template| writes(template, volume))
+    active.filter_map(|task| service.template_of(task.template)).any(|template| writes(template, volume))
 }
 
 /// Whether it writes to a volume of this name that holds data, by request beside others or not.

@@ -9,7 +9,7 @@ use model::{
     policy::host,
     request::{ApiError, ErrorCode, ItemVersionView, ItemView, Response},
     sealed::{Clear, DataKeys, KeyId},
-    service::{Service, ServiceSpec},
+    service::{Rollout, Service, ServiceSpec},
     template,
     validate::{Problem, validate_certificate, validate_certificate_dates, validate_template},
 };
@@ -104,6 +104,18 @@ impl Manager {
     }
 
     pub(crate) fn remove_item(&self, kind: ItemKind, name: String) -> Result<Command, ApiError> {
+        let may_return = |service: &&Service| {
+            let mut ports = service.previous.iter().flat_map(|previous| &previous.ports);
+            (kind == ItemKind::Secret && service.rollout.as_ref().is_some_and(Rollout::is_unfinished))
+                && ports.any(|port| port.certificate() == Some(&name))
+        };
+        if let Some(service) = self.store.services().find(may_return) {
+            let message = format!(
+                "secret \"{name}\" cannot be removed: it is the certificate of a port of service \"{}\" if its release goes back",
+                service.spec.name
+            );
+            return Err(ApiError::new(ErrorCode::Conflict, message));
+        }
         self.store.item(kind, &name).ok_or_else(|| not_found(&kind.to_string(), &name))?;
         Ok(Command::RemoveItem { kind, name })
     }

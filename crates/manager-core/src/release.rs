@@ -11,7 +11,10 @@ use model::{
     item::ItemKind,
     request::{ApiError, ErrorCode},
     route::IngressPort,
-    service::{ReleaseNote, Rollout, RolloutStep, Service, ServiceSpec, TemplateVersion, UpdateOrder},
+    service::{
+        ReleaseNote, Rollout, RolloutState, RolloutStep, Service, ServiceSpec, TemplateVersion, UpdateOrder,
+    },
+    stack::NAMESPACE,
     time::ClusterTime,
 };
 
@@ -144,8 +147,11 @@ impl Manager {
         if to.is_some() {
             self.same_versions("a way back to a release by its number")?;
         }
+        // That only lets the way back go on which has begun.
+        let goes_on = (to.is_none() && note.despite_freeze.is_some())
+            && service.rollout.as_ref().is_some_and(|rollout| rollout.state == RolloutState::RollingBack);
         let two_writers = control::two_writers_on_return(&self.store, service, to);
-        if let Some(why) = two_writers.or_else(|| self.outdated_since(service, to)) {
+        if let Some(why) = two_writers.or_else(|| self.outdated_since(service, to)).filter(|_| !goes_on) {
             return Err(ApiError::new(ErrorCode::Conflict, why));
         }
         Ok(Command::RollbackService { id, to, note: ReleaseNote { skips_unfinished: false, ..note } })
@@ -155,28 +161,26 @@ impl Manager {
     /// way back from an unfinished release stays open: the managers would take it too.
     fn outdated_since(&self, service: &Service, to: Option<TemplateVersion>) -> Option<String> {
         let is_unfinished = service.rollout.as_ref().is_some_and(Rollout::is_unfinished);
-        let mut spec = match to {
+        let spec = match to {
             Some(to) => {
                 let ports = service.ports_of(to).into_owned();
                 ServiceSpec { ports, mode: service.spec.mode, ..(*service.release(to)?.spec).clone() }
             }
             None => ServiceSpec::clone(service.previous.as_ref().filter(|_| !is_unfinished)?),
         };
-        // A way back waits for neither.
-        (spec.update.pre_deploy, spec.update.canary) = (None, None);
-        let store = &self.store;
+        let (store, stack) = (&self.store, spec.labels.get(NAMESPACE));
+        // The services of a stack go back one after another.
+        let stays = |other: &Service| stack.is_none() || other.spec.labels.get(NAMESPACE) != stack;
         let mut certificates = spec.ports.iter().filter_map(IngressPort::certificate);
         let removed = certificates.find(|name| store.item(ItemKind::Secret, name).is_none());
-        let circle = || {
-            Some(format!(
-                "it would wait for itself, by {}",
-                control::needs_in_a_circle(store, &spec)?.join(", ")
-            ))
-        };
+        let circle = control::needs_in_a_circle(store, &spec)
+            .filter(|way| way.iter().filter_map(|name| store.service_by_name(name)).any(stays));
         let why = (removed.map(|name| format!("the certificate of its port, secret {name}, was removed")))
-            .or_else(|| Some(control::host_port_clashes(store, Some(service), &spec).pop()?.message))
+            .or_else(|| {
+                Some(control::host_port_clashes_with(store, Some(service), &spec, stays).pop()?.message)
+            })
             .or_else(|| control::excludes_home(store, service, &spec))
-            .or_else(circle)?;
+            .or_else(|| Some(format!("it would wait for itself, by {}", circle?.join(", "))))?;
         Some(format!(
             "that release cannot come back as it was: {why}. Declare what is to come back with orchctl service update"
         ))

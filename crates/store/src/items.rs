@@ -90,12 +90,6 @@ fn user(service: &Service, kind: ItemKind, name: &str) -> Option<String> {
     if service.spec.template.container.mounts_item(kind, name).next().is_some() {
         return Some(format!("service \"{of}\" mounts it"));
     }
-    let may_return =
-        service.rollout.as_ref().is_some_and(|it| it.is_unfinished() && kind == ItemKind::Secret);
-    let mut ports = service.previous.iter().filter(|_| may_return).flat_map(|previous| &previous.ports);
-    if ports.any(|port| port.certificate() == Some(name)) {
-        return Some(format!("it is the certificate of a port of service \"{of}\" if its release goes back"));
-    }
     let mut releases = service.releases.iter();
     let kept =
         releases.find(|release| release.spec.template.container.mounts_item(kind, name).next().is_some());
