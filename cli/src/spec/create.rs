@@ -76,8 +76,11 @@ fn lists(lists: &CreateLists, spec: &mut ServiceSpec, problems: &mut Problems) {
     container.env.extend(problems.all("--env", &lists.env, env_pair));
     spec.labels.extend(problems.all("--label", &lists.label, value::pair));
     container.labels.extend(problems.all("--container-label", &lists.container_label, value::pair));
-    container.mounts.extend(problems.all("--mount", &lists.mount, value::mount));
-    container.mounts.extend(problems.all("--tmpfs", &lists.tmpfs, value::tmpfs));
+    let mut mounts = problems.all("--mount", &lists.mount, value::mount);
+    mounts.extend(problems.all("--tmpfs", &lists.tmpfs, value::tmpfs));
+    // Those of the service that `--like` names.
+    container.mounts.retain(|old| mounts.iter().all(|new| new.target != old.target));
+    container.mounts.extend(mounts);
     container.secrets.extend(problems.all("--secret", &lists.secret, value::file));
     container.configs.extend(problems.all("--config", &lists.config, value::file));
     for text in &lists.network {

@@ -185,6 +185,17 @@ mod tests {
     }
 
     #[test]
+    fn a_mount_of_a_run_replaces_that_of_the_service() {
+        let mut service = ServiceSpec { name: "db".into(), ..ServiceSpec::default() };
+        service.template.container.image = "db:1".into();
+        service.template.container.mounts.extend(value::mount("type=volume,src=data,dst=/data"));
+        let mut words = Run { like: Some("db".into()), ..Run::default() };
+        words.create.lists.mount = vec!["type=volume,src=data,dst=/data,ro".into()];
+        let mounts = run(&words, Some(&service), "x1").expect("valid").template.container.mounts;
+        assert!(matches!(&mounts[..], [mount] if mount.read_only), "{mounts:?}");
+    }
+
+    #[test]
     fn everything_that_is_wrong_with_a_job_is_told_at_once() {
         let wrong = JobCreate {
             job: JobFlags {
