@@ -373,6 +373,9 @@ pub(super) async fn rollback(
             cron.name
         ));
     }
+    if targets.is_empty() && !refused.is_empty() {
+        return Err(Failure::error(format!("stack {stack} stays as it is")));
+    }
     if targets.is_empty() {
         return Err(Failure::error(format!(
             "stack \"{stack}\" has nothing to go back to; `orchctl service history` lists the releases of a service"
