@@ -95,7 +95,8 @@ fn other_writer<'s>(
     service.or_else(|| Some(("cron", &*crons.find(|cron| writes_there(&cron.job))?.name)))
 }
 
-/// The declarations that its replicas may have: its own, and the one before while a release is open.
+/// The declarations that its replicas may have: its own, and the one before while a release is
+/// open.
 fn in_use(service: &Service) -> impl Iterator<Item = &ServiceSpec> {
     let is_open = service.rollout.as_ref().is_some_and(|rollout| rollout.state.is_open());
     service.previous.iter().filter(move |_| is_open).chain([&service.spec]).map(|spec| &**spec)

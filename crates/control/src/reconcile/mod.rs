@@ -126,7 +126,8 @@ pub(crate) fn has_made_room(store: &Store, service: &Service, task: &Task) -> bo
         && !store.tasks_of_slot(service.id, task.slot).any(is_placed)
 }
 
-/// The slots to look at: surplus ones and the hook's first, then the wanted ones from replica `resume` on.
+/// The slots to look at: surplus ones and the hook's first, then the wanted ones from replica
+/// `resume` on.
 fn slots(pass: &Pass<'_>, service: &Service, resume: u32) -> Vec<Slot> {
     let mut slots: Vec<Slot> = Vec::new();
     if resume == 0 {

@@ -6,10 +6,11 @@
 //! moment, comes to the same next step, and a new template in the middle of a rollout is simply another answer to "which
 //! tasks are outdated".
 //!
-//! Guarantees (I11): stop-first never stops a healthy replica unless at least N - parallelism stay healthy; start-first never
-//! stops one before its successor is good, unless it must leave its node and no node can take the successor, or a way
-//! back leaves a release with a lease or a volume of its own. A replica that
-//! is not healthy is replaced first and costs nothing. What a lost node last said counts as not healthy.
+//! Guarantees (I11): stop-first never stops a healthy replica unless at least N - parallelism stay
+//! healthy; start-first never stops one before its successor is good, unless it must leave its node
+//! and no node can take the successor, or a way back leaves a release with a lease or a volume of
+//! its own. A replica that is not healthy is replaced first and costs nothing. What a lost node
+//! last said counts as not healthy.
 //!
 //! Not counted in N, or one dead machine would hold an update for ever: slots whose node is down or
 //! paused and that no other node can take, slots that had no room before the rollout either, slots
