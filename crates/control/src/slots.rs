@@ -257,14 +257,7 @@ fn canaries(store: &Store, service: &Service, policy: &CanaryPolicy) -> BTreeSet
         // Where a person decides, a canary whose node is away is not made up for: with time all
         // nodes would have one.
         let stays = has_one && policy.promotion == Promotion::Manual;
-        // One that was rejected is tried again there, after its pause.
-        let had_one = newest(slot)
-            .is_some_and(|it| it.template == service.template && it.desired == DesiredState::Running);
-        global::wants(&service.spec.template, node, stays).then_some((
-            never_had_room,
-            has_one || had_one,
-            slot,
-        ))
+        global::wants(&service.spec.template, node, stays).then_some((never_had_room, has_one, slot))
     };
     let of_replica = |slot| (false, newest(slot).is_some_and(|task| task.template == service.template), slot);
     let mut slots: Vec<_> = match service.spec.mode {
@@ -280,7 +273,7 @@ fn canaries(store: &Store, service: &Service, policy: &CanaryPolicy) -> BTreeSet
     let last_allowed = service.spec.update.parallelism.saturating_sub(1) as usize;
     let sick_first = !service.spec.order().start_first
         && slots.iter().filter(|(.., slot)| is_sick(*slot)).nth(last_allowed).is_some();
-    // The canaries of a release that this one has superseded.
+    // One that was rejected, or the canary of a release that this one has superseded.
     let from = service.rollout.as_ref().and_then(|rollout| rollout.from).unwrap_or(service.template);
     let was_one =
         |slot| newest(slot).is_some_and(|task| task.template > from && !is_on_lost_node(store, task));
