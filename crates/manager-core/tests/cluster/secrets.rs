@@ -380,7 +380,7 @@ fn a_certificate_that_clients_would_refuse_for_its_dates_replaces_none_that_a_po
 fn a_way_back_does_not_lose_its_certificate() {
     let mut world = World::new(81);
     let mut next = certified("new-tls");
-    ["old-tls", "new-tls"].into_iter().for_each(|name| _ = create(&mut world, name, CERTIFICATE));
+    ["old-tls", "new-tls"].into_iter().for_each(|name| create(&mut world, name, CERTIFICATE));
     declare(&mut world, certified("old-tls")).expect("declared");
     next.template.force += 1;
     let expected = world.store(ONE).resolve_service("web").expect("there").generation;
