@@ -77,7 +77,7 @@ pub(crate) fn traffic(store: &Store, service: &Service) -> Vec<String> {
     lines
 }
 
-/// Whether a node's problem is one of a certificate that none of these ports presents.
+/// Whether a node's problem is that of another port, or of a certificate that none presents.
 fn is_of_others(problem: &str, ports: &[IngressPort]) -> bool {
     let closed = problem.strip_prefix("port ").and_then(|rest| rest.split_once(" cannot be opened"));
     if let Some((number, _)) = closed {

@@ -108,6 +108,9 @@ fn a_rollback_is_refused_where_an_update_would_be() {
     };
     let (mut first, mut second) = (spec("web", 0), spec("web", 0));
     first.template.container.ports = vec![PortSpec { target: 80, published: 9100, protocol: Protocol::Tcp }];
+    first.labels.insert(model::stack::NAMESPACE.into(), "lab".into());
+    let labels = first.labels.clone();
+    second.labels = labels.clone();
     (first.needs, second.template.force) = (vec!["api".into()], 1);
     world.admin(Request::CreateService(first.into()));
     update(&mut world, second);
@@ -120,8 +123,9 @@ fn a_rollback_is_refused_where_an_update_would_be() {
     assert!(back(&mut world).expect_err("taken").contains("port 9100 answers for service api"));
     update(&mut world, ServiceSpec { needs: vec!["web".into()], ..spec("api", 0) });
     assert!(back(&mut world).expect_err("a circle").contains("it would wait for itself, by api, web"));
-    update(&mut world, spec("api", 0));
-    back(&mut world).expect("nothing is in its way");
+    let ports = publishing("", 9100).ports;
+    update(&mut world, ServiceSpec { labels, ports, needs: vec!["web".into()], ..spec("api", 0) });
+    back(&mut world).expect("another service of its stack is about to go back too");
 }
 
 #[test]
