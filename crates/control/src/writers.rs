@@ -188,7 +188,8 @@ pub(crate) fn lacks_limit(
         .releases
         .iter()
         .any(|it| it.returns_to.is_none() && has_it(&it.spec.template) && meets_itself(&it.spec));
-    let waits = (is_further && !was_declared && may_meet(template) && since.any(|it| !may_meet(it)))
+    let is_allowed_later = !may_meet(&service.spec.template) || since.any(|it| !may_meet(it));
+    let waits = (is_further && !was_declared && may_meet(template) && is_allowed_later)
         && !store.tasks_of_slot(service.id, slot).any(had_it);
     waits.then(|| {
         format!("waits for a release with --replicas-max-per-node 1: two replicas on one node would write to volume {volume}")
