@@ -297,6 +297,7 @@ fn slots_are_single(world: &World) {
 
 /// I5: on nodes that can be heard, one container per slot may run, two during a start-first replacement. Not counted are
 /// tasks that were replaced while their node was down and that its agent has not stopped yet since it is back.
+/// Nor those that a drain has left behind on an engine that does not answer.
 fn containers_are_single(world: &World) {
     for service in world.store.services() {
         let most = if service.spec.update.order == UpdateOrder::StartFirst { 2 } else { 1 };
@@ -304,7 +305,10 @@ fn containers_are_single(world: &World) {
         for task in world.store.tasks_of_service(service.id).filter(|task| task.may_have_container()) {
             let Some(node) = task.node.and_then(|id| world.store.node(id)) else { continue };
             let returned = task.desired == DesiredState::Stopped && task.created < node.since;
-            if node.state == NodeState::Ready && !returned {
+            let is_left = task.desired == DesiredState::Stopped
+                && node.spec.availability == Availability::Drain
+                && !node.facts.engine_ok;
+            if node.state == NodeState::Ready && !returned && !is_left {
                 *slots.entry(task.slot).or_default() += 1;
             }
         }

@@ -200,6 +200,10 @@ impl World {
             return (plan, Vec::new());
         }
         let (_, rejected) = self.commit(Command::Decide(plan.decisions.clone()));
+        if !rejected.is_empty() {
+            // A manager looks again at what they were about.
+            self.control.mark_all();
+        }
         if let Some(difference) = self.control.check(&self.store) {
             panic!("the view of the nodes is wrong: {difference}");
         }
