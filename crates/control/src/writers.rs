@@ -3,6 +3,9 @@
 //! A volume is its node's, so replicas on different nodes have one each. What matters is whether two writers can meet on a node: two
 //! replicas of one service, two services, or the old and the new replica of a start-first update. Asked when something is declared,
 //! and only of what is new in it: what an earlier version accepted goes on, gets new images and is scaled down.
+//!
+//! A way back and a release that waits combine an earlier template with today's count, which nobody
+//! has declared: see [`two_writers_on_return`], [`lacks_limit`] and [`must_end_first`].
 
 use model::{
     container::{Mount, MountSource},
@@ -22,9 +25,7 @@ pub fn two_writers(
     new: &ServiceSpec,
 ) -> Vec<Problem> {
     let mut problems = Vec::new();
-    let releases =
-        old.iter().flat_map(|old| old.releases.iter().map(|release| &release.spec).chain([&old.spec]));
-    let earlier: Vec<&ServiceSpec> = releases.map(|spec| &**spec).chain(cron).collect();
+    let earlier: Vec<&ServiceSpec> = old.into_iter().flat_map(declared).chain(cron).collect();
     for (position, mount) in new.template.container.mounts.iter().enumerate() {
         let Some(volume) = mount.exclusive_volume() else { continue };
         let before = |did: fn(&ServiceSpec) -> bool| {
@@ -69,8 +70,7 @@ fn other_writer<'s>(
     volume: &str,
     is_return: bool,
 ) -> Option<(&'static str, &'s str)> {
-    let releases =
-        old.iter().flat_map(|old| old.releases.iter().map(|release| &*release.spec).chain(in_use(old)));
+    let releases = old.into_iter().flat_map(|old| declared(old).chain(in_use(old)));
     // A release of long ago gives no right to a volume that another service has taken since.
     let has_it = old.is_none_or(|old| may_write(store, old, volume))
         && releases.chain(cron).any(|spec| has_alone(&spec.template, volume));
@@ -93,6 +93,11 @@ fn other_writer<'s>(
     let stack = new.labels.get(NAMESPACE);
     let mut crons = crons.filter(|cron| stack.is_none() || cron.job.labels.get(NAMESPACE) != stack);
     service.or_else(|| Some(("cron", &*crons.find(|cron| writes_there(&cron.job))?.name)))
+}
+
+/// Its own declaration and those of the releases that are kept.
+fn declared(service: &Service) -> impl Iterator<Item = &ServiceSpec> {
+    service.releases.iter().map(|release| &*release.spec).chain([&*service.spec])
 }
 
 /// The declarations that its replicas may have: its own, and the one before while a release is
@@ -150,8 +155,7 @@ fn newly_shared<'a>(service: &Service, earlier: &'a ServiceSpec, mode: Mode) -> 
     let could_meet = meets_itself(&ServiceSpec { mode, ..earlier.clone() });
     let mut volumes = earlier.template.container.mounts.iter().filter_map(Mount::exclusive_volume);
     volumes.find(|volume| {
-        let mut specs = service.releases.iter().map(|release| &release.spec).chain([&service.spec]);
-        could_meet && !specs.any(|spec| meets_itself(spec) && has_alone(&spec.template, volume))
+        could_meet && !declared(service).any(|spec| meets_itself(spec) && has_alone(&spec.template, volume))
     })
 }
 

@@ -217,7 +217,7 @@ pub enum Promotion {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct CanaryPolicy {
-    /// How many, at least one: those in the lowest slots.
+    /// How many, at least one: as a rule those in the lowest slots.
     pub replicas: Share,
     /// How long all of them must be good in a row.
     pub soak: Duration,

@@ -136,11 +136,14 @@ pub(crate) struct Foreign {
 impl Foreign {
     /// The command that shares it with a team too: a share that is set replaces the one before.
     pub(crate) fn share_command(&self, store: &Store, team: Option<UserRole>) -> String {
-        let present =
-            store.share(&self.resource).into_iter().flat_map(|share| share.spec.with.iter().cloned());
-        let teams: String = present.chain(team).map(|team| format!(" --with {team}")).collect();
-        format!("orchctl share set {}{teams}", self.resource)
+        share_command(store, &self.resource, team)
     }
+}
+
+fn share_command(store: &Store, resource: &Resource, team: Option<UserRole>) -> String {
+    let present = store.share(resource).into_iter().flat_map(|share| share.spec.with.iter().cloned());
+    let teams: String = present.chain(team).map(|team| format!(" --with {team}")).collect();
+    format!("orchctl share set {resource}{teams}")
 }
 
 impl Person<'_> {
@@ -196,8 +199,7 @@ impl Person<'_> {
         }
         self.item(doing, kind, name).map_err(|mut refusal| {
             if let Some(team) = self.scopes().next().cloned().map(UserRole::Team) {
-                let command =
-                    Foreign { doing: String::new(), resource }.share_command(self.store, Some(team));
+                let command = share_command(self.store, &resource, Some(team));
                 refusal.message += &format!(", or its team for `{command}`");
             }
             refusal
