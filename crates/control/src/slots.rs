@@ -278,7 +278,9 @@ fn canaries(store: &Store, service: &Service, policy: &CanaryPolicy) -> BTreeSet
     let was_one =
         |slot| newest(slot).is_some_and(|task| task.template > from && !is_on_lost_node(store, task));
     slots.sort_by_cached_key(|&(never_had_room, has_one, slot)| {
-        (never_had_room, !has_one, !was_one(slot), !(sick_first && is_sick(slot)), slot)
+        let was_rejected =
+            was_one(slot) && newest(slot).is_some_and(|task| task.template == service.template);
+        (never_had_room, !has_one, !was_rejected, !(sick_first && is_sick(slot)), !was_one(slot), slot)
     });
     let some = policy.replicas.some_of(u32::try_from(slots.len()).unwrap_or(u32::MAX));
     slots.into_iter().take(some as usize).map(|(.., slot)| slot).collect()
