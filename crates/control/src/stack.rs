@@ -26,10 +26,39 @@ pub(crate) fn follow(pass: &mut Pass<'_>, failed: &Service) {
         if pass.is_full() {
             break;
         }
-        let reason = format!("service \"{}\" of the same deployment failed", failed.spec.name);
-        let (service, expected) = (service.id, service.generation);
-        pass.decisions.push(Decision::RollBack { service, expected, reason });
+        roll_back(pass, service, failure_of(failed), failed);
         pass.wake(pass.now + AGAIN, Key::Service(failed.id));
+    }
+}
+
+fn failure_of(failed: &Service) -> String {
+    format!("service \"{}\" of the same deployment failed", failed.spec.name)
+}
+
+/// Takes a service back, after those of its deployment that have got one of its ports: otherwise it
+/// would go back without that port, and nobody would have it in the end.
+pub(crate) fn roll_back(pass: &mut Pass<'_>, service: &Service, reason: String, failed: &Service) {
+    let mut all = vec![service];
+    let is_taker = |other: &Service, all: &[&Service]| {
+        let mut ports = all.iter().flat_map(|it| &it.previous).flat_map(|previous| &previous.ports);
+        all.iter().all(|it| it.id != other.id)
+            && ports.any(|port| other.spec.ports.iter().any(|own| own.clashes(port)))
+            && brought_by(service).is_some_and(|own| came_with(other, own))
+    };
+    while let Some(taker) = pass.store.services().find(|other| is_taker(other, &all)) {
+        all.push(taker);
+    }
+    // A second change of a service in one plan would be refused.
+    let is_changed = |decision: &Decision| {
+        matches!(decision, Decision::SetRollout { service: id, .. } | Decision::RollBack { service: id, .. }
+            if all.iter().any(|it| it.id == *id))
+    };
+    if pass.decisions.iter().any(is_changed) {
+        return pass.wake(pass.now + AGAIN, Key::Service(service.id));
+    }
+    for it in all.iter().rev() {
+        let reason = if it.id == service.id { reason.clone() } else { failure_of(failed) };
+        pass.decisions.push(Decision::RollBack { service: it.id, expected: it.generation, reason });
     }
 }
 

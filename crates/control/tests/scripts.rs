@@ -348,6 +348,10 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
         }
         ["tasks"] => tasks(world, false, output),
         ["tasks", "all"] => tasks(world, true, output),
+        ["ports", name] => {
+            let ports = world.service(service(world, name)).spec.ports.iter().map(|port| port.published);
+            writeln!(output, "  {:?}", ports.collect::<Vec<_>>()).expect("text");
+        }
         ["rollout", name] => {
             let service = world.service(service(world, name));
             let rollout = service.rollout.as_ref().expect(at);
@@ -461,6 +465,10 @@ fn set(spec: &mut ServiceSpec, option: &str, at: &str) {
                 http: Some(http),
                 proxy_protocol: false,
             });
+        }
+        "ingress" => {
+            let port = |published| IngressPort { published, target: 80, http: None, proxy_protocol: false };
+            spec.ports = value.parse().map(port).into_iter().collect();
         }
         "lease" => spec.template.container.lease = Some(duration(value, at)),
         "failover" => spec.failover = Some(Failover { after: duration(value, at), ..Failover::default() }),

@@ -61,7 +61,7 @@ use crate::{
     },
     room,
     slots::{self, is_under_way},
-    standby, writers,
+    stack, standby, writers,
 };
 use cursor::Next;
 pub(crate) use fetch::parts as message_parts;
@@ -69,6 +69,11 @@ use standing::Standing;
 
 /// Takes the next step of a service: at most one change of the cursor, or as many replacements as the budget allows.
 pub(crate) fn advance(pass: &mut Pass<'_>, service: &Service) {
+    let takes_it_back =
+        |it: &Decision| matches!(it, Decision::RollBack { service: id, .. } if *id == service.id);
+    if stack::brought_by(service).is_some() && pass.decisions.iter().any(takes_it_back) {
+        return;
+    }
     let slots = slots::wanted(pass, service, 0);
     let may_skip = standing::may_skip_unplaced(pass, service);
     let mut standings: Vec<Standing<'_>> =
@@ -107,11 +112,7 @@ pub(crate) fn advance(pass: &mut Pass<'_>, service: &Service) {
             pass.decisions.push(Decision::SetRollout { service, expected, rollout });
             return;
         }
-        Next::Return(reason) => {
-            let (service, expected) = (service.id, service.generation);
-            pass.decisions.push(Decision::RollBack { service, expected, reason });
-            return;
-        }
+        Next::Return(reason) => return stack::roll_back(pass, service, reason, service),
         Next::Wait(at) => {
             at.into_iter().for_each(|at| pass.wake(at, Key::Service(service.id)));
             true
