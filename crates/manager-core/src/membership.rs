@@ -174,27 +174,42 @@ impl Manager {
             let message = format!("\"{name}\" is the only manager; a cluster needs one");
             return Err(ApiError::new(ErrorCode::Conflict, message));
         }
+        let mut alive = self.alive();
+        alive.remove(&id);
         if id == self.config.member {
-            return Err(self.hand_over_before_removal());
+            // The lead stays where the next leader would refuse.
+            let is_futile = self.best_successor().is_some() && !self.node.membership().has_quorum(&alive);
+            return Err(if is_futile {
+                self.no_majority(&name, &alive)
+            } else {
+                self.hand_over_before_removal()
+            });
         }
         if self.node.membership().is_joint() || self.node.has_pending_change() {
             let message = "another change of the managers is under way; retry in a moment";
             return Err(ApiError::new(ErrorCode::Conflict, message));
         }
-        let mut alive = self.alive();
-        alive.remove(&id);
         let current = self.node.membership();
         let (voters, learners) = target(current, &members, &self.caught_up(), self.config.member);
         let after = Membership { voters, learners, ..Membership::default() };
         if current.has_quorum(&alive) && after.has_quorum(&alive) {
             return Ok(());
         }
-        let up = alive.iter().map(MemberId::to_string).collect::<Vec<_>>().join(", ");
+        Err(self.no_majority(&name, &alive))
+    }
+
+    fn name_of(&self, id: MemberId) -> String {
+        self.store.member(id).map_or_else(|| id.to_string(), |member| member.name.clone())
+    }
+
+    /// The refusal to remove a manager while only the others of `alive` are heard.
+    fn no_majority(&self, name: &str, alive: &BTreeSet<MemberId>) -> ApiError {
+        let up = alive.iter().map(|id| self.name_of(*id)).collect::<Vec<_>>().join(", ");
         let message = format!(
             "without \"{name}\" there would be no majority: of the other managers only {up} can be reached. Bring one more back \
              first, or use `orch-manager recover` when they are lost for good"
         );
-        Err(ApiError::new(ErrorCode::Conflict, message))
+        ApiError::new(ErrorCode::Conflict, message)
     }
 
     fn hand_over_before_removal(&mut self) -> ApiError {
@@ -227,8 +242,10 @@ impl Manager {
 
     /// To whom the lead can be handed over now.
     pub(crate) fn may_transfer(&self, to: Option<MemberId>) -> Result<MemberId, ApiError> {
-        if self.transfer.is_some() {
-            return Err(ApiError::new(ErrorCode::Conflict, "the lead is being handed over already"));
+        if let Some(transfer) = &self.transfer {
+            // A client's retry meets its own first attempt.
+            let code = if to == Some(transfer.to) { ErrorCode::Unavailable } else { ErrorCode::Conflict };
+            return Err(ApiError::new(code, "the lead is being handed over already"));
         }
         let Some(to) = to.or_else(|| self.best_successor()) else {
             let message = "no other manager can lead: there is none that votes and is reachable";
@@ -237,12 +254,18 @@ impl Manager {
         if self.store.member(to).is_none() {
             return Err(crate::admit::not_found("manager", &to.to_string()));
         }
+        let name = self.name_of(to);
         if !self.node.membership().voters.contains(&to) {
-            let message = format!("manager {to} is a learner: it cannot lead");
+            let message = format!("manager {name} is a learner: it cannot lead");
+            return Err(ApiError::new(ErrorCode::Conflict, message));
+        }
+        let heard = self.heard.get(&to).copied().max(self.lead.as_ref().map(|lead| lead.began));
+        if to != self.config.member && heard.is_some_and(|at| self.now.mono.since(at) > TRANSFER_WITHIN) {
+            let message = format!("manager {name} cannot lead now: it cannot be reached");
             return Err(ApiError::new(ErrorCode::Conflict, message));
         }
         if let Some((trouble, _)) = self.disks.trouble_of(to, self.now.mono) {
-            let message = format!("manager {to} cannot lead now: {}", trouble.words());
+            let message = format!("manager {name} cannot lead now: {}", trouble.words());
             return Err(ApiError::new(ErrorCode::Conflict, message));
         }
         Ok(to)
@@ -265,7 +288,7 @@ impl Manager {
             let index = self.node.applied();
             Ok(Reply { response: Response::Changed { answer: Answer::Done, index }, index, stale: false })
         } else if (leads && !self.node.is_transferring()) || self.now.mono >= until {
-            let message = format!("manager {to} did not take the lead in time; retry");
+            let message = format!("manager {} did not take the lead in time; retry", self.name_of(to));
             Err(ApiError::new(ErrorCode::Unavailable, message))
         } else {
             return;

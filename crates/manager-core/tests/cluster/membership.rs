@@ -95,6 +95,14 @@ fn a_removal_that_would_stop_the_cluster_is_refused() {
     let error =
         world.insist(admin(), Request::RemoveMember(others[1])).expect_err("two of three would be gone");
     assert_eq!(error.code, ErrorCode::Conflict, "{error}");
+    let [name, dead] =
+        [leader, others[0]].map(|id| world.store(leader).member(id).expect("there").name.clone());
+    assert!(error.message.contains(&format!("only {name} can be reached")), "{error}");
+    world.insist(admin(), Request::RemoveMember(leader)).expect_err("the same");
+    assert_eq!(world.leader(), Some(leader), "the lead is not handed over for nothing");
+    let error =
+        world.insist(admin(), Request::TransferLeader { to: Some(others[0]) }).expect_err("it is dead");
+    assert_eq!(error.message, format!("manager {dead} cannot lead now: it cannot be reached"));
 }
 
 #[test]
