@@ -60,6 +60,7 @@ pub use liveness::Liveness;
 pub use loads::migrates;
 pub use needs::{circle as needs_in_a_circle, missing as missing_need};
 pub use plan::{IdSource, MAX_DECISIONS, Plan};
+pub use reconcile::global::wants as wants_global;
 pub use reports::NODES_CONNECT;
 pub use room::{Stuck, disturbed, lacks, stuck};
 pub use volume_backup::{backup_is_due, backup_is_late};

@@ -154,7 +154,7 @@ impl Listing {
         });
         ServiceView {
             nodes: nodes.collect(),
-            wanted: Some(wanted(service, to_u32(active))),
+            wanted: Some(wanted(&self.store, service, to_u32(active))),
             service: service.clone(),
             tasks,
         }
@@ -187,7 +187,7 @@ impl Listing {
             },
             healthy,
             running,
-            wanted: wanted(service, active).saturating_sub(done),
+            wanted: wanted(&self.store, service, active).saturating_sub(done),
             completed,
         }
     }
@@ -235,11 +235,15 @@ impl Listing {
     }
 }
 
-fn wanted(service: &Service, active: u32) -> u32 {
+fn wanted(store: &Store, service: &Service, active: u32) -> u32 {
     match service.spec.mode {
         _ if service.job.is_some() => active,
         _ if service.removing => 0,
         Mode::Replicated(count) => count,
+        // Until its first tasks are made, none of none would count as all.
+        Mode::Global if store.tasks_of_service(service.id).next().is_none() => to_u32(
+            store.nodes().filter(|node| control::wants_global(&service.spec.template, node, false)).count(),
+        ),
         Mode::Global => active,
     }
 }

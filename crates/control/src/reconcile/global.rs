@@ -9,7 +9,7 @@ use model::{
 };
 
 /// Whether the node should have a task of the template; `has_task`: it has one now.
-pub(crate) fn wants(template: &TaskTemplate, node: &Node, has_task: bool) -> bool {
+pub fn wants(template: &TaskTemplate, node: &Node, has_task: bool) -> bool {
     let admitted = template.placement.admits(node);
     let open = node.state == NodeState::Ready && node.spec.availability == Availability::Active;
     admitted && node.spec.availability != Availability::Drain && (open || has_task)

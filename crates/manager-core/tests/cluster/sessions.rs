@@ -175,6 +175,19 @@ fn what_a_node_said_before_it_went_down_counts_in_no_list() {
 }
 
 #[test]
+fn a_new_global_service_wants_its_tasks_before_they_are_made() {
+    let mut world = World::new(41);
+    let node = world.join_node();
+    world.connect(node, None);
+    world.run_for(Duration::from_secs(1));
+    let global = ServiceSpec { mode: Mode::Global, ..crate::world::spec("probe", 0) };
+    world.slow.insert(ONE, Duration::from_millis(100));
+    world.admin(Request::CreateService(global.into()));
+    let Response::Service(view) = world.admin(Request::GetService("probe".into())) else { panic!("a view") };
+    assert_eq!((view.tasks.len(), view.wanted), (0, Some(1)));
+}
+
+#[test]
 fn a_global_service_lacks_nothing_on_a_workstation_that_is_off() {
     let mut world = World::new(5);
     let (off, _) = (world.join_node(), world.join_node());
