@@ -1,12 +1,12 @@
 //! `rebalance`
 
-use model::request::{Preview, Request};
+use model::request::{Preview, PreviewedMove, Request, TaskFilter, TaskRow};
 
 use super::Session;
 use crate::{
     args::Rebalance,
     exit::{Code, Failure},
-    output::{progress::Progress, table::Table},
+    output::{self, event::task_name, progress::Progress, table::Table},
     wait,
 };
 
@@ -16,7 +16,7 @@ use crate::{
 /// Why it did not do what it was asked.
 pub async fn run(session: &Session, rebalance: Rebalance) -> Result<Code, Failure> {
     let client = session.client()?;
-    let Preview { moved, .. } = client.ask(Request::Preview(Box::new(Request::Rebalance))).await?;
+    let Preview { mut moved, .. } = client.ask(Request::Preview(Box::new(Request::Rebalance))).await?;
     if !rebalance.preview && !moved.is_empty() {
         let (_, index) = client.change(Request::Rebalance).await?;
         if !rebalance.wait.detach {
@@ -25,6 +25,10 @@ pub async fn run(session: &Session, rebalance: Rebalance) -> Result<Code, Failur
             let waited = wait::bounded(&client, "the rebalance", waited).await;
             progress.finish();
             waited?;
+            correct(
+                &mut moved,
+                &client.ask::<Vec<TaskRow>>(Request::ListTasks(TaskFilter::default())).await?,
+            );
         }
     }
     session.print(&moved, || {
@@ -39,4 +43,21 @@ pub async fn run(session: &Session, rebalance: Rebalance) -> Result<Code, Failur
         table.to_string()
     });
     Ok(Code::DONE)
+}
+
+/// Writes down where the replicas are now, with a warning for each that did not get to its place.
+fn correct(moved: &mut [PreviewedMove], rows: &[TaskRow]) {
+    for one in moved {
+        let is_it =
+            |row: &&TaskRow| row.task.is_active() && task_name(&row.service, row.task.slot) == one.replica;
+        let placed = rows.iter().filter(is_it).filter(|row| row.task.node.is_some());
+        let now = placed.min_by_key(|row| row.node_down).map_or("no node", |row| &row.node);
+        if now != one.to {
+            output::warn(format!(
+                "{} was to go to {}, and is on {now}: rebalance again",
+                one.replica, one.to
+            ));
+            now.clone_into(&mut one.to);
+        }
+    }
 }

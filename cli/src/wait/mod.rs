@@ -352,7 +352,7 @@ pub async fn moved(client: &Client, index: u64, progress: &mut Progress) -> Resu
         let (rows, index) = client.ask_at::<Vec<TaskRow>>(request).await?;
         let lines: Vec<Line> = rows
             .iter()
-            .filter(|row| row.task.moves && row.task.may_have_container())
+            .filter(|row| row.task.moves && row.task.may_have_container() && !row.node_down)
             .map(|row| Line {
                 label: output::event::task_name(&row.service, row.task.slot),
                 text: format!("leaves {} when its successor is good", row.node),
