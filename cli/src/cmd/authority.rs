@@ -58,7 +58,10 @@ async fn rotate(session: &Session, client: &Client, wait: &WaitFlags) -> Result<
     client.change(Request::RotateAuthority { current, successor: None }).await?;
     match whoami::renewed(session, None).await {
         Ok(None) => {}
-        Ok(Some((context, _))) => output::note(format!("context \"{context}\" has a certificate of it")),
+        Ok(Some((context, until))) => output::note(format!(
+            "context \"{context}\" has a certificate of it, which ends on {}",
+            age::date(until)
+        )),
         Err(failure) => output::warn(format!(
             "this context has a certificate of the former authority still ({}): log in or renew it before the end",
             failure.message
