@@ -115,8 +115,8 @@ pub struct ReleaseNote {
     /// The leader says so once all managers know it: entries of before are applied as they were.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub skips_unfinished: bool,
-    /// A release notes the [former ports](Release::former_ports), and a change that leaves the
-    /// ports alone leaves those of the way back alone too. The leader says so once all managers
+    /// A release notes the [former ports](Release::former_ports), and a change without a release
+    /// leaves the way back those ports that it does not touch. The leader says so once all managers
     /// know it, as above.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub keeps_targets: bool,

@@ -113,7 +113,11 @@ impl Writer<'_> {
         if spec.template == old.spec.template {
             service.previous = old.previous.as_ref().map(|previous| with_mode(previous, spec.mode));
             if spec.ports != old.spec.ports || !note.keeps_targets {
-                let ports = service.ports_of(old.previous_template().unwrap_or(old.template)).into_owned();
+                let mut ports =
+                    service.ports_of(old.previous_template().unwrap_or(old.template)).into_owned();
+                if let Some(previous) = old.previous.as_ref().filter(|_| note.keeps_targets) {
+                    undo_release(&mut ports, &previous.ports, &old.spec.ports);
+                }
                 service.previous = service.previous.map(|previous| with_ports(&previous, &ports));
             }
             self.finish(service, "updated without a change of its template".into());
@@ -295,6 +299,15 @@ pub(super) fn with_ports(spec: &Arc<ServiceSpec>, ports: &[IngressPort]) -> Arc<
         return spec.clone();
     }
     Arc::new(ServiceSpec { ports: ports.to_vec(), ..(**spec).clone() })
+}
+
+/// Takes from `ports` what a release has opened, and gives back what it has closed.
+fn undo_release(ports: &mut Vec<IngressPort>, before: &[IngressPort], after: &[IngressPort]) {
+    let has = |ports: &[IngressPort], port: &IngressPort| ports.iter().any(|own| own.clashes(port));
+    ports.retain(|port| has(before, port) || !has(after, port));
+    let closed: Vec<_> =
+        before.iter().filter(|port| !has(after, port) && !has(ports, port)).cloned().collect();
+    ports.extend(closed);
 }
 
 /// Writes the ports of before into the newest release, if that gives one of them another target.
