@@ -152,7 +152,7 @@ pub struct NodeUpdate {
     /// Why it is drained, or loses a label or its class, although it is frozen
     #[arg(long, value_name = "REASON")]
     pub despite_freeze: Option<String>,
-    /// Change its labels although replicas that need them have no other place
+    /// Change it although replicas would have no place, or two services one volume or port
     #[arg(long, short)]
     pub force: bool,
 }

@@ -334,8 +334,8 @@ pub fn excluded(store: &Store, service: &Service, new: &ServiceSpec) -> Option<S
         let name = node_name(store, node);
         Some(format!(
             "node {name} has volume {volume}, which this service uses, and {broken} excludes it; to take the data along, \
-             remove the constraints first, then orchctl volume move {volume} --to NODE; if it is elsewhere already: orchctl \
-             volume set-home {volume} NODE"
+             remove the constraints first, then orchctl volume move {volume} --to NODE; if its newest data is elsewhere \
+             already: orchctl volume set-home {volume} NODE"
         ))
     })
 }

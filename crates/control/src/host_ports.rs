@@ -4,17 +4,48 @@
 
 use model::{
     container::{PortSpec, Protocol},
-    service::{Service, ServiceSpec},
+    node::Node,
+    route::changed_target,
+    service::{Rollout, Service, ServiceSpec},
+    stack::NAMESPACE,
     validate::Problem,
 };
 use store::Store;
 
-use crate::routes::is_ingress;
+use crate::{routes::is_ingress, writers::share_a_node};
 
 /// What in a declaration is published on a port that has another meaning on some node. `old`: the service that it changes.
 pub fn host_port_clashes(store: &Store, old: Option<&Service>, new: &ServiceSpec) -> Vec<Problem> {
     let mut problems = clashes(store, old, new, |_| true);
     problems.extend(old.and_then(|old| changes_mode_while_held(store, old, new)));
+    problems
+}
+
+/// The ports with `mode=host` that a changed node would be the first to answer on for another
+/// service.
+pub fn ports_meeting_on(store: &Store, changed: &Node) -> Vec<Problem> {
+    let services = || store.services().filter(|service| !service.removing);
+    let all = || services().map(|service| &*service.spec).chain(services().filter_map(way_back));
+    let comes = |spec: &&ServiceSpec| {
+        (is_ingress(changed) && !spec.template.container.ports.is_empty())
+            && spec.template.placement.admits(changed)
+            && !runs_where_ports_answer(store, spec)
+    };
+    let clash = |spec: &ServiceSpec, port: &PortSpec| {
+        // A service has its own ports or those of its way back, never both.
+        let mut others = all().filter(|other| other.name != spec.name || *other == spec);
+        let other = others.find(|other| other.ports.iter().any(|it| is_same(port, it.published)))?;
+        let message = format!(
+            "service {} would have it there (mode=host), and it answers for service {} on every server node",
+            spec.name, other.name
+        );
+        Some(Problem { path: format!("port {}", port.published), message })
+    };
+    let ports =
+        all().filter(comes).flat_map(|it| it.template.container.ports.iter().map(move |port| (it, port)));
+    let mut problems: Vec<Problem> = ports.filter_map(|(spec, port)| clash(spec, port)).collect();
+    problems.sort_by(|one, other| one.path.cmp(&other.path));
+    problems.dedup();
     problems
 }
 
@@ -63,6 +94,58 @@ pub fn clashes(
         }
     }
     problems
+}
+
+/// Why a declaration cannot have a number that another service gives up in an unfinished release:
+/// the way back cannot be refused, and would not serve without it. Not within a stack, whose
+/// services go back together.
+pub fn port_of_way_back(store: &Store, old: Option<&Service>, new: &ServiceSpec) -> Option<String> {
+    let stack = new.labels.get(NAMESPACE);
+    let is_other = |other: &&Service| {
+        (old.is_none_or(|old| old.id != other.id) && !other.removing)
+            && (stack.is_none() || other.spec.labels.get(NAMESPACE) != stack)
+    };
+    store.services().filter(is_other).find_map(|other| {
+        let previous = way_back(other)?;
+        // A way back keeps the present ports if one of its own is taken, and those may do.
+        let needs_own = changed_target(&previous.ports, &other.spec.ports).is_some();
+        let meet = |one, other| conflicts(store, one, other, needs_own);
+        let is_new = |port: &u16| {
+            !meet(new, &other.spec).contains(port)
+                && old.is_none_or(|old| !meet(&old.spec, previous).contains(port))
+        };
+        let port = meet(new, previous).into_iter().find(is_new)?;
+        Some(format!(
+            "port {port} is needed again if release {} of service {} goes back; take it when that is done",
+            other.template.0, other.spec.name
+        ))
+    })
+}
+
+/// What the managers may still take a service back to.
+fn way_back(service: &Service) -> Option<&ServiceSpec> {
+    service.previous.as_deref().filter(|_| service.rollout.as_ref().is_some_and(Rollout::is_unfinished))
+}
+
+/// The numbers that two declarations may want on one node. `of_all_nodes`: also those that neither
+/// has with `mode=host`.
+fn conflicts(store: &Store, one: &ServiceSpec, other: &ServiceSpec, of_all_nodes: bool) -> Vec<u16> {
+    let mut numbers = Vec::new();
+    for (one, other) in [(one, other), (other, one)] {
+        for port in &one.template.container.ports {
+            let is_it = |it: &PortSpec| (it.published, it.protocol) == (port.published, port.protocol);
+            let is_answered = other.ports.iter().any(|it| is_same(port, it.published));
+            if (is_answered && runs_where_ports_answer(store, one))
+                || (other.template.container.ports.iter().any(is_it) && share_a_node(store, one, other))
+            {
+                numbers.push(port.published);
+            }
+        }
+    }
+    let clashing =
+        one.ports.iter().filter(|port| of_all_nodes && other.ports.iter().any(|it| it.clashes(port)));
+    numbers.extend(clashing.map(|port| port.published));
+    numbers
 }
 
 /// A port of all nodes opens and closes at once, and one with `mode=host` with the replicas. While

@@ -55,7 +55,9 @@ pub use control::Control;
 pub use explain::{explain, frozen_behind, frozen_sentence, is_given_up, keeps_slot, waiting};
 pub use fetches::{Fetch, Fetches};
 pub use home::{excluded as excludes_home, stopped_for_move};
-pub use host_ports::{clashes as host_port_clashes_with, host_port_clashes};
+pub use host_ports::{
+    clashes as host_port_clashes_with, host_port_clashes, port_of_way_back, ports_meeting_on,
+};
 pub use liveness::Liveness;
 pub use loads::migrates;
 pub use needs::{circle as needs_in_a_circle, missing as missing_need};
@@ -65,4 +67,4 @@ pub use reports::NODES_CONNECT;
 pub use room::{Stuck, disturbed, lacks, stuck};
 pub use volume_backup::{backup_is_due, backup_is_late};
 pub use words::with_cause;
-pub use writers::{two_writers, two_writers_on_return};
+pub use writers::{two_writers, two_writers_on_return, writers_meeting_on};

@@ -7,8 +7,11 @@
 //! A way back and a release that waits combine an earlier template with today's count, which nobody
 //! has declared: see [`two_writers_on_return`], [`lacks_limit`] and [`must_end_first`].
 
+use std::collections::BTreeMap;
+
 use model::{
     container::{Mount, MountSource},
+    node::Node,
     service::{Mode, Rollout, Service, ServiceSpec, Slot, TaskTemplate, TemplateVersion, UpdateOrder},
     stack::NAMESPACE,
     task::Task,
@@ -93,6 +96,33 @@ fn other_writer<'s>(
     let stack = new.labels.get(NAMESPACE);
     let mut crons = crons.filter(|cron| stack.is_none() || cron.job.labels.get(NAMESPACE) != stack);
     service.or_else(|| Some(("cron", &*crons.find(|cron| writes_there(&cron.job))?.name)))
+}
+
+/// The writers of one volume that could meet on a changed node, and on none as they are now.
+pub fn writers_meeting_on(store: &Store, changed: &Node) -> Vec<Problem> {
+    let services = store.services().filter(|service| !is_over(service));
+    let services = services.flat_map(in_use).map(|spec| ("service", &spec.name, spec));
+    let crons = store.crons().map(|cron| ("cron", &cron.spec.name, &*cron.spec.job));
+    let mut there: Vec<_> = services.chain(crons).collect();
+    there.retain(|(.., spec)| {
+        spec.template.container.volumes().next().is_some() && spec.template.placement.admits(changed)
+    });
+    let mut problems = BTreeMap::new();
+    for (kind, name, spec) in &there {
+        for volume in spec.template.container.mounts.iter().filter_map(Mount::exclusive_volume) {
+            let meets = |other: &ServiceSpec| {
+                // Jobs may be timed so that they never meet.
+                (spec.job.is_none() || other.job.is_none())
+                    && writes(&other.template, volume)
+                    && !share_a_node(store, spec, other)
+            };
+            if let Some((its_kind, other, _)) = there.iter().find(|it| it.1 != *name && meets(it.2)) {
+                let message = format!("{kind} {name} and {its_kind} {other} could both write to it there");
+                problems.entry(format!("volume {volume}")).or_insert(message);
+            }
+        }
+    }
+    problems.into_iter().map(|(path, message)| Problem { path, message }).collect()
 }
 
 /// Its own declaration and those of the releases that are kept.

@@ -386,10 +386,15 @@ impl Manager {
     }
 
     /// # Errors
-    /// A port would be a container's on some nodes and another service's on all.
+    /// A port would be a container's on some nodes and another service's on all, or is kept for a
+    /// way back.
     fn host_ports_are_free(&self, old: Option<&Service>, new: &ServiceSpec) -> Result<(), ApiError> {
         let problems = control::host_port_clashes(&self.store, old, new);
-        if problems.is_empty() { Ok(()) } else { Err(problems.into()) }
+        if !problems.is_empty() {
+            return Err(problems.into());
+        }
+        let kept = control::port_of_way_back(&self.store, old, new);
+        kept.map_or(Ok(()), |why| Err(ApiError::new(ErrorCode::Conflict, why)))
     }
 
     /// # Errors
@@ -442,7 +447,26 @@ impl Manager {
         if (drains || relabels) && change.if_room {
             self.has_room_elsewhere(node, &spec)?;
         }
+        if change.if_room && (spec.labels != node.spec.labels || spec.class != node.spec.class) {
+            self.brings_none_together(&Node { spec: spec.clone(), ..node.clone() })?;
+        }
         Ok(Command::UpdateNode { id: node.id, expected: Some(node.generation), spec })
+    }
+
+    /// # Errors
+    /// Only their constraints kept two services from one volume or port, and this node meets both.
+    fn brings_none_together(&self, changed: &Node) -> Result<(), ApiError> {
+        let mut problems = control::writers_meeting_on(&self.store, changed);
+        problems.extend(control::ports_meeting_on(&self.store, changed));
+        if problems.is_empty() {
+            return Ok(());
+        }
+        let message = format!(
+            "node {} stays as it is: it would admit services that are kept apart; orchctl node update --force \
+             changes it all the same",
+            changed.facts.hostname
+        );
+        Err(ApiError { problems, ..ApiError::new(ErrorCode::Conflict, message) })
     }
 
     /// # Errors

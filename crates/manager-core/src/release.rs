@@ -10,7 +10,7 @@ use model::{
     id::NodeId,
     item::ItemKind,
     request::{ApiError, ErrorCode},
-    route::IngressPort,
+    route::{IngressPort, changed_target},
     service::{
         ReleaseNote, Rollout, RolloutState, RolloutStep, Service, ServiceSpec, TemplateVersion, UpdateOrder,
     },
@@ -178,6 +178,20 @@ impl Manager {
         let why = (removed.map(|name| format!("the certificate of its port, secret {name}, was removed")))
             .or_else(|| {
                 Some(control::host_port_clashes_with(store, Some(service), &spec, stays).pop()?.message)
+            })
+            .or_else(|| control::port_of_way_back(store, Some(service), &spec))
+            .or_else(|| {
+                let (kept, _) = changed_target(&spec.ports, &service.spec.ports)?;
+                let others = || store.services().filter(|other| other.id != service.id && stays(other));
+                let has = |other: &Service, port| other.spec.ports.iter().any(|own| own.clashes(port));
+                let (port, other) = spec
+                    .ports
+                    .iter()
+                    .find_map(|port| Some((port, others().find(|other| has(other, port))?)))?;
+                Some(format!(
+                    "port {} is published by service {} by now, and port {} leads to {}",
+                    port.published, other.spec.name, kept.published, kept.target
+                ))
             })
             .or_else(|| control::excludes_home(store, service, &spec))
             .or_else(|| Some(format!("it would wait for itself, by {}", circle?.join(", "))))?;

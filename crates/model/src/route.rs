@@ -166,6 +166,18 @@ impl IngressPort {
     }
 }
 
+/// A port of `now` with a target that `earlier` lacked, and one of `earlier` whose target is gone:
+/// replicas that were published as `earlier` may not answer on the first.
+pub fn changed_target<'a>(
+    earlier: &'a [IngressPort],
+    now: &'a [IngressPort],
+) -> Option<(&'a IngressPort, &'a IngressPort)> {
+    let only_in = |one: &'a [IngressPort], other: &[IngressPort]| {
+        one.iter().find(|port| other.iter().all(|it| it.target != port.target))
+    };
+    only_in(now, earlier).zip(only_in(earlier, now))
+}
+
 /// Whether requests that come for the second pattern of hosts come for the first one too; `None`: any host.
 fn covers(host: Option<&str>, other: Option<&str>) -> bool {
     let Some(host) = host else { return true };

@@ -414,6 +414,8 @@ fn outcome_of(ask: Ask, result: &Result<Reply, ApiError>) -> Outcome {
             (ErrorCode::Conflict, _) if error.message.contains("until all managers are upgraded") => {
                 Outcome::Unknown
             }
+            // Says something of another service's release.
+            (ErrorCode::Conflict, _) if error.message.contains("is needed again if") => Outcome::Unknown,
             (ErrorCode::Conflict, _) => Outcome::Conflict,
             _ => Outcome::Unknown,
         },

@@ -6,10 +6,10 @@ use model::{
     audit::Origin,
     cluster::Object,
     command::{Command, Entry},
-    container::{PortSpec, Protocol},
+    container::{Mount, MountSource, PortSpec, Protocol},
     id::ServiceId,
     policy::{Grants, PolicySpec},
-    request::{ErrorCode, Request, Response},
+    request::{ErrorCode, NodeChange, Request, Response},
     route::IngressPort,
     service::ServiceSpec,
 };
@@ -94,6 +94,92 @@ fn a_port_does_not_change_its_mode_in_a_release_that_waits() {
     assert!(text.contains("port 9100 changes its mode"), "{text}");
     on_its_node.update.canary = None;
     update(&on_its_node).expect("nothing holds it");
+}
+
+#[test]
+fn a_number_is_kept_for_the_way_back_of_an_unfinished_release() {
+    let mut world = World::new(98);
+    world.join_node();
+    let on_its_node = |mut spec: ServiceSpec, published| {
+        spec.template.container.ports = vec![PortSpec { target: 80, published, protocol: Protocol::Tcp }];
+        spec
+    };
+    world.admin(Request::CreateService(on_its_node(publishing("web", 9100), 9101).into()));
+    world.run_for(Duration::from_secs(1));
+    let expected = world.store(ONE).resolve_service("web").expect("there").generation;
+    let mut next = publishing("web", 9200);
+    next.ports[0].target = 81;
+    world.admin(Request::UpdateService { service: "web".into(), expected, spec: next.into() });
+    let takers = [
+        publishing("a", 9100),
+        publishing("b", 9101),
+        on_its_node(spec("c", 1), 9100),
+        on_its_node(spec("d", 1), 9101),
+    ];
+    for taker in &takers {
+        let error = world.insist(admin(), Request::CreateService(taker.clone().into())).expect_err("kept");
+        assert!(told(&error).contains("is needed again if release 2 of service web goes back"), "{error}");
+    }
+    world.admin(Request::ScaleServices(vec![("web".into(), 0)]));
+    world.until("it is done", |world| {
+        world.store(ONE).resolve_service("web").is_ok_and(|it| it.is_rolled_out())
+    });
+    world.admin(Request::CreateService(takers[0].clone().into()));
+    let error =
+        world.insist(admin(), Request::RollbackService("web".into())).expect_err("it would not serve");
+    assert!(error.message.contains("service a by now, and port 9200 leads to 81"), "{error}");
+}
+
+#[test]
+fn a_port_that_is_added_during_a_release_leaves_the_way_back_its_own() {
+    let mut world = World::new(98);
+    world.admin(Request::CreateService(publishing("web", 9100).into()));
+    let mut next = publishing("web", 9200);
+    next.template.force = 1;
+    for more in [Vec::new(), publishing("", 9300).ports] {
+        next.ports.extend(more);
+        world.run_for(Duration::from_secs(1));
+        let expected = world.store(ONE).resolve_service("web").expect("there").generation;
+        world.admin(Request::UpdateService { service: "web".into(), expected, spec: next.clone().into() });
+    }
+    world.admin(Request::RollbackService("web".into()));
+    let ports = &world.store(ONE).resolve_service("web").expect("there").spec.ports;
+    assert_eq!(ports.iter().map(|port| port.published).collect::<Vec<_>>(), [9300, 9100]);
+}
+
+#[test]
+fn a_label_brings_no_two_services_to_one_port_or_volume() {
+    let mut world = World::new(99);
+    let node = world.join_node();
+    let only_on = |label: &str, mut spec: ServiceSpec| {
+        let constraint = format!("node.labels.{label}==yes").parse().expect("a constraint");
+        spec.template.placement.constraints = vec![constraint];
+        Request::CreateService(spec.into())
+    };
+    let writer = |name| {
+        let source = MountSource::Volume("data".into());
+        let mut spec = spec(name, 1);
+        spec.template.container.mounts =
+            vec![Mount { source, target: "/data".into(), read_only: false, cache: false, shared: false }];
+        spec
+    };
+    let mut exporter = spec("exporter", 1);
+    exporter.template.container.ports =
+        vec![PortSpec { target: 80, published: 9100, protocol: Protocol::Tcp }];
+    world.admin(Request::CreateService(publishing("web", 9100).into()));
+    for (label, spec) in [("a", writer("one")), ("b", writer("two")), ("c", exporter)] {
+        world.admin(only_on(label, spec));
+    }
+    let mut label = |label: &str, if_room| {
+        let set_labels = vec![(label.to_owned(), "yes".to_owned())];
+        let change = NodeChange { set_labels, if_room, ..NodeChange::default() };
+        world.insist(admin(), Request::UpdateNode { node: node.to_string(), change }).map_err(|it| told(&it))
+    };
+    label("a", true).expect("one writer");
+    assert!(label("b", true).expect_err("two").contains("volume data: service "));
+    assert!(label("c", true).expect_err("taken").contains("port 9100: service exporter would have it"));
+    label("b", false).expect("on request");
+    label("d", true).expect("they could meet before");
 }
 
 #[test]

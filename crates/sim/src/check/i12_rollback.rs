@@ -17,7 +17,8 @@ impl World {
             self.checks.count("rollbacks");
             return;
         };
-        if error.code != ErrorCode::Conflict {
+        // A port that another service's way back needs is not free for a rollback either.
+        if error.code != ErrorCode::Conflict || error.message.contains("is needed again if") {
             return;
         }
         let now = self.now();
