@@ -20,7 +20,10 @@ use model::{
     task::Task,
 };
 
-use super::{Session, freeze, logs, service::keeps_migrations};
+use super::{
+    Session, freeze, logs,
+    service::{keeps_migrations, warn_of_ports},
+};
 use crate::{
     args::{Deploy, DeployCommand, DeployRelease, KeepMigration, Steer, WaitFlags},
     client::{Client, unexpected},
@@ -343,6 +346,9 @@ async fn steer(
     let request = Request::SteerRollout { service: service.id.to_string(), release, step };
     let (_, index) = client.change(request).await?;
     let (now, _) = wait::view(&client, service.id.to_string()).await?;
+    if step == RolloutStep::Abort {
+        warn_of_ports(&service, None, &now.service);
+    }
     match step {
         RolloutStep::Pause | RolloutStep::Settle => {
             let name = &service.spec.name;

@@ -106,3 +106,40 @@ fn one_of_two_writers_gives_the_volume_up_or_is_pruned() {
         ends(cluster.ctl().say(&["stack", "rollback", "s"]), 0, "s_v1");
     }
 }
+
+#[test]
+fn port_that_has_moved_between_two_services_goes_back_with_them() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let [with, without] = ["ports: ['8080:80']", "environment: [A=1]"];
+    ends(deploy(&cluster, &[("a", with), ("b", "")], &[]), 0, "");
+    let taker = "environment: [A=1], ports: ['8080:80']";
+    // The taker needs the giver, so it goes back last.
+    ends(deploy(&cluster, &[("a", without), ("b", &format!("{taker}, depends_on: [a]"))], &[]), 0, "");
+    ends(cluster.ctl().say(&["stack", "rollback", "s"]), 0, "");
+    let published = |name| {
+        let view = cluster.ctl().json(&["service", "inspect", name]).expect("it is there");
+        view[0]["service"]["spec"]["ports"].as_array().map_or(0, Vec::len)
+    };
+    assert_eq!(["s_a", "s_b"].map(published), [1, 0]);
+}
+
+#[test]
+fn no_service_goes_back_if_one_would_be_refused() {
+    let cluster = Cluster::start(Plan::preview(1, 1)).expect("a manager and a node");
+    ends(deploy(&cluster, &[("db", "volumes: ['data:/d']"), ("web", "")], &[]), 0, "");
+    ends(deploy(&cluster, &[("db", ""), ("web", "environment: [A=1]")], &[]), 0, "");
+    let heir =
+        ["service", "create", "--name", "heir", "--replicas", "0", "--mount", "src=s_data,dst=/d", "app:1"];
+    cluster.ctl().ok(&heir).expect("the volume is free");
+    ends(cluster.ctl().say(&["stack", "rollback", "s"]), 5, "no service was changed");
+    ends(deploy(&cluster, &[("db", ""), ("web", "environment: [A=1]")], &[]), 0, "is as declared");
+}
+
+#[test]
+fn rollback_warns_of_a_port_that_keeps_its_new_target() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    ends(deploy(&cluster, &[("web", "ports: ['8080:80']")], &[]), 0, "");
+    ends(deploy(&cluster, &[("web", "environment: [A=1], ports: ['9090:81']")], &[]), 0, "");
+    let said = cluster.ctl().say(&["service", "rollback", "s_web", "--to", "1"]);
+    ends(said, 0, "port 9090 still leads to 81, and the older release was published as 8080:80");
+}

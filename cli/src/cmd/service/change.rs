@@ -5,6 +5,7 @@ use std::sync::Arc;
 use model::{
     id::ServiceId,
     request::{ErrorCode, Request, ServiceView},
+    route::changed_target,
     service::{
         Mode, ReleaseNote, ReleaseResult, Rollout, RolloutState, Service, ServiceSpec, TemplateVersion,
     },
@@ -130,10 +131,31 @@ pub async fn rollback(
             Err(_) if once && is_back(&wait::view(&client, id).await?.0.service) => {}
             Err(failure) => return Err(failure),
         }
+        if let Ok((now, _)) = wait::view(&client, service.id.to_string()).await {
+            warn_of_ports(&service, to, &now.service);
+        }
         expected.before = service.rollout;
     }
     let target = Target { id: service.id, name: service.spec.name.clone(), expected };
     scale::finish(session, &client, vec![target], index, flags).await
+}
+
+/// Warns if the way back from `left`, to its previous declaration or to a release, has kept ports
+/// that the older replicas or their clients may not know.
+pub fn warn_of_ports(left: &Service, to: Option<TemplateVersion>, now: &Service) {
+    let earlier = to.map_or(left.previous.as_ref(), |to| Some(&left.release(to)?.spec));
+    // A way back that was under way only goes on.
+    let earlier = earlier.filter(|_| now.template != left.template);
+    let (Some(earlier), name) = (earlier, &now.spec.name) else { return };
+    if let Some((kept, lost)) = changed_target(&earlier.ports, &now.spec.ports) {
+        output::warn(format!(
+            "port {} still leads to {}, and the older release was published as {}:{}; if it does not listen on {1}, \
+             change the target with orchctl service update {name} --publish-add",
+            kept.published, kept.target, lost.published, lost.target
+        ));
+    } else if to.is_none() && earlier.ports != now.spec.ports {
+        output::warn(format!("{name} keeps its present ports: another service has one of those of before"));
+    }
 }
 
 /// Says what a way back does not undo, before it begins.

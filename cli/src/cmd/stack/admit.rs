@@ -122,13 +122,17 @@ pub(super) async fn ask_ahead(
 /// Whether a refusal will be the same when other services of the stack have changed. A port, a
 /// volume or quota may be free by then.
 fn stays(refusal: &Failure, lacks_quota: bool) -> bool {
+    match refusal.api {
+        Some(ErrorCode::Denied) => lacks_quota || !is_of_quotas(refusal),
+        _ => refusal.problems.iter().any(|problem| ["image", "mode", "ports"].contains(&&*problem.path)),
+    }
+}
+
+/// Whether nothing but quotas stands against a change.
+pub(super) fn is_of_quotas(refusal: &Failure) -> bool {
     let is_quota = |text: &str| text.contains("(quota.");
-    let is_of_quotas = match &refusal.problems[..] {
+    match &refusal.problems[..] {
         [] => is_quota(&refusal.message),
         problems => problems.iter().all(|problem| is_quota(&problem.message)),
-    };
-    match refusal.api {
-        Some(ErrorCode::Denied) => lacks_quota || !is_of_quotas,
-        _ => refusal.problems.iter().any(|problem| ["image", "mode", "ports"].contains(&&*problem.path)),
     }
 }

@@ -23,7 +23,7 @@ use model::{
 use super::{
     admit::{Quotas, ask_ahead},
     migrations::{digests_before_jobs, no_job_runs_ahead, with_image_of_start},
-    plan::{Change, Plan, Present, ServicePlan, Surplus, is_of, stamp},
+    plan::{Change, Plan, Present, ServicePlan, Surplus, is_of},
     present, present_with_tags, services,
     undo::{Undo, go_back, take_back},
 };
@@ -138,7 +138,7 @@ pub(super) async fn run(
                     ..failure
                 })?;
                 index = index.max(at);
-                changed.push((known.id, Undo::RollBack(known.previous.as_deref().and_then(stamp), release)));
+                changed.push((known.id, Undo::RollBack(known.previous.clone(), release)));
             }
             let expected = Expected::again(before);
             targets.push(Target { id: known.id, name: service.name.clone(), expected });

@@ -6,12 +6,13 @@ use model::{
     container::Mount,
     id::ServiceId,
     job::JobState,
-    request::{ApiError, ErrorCode, Request},
+    request::{ApiError, ErrorCode, Preview, Request},
     service::{ImagePin, RolloutState, Service, ServiceSpec, TemplateVersion},
     stack::REMOVED,
 };
 
 use super::{
+    admit::is_of_quotas,
     deploy::{declare, remove_services},
     plan::{Change, ServicePlan, stamp},
     present, services,
@@ -32,8 +33,8 @@ use crate::{
 /// How the change of one service is taken back.
 pub(super) enum Undo {
     Remove,
-    /// To the deployment with this stamp, from the release that was made.
-    RollBack(Option<u64>, Option<TemplateVersion>),
+    /// To this declaration, from the release that was made.
+    RollBack(Option<Arc<ServiceSpec>>, Option<TemplateVersion>),
     /// It made no release, so a rollback would go to an earlier one.
     Declare(Arc<ServiceSpec>),
     /// It took the place of this one, without which those that need it could start no replica.
@@ -59,7 +60,7 @@ impl Undo {
                 Self::Restore(spec)
             }
             Some(known) if known.spec.template == service.spec.template => Self::Declare(known.spec.clone()),
-            Some(known) => Self::RollBack(stamp(&known.spec), made),
+            Some(known) => Self::RollBack(Some(known.spec.clone()), made),
         }
     }
 
@@ -126,14 +127,19 @@ pub(super) async fn go_back(
 /// services that go back, and whether all of it could be undone.
 pub(super) async fn take_back(client: &Client, changed: &[(ServiceId, Undo)]) -> (Return, bool) {
     let (mut back, mut is_whole) = (Return::default(), true);
-    let restores = changed.iter().any(|(_, undo)| matches!(undo, Undo::Restore(_)));
+    let needs_ports = changed.iter().any(|(_, undo)| match undo {
+        Undo::Restore(_) => true,
+        Undo::Declare(before) => !before.ports.is_empty(),
+        // It does not wait, and gets its ports afterwards.
+        Undo::RollBack(..) | Undo::Remove | Undo::Keep => false,
+    });
     for (id, undo) in changed.iter().rev() {
         let undone = match undo {
             // It keeps its ports until it is gone.
-            Undo::Remove if restores => remove_services(client, &[id.to_string()]).await,
+            Undo::Remove if needs_ports => remove_services(client, &[id.to_string()]).await,
             Undo::Remove => client.change(Request::RemoveService(id.to_string())).await.map(drop),
             Undo::RollBack(before, made) => roll_back(client, *id, *made).await.map(|(target, at, reached)| {
-                if reached != *before {
+                if reached != before.as_deref().and_then(stamp) {
                     output::warn(format!(
                         "service {} goes back further than the others, since its release before was not done: deploy \
                          the files that you want again",
@@ -159,7 +165,38 @@ pub(super) async fn take_back(client: &Client, changed: &[(ServiceId, Undo)]) ->
             is_whole = false;
         }
     }
+    let created = changed.iter().filter(|(_, undo)| matches!(undo, Undo::Remove));
+    let created: Vec<String> = created.map(|(id, _)| id.to_string()).collect();
+    for (id, undo) in changed {
+        if let Undo::RollBack(Some(before), _) = undo {
+            is_whole &= regains_ports(client, *id, before, &created).await;
+        }
+    }
     (back, is_whole)
+}
+
+/// Publishes the ports of `before` again if a service went back to it without them, since another
+/// one of the stack still had one, such as those that are `leaving`. Warns, and returns false, where
+/// that fails.
+async fn regains_ports(client: &Client, id: ServiceId, before: &ServiceSpec, leaving: &[String]) -> bool {
+    let declared = async {
+        let service = wait::view(client, id.to_string()).await?.0.service;
+        let left = service.releases.iter().rfind(|release| release.number < service.template);
+        let has_kept_them = left.is_some_and(|left| left.spec.ports == service.spec.ports);
+        if has_kept_them && service.spec.ports != before.ports && stamp(&service.spec) == stamp(before) {
+            for other in leaving {
+                // It may be gone already; if it stays, the declaration says so.
+                drop(remove_services(client, std::slice::from_ref(other)).await);
+            }
+            let spec = ServiceSpec { ports: before.ports.clone(), ..(*service.spec).clone() };
+            declare(client, id, &Arc::new(spec)).await?;
+        }
+        Ok::<(), Failure>(())
+    };
+    let warn = |failure: &Failure| {
+        output::warn(format!("service {} lacks its ports of before: {failure}", before.name))
+    };
+    declared.await.inspect_err(warn).is_ok()
 }
 
 /// Brings back a job that was replaced, and runs it again, unless its successor does what others
@@ -292,6 +329,34 @@ fn cannot(what: String) -> Failure {
     ApiError::new(ErrorCode::Conflict, message).into()
 }
 
+/// Asks the managers about each way back before the first one begins. Returns the services that
+/// have to go last: the quota or volume that they need is another's until that has gone back.
+///
+/// # Errors
+/// One would be refused.
+async fn ask_ahead(client: &Client, going: &[Service]) -> Result<Vec<ServiceId>, Failure> {
+    let mut last = Vec::new();
+    for service in going {
+        let Some(before) = service.previous.as_deref() else { continue };
+        let is_taken = |volume| going.iter().any(|it| it.spec.template.container.writes_volume(volume));
+        if volumes_given_up(before, &service.spec).any(is_taken) {
+            last.push(service.id);
+            continue;
+        }
+        let request = Request::Preview(Box::new(Request::RollbackService(service.id.to_string())));
+        match client.ask::<Preview>(request).await {
+            Err(failure) if is_of_quotas(&failure) => last.push(service.id),
+            Err(failure) if matches!(failure.api, Some(ErrorCode::Conflict | ErrorCode::Denied)) => {
+                let message = format!("service {}: {failure}\nno service was changed", service.spec.name);
+                return Err(Failure { message, problems: Vec::new(), ..failure });
+            }
+            // Older managers cannot tell.
+            Ok(_) | Err(_) => {}
+        }
+    }
+    Ok(last)
+}
+
 /// `stack rollback`
 pub(super) async fn rollback(
     session: &Session,
@@ -344,6 +409,7 @@ pub(super) async fn rollback(
             return Err(cannot(what));
         }
     }
+    let later = ask_ahead(&client, &going).await?;
     for name in staying.iter().map(|(_, spec)| &spec.name) {
         output::warn(format!(
             "service {name} stays as it is: the last deployment changed only what is no release, such as replicas or ports; \
@@ -352,8 +418,7 @@ pub(super) async fn rollback(
     }
     // The others wait for a database that is on its way back when they are told.
     going.sort_by_key(|it| !it.spec.needs.is_empty());
-    // A service gets a volume back only when the one that has it now has gone back.
-    going.sort_by_key(|it| it.previous.iter().any(|before| volumes_given_up(before, &it.spec).count() > 0));
+    going.sort_by_key(|it| later.contains(&it.id));
     let (mut targets, mut index, mut refused) = (Vec::new(), 0, Vec::new());
     for service in &going {
         match send_back(&client, service).await {
@@ -366,6 +431,9 @@ pub(super) async fn rollback(
                 refused.push(&*service.spec.name);
             }
         }
+    }
+    for (service, before) in going.iter().filter_map(|it| Some((it, it.previous.as_deref()?))) {
+        regains_ports(&client, service.id, before, &[]).await;
     }
     for cron in present(&client, stack).await?.crons.iter().filter(|_| !targets.is_empty()) {
         output::warn(format!(

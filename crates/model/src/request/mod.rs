@@ -84,7 +84,7 @@ pub struct NodeChange {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub despite_freeze: Option<String>,
     /// It is drained, or its labels change, only if other nodes have room for the replicas that
-    /// would leave it. Managers of 0.2 do not look.
+    /// would leave it, and no two services come to one volume or port. Managers of 0.2 do not look.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub if_room: bool,
 }
@@ -524,13 +524,15 @@ impl Request {
         Self::Delete { kind, name: name.into() }
     }
 
-    /// Whether its effect can be told beforehand: what declares or removes an object. Managers of 0.2 tell that of services alone.
+    /// Whether its effect can be told beforehand: what declares, rolls back or removes an object.
+    /// Managers of 0.2 tell that of declarations of services alone.
     pub fn can_be_previewed(&self) -> bool {
         matches!(
             self,
             Self::CreateService(_)
                 | Self::UpdateService { .. }
                 | Self::Deploy { .. }
+                | Self::RollbackService(_)
                 | Self::RemoveService(_)
                 | Self::UpdateNode { .. }
                 | Self::RemoveNode { .. }

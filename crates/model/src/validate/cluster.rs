@@ -66,7 +66,7 @@ pub fn validate_request(request: &Request) -> Vec<Problem> {
             problems.0.extend(validate_request(change));
         }
         Request::Preview(_) => {
-            problems.add("preview", "only what declares or removes an object can be previewed");
+            problems.add("preview", "only what declares, rolls back or removes an object can be previewed");
         }
         Request::UpdateService { service, spec, .. } => {
             reference(&mut problems, "service", service);
