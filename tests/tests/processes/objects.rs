@@ -379,3 +379,24 @@ fn what_nothing_has_run_is_not_called_good() {
     warns("service rollback web", "goes back to 0; to keep it: orchctl scale web=2");
     warns("deploy web --image app:4 --canary 1 --manual", "no canary of release");
 }
+
+#[test]
+fn service_that_takes_a_port_waits_for_the_release_that_gives_it_up() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("a manager");
+    let service = |name: &str, version: u8, (published, target): (u16, u16)| {
+        format!(
+            "{{ kind: service, name: {name}, ports: [{{ published: {published}, target: {target} }}], \
+             template: {{ container: {{ image: 'app:{version}' }} }} }}\n---\n"
+        )
+    };
+    apply(&cluster, &service("old", 1, (8080, 80)));
+    let moved = service("old", 2, (8081, 81)) + &service("new", 1, (8080, 80));
+    std::thread::scope(|scope| {
+        let applying = scope.spawn(|| apply(&cluster, &moved));
+        let shown = || cluster.ctl().ok(&["service", "ls"]).ok().filter(|list| list.contains("app:2"));
+        cluster.ask("its release", crate::PATIENCE, shown).expect("it begins");
+        // There is no node: without replicas its release is done.
+        cluster.ctl().ok(&["scale", "old=0"]).expect("scaled");
+        assert!(applying.join().expect("it ends").contains("service/new created"));
+    });
+}

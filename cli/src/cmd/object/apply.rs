@@ -112,6 +112,21 @@ async fn make_true(
                 if put.as_ref().is_err_and(|failure| failure.api == Some(ErrorCode::AlreadyExists)) {
                     put = client.rest(Method::PUT, &path, Some(&tree)).await;
                 }
+                let mut givers: Vec<&Document> = steps[..place]
+                    .iter()
+                    .filter(|it| it.kind.kind == "service")
+                    .map(|it| &it.document)
+                    .collect();
+                while let Some(giver) =
+                    put.as_ref().err().and_then(|failure| take_giver(&mut givers, failure))
+                {
+                    output::note(format!("{} waits for a port of {giver}", document.name));
+                    let (view, index) = wait::view(&client, giver.to_owned()).await?;
+                    let what = format!("the release of {giver}, after which this has to be applied again,");
+                    let waited = wait::bounded(&client, &what, wait::idle(&client, view.service.id, index));
+                    waited.await.map_err(|failure| of(document, failure, all - place - 1))?;
+                    put = client.rest(Method::PUT, &path, Some(&tree)).await;
+                }
                 let (status, _) = put.map_err(|failure| of(document, failure, all - place - 1))?;
                 if let Some(before) = before {
                     awaited.push((document.name.clone(), Expected { before, ..Expected::default() }));
@@ -143,6 +158,14 @@ async fn make_true(
         tell(kind, name, "deleted");
     }
     Ok(())
+}
+
+/// Takes the service out whose unfinished release keeps a port, if that is why a declaration was
+/// refused.
+fn take_giver<'a>(services: &mut Vec<&'a Document>, failure: &Failure) -> Option<&'a str> {
+    let keeps_it =
+        |it: &&Document| failure.message.contains(&format!("of service {} goes back; take it", it.name));
+    Some(&services.swap_remove(services.iter().position(keeps_it)?).name)
 }
 
 /// Whether a removal is refused only for a release of before, which goes by itself in time.
