@@ -612,7 +612,7 @@ fn rollout_sentence(store: &Store, service: &Service) -> Option<String> {
 /// What the next step of a rollout waits for.
 fn holds_rollout(store: &Store, service: &Service) -> String {
     if let Some(fetches) = service.rollout.as_ref().and_then(|rollout| message_parts(rollout).1) {
-        return format!("; it {fetches} before it stops a replica");
+        return format!("; before it stops a replica it {fetches}");
     }
     if let Some((volume, _)) = loads::awaited(store, service) {
         return format!("; waits for the restore of volume {volume}");

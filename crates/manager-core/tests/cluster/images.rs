@@ -408,7 +408,10 @@ fn rollback_says_which_image_it_waits_for() {
     world.until("the reason", |world| message(world).ends_with("last try: no route to host"));
     assert!(message(&world).starts_with(&format!("rolled back on request; fetches {TAG} on ")));
     let why = control::explain(world.store(ONE), "web").join("\n");
-    assert!(why.contains("because rolled back on request: 1 tasks to go; it fetches"), "{why}");
+    assert!(
+        why.contains("because rolled back on request: 1 tasks to go; before it stops a replica it fetches"),
+        "{why}"
+    );
 }
 
 #[test]
