@@ -125,10 +125,10 @@ impl Manager {
         }
     }
 
-    /// The image that a node was told to fetch under this name.
-    pub(crate) fn fetched_image(&self, node: NodeId, fetch: TaskId) -> Option<&str> {
+    /// What a node was told to fetch under this name, while its template is kept.
+    pub(crate) fn fetched(&self, node: NodeId, fetch: TaskId) -> Option<&Fetch> {
         let (_, fetches) = self.lead.as_ref()?.fetches.nodes.get(&node)?;
-        Some(&container(&self.store, fetches.get(&fetch)?)?.image)
+        fetches.get(&fetch).filter(|fetch| container(&self.store, fetch).is_some())
     }
 }
 

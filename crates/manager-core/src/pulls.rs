@@ -15,6 +15,7 @@ use std::{
 use model::{
     id::{NodeId, TaskId},
     registry::{ImageName, Login},
+    service::{ImagePin, Service, TemplateVersion},
     session::{ImageSource, ManagerMessage},
     time::Instant,
 };
@@ -241,27 +242,33 @@ impl Manager {
     /// Whether a pull is for a task of this node, or for a release on its way there.
     fn is_for(&self, node: NodeId, pull: TaskId) -> bool {
         self.store.task(pull).is_some_and(|task| task.node == Some(node))
-            || self.fetched_image(node, pull).is_some()
+            || self.fetched(node, pull).is_some()
     }
 
     /// The login for an image that a task of this node is made from, or that it was told to fetch.
     fn login_for(&self, node: NodeId, pull: TaskId, image: &str) -> Result<Option<Login>, SealError> {
-        let host = |image| ImageName::parse(image).map(|name| name.host.to_owned());
-        let declared = self.declared_image(node, pull);
-        let registry = declared
-            .filter(|declared| host(declared) == host(image))
-            .and_then(|_| self.store.registry_of(image));
+        // Nodes pull by the name as it stands: one that tells no registry is Docker Hub's.
+        let Some(wished) = ImageName::parse(image) else { return Ok(None) };
+        let is_of_it = |image: &str| ImageName::parse(image).is_some_and(|name| name.host == wished.host);
+        let is_allowed = self.release_of(node, pull).is_some_and(|(service, template)| {
+            let declared = service.template_of(template).map(|it| &it.container.image);
+            // A digest stays with the registry that was the default one when it was recorded.
+            matches!(service.pins.get(&template), Some(ImagePin::Digest(pinned)) if is_of_it(pinned))
+                || declared
+                    .and_then(|it| self.store.default_registry().complete(it))
+                    .is_some_and(|it| is_of_it(&it))
+        });
+        let registry = self.store.registry_of(&wished.in_full()).filter(|_| is_allowed);
         registry.map_or(Ok(None), |registry| self.login(&registry.spec))
     }
 
-    fn declared_image(&self, node: NodeId, pull: TaskId) -> Option<&str> {
-        match self.store.task(pull).filter(|task| task.node == Some(node)) {
-            Some(task) => {
-                let service = self.store.service(task.service).filter(|_| task.may_have_container())?;
-                Some(&service.template_of(task.template)?.container.image)
-            }
-            None => self.fetched_image(node, pull),
-        }
+    /// The release whose image a node may pull under this name.
+    fn release_of(&self, node: NodeId, pull: TaskId) -> Option<(&Service, TemplateVersion)> {
+        let (service, template) = match self.store.task(pull).filter(|task| task.node == Some(node)) {
+            Some(task) => task.may_have_container().then_some((task.service, task.template))?,
+            None => self.fetched(node, pull).map(|fetch| (fetch.service, fetch.template))?,
+        };
+        Some((self.store.service(service)?, template))
     }
 
     fn pull_bound(&self) -> usize {

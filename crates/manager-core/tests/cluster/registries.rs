@@ -282,3 +282,23 @@ fn bound_of_pulls_waits_until_all_managers_know_it() {
     let refusal = world.insist(admin(), bound(PullBound(40))).expect_err("refused");
     assert!(refusal.to_string().contains("a bound of pulls must wait"), "{refusal}");
 }
+
+#[test]
+fn node_gets_the_login_of_the_default_registry_for_a_name_that_tells_none() {
+    let mut world = World::new(47);
+    let node = world.join_node();
+    world.registry = Some(knows_everything);
+    declare(&mut world, true).expect("declared");
+    let mut settings = world.store(ONE).cluster().expect("a cluster").settings.clone();
+    settings.default_registry = model::registry::DefaultRegistry::Host("reg.example".into());
+    world.admin(Request::SetSettings(settings));
+    world.admin(Request::CreateService(service("lab/web:1").into()));
+    world.until("it runs", runs);
+    let tasks: Vec<TaskId> = world.agents[&node].held.keys().copied().collect();
+    for (pull, image) in tasks.into_iter().zip(["reg.example/lab/web:1", "other.example/lab/web:1"]) {
+        world.say(node, AgentMessage::PullWish { pull, image: image.into() });
+        world.run_for(Duration::from_millis(100));
+    }
+    let logins: Vec<bool> = world.agents[&node].logins.iter().map(Option::is_some).collect();
+    assert_eq!(logins, [true, false]);
+}
