@@ -4,7 +4,7 @@ use std::{
     fs::File,
     io,
     path::{Path, PathBuf},
-    time::{SystemTime, UNIX_EPOCH},
+    time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
 use model::volume::{DataTask, VolumeFacts, former_of};
@@ -14,6 +14,10 @@ use crate::{
     engine::{Engine, exchange, is_mounted},
     ours::Ours,
 };
+
+/// So often, and at this pace, a removal looks whether stopped containers are gone.
+const LOOKS: usize = 25;
+const LOOK: Duration = Duration::from_millis(200);
 
 /// The volume that gets what has been in another one until now.
 pub fn aside(volume: &str) -> String {
@@ -48,7 +52,16 @@ pub async fn manage(engine: &Engine, ours: Ours, name: &str, task: &DataTask) ->
             engine.volume_facts(name).await?.ok_or_else(missing)
         }
         DataTask::Remove { with_data } => {
-            let known = known.ok_or_else(missing)?;
+            let mut known = known.ok_or_else(missing)?;
+            // A service is gone when its containers have stopped, and they are removed after that.
+            for _ in 0..LOOKS {
+                let are_ours = known.containers.iter().all(|container| container.starts_with("orch-"));
+                if known.containers.is_empty() || !are_ours || is_unused(engine, name).await.is_err() {
+                    break;
+                }
+                tokio::time::sleep(LOOK).await;
+                known = engine.volume_facts(name).await?.ok_or_else(missing)?;
+            }
             if !known.containers.is_empty() {
                 let containers = known.containers.join(", ");
                 return Err(format!(
