@@ -130,6 +130,7 @@ fn assignment(task: u64) -> Assignment {
         restart: RestartPolicy::default(),
         is_replica: false,
         is_restored: false,
+        previous_image: None,
         pin: None,
         ids: Vec::new(),
         registry: DefaultRegistry::default(),

@@ -1,8 +1,8 @@
 //! Images that no service needs any more: removed when the engine's disk is nearly full, as kubelet does.
 //!
 //! Only what this node fetched for services is ever removed. What a container has stays, also a
-//! stopped one's, and so do the last two of each repository: the present release, and the one that a
-//! rollback goes to.
+//! stopped one's, and so do the image that its service's rollback goes to and the last two of each
+//! repository.
 
 use std::{
     cmp::Reverse,
@@ -13,8 +13,10 @@ use std::{
     time::{SystemTime, UNIX_EPOCH},
 };
 
+use agent_core::labels::{PREVIOUS_IMAGE, SERVICE_NAME};
 use bollard::{
     errors::Error as DockerError,
+    models::ContainerSummary,
     query_parameters::{ListContainersOptionsBuilder, RemoveImageOptions},
 };
 
@@ -130,10 +132,10 @@ impl Engine {
         let client = self.client().await?;
         let all = ListContainersOptionsBuilder::new().all(true).build();
         let containers = client.list_containers(Some(all)).await?;
+        let mut in_use = for_rollbacks(&containers);
         let ids: BTreeSet<String> =
             containers.into_iter().filter_map(|container| container.image_id).collect();
         let known: Vec<String> = images.wanted().keys().cloned().collect();
-        let mut in_use = BTreeSet::new();
         for image in known {
             match client.inspect_image(&image).await {
                 Ok(found) if found.id.as_ref().is_some_and(|id| ids.contains(id)) => {
@@ -163,6 +165,16 @@ impl Engine {
         }
         Ok(removed)
     }
+}
+
+/// The images that the services' rollbacks go to, as the newest container of each says.
+fn for_rollbacks(containers: &[ContainerSummary]) -> BTreeSet<String> {
+    let mut oldest_first: Vec<&ContainerSummary> = containers.iter().collect();
+    oldest_first.sort_by_key(|container| container.created);
+    let labels = oldest_first.into_iter().filter_map(|container| container.labels.as_ref());
+    let of_service: BTreeMap<&String, &String> =
+        labels.filter_map(|labels| labels.get(SERVICE_NAME).zip(labels.get(PREVIOUS_IMAGE))).collect();
+    of_service.into_values().cloned().collect()
 }
 
 fn unneeded(wanted: &BTreeMap<String, u64>, in_use: &BTreeSet<String>) -> Vec<String> {

@@ -78,6 +78,7 @@ fn request(task: u64, spec: ContainerSpec) -> ContainerRequest {
         restart: RestartPolicy::default(),
         is_replica: false,
         is_restored: false,
+        previous_image: None,
         pin: None,
         ids: Vec::new(),
         devices: Vec::new(),

@@ -22,6 +22,8 @@ pub const SLOT: &str = "orch.slot";
 pub const TASK: &str = "orch.task";
 /// The label with the files in the container whose lines are kept, one a line.
 pub const LOG_FILES: &str = "orch.log-files";
+/// The label with the image that a rollback goes to, which stays on the node.
+pub const PREVIOUS_IMAGE: &str = "orch.previous-image";
 const ATTEMPT: &str = "orch.attempt";
 const TEMPLATE: &str = "orch.template";
 const SPEC: &str = "orch.spec";
@@ -86,6 +88,7 @@ impl Labels {
         if !assignment.container.log_files.is_empty() {
             labels.insert(LOG_FILES.to_owned(), assignment.container.log_files.join("\n"));
         }
+        labels.extend(assignment.previous_image.clone().map(|image| (PREVIOUS_IMAGE.to_owned(), image)));
         labels
     }
 }

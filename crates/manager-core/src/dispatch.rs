@@ -2,6 +2,7 @@
 //! was sent.
 
 use std::{
+    borrow::Cow,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
@@ -11,7 +12,7 @@ use model::{
     container::{ContainerSpec, Mount, MountSource},
     hook::Hook,
     id::{NodeId, ServiceId, TaskId},
-    service::{ImagePin, Rollout, RolloutState, Slot},
+    service::{ImagePin, Rollout, RolloutState, Service, Slot},
     session::{Assignment, AssignmentSet, LEASES_SINCE, ManagerMessage, set_hash},
     task::Task,
     time::ClusterTime,
@@ -70,11 +71,21 @@ pub(crate) struct Shared {
     spec: Arc<ContainerSpec>,
     /// Encoded, in bytes.
     size: usize,
+    /// See [`Assignment::previous_image`].
+    previous_image: Option<String>,
 }
 
 impl Shared {
-    fn new(spec: ContainerSpec) -> Self {
-        Self { size: proto::codec::encode(&spec).len(), spec: Arc::new(spec) }
+    fn new(store: &Store, service: &Service, spec: ContainerSpec) -> Self {
+        let previous = service.previous.as_ref().map(|spec| (service.previous_template(), spec));
+        let previous = previous.or_else(|| service.earlier().map(|it| (Some(it.number), &it.spec)));
+        let previous_image = previous.and_then(|(number, spec)| match service.pins.get(&number?) {
+            Some(ImagePin::Digest(image)) => Some(image.clone()),
+            // Nodes remove only what they have pulled.
+            Some(ImagePin::LocalId(_)) => None,
+            None => store.default_registry().complete(&spec.template.container.image).map(Cow::into_owned),
+        });
+        Self { size: proto::codec::encode(&spec).len(), spec: Arc::new(spec), previous_image }
     }
 }
 
@@ -206,7 +217,8 @@ impl Manager {
         let template = service.template_of(task.template)?;
         let containers = &mut self.lead.as_mut()?.containers;
         let shared = containers.entry((task.service, task.template));
-        let shared = shared.or_insert_with(|| Shared::new(template.container.clone()));
+        let shared = shared.or_insert_with(|| Shared::new(&self.store, service, template.container.clone()));
+        let previous_image = shared.previous_image.clone();
         let hook = service.hook_of(task.template).filter(|_| task.slot == Slot::HOOK);
         let (container, restart) = match hook {
             Some(hook) => (Arc::new(hook.container(&template.container)), hook.restart()),
@@ -240,6 +252,7 @@ impl Manager {
             is_replica,
             is_restored: is_replica && restored.is_some_and(is_restored),
             pin,
+            previous_image,
             ids: Vec::new(),
             registry: self.store.default_registry(),
             devices: task.devices.clone(),

@@ -18,7 +18,8 @@ pub(crate) fn size_beside_container(assignment: &Assignment) -> usize {
     };
     let registry = assignment.registry.host().map_or(0, str::len);
     let ids: usize = assignment.ids.iter().chain(&assignment.devices).map(|id| id.len() + 2).sum();
-    FIXED + assignment.service_name.len() + assignment.node_name.len() + pin + registry + ids
+    let previous = assignment.previous_image.as_ref().map_or(0, String::len);
+    FIXED + assignment.service_name.len() + assignment.node_name.len() + pin + previous + registry + ids
 }
 
 /// Splits a set into parts of at most `limit` bytes each. A single assignment that is larger is a part of its own.
@@ -97,6 +98,7 @@ mod tests {
             restart: RestartPolicy::default(),
             is_replica: false,
             is_restored: false,
+            previous_image: None,
             pin: Some(ImagePin::Digest("d".repeat(200))),
             ids: vec!["i".repeat(71); MAX_IDS],
             registry: DefaultRegistry::default(),

@@ -79,6 +79,10 @@ pub struct Assignment {
     pub is_restored: bool,
     /// What the image's tag means.
     pub pin: Option<ImagePin>,
+    /// The image of the release that a rollback goes to, as it is pulled: the node does not remove
+    /// it to make room.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub previous_image: Option<String>,
     /// Under which ids other nodes run the image, if no registry has it: engines with another image
     /// store have another one.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -654,6 +658,7 @@ mod tests {
             restart: RestartPolicy::default(),
             is_replica: false,
             is_restored: false,
+            previous_image: None,
             pin: None,
             ids: Vec::new(),
             registry: DefaultRegistry::default(),

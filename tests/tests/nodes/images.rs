@@ -516,6 +516,11 @@ fn nearly_full_disk_loses_old_releases_and_nothing_else() {
     let ours = images.lines().filter(|line| line.contains("mx/app")).count();
     assert_eq!(ours, 3, "the first release made room for the fourth: {images}");
     assert!(node.engine().docker(&["image", "inspect", MIMIC_2]).is_ok(), "{images}");
+    // Releases that fail, each with a pull, leave the last good one there.
+    for release in &releases[..3] {
+        let stuck = ["--env-add", "MIMIC_FAIL_INIT=1", "--update-order", "stop-first", "--image", release];
+        assert_eq!(place.say(&[&["service", "update", "app"][..], &stuck].concat()).code, 3);
+    }
     place.registry.stop().expect("stopped");
     place.ok(&["service", "rollback", "app"]);
 }

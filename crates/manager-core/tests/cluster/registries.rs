@@ -283,15 +283,19 @@ fn bound_of_pulls_waits_until_all_managers_know_it() {
     assert!(refusal.to_string().contains("a bound of pulls must wait"), "{refusal}");
 }
 
+fn set_default(world: &mut World, host: &str) {
+    let mut settings = world.store(ONE).cluster().expect("a cluster").settings.clone();
+    settings.default_registry = model::registry::DefaultRegistry::Host(host.into());
+    world.admin(Request::SetSettings(settings));
+}
+
 #[test]
 fn node_gets_the_login_of_the_default_registry_for_a_name_that_tells_none() {
     let mut world = World::new(47);
     let node = world.join_node();
     world.registry = Some(knows_everything);
     declare(&mut world, true).expect("declared");
-    let mut settings = world.store(ONE).cluster().expect("a cluster").settings.clone();
-    settings.default_registry = model::registry::DefaultRegistry::Host("reg.example".into());
-    world.admin(Request::SetSettings(settings));
+    set_default(&mut world, "reg.example");
     world.admin(Request::CreateService(service("lab/web:1").into()));
     world.until("it runs", runs);
     let tasks: Vec<TaskId> = world.agents[&node].held.keys().copied().collect();
@@ -301,4 +305,21 @@ fn node_gets_the_login_of_the_default_registry_for_a_name_that_tells_none() {
     }
     let logins: Vec<bool> = world.agents[&node].logins.iter().map(Option::is_some).collect();
     assert_eq!(logins, [true, false]);
+}
+
+#[test]
+fn node_is_told_which_image_a_rollback_needs() {
+    let mut world = with_service(knows_everything);
+    world.until("it runs", runs);
+    let [ImagePin::Digest(by_tag)] = &pins(&world)[..] else { panic!("one digest") };
+    let by_digest = format!("reg.example/other@{}", of_ones());
+    for (number, image, previous) in [(2, &*by_digest, by_tag), (3, IMAGE, &by_digest)] {
+        let expected = world.store(ONE).resolve_service("web").expect("there").generation;
+        world.admin(Request::UpdateService { service: "web".into(), expected, spec: service(image).into() });
+        world.until("a replica of the release knows it", |world| {
+            let mut held = world.agents.values().flat_map(|agent| agent.held.values());
+            held.any(|it| it.template.0 == number && it.previous_image.as_ref() == Some(previous))
+        });
+        world.until("it is done", |world| world.store(ONE).services().all(|it| it.is_rolled_out()));
+    }
 }
