@@ -114,13 +114,14 @@ async fn change(
     }
     let drains = change.availability == Some(Availability::Drain);
     let (_, index) = client.change(Request::UpdateNode { node: id.to_string(), change }).await?;
-    if drains && state == NodeState::Down {
-        output::note(format!("{} is down: what still runs there stops when it is back", facts.hostname));
-    } else if drains && !flags.detach {
+    if drains && state != NodeState::Down && !flags.detach {
         wait_until_empty(session, client, id, index, flags).await?;
     }
     let view = get_node(client, id.to_string()).await?;
     let host = &facts.hostname;
+    if drains && view.node.state == NodeState::Down {
+        output::note(format!("{host} is down: what still runs there stops when it is back"));
+    }
     if drains {
         for volume in used_volumes(client, &view).await? {
             output::note(format!(
@@ -143,7 +144,8 @@ async fn wait_until_empty(
     flags: &WaitFlags,
 ) -> Result<(), Failure> {
     let mut progress = Progress::new(flags.quiet || session.global.json);
-    let waited = wait::bounded(client, "the drain", wait::drained(client, node, index, &mut progress)).await;
+    let waited =
+        wait::bounded(client, "the drain", wait::drained(client, node, (index, true), &mut progress)).await;
     progress.finish();
     waited
 }

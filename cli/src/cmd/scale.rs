@@ -5,7 +5,7 @@ use model::{
     id::ServiceId,
     node::NodeState,
     request::{Reference, Request, ServiceView},
-    service::{Mode, RolloutState},
+    service::{Mode, RolloutState, Slot},
 };
 
 use super::Session;
@@ -81,6 +81,10 @@ pub async fn finish(
     };
     for name in views.iter().filter(runs_nowhere).map(|view| &view.service.spec.name) {
         output::warn(format!("{name} runs on no node: orchctl why {name}"));
+    }
+    for view in &views {
+        let is_surplus = |slot| matches!(slot, Slot::Replica(number) if view.service.rank(number).is_none());
+        wait::warn_of_replicas_out_of_reach(view, |task| task.slot != Slot::HOOK && is_surplus(task.slot));
     }
     if session.global.json {
         json::print(&serde_json::json!({

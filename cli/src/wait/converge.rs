@@ -2,7 +2,8 @@
 //!
 //! Converged means: each wanted slot has a healthy task on the current template, no rollout is under way, and no other
 //! task may still have a container. Tasks on a node that is down are not waited for, because nobody can say when it
-//! returns; the cluster ends them when it does.
+//! returns; the cluster ends them when it does. But a replicated service needs one replica that can be
+//! heard.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -137,10 +138,19 @@ pub fn judge(view: &ServiceView, expected: &Expected, nodes: &Nodes) -> Judgemen
         ours.filter(|_| expected.release).map(|rollout| release_line(service, rollout)).into_iter().collect();
     let mut main_tasks = BTreeSet::new();
     let mut slots = Vec::new();
-    for slot in wanted_slots(view, expected) {
-        let task = slot.and_then(|slot| main_task(view, slot));
+    let wanted = wanted_slots(view, expected);
+    let mains: Vec<Option<&Task>> = wanted.iter().map(|slot| main_task(view, (*slot)?)).collect();
+    let is_lost = |task: &Task| task.is_active() && is_away(task, nodes);
+    // Of a release, the managers say what it means that they cannot reach the nodes.
+    let serves_nowhere = ours.is_none()
+        && mains.iter().all(|task| task.is_some_and(|task| is_lost(task) && is_current(task, service)));
+    for (slot, task) in wanted.into_iter().zip(mains) {
         main_tasks.extend(task.map(|task| task.id));
-        let standing = task.map_or(Standing::Working, |task| standing(task, service, old));
+        let standing = match task {
+            Some(task) if service.spec.mode == Mode::Global && is_lost(task) => Standing::Done,
+            Some(task) if !serves_nowhere => standing(task, service, old),
+            _ => Standing::Working,
+        };
         slots.push(standing);
         let mut line = slot_line(service, slot, task, standing, nodes);
         let behind = task.filter(|task| !is_current(task, service) && !service.overrides_freezes());
@@ -394,6 +404,9 @@ fn task_text(task: &Task, nodes: &Nodes) -> String {
     let mut text = rows::state(&task.observed, task.desired);
     if let Some(node) = task.node {
         text.push_str(&format!(" on {}", node_name(node, nodes)));
+        if task.may_have_container() && is_away(task, nodes) {
+            text.push_str(", which does not answer");
+        }
     }
     let why = rows::why(&task.observed, task.pending.as_deref().filter(|_| task.node.is_none()));
     if !why.is_empty() {

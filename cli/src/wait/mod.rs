@@ -21,6 +21,7 @@ use model::{
     node::{Availability, NodeState},
     request::{ErrorCode, NodeView, Request, ServiceRow, ServiceView, TaskFilter, TaskRow},
     service::Mode,
+    task::Task,
 };
 
 use crate::{
@@ -34,6 +35,8 @@ use crate::{
 
 /// How long a change is waited for without `--timeout`: as long as a new replica may take by default.
 const DEFAULT_WAIT: Duration = Duration::from_secs(600);
+/// A node that has been down for so long is not just starting its agent anew.
+const STAYS_DOWN: Duration = Duration::from_secs(10);
 /// The exit code after SIGKILL.
 const KILLED: i64 = 137;
 /// Reasons of pending tasks change without an event; the picture follows them at this pace.
@@ -217,20 +220,37 @@ pub async fn begin_removal(client: &Client, views: &[ServiceView]) -> Result<u64
     let mut index = 0;
     for view in views {
         index = client.change(Request::RemoveService(view.service.id.to_string())).await?.1;
-        warn_of_replicas_out_of_reach(view);
+        warn_of_replicas_out_of_reach(view, |_| true);
     }
     Ok(index)
 }
 
-/// A removal neither stops them nor waits for them.
-fn warn_of_replicas_out_of_reach(view: &ServiceView) {
+/// Warns of the tasks that are to go, as `goes` says, and whose node is down: nobody stops them or
+/// waits for them.
+pub fn warn_of_replicas_out_of_reach(view: &ServiceView, goes: impl Fn(&Task) -> bool) {
     for node in view.nodes.iter().filter(|node| node.state == NodeState::Down) {
-        for task in view.tasks.iter().filter(|task| task.node == Some(node.id) && task.may_have_container()) {
+        let there = view.tasks.iter().filter(|task| task.node == Some(node.id) && task.may_have_container());
+        for task in there.filter(|task| goes(task)) {
             let (name, node) = (output::event::task_name(&view.service.spec.name, task.slot), &node.name);
             output::warn(format!(
                 "{name} may still run on node {node}, which is down; it stops when {node} is back"
             ));
         }
+    }
+}
+
+/// The same of nodes that went down while services were removed; `views` are of before that.
+pub async fn warn_of_nodes_lost_since(client: &Client, views: &[ServiceView]) {
+    if views.iter().all(|view| view.nodes.is_empty()) {
+        return;
+    }
+    // Only a warning: the removal is done, whatever becomes of this question.
+    let now = nodes(client).await.unwrap_or_default();
+    for mut view in views.iter().cloned() {
+        let is_down = |id| now.get(&id).is_some_and(|(_, is_down)| *is_down);
+        view.nodes.retain(|node| node.state != NodeState::Down && is_down(node.id));
+        view.nodes.iter_mut().for_each(|node| node.state = NodeState::Down);
+        warn_of_replicas_out_of_reach(&view, |_| true);
     }
 }
 
@@ -274,14 +294,14 @@ pub async fn removal(
 }
 
 /// Waits until a node holds no container of the cluster's any more, and warns of replicas that were
-/// killed there or do not run elsewhere.
+/// killed there or do not run elsewhere. `or_down`: it also ends when the node stays down.
 ///
 /// # Errors
 /// Those of the calls; somebody has ended the drain.
 pub async fn drained(
     client: &Client,
     node: NodeId,
-    index: u64,
+    (index, or_down): (u64, bool),
     progress: &mut Progress,
 ) -> Result<(), Failure> {
     let of_node = |event: &Event| match &event.kind {
@@ -290,7 +310,7 @@ pub async fn drained(
         _ => false,
     };
     let services = service_names(client).await?;
-    let mut left = BTreeSet::new();
+    let (mut left, mut heard) = (BTreeSet::new(), Instant::now());
     until(client, index, of_node, async || {
         let (view, index) = client.ask_at::<NodeView>(Request::GetNode(node.to_string())).await?;
         if view.node.spec.availability != Availability::Drain {
@@ -299,7 +319,14 @@ pub async fn drained(
         }
         let tasks: Vec<_> = view.tasks.iter().filter(|task| task.may_have_container()).collect();
         left.extend(tasks.iter().map(|task| task.id));
-        let waits = if view.node.facts.engine_ok { "" } else { "; the engine of its node does not answer" };
+        let waits = match (view.node.state, view.node.facts.engine_ok) {
+            (NodeState::Down, _) => "; its node is down",
+            (_, false) => "; the engine of its node does not answer",
+            (_, true) => "",
+        };
+        if view.node.state != NodeState::Down {
+            heard = Instant::now();
+        }
         let lines: Vec<Line> = tasks
             .iter()
             .map(|task| Line {
@@ -312,7 +339,7 @@ pub async fn drained(
             })
             .collect();
         progress.show(&lines);
-        Ok((tasks.is_empty().then_some(()), index))
+        Ok(((tasks.is_empty() || (or_down && heard.elapsed() > STAYS_DOWN)).then_some(()), index))
     })
     .await?;
     progress.finish();

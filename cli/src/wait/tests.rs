@@ -127,7 +127,7 @@ fn a_missing_an_old_and_an_unhealthy_task_are_waited_for() {
 
 #[test]
 fn a_task_that_is_being_stopped_is_waited_for_unless_its_node_is_down() {
-    let tasks = vec![running(2, 1), stopping(1, 1)];
+    let tasks = vec![Task { node: Some(NodeId(2)), ..running(2, 1) }, stopping(1, 1)];
     assert_eq!(verdict(service(1), tasks.clone()), Verdict::Working);
     let view = ServiceView { service: service(1), tasks, nodes: Vec::new(), wanted: None };
     let judgement = judge(&view, &Expected::default(), &nodes(NodeState::Down));
@@ -353,4 +353,21 @@ fn nobody_waits_for_a_writer_that_is_held_since_a_restore() {
     let mut held = task(1, 1, 2, TaskState::Preparing);
     held.observed.message = format!("{}: volume rows may have moved", model::task::REPLACED_BEFORE_RESTORE);
     assert!(matches!(verdict(service(1), vec![held]), Verdict::Held(why) if why.contains("may have moved")));
+}
+
+#[test]
+fn what_a_node_said_before_it_went_down_decides_nothing() {
+    let when_down = |service, tasks| {
+        let view = ServiceView { service, tasks, nodes: Vec::new(), wanted: None };
+        judge(&view, &Expected::default(), &nodes(NodeState::Down))
+    };
+    let alone = when_down(service(1), vec![running(1, 1)]);
+    assert_eq!(alone.verdict, Verdict::Working);
+    assert!(alone.lines[0].text.contains("h1, which does not answer"), "{:?}", alone.lines);
+    let elsewhere = Task { node: Some(NodeId(2)), ..running(2, 2) };
+    assert_eq!(when_down(service(2), vec![running(1, 1), elsewhere]).verdict, Verdict::Converged);
+    let mut global = service(0);
+    Arc::make_mut(&mut global.spec).mode = Mode::Global;
+    let never_began = Task { slot: Slot::Node(NodeId(1)), ..task(1, 1, 2, TaskState::Assigned) };
+    assert_eq!(when_down(global, vec![never_began]).verdict, Verdict::Converged);
 }

@@ -227,7 +227,7 @@ impl Maintenance<'_> {
         if let Some((node, index)) = drained {
             self.board.say(name, "waiting until it is empty");
             let mut silent = Progress::new(true);
-            let emptied = wait::drained(self.client, node, index, &mut silent);
+            let emptied = wait::drained(self.client, node, (index, false), &mut silent);
             wait::bounded_by(self.client, Some(self.flags.patience), "the drain", emptied).await?;
         }
         if let Some(command) = &self.flags.run {

@@ -109,6 +109,7 @@ async fn drain(client: &Client, flags: &NodeUninstall, id: &str) -> Result<bool,
         Err(failure) => return Err(failure),
     };
     let node = id.parse().map_err(|_| Failure::error(format!("\"{id}\" is no node's id")))?;
-    wait::bounded(client, "the drain", wait::drained(client, node, index, &mut Progress::new(true))).await?;
+    wait::bounded(client, "the drain", wait::drained(client, node, (index, false), &mut Progress::new(true)))
+        .await?;
     Ok(true)
 }

@@ -102,12 +102,14 @@ pub async fn end(session: &Session, client: &Client, kind: &Kind, name: &str) ->
     if kind.end(client, name).await?
         && let Some((view, index)) = id
     {
+        wait::warn_of_replicas_out_of_reach(&view, |_| true);
         let mut progress = Progress::new(session.global.json);
         let ids = [view.service.id];
         let waited =
             wait::bounded(client, "the removal", wait::removal(client, &ids, index, &mut progress)).await;
         progress.finish();
         waited?;
+        wait::warn_of_nodes_lost_since(client, &[view]).await;
     }
     Ok(())
 }

@@ -195,7 +195,7 @@ pub async fn remove(session: &Session, services: &[String], flags: &WaitFlags) -
         views.push(wait::view(&client, service.clone()).await?.0);
     }
     let index = wait::begin_removal(&client, &views).await?;
-    let seen: Vec<_> = views.into_iter().map(|view| view.service).collect();
+    let seen: Vec<_> = views.iter().map(|view| &view.service).collect();
     // Only a warning: the removal is done, whatever becomes of this question.
     let rows: Vec<model::request::ServiceRow> = client.ask(Request::ListServices).await.unwrap_or_default();
     for other in rows.iter().map(|row| &row.service).filter(|other| !other.removing && other.job.is_none()) {
@@ -211,6 +211,7 @@ pub async fn remove(session: &Session, services: &[String], flags: &WaitFlags) -
         let waited = wait::bounded(&client, what, wait::removal(&client, &ids, index, &mut progress)).await;
         progress.finish();
         waited?;
+        wait::warn_of_nodes_lost_since(&client, &views).await;
     }
     if session.global.json {
         let names: Vec<&str> = seen.iter().map(|service| service.spec.name.as_str()).collect();

@@ -632,7 +632,9 @@ pub(super) async fn remove_services(client: &Client, names: &[String]) -> Result
     let ids: Vec<ServiceId> = views.iter().map(|view| view.service.id).collect();
     let mut progress = Progress::new(true);
     let waiting = wait::removal(client, &ids, index, &mut progress);
-    wait::bounded(client, "the removal", waiting).await
+    wait::bounded(client, "the removal", waiting).await?;
+    wait::warn_of_nodes_lost_since(client, &views).await;
+    Ok(())
 }
 
 #[cfg(test)]
