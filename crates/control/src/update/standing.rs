@@ -35,7 +35,7 @@ pub(super) struct Standing<'a> {
     pub(super) stays: Option<&'a Task>,
     /// The task to be replaced.
     pub(super) goes: Option<&'a Task>,
-    /// On a server there is one, or a successor that is not healthy yet.
+    /// On a server there is one, or a successor that has not been healthy for its monitor time.
     pub(super) is_untried_on_server: bool,
     /// The slot is kept by an ended task of an older template.
     pub(super) ended_outdated: bool,
@@ -99,7 +99,10 @@ impl<'a> Standing<'a> {
         });
         let leaving = surplus.iter().any(|task| task.node.is_some());
         let is_new = |task: &&Task| {
-            !task.observed.is_healthy()
+            let watched_until = task.healthy_since.unwrap_or(task.since) + service.spec.watched();
+            let is_cut_short = is_on_lost_node(pass.store, task)
+                && node_of(pass.store, task).is_some_and(|node| node.since < watched_until);
+            (!task.observed.is_healthy() || is_cut_short)
                 && service.rollout.as_ref().is_some_and(|it| task.created >= it.started)
         };
         let mut standing = Self {
