@@ -312,7 +312,11 @@ impl<'a> Standing<'a> {
         let active = self.goes.or(self.stays);
         self.is_lost = active.is_some_and(|task| is_on_lost_node(pass.store, task)) && !self.acted;
         let unreachable = match service.spec.mode {
-            Mode::Global => !takes_new(pass, service, self),
+            // Without its engine the old task could not be stopped, and would hold all others up.
+            Mode::Global => {
+                let node = self.goes.filter(|_| self.stays.is_none()).and_then(|it| node_of(pass.store, it));
+                !takes_new(pass, service, self) || node.is_some_and(|node| !node.facts.engine_ok)
+            }
             Mode::Replicated(_) => self.is_lost && (self.goes.is_none() || self.stays.is_none()),
         };
         let given_up = match is_under_way(service) {
