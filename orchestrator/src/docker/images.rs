@@ -13,7 +13,7 @@ use manager_core::{RegistryQuestion, RegistryRequest, RegistryResponse};
 use model::{
     access::{Verb, Verdict},
     cluster::ObjectKind,
-    registry::{HUB, ImageName, Login, RegistrySpec, Secret},
+    registry::{HUB, ImageName, Login, RegistrySpec, Secret, tells_registry},
     request::{ApiError, ClusterStatus, RegistryView, Request},
 };
 use serde_json::{Value, json};
@@ -52,7 +52,8 @@ pub async fn inspect(caller: Caller, Path(path): Path<String>, headers: HeaderMa
     let declared = declared(&caller, name.host).await?;
     let registry = RegistrySpec {
         host: name.host.to_owned(),
-        login: login(&headers),
+        // For a name that tells no registry, clients send their login to Docker Hub.
+        login: login(&headers).filter(|_| tells_registry(image) || name.host == HUB),
         authority: declared.as_ref().and_then(|registry| registry.authority.clone()),
         plain_http: declared.is_some_and(|registry| registry.plain_http),
         ..RegistrySpec::default()
