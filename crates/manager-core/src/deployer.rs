@@ -14,7 +14,7 @@ use model::{
     hook::Hook,
     id::DeployTokenId,
     identity::Identity,
-    registry::ImageName,
+    registry::{HUB, ImageName, tells_registry},
     release::Release,
     request::{ApiError, ErrorCode, Request, ServiceView},
     service::{
@@ -153,6 +153,14 @@ impl Manager {
                 self.may(token, DeployVerb::Deploy, service)?;
                 if let Err(why) = token.spec.admits(image) {
                     return refuse(why);
+                }
+                // Both count as Docker Hub's, but only one of them is pulled from there.
+                let is_elsewhere = self.store.default_registry().host() != Some(HUB);
+                if is_elsewhere && tells_registry(image) != tells_registry(&token.spec.image) {
+                    let own = &token.spec.image;
+                    return refuse(format!(
+                        "it is for images of {own} only, and {image} is another registry's"
+                    ));
                 }
                 self.obeys(token, note)
             }

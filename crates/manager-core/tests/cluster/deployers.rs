@@ -498,3 +498,20 @@ fn token_that_a_pipeline_uses_is_told_before_it_ends() {
     assert!(told(&world, 28 * day).expect("told").starts_with("it ends within 48 h"));
     assert!(told(&world, 31 * day).expect("told").starts_with("it has ended"));
 }
+
+#[test]
+fn token_for_a_name_without_a_registry_deploys_no_image_of_docker_hub() {
+    let mut world = World::new(71);
+    let mut settings = world.store(ONE).cluster().expect("a cluster").settings.clone();
+    settings.default_registry = model::registry::DefaultRegistry::Host("reg.example".into());
+    world.admin(Request::SetSettings(settings));
+    world.admin(Request::CreateService(service("web", "mx/web:1").into()));
+    let spec = DeployTokenSpec { image: "mx/web".into(), ..grant(&DeployVerb::ALL) };
+    let bearer = token_of(&mut world, spec, TTL);
+    let mut brings = |repository: &str| {
+        let image = format!("{repository}@sha256:{}", "a".repeat(64));
+        world.insist(bearer.clone(), deploy("web", &image, ReleaseNote::default())).map_err(|it| it.message)
+    };
+    assert!(brings("docker.io/mx/web").expect_err("another owner's").contains("another registry's"));
+    brings("mx/web").expect("its own");
+}
