@@ -105,7 +105,7 @@ impl Lead {
                     of != id || service.is_some_and(|service| service.template_of(*template).is_some())
                 });
             }
-            Change::Cluster => self.registries.declared_anew(),
+            Change::Cluster => self.registries.declared_anew(&store.default_registry()),
             Change::Member(_) | Change::Token(_) | Change::Network(_) | Change::Cron(_) | Change::Items => {}
         }
     }

@@ -16,7 +16,7 @@ use std::{borrow::Cow, collections::BTreeMap, fmt, time::Duration};
 use model::{
     cluster::{Object, ObjectKind},
     container::PullPolicy,
-    registry::{ImageName, RegistrySpec, tells_registry},
+    registry::{DefaultRegistry, ImageName, RegistrySpec, tells_registry},
     request::{ApiError, ErrorCode, RegistrySaid, Request, Response},
     service::{ImagePin, ServiceSpec},
     signature::FoundSignature,
@@ -24,7 +24,13 @@ use model::{
     validate::Problem,
 };
 
-use crate::{Action, Manager, audit::Asked, pins::is_exact, query::Ask, signatures::Finding};
+use crate::{
+    Action, Manager,
+    audit::Asked,
+    pins::{is_exact, sound},
+    query::Ask,
+    signatures::Finding,
+};
 
 /// Questions under way at once; what comes beyond goes on unasked.
 const MAX_OPEN: usize = 64;
@@ -144,9 +150,11 @@ impl Registries {
         self.open.values().map(|open| open.until).min()
     }
 
-    /// The declarations changed: what was not known may be now.
-    pub(crate) fn declared_anew(&mut self) {
+    /// The declarations changed: what was not known may be now, and a name that tells no registry
+    /// may mean another one's image.
+    pub(crate) fn declared_anew(&mut self, default: &DefaultRegistry) {
         self.doubted.clear();
+        self.fresh.retain(|image, (pin, _)| sound(image, pin.clone(), default).is_ok());
     }
 
     /// What a registry said of an image just now.
@@ -307,6 +315,8 @@ impl Manager {
         match (&image, &answer) {
             (Some(image), Ok(Some(pin))) => {
                 lead.registries.fresh.insert(image.clone(), (pin.clone(), now + FRESH));
+                // That a node did not know it must not keep the next question from the registry.
+                lead.registries.doubted.remove(image);
             }
             (Some(image), Err(refusal)) => {
                 lead.registries.fresh.remove(image);

@@ -128,6 +128,21 @@ fn nodes_go_before_the_default_registry_and_what_they_lack_is_its() {
     settled(&mut world);
     let pin = ImagePin::Digest(format!("reg.example/app@{}", digest("1")));
     assert_eq!(release(&world), (2, Some(pin)));
+    // What the node did not know a moment ago is asked of the registry again.
+    world.registry = Some(twos);
+    update(&mut world, |spec| spec.template.force += 1);
+    settled(&mut world);
+    let pin = ImagePin::Digest(format!("reg.example/app@{}", digest("2")));
+    assert_eq!(release(&world), (3, Some(pin)));
+    // And what that has said is nothing to another default registry.
+    set_default(&mut world, DefaultRegistry::Host("other.example".into()));
+    agent(&mut world, node).reaches_registries = true;
+    let mut other = spec("other", 1);
+    other.template.container.image = "app:1".into();
+    world.admin(Request::CreateService(other.into()));
+    let pin = |world: &World| world.store(ONE).service_by_name("other")?.pins.values().next().cloned();
+    world.until("it is resolved", |world| pin(world).is_some());
+    assert!(matches!(pin(&world), Some(ImagePin::Digest(image)) if image.starts_with("other.example/")));
 }
 
 #[test]
