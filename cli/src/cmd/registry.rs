@@ -13,7 +13,7 @@ use crate::{
     args::{RegistryCommand, RegistrySet},
     client::Client,
     exit::{Code, Failure},
-    output::rows,
+    output::{self, rows},
 };
 
 /// More than any password or token has.
@@ -69,10 +69,20 @@ pub async fn run(session: &Session, command: RegistryCommand) -> Result<Code, Fa
             session.print(&host, || host.unwrap_or("none").to_owned());
         }
         RegistryCommand::Rm { hosts } => {
+            let before = views(&client).await?;
             remove(session, &client, &hosts, |host| {
                 Request::delete(ObjectKind::Registry, canonical_host(&host))
             })
             .await?;
+            let is_gone = |view: &&RegistryView| hosts.iter().any(|host| canonical_host(host) == view.host);
+            for view in
+                before.iter().filter(is_gone).filter(|it| it.login.is_some() && !it.services.is_empty())
+            {
+                let (host, services) = (&view.host, view.services.join(", "));
+                output::warn(format!(
+                    "nodes get no login to {host} any more, which has the images of {services}"
+                ));
+            }
         }
     }
     Ok(Code::DONE)

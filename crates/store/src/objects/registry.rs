@@ -9,6 +9,7 @@ use model::{
     command::Rejection,
     registry::{ImageName, MAX_REGISTRIES, Registry, RegistrySpec},
     request::{RegistryView, Response},
+    service::ImagePin,
 };
 
 use super::{Access, Rules};
@@ -46,7 +47,10 @@ impl Rules for RegistrySpec {
         let default = store.default_registry();
         let services = |host: &str| {
             let theirs = store.services().filter(|service| {
-                let image = default.complete(&service.spec.template.container.image);
+                let image = match service.pins.get(&service.template) {
+                    Some(ImagePin::Digest(image)) => Some(image.into()),
+                    _ => default.complete(&service.spec.template.container.image),
+                };
                 image
                     .as_deref()
                     .and_then(ImageName::parse)
