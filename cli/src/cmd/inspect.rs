@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use model::{
     id::ServiceId,
-    node::Node,
+    node::{Node, NodeState},
     request::{NodeView, ServiceView},
     service::{ImagePin, Mode},
     task::Task,
@@ -78,7 +78,7 @@ pub fn service(view: &ServiceView, nodes: &Nodes, now: ClusterTime) -> String {
         "\n{}",
         tasks(&view.tasks, now, "NODE", |task| {
             let node = task.node.map_or("-".into(), |node| converge::node_name(node, nodes));
-            (event::task_name(&spec.name, task.slot), node)
+            (event::task_name(&spec.name, task.slot), node, converge::is_unheard(view, task))
         })
     ));
     lines.push(format!("\n{}", file::to_toml(spec).trim_end()));
@@ -124,7 +124,11 @@ pub fn node(view: &NodeView, services: &BTreeMap<ServiceId, String>, now: Cluste
         "\n{}",
         tasks(&view.tasks, now, "SERVICE", |task| {
             let service = services.get(&task.service).cloned().unwrap_or_else(|| task.service.to_string());
-            (event::task_name(&service, task.slot), service)
+            (
+                event::task_name(&service, task.slot),
+                service,
+                node.state == NodeState::Down || !facts.engine_ok,
+            )
         })
     ));
     lines.join("\n")
@@ -144,11 +148,12 @@ fn devices(view: &NodeView, services: &BTreeMap<ServiceId, String>) -> String {
 }
 
 /// The tasks; `describe` names one and says the other thing that it belongs to.
+/// `describe`: a task's name, its node or service, and whether its last report may be outdated.
 fn tasks(
     tasks: &[Task],
     now: ClusterTime,
     other: &str,
-    describe: impl Fn(&Task) -> (String, String),
+    describe: impl Fn(&Task) -> (String, String, bool),
 ) -> String {
     if tasks.is_empty() {
         return "no tasks".into();
@@ -156,12 +161,13 @@ fn tasks(
     let headings = ["ID", "TASK", other, "STATE", "SINCE", "RESTARTS", "TEMPLATE", "IMAGE ID", "NOTE"];
     let mut table = Table::new(headings);
     for task in tasks {
-        let (name, owner) = describe(task);
+        let (name, owner, is_unheard) = describe(task);
+        let was = if is_unheard && !task.observed.state.is_terminal() { "was " } else { "" };
         table.row([
             task.id.to_string(),
             name,
             owner,
-            rows::state(&task.observed, task.desired),
+            format!("{was}{}", rows::state(&task.observed, task.desired)),
             age::since(task.since, now),
             task.observed.restarts.to_string(),
             task.template.0.to_string(),

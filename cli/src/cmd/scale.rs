@@ -3,9 +3,9 @@
 use declaration::Problems;
 use model::{
     id::ServiceId,
-    node::NodeState,
     request::{Reference, Request, ServiceView},
     service::{Mode, RolloutState, Slot},
+    task::Task,
 };
 
 use super::Session;
@@ -17,7 +17,7 @@ use crate::{
     value,
     wait::{
         self, Target,
-        converge::{Expected, awaits_a_person, how_to_promote, is_current},
+        converge::{Expected, awaits_a_person, how_to_promote, is_current, is_unheard},
     },
 };
 
@@ -77,7 +77,8 @@ pub async fn finish(
     let views = waited?;
     let runs_nowhere = |view: &&ServiceView| {
         let spec = &view.service.spec;
-        spec.mode == Mode::Global && spec.job.is_none() && !view.tasks.iter().any(|task| task.is_active())
+        let runs = |task: &Task| task.is_active() && !is_unheard(view, task);
+        spec.mode == Mode::Global && spec.job.is_none() && !view.tasks.iter().any(runs)
     };
     for name in views.iter().filter(runs_nowhere).map(|view| &view.service.spec.name) {
         output::warn(format!("{name} runs on no node: orchctl why {name}"));
@@ -93,7 +94,10 @@ pub async fn finish(
         return Ok(Code::DONE);
     }
     for view in &views {
-        let done = view.service.rollout.as_ref().filter(|rollout| rollout.state == RolloutState::Done);
+        let done = view.service.rollout.as_ref().filter(|rollout| {
+            rollout.state == RolloutState::Done
+                || (rollout.state == RolloutState::RolledBack && rollout.message.contains(" skipped "))
+        });
         let is_behind = view.tasks.iter().any(|task| task.is_active() && !is_current(task, &view.service));
         if let Some(rollout) = done.filter(|rollout| is_behind && !rollout.message.is_empty()) {
             output::warn(format!("{}: {}", view.service.spec.name, rollout.message));
@@ -124,9 +128,8 @@ fn detached(session: &Session, targets: &[Target], index: u64, quiet: bool) -> C
 }
 
 fn healthy(view: &ServiceView) -> usize {
-    let down = || view.nodes.iter().filter(|node| node.state == NodeState::Down);
     let healthy = view.tasks.iter().filter(|task| task.is_active() && task.observed.is_healthy());
-    healthy.filter(|task| !down().any(|node| Some(node.id) == task.node)).count()
+    healthy.filter(|task| !is_unheard(view, task)).count()
 }
 
 fn sentence(view: &ServiceView) -> String {

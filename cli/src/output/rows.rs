@@ -277,7 +277,7 @@ fn task_state(row: &TaskRow) -> String {
 }
 
 fn is_hearsay(row: &TaskRow) -> bool {
-    row.node_down && !row.task.observed.state.is_terminal()
+    (row.node_down || row.engine_down) && !row.task.observed.state.is_terminal()
 }
 
 /// Why a task is in its state: the pending reason, the message, or the exit.
@@ -520,7 +520,8 @@ fn task_note(row: &TaskRow) -> String {
     let pending = row.task.pending.as_deref().filter(|_| row.task.node.is_none());
     let why = why(&row.task.observed, pending);
     if why.is_empty() && is_hearsay(row) {
-        return "its node is down".into();
+        return if row.node_down { "its node is down" } else { "the engine of its node does not answer" }
+            .into();
     }
     // Nothing else says which ports a node has chosen.
     let bound = row.task.observed.ports.iter().filter(|_| row.task.observed.state == TaskState::Running);

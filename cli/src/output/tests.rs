@@ -90,7 +90,14 @@ fn tasks_show_where_they_are_and_why_they_are_not_well() {
             faulted: None,
         };
         let node_down = node == "h3";
-        TaskRow { task, service: "ispyb".into(), node: node.into(), node_down, image: "ispyb:1.2".into() }
+        TaskRow {
+            task,
+            service: "ispyb".into(),
+            node: node.into(),
+            node_down,
+            engine_down: false,
+            image: "ispyb:1.2".into(),
+        }
     };
     let killed = Exit { code: 137, oom: true, message: String::new() };
     check(

@@ -3,7 +3,7 @@
 //! Converged means: each wanted slot has a healthy task on the current template, no rollout is under way, and no other
 //! task may still have a container. Tasks on a node that is down are not waited for, because nobody can say when it
 //! returns; the cluster ends them when it does. But a replicated service needs one replica that can be
-//! heard.
+//! heard, unless they are on workstations.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -13,7 +13,7 @@ use std::{
 use model::{
     container::{ContainerSpec, PullPolicy},
     id::{NodeId, TaskId},
-    node::NodeState,
+    node::{NodeClass, NodeState},
     registry::{ImageName, tells_registry},
     request::ServiceView,
     service::{
@@ -142,8 +142,12 @@ pub fn judge(view: &ServiceView, expected: &Expected, nodes: &Nodes) -> Judgemen
     let mains: Vec<Option<&Task>> = wanted.iter().map(|slot| main_task(view, (*slot)?)).collect();
     let is_lost = |task: &Task| task.is_active() && is_away(task, nodes);
     // Of a release, the managers say what it means that they cannot reach the nodes.
-    let serves_nowhere = ours.is_none()
-        && mains.iter().all(|task| task.is_some_and(|task| is_lost(task) && is_current(task, service)));
+    let is_missed = |task: &Task| {
+        let node = view.nodes.iter().find(|node| Some(node.id) == task.node);
+        let is_off = node.is_some_and(|node| node.class == NodeClass::Workstation) && is_lost(task);
+        task.is_active() && is_current(task, service) && is_unheard(view, task) && !is_off
+    };
+    let serves_nowhere = ours.is_none() && mains.iter().all(|task| task.is_some_and(is_missed));
     for (slot, task) in wanted.into_iter().zip(mains) {
         main_tasks.extend(task.map(|task| task.id));
         let standing = match task {
@@ -153,6 +157,9 @@ pub fn judge(view: &ServiceView, expected: &Expected, nodes: &Nodes) -> Judgemen
         };
         slots.push(standing);
         let mut line = slot_line(service, slot, task, standing, nodes);
+        if task.is_some_and(|task| is_unheard(view, task) && !is_lost(task)) {
+            line.text.push_str("; the engine of its node does not answer");
+        }
         let behind = task.filter(|task| !is_current(task, service) && !service.overrides_freezes());
         if behind.is_some_and(|task| view.nodes.iter().any(|node| node.frozen && task.node == Some(node.id)))
         {
@@ -367,15 +374,17 @@ pub fn is_current(task: &Task, service: &Service) -> bool {
     theirs == newest || (same_contents() && same_image())
 }
 
+/// Whether what a task has reported last says nothing: its node is down, or without its engine.
+pub fn is_unheard(view: &ServiceView, task: &Task) -> bool {
+    let node = view.nodes.iter().find(|node| Some(node.id) == task.node);
+    node.is_some_and(|node| node.state == NodeState::Down || node.engine_down)
+}
+
 /// How many replicas run what is declared now, and how many of them are healthy.
 pub fn moved(view: &ServiceView) -> (usize, usize) {
     let replicas = view.tasks.iter().filter(|task| task.slot != Slot::HOOK && task.is_active());
     let moved = replicas.filter(|task| task.node.is_some() && is_current(task, &view.service));
-    // What a node that is down has reported last says nothing.
-    let is_lost = |task: &Task| {
-        view.nodes.iter().any(|node| Some(node.id) == task.node && node.state == NodeState::Down)
-    };
-    let is_good = |task: &Task| task.observed.is_healthy() && !is_lost(task);
+    let is_good = |task: &Task| task.observed.is_healthy() && !is_unheard(view, task);
     moved.fold((0, 0), |(there, good), task| (there + 1, good + usize::from(is_good(task))))
 }
 

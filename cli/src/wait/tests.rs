@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use model::{
     id::{Generation, NodeId, ServiceId, TaskId},
-    node::NodeState,
-    request::ServiceView,
+    node::{NodeClass, NodeState},
+    request::{ServiceView, TaskNode},
     service::{
         Canary, CanaryPolicy, ImagePin, Mode, Promotion, Rollout, RolloutState, Service, ServiceSpec, Slot,
         TaskTemplate, TemplateVersion,
@@ -88,6 +88,11 @@ fn rollout(state: RolloutState) -> Rollout {
 
 fn nodes(state: NodeState) -> Nodes {
     Nodes::from([(NodeId(1), ("h1".to_owned(), state == NodeState::Down))])
+}
+
+fn first_node(state: NodeState) -> TaskNode {
+    let (id, name, class) = (NodeId(1), "h1".to_owned(), NodeClass::Server);
+    TaskNode { id, name, state, frozen: false, engine_lost: false, engine_down: false, class }
 }
 
 fn judged(service: Service, tasks: Vec<Task>, expected: &Expected) -> Judgement {
@@ -226,9 +231,7 @@ fn a_release_with_the_contents_of_an_earlier_one_counts_the_replicas_that_stayed
     let tasks = vec![task(1, 1, 1, TaskState::Running)];
     let mut view = ServiceView { service, tasks, nodes: Vec::new(), wanted: None };
     assert_eq!(moved(&view), (1, 1));
-    let (id, state) = (view.tasks[0].node.expect("placed"), model::node::NodeState::Down);
-    let name = "off".to_owned();
-    view.nodes.push(model::request::TaskNode { id, name, state, frozen: false, engine_lost: false });
+    view.nodes.push(first_node(NodeState::Down));
     assert_eq!(moved(&view), (1, 0), "one whose node is down is not known to be healthy");
 }
 
@@ -357,10 +360,15 @@ fn nobody_waits_for_a_writer_that_is_held_since_a_restore() {
 
 #[test]
 fn what_a_node_said_before_it_went_down_decides_nothing() {
-    let when_down = |service, tasks| {
-        let view = ServiceView { service, tasks, nodes: Vec::new(), wanted: None };
-        judge(&view, &Expected::default(), &nodes(NodeState::Down))
+    let on = |node: TaskNode, service, tasks| {
+        let names = nodes(node.state);
+        judge(&ServiceView { service, tasks, nodes: vec![node], wanted: None }, &Expected::default(), &names)
     };
+    let when_down = |service, tasks| on(first_node(NodeState::Down), service, tasks);
+    let without_engine = TaskNode { engine_down: true, ..first_node(NodeState::Ready) };
+    assert_eq!(on(without_engine, service(1), vec![running(1, 1)]).verdict, Verdict::Working);
+    let workstation = TaskNode { class: NodeClass::Workstation, ..first_node(NodeState::Down) };
+    assert_eq!(on(workstation, service(1), vec![running(1, 1)]).verdict, Verdict::Converged);
     let alone = when_down(service(1), vec![running(1, 1)]);
     assert_eq!(alone.verdict, Verdict::Working);
     assert!(alone.lines[0].text.contains("h1, which does not answer"), "{:?}", alone.lines);

@@ -150,6 +150,8 @@ impl Listing {
             name: node.facts.hostname.clone(),
             state: node.state,
             engine_lost: node.facts.engine_lost,
+            engine_down: !node.facts.engine_ok,
+            class: node.spec.class,
             frozen: self.store.freeze_of(node.id, now).is_some(),
         });
         ServiceView {
@@ -222,6 +224,7 @@ impl Listing {
             service: service.map(|service| service.spec.name.clone()).unwrap_or_default(),
             node: node.map(|node| node.facts.hostname.clone()).unwrap_or_default(),
             node_down: node.is_some_and(|node| node.state == NodeState::Down),
+            engine_down: node.is_some_and(|node| !node.facts.engine_ok),
             image: template.map(|template| template.container.image.clone()).unwrap_or_default(),
         }
     }

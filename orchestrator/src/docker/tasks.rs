@@ -3,13 +3,18 @@
 //! A task of Swarm is one container; one of ours may have had several, since agents start them again. Those that ended are shown as tasks
 //! of their own, so that `docker service ps` tells of them.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use axum::{Json, extract::Path};
 use model::{
     container::Protocol,
     hash::Fnv,
-    id::{ServiceId, TaskId},
+    id::{NodeId, ServiceId, TaskId},
+    node::NodeState,
     request::{Request, ServiceRow, TaskFilter, TaskRow},
     service::{Service, Slot},
     task::{Attempt, DesiredState, Exit, Health, Task, TaskState},
@@ -41,7 +46,7 @@ pub async fn list(caller: Caller, params: Params) -> Answered {
             continue;
         }
         for task in tasks.iter().filter(|task| is_asked_for(task, service, &filters)) {
-            shown.extend(rows(service, task, &scene.known));
+            shown.extend(rows(service, task, &scene));
         }
     }
     shown.retain(|task| {
@@ -66,8 +71,7 @@ pub async fn find(caller: &Caller, reference: &str) -> Result<(String, String), 
 async fn only(caller: &Caller, reference: &str) -> Result<Value, Refusal> {
     let scene = Scene::of(caller, &[]).await?;
     let all = scene.services.values();
-    let all =
-        all.flat_map(|(service, tasks)| tasks.iter().flat_map(|task| rows(service, task, &scene.known)));
+    let all = all.flat_map(|(service, tasks)| tasks.iter().flat_map(|task| rows(service, task, &scene)));
     let is_meant = |task: &Value| task["ID"].as_str().is_some_and(|id| id.starts_with(reference));
     let mut found: Vec<Value> = all.filter(is_meant).collect();
     match found.len() {
@@ -99,6 +103,8 @@ fn is_asked_for(task: &Task, service: &Service, filters: &Filters) -> bool {
 struct Scene {
     services: BTreeMap<ServiceId, (Service, Vec<Task>)>,
     known: Known,
+    /// The tasks' nodes that are down.
+    down: BTreeSet<NodeId>,
 }
 
 impl Scene {
@@ -108,9 +114,12 @@ impl Scene {
         let mut services = BTreeMap::new();
         if let [only] = wanted {
             if let Ok(view) = services::view(caller, only).await {
+                let down = view.nodes.iter().filter(|node| node.state == NodeState::Down);
+                let down = down.map(|node| node.id).collect();
                 services.insert(view.service.id, (view.service, view.tasks));
+                return Ok(Self { services, known, down });
             }
-            return Ok(Self { services, known });
+            return Ok(Self { services, known, down: BTreeSet::new() });
         }
         for ServiceRow { mut service, .. } in services::rows(caller).await? {
             // Lists bring the present declaration alone.
@@ -119,6 +128,7 @@ impl Scene {
         }
         let filter = TaskFilter { all: true, ..TaskFilter::default() };
         let rows: Vec<TaskRow> = caller.look(Request::ListTasks(filter)).await?.try_into()?;
+        let down = rows.iter().filter(|row| row.node_down).filter_map(|row| row.task.node).collect();
         for row in rows {
             if let Some((_, tasks)) = services.get_mut(&row.task.service) {
                 tasks.push(row.task);
@@ -131,19 +141,24 @@ impl Scene {
                 *service = view.service;
             }
         }
-        Ok(Self { services, known })
+        Ok(Self { services, known, down })
     }
 }
 
 /// A task, and before it its containers that ended.
-fn rows(service: &Service, task: &Task, known: &Known) -> Vec<Value> {
-    let observed = &task.observed;
+fn rows(service: &Service, task: &Task, scene: &Scene) -> Vec<Value> {
+    let (observed, known) = (&task.observed, &scene.known);
     let is_present = |attempt: &&Attempt| attempt.number == observed.attempt && observed.state.is_terminal();
     let ended: Vec<&Attempt> = observed.attempts.iter().filter(|attempt| !is_present(attempt)).collect();
     let mut shown = Vec::with_capacity(ended.len() + 1);
     // Only how long they ran is known: each ended before the next one began.
     let mut began = if ended.is_empty() { task.created } else { task.since };
-    shown.push(row(service, task, known, began));
+    let mut present = row(service, task, known, began);
+    if !observed.state.is_terminal() && task.node.is_some_and(|node| scene.down.contains(&node)) {
+        // Swarm leaves the state as it was reported, too.
+        present["Status"]["Err"] = json!("its node is down");
+    }
+    shown.push(present);
     for attempt in ended.into_iter().rev() {
         let at = ClusterTime(began.0.saturating_sub(1));
         began = ClusterTime(at.0.saturating_sub(micros(attempt.ran)).max(task.created.0));

@@ -26,7 +26,7 @@ use crate::{
     item::ItemSpec,
     login::{LoginMethodSpec, LoginOffer},
     network::Network,
-    node::{Node, NodeState},
+    node::{Node, NodeClass, NodeState},
     policy::{Policy, Refusal},
     registry::LoginKind,
     route::IngressPort,
@@ -134,6 +134,12 @@ pub struct TaskNode {
     /// Its engine has not answered for a minute, so that nothing can be stopped there.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub engine_lost: bool,
+    /// Its engine does not answer now, so that nothing is known of its containers.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub engine_down: bool,
+    /// Whether it is normal for it to be off.
+    #[serde(default)]
+    pub class: NodeClass,
 }
 
 /// A node with its tasks.
@@ -640,6 +646,9 @@ pub struct TaskRow {
     /// Whether its node is down, so that what it last said may not be so any more.
     #[serde(default)]
     pub node_down: bool,
+    /// The same where its node's engine does not answer.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub engine_down: bool,
     /// Its image, as declared.
     pub image: String,
 }
