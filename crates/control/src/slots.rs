@@ -25,7 +25,7 @@ use crate::{
 
 /// A node is ready before it has reported what became of its containers, and a link that came back
 /// may go again.
-const CONFIRMED_AFTER: Duration = Duration::from_secs(5);
+pub(crate) const CONFIRMED_AFTER: Duration = Duration::from_secs(5);
 /// A node that is lost twice within this time is no place for a replica.
 const FLAPS_WITHIN: Duration = Duration::from_secs(600);
 /// Reports, decisions and a slow engine, for one step of a rollout.
@@ -257,7 +257,9 @@ fn canaries(store: &Store, service: &Service, policy: &CanaryPolicy) -> BTreeSet
         // Where a person decides, a canary whose node is away is not made up for: with time all
         // nodes would have one.
         let stays = has_one && policy.promotion == Promotion::Manual;
-        global::wants(&service.spec.template, node, stays).then_some((never_had_room, has_one, slot))
+        let takes_it =
+            global::wants(&service.spec.template, node, stays) && (has_one || !node.facts.engine_lost);
+        takes_it.then_some((never_had_room, has_one, slot))
     };
     let of_replica = |slot| (false, newest(slot).is_some_and(|task| task.template == service.template), slot);
     let mut slots: Vec<_> = match service.spec.mode {

@@ -54,6 +54,17 @@ pub(super) fn next(service: &Service, standings: &[Standing<'_>], now: ClusterTi
             (None, Some(_)) => hold(service, rollout, standings, now),
             // Done, it would come to that node later without a fetch before and a way back after.
             (None, None) if is_untried(service, rollout, standings) => match is_late(rollout, now) {
+                // It has not failed, and may have changed its data: a person has to look.
+                true if standings
+                    .iter()
+                    .any(|it| it.stays.is_some_and(|task| task.observed.is_healthy())) =>
+                {
+                    stop(
+                        rollout,
+                        "its replicas were healthy, and their node went down while they were watched",
+                        now,
+                    )
+                }
                 true => give_up(
                     service,
                     rollout,

@@ -15,7 +15,7 @@ use crate::{
     pass::Pass,
     reconcile::slot::{SlotTasks, fits_nowhere, is_healthy, is_on_lost_node, node_of},
     restart, room,
-    slots::{self, frozen, is_outdated, is_under_way, keeps_its_own, wants_to_move},
+    slots::{self, CONFIRMED_AFTER, frozen, is_outdated, is_under_way, keeps_its_own, wants_to_move},
     unready::has_proved_itself,
     words,
 };
@@ -182,7 +182,13 @@ impl<'a> Standing<'a> {
             // One that follows late has no way back but the old replica beside it.
             let is_late = !self.leaves && self.goes.is_some_and(|old| !pass.store.is_current(old));
             let monitored = match brought.filter(|_| is_under_way(service) || is_late) {
-                Some(_) => task.healthy_since.unwrap_or(task.since) + service.spec.watched(),
+                Some(rollout) => {
+                    let since = task.healthy_since.unwrap_or(task.since);
+                    // Canaries that were good stay so: their soak judges them.
+                    let back = node_of(pass.store, task).map(|node| node.since);
+                    let back = back.filter(|back| *back > since && rollout.canary.is_none());
+                    (since + service.spec.watched()).max(back.map_or(since, |back| back + CONFIRMED_AFTER))
+                }
                 None => ClusterTime(0),
             };
             self.failure = self.early_end(pass, service, task);
@@ -311,12 +317,14 @@ impl<'a> Standing<'a> {
     fn classify(&mut self, pass: &Pass<'_>, service: &Service, may_lack_room: bool) {
         let active = self.goes.or(self.stays);
         self.is_lost = active.is_some_and(|task| is_on_lost_node(pass.store, task)) && !self.acted;
+        // Without its engine a global service's task could not be stopped. The others go first, and
+        // when the engine stays away it is passed over.
+        let old =
+            self.goes.filter(|_| self.stays.is_none() && service.spec.mode == Mode::Global && !self.leaves);
+        let engine = old.and_then(|old| node_of(pass.store, old)).map(|node| &node.facts);
+        self.awaits_node = engine.is_some_and(|it| !it.engine_ok);
         let unreachable = match service.spec.mode {
-            // Without its engine the old task could not be stopped, and would hold all others up.
-            Mode::Global => {
-                let node = self.goes.filter(|_| self.stays.is_none()).and_then(|it| node_of(pass.store, it));
-                !takes_new(pass, service, self) || node.is_some_and(|node| !node.facts.engine_ok)
-            }
+            Mode::Global => !takes_new(pass, service, self) || engine.is_some_and(|it| it.engine_lost),
             Mode::Replicated(_) => self.is_lost && (self.goes.is_none() || self.stays.is_none()),
         };
         let given_up = match is_under_way(service) {
