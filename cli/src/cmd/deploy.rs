@@ -203,7 +203,7 @@ fn present(service: &Service, image: &str) -> Present {
 
 /// Waits until no deployment is under way, or until the time is over.
 async fn free(client: &Client, service: &Service, index: u64, until: Instant) -> Result<(), Failure> {
-    let idle = wait::idle(client, service.id, index);
+    let idle = wait::idle(client, service.id, index, false);
     match tokio::time::timeout_at(until.into(), idle).await {
         Ok(done) => done,
         Err(_) => Ok(()),

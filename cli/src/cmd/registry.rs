@@ -70,11 +70,12 @@ pub async fn run(session: &Session, command: RegistryCommand) -> Result<Code, Fa
         }
         RegistryCommand::Rm { hosts } => {
             let before = views(&client).await?;
-            remove(session, &client, &hosts, |host| {
+            let removed = remove(session, &client, &hosts, |host| {
                 Request::delete(ObjectKind::Registry, canonical_host(&host))
             })
-            .await?;
-            let is_gone = |view: &&RegistryView| hosts.iter().any(|host| canonical_host(host) == view.host);
+            .await;
+            let after = views(&client).await?;
+            let is_gone = |view: &&RegistryView| after.iter().all(|other| other.host != view.host);
             for view in
                 before.iter().filter(is_gone).filter(|it| it.login.is_some() && !it.services.is_empty())
             {
@@ -83,6 +84,7 @@ pub async fn run(session: &Session, command: RegistryCommand) -> Result<Code, Fa
                     "nodes get no login to {host} any more, which has the images of {services}"
                 ));
             }
+            removed?;
         }
     }
     Ok(Code::DONE)

@@ -150,15 +150,16 @@ pub async fn services(
     .await
 }
 
-/// Waits until no rollout of a service is under way.
+/// Waits until no rollout of a service is under way; `or_held`: or until it awaits a person.
 ///
 /// # Errors
 /// Those of the calls.
-pub async fn idle(client: &Client, id: ServiceId, index: u64) -> Result<(), Failure> {
+pub async fn idle(client: &Client, id: ServiceId, index: u64, or_held: bool) -> Result<(), Failure> {
     let ids = BTreeSet::from([id]);
     let look = async || {
         let (view, seen) = view(client, id.to_string()).await?;
-        Ok(((!view.service.is_rolling()).then_some(()), seen))
+        let is_idle = !view.service.is_rolling() || (or_held && converge::awaits_a_person(&view.service));
+        Ok((is_idle.then_some(()), seen))
     };
     until(client, index, |event| concerns(event, &ids), look).await
 }

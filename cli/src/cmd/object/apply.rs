@@ -123,7 +123,8 @@ async fn make_true(
                     output::note(format!("{} waits for a port of {giver}", document.name));
                     let (view, index) = wait::view(&client, giver.to_owned()).await?;
                     let what = format!("the release of {giver}, after which this has to be applied again,");
-                    let waited = wait::bounded(&client, &what, wait::idle(&client, view.service.id, index));
+                    let waited =
+                        wait::bounded(&client, &what, wait::idle(&client, view.service.id, index, true));
                     waited.await.map_err(|failure| of(document, failure, all - place - 1))?;
                     put = client.rest(Method::PUT, &path, Some(&tree)).await;
                 }
