@@ -9,8 +9,12 @@ use model::{
     time::ClusterTime,
 };
 use planted::Bug;
+use store::Store;
 
-use super::{bound, standing::Standing};
+use super::{
+    bound,
+    standing::{Standing, watched_again},
+};
 use crate::{
     loads,
     pass::Pass,
@@ -20,6 +24,10 @@ use crate::{
 
 /// Follows the number of replicas that a rollout has passed over, in its message.
 const SKIPPED: &str = " skipped because their node is down or paused";
+
+/// Why a release is paused at its deadline, whatever its policy: it has not failed, and may have
+/// changed its data.
+const INTERRUPTED: &str = "its replicas were healthy, and their node went down while they were watched";
 
 /// Soaks that begin anew prolong a rollout to at most so many times its time.
 const MAX_SOAKS: u32 = 3;
@@ -36,7 +44,7 @@ pub(super) enum Next {
     Go,
 }
 
-pub(super) fn next(service: &Service, standings: &[Standing<'_>], now: ClusterTime) -> Next {
+pub(super) fn next(store: &Store, service: &Service, standings: &[Standing<'_>], now: ClusterTime) -> Next {
     let Some(rollout) = service.rollout.as_ref().filter(|_| super::is_under_way(service)) else {
         return Next::Go;
     };
@@ -51,20 +59,10 @@ pub(super) fn next(service: &Service, standings: &[Standing<'_>], now: ClusterTi
         let frozen = standings.iter().filter_map(|standing| standing.frozen).max();
         return match (frozen, rollout.holding()) {
             (Some(until), _) => thaw(service, rollout, standings.len(), until),
-            (None, Some(_)) => hold(service, rollout, standings, now),
+            (None, Some(_)) => hold(store, service, rollout, standings, now),
             // Done, it would come to that node later without a fetch before and a way back after.
             (None, None) if is_untried(service, rollout, standings) => match is_late(rollout, now) {
-                // It has not failed, and may have changed its data: a person has to look.
-                true if standings
-                    .iter()
-                    .any(|it| it.stays.is_some_and(|task| task.observed.is_healthy())) =>
-                {
-                    stop(
-                        rollout,
-                        "its replicas were healthy, and their node went down while they were watched",
-                        now,
-                    )
-                }
+                true if standings.iter().any(|it| it.was_interrupted) => stop(rollout, INTERRUPTED, now),
                 true => give_up(
                     service,
                     rollout,
@@ -219,7 +217,12 @@ fn older_secrets(service: &Service) -> String {
 /// Its time is over: it ends even where a failed slot would not end it.
 fn late(service: &Service, rollout: &Rollout, standings: &[Standing<'_>], now: ClusterTime) -> Next {
     let counted = standings.iter().filter(|standing| !standing.excluded);
-    let left = counted.filter(|standing| standing.in_flight || standing.goes.is_some()).count();
+    let left: Vec<_> = counted.filter(|standing| standing.in_flight || standing.goes.is_some()).collect();
+    if rollout.state == RolloutState::Updating && !left.is_empty() && left.iter().all(|it| it.was_interrupted)
+    {
+        return stop(rollout, INTERRUPTED, now);
+    }
+    let left = left.len();
     let message = format!("it has not ended in time: {left} of {} slots are left", standings.len());
     give_up(service, rollout, standings, &message, now)
 }
@@ -268,7 +271,13 @@ pub(super) fn thaw(service: &Service, rollout: &Rollout, slots: usize, until: Cl
 }
 
 /// All canaries are good: the others follow when they were so for long enough, or on a person's word.
-fn hold(service: &Service, rollout: &Rollout, standings: &[Standing<'_>], now: ClusterTime) -> Next {
+fn hold(
+    store: &Store,
+    service: &Service,
+    rollout: &Rollout,
+    standings: &[Standing<'_>],
+    now: ClusterTime,
+) -> Next {
     let Some(policy) = rollout.holding() else { return Next::Go };
     let target = |standing: &&Standing<'_>| {
         let task = standing.stays.or(standing.newest.filter(|_| standing.completed));
@@ -303,9 +312,10 @@ fn hold(service: &Service, rollout: &Rollout, standings: &[Standing<'_>], now: C
             false => Next::Wait(None),
         };
     }
-    let over = rollout.since + policy.soak;
-    // As after a reboot of which only the end was reported.
     let mut canaries = standings.iter().filter(target).filter_map(|standing| standing.stays);
+    let again = canaries.clone().filter_map(|task| watched_again(store, task, rollout.since, policy.soak));
+    let over = again.fold(rollout.since + policy.soak, ClusterTime::max);
+    // As after a reboot of which only the end was reported.
     let began_anew =
         canaries.any(|task| task.healthy_since.is_some_and(|at| rollout.since < at && at <= now));
     match (rollout.state, policy.promotion) {

@@ -26,7 +26,7 @@ use std::{
 use model::{
     id::NodeId,
     node::NodeState,
-    service::{Rollout, RolloutState, Service, TemplateVersion},
+    service::{Mode, Rollout, RolloutState, Service, TemplateVersion},
     session::BIND_MISSING,
     task::{Task, TaskState},
     time::ClusterTime,
@@ -71,7 +71,7 @@ pub(super) fn judge(pass: &mut Pass<'_>, service: &Service, standings: &mut [Sta
     let fetches: BTreeSet<Fetch> = standings.iter().filter_map(wanted).collect();
     for standing in &mut *standings {
         if service.is_rolled_out() || standing.needs_its_room {
-            standing.awaits_node =
+            standing.awaits_node |=
                 wanted(standing).is_some_and(|fetch| !pass.fetches.has(service, fetch.node));
         }
         if !service.is_rolled_out()
@@ -102,7 +102,10 @@ fn wanted(pass: &Pass<'_>, service: &Service, standing: &Standing<'_>) -> Option
     let rollout = service.rollout.as_ref().filter(|rollout| rollout.state != RolloutState::Paused)?;
     // Slots that wait for the hook or the canaries too: their turn comes, and what is refused there is known before.
     let is_left_alone = standing.excluded && !standing.needs_its_room;
-    let left = is_left_alone || standing.leaves || standing.frozen.is_some();
+    let node = standing.goes.and_then(|old| pass.store.node(old.node?));
+    // The other nodes of a global service do not wait for one that cannot fetch anything.
+    let lacks_engine = service.spec.mode == Mode::Global && node.is_some_and(|it| !it.facts.engine_ok);
+    let left = is_left_alone || lacks_engine || standing.leaves || standing.frozen.is_some();
     // A workstation that has just come back is still starting its containers.
     let runs = |task: &&Task| match service.is_rolled_out() {
         true => !pass.store.is_current(task) && !task.moves,

@@ -101,7 +101,7 @@ pub(crate) fn advance(pass: &mut Pass<'_>, service: &Service) {
         .or_else(|| hook::next(pass, service, standings.len()));
     let fetching = fetch::time(pass, service);
     let shortened = |now| cursor::shortened(service, &standings, now + fetching);
-    let next = first.unwrap_or_else(|| match cursor::next(service, &standings, pass.now) {
+    let next = first.unwrap_or_else(|| match cursor::next(pass.store, service, &standings, pass.now) {
         Next::Go => shortened(pass.now).map_or_else(|| fetch::next(pass, service), Next::Change),
         Next::Wait(None) => shortened(pass.now).map_or(Next::Wait(None), Next::Change),
         other => other,

@@ -1,13 +1,16 @@
 //! One slot, judged: who stays, who goes, is it fit for work, has it failed.
 
+use std::time::Duration;
+
 use model::{
-    node::NodeClass,
+    node::{NodeClass, NodeState},
     service::{FailureAction, Mode, ReleaseResult, Rollout, RolloutState, Service, Slot, UpdateOrder},
     task::{Attempt, DesiredState, Health, Task, TaskState},
     time::ClusterTime,
 };
 
 use planted::Bug;
+use store::Store;
 
 use super::{is_same, takes_new};
 use crate::{
@@ -15,7 +18,7 @@ use crate::{
     pass::Pass,
     reconcile::slot::{SlotTasks, fits_nowhere, is_healthy, is_on_lost_node, node_of},
     restart, room,
-    slots::{self, CONFIRMED_AFTER, frozen, is_outdated, is_under_way, keeps_its_own, wants_to_move},
+    slots::{self, frozen, is_outdated, is_under_way, keeps_its_own, wants_to_move},
     unready::has_proved_itself,
     words,
 };
@@ -26,6 +29,22 @@ const MAX_STUMBLES: u32 = 3;
 /// So many rejections in a row mean that the template, not a node, is at fault.
 const MAX_REJECTIONS: u32 = 3;
 
+/// A server that is down for less has most likely lost its link for a moment, and one that is back
+/// for less may not have found out yet what became of its replicas.
+const SHORT_OUTAGE: Duration = Duration::from_secs(30);
+
+/// Until when a replica that was to be watched for `time` from `since` is watched once more, if its
+/// node has been down meanwhile: what that said before may not be true any more.
+pub(super) fn watched_again(
+    store: &Store,
+    task: &Task,
+    since: ClusterTime,
+    time: Duration,
+) -> Option<ClusterTime> {
+    let back = node_of(store, task)?.since;
+    (back > since).then(|| back + time.min(SHORT_OUTAGE))
+}
+
 /// What a slot looks like to the updater.
 pub(super) struct Standing<'a> {
     pub(super) slot: Slot,
@@ -35,8 +54,10 @@ pub(super) struct Standing<'a> {
     pub(super) stays: Option<&'a Task>,
     /// The task to be replaced.
     pub(super) goes: Option<&'a Task>,
-    /// On a server there is one, or a successor that has not been healthy for its monitor time.
+    /// On a server there is one, or a successor that is not known to be healthy.
     pub(super) is_untried_on_server: bool,
+    /// Its successor was healthy when last heard, and its node has been down since it became so.
+    pub(super) was_interrupted: bool,
     /// The slot is kept by an ended task of an older template.
     pub(super) ended_outdated: bool,
     /// The slot is kept by a task of the wanted template that failed and is not restarted.
@@ -99,10 +120,7 @@ impl<'a> Standing<'a> {
         });
         let leaving = surplus.iter().any(|task| task.node.is_some());
         let is_new = |task: &&Task| {
-            let watched_until = task.healthy_since.unwrap_or(task.since) + service.spec.watched();
-            let is_cut_short = is_on_lost_node(pass.store, task)
-                && node_of(pass.store, task).is_some_and(|node| node.since < watched_until);
-            (!task.observed.is_healthy() || is_cut_short)
+            (!task.observed.is_healthy() || is_on_lost_node(pass.store, task))
                 && service.rollout.as_ref().is_some_and(|it| task.created >= it.started)
         };
         let mut standing = Self {
@@ -114,6 +132,12 @@ impl<'a> Standing<'a> {
                 .or(stays.filter(is_new))
                 .and_then(|task| node_of(pass.store, task))
                 .is_some_and(|node| node.spec.class == NodeClass::Server),
+            was_interrupted: stays.filter(|task| goes.is_none() && task.observed.is_healthy()).is_some_and(
+                |task| {
+                    node_of(pass.store, task)
+                        .is_some_and(|node| node.since > task.healthy_since.unwrap_or(task.since))
+                },
+            ),
             ended_outdated: occupant.is_some_and(|task| !current(&task)),
             failed_for_good: occupant
                 .is_some_and(|task| task.observed.state == TaskState::Failed && current(&task)),
@@ -147,7 +171,17 @@ impl<'a> Standing<'a> {
         let is_displaced = service.rollout.as_ref().is_some_and(slots::awaits_decision)
             && standing.is_refused()
             && stays.is_some_and(|task| restart::failures(task) == 0);
-        standing.classify(pass, service, never_had_room || is_displaced);
+        // Passed over at once, a replica on trial would let the release go on to the next ones.
+        let is_updating = service
+            .rollout
+            .as_ref()
+            .is_some_and(|it| it.state == RolloutState::Updating && !slots::awaits_decision(it));
+        let down =
+            stays.filter(|task| is_updating && is_new(task)).and_then(|task| node_of(pass.store, task));
+        let down = down.filter(|node| (node.spec.class, node.state) == (NodeClass::Server, NodeState::Down));
+        let awaited = down.map(|node| node.since + SHORT_OUTAGE).filter(|until| *until > pass.now);
+        standing.next_look = standing.next_look.into_iter().chain(awaited).min();
+        standing.classify(pass, service, never_had_room || is_displaced, awaited.is_some());
         standing
     }
 
@@ -183,11 +217,15 @@ impl<'a> Standing<'a> {
             let is_late = !self.leaves && self.goes.is_some_and(|old| !pass.store.is_current(old));
             let monitored = match brought.filter(|_| is_under_way(service) || is_late) {
                 Some(rollout) => {
-                    let since = task.healthy_since.unwrap_or(task.since);
+                    let (since, watched) = (task.healthy_since.unwrap_or(task.since), service.spec.watched());
                     // Canaries that were good stay so: their soak judges them.
-                    let back = node_of(pass.store, task).map(|node| node.since);
-                    let back = back.filter(|back| *back > since && rollout.canary.is_none());
-                    (since + service.spec.watched()).max(back.map_or(since, |back| back + CONFIRMED_AFTER))
+                    let is_proven = rollout.state == RolloutState::AwaitingPromotion
+                        || rollout
+                            .canary
+                            .as_ref()
+                            .is_some_and(|it| it.promoted && task.created < rollout.since);
+                    let again = watched_again(pass.store, task, since, watched).filter(|_| !is_proven);
+                    (since + watched).max(again.unwrap_or_default())
                 }
                 None => ClusterTime(0),
             };
@@ -314,7 +352,8 @@ impl<'a> Standing<'a> {
         }
     }
 
-    fn classify(&mut self, pass: &Pass<'_>, service: &Service, may_lack_room: bool) {
+    /// `is_awaited`: it counts although its node is down.
+    fn classify(&mut self, pass: &Pass<'_>, service: &Service, may_lack_room: bool, is_awaited: bool) {
         let active = self.goes.or(self.stays);
         self.is_lost = active.is_some_and(|task| is_on_lost_node(pass.store, task)) && !self.acted;
         // Without its engine a global service's task could not be stopped. The others go first, and
@@ -324,6 +363,7 @@ impl<'a> Standing<'a> {
         let engine = old.and_then(|old| node_of(pass.store, old)).map(|node| &node.facts);
         self.awaits_node = engine.is_some_and(|it| !it.engine_ok);
         let unreachable = match service.spec.mode {
+            _ if is_awaited => false,
             Mode::Global => !takes_new(pass, service, self) || engine.is_some_and(|it| it.engine_lost),
             Mode::Replicated(_) => self.is_lost && (self.goes.is_none() || self.stays.is_none()),
         };
