@@ -3,11 +3,12 @@
 //! Counts stay with the leader, as heartbeats do; what follows from them goes into the log once. A mesh counts from its own
 //! beginning. What came before the rollout, or before a person let it go on, does not count.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, time::Duration};
 
 use model::{
     command::Command,
     id::{NodeId, TaskId},
+    node::{Node, NodeState},
     service::{Rollout, RolloutState, Service, Share, Slot},
     session::Seen,
     task::Task,
@@ -19,6 +20,9 @@ use crate::{Manager, proposal::Purpose};
 
 /// Failures that are too few to judge by: clients go away, and a start has its first moments.
 pub(crate) const FEW: u64 = 10;
+
+/// What a node says before it has been back for so long may be of the time when it was away.
+const BACK_FOR: Duration = Duration::from_secs(5);
 
 /// What one node's mesh saw of one replica.
 #[derive(Debug, Clone, Copy)]
@@ -40,6 +44,7 @@ pub(crate) struct OutlierStats {
 
 impl Manager {
     pub(crate) fn on_seen(&mut self, node: NodeId, seen: Vec<Seen>) {
+        let time = self.cluster_time();
         let Some(lead) = &mut self.lead else { return };
         let store = &self.store;
         lead.outliers.failing.retain(|task, _| store.task(*task).is_some_and(Task::is_active));
@@ -55,7 +60,15 @@ impl Manager {
             let Some((task, service, rollout)) = concerned(store, now.task) else { continue };
             let of_task = sights.entry(now.task).or_default();
             of_task.retain(|node, _| store.node(*node).is_some());
-            of_task.insert(node, Observation::renewed(of_task.get(&node).copied(), now, task, rollout));
+            let mut observation = Observation::renewed(of_task.get(&node).copied(), now, task, rollout);
+            // A node that was cut off has seen every replica of the others fail.
+            let was_away = |it: &Node| {
+                it.state == NodeState::Down || (rollout.begun() < it.since && time < it.since + BACK_FOR)
+            };
+            if task.node != Some(node) && store.node(node).is_some_and(was_away) {
+                observation.before = now;
+            }
+            of_task.insert(node, observation);
             judged.extend(is_watched(task, rollout).then_some((task, service, rollout)));
         }
         let judge = |(task, service, rollout)| judge(store, task, service, rollout, sights);

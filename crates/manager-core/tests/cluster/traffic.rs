@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use model::{
+    node::NodeState,
     request::{Request, Response},
-    session::AgentMessage,
+    session::{AgentMessage, Seen},
     traffic::{Counts, ServiceCounts, Span, Traffic},
 };
 
-use crate::world::World;
+use crate::world::{ONE, World, spec};
 
 fn traffic(world: &mut World, of: Option<&str>) -> Traffic {
     let asked = Request::GetTraffic { of: of.map(str::to_owned), span: Span::Hour };
@@ -38,4 +39,32 @@ fn what_nodes_counted_is_added_up_and_the_next_leader_begins_anew() {
     world.until("another one leads", |world| world.leader().is_some());
     let after = traffic(&mut world, None);
     assert!(after.services.is_empty() && after.since > seen.since, "{after:?}");
+}
+
+#[test]
+fn failures_that_a_node_saw_while_it_was_cut_off_fail_no_release() {
+    let mut world = World::new(5);
+    let (home, client) = (world.join_node(), world.join_node());
+    let mut web = spec("web", 1);
+    web.template.placement.constraints = vec![format!("node.id=={home}").parse().expect("a constraint")];
+    web.update.monitor = Duration::from_secs(300);
+    world.admin(Request::CreateService(web.clone().into()));
+    world.run_for(Duration::from_secs(5));
+    let expected = world.store(ONE).resolve_service("web").expect("there").generation;
+    web.template.force = 1;
+    world.admin(Request::UpdateService { service: "web".into(), expected, spec: web.into() });
+    world.run_for(Duration::from_secs(5));
+    let task = world.store(ONE).tasks().find(|task| task.template.0 == 2).expect("a successor").id;
+    let is = |state| move |world: &World| world.store(ONE).node(client).is_some_and(|it| it.state == state);
+    world.away.insert(client);
+    world.hang_up(client);
+    world.until("it is down", is(NodeState::Down));
+    world.away.remove(&client);
+    world.until("it is back", is(NodeState::Ready));
+    let mut is_faulted_by = |failures| {
+        world.say(client, AgentMessage::Seen(vec![Seen { task, requests: failures, failures, late: 0 }]));
+        world.run_for(Duration::from_secs(10));
+        world.store(ONE).task(task).is_none_or(|task| task.faulted.is_some())
+    };
+    assert_eq!([30, 60].map(&mut is_faulted_by), [false, true]);
 }
