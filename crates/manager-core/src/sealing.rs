@@ -86,6 +86,11 @@ impl Manager {
                 let message = "the cluster keeps no such login of this registry: write it with its secret";
                 ApiError::from(vec![Problem { path: "login".into(), message: message.into() }])
             })?;
+            // Whoever does not know the password must not lay it open.
+            if spec.plain_http && !known.spec.plain_http {
+                let message = "it would be sent unencrypted from now on: write it with its secret";
+                return Err(vec![Problem { path: "login".into(), message: message.into() }].into());
+            }
             (spec.login, spec.sealed) = (known.spec.login.clone(), known.spec.sealed.clone());
         }
         if let Object::Registry(spec) = &mut object

@@ -155,6 +155,12 @@ fn login_goes_to_no_other_host_and_nothing_goes_round_for_ever() {
         });
     assert!(ask(&host, password(), RegistryRequest::LogIn).is_ok());
     assert!(seen.recv().unwrap().iter().all(|line| !line.starts_with("authorization")));
+    let (tokens, asked) = serve(|_, _| http("200 OK", "", r#"{"token":"t"}"#));
+    let realm = format!("WWW-Authenticate: Bearer realm=\"http://{tokens}/token\"\r\n");
+    let (store, _second) = serve(move |_, _| http("401 Unauthorized", &realm, ""));
+    let (host, _third) = serve(move |_, _| http("307 Moved", &format!("Location: http://{store}/m\r\n"), ""));
+    assert!(ask(&host, password(), RegistryRequest::LogIn).is_err());
+    assert!(asked.try_recv().is_err(), "only the registry names who is asked for tokens");
     let (round, _seen) = serve(|_, _| http("302 Found", "Location: /again\r\n", ""));
     assert!(matches!(ask(&round, None, RegistryRequest::LogIn), Err(RegistryRefusal::Unreachable(_))));
     let (away, _seen) = serve(|_, _| http("302 Found", "Location: ftp://x/\r\n", ""));

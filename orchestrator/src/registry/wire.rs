@@ -3,7 +3,7 @@
 
 use http::{
     HeaderName, HeaderValue, Method, Uri,
-    header::{AUTHORIZATION, LOCATION},
+    header::{AUTHORIZATION, LOCATION, WWW_AUTHENTICATE},
 };
 use https::{Answer, Client, Error};
 
@@ -60,7 +60,11 @@ impl Wire {
                     request = request.header(name, value);
                 }
             }
-            let answer = https::ask(request.body(body.clone().unwrap_or_default()), MAX_BODY).await?;
+            let mut answer = https::ask(request.body(body.clone().unwrap_or_default()), MAX_BODY).await?;
+            if at.authority() != uri.authority() {
+                // Only the registry itself says where its login goes.
+                answer.headers.remove(WWW_AUTHENTICATE);
+            }
             let moved = answer.status.is_redirection().then(|| answer.headers.get(LOCATION)).flatten();
             let Some(location) = moved else { return Ok(answer) };
             at = next(&at, location, self.plain)?;

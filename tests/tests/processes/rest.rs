@@ -295,8 +295,8 @@ fn declarations() -> Vec<(&'static str, Value, Value)> {
         ("policies/mx", json!({ "contact": "it@site.example" }), json!({ "quota": { "memory": "64GiB" } })),
         (
             "registries/registry.example",
-            json!({ "login": { "password": { "username": "ci", "password": "hunter2" } } }),
-            json!({ "plain_http": true }),
+            json!({ "login": { "password": { "username": "ci", "password": "hunter2" } }, "plain_http": true }),
+            json!({ "plain_http": false }),
         ),
         (
             "issuers/gitlab",

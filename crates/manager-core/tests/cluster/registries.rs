@@ -323,3 +323,16 @@ fn node_is_told_which_image_a_rollback_needs() {
         world.until("it is done", |world| world.store(ONE).services().all(|it| it.is_rolled_out()));
     }
 }
+
+#[test]
+fn login_that_is_kept_does_not_go_over_plain_http_from_now_on() {
+    let mut world = with_service(knows_everything);
+    let kept_login = world.store(ONE).registries()[0].spec.login_kind();
+    let mut put = |plain_http| {
+        let spec = RegistrySpec { login: None, kept_login: kept_login.clone(), plain_http, ..declaration() };
+        let object = Object::Registry(Box::new(spec));
+        world.insist(admin(), Request::Put { object, expected: None, check: false })
+    };
+    assert!(put(true).expect_err("refused").to_string().contains("unencrypted"));
+    put(false).expect("as before");
+}
