@@ -113,6 +113,9 @@ impl Restic {
                 None => name == *known,
             });
             if !known || name.ends_with(COMMANDS) {
+                // What does not look like a name may be the rest of a password.
+                let is_name = name.bytes().all(|byte| byte.is_ascii_uppercase() || byte == b'_');
+                let name = if is_name { name } else { "something else" };
                 return Err(at(&format!("sets {name}; possible are {}…", VARIABLES.join(", "))));
             }
             let quoted =
@@ -461,6 +464,7 @@ mod tests {
         {
             assert!(of(&format!("{right}{wrong}\n")).is_err(), "{wrong}");
         }
+        assert!(of(&format!("{right}d29yZA==\n")).is_err_and(|why| !why.contains("d29y")));
         assert!(of("RESTIC_REPOSITORY=/mnt/nas").is_err_and(|why| why.contains("RESTIC_PASSWORD")));
     }
 
