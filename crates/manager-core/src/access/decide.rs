@@ -152,10 +152,15 @@ impl<'a> Person<'a> {
                 }
                 self.names(None, spec)
             }
-            Need::Redeclare { service, spec } => self.on_service(service, |old| {
-                self.declares("update", Some(Owner::of(&old.spec)), Owner::of(spec))?;
-                self.names(Some(&old.spec), spec)
-            }),
+            Need::Redeclare { service, spec } => {
+                self.on_service(service, |old| {
+                    self.declares("update", Some(Owner::of(&old.spec)), Owner::of(spec))?;
+                    self.names(Some(&old.spec), spec)
+                })?;
+                // Operators too, who were not asked above.
+                let old = self.store.resolve_service(service);
+                old.map_or(Ok(()), |old| self.mounts_no_repository(Some(&old.spec), spec))
+            }
             Need::Return { service, to, despite_freeze } => {
                 self.overrides(despite_freeze)?;
                 self.on_service(service, |old| match declared_by(old, to) {
@@ -207,8 +212,19 @@ impl<'a> Person<'a> {
             Need::Operate(what) => self.must(self.operates(), || what.into(), "operator"),
             Need::Admin(verb) => self.must(self.is(&UserRole::Admin), || format!("change {verb}"), "admin"),
             Need::Audit => self.must(self.is(&UserRole::Admin), || "read the audit".into(), "admin"),
-            Need::CreateItem(spec) => self.declares("create", None, Owner::of_item(spec)),
-            Need::Item { kind, name } => self.item("change", kind, name),
+            Need::CreateItem(spec) => {
+                // Whoever gives an alert its address gets what is said of all services.
+                let mut alerts = self.store.cluster().into_iter().flat_map(|cluster| cluster.alerts.iter());
+                let is_awaited = spec.kind == ItemKind::Secret
+                    && alerts.any(|alert| alert.spec.secret.as_ref() == Some(&spec.name));
+                let doing = || format!("create secret \"{}\", which an alert is sent with", spec.name);
+                self.must(!is_awaited || self.is(&UserRole::Admin), doing, "admin")?;
+                self.declares("create", None, Owner::of_item(spec))
+            }
+            Need::Item { kind, name } => {
+                self.spares_repository("change", kind, name)?;
+                self.item("change", kind, name)
+            }
             Need::Backup => {
                 self.must(self.is(&UserRole::Admin), || "back up the managers' state".into(), "admin")
             }
@@ -350,6 +366,14 @@ impl<'a> Person<'a> {
                 self.must(some, || format!("{doing} {kind} \"{name}\""), "operator")
             }
         }
+    }
+
+    /// The secret of the volumes' repository is the admins', whoever's its name or labels are.
+    pub(super) fn spares_repository(&self, doing: &str, kind: ItemKind, name: &str) -> Result<(), ApiError> {
+        let is_it = kind == ItemKind::Secret
+            && self.store.cluster().is_some_and(|cluster| cluster.settings.volume_repository == name);
+        let doing = || format!("{doing} secret \"{name}\", which opens the snapshots of all volumes");
+        self.must(!is_it || self.is(&UserRole::Admin), doing, "admin")
     }
 
     /// Whether all that a way back would undo is unfinished and their own. An operator's release

@@ -152,6 +152,7 @@ impl Person<'_> {
     /// # Errors
     /// Something is another team's.
     pub(super) fn names(&self, old: Option<&ServiceSpec>, new: &ServiceSpec) -> Result<(), ApiError> {
+        self.mounts_no_repository(old, new)?;
         if self.operates() {
             return Ok(());
         }
@@ -185,6 +186,20 @@ impl Person<'_> {
             }
             _ => Ok(()),
         })
+    }
+
+    /// # Errors
+    /// A declaration begins to mount the secret of the volumes' repository, and they are no admin.
+    pub(super) fn mounts_no_repository(
+        &self,
+        old: Option<&ServiceSpec>,
+        new: &ServiceSpec,
+    ) -> Result<(), ApiError> {
+        let had = |kind, name| {
+            old.is_some_and(|old| old.template.container.mounts_item(kind, name).next().is_some())
+        };
+        let mut added = new.template.container.files().filter(|(kind, mount)| !had(*kind, &mount.name));
+        added.try_for_each(|(kind, mount)| self.spares_repository("mount", kind, &mount.name))
     }
 
     /// All that a declaration names and another team has.

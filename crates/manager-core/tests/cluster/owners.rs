@@ -5,13 +5,16 @@ use std::time::Duration;
 use model::{
     access::{UserRole, UserSpec},
     cluster::{ClusterSettings, Object, ObjectKind, Ownership},
+    command::Answer,
     container::{Mount, MountSource},
     cron::CronSpec,
     identity::Identity,
+    item::{FileMount, ItemKind, ItemSpec},
     job::JobPolicy,
     network::NetworkSpec,
     policy::{PolicySpec, Quota},
     request::{ErrorCode, Request, Response},
+    sealed::Clear,
     service::{CanaryPolicy, Mode, Promotion, RestartCondition, RolloutStep, ServiceSpec},
     session::{LogOptions, LogSearch},
     share::ShareSpec,
@@ -292,4 +295,35 @@ fn the_staff_of_a_beamline_searches_logs_on_its_own_nodes_only() {
         other => panic!("{other:?}"),
     });
     assert_eq!(asked, [1, 0]);
+}
+
+#[test]
+fn secrets_that_the_cluster_itself_uses_are_no_teams() {
+    let (mut world, [ann, _]) = world(99);
+    let operator = user(&mut world, "olga", "operator");
+    let create = |name: &str| {
+        let labels = [("app".to_owned(), "mx".to_owned())].into();
+        let spec = ItemSpec { kind: ItemKind::Secret, name: name.into(), labels, template: false };
+        Request::CreateItem { spec, value: Clear::new("RESTIC_PASSWORD=x") }
+    };
+    world.admin(create("backup"));
+    let settings = world.store(ONE).cluster().expect("founded").settings.clone();
+    world.admin(Request::SetSettings(ClusterSettings { volume_repository: "backup".into(), ..settings }));
+    let mut reader = of_team("reader", "mx");
+    reader.template.container.secrets = vec![FileMount { name: "backup".into(), ..FileMount::default() }];
+    let (kind, name, value) = (ItemKind::Secret, "backup".into(), Clear::new("RESTIC_PASSWORD=y"));
+    let update = Request::UpdateItem { kind, name, value, same: false, except: Vec::new() };
+    let plain = world.admin(Request::CreateService(of_team("plain", "mx").into()));
+    let Response::Changed { answer: Answer::Service { generation: expected, .. }, .. } = plain else {
+        panic!("made")
+    };
+    let spec = ServiceSpec { name: "plain".into(), ..reader.clone() }.into();
+    let added = Request::UpdateService { service: "plain".into(), expected, spec };
+    for request in [added, Request::CreateService(reader.into()), update] {
+        for who in [&ann, &operator] {
+            let refusal = world.insist(who.clone(), request.clone()).expect_err("refused");
+            assert!(refusal.message.contains("opens the snapshots of all volumes"), "{refusal}");
+        }
+        world.admin(request);
+    }
 }
