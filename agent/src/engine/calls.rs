@@ -158,7 +158,7 @@ impl Engine {
         files.extend(self.docker_api(request, &held_for(labels_of(request)))?);
         self.is_what_was_signed(request).await?;
         are_free_for(request, &self.0.refused)?;
-        self.are_mounted(request.spec.volume_names()).await?;
+        self.are_mounted(&request.spec).await?;
         self.has_no_predecessor(request).await?;
         let request = self.with_places(request).await?;
         let is_alone = request.networks.is_empty() && !request.spec.security.network_host;

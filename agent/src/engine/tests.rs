@@ -181,6 +181,18 @@ fn what_cannot_run_is_refused_by_kind() {
         let error = engine.call(make(31, unbound)).await.unwrap_err();
         assert_eq!(error.kind, EngineErrorKind::MountMissing);
         assert!(error.message.contains("/nowhere/at/all"), "{error:?}");
+        let of_size = |size: &str| {
+            let options = [("type", "tmpfs"), ("device", "tmpfs"), ("o", size)];
+            let options = options.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+            let (name, driver) = (format!("orch-test-{}", std::process::id()), "local".into());
+            let source = MountSource::Remote { name, driver, options };
+            let mount =
+                Mount { source, target: "/data".into(), read_only: true, cache: false, shared: false };
+            ContainerSpec { mounts: vec![mount], ..mimic() }
+        };
+        create(&engine, 35, of_size("size=1m")).await;
+        create(&engine, 36, of_size("size=1m")).await;
+        assert_eq!(refused(&engine, make(37, of_size("size=9m"))).await, EngineErrorKind::MountMissing);
         let absent = ContainerSpec { command: vec!["/absent".into()], ..mimic() };
         let id = create(&engine, 32, absent).await;
         assert_eq!(refused(&engine, EngineCall::Start { container: id }).await, EngineErrorKind::Invalid);

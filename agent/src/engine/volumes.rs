@@ -16,7 +16,10 @@ use bollard::{
     models::{ContainerSummary, Volume, VolumeCreateRequest},
     query_parameters::{ListContainersOptionsBuilder, ListVolumesOptions, RemoveVolumeOptions},
 };
-use model::volume::{VolumeFacts, VolumeOptions};
+use model::{
+    container::{ContainerSpec, MountSource},
+    volume::{VolumeFacts, VolumeOptions},
+};
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
 use super::{
@@ -30,6 +33,16 @@ use crate::ours::Ours;
 const MOUNTED: &str = "orch.mounted";
 /// A file system that lives answers in milliseconds.
 const LOOKS_WITHIN: Duration = Duration::from_secs(5);
+
+/// Whether a mount has a volume's name, and other options. Only the engine's own driver tells them
+/// as they were given.
+fn is_another(volume: &Volume, source: &MountSource) -> bool {
+    let MountSource::Remote { name, driver, options } = source else { return false };
+    let has = |(key, value)| volume.options.get::<String>(key) == Some(value);
+    let is_same =
+        volume.driver == *driver && volume.options.len() == options.len() && options.iter().all(has);
+    *name == volume.name && driver == "local" && !is_same
+}
 
 impl Engine {
     /// Where a volume's files lie; `None`: there is no such volume.
@@ -136,12 +149,18 @@ impl Engine {
     /// write below, on the node's own disk.
     ///
     /// # Errors
-    /// One of them is not.
-    pub(super) async fn are_mounted(&self, names: impl Iterator<Item = &str>) -> Result<(), EngineError> {
+    /// One of them is not, or a volume of that name lies elsewhere than a mount says.
+    pub(super) async fn are_mounted(&self, spec: &ContainerSpec) -> Result<(), EngineError> {
         let missing = |message| EngineError { kind: EngineErrorKind::MountMissing, message };
-        for name in names {
+        for name in spec.volume_names() {
             let client = self.client().await.map_err(|error| sorted(Doing::Create, &error))?;
             let Ok(volume) = client.inspect_volume(name).await else { continue };
+            if spec.mounts.iter().any(|mount| is_another(&volume, &mount.source)) {
+                return Err(missing(format!(
+                    "this node has a volume {name} with other options, which the engine would keep: give the mount \
+                     another source, or orchctl volume rm {name} --node NODE"
+                )));
+            }
             if let Some(place) = volume.labels.get(MOUNTED) {
                 is_mounted(place).await.map_err(|why| missing(format!("volume {name}: {why}")))?;
             }

@@ -11,7 +11,7 @@ use model::{
     backup::SealTo,
     cluster::{ClusterSettings, ObjectKind, Ownership, Token},
     command::{Command, Rejection},
-    container::Mount,
+    container::{Mount, MountSource},
     id::{DeployTokenId, MemberId, NetworkId, ServiceId, TokenId},
     identity::{Identity, JoinRole},
     item::ItemKind,
@@ -177,6 +177,7 @@ impl Manager {
                 self.host_ports_are_free(Some(old), &spec)?;
                 let spec = self.pinned(self.plain(self.in_a_network(spec, Some(&old.spec)))?)?;
                 self.has_one_writer(Some(old), None, &spec)?;
+                keeps_options(&old.spec, &spec)?;
                 if let Some(why) = control::excludes_home(&self.store, old, &spec) {
                     let has_same_mounts =
                         old.spec.template.container.mounts == spec.template.container.mounts;
@@ -591,6 +592,34 @@ impl Manager {
         let token = Token { id, role, expires: created + ttl, uses_left: uses, created, node_spec };
         Command::CreateToken(token)
     }
+}
+
+/// # Errors
+/// A volume keeps its name and gets other options. Engines that have it would keep the former ones.
+pub(crate) fn keeps_options(old: &ServiceSpec, new: &ServiceSpec) -> Result<(), ApiError> {
+    // For other drivers the name may be what finds the data.
+    fn local_name(mount: &Mount) -> Option<&String> {
+        match &mount.source {
+            MountSource::Volume(name) => Some(name),
+            MountSource::Remote { name, driver, .. } if driver == "local" => Some(name),
+            _ => None,
+        }
+    }
+    let before = &old.template.container.mounts;
+    for (position, mount) in new.template.container.mounts.iter().enumerate() {
+        let Some(name) = local_name(mount) else { continue };
+        if before.iter().any(|it| local_name(it) == Some(name))
+            && before.iter().all(|it| it.source != mount.source)
+        {
+            let message = format!(
+                "nodes that have volume {name} would keep its former options; give it another name, such as \
+                 {name}-2: its files stay where they lie"
+            );
+            let path = format!("template.container.mounts[{position}].source");
+            return Err(vec![Problem { path, message }].into());
+        }
+    }
+    Ok(())
 }
 
 fn changed_spec(node: &Node, change: &NodeChange) -> NodeSpec {

@@ -13,13 +13,17 @@ use model::{
     validate::Problem,
 };
 
-use crate::{Manager, admit::not_found};
+use crate::{
+    Manager,
+    admit::{keeps_options, not_found},
+};
 
 impl Manager {
     pub(crate) fn set_cron(&mut self, spec: Arc<CronSpec>) -> Result<Command, ApiError> {
         self.same_versions("a cron")?;
         let old = self.store.cron_by_name(&spec.name).map(|cron| &*cron.spec.job);
         self.has_one_writer(None, old, &spec.job)?;
+        old.map_or(Ok(()), |old| keeps_options(old, &spec.job))?;
         runs_have_one_writer(self.store.cron_by_name(&spec.name), &spec)?;
         let job = self.signed(self.pinned(self.in_a_network(spec.job.clone(), old))?, &spec.name, None)?;
         let spec = if job == spec.job { spec } else { Arc::new(CronSpec { job, ..(*spec).clone() }) };

@@ -327,3 +327,26 @@ fn secrets_that_the_cluster_itself_uses_are_no_teams() {
         world.admin(request);
     }
 }
+
+#[test]
+fn a_share_with_other_options_takes_another_name() {
+    let mut world = World::new(99);
+    let on = |name: &str, server: &str| {
+        let options = [("type", "nfs"), ("device", ":/raw"), ("o", &format!("addr={server}"))];
+        let options = options.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+        let mut spec = with_volume("web", "mx");
+        spec.template.container.mounts[0].source =
+            MountSource::Remote { name: name.into(), driver: "local".into(), options };
+        spec
+    };
+    world.admin(Request::CreateService(on("raw", "nas1").into()));
+    let mut update = |spec: ServiceSpec| {
+        let expected = world.store(ONE).resolve_service("web").expect("there").generation;
+        world.insist(admin(), Request::UpdateService { service: "web".into(), expected, spec: spec.into() })
+    };
+    assert!(told(&update(on("raw", "nas2")).expect_err("refused")).contains("would keep its former options"));
+    let mut plain = with_volume("web", "mx");
+    plain.template.container.mounts[0].source = MountSource::Volume("raw".into());
+    update(plain).expect_err("it would still be the share");
+    update(on("raw-2", "nas2")).expect("nodes make it anew");
+}
