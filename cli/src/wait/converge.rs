@@ -2,8 +2,8 @@
 //!
 //! Converged means: each wanted slot has a healthy task on the current template, no rollout is under way, and no other
 //! task may still have a container. Tasks on a node that is down are not waited for, because nobody can say when it
-//! returns; the cluster ends them when it does. But a replicated service needs one replica that can be
-//! heard, unless they are on workstations.
+//! returns; the cluster ends them when it does. But a replicated service needs one replica that
+//! can be heard, unless they are on workstations.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
