@@ -105,7 +105,7 @@ impl Table {
     pub fn record(&self) -> String {
         let line =
             |(_, bug, caught): &(_, Bug, Option<Caught>)| Some(format!("{bug} {}\n", caught.as_ref()?.seed));
-        let head = "# The seed that catches each planted bug; `cargo xtask planted-bugs --bound 1000 --update` writes it.\n";
+        let head = "# The seed that catches each planted bug; `cargo xtask planted-bugs --bound 5000 --update` writes it.\n";
         self.0.iter().filter_map(line).fold(head.to_owned(), |all, line| all + &line)
     }
 

@@ -37,8 +37,8 @@ const YEAR: [&str; 4] = ["scenario", "year", "--debug", "--short"];
 const WORLDS: [&str; 5] = ["sim", "--kept", "--all", "--seeds", "1000"];
 /// Some of them, with one that is lived through twice.
 const FEW_WORLDS: [&str; 7] = ["sim", "--kept", "--all", "--from", "81", "--seeds", "20"];
-/// Each bug is found within far fewer seeds; see the table that it prints.
-const PLANTED: [&str; 3] = ["planted-bugs", "--bound", "1000"];
+/// Most bugs are found within far fewer seeds; those on record are tried first.
+const PLANTED: [&str; 3] = ["planted-bugs", "--bound", "5000"];
 const COUNTS: [&str; 1] = ["counts"];
 /// Tests of a node that an engine of another version could fail.
 const OF_ENGINES: [&str; 5] = ["images::", "cases::", "failures::", "engine::", "declared_file"];
