@@ -141,11 +141,11 @@ pub fn judge(view: &ServiceView, expected: &Expected, nodes: &Nodes) -> Judgemen
     let wanted = wanted_slots(view, expected);
     let mains: Vec<Option<&Task>> = wanted.iter().map(|slot| main_task(view, (*slot)?)).collect();
     let is_lost = |task: &Task| task.is_active() && is_away(task, nodes);
-    // Of a release, the managers say what it means that they cannot reach the nodes.
     let is_missed = |task: &Task| task.is_active() && is_current(task, service) && is_unheard(view, task);
     let off = || {
         view.nodes.iter().filter(|node| (node.class, node.state) == (NodeClass::Workstation, NodeState::Down))
     };
+    // Of a release, the managers say what it means that they cannot reach the nodes.
     let serves_nowhere = ours.is_none()
         && mains.iter().all(|task| task.is_some_and(is_missed))
         && !mains.iter().flatten().all(|task| off().any(|node| Some(node.id) == task.node));

@@ -52,8 +52,7 @@ pub async fn inspect(caller: Caller, Path(path): Path<String>, headers: HeaderMa
     let declared = declared(&caller, name.host).await?;
     let registry = RegistrySpec {
         host: name.host.to_owned(),
-        // For a name that tells no registry, clients send their login to Docker Hub.
-        login: login(&headers).filter(|_| tells_registry(image) || name.host == HUB),
+        login: login_at(name.host, image, &headers),
         authority: declared.as_ref().and_then(|registry| registry.authority.clone()),
         plain_http: declared.is_some_and(|registry| registry.plain_http),
         ..RegistrySpec::default()
@@ -91,6 +90,12 @@ async fn declared(caller: &Caller, host: &str) -> Result<Option<RegistryView>, A
     Ok(all.into_iter().find(|registry| registry.host == host))
 }
 
+/// The client's login, if it is meant for the registry that is asked about `image`. With a name that
+/// tells no registry, clients send the one that they have at Docker Hub.
+fn login_at(host: &str, image: &str, headers: &HeaderMap) -> Option<Login> {
+    login(headers).filter(|_| tells_registry(image) || host == HUB)
+}
+
 /// `X-Registry-Auth`: JSON in base64; `{}` is no login.
 fn login(headers: &HeaderMap) -> Option<Login> {
     let given = BASE64.decode(headers.get("x-registry-auth")?).ok()?;
@@ -107,6 +112,14 @@ fn login(headers: &HeaderMap) -> Option<Login> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_login_at_docker_hub_does_not_go_to_the_default_registry() {
+        let given = BASE64.encode(r#"{"username":"ann","password":"pw"}"#);
+        let headers = [("x-registry-auth".parse().unwrap(), given.parse().unwrap())].into_iter().collect();
+        let asked = [("reg.example", "mx/web:1"), ("reg.example", "reg.example/mx/web:1"), (HUB, "mx/web:1")];
+        assert_eq!(asked.map(|(host, image)| login_at(host, image, &headers).is_some()), [false, true, true]);
+    }
 
     #[test]
     fn a_login_is_read_with_and_without_padding_and_an_empty_one_is_none() {

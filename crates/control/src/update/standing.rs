@@ -123,6 +123,10 @@ impl<'a> Standing<'a> {
             (!task.observed.is_healthy() || is_on_lost_node(pass.store, task))
                 && service.rollout.as_ref().is_some_and(|it| task.created >= it.started)
         };
+        let was_interrupted = |task: &Task| {
+            let since = task.healthy_since.unwrap_or(task.since);
+            task.observed.is_healthy() && watched_again(pass.store, task, since, Duration::ZERO).is_some()
+        };
         let mut standing = Self {
             slot,
             acted,
@@ -132,12 +136,7 @@ impl<'a> Standing<'a> {
                 .or(stays.filter(is_new))
                 .and_then(|task| node_of(pass.store, task))
                 .is_some_and(|node| node.spec.class == NodeClass::Server),
-            was_interrupted: stays.filter(|task| goes.is_none() && task.observed.is_healthy()).is_some_and(
-                |task| {
-                    node_of(pass.store, task)
-                        .is_some_and(|node| node.since > task.healthy_since.unwrap_or(task.since))
-                },
-            ),
+            was_interrupted: goes.is_none() && stays.is_some_and(was_interrupted),
             ended_outdated: occupant.is_some_and(|task| !current(&task)),
             failed_for_good: occupant
                 .is_some_and(|task| task.observed.state == TaskState::Failed && current(&task)),
