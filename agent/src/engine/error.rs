@@ -162,7 +162,8 @@ mod tests {
             told("user=ann,password=a b,,c:d").ends_with("user=ann,password=(hidden): connection refused")
         );
         assert!(told("user=ann%x,PASSWORD=y").contains("user=ann%(hidden),PASSWORD=(hidden): "));
-        assert!(told("pass=x,vers=3.0").ends_with("pass=(hidden),vers=3.0: connection refused"));
+        assert!(told("pass=x: y").ends_with("pass=(hidden): connection refused"));
+        assert!(told("pass=x: y,vers=3.0").ends_with("pass=(hidden),vers=3.0: connection refused"));
     }
 
     fn check(doing: Doing, status_code: u16, message: &str, expected: Kind) {

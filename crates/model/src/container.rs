@@ -22,13 +22,14 @@ pub const HIDDEN: &str = "(hidden)";
 
 /// Options of a mount, or a message that quotes them, with [`HIDDEN`] for the passwords in them.
 pub fn without_passwords(text: &str) -> Cow<'_, str> {
-    // mount.cifs takes NAME%PASSWORD too, and two commas for one; an engine's error goes on after
-    // ": ".
+    // mount.cifs takes NAME%PASSWORD too, and two commas for one. A password ends at the next
+    // option. If it is the last one, an engine's error goes on after the last ": ".
     static PASSWORD: LazyLock<Regex> = LazyLock::new(|| {
         let before = r"(?i-u:\b(?:pass(?:word|wd)?2?=|secret=|user(?:name)?=[\w.@/\\-]*%))";
-        Regex::new(&format!("({before})(?:,,|[^,:]|:+[^ ,])*")).expect("a pattern")
+        let value = "(?:,,|[^,])*";
+        Regex::new(&format!(r"({before})(?:{value}(,(?-u:\b)|: )|{value})")).expect("a pattern")
     });
-    if text.contains('=') { PASSWORD.replace_all(text, format!("${{1}}{HIDDEN}")) } else { text.into() }
+    if text.contains('=') { PASSWORD.replace_all(text, format!("${{1}}{HIDDEN}$2")) } else { text.into() }
 }
 
 /// The value of a volume's option, with [`HIDDEN`] for what may be a password.
