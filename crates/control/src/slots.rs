@@ -25,7 +25,7 @@ use crate::{
 
 /// A node is ready before it has reported what became of its containers, and a link that came back
 /// may go again.
-const CONFIRMED_AFTER: Duration = Duration::from_secs(5);
+pub(crate) const CONFIRMED_AFTER: Duration = Duration::from_secs(5);
 /// A node that is lost twice within this time is no place for a replica.
 const FLAPS_WITHIN: Duration = Duration::from_secs(600);
 /// Reports, decisions and a slow engine, for one step of a rollout.

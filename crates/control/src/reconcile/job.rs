@@ -30,7 +30,7 @@ use crate::{
     pass::{Fill, Key, Pass},
     reap,
     restart::{self, runs_once},
-    slots::{read, wanted, wants},
+    slots::{CONFIRMED_AFTER, read, wanted, wants},
     words,
 };
 
@@ -65,8 +65,9 @@ pub(crate) fn job(pass: &mut Pass<'_>, service: &Service, policy: &JobPolicy, st
         pass.decisions.push(Decision::EndJob { service, expected, state, message });
         return false;
     }
-    if pass.now < status.deadline {
-        pass.wake(status.deadline, Key::Service(service.id));
+    let overdue = overdue_at(pass.store, &slots, status);
+    if pass.now < overdue {
+        pass.wake(overdue, Key::Service(service.id));
     }
     let mut running = slots.iter().filter(|(_, tasks)| runs(tasks)).count();
     for (slot, tasks) in &slots {
@@ -148,7 +149,7 @@ fn end(
         );
         return Some((JobState::Failed, message));
     }
-    if pass.now >= status.deadline && !planted::is(Bug::JobDeadlineIgnored) {
+    if pass.now >= overdue_at(pass.store, slots, status) && !planted::is(Bug::JobDeadlineIgnored) {
         let done = slots.iter().filter(|(_, tasks)| completed(tasks)).count();
         let whole = status.deadline.since(status.begun);
         let message =
@@ -156,6 +157,21 @@ fn end(
         return Some((JobState::Failed, message));
     }
     None
+}
+
+/// When a job has missed its deadline. That is known up to [`SILENCE`] later if all that is left of
+/// it ran on nodes that are down or just back: it may have completed in time.
+fn overdue_at(store: &Store, slots: &[(Slot, SlotTasks<'_>)], status: &JobStatus) -> ClusterTime {
+    let known_at = |task: &&Task| {
+        let node = node_of(store, task).filter(|_| task.observed.state == TaskState::Running)?;
+        match is_on_lost_node(store, task) {
+            true => Some(node.since + SILENCE),
+            false => (node.since > task.since).then(|| node.since + CONFIRMED_AFTER),
+        }
+    };
+    let left = slots.iter().filter(|(_, tasks)| !completed(tasks));
+    let known = left.map(|(_, tasks)| tasks.active.iter().filter_map(known_at).max()).min().flatten();
+    known.unwrap_or_default().clamp(status.deadline, status.deadline + SILENCE)
 }
 
 /// The nodes that a global job is for and on which it has not run; empty if there is none.

@@ -22,6 +22,8 @@ use crate::{
 
 /// From a deadline, or the time of a cron, to its decision: an election and a slow disk, while nothing else is disturbed.
 const SLACK: Time = 10 * SEC;
+/// A job whose node fell silent around its deadline is waited for so long.
+const SILENCE: Duration = Duration::from_secs(30);
 const MINUTE: u64 = 60_000_000;
 /// A time of a cron waits so long for the run before, if its deadline is that near.
 const MAKES_WAY: Duration = Duration::from_secs(30);
@@ -115,7 +117,11 @@ impl World {
         let slack = Duration::from_nanos(SLACK);
         let late = store.services().find_map(|service| {
             let status = service.job.as_ref().filter(|status| !status.is_over() && !service.removing)?;
-            (status.deadline + slack < store.time()).then(|| service.spec.name.clone())
+            let mut nodes = store.tasks_of_service(service.id).filter_map(|task| store.node(task.node?));
+            let was_silent =
+                nodes.any(|node| node.since > status.begun && status.deadline < node.since + SILENCE);
+            let waits = if was_silent { SILENCE } else { Duration::ZERO };
+            (status.deadline + waits + slack < store.time()).then(|| service.spec.name.clone())
         });
         let asleep = store.crons().find_map(|cron| {
             let due = cron.next?;
