@@ -1,9 +1,12 @@
-//! What of an answer is for some readers only: the values of environment variables, where passwords lie, are shown to those who may
-//! change what has them. Everybody else reads the names. The same holds for passwords of mounts.
+//! What of an answer is for some readers only: the values of environment variables, where passwords
+//! lie, are shown to those who may change what has them. Everybody else reads the names. The same
+//! holds for passwords of mounts and paths of webhooks.
 
 use std::sync::Arc;
 
 use model::{
+    access::UserRole,
+    alert::AlertView,
     container::{ContainerSpec, HIDDEN},
     cron::Cron,
     identity::Identity,
@@ -41,6 +44,12 @@ pub(crate) fn shown_to(store: &Store, identity: &Identity, response: Response) -
             others.for_each(conceal_cron);
             Response::Crons(crons)
         }
+        Response::Alerts(mut views)
+            if !person.is(&UserRole::Admin) && !matches!(identity, Identity::Manager(_)) =>
+        {
+            views.iter_mut().for_each(conceal_alert);
+            Response::Alerts(views)
+        }
         response => response,
     }
 }
@@ -54,6 +63,18 @@ fn without_values(mut service: Service) -> Service {
         conceal_spec(spec);
     }
     service
+}
+
+/// Whoever knows the path of a webhook can usually write to it.
+fn conceal_alert(view: &mut AlertView) {
+    let url = &mut view.alert.spec.url;
+    let Some((host, path)) = url.strip_prefix("https://").and_then(|rest| rest.split_once(['/', '?'])) else {
+        return;
+    };
+    if !path.is_empty() {
+        view.problem = view.problem.replace(&*url, host);
+        *url = format!("https://{host}/{HIDDEN}");
+    }
 }
 
 fn conceal_cron(cron: &mut Cron) {

@@ -8,6 +8,7 @@
 
 use model::{
     access::{Label, Scope, UserRole, Verb},
+    alert::Alert,
     cluster::ObjectKind,
     cron::Cron,
     id::MemberId,
@@ -159,7 +160,7 @@ impl<'a> Person<'a> {
                 })?;
                 // Operators too, who were not asked above.
                 let old = self.store.resolve_service(service);
-                old.map_or(Ok(()), |old| self.mounts_no_repository(Some(&old.spec), spec))
+                old.map_or(Ok(()), |old| self.mounts_nothing_reserved(Some(&old.spec), spec))
             }
             Need::Return { service, to, despite_freeze } => {
                 self.overrides(despite_freeze)?;
@@ -213,7 +214,7 @@ impl<'a> Person<'a> {
             Need::Admin(verb) => self.must(self.is(&UserRole::Admin), || format!("change {verb}"), "admin"),
             Need::Audit => self.must(self.is(&UserRole::Admin), || "read the audit".into(), "admin"),
             Need::CreateItem(spec) => {
-                // Whoever gives an alert its address gets what is said of all services.
+                self.spares_reserved("create", spec.kind, &spec.name)?;
                 let mut alerts = self.store.cluster().into_iter().flat_map(|cluster| cluster.alerts.iter());
                 let is_awaited = spec.kind == ItemKind::Secret
                     && alerts.any(|alert| alert.spec.secret.as_ref() == Some(&spec.name));
@@ -222,7 +223,7 @@ impl<'a> Person<'a> {
                 self.declares("create", None, Owner::of_item(spec))
             }
             Need::Item { kind, name } => {
-                self.spares_repository("change", kind, name)?;
+                self.spares_reserved("change", kind, name)?;
                 self.item("change", kind, name)
             }
             Need::Backup => {
@@ -260,7 +261,7 @@ impl<'a> Person<'a> {
         self.operates() || self.has(Owner::of_cron(&cron.spec))
     }
 
-    fn is(&self, role: &UserRole) -> bool {
+    pub(crate) fn is(&self, role: &UserRole) -> bool {
         self.roles.contains(role)
     }
 
@@ -368,12 +369,26 @@ impl<'a> Person<'a> {
         }
     }
 
-    /// The secret of the volumes' repository is the admins', whoever's its name or labels are.
-    pub(super) fn spares_repository(&self, doing: &str, kind: ItemKind, name: &str) -> Result<(), ApiError> {
-        let is_it = kind == ItemKind::Secret
-            && self.store.cluster().is_some_and(|cluster| cluster.settings.volume_repository == name);
-        let doing = || format!("{doing} secret \"{name}\", which opens the snapshots of all volumes");
-        self.must(!is_it || self.is(&UserRole::Admin), doing, "admin")
+    /// Secrets with which the cluster acts for all teams are the admins', whoever's their names or
+    /// labels are.
+    pub(super) fn spares_reserved(&self, doing: &str, kind: ItemKind, name: &str) -> Result<(), ApiError> {
+        let Some(cluster) = self.store.cluster().filter(|_| kind == ItemKind::Secret) else { return Ok(()) };
+        let is_address =
+            |alert: &Alert| alert.spec.url.is_empty() && alert.spec.secret.as_deref() == Some(name);
+        let purpose = if cluster.settings.volume_repository == name {
+            "opens the snapshots of all volumes"
+        } else if cluster.alerts.iter().any(is_address) {
+            "is the address of an alert"
+        } else if cluster.acme.iter().any(|acme| acme.spec.key.as_deref() == Some(name)) {
+            "is the key of an ACME account"
+        } else {
+            return Ok(());
+        };
+        self.must(
+            self.is(&UserRole::Admin),
+            || format!("{doing} secret \"{name}\", which {purpose}"),
+            "admin",
+        )
     }
 
     /// Whether all that a way back would undo is unfinished and their own. An operator's release

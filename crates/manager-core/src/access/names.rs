@@ -152,7 +152,7 @@ impl Person<'_> {
     /// # Errors
     /// Something is another team's.
     pub(super) fn names(&self, old: Option<&ServiceSpec>, new: &ServiceSpec) -> Result<(), ApiError> {
-        self.mounts_no_repository(old, new)?;
+        self.mounts_nothing_reserved(old, new)?;
         if self.operates() {
             return Ok(());
         }
@@ -189,8 +189,8 @@ impl Person<'_> {
     }
 
     /// # Errors
-    /// A declaration begins to mount the secret of the volumes' repository, and they are no admin.
-    pub(super) fn mounts_no_repository(
+    /// A declaration begins to mount a secret that is the admins', and they are none.
+    pub(super) fn mounts_nothing_reserved(
         &self,
         old: Option<&ServiceSpec>,
         new: &ServiceSpec,
@@ -199,7 +199,7 @@ impl Person<'_> {
             old.is_some_and(|old| old.template.container.mounts_item(kind, name).next().is_some())
         };
         let mut added = new.template.container.files().filter(|(kind, mount)| !had(*kind, &mount.name));
-        added.try_for_each(|(kind, mount)| self.spares_repository("mount", kind, &mount.name))
+        added.try_for_each(|(kind, mount)| self.spares_reserved("mount", kind, &mount.name))
     }
 
     /// All that a declaration names and another team has.

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use model::{
     access::{UserRole, UserSpec},
+    alert::AlertSpec,
     cluster::{ClusterSettings, Object, ObjectKind, Ownership},
     command::Answer,
     container::{Mount, MountSource},
@@ -349,4 +350,31 @@ fn a_share_with_other_options_takes_another_name() {
     plain.template.container.mounts[0].source = MountSource::Volume("raw".into());
     update(plain).expect_err("it would still be the share");
     update(on("raw-2", "nas2")).expect("nodes make it anew");
+}
+
+#[test]
+fn where_alerts_go_is_for_admins_only() {
+    let (mut world, [ann, _]) = world(99);
+    let operator = user(&mut world, "olga", "operator");
+    let chat = AlertSpec { name: "chat".into(), secret: Some("hook".into()), ..AlertSpec::default() };
+    let url = "https://pager.example/hooks/abc";
+    let pager = AlertSpec { name: "pager".into(), url: url.into(), ..AlertSpec::default() };
+    for spec in [chat, pager] {
+        world.admin(Request::put(Object::Alert(spec.into())));
+    }
+    let labels = [("app".to_owned(), "mx".to_owned())].into();
+    let (kind, name, value) = (ItemKind::Secret, "hook".to_owned(), Clear::new("https://chat.example/x"));
+    let spec = ItemSpec { kind, name: name.clone(), labels, template: false };
+    let create = Request::CreateItem { spec, value: value.clone() };
+    for request in [create, Request::UpdateItem { kind, name, value, same: true, except: Vec::new() }] {
+        for who in [&ann, &operator] {
+            let refusal = world.insist(who.clone(), request.clone()).expect_err("refused");
+            assert!(refusal.message.contains("is the address of an alert"), "{refusal}");
+        }
+        world.admin(request);
+    }
+    let list = Request::List(ObjectKind::Alert);
+    assert!(format!("{:?}", world.admin(list.clone())).contains(url));
+    let shown = format!("{:?}", world.insist(operator, list).expect("listed"));
+    assert!(shown.contains("https://pager.example/(hidden)") && !shown.contains("abc"), "{shown}");
 }
