@@ -74,7 +74,7 @@ pub(crate) fn advance(pass: &mut Pass<'_>, service: &Service) {
     if stack::brought_by(service).is_some() && pass.decisions.iter().any(takes_it_back) {
         return;
     }
-    let slots = slots::wanted(pass, service, 0);
+    let slots = standing::slots(pass, service);
     let may_skip = standing::may_skip_unplaced(pass, service);
     let mut standings: Vec<Standing<'_>> =
         slots.into_iter().map(|slot| Standing::judge(pass, service, slot, may_skip)).collect();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use model::{
-    node::{NodeClass, NodeState},
+    node::{Availability, Node, NodeClass, NodeState},
     service::{FailureAction, Mode, ReleaseResult, Rollout, RolloutState, Service, Slot, UpdateOrder},
     task::{Attempt, DesiredState, Health, Task, TaskState},
     time::ClusterTime,
@@ -43,6 +43,40 @@ pub(super) fn watched_again(
 ) -> Option<ClusterTime> {
     let back = node_of(store, task)?.since;
     (back > since).then(|| back + time.min(SHORT_OUTAGE))
+}
+
+/// Until when a release waits for a node that has gone down with one of its replicas.
+fn awaited_until(pass: &Pass<'_>, service: &Service, node: &Node) -> Option<ClusterTime> {
+    let rollout = service.rollout.as_ref()?;
+    let is_updating = rollout.state == RolloutState::Updating && !slots::awaits_decision(rollout);
+    let is_down = (node.spec.class, node.state) == (NodeClass::Server, NodeState::Down);
+    Some(node.since + SHORT_OUTAGE).filter(|until| is_updating && is_down && *until > pass.now)
+}
+
+/// The task of a global service that was told to stop during its release and has no successor yet.
+fn stopped_for_release<'a>(store: &'a Store, service: &Service, slot: Slot) -> Option<&'a Task> {
+    let rollout = service.rollout.as_ref().filter(|_| service.spec.mode == Mode::Global)?;
+    let newest = store.tasks_of_slot(service.id, slot).max_by_key(|task| (task.created, task.id))?;
+    let is_recent = !newest.observed.state.is_terminal() || newest.since >= rollout.started;
+    (newest.desired == DesiredState::Stopped && newest.template != rollout.target && is_recent)
+        .then_some(newest)
+}
+
+/// The slots to judge, in order: the wanted ones, and those of a global service whose node went down
+/// between the stop of the old task and the start of the new one, while it is waited for.
+pub(super) fn slots(pass: &Pass<'_>, service: &Service) -> Vec<Slot> {
+    let mut slots = slots::wanted(pass, service, 0);
+    if service.spec.mode == Mode::Global {
+        let is_awaited = |node: &&Node| {
+            (awaited_until(pass, service, node).is_some() && service.spec.template.placement.admits(node))
+                && node.spec.availability == Availability::Active
+                && stopped_for_release(pass.store, service, Slot::Node(node.id)).is_some()
+        };
+        slots.extend(pass.store.nodes().filter(is_awaited).map(|node| Slot::Node(node.id)));
+        slots.sort_unstable();
+        slots.dedup();
+    }
+    slots
 }
 
 /// What a slot looks like to the updater.
@@ -171,14 +205,8 @@ impl<'a> Standing<'a> {
             && standing.is_refused()
             && stays.is_some_and(|task| restart::failures(task) == 0);
         // Passed over at once, a replica on trial would let the release go on to the next ones.
-        let is_updating = service
-            .rollout
-            .as_ref()
-            .is_some_and(|it| it.state == RolloutState::Updating && !slots::awaits_decision(it));
-        let down =
-            stays.filter(|task| is_updating && is_new(task)).and_then(|task| node_of(pass.store, task));
-        let down = down.filter(|node| (node.spec.class, node.state) == (NodeClass::Server, NodeState::Down));
-        let awaited = down.map(|node| node.since + SHORT_OUTAGE).filter(|until| *until > pass.now);
+        let on_trial = stays.filter(is_new).or_else(|| stopped_for_release(pass.store, service, slot));
+        let awaited = on_trial.and_then(|task| awaited_until(pass, service, node_of(pass.store, task)?));
         standing.next_look = standing.next_look.into_iter().chain(awaited).min();
         standing.classify(pass, service, never_had_room || is_displaced, awaited.is_some());
         standing
