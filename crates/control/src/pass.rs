@@ -173,6 +173,12 @@ impl Pass<'_> {
         });
     }
 
+    pub(crate) fn cancel_move(&mut self, task: &Task, reason: impl Into<String>) {
+        self.act(task.service, task.slot);
+        let (id, expected) = (task.id, task.generation);
+        self.decisions.push(Decision::CancelMove { id, expected, reason: reason.into() });
+    }
+
     pub(crate) fn lose(&mut self, task: &Task, reason: impl Into<String>) {
         self.act(task.service, task.slot);
         let (id, expected) = (task.id, task.generation);

@@ -616,6 +616,7 @@ fn text(world: &World, decision: &Decision) -> String {
         }
         Decision::ParkTask { id, successor, .. } => format!("park {} beside {}", task(id), task(successor)),
         Decision::RecallTask { id, .. } => format!("recall {}", task(id)),
+        Decision::CancelMove { id, reason, .. } => format!("cancel the move of {}: {reason}", task(id)),
         Decision::LoseTask { id, reason, .. } => format!("lose {}: {reason}", task(id)),
         Decision::ReapTask { id, .. } => format!("reap {}", task(id)),
         Decision::SetRollout { service, rollout, .. } => {

@@ -359,6 +359,7 @@ fn subject(decision: &Decision) -> Change {
         | Decision::StopTask { id, .. }
         | Decision::ParkTask { id, .. }
         | Decision::RecallTask { id, .. }
+        | Decision::CancelMove { id, .. }
         | Decision::LoseTask { id, .. }
         | Decision::ReapTask { id, .. } => Change::Task(*id),
         Decision::RunCron { cron, .. } => Change::Cron(*cron),

@@ -234,6 +234,10 @@ fn finish_pairs(pass: &mut Pass<'_>, service: &Service, standings: &[Standing<'_
     let mut is_coming = standings.iter().any(|standing| standing.acted || is_tried(standing));
     for standing in standings {
         let Some(old) = standing.goes.filter(|_| !standing.acted && !pass.is_full()) else { continue };
+        if let Some(why) = standing.useless_move() {
+            pass.cancel_move(old, why);
+            continue;
+        }
         // A completed successor is as good as a healthy one; it is no active task any more.
         let succeeded = standing.good && (standing.stays.is_some() || standing.completed);
         let leaves = enforce::must_leave(pass.store, service, old);

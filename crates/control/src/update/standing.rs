@@ -451,6 +451,16 @@ impl<'a> Standing<'a> {
         !is_under_way(service) && self.is_refused()
     }
 
+    /// Why a replica that a rebalance was to move is better off where it is. Its successor would
+    /// wait for ever, and hold up the drains and releases of its service.
+    pub(super) fn useless_move(&self) -> Option<String> {
+        let (old, new) = self.goes.filter(|old| old.moves).zip(self.stays)?;
+        if self.is_refused() || (new.node.is_some() && new.node == old.node) {
+            return Some("no other node suits it any more".to_owned());
+        }
+        self.failure.clone()
+    }
+
     pub(super) fn is_refused(&self) -> bool {
         !self.acted && self.stays.is_some_and(fits_nowhere)
     }

@@ -109,6 +109,15 @@ pub enum Decision {
         /// The one active task of the slot that may stay beside it until it is stopped.
         alongside: Option<TaskId>,
     },
+    /// A task that [was to move](crate::task::Task::moves) stays where it is.
+    CancelMove {
+        /// Which.
+        id: TaskId,
+        /// Decided on.
+        expected: Generation,
+        /// Why, for the history.
+        reason: String,
+    },
     /// Nobody will report on it again.
     LoseTask {
         /// Which.

@@ -78,6 +78,7 @@ impl Writer<'_> {
             Decision::RecallTask { id, expected, service, alongside } => {
                 self.recall_task(*id, (*expected, *service), *alongside)
             }
+            Decision::CancelMove { id, expected, reason } => self.cancel_move(*id, *expected, reason),
             Decision::LoseTask { id, expected, reason } => self.lose_task(*id, *expected, reason),
             Decision::ReapTask { id, expected } => self.reap_task(*id, *expected),
             Decision::SetRollout { service, expected, rollout } => {
@@ -390,6 +391,12 @@ impl Writer<'_> {
             }
         }
         Ok(Answer::Done)
+    }
+
+    fn cancel_move(&mut self, id: TaskId, expected: Generation, reason: &str) -> Decided {
+        let old = self.task_at(id, expected)?;
+        self.change_task(Task { moves: false, ..(*old).clone() }, &format!("stays on its node: {reason}"));
+        Ok(())
     }
 
     pub(crate) fn change_task(&mut self, mut task: Task, message: &str) {
