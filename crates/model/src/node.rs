@@ -145,7 +145,7 @@ impl Facts {
             volumes: known.volumes.clone(),
             devices: known.devices.clone(),
             standby: known.standby,
-            engine_lost: known.engine_lost,
+            engine_lost: known.engine_lost && !self.engine_ok,
             ..self
         }
     }

@@ -16,7 +16,7 @@ use super::{
     i09_no_restart::outlasts_release,
 };
 use crate::{
-    engine::{Power, app::Behaviour},
+    engine::{Container, Power, app::Behaviour},
     history::Outcome,
     world::World,
 };
@@ -65,6 +65,15 @@ impl World {
                 let what =
                     format!("n{number} is ready={ready}, in session={session}, its engine ok={engine}");
                 return Some((what, vec![format!("n{number}"), "leader".to_owned()]));
+            }
+            // After a lease that ran out its task is still reported as running.
+            let is_stopping =
+                |it: &&Container| !it.stop_waiters.is_empty() && Behaviour::of(&it.spec).0.is_sound();
+            if let Some(container) = host.engine.live().find(is_stopping) {
+                return Some((
+                    format!("container {} is being stopped", container.id),
+                    vec![container.id.clone()],
+                ));
             }
         }
         None

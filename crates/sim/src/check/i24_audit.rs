@@ -93,8 +93,8 @@ impl World {
             Err(error)
                 if matches!(asked.purpose, Purpose::Paper(_)) && error.code == ErrorCode::Unauthenticated => {
             }
-            // On a full disk refusals are only counted.
-            Err(_) if self.any_disk_is_full() => {}
+            // On a full disk refusals are only counted; if it is another's, they use up notes.
+            Err(_) if self.any_disk_is_full() => self.checks.audit.refused += 1,
             Err(error) if error.code != ErrorCode::Internal => {
                 self.checks.audit.answered.push((request, false));
                 self.checks.audit.refused += 1;
