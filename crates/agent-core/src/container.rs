@@ -29,8 +29,8 @@ pub(crate) struct Container {
     pub check: String,
     /// When the kernel last killed one of its processes for memory.
     pub out_of_memory: Option<Instant>,
-    /// The engine has sent it a signal.
-    pub signalled: bool,
+    /// When the engine last sent it a signal.
+    pub signalled: Option<Instant>,
     /// What its log names as the cause of its end, or of why it is not well.
     pub cause: Option<Cause>,
     /// That was read after its process had ended, which the next event tells.
@@ -80,7 +80,7 @@ impl Container {
             health: Health::None,
             check: String::new(),
             out_of_memory: None,
-            signalled: false,
+            signalled: None,
             cause: None,
             is_ending: false,
             stopped_for: String::new(),

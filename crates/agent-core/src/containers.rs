@@ -80,7 +80,7 @@ impl Agent {
             Change::OutOfMemory => task.event_out_of_memory(&id, now),
             Change::Signalled => {
                 if let Some(container) = task.containers.get_mut(&id) {
-                    container.signalled = true;
+                    container.signalled = Some(now);
                 }
             }
             Change::Cause(cause) => task.event_cause(&id, cause),

@@ -111,7 +111,7 @@ fn run(task: &Task, now: Instant) -> Step {
 fn may_come_back(task: &Task) -> Option<&String> {
     let is_writer = task.spec()?.has_exclusive_volume();
     let waits = task.current().is_none_or(|(_, container)| container.phase == Phase::Created);
-    let was_stopped = |c: &Container| c.phase == Phase::Ended && c.signalled && !c.unfit;
+    let was_stopped = |c: &Container| c.phase == Phase::Ended && c.signalled.is_some() && !c.unfit;
     let found = task.containers.iter().find(|(_, c)| was_stopped(c) && c.stop_failures < STOP_TRIES);
     found.filter(|_| is_writer && waits).map(|(id, _)| id)
 }

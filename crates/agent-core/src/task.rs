@@ -11,7 +11,10 @@ use model::{
     probe::Diagnosis,
     service::RestartCondition,
     session::Assignment,
-    task::{Attempt, DesiredState, Exit, Health, MAX_ATTEMPTS_KEPT, Observed, TaskState},
+    task::{
+        Attempt, DesiredState, Exit, FOUND_ENDED, Health, MAX_ATTEMPTS_KEPT, Observed, STOPPED_FROM_OUTSIDE,
+        TaskState,
+    },
     time::Instant,
 };
 use rand_chacha::ChaCha8Rng;
@@ -32,6 +35,9 @@ const WARMUP_TURN: Duration = Duration::from_secs(120);
 /// For so long after the kernel has killed a process for memory, that explains its container's end.
 /// A busy engine takes seconds to tell of an end.
 const MEMORY_EXPLAINS: Duration = Duration::from_secs(20);
+
+/// For so long beyond its grace, a signal from the engine explains a container's end.
+const SIGNAL_EXPLAINS: Duration = Duration::from_secs(10);
 
 fn has_just_lacked_memory(container: &Container, now: Instant) -> bool {
     container.out_of_memory.is_some_and(|at| now.since(at) <= MEMORY_EXPLAINS)
@@ -440,6 +446,8 @@ impl Task {
     }
 
     fn ended(&mut self, id: &str, exit: Exit, ran: Duration, away: bool, context: &mut Context<'_>) {
+        let grace = self.spec().map(ContainerSpec::stop_grace).unwrap_or_default();
+        let is_wanted = self.is_wanted();
         let Some(container) = self.containers.get_mut(id).filter(|c| c.phase != Phase::Ended) else { return };
         let (attempt, unfit) = (container.attempt, container.unfit);
         let stable = if container.has_started() { ran } else { Duration::ZERO };
@@ -452,28 +460,39 @@ impl Task {
         // A database ends with 0 when its machine is shut down, and has not completed anything.
         let is_unfinished =
             |own: &Assignment| own.is_replica && own.restart.condition == RestartCondition::OnFailure;
-        let may_be_stopped = away || container.signalled;
+        let may_be_stopped = away || container.signalled.is_some();
         // Nor has a start script whose program was killed for memory.
         let lacked_memory = has_just_lacked_memory(container, context.now);
         let interrupted =
             (may_be_stopped || lacked_memory) && self.assignment.as_ref().is_some_and(is_unfinished);
+        // A signal of long ago has only made it read its configuration anew, say.
+        let end = container.started.filter(|_| away).map_or(context.now, |started| started + ran);
+        let is_just_signalled = container.signalled.is_some_and(|at| end <= at + grace + SIGNAL_EXPLAINS);
+        let is_unexplained =
+            is_wanted && !exit.oom && !lacked_memory && named.as_ref().is_none_or(|it| it.error.is_none());
+        let was_stopped = is_just_signalled && is_unexplained;
         container.phase = Phase::Ended;
         container.ports.clear();
         if attempt != self.attempt || self.leaving || self.observed.state.is_terminal() {
             return;
         }
         let killed = named.as_ref().is_some_and(|cause| cause.signal.is_some());
-        let failed = unfit || exit.oom || exit.code != 0 || killed || interrupted;
+        // A job or a hook that ends with 0 when it is told to stop has not done its work.
+        let is_replica = self.assignment.as_ref().is_some_and(|own| own.is_replica);
+        let failed =
+            unfit || exit.oom || exit.code != 0 || killed || interrupted || (was_stopped && !is_replica);
         // The next lease may have come while it was being stopped for want of one.
         let unleased = (exit.code == 137 || !away) && self.lacks_lease(context.now)
             || was_well && self.lease().is_some();
+        let outside = match exit.code {
+            _ if was_stopped => STOPPED_FROM_OUTSIDE,
+            // An engine that starts stops what it finds running, and gives 255 to what it finds dead.
+            0 | 137 | 143 | 255 if away && is_unexplained && (failed || is_replica) => FOUND_ENDED,
+            _ => "",
+        };
         let message = match unleased {
             true => "no manager renewed its lease".to_owned(),
-            // The code that an engine gives what it finds dead when it starts.
-            false if away && exit.code == 255 && exit.message.is_empty() && !unfit && named.is_none() => {
-                "exited with code 255 (often: its machine or engine went down)".to_owned()
-            }
-            false => unhealthy.unwrap_or_else(|| self.cause(&exit, named, may_be_stopped)),
+            false => unhealthy.unwrap_or_else(|| self.cause(&exit, named, may_be_stopped) + outside),
         };
         let exit = Exit { message, ..exit };
         self.remember(Attempt { number: attempt, container: id.to_owned(), ran, exit });

@@ -321,8 +321,10 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
             let message = line.split_once('"').expect(at).1.trim_end_matches('"').to_owned();
             world.report(task, |observed| {
                 observed.restarts += 1;
-                observed.attempts.extend(ran.map(|ran| model::task::Attempt { ran, ..Default::default() }));
-                observed.exit = Some(Box::new(Exit { message, ..Exit::default() }));
+                let exit = Exit { message, ..Exit::default() };
+                let attempt = |ran| model::task::Attempt { ran, exit: exit.clone(), ..Default::default() };
+                observed.attempts.extend(ran.map(attempt));
+                observed.exit = Some(Box::new(exit));
             });
         }
         ["advance", time] => world.advance(duration(time, at)),

@@ -117,6 +117,19 @@ pub struct Exit {
     pub message: String,
 }
 
+/// Ends the message of a container that was wanted running, and that its engine told to stop.
+pub const STOPPED_FROM_OUTSIDE: &str = "; stopped from outside, by hand or with its engine";
+/// Ends the message of one that was found ended, with a code that the end of its engine brings.
+pub const FOUND_ENDED: &str = " (often: its machine or engine went down)";
+
+impl Exit {
+    /// Whether the end says nothing of the container's program. Told by the message: managers of
+    /// 0.2 would drop a field.
+    pub fn is_from_outside(&self) -> bool {
+        self.message.ends_with(STOPPED_FROM_OUTSIDE) || self.message.ends_with(FOUND_ENDED)
+    }
+}
+
 /// One container of a task.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

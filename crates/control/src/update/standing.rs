@@ -285,8 +285,8 @@ impl<'a> Standing<'a> {
         self.old_failure = self.held || rollout.is_some_and(|rollout| task.created < rollout.started);
     }
 
-    /// A container that nothing checks, and that ended while its replica was watched: how it was started does not matter, the next one is no
-    /// better.
+    /// A container that nothing checks, and that ended by itself while its replica was watched: how
+    /// it was started does not matter, the next one is no better.
     fn early_end(&self, pass: &Pass<'_>, service: &Service, task: &Task) -> Option<String> {
         let rollout = service.rollout.as_ref().filter(|_| is_under_way(service) && !self.held)?;
         let brought = task.template == rollout.target && task.created >= rollout.begun();
@@ -294,7 +294,8 @@ impl<'a> Standing<'a> {
         if container.is_checked() || task.observed.health != Health::None {
             return None;
         }
-        let early = |attempt: &&Attempt| attempt.ran < service.spec.update.monitor;
+        let early =
+            |attempt: &&Attempt| attempt.ran < service.spec.update.monitor && !attempt.exit.is_from_outside();
         let Attempt { ran, exit, .. } = task.observed.attempts.iter().find(early)?;
         let cause =
             if exit.message.is_empty() { format!("exit code {}", exit.code) } else { exit.message.clone() };
