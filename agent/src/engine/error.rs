@@ -91,12 +91,18 @@ pub fn with_remedy(message: String) -> String {
     )
 }
 
+/// Whether an engine says that it does not reach its containerd.
+pub fn lacks_containerd(message: &str) -> bool {
+    message.contains("Error while dialing") && message.contains("containerd.sock")
+}
+
 fn of_status(doing: Doing, status: u16, message: &str) -> Kind {
     match (doing, status) {
         // Of a pull it is the registry's status, not the engine's.
         (Doing::Pull, 404) if !says(message, &DENIED) => Kind::ImageMissing,
         (Doing::Pull, _) => of_stream(doing, message),
         (_, 503) => Kind::Unavailable,
+        _ if lacks_containerd(message) => Kind::Unavailable,
         (Doing::Create, 404) if message.to_lowercase().contains("no such image") => Kind::ImageMissing,
         (Doing::Use, 404) if says(message, &["No such container", "No such image"]) => Kind::NotFound,
         // A container whose network was removed by hand is there; only its network is not.

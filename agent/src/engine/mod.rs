@@ -36,6 +36,7 @@ mod places;
 mod predecessor;
 mod product;
 mod share;
+mod unnoticed;
 mod usage;
 mod verifier;
 mod view;
@@ -54,7 +55,7 @@ use bollard::{API_DEFAULT_VERSION, Docker, errors::Error as DockerError};
 
 pub use attach::{Attached, Output};
 pub use credentials::Logins;
-pub use error::chain;
+pub use error::{chain, lacks_containerd};
 pub use images::{Images, MAX_USED};
 pub(crate) use logs::{before_now, split_stamp};
 pub use usage::Used;

@@ -12,7 +12,7 @@ use agent_core::{
 };
 use bollard::models::{
     ContainerInspectResponse, ContainerState, ContainerStateStatusEnum as Status, EndpointSettings,
-    HealthStatusEnum, MountPoint, PortMap,
+    HealthStatusEnum, HealthcheckResult, MountPoint, PortMap,
 };
 use model::{
     container::Protocol,
@@ -20,6 +20,8 @@ use model::{
     task::{BoundPort, Exit, Health},
 };
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
+
+use super::error::lacks_containerd;
 
 /// The label with the image's name as it was given when the container was created.
 pub(super) const IMAGE: &str = "orch.image";
@@ -75,6 +77,11 @@ fn status(state: ContainerState, now: OffsetDateTime) -> ContainerStatus {
                     let has_passed = checks.log.iter().flatten().any(|check| check.exit_code == Some(0));
                     (if has_passed { Health::Healthy } else { Health::Starting }, String::new())
                 }
+                // Not healthy: no event would tell of a check that fails afterwards.
+                (_, Health::Unhealthy) if checks.log.iter().flatten().last().is_some_and(was_not_run) => (
+                    Health::Unready,
+                    "its engine cannot run its health check: containerd does not answer".to_owned(),
+                ),
                 (_, health) => (health, failed_check(&checks)),
             };
             let running_for = started.map_or(Duration::ZERO, |started| between(started, now));
@@ -103,6 +110,10 @@ pub(super) fn health(status: Option<HealthStatusEnum>) -> Health {
         Some(HealthStatusEnum::HEALTHY) => Health::Healthy,
         Some(HealthStatusEnum::UNHEALTHY) => Health::Unhealthy,
     }
+}
+
+fn was_not_run(check: &HealthcheckResult) -> bool {
+    check.exit_code == Some(-1) && check.output.as_deref().is_some_and(lacks_containerd)
 }
 
 /// What the newest check said, where the container is unhealthy.
@@ -199,6 +210,23 @@ mod tests {
         assert_eq!(health("running", 0, 0), Health::Healthy);
         assert_eq!(health("running", 0, 1), Health::Starting);
         assert_eq!(health("running", 3, 1), Health::Unhealthy);
+    }
+
+    #[test]
+    fn a_check_that_the_engine_could_not_run_makes_unready() {
+        let health = |code: i64, output: &str| {
+            let log = serde_json::json!([{ "ExitCode": code, "Output": output }]);
+            let checks = serde_json::json!({ "Status": "unhealthy", "FailingStreak": 3, "Log": log });
+            let state = serde_json::from_value(serde_json::json!({ "Status": "running", "Health": checks }));
+            let found = status(state.unwrap(), OffsetDateTime::UNIX_EPOCH);
+            let ContainerStatus::Running { health, .. } = found else { panic!("{found:?}") };
+            health
+        };
+        let away =
+            "transport: Error while dialing: dial unix /run/containerd/containerd.sock: connection refused";
+        assert_eq!(health(-1, away), Health::Unready);
+        assert_eq!(health(1, away), Health::Unhealthy);
+        assert_eq!(health(-1, "Health check exceeded timeout (30s)"), Health::Unhealthy);
     }
 
     #[test]

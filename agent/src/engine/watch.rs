@@ -22,10 +22,10 @@ use bollard::{
     models::{EventActor, EventMessage, HealthStatusEnum, SystemInfo, Volume},
     query_parameters::{EventsOptionsBuilder, ListContainersOptionsBuilder, ListVolumesOptions},
 };
-use futures_util::{StreamExt, TryStreamExt, future, stream};
+use futures_util::{StreamExt, TryFutureExt, TryStreamExt, future, stream};
 use model::{node::MAX_VOLUMES, task::Health};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
-use tokio::{sync::mpsc, time::Instant};
+use tokio::{sync::mpsc, task::JoinSet, time::Instant};
 
 use super::{
     Engine, cause,
@@ -293,7 +293,7 @@ async fn relay(
         return GONE.to_owned();
     }
     tokio::select! {
-        broken = relay_containers(changes, kept, known, events) => broken,
+        broken = relay_containers(engine, changes, kept, known, events) => broken,
         () = relay_volumes(engine, volumes, events) => GONE.to_owned(),
         // A break of the engine is for the containers' stream to tell.
         () = disconnected.chain(stream::pending()).for_each(|change| async {
@@ -320,6 +320,7 @@ async fn relay_volumes(engine: &Engine, changes: Messages, events: &mpsc::Sender
 }
 
 async fn relay_containers(
+    engine: &Engine,
     mut changes: stream::BoxStream<'static, Result<Told, DockerError>>,
     kept: &Keeper,
     known: &mut HashSet<String>,
@@ -327,7 +328,10 @@ async fn relay_containers(
 ) -> String {
     // The engine's flag stays for a container's life, so it is news only where no event said it.
     let mut told_of_memory = HashSet::new();
+    let mut ends = JoinSet::new();
+    known.iter().for_each(|id| drop(ends.spawn(engine.clone().notice_end(id.clone()))));
     loop {
+        while ends.try_join_next().is_some() {}
         match changes.next().await {
             Some(Ok(Told { message, out_of_memory, cause, ask_later })) => {
                 let Some(ended) = change(message) else { continue };
@@ -336,6 +340,7 @@ async fn relay_containers(
                     Change::Started => {
                         known.insert(ended.id.clone());
                         kept.follow(&ended.id);
+                        ends.spawn(engine.clone().notice_end(ended.id.clone()));
                     }
                     Change::OutOfMemory => drop(told_of_memory.insert(ended.id.clone())),
                     Change::Destroyed => {

@@ -13,7 +13,7 @@ use futures_util::future::try_join_all;
 use model::probe::Check;
 use tokio::{net::TcpStream, time::timeout};
 
-use crate::engine::Engine;
+use crate::engine::{Engine, lacks_containerd};
 
 /// The least time that an engine has to show that it answers.
 const ENGINE_ANSWERS: Duration = Duration::from_secs(1);
@@ -29,6 +29,7 @@ pub async fn ask(engine: Engine, request: ProbeRequest) -> Option<Result<(), Str
         let limit = limit.max(ENGINE_ANSWERS);
         match &answers {
             Ok(Ok(_)) => {}
+            Ok(Err(why)) if lacks_containerd(why) => return None,
             Ok(Err(_)) => drop(timeout(limit, engine.call(EngineCall::Ping)).await.ok()?.ok()?),
             Err(_elapsed) => timeout(limit, engine.ping_runtime()).await.ok()?.ok()?,
         }

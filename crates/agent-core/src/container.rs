@@ -25,6 +25,8 @@ pub(crate) struct Container {
     pub phase: Phase,
     pub started: Option<Instant>,
     pub health: Health,
+    /// When the engine last described it.
+    pub seen: Instant,
     /// What the health check said when it failed.
     pub check: String,
     /// When the kernel last killed one of its processes for memory.
@@ -78,6 +80,7 @@ impl Container {
             phase: Phase::Created,
             started: None,
             health: Health::None,
+            seen: Instant::default(),
             check: String::new(),
             out_of_memory: None,
             signalled: None,

@@ -32,6 +32,9 @@ const HUNG_GRACE: Duration = Duration::from_secs(10);
 /// From one remedy to the next: what it is for may not be over yet.
 const REMEDY_PAUSE: Duration = Duration::from_secs(5);
 
+/// Between two looks at a container that its engine does not check.
+const LOOK_AGAIN: Duration = Duration::from_secs(30);
+
 /// What the task needs next.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Step {
@@ -89,9 +92,16 @@ fn run(task: &Task, now: Instant) -> Step {
                 let call = if ask { Call::Diagnose { container: id.clone() } } else { stop(id, container) };
                 paused(task, call, now)
             } else {
-                match switch(task, id, container, now).or_else(|| remedy(task, id, container, now)) {
-                    Some(step) => step,
-                    None => tidy(task, now),
+                let step = switch(task, id, container, now).or_else(|| remedy(task, id, container, now));
+                let step = step.unwrap_or_else(|| tidy(task, now));
+                // No event tells when an engine can run its check again, and that fails.
+                match (step, (container.health == Health::Unready).then(|| container.seen + LOOK_AGAIN)) {
+                    (Step::Idle | Step::Wait(_), Some(at)) if at <= now => {
+                        paused(task, Call::Look { container: id.clone() }, now)
+                    }
+                    (Step::Idle, Some(at)) => Step::Wait(at),
+                    (Step::Wait(until), Some(at)) => Step::Wait(at.min(until)),
+                    (step, _) => step,
                 }
             }
         }

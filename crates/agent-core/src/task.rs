@@ -318,7 +318,7 @@ impl Task {
             (container.adopted, container.told_standby) = (true, None);
             container.was_ready = self.starting != view.id;
         }
-        container.doubted = false;
+        (container.doubted, container.seen) = (false, context.now);
         container.image.clone_from(&view.image);
         if let Some(cause) = &view.cause {
             container.cause = Some((**cause).clone());

@@ -186,12 +186,15 @@ fn command(world: &mut World, words: &[&str]) {
             let container = world.container_of(number(1)).unwrap();
             let labels = world.engine.containers[&container].labels;
             let health = match words[2] {
-                "unhealthy" => Health::Unhealthy,
+                "unhealthy" | "untold" => Health::Unhealthy,
                 "unready" => Health::Unready,
                 _ => Health::Healthy,
             };
             let checked = world.engine.containers.get_mut(&container).unwrap();
             (checked.health, checked.check) = (health, words[3..].join(" "));
+            if words[2] == "untold" {
+                return;
+            }
             let change = agent_core::engine::Change::Health(health);
             world.feed(Event::EngineChanged(agent_core::engine::ContainerChange {
                 id: container,

@@ -47,6 +47,20 @@ fn restarted_engine_gets_its_containers_back_once_each() {
 }
 
 #[test]
+fn replica_that_ends_while_containerd_is_away_is_restarted() {
+    let Some(site) = Site::with_web("containerd away", 1, &[]) else { return };
+    let (engine, old) = (site.host().engine(), site.only("web"));
+    let process = engine.inspect(&old.id, "{{.State.Pid}}").expect("its process");
+    engine.kill_containerd().expect("killed");
+    run(site.host().command("kill").args(["-KILL", process.trim()])).expect("it ends");
+    // Until then its shim has given up telling of it.
+    let is_missed = || site.node().agent().log_text().contains("has missed the end");
+    tests::wait::until_true("a warning", PATIENCE, is_missed).expect("the agent sees the process");
+    engine.start().expect("started");
+    site.wait_successor("web", &old);
+}
+
+#[test]
 fn frozen_engine_is_reported_and_nothing_is_replaced() {
     let Some(site) = Site::with_web("engine freeze", 1, &[]) else { return };
     let before = site.ids("web");
