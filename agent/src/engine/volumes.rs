@@ -18,7 +18,7 @@ use bollard::{
 };
 use model::{
     container::{ContainerSpec, MountSource},
-    volume::{VolumeFacts, VolumeOptions},
+    volume::{UNFINISHED, VolumeFacts, VolumeOptions, replaced_of, unfinished_of},
 };
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
@@ -182,14 +182,51 @@ impl Engine {
     }
 
     /// Stops containers as a planned stop does; their restart policies start them again.
-    pub async fn restart(&self, containers: Vec<String>) {
-        let stop = |container: String| async move {
-            let call = EngineCall::Stop { container: container.clone(), grace: None };
-            if let Err(error) = self.call(call).await {
-                tracing::warn!(container, reason = error.message, "it goes on with the data of before");
+    ///
+    /// # Errors
+    /// One of them may still run; in words.
+    pub async fn restart(&self, containers: Vec<String>) -> Result<(), String> {
+        let stop = |container| self.call(EngineCall::Stop { container, grace: None });
+        let stopped = futures_util::future::join_all(containers.into_iter().map(stop)).await;
+        let mut errors = stopped.into_iter().filter_map(Result::err);
+        errors
+            .find(|error| error.kind != EngineErrorKind::NotFound)
+            .map_or(Ok(()), |error| Err(error.message))
+    }
+
+    /// Restarts the containers that still have a volume's files of before a restore, since the agent
+    /// or the engine ended in its last step. What they write would be in no backup, and be removed
+    /// with the volume that is set aside.
+    ///
+    /// # Errors
+    /// The engine cannot be asked; in words.
+    pub async fn finish_restores(&self) -> Result<(), String> {
+        for former in self.volume_names().await? {
+            let Some(volume) = replaced_of(&former).filter(|_| !former.ends_with(UNFINISHED)) else {
+                continue;
+            };
+            // Somebody may mount both, to copy files back.
+            let (mut behind, on_purpose) = (Vec::new(), self.users_of_volume(&former).await?);
+            let users = self.users_of_volume(volume).await?;
+            for container in users.into_iter().filter(|user| !on_purpose.contains(user)) {
+                let Some(process) = self.process_of(&container).await else { continue };
+                // A mount follows its directory to another name.
+                let mounts = tokio::fs::read_to_string(format!("/proc/{process}/mountinfo")).await;
+                if mounts.is_ok_and(|mounts| mounts.contains(&format!("/{former}/_data"))) {
+                    behind.push(container);
+                }
             }
-        };
-        futures_util::future::join_all(containers.into_iter().map(stop)).await;
+            if !behind.is_empty() {
+                tracing::warn!(
+                    volume,
+                    former,
+                    "containers still have the files of before a restore, and are restarted"
+                );
+                self.restart(behind).await?;
+                self.remove_volume(&unfinished_of(&former)).await?;
+            }
+        }
+        Ok(())
     }
 }
 

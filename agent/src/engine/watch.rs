@@ -65,9 +65,12 @@ pub async fn watch(engine: Engine, ours: Ours, kept: Keeper, events: mpsc::Sende
                 told.clear();
                 known = greeting.containers.iter().map(|container| container.id.clone()).collect();
                 let began = Instant::now();
-                let (broken, ()) = tokio::join!(
+                let (broken, ..) = tokio::join!(
                     relay(&engine, greeting, (&kept, &mut known), &events),
-                    engine.end_former_verifiers(ours)
+                    engine.end_former_verifiers(ours),
+                    engine.finish_restores().inspect_err(|reason| {
+                        tracing::warn!(reason, "a restore that was interrupted may be left unfinished");
+                    })
                 );
                 // An engine that breaks again at once is not asked more and more often.
                 if began.elapsed() > PAUSE.1 {

@@ -297,8 +297,11 @@ pub async fn work(
             let restarting = tokio::spawn(async move { own.restart(users).await });
             // Left by an agent that ends now, it would say that nothing was replaced.
             let _ = engine.remove_volume(unfinished).await;
-            patiently(&to, restarting).await?.map_err(|error| Cut::Over(error.to_string()))?;
+            let stopped = patiently(&to, restarting).await?.map_err(|error| error.to_string()).flatten();
             sync(&old).await?;
+            stopped.map_err(|why| {
+                format!("the files are restored, but a container may go on with the former ones, in {beside}, until it is restarted: {why}")
+            })?;
             let had_files = place.read_dir().is_ok_and(|mut files| files.next().is_some());
             let former = had_files.then(|| beside.clone());
             if !had_files {

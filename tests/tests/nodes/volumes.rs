@@ -462,3 +462,28 @@ fn repository_is_shared_with_another_cluster_and_read_when_it_takes_no_lock() {
     assert!(site.wait_rows(least) >= least);
     assert_eq!(site.volumes(), 2, "its own, and what it had before");
 }
+
+#[test]
+fn restore_that_its_agent_leaves_after_the_exchange_restarts_the_service() {
+    let Some((site, _directory)) = with_rows("a restore without its last step") else { return };
+    let (engine, agent) = (site.node().engine(), site.node().agent());
+    site.wait_rows(SOME);
+    let before = site.running("db");
+    agent.kill().expect("killed");
+    let directory = |name: &str| {
+        engine.docker(&["volume", "create", name]).expect("a volume");
+        engine
+            .docker(&["volume", "inspect", "--format", "{{.Mountpoint}}", name])
+            .expect("its place")
+            .trim()
+            .to_owned()
+    };
+    let [own, former, _] = ["rows", "rows.before-1", "rows.before-1.unfinished"].map(directory);
+    let exchange = format!("rmdir {former} && mv {own} {former} && mkdir {own}");
+    run(site.host().command("sh").args(["-c", &exchange])).expect("exchanged");
+    agent.start().expect("started");
+    let writes = || run(site.host().command("test").args(["-s", &format!("{own}/rows")])).is_ok();
+    wait::until_true("rows in the volume itself", PATIENCE, writes).expect("it is restarted");
+    assert_ne!(site.running("db"), before);
+    wait::until_true("no unfinished volume", PATIENCE, || site.volumes() == 2).expect("it is removed");
+}

@@ -243,7 +243,7 @@ pub(super) async fn ask<T: DeserializeOwned>(
             Frame::Data { stderr: false, bytes } => answer.extend_from_slice(&bytes),
             Frame::Data { bytes, .. } => output::note(String::from_utf8_lossy(&bytes).trim_end()),
             Frame::Exited(_) => break,
-            Frame::Failed(why) if why.starts_with("the connection") => {
+            Frame::Failed(why) if why.starts_with("the connection") || why.starts_with("ended: ") => {
                 return Err(Failure::error(why + &doubt));
             }
             Frame::Failed(why) => return Err(Failure::error(why)),
@@ -256,7 +256,7 @@ pub(super) async fn ask<T: DeserializeOwned>(
     Ok((answer, stream.place))
 }
 
-/// What may have become of a volume when the connection breaks before the node has answered.
+/// What may have become of a volume when the work is cut off before the node has answered.
 fn doubt(work: &DataWork, volume: &str) -> String {
     match (&work.task, &work.hook) {
         (DataTask::Restore { .. }, Some(_)) => {
