@@ -51,8 +51,15 @@ pub async fn receive(
     (replace, last): (bool, bool),
     peer: (FromClient<'_>, ToClient<'_>),
 ) -> Result<(), Cut> {
-    if !replace {
-        volume::is_free(engine, name).await?;
+    let is_free = async || match replace {
+        true => Ok(()),
+        false => {
+            volume::is_free(engine, name).await.map_err(|why| why.replace("this node", "the receiving node"))
+        }
+    };
+    // Before the last pass it may be this move's own copy, of which an earlier leader has not heard.
+    if !last {
+        is_free().await?;
     }
     let copy = copy_of(name);
     volume::is_unused(engine, &copy).await?;
@@ -61,6 +68,7 @@ pub async fn receive(
     let place = format!("the receiving node's {}", directory.display());
     carry(peer, move |socket| receive::pass(&directory, last, socket).context(place)).await?;
     if last {
+        is_free().await?;
         volume::set_aside(engine, name).await?;
         volume::put_in_place(engine, &files, name).await?;
         engine.remove_volume(&copy).await?;
