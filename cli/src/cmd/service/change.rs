@@ -45,8 +45,9 @@ pub async fn update(session: &Session, update: &Update) -> Result<Code, Failure>
     let (spec, warnings) = spec::update::spec(update, &seen.service.spec)?;
     warnings.iter().for_each(output::warn);
     advise(&spec);
+    let has_count = update.flags.replicas.is_some() || update.file.is_some();
     let spec = Arc::new(spec);
-    let (before, index) = send(&client, &seen, &spec).await?;
+    let (before, index) = send(&client, &seen, &spec, has_count).await?;
     seen.service.spreads_paused_image(&spec).iter().for_each(output::warn);
     let made = Expected::release_of(&seen.service, &spec);
     let expected = match spec == seen.service.spec {
@@ -63,10 +64,11 @@ async fn send(
     client: &Client,
     seen: &ServiceView,
     spec: &Arc<ServiceSpec>,
+    has_count: bool,
 ) -> Result<(Option<Rollout>, u64), Failure> {
     let service = seen.service.id.to_string();
     let mut now = seen.service.clone();
-    let mut attempt = 1;
+    let (mut spec, mut attempt) = (spec.clone(), 1);
     loop {
         let request =
             Request::UpdateService { service: service.clone(), expected: now.generation, spec: spec.clone() };
@@ -74,15 +76,27 @@ async fn send(
             Ok((_, index)) => return Ok((now.rollout, index)),
             Err(failure) if failure.api == Some(ErrorCode::Conflict) && attempt < UPDATE_ATTEMPTS => {
                 let (again, _) = wait::view(client, service.clone()).await?;
-                if again.service.spec != seen.service.spec || again.service.removing {
-                    return Err(failure);
-                }
+                let rebased = rebased(&spec, (&now.spec, &again.service.spec), has_count);
+                let Some(rebased) = rebased.filter(|_| !again.service.removing) else { return Err(failure) };
+                spec = Arc::new(rebased);
                 now = again.service;
                 attempt += 1;
             }
             Err(failure) => return Err(failure),
         }
     }
+}
+
+/// A declaration that was made from `before`, for a service that is `now`; `None`: it would undo
+/// somebody's change. A count that it does not set is left as it is: the move of a volume changes that.
+fn rebased(
+    spec: &ServiceSpec,
+    (before, now): (&ServiceSpec, &ServiceSpec),
+    has_count: bool,
+) -> Option<ServiceSpec> {
+    let is_same =
+        *now == ServiceSpec { mode: if has_count { before.mode } else { now.mode }, ..before.clone() };
+    is_same.then(|| ServiceSpec { mode: if has_count { spec.mode } else { now.mode }, ..spec.clone() })
 }
 
 /// `service rollback`
@@ -245,4 +259,23 @@ fn has_plain_way_back(service: &Service) -> Result<(), Failure> {
          secrets: choose with --to {left} or --to {done}"
     );
     Err(Failure::new(Code::CONFLICT, message))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_update_goes_with_another_count_unless_it_sets_one() {
+        let spec = |count, image: &str| {
+            let mut spec = ServiceSpec { mode: Mode::Replicated(count), ..ServiceSpec::default() };
+            spec.template.container.image = image.into();
+            spec
+        };
+        let (before, wanted) = (spec(0, "db:1"), spec(0, "db:2"));
+        assert_eq!(rebased(&wanted, (&before, &spec(1, "db:1")), false), Some(spec(1, "db:2")));
+        assert_eq!(rebased(&wanted, (&before, &spec(1, "db:1")), true), None);
+        assert_eq!(rebased(&wanted, (&before, &spec(0, "db:3")), false), None);
+        assert_eq!(rebased(&spec(2, "db:2"), (&before, &before), true), Some(spec(2, "db:2")));
+    }
 }
