@@ -6,6 +6,7 @@ use model::{
     service::{Service, Slot},
     task::Task,
     time::ClusterTime,
+    volume::VolumeSpec,
 };
 use store::Store;
 
@@ -41,9 +42,11 @@ pub(crate) fn awaited<'s>(store: &'s Store, service: &Service) -> Option<(&'s st
     by(store, service).or_else(|| needed.find_map(|needed| by_needed(store, service, needed)))
 }
 
-/// A volume that a container would find half filled.
+/// A volume that a container would find half filled, or lose when its files are replaced.
 pub(crate) fn under<'s>(store: &'s Store, container: &ContainerSpec) -> Option<&'s str> {
-    Some(find(store, |volume| container.has_volume(volume))?.0)
+    let mut volumes = store.cluster()?.volumes.iter().map(|volume| &volume.spec);
+    let is_restored = |it: &VolumeSpec| it.restoring || it.load.is_some_and(|load| !load.is_cut);
+    Some(&volumes.find(|it| is_restored(it) && container.has_volume(&it.name))?.name)
 }
 
 /// The service whose migration may be changing a volume now: it mounts it, or needs a service that

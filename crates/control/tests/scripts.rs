@@ -154,11 +154,12 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
         ["data", volume, note] => {
             let note = match *note {
                 "loading" => DataNote::Loading,
+                "restoring" => DataNote::Restoring,
                 "cut" => DataNote::Cut,
                 "restored" => DataNote::Restored,
                 _ => panic!("{at}: {note}"),
             };
-            if note == DataNote::Loading {
+            if matches!(note, DataNote::Loading | DataNote::Restoring) {
                 let spec =
                     VolumeSpec { name: (*volume).into(), service: "db".into(), ..VolumeSpec::default() };
                 world.must(Command::put(Object::Volume(spec)));

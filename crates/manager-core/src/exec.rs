@@ -375,8 +375,8 @@ impl Manager {
         let restores = matches!(data, Some(DataTask::Restore { .. })).then(|| place.label.clone());
         let is_confirmed = matches!(data, Some(DataTask::Restore { replace: true, .. }));
         let has_hook = exec.work.reads_dump();
-        if is_confirmed && has_hook {
-            self.note_load(place.on, &place.label);
+        if is_confirmed || (restores.is_some() && !has_hook) {
+            self.note_restore(place.on, &place.label, has_hook);
         }
         if let Some(lead) = self.lead.as_mut().filter(|_| matches!(data, Some(DataTask::Remove { .. }))) {
             lead.volume_plans.removed.insert(place.label.clone());

@@ -253,7 +253,7 @@ impl Manager {
                 (is_known || !others.any(|other| other.facts.volumes.contains(&end.task)))
                     && !self.store.services().any(|it| it.spec.template.container.has_volume(&end.task))
             }
-            DataNote::Loading | DataNote::Cut | DataNote::Restored => true,
+            DataNote::Loading | DataNote::Restoring | DataNote::Cut | DataNote::Restored => true,
         };
         if is_by_hand && is_news {
             self.propose_own(Command::NoteData { volume: end.task.clone(), note }, Purpose::Nobody);
@@ -267,22 +267,24 @@ impl Manager {
         }
     }
 
-    /// A replica on a node begins to read a dump. Until that has ended well the volume has a part
-    /// of the data.
-    pub(crate) fn note_load(&mut self, node: NodeId, volume: &str) {
-        self.suspend_backups_on(node, volume);
+    /// A restore begins on a node. Until a replica has read all of a dump, the volume has a part of
+    /// the data.
+    pub(crate) fn note_restore(&mut self, node: NodeId, volume: &str, is_dump: bool) {
+        if is_dump {
+            self.suspend_backups_on(node, volume);
+        }
         if self.kept_on(node, volume).is_some() {
-            let (volume, note) = (volume.to_owned(), DataNote::Loading);
-            self.propose_own(Command::NoteData { volume, note }, Purpose::Nobody);
+            let note = if is_dump { DataNote::Loading } else { DataNote::Restoring };
+            self.propose_own(Command::NoteData { volume: volume.to_owned(), note }, Purpose::Nobody);
         }
     }
 
-    /// Notes a dump as cut off of which this leader knows no client. One that a former leader still
+    /// Notes a restore as cut off of which this leader knows no client. One that a former leader still
     /// carries to its end takes that back.
     pub(crate) fn follow_loads(&mut self) {
         let mut volumes = self.store.cluster().into_iter().flat_map(|cluster| cluster.volumes.iter());
         let is_over = |volume: &&Volume| {
-            volume.spec.load.is_some_and(|load| !load.is_cut)
+            (volume.spec.restoring || volume.spec.load.is_some_and(|load| !load.is_cut))
                 && self.execs.not_restoring(&volume.spec.name).is_ok()
         };
         if let Some(volume) = volumes.find(is_over).map(|volume| volume.spec.name.clone())

@@ -57,6 +57,9 @@ pub struct VolumeSpec {
     /// A restore by hook that has not ended well yet. Written as the fields before.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub load: Option<DumpLoad>,
+    /// Its files are being restored. Written as the fields before.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub restoring: bool,
     /// Its way to another node: the one that is under way, or the last one. Written as the fields before.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub moving: Option<Box<VolumeMove>>,
@@ -82,7 +85,9 @@ pub struct DumpLoad {
 pub enum DataNote {
     /// A replica begins to read a dump.
     Loading,
-    /// It does so no more. Says nothing of a restore that has ended well.
+    /// A restore of its files begins.
+    Restoring,
+    /// Neither goes on any more. Says nothing of a restore that has ended well.
     Cut,
     /// A restore has ended well.
     Restored,

@@ -329,3 +329,16 @@ fn snapshots_of_a_removed_volume_are_none_of_the_next_one_of_its_name() {
     assert!(world.store(ONE).cluster().is_some_and(|it| it.shares.is_empty()), "nor is its share");
     assert!(!is_used(&world) && volume(&world).spec.backed_up.is_none());
 }
+
+#[test]
+fn restore_of_files_is_on_record_for_as_long_as_it_takes() {
+    let mut world = world(312);
+    world.ask(ONE, admin(), Some(9_001), restore(None));
+    world.run_for(Duration::from_secs(1));
+    assert!(volume(&world).spec.restoring);
+    world.crash(ONE);
+    world.restart(ONE);
+    world.until("it is over", |world| !volume(world).spec.restoring);
+    let spec = volume(&world).spec;
+    assert!(spec.load.is_none() && !spec.backup_suspended, "it has changed nothing");
+}

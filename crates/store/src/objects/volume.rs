@@ -55,7 +55,16 @@ impl Rules for VolumeSpec {
     fn with_known(&self, old: Option<&Volume>) -> Cow<'_, Self> {
         let known = old.map(|old| old.spec.clone()).unwrap_or_default();
         let Self {
-            backed_up, backup_problem, backup_suspended, lost, removed, load, moving, outdated, ..
+            backed_up,
+            backup_problem,
+            backup_suspended,
+            lost,
+            removed,
+            load,
+            restoring,
+            moving,
+            outdated,
+            ..
         } = known;
         Cow::Owned(Self {
             backed_up,
@@ -64,6 +73,7 @@ impl Rules for VolumeSpec {
             lost,
             removed,
             load,
+            restoring,
             moving,
             outdated,
             ..self.clone()
@@ -169,9 +179,13 @@ impl Writer<'_> {
         let (spec, since) = (spec_of(&mut cluster, volume)?, self.at);
         spec.load = match note {
             DataNote::Loading => Some(DumpLoad { since, is_cut: false }),
-            DataNote::Cut => spec.load.map(|_| DumpLoad { since, is_cut: true }),
+            DataNote::Restoring => spec.load,
+            DataNote::Cut => {
+                spec.load.map(|load| if load.is_cut { load } else { DumpLoad { since, is_cut: true } })
+            }
             DataNote::Restored | DataNote::Accepted | DataNote::Removed => None,
         };
+        spec.restoring = note == DataNote::Restoring;
         spec.removed.take_if(|_| note == DataNote::Restored);
         if note == DataNote::Removed {
             // Also a schedule that is declared later would push its snapshots out.
