@@ -305,6 +305,13 @@ impl Client {
         self.open(&request, RequestId(random::id()), stream::open_exec).await
     }
 
+    /// Asks the manager of this address next, if the context has it.
+    pub fn prefer(&self, address: &str) {
+        if let Some(place) = self.managers.iter().position(|manager| manager.address == address) {
+            self.preferred.set(place);
+        }
+    }
+
     /// Has the leader make a backup.
     ///
     /// # Errors

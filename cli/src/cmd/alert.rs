@@ -4,7 +4,7 @@ use http::Method;
 use model::{
     alert::{AlertForm, AlertSpec, AlertView},
     cluster::{Object, ObjectKind},
-    request::Request,
+    request::{MemberStatus, Request},
 };
 
 use super::{Session, certificates, delete};
@@ -34,6 +34,9 @@ pub async fn run(session: &Session, command: AlertCommand) -> Result<Code, Failu
             session.list(&flags, &views, |view| view.alert.spec.name.clone(), || table(&views))?;
         }
         AlertCommand::Test { name } => {
+            // It is the leader that sends alerts, and that notes a receiver as back.
+            let members: Vec<MemberStatus> = client.ask(Request::ListMembers).await.unwrap_or_default();
+            members.iter().filter(|it| it.leader).for_each(|it| client.prefer(&it.member.address));
             client.rest(Method::POST, &format!("/v1/alerts/{name}/test"), None).await?;
             session.print(&name, || format!("{name} took the message"));
         }

@@ -145,7 +145,8 @@ async fn tell(control: &Control, caller: &Caller, view: AlertView, seen: &Overvi
     if news.new.is_empty() && news.back.is_empty() && news.over.is_empty() {
         return note(control, caller, AlertView { told: news.told, ..view }).await;
     }
-    if desk.pause.is_some_and(|(_, until)| until > Instant::now()) {
+    // Without a problem, a test has gone through meanwhile.
+    if desk.pause.is_some_and(|(_, until)| until > Instant::now()) && !view.problem.is_empty() {
         return;
     }
     // The end of an outage must not come before its beginning.
@@ -267,11 +268,18 @@ async fn secret(control: &Control, name: &str) -> Result<Clear, String> {
     opened.await.unwrap_or_else(|_| Err("this manager is ending".into()))
 }
 
-/// Sends a message that says that it is a test, from this manager.
+/// Sends a message that says that it is a test, from this manager. If that leads, a message that is
+/// taken ends the alert's problem.
 ///
 /// # Errors
-/// There is no such alert, or why the message was not taken.
-pub async fn test(control: &Control, alert: &Alert) -> Result<(), String> {
+/// Why the message was not taken.
+pub async fn test(caller: &Caller, alert: &Alert) -> Result<(), String> {
+    let control = caller.control();
     let sent = send(control, alert, &Message::test(&alert.spec.name), None, TEST_LIMIT).await?;
-    left_out(&taken(sent)?).map_or(Ok(()), Err)
+    left_out(&taken(sent)?).map_or(Ok(()), Err)?;
+    let mut views = alerts(caller).await.unwrap_or_default().into_iter();
+    if let Some(view) = views.find(|view| view.alert == *alert && !view.problem.is_empty()) {
+        note(control, caller, AlertView { problem: String::new(), ..view }).await;
+    }
+    Ok(())
 }

@@ -18,7 +18,7 @@ pub async fn test(caller: Caller, Path(name): Path<String>, _: Params<Nothing>) 
     let alert = view.ok_or_else(|| missing("alerts", &name))?.alert;
     let declared = Question::put(Object::Alert(Box::new(alert.spec.clone())));
     caller.ask(Question::Preview(Box::new(declared))).await?;
-    let sent = alerts::test(caller.control(), &alert).await;
+    let sent = alerts::test(&caller, &alert).await;
     sent.map_err(|why| {
         ApiError::new(ErrorCode::Conflict, format!("alert \"{name}\" is not delivered: {why}"))
     })?;

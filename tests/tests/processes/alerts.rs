@@ -143,6 +143,15 @@ fn people_hear_of_each_cause_once_and_of_its_end_whoever_leads() {
     heard("web needs nobody any more, after ");
     let told = |what: &str| texts().iter().filter(|text| text.contains(what)).count();
     assert_eq!([told("web: 0 of 1"), told("db: 0 of 1")], [1, 1], "{:#?}", texts());
+
+    // What it has missed is over, so that only a test shows that it is back.
+    chat.stop();
+    create("short");
+    cluster.ask("somebody to miss the receiver again", PATIENCE, missed).expect("missed");
+    ctl.ok(&["service", "rm", "short"]).expect("removed");
+    chat.resume().expect("it listens again");
+    ctl.ok(&["alert", "test", "it"]).expect("taken");
+    assert_eq!(missed(), None);
 }
 
 /// A mail server that puts `grey@` off once. Tells the recipients of each mail that it takes.
