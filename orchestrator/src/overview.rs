@@ -11,7 +11,7 @@ use model::{
     freeze::FreezeView,
     id::NodeId,
     identity::Identity,
-    node::{NodeClass, NodeState},
+    node::{NodeClass, NodeState, unfit_certificate},
     overview::{Level, Manager, Overview, Place, Problem, Released, Replica, Row},
     request::{
         ApiError, ClusterStatus, MemberStatus, NodeView, Reply, Request as Question, Response as Answer,
@@ -158,9 +158,11 @@ impl Seen {
         let is_released = row.is_some_and(|row| row.service.is_rolling() && row.healthy > 0);
         let is_routine =
             |waiting: &&Waiting| moves(waiting) || (is_released && self.is_starting(name, waiting));
-        if row.is_some_and(|row| !needs_person(&row.service)) && reasons.iter().all(is_routine) {
-            return None;
-        }
+        // A certificate that will end in some days makes no outage of a release.
+        let (certificates, others): (Vec<&Waiting>, Vec<_>) =
+            reasons.iter().partition(|it| unfit_certificate(&it.why).is_some());
+        let goes_on = row.is_some_and(|row| !needs_person(&row.service)) && others.iter().all(is_routine);
+        let (row, reasons) = if goes_on { (None, &certificates[..]) } else { (row, reasons) };
         // People switch workstations off.
         if kind == "node" && self.is_down(name, NodeClass::Workstation) {
             return None;
@@ -181,7 +183,8 @@ impl Seen {
             row.service == own && slot.is_some_and(|slot| *slot == *row.task.slot.to_string())
         };
         let restarts = self.tasks.iter().filter(is_it).map(|row| row.task.observed.restarts).max();
-        let level = self.level(kind, name, row);
+        let is_refused = reasons.iter().any(|reason| reason.why.contains(Waiting::IS_REFUSED));
+        let level = self.level(kind, name, row).min(if is_refused { Level::Degraded } else { Level::Waits });
         // A notice that has stood for weeks does not date an outage.
         let of_slots =
             reasons.iter().filter(|reason| level != Level::Waits && reason.what.contains(" slot "));

@@ -94,7 +94,7 @@ fn late(known: &Certificate, host: &str, now: ClusterTime) -> Option<String> {
     let old = match ends {
         ClusterTime(0) => "until then its port refuses TLS",
         ends if *ends > now => "the old one serves until then",
-        _ => "the old one has ended, and clients refuse it",
+        _ => &format!("the old one has ended, and {}", Waiting::IS_REFUSED),
     };
     if !problem.is_empty() {
         let minutes = due.since(now).as_secs() / 60 + 1;

@@ -22,7 +22,7 @@ use store::Store;
 use crate::{
     certificates, counted, enforce,
     explain_jobs::{cron, job_summary, waiting_cron},
-    explain_traffic::{served_without, traffic, without_ingress},
+    explain_traffic::{served_without, traffic, unfit_certificates, without_ingress},
     failover, home, lease, loads, needs, order,
     reconcile::{
         global, job,
@@ -175,6 +175,7 @@ fn waiting_service(store: &Store, service: &Service) -> Vec<Waiting> {
     }));
     list.extend(without_ingress(store, service).filter(|_| serves));
     list.extend(certificates::waiting(store, service));
+    list.extend(unfit_certificates(store, service));
     list.extend(failover::unprotected(store, service));
     list
 }
@@ -243,6 +244,7 @@ fn follows_later(store: &Store, service: &Service) -> impl Iterator<Item = Strin
 
 fn waiting_node(store: &Store, node: &Node) -> Option<Waiting> {
     let what = format!("node {}", node.facts.hostname);
+    let problems = node.facts.own_problems();
     let why = match (node.state, node.spec.availability) {
         (NodeState::Down, _) => match node.facts.full_disk() {
             // An agent that cannot store ends.
@@ -255,10 +257,8 @@ fn waiting_node(store: &Store, node: &Node) -> Option<Waiting> {
             let hidden = node.facts.problems.iter().find(|problem| problem.starts_with(HIDDEN_CONTAINERS));
             hidden.map_or("its container engine does not answer", |problem| problem).into()
         }
-        (NodeState::Ready, Availability::Drain) if node.facts.problems.is_empty() => {
-            drain_sentence(store, node)?
-        }
-        (NodeState::Ready, _) if !node.facts.problems.is_empty() => node.facts.problems.join("; "),
+        (NodeState::Ready, Availability::Drain) if problems.is_empty() => drain_sentence(store, node)?,
+        (NodeState::Ready, _) if !problems.is_empty() => problems.join("; "),
         (NodeState::Ready, _) => return None,
     };
     let unfit_since = node.unfit_since.filter(|_| node.state == NodeState::Ready);

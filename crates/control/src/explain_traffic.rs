@@ -1,8 +1,10 @@
 //! How a service is reached, and what stands in the way, in sentences.
 
+use std::collections::BTreeMap;
+
 use model::{
     compat,
-    node::{FULL_DISK, Node, NodeState},
+    node::{FULL_DISK, Node, NodeState, unfit_certificate},
     request::Waiting,
     route::{IngressPort, PortTls},
     service::Service,
@@ -87,6 +89,34 @@ fn is_of_others(problem: &str, ports: &[IngressPort]) -> bool {
     // Certificates that are files of the nodes are not always named.
     let may_be = |tls: &PortTls| tls.secret().is_none_or(|secret| Some(secret) == named);
     named.is_some() && !ports.iter().filter_map(IngressPort::tls).any(may_be)
+}
+
+/// What nodes say of the certificates that a service presents, each thing once.
+pub(crate) fn unfit_certificates(store: &Store, service: &Service) -> Vec<Waiting> {
+    let ports = || service.spec.ports.iter().filter_map(|port| port.tls().zip(port.http.as_ref()));
+    let is_its = |problem: &&String| {
+        let host = problem.split_once(" is not for ").and_then(|(_, rest)| Some(rest.split_once(';')?.0));
+        ports().any(|(tls, http)| {
+            unfit_certificate(problem) == Some(tls.secret().unwrap_or(&tls.certificate))
+                && host.is_none_or(|host| http.hosts.iter().any(|own| own == host))
+        })
+    };
+    let mut all = BTreeMap::new();
+    for node in
+        ports().next().into_iter().flat_map(|_| store.nodes()).filter(|node| node.state == NodeState::Ready)
+    {
+        for problem in node.facts.problems.iter().filter(is_its) {
+            all.entry(problem).or_insert(node);
+        }
+    }
+    let waiting = |(problem, node): (&String, &Node)| {
+        // A file may be another one on each node.
+        let is_file = unfit_certificate(problem).is_some_and(|name| name.starts_with('/'));
+        let place = if is_file { format!(" (on node {})", node.facts.hostname) } else { String::new() };
+        let since = node.unfit_since.unwrap_or(node.since);
+        Waiting { what: format!("service {}", service.spec.name), why: format!("{problem}{place}"), since }
+    };
+    all.into_iter().map(waiting).collect()
 }
 
 /// That nobody answers on a service's published ports.

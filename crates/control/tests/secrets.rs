@@ -77,6 +77,11 @@ fn a_service_is_told_of_its_own_certificates_only() {
         assert!(why.contains("port 80 is taken"), "{why}");
         assert_eq!(why.contains("the certificate db"), name == "secured", "{why}");
     }
+    let waiting = control::waiting(&world.store);
+    let of = |text: &str| -> Vec<&str> {
+        waiting.iter().filter(|it| it.why.contains(text)).map(|it| &*it.what).collect()
+    };
+    assert_eq!((of("the certificate db"), of("port 80")), (vec!["service secured"], vec!["node a"]));
 }
 
 #[test]

@@ -120,7 +120,19 @@ pub struct Facts {
 /// Begins the problem of a node whose engine has lost sight of containers.
 pub const HIDDEN_CONTAINERS: &str = "containers run that its engine no longer lists";
 
+/// The certificate that a node's problem is about, if it ends or is not for its host. That is the
+/// problem of the services that present it.
+pub fn unfit_certificate(problem: &str) -> Option<&str> {
+    let (name, rest) = problem.strip_prefix("the certificate ")?.split_once(' ')?;
+    (rest.starts_with("end") || rest.starts_with("is not for ")).then_some(name)
+}
+
 impl Facts {
+    /// Its problems, without those of [services' certificates](unfit_certificate).
+    pub fn own_problems(&self) -> Vec<&str> {
+        self.problems.iter().map(String::as_str).filter(|it| unfit_certificate(it).is_none()).collect()
+    }
+
     /// The problem that tells of a full disk.
     pub fn full_disk(&self) -> Option<&String> {
         self.problems.iter().find(|problem| problem.starts_with(FULL_DISK))

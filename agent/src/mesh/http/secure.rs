@@ -17,7 +17,7 @@ use mesh::{
     Table, http as rules,
     table::{HttpRoutes, Port},
 };
-use model::{acme, route::PortTls};
+use model::{acme, request::Waiting, route::PortTls};
 use pki::CaCertificate;
 use rustls::{
     ServerConfig,
@@ -101,16 +101,13 @@ impl Loaded {
         }
         let ends = pki::validity(self.certified.as_ref()?.end_entity_cert().ok()?).ok()?.not_after;
         let ends = UNIX_EPOCH + Duration::from_micros(ends.0);
-        let word = match ends.duration_since(now) {
-            Err(_) => "ended",
-            Ok(left) if left < SOON => "ends",
+        let (which, date) = (files.secret().unwrap_or(&files.certificate), OffsetDateTime::from(ends).date());
+        let what = match ends.duration_since(now) {
+            Err(_) => format!("ended on {date}; {}", Waiting::IS_REFUSED),
+            Ok(left) if left < SOON => format!("ends on {date}"),
             Ok(_) => return None,
         };
-        let which = files.secret().unwrap_or(&files.certificate);
-        let date = OffsetDateTime::from(ends).date();
-        Some(format!(
-            "the certificate {which} {word} on {date}; clients refuse it from then on: bring another one"
-        ))
+        Some(format!("the certificate {which} {what}: bring another one"))
     }
 
     /// What is to be said of a certificate that is not for one of the hosts of its route.
@@ -120,7 +117,7 @@ impl Loaded {
         // Which of the names below `*.example` are asked for, nobody knows here.
         let host = hosts.iter().find(|host| is_for(certified, host) == Some(false))?;
         let which = files.secret().unwrap_or(&files.certificate);
-        Some(format!("the certificate {which} is not for {host}; clients refuse it: bring another one"))
+        Some(format!("the certificate {which} is not for {host}; {}: bring another one", Waiting::IS_REFUSED))
     }
 
     fn refresh(&mut self, files: &PortTls, authority: &str) {

@@ -267,8 +267,8 @@ impl Maintenance<'_> {
                     return Ok(None);
                 } else if !node.facts.engine_ok {
                     return Err(Failure::error("its engine does not answer"));
-                } else if !node.facts.problems.is_empty() {
-                    return Err(Failure::error(node.facts.problems.join("; ")));
+                } else if !node.facts.own_problems().is_empty() {
+                    return Err(Failure::error(node.facts.own_problems().join("; ")));
                 }
             }
             let Some(manager) = &machine.manager else { return Ok(Some(())) };

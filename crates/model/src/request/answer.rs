@@ -69,6 +69,8 @@ pub struct Waiting {
 impl Waiting {
     /// Stands in `why` of a node while another machine claims to be it.
     pub const HAS_COPY: &str = "has a copy of its identity";
+    /// Stands in `why` of a service whose certificate has ended, or is not for its host.
+    pub const IS_REFUSED: &str = "clients refuse it";
     /// Stands in `why` of a primary that shares a node with its secondary.
     pub const SAME_NODE: &str = "it is on the same node";
 }
