@@ -486,11 +486,13 @@ fn conclude(verdicts: Vec<(String, Verdict)>) -> Result<bool, Failure> {
     // It is no failure of this change, which is waited for first.
     failures.extend(held.into_iter().filter(|_| working.is_empty()));
     let Some(&(code, _)) = failures.first() else { return Ok(working.is_empty()) };
-    let unfinished =
-        (!working.is_empty()).then(|| format!("not finished at that moment: {}", working.join(", ")));
+    let unfinished = (!working.is_empty()).then(|| format!("{UNFINISHED}{}", working.join(", ")));
     let lines: Vec<String> = failures.into_iter().map(|(_, message)| message).chain(unfinished).collect();
     Err(Failure::new(code, lines.join("\n")))
 }
+
+/// Begins the last line of a failure, which names what was still being waited for.
+pub const UNFINISHED: &str = "not finished at that moment: ";
 
 /// The same view with no replica wanted, so that every task that is left shows.
 fn emptied(mut view: ServiceView) -> ServiceView {

@@ -119,6 +119,10 @@ pub(super) async fn go_back(
     for Target { name, .. } in &back.targets {
         failure.message = failure.message.replace(&how_to_end_pause(name), "");
     }
+    // Those go back too, and would seem to be left halfway.
+    if let Some(at) = failure.message.find(wait::UNFINISHED).filter(|_| is_whole) {
+        failure.message.truncate(at.saturating_sub(1));
+    }
     back.wait(session, client, flags).await;
     failure
 }
