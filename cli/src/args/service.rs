@@ -390,7 +390,7 @@ pub struct SpecFlags {
     /// The pause between two batches
     #[arg(long, value_name = "DURATION", help_heading = "Update")]
     pub update_delay: Option<String>,
-    /// How long a healthy new replica is watched before it counts as good
+    /// How long a healthy new replica is watched before it counts as good; beside the old one at least the slow-start of its HTTP ports
     #[arg(long, value_name = "DURATION", help_heading = "Update")]
     pub update_monitor: Option<String>,
     /// How long a new replica may take to become healthy
