@@ -19,17 +19,19 @@ use model::{
     exec::{Exec, Program, Work},
     id::NodeId,
     identity::Identity,
+    node::NodeState,
     request::ExecPlace,
     service::FailoverTo,
     time::Instant,
-    volume::{MoveStep, Snapshot, Volume, VolumeFailover, VolumeMove},
+    volume::{MoveStep, Snapshot, VolumeFailover, VolumeMove},
 };
 
 use crate::{Manager, exec::Opening};
 
-/// A node that could not take a volume over is asked again after so long.
-const AGAIN: Duration = Duration::from_secs(600);
-/// The same for that of a secondary: there is no other one, and its hook costs little.
+/// A node that could not take a volume over is asked again after a pause, which doubles from the
+/// first to the last.
+const AGAIN: (Duration, Duration) = (Duration::from_secs(30), Duration::from_secs(600));
+/// The pause for that of a secondary: there is no other one, and its hook costs little.
 const SECONDARY_AGAIN: Duration = Duration::from_secs(60);
 /// A hook that has not ended by then has failed.
 const HOOK_WITHIN: Duration = Duration::from_secs(600);
@@ -39,8 +41,9 @@ const HOOK_WITHIN: Duration = Duration::from_secs(600);
 pub(crate) struct Failovers {
     /// Some service waits for one.
     pub(crate) any: bool,
-    /// Nodes that could not take a volume over, and until when they are left alone.
-    failed: BTreeMap<(String, NodeId), Instant>,
+    /// Nodes that could not take a volume over in this outage: until when they are left alone, and
+    /// for how long that is.
+    failed: BTreeMap<(String, NodeId), (Instant, Duration)>,
 }
 
 impl Manager {
@@ -55,15 +58,30 @@ impl Manager {
         if now < lead.began + NODES_CONNECT {
             return;
         }
-        failovers.failed.retain(|_, until| *until > now);
-        let failed: Vec<(String, NodeId)> = failovers.failed.keys().cloned().collect();
-        let rests = |volume: &Volume| !volume.spec.moving.as_deref().is_some_and(VolumeMove::is_under_way);
-        let is_due = |lost: &Lost| lost.due <= time && self.volume(&lost.volume).is_some_and(rests);
+        let is_moving =
+            |name: &str| failover::moving(&self.store, name).is_some_and(VolumeMove::is_under_way);
+        // Between two tries its service may have no task that tells of the loss.
+        let is_lost = |name: &str| {
+            let is_back =
+                |last: &VolumeMove| self.store.node(last.from).is_some_and(|it| it.state == NodeState::Ready);
+            let has_failed =
+                |last: &VolumeMove| last.failover.is_some() && !last.problem.is_empty() && !is_back(last);
+            lost.iter().any(|it| it.volume == name)
+                || failover::moving(&self.store, name).is_some_and(has_failed)
+        };
+        failovers.failed.retain(|(name, _), _| is_moving(name) || is_lost(name));
+        let failed = failovers.failed.clone();
+        let is_due =
+            |lost: &Lost| lost.due <= time && self.volume(&lost.volume).is_some() && !is_moving(&lost.volume);
         let successor = |lost: Lost| {
-            let tried = failed.iter().filter(|(volume, _)| *volume == lost.volume);
-            let tried: Vec<NodeId> = tried.map(|(_, node)| *node).collect();
-            // Where no node fits, `orchctl why` says so.
-            let to = failover::successor(&self.store, &lost, &tried).ok()?;
+            let without = |until: Instant| {
+                let tried =
+                    failed.iter().filter(|((volume, _), pause)| *volume == lost.volume && pause.0 > until);
+                let tried: Vec<NodeId> = tried.map(|((_, node), _)| *node).collect();
+                failover::successor(&self.store, &lost, &tried).ok()
+            };
+            // Every node is tried before one is again. Where none fits, `orchctl why` says so.
+            let to = without(Instant::default()).or_else(|| without(now))?;
             Some((self.first_step(&lost, to)?, lost.volume))
         };
         let next = lost.into_iter().filter(is_due).find_map(successor);
@@ -149,9 +167,10 @@ impl Manager {
     /// Another node is tried before this one is again.
     pub(crate) fn failover_failed(&mut self, volume: &str, moving: &VolumeMove) {
         let is_only_one = moving.secondary().is_some() || moving.is_in_place();
-        let until = self.now.mono + if is_only_one { SECONDARY_AGAIN } else { AGAIN };
-        if let Some(lead) = &mut self.lead {
-            lead.volume_moves.failovers.failed.insert((volume.to_owned(), moving.to), until);
-        }
+        let Some(lead) = &mut self.lead else { return };
+        let (failed, key) = (&mut lead.volume_moves.failovers.failed, (volume.to_owned(), moving.to));
+        let pause = failed.get(&key).map_or(AGAIN.0, |(_, last)| (*last * 2).min(AGAIN.1));
+        let pause = if is_only_one { SECONDARY_AGAIN } else { pause };
+        failed.insert(key, (self.now.mono + pause, pause));
     }
 }

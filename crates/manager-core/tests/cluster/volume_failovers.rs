@@ -161,9 +161,14 @@ fn service_waits_for_its_node_when_no_backup_will_do_and_says_so() {
     lose(&mut world, own);
     work_of(&mut world, "list snapshots of", true, vec![snapshot("bad", false, Some(false))]);
     world.until("it is given up", |world| moving(world).step == MoveStep::Done);
-    world.run_for(Duration::from_secs(60));
-    assert!(why(&mut world).contains("it sees no verified backup of volume data"));
-    assert_eq!(world.volume_work, []);
+    for pause in [30, 60] {
+        world.run_for(Duration::from_secs(pause - 5));
+        assert!(why(&mut world).contains("it sees no verified backup of volume data"));
+        assert_eq!(world.volume_work, []);
+        world.run_for(Duration::from_secs(10));
+        assert_eq!(world.volume_work.len(), 1, "it is tried again");
+        work_of(&mut world, "list snapshots of", true, Vec::new());
+    }
     let refused = world.insist(admin(), failover(&world, None)).expect_err("two could write");
     assert!(told(&refused).contains("--lease 30s"), "{}", told(&refused));
 }
