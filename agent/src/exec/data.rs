@@ -140,7 +140,7 @@ pub async fn prepare(
     work: &DataWork,
     container: Option<&str>,
 ) -> Result<Ready, Cut> {
-    let DataOrder { volume, keep, verify, .. } = work.order.clone().unwrap_or_default();
+    let DataOrder { volume, keep, verify, is_failover, .. } = work.order.clone().unwrap_or_default();
     let verifier =
         |(command, like): (String, &str)| Verifier { id: VerifierId::new(), command, like: like.to_owned() };
     let verifier = verify.zip(container).map(verifier);
@@ -161,8 +161,9 @@ pub async fn prepare(
         DataTask::Restore { snapshot, replace } => {
             let found = choose(restic.snapshots().await?, snapshot, &volume)?;
             let (id, snapshot) = (short(&found.id), found.id.clone());
-            // A hook changes data as it reads; files take their place only when all are there.
-            restic.lock_if_possible(found.dump).await?;
+            // A hook changes data as it reads; files take their place only when all are there, and
+            // a failover fills a new volume.
+            restic.lock_if_possible(found.dump && !is_failover).await?;
             match (found.dump, work.hook.is_some()) {
                 (true, false) => {
                     let message = format!(

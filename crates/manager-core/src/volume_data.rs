@@ -268,7 +268,8 @@ impl Manager {
         let repository = repository.map_err(|error| conflict(format!("secret {name}: {error}")))?;
         // Copies that somebody asked for remove no others.
         let DataOrder { keep, verify, .. } = work.order.take().unwrap_or_default();
-        work.order = Some(DataOrder { volume: volume.to_owned(), repository, keep, verify });
+        work.order =
+            Some(DataOrder { volume: volume.to_owned(), repository, keep, verify, is_failover: false });
         Ok(exec)
     }
 }

@@ -156,7 +156,13 @@ impl Manager {
     pub(crate) fn open_data(&self, volume: &str, work: DataWork) -> Result<Opening, ApiError> {
         let exec = Exec { work: Work::Data(Box::new(work)), ..Exec::default() };
         let opening = self.place_data(&Identity::Manager(self.config.member), volume, Box::new(exec))?;
-        Ok(Opening { exec: self.with_order(volume, opening.exec)?, ..opening })
+        let mut exec = self.with_order(volume, opening.exec)?;
+        if let Work::Data(work) = &mut exec.work
+            && let (DataTask::Restore { .. }, Some(order)) = (&work.task, &mut work.order)
+        {
+            order.is_failover = true;
+        }
+        Ok(Opening { exec, ..opening })
     }
 
     /// Has nodes begin their work for a volume, with this manager as the client. `declared`: see

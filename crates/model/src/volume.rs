@@ -467,6 +467,9 @@ pub struct DataOrder {
     pub keep: u32,
     /// The command that verifies the backup, in a container like that of the task; `None`: there is none.
     pub verify: Option<String>,
+    /// A restore is for a failover: one that ends halfway has harmed no data.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_failover: bool,
 }
 
 /// A volume's data at some time, in the repository.
