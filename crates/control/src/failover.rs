@@ -13,7 +13,7 @@ use model::{
     service::{Failover, FailoverTo, Mode, Service, Slot},
     task::Task,
     time::ClusterTime,
-    volume::{MoveStep, Snapshot, UsedBackup, Volume, VolumeMove},
+    volume::{MoveStep, Snapshot, UNFINISHED, UsedBackup, Volume, VolumeMove, replaced_of},
 };
 use store::Store;
 
@@ -290,29 +290,41 @@ fn volume<'s>(store: &'s Store, name: &str) -> Option<&'s Volume> {
     store.cluster()?.volumes.iter().find(|volume| volume.spec.name == name)
 }
 
-/// That a secondary is taking over; or that a service went on with other data, for as long as the
-/// lost node has its own, or for a day if that node is removed.
+/// That a secondary is taking over, or a dump is being read; or that a service went on with other
+/// data, for as long as the lost node has its own, or for a day if that node is removed.
 pub(crate) fn happened(store: &Store, volume: &Volume) -> Option<Waiting> {
     let moved =
         volume.spec.moving.as_deref().filter(|moved| moved.problem.is_empty() && !moved.is_in_place())?;
     let (failover, name) = (moved.failover.as_ref()?, &volume.spec.name);
     let former = store.node(moved.from);
     let is_recent = store.time().since(failover.lost) < TOLD_FOR;
-    if !former.map_or(is_recent, |node| node.facts.volumes.contains(name)) {
+    if !moved.is_under_way() && !former.map_or(is_recent, |node| node.facts.volumes.contains(name)) {
         return None;
     }
     let (lost, to, data) = (node_name(store, moved.from), node_name(store, moved.to), failover.data());
     let left = if failover.backup.is_some() { "What was written later" } else { "The former data" };
     let why = match (moved.is_under_way(), former) {
         // Its service is scaled to 0 meanwhile, so that no replica tells of it.
-        (true, _) => moved.secondary().map(|_| {
+        (true, _) if moved.step != MoveStep::Fill => moved.secondary().map(|_| {
             format!("its secondary on node {to} is taking over from node {lost}{}", last_try(moved))
         })?,
+        (true, _) => format!(
+            "node {to} is taking over from node {lost}: its service reads a backup, and gets no requests until then; {data}"
+        ),
         (false, None) => format!("node {to} took over from node {lost}, which was removed: {data}"),
         (false, Some(_)) => format!(
             "node {to} took over from node {lost}: {data}. {left} is on node {lost} only; when nobody needs it: \
              orchctl volume rm {name} --node {lost} --confirm {name}"
         ),
     };
+    // As when it takes over again from the node that took over from it.
+    let own = store
+        .node(moved.to)
+        .filter(|_| !moved.is_under_way())
+        .into_iter()
+        .flat_map(|node| &node.facts.volumes);
+    let is_aside = |own: &&str| replaced_of(own) == Some(name) && !own.ends_with(UNFINISHED);
+    let aside = own.map(String::as_str).filter(is_aside).collect::<Vec<_>>().join(", ");
+    let why = if aside.is_empty() { why } else { format!("{why}; set aside on node {to}: {aside}") };
     Some(Waiting { what: format!("volume {name}"), why, since: failover.lost })
 }

@@ -289,7 +289,7 @@ fn table(snapshots: &[Snapshot]) -> Table {
             match snapshot.verified {
                 None => "no".into(),
                 Some(true) => "yes".into(),
-                Some(false) => "failed".into(),
+                Some(false) => "failed, or not yet".into(),
             },
         ]);
     }

@@ -132,6 +132,7 @@ fn dump_is_read_by_the_service_before_it_gets_requests() {
     let task = store.tasks().find(|task| runs(task, other)).expect("it runs there");
     assert!(control::routes::out_of_rotation(store, task).is_some_and(|why| why.contains("from a backup")));
     let id = task.id;
+    assert!(why(&mut world).contains("its service reads a backup"));
     work(&mut world, "restore", true);
     world.until("it is done", |world| !moving(world).is_under_way());
     let store = world.store(ONE);
