@@ -390,8 +390,12 @@ impl<'a> Standing<'a> {
             self.goes.filter(|_| self.stays.is_none() && service.spec.mode == Mode::Global && !self.leaves);
         let engine = old.and_then(|old| node_of(pass.store, old)).map(|node| &node.facts);
         self.awaits_node = engine.is_some_and(|it| !it.engine_ok);
+        // No other node gets a canary in place of one that a person is to judge.
+        let is_judged =
+            service.rollout.as_ref().is_some_and(slots::waits_for_a_person) && is_under_way(service);
+        let is_canary = is_judged && !self.held && self.goes.is_none() && self.healthy;
         let unreachable = match service.spec.mode {
-            _ if is_awaited => false,
+            _ if is_awaited || is_canary => false,
             Mode::Global => !takes_new(pass, service, self) || engine.is_some_and(|it| it.engine_lost),
             Mode::Replicated(_) => self.is_lost && (self.goes.is_none() || self.stays.is_none()),
         };
