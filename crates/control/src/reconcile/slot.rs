@@ -4,7 +4,7 @@ use model::{
     id::ServiceId,
     node::{Availability, Node, NodeState},
     service::Slot,
-    task::{DesiredState, Task, TaskState},
+    task::{DesiredState, Health, Task, TaskState},
 };
 use planted::Bug;
 use store::Store;
@@ -93,6 +93,16 @@ pub(crate) fn has_engine(store: &Store, task: &Task) -> bool {
 pub(crate) fn is_healthy(store: &Store, task: &Task) -> bool {
     let known = task.observed.is_healthy() && !is_on_lost_node(store, task);
     known || planted::is(Bug::UnknownIsHealthy)
+}
+
+/// Whether a task is starting again after its engine or machine went down, which says nothing
+/// against its release.
+pub(crate) fn is_coming_back(task: &Task) -> bool {
+    let observed = &task.observed;
+    observed.exit.as_ref().is_some_and(|exit| exit.is_from_outside())
+        && matches!(observed.health, Health::None | Health::Starting)
+        && !matches!(observed.state, TaskState::CrashLoop)
+        && task.is_active()
 }
 
 /// Whether a task waits because no node takes it.

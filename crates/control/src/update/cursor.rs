@@ -18,6 +18,7 @@ use super::{
 use crate::{
     loads,
     pass::Pass,
+    reconcile::slot::is_coming_back,
     room,
     slots::{self, SLACK, waits_for_a_person},
 };
@@ -196,7 +197,7 @@ fn give_back(
         return stop(rollout, why, now);
     }
     let mut left = standings.iter().filter_map(|standing| standing.goes).peekable();
-    if left.peek().is_some() && !left.any(|task| task.observed.is_healthy()) {
+    if left.peek().is_some() && !left.any(|task| task.observed.is_healthy() || is_coming_back(task)) {
         let why = format!("{why}; it does not return to the release before, of which no replica is healthy");
         return stop(rollout, &why, now);
     }

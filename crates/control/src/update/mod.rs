@@ -57,7 +57,7 @@ use crate::{
     pass::{Fill, Key, Pass},
     reconcile::{
         global,
-        slot::{is_on_lost_node, node_of},
+        slot::{is_coming_back, is_on_lost_node, node_of},
     },
     room,
     slots::{self, is_under_way},
@@ -285,8 +285,10 @@ fn spend(pass: &mut Pass<'_>, service: &Service, standings: &[Standing<'_>], del
         if delay && !standing.leaves {
             continue;
         }
+        let is_worth_keeping = standing.healthy
+            || (!standing.is_lost && !standing.leaves && standing.goes.is_some_and(is_coming_back));
         let start_first =
-            service.spec.order().start_first && standing.healthy && !is_alone(service, standing);
+            service.spec.order().start_first && is_worth_keeping && !is_alone(service, standing);
         if start_first {
             replace(pass, service, standing, true);
         } else if !standing.healthy {
