@@ -138,7 +138,7 @@ pub(super) fn line(output: &str) -> Option<String> {
 }
 
 /// The engine writes year 1 for "never".
-fn moment(text: &str) -> Option<OffsetDateTime> {
+pub(super) fn moment(text: &str) -> Option<OffsetDateTime> {
     OffsetDateTime::parse(text, &Rfc3339).ok().filter(|moment| moment.year() > 1)
 }
 

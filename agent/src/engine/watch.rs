@@ -22,7 +22,7 @@ use bollard::{
     models::{EventActor, EventMessage, HealthStatusEnum, SystemInfo, Volume},
     query_parameters::{EventsOptionsBuilder, ListContainersOptionsBuilder, ListVolumesOptions},
 };
-use futures_util::{StreamExt, TryFutureExt, TryStreamExt, future, stream};
+use futures_util::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, future, stream};
 use model::{node::MAX_VOLUMES, task::Health};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 use tokio::{sync::mpsc, task::JoinSet, time::Instant};
@@ -114,6 +114,8 @@ type Messages = stream::BoxStream<'static, Result<EventMessage, DockerError>>;
 struct Greeting {
     facts: EngineFacts,
     containers: Vec<ContainerView>,
+    /// Its containers outlive its restarts.
+    has_live_restore: bool,
     /// What came while it listed, then everything that comes.
     changes: stream::BoxStream<'static, Result<Told, DockerError>>,
     /// Volumes that come and go, whoever makes them.
@@ -176,7 +178,8 @@ impl Engine {
         let changes = stream::iter(meanwhile).chain(changes);
         let asked = client.clone();
         let settled = changes.map(move |message| settled(asked.clone(), message)).buffered(SETTLING);
-        Ok(Greeting { facts, containers, changes: settled.boxed(), volumes, disconnected })
+        let has_live_restore = info.live_restore_enabled == Some(true);
+        Ok(Greeting { facts, containers, has_live_restore, changes: settled.boxed(), volumes, disconnected })
     }
 
     /// All containers that carry our labels, running or not.
@@ -287,9 +290,10 @@ async fn relay(
     (kept, known): (&Keeper, &mut HashSet<String>),
     events: &mpsc::Sender<Event>,
 ) -> String {
-    let Greeting { facts, containers, changes, volumes, disconnected } = greeting;
+    let Greeting { facts, containers, has_live_restore, changes, volumes, disconnected } = greeting;
     tracing::info!(version = %facts.version, api = %facts.api, containers = containers.len(), "the engine is ready");
     containers.iter().for_each(|container| kept.follow(&container.id));
+    let adopted = containers.iter().filter(|_| has_live_restore).map(|it| it.id.clone()).collect();
     if events.send(Event::EngineUp(facts)).await.is_err()
         || events.send(Event::EngineListed { containers }).await.is_err()
     {
@@ -297,6 +301,7 @@ async fn relay(
     }
     tokio::select! {
         broken = relay_containers(engine, changes, kept, known, events) => broken,
+        () = engine.notice_unchecked(adopted, events).then(|()| future::pending()) => GONE.to_owned(),
         () = relay_volumes(engine, volumes, events) => GONE.to_owned(),
         // A break of the engine is for the containers' stream to tell.
         () = disconnected.chain(stream::pending()).for_each(|change| async {
