@@ -241,7 +241,9 @@ pub async fn work(
                     let place = place(directory)?;
                     let mut process = restic.back_up(volume, Some(place), to_verify)?;
                     let heard = follow(process.stdout.take(), process.stderr.take(), &to).await?;
-                    vanished = only_vanished(&heard.1, place.0);
+                    // Not when all of the volume went, as by a prune.
+                    let is_there = engine.volume_directory(volume).await != Ok(None) && directory.exists();
+                    vanished = only_vanished(&heard.1, place.0).filter(|_| is_there);
                     end(restic, process, heard, vanished.is_some()).await?
                 }
                 (None, Some(hook)) => {

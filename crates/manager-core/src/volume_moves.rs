@@ -187,6 +187,16 @@ impl Manager {
                         "its copy would be in volume {name}, which is {service}'s"
                     )));
                 }
+                let copy = copy_of(&volume);
+                if known.spec.lost.is_some()
+                    && self.store.node(to).is_some_and(|it| it.facts.volumes.contains(&copy))
+                {
+                    let [from, to] = [from, to].map(|node| self.node_name(node));
+                    return Err(conflict(format!(
+                        "node {from} has lost volume {volume}, and this would overwrite what an earlier move has left of it in \
+                         volume {copy} on node {to}: save those files, or remove that volume"
+                    )));
+                }
                 self.not_frozen([from, to].into_iter(), "Move it afterwards")?;
                 let users = self.users_of_move(&volume, None).map_err(conflict)?;
                 self.hinders(&users, from, to).map_or(Ok(()), |why| Err(conflict(why)))?;

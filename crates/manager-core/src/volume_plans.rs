@@ -324,7 +324,10 @@ impl Manager {
     fn kept_on(&self, node: NodeId, volume: &str) -> Option<&VolumeSpec> {
         let spec = &self.volume(volume)?.spec;
         let work = DataWork { task: DataTask::Backup, ..DataWork::default() };
-        let is_replaced = spec.outdated || spec.moving.as_deref().is_some_and(VolumeMove::is_under_way);
+        // A move may fail, and then the node that it is from stays the home.
+        let replaces =
+            |moving: &VolumeMove| moving.is_under_way() && (moving.failover.is_some() || moving.from != node);
+        let is_replaced = spec.outdated || spec.moving.as_deref().is_some_and(replaces);
         let is_home = self.node_with(volume, &work).is_ok_and(|home| home == node);
         (is_home && !is_replaced && self.other_version().is_none()).then_some(spec)
     }

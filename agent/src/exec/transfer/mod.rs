@@ -37,10 +37,12 @@ pub async fn send(
 ) -> Result<(), Cut> {
     let directory = engine.volume_directory(name).await?;
     let directory = directory.ok_or_else(|| format!("this node has no volume {name}"))?;
+    let unused = volume::is_unused(engine, name).await;
+    let is_unused = unused.is_ok();
     if last {
-        volume::is_unused(engine, name).await?;
+        unused?;
     }
-    carry(peer, move |socket| send::pass(&directory, last, socket)).await
+    carry(peer, move |socket| send::pass(&directory, (last, is_unused), socket)).await
 }
 
 /// One pass on the other node. After the `last` one the copy becomes the volume, and data that was

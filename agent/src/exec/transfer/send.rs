@@ -67,15 +67,19 @@ struct Sender<'a> {
     began: i64,
     /// No pass follows.
     last: bool,
+    /// Nothing is to change meanwhile.
+    is_still: bool,
     /// The numbers of files with several names, by device and inode.
     linked: HashMap<(u64, u64), usize>,
 }
 
-/// Sends what the receiver lacks of a directory. `last`: no pass follows.
+/// Sends what the receiver lacks of a directory. `last`: no pass follows. `is_unused`: no
+/// container has it.
 ///
 /// # Errors
-/// Something cannot be read or is a device, with its path; or the socket has closed.
-pub fn pass(directory: &Path, last: bool, mut socket: &UnixStream) -> Result<()> {
+/// Something cannot be read or is a device, with its path; files come or go although nobody should
+/// write; or the socket has closed.
+pub fn pass(directory: &Path, (last, is_unused): (bool, bool), mut socket: &UnixStream) -> Result<()> {
     let before = match &wire::read_message(&mut socket, MAX_INDEX)?[..] {
         [] => Index { seed: RandomState::new().hash_one(()), ..Index::default() },
         index => rmp_serde::from_slice(index).context("the index of the other node's copy")?,
@@ -87,7 +91,9 @@ pub fn pass(directory: &Path, last: bool, mut socket: &UnixStream) -> Result<()>
     }
     let mut to = BufWriter::new(socket);
     let index = Index { seed: before.seed, ..Index::default() };
-    let mut sender = Sender { to: &mut to, before, index, began, last, linked: HashMap::new() };
+    // A first pass has no copy to damage.
+    let is_still = last || (is_unused && !before.files.is_empty());
+    let mut sender = Sender { to: &mut to, before, index, began, last, is_still, linked: HashMap::new() };
     sender.directory(&root, Path::new(""))?;
     let index = if last { Vec::new() } else { rmp_serde::to_vec(&sender.index)? };
     wire::write_message(&mut to, &index)?;
@@ -97,7 +103,8 @@ pub fn pass(directory: &Path, last: bool, mut socket: &UnixStream) -> Result<()>
 impl Sender<'_> {
     fn directory(&mut self, directory: &File, path: &Path) -> Result<()> {
         ensure!(path.components().count() < MAX_DEPTH, "more than {MAX_DEPTH} directories deep");
-        let mut names = Vec::new();
+        let changed = |found: Metadata| (found.nlink() > 0).then(|| (found.ctime(), found.ctime_nsec()));
+        let (before, mut names) = (changed(directory.metadata()?), Vec::new());
         for entry in Dir::read_from(directory)? {
             names.push(Bytes::copy_from_slice(entry?.file_name().to_bytes()));
         }
@@ -109,6 +116,10 @@ impl Sender<'_> {
             let inner = self.entry(directory, name, &path).with_context(|| path.display().to_string())?;
             inner.map_or(Ok(()), |inner| self.directory(&inner, &path))?;
         }
+        // While its services are stopped no container holds the volume, and a prune takes it. At
+        // the end of a directory the other node would remove what was not sent.
+        let is_whole = !self.is_still || (before.is_some() && before == changed(directory.metadata()?));
+        ensure!(is_whole, "files were added or removed during the copy, as by docker volume prune");
         Item::End(Attributes::of(directory)?).write(self.to)
     }
 

@@ -41,7 +41,7 @@ impl Nodes {
             count.unwrap_or_default()
         };
         thread::scope(|scope| {
-            scope.spawn(move || send::pass(self.0.path(), last, &sender));
+            scope.spawn(move || send::pass(self.0.path(), (last, false), &sender));
             scope.spawn(|| pour(&far, &near, u64::MAX));
             let receiving = scope.spawn(move || receive::pass(self.1.path(), last, &receiver));
             let sent = pour(&near, &far, most);
@@ -129,6 +129,25 @@ fn pass_that_breaks_leaves_no_index_of_what_it_has_overwritten() {
     nodes.pass(false, 2 * BLOCK as u64).unwrap_err();
     assert_eq!(nodes.pass(true, u64::MAX).unwrap_err().to_string(), "the copy was interrupted");
     nodes.check("seq 200000 > a");
+}
+
+#[test]
+fn pass_fails_and_leaves_the_copy_when_the_volume_is_removed_meanwhile() {
+    let nodes = Nodes::with("echo rows > z");
+    nodes.check("seq 2000000 > a");
+    sh(nodes.0.path(), "seq 2 2000000 > a");
+    let ((sender, near), (far, receiver)) = (UnixStream::pair().unwrap(), UnixStream::pair().unwrap());
+    let (volume, copy) = (nodes.0.path(), nodes.1.path());
+    thread::scope(|scope| {
+        let sending = scope.spawn(move || send::pass(volume, (false, true), &sender));
+        scope.spawn(move || receive::pass(copy, false, &receiver));
+        scope.spawn(|| io::copy(&mut &far, &mut &near));
+        io::copy(&mut io::Read::take(&near, 100), &mut &far).unwrap();
+        sh(volume, "rm a z");
+        let _ = (io::copy(&mut &near, &mut &far), far.shutdown(Shutdown::Both));
+        assert!(sending.join().unwrap().is_err());
+    });
+    assert_eq!(sh(&nodes.copy(), "cat z"), "rows\n");
 }
 
 #[test]

@@ -204,6 +204,26 @@ fn node_keeps_its_volumes_while_its_agent_has_not_reached_the_engine() {
 }
 
 #[test]
+fn volume_that_is_lost_on_its_way_is_missed_and_its_copy_is_not_overwritten() {
+    let (mut world, other) = world(341);
+    let own = world.store(ONE).nodes().map(|node| node.id).find(|node| *node != other).expect("a node");
+    let has = |world: &mut World, node, volumes: &[&str]| {
+        let volumes = volumes.iter().map(|name| (*name).to_owned()).collect();
+        let known = world.store(ONE).node(node).expect("joined").facts.clone();
+        world.say(node, AgentMessage::Facts(Facts { engine: "28".into(), standby: true, volumes, ..known }));
+        world.run_for(std::time::Duration::from_secs(2));
+    };
+    has(&mut world, own, &["data"]);
+    world.admin(ask(Some(other)));
+    has(&mut world, other, &["data.moving"]);
+    has(&mut world, own, &[]);
+    assert!(volume_plans::volume(&world).spec.lost.is_some());
+    world.admin(ask(None));
+    let refused = world.insist(admin(), ask(Some(other))).expect_err("the only copy");
+    assert!(refused.message.contains("volume data.moving"), "{refused}");
+}
+
+#[test]
 fn volume_is_not_moved_to_a_node_where_its_service_could_not_start() {
     let (mut world, other) = world(331);
     let change = NodeChange { availability: Some(Availability::Pause), ..NodeChange::default() };
