@@ -142,6 +142,7 @@ fn nodes_show_what_is_reserved_and_whether_their_engine_answers() {
         certificate: 1,
         proven: None,
         unfit_since: None,
+        engine_back: None,
         key: None,
         number: 1,
     };

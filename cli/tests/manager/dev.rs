@@ -173,6 +173,7 @@ async fn manager(site: &Site) -> Manager {
         certificate: 1,
         proven: None,
         unfit_since: None,
+        engine_back: None,
         key: None,
         number: 1,
     };

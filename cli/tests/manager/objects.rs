@@ -102,6 +102,7 @@ pub fn node() -> NodeView {
         number: 1,
         proven: None,
         unfit_since: None,
+        engine_back: None,
         key: None,
     };
     NodeView { node, tasks: Vec::new(), reserved: (0, 0) }

@@ -231,6 +231,9 @@ pub struct Node {
     /// `None`: none of these, or it began under a version that did not note it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unfit_since: Option<ClusterTime>,
+    /// When its engine last answered again. `None`: never, or under a version that did not note it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub engine_back: Option<ClusterTime>,
 }
 
 impl Node {

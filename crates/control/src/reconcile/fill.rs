@@ -111,6 +111,13 @@ pub(super) fn keep(pass: &mut Pass<'_>, service: &Service, tasks: &SlotTasks<'_>
         return;
     };
     let is_lost = is_on_lost_node(pass.store, task);
+    // Nobody will know whether this successor is good; the next one goes to another node.
+    if let [old, new] = tasks.active[..]
+        && (new.id == task.id && node.facts.engine_lost && !is_lost && !pass.store.is_current(old))
+        && (has_engine(pass.store, old) && !is_on_lost_node(pass.store, old))
+    {
+        return pass.stop_beside(task, Some(old), lost::reason(node));
+    }
     if service.spec.mode == Mode::Global || !(is_lost || lost::has_lost_engine(pass, service, tasks, node)) {
         return;
     }

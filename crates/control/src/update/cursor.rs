@@ -13,7 +13,7 @@ use store::Store;
 
 use super::{
     bound,
-    standing::{Standing, watched_again},
+    standing::{Standing, is_unwatched, watched_again},
 };
 use crate::{
     loads,
@@ -28,7 +28,8 @@ const SKIPPED: &str = " skipped because their node is down or paused";
 
 /// Why a release is paused at its deadline, whatever its policy: it has not failed, and may have
 /// changed its data.
-const INTERRUPTED: &str = "its replicas were healthy, and their node went down while they were watched";
+const INTERRUPTED: &str =
+    "its replicas were healthy, and their node or engine went down while they were watched";
 
 /// Soaks that begin anew prolong a rollout to at most so many times its time.
 const MAX_SOAKS: u32 = 3;
@@ -302,6 +303,9 @@ fn hold(
             return Next::Change(moved(rollout, RolloutState::AwaitingPromotion, "", now));
         }
         return match is_late(rollout, now) && !is_decided_later {
+            true if standings.iter().any(|it| !it.held && it.was_interrupted) => {
+                stop(rollout, INTERRUPTED, now)
+            }
             true if standings.iter().all(|standing| standing.held || standing.excluded) => give_up(
                 service,
                 rollout,
@@ -316,14 +320,19 @@ fn hold(
     let mut canaries = standings.iter().filter(target).filter_map(|standing| standing.stays);
     let again = canaries.clone().filter_map(|task| watched_again(store, task, rollout.since, policy.soak));
     let over = again.fold(rollout.since + policy.soak, ClusterTime::max);
+    let is_unknown =
+        canaries.clone().all(|task| is_unwatched(store, task, over)) && canaries.clone().next().is_some();
     // As after a reboot of which only the end was reported.
     let began_anew =
         canaries.any(|task| task.healthy_since.is_some_and(|at| rollout.since < at && at <= now));
     match (rollout.state, policy.promotion) {
         (RolloutState::AwaitingPromotion, Promotion::Manual) => Next::Wait(None),
         (RolloutState::AwaitingPromotion, Promotion::Automatic) if !began_anew => {
-            if over > now {
-                return Next::Wait(Some(over));
+            if (is_unknown || over > rollout.since + policy.soak) && is_late(rollout, now) {
+                return stop(rollout, INTERRUPTED, now);
+            }
+            if over > now || is_unknown {
+                return Next::Wait(Some(over).filter(|over| *over > now));
             }
             let canary = Some(Canary { policy: policy.clone(), promoted: true });
             Next::Change(Rollout { canary, ..moved(rollout, RolloutState::Updating, "", now) })

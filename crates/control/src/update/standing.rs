@@ -34,15 +34,23 @@ const MAX_REJECTIONS: u32 = 3;
 const SHORT_OUTAGE: Duration = Duration::from_secs(30);
 
 /// Until when a replica that was to be watched for `time` from `since` is watched once more, if its
-/// node has been down meanwhile: what that said before may not be true any more.
+/// node or engine has been down meanwhile: what that said before may not be true any more.
 pub(super) fn watched_again(
     store: &Store,
     task: &Task,
     since: ClusterTime,
     time: Duration,
 ) -> Option<ClusterTime> {
-    let back = node_of(store, task)?.since;
+    let node = node_of(store, task)?;
+    let back = node.since.max(node.engine_back.unwrap_or_default());
     (back > since).then(|| back + time.min(SHORT_OUTAGE))
+}
+
+/// Whether the engine of a replica has not answered since before `end`, so that nobody knows what
+/// became of it.
+pub(super) fn is_unwatched(store: &Store, task: &Task, end: ClusterTime) -> bool {
+    node_of(store, task)
+        .is_some_and(|node| !node.facts.engine_ok && node.unfit_since.is_some_and(|since| since < end))
 }
 
 /// Until when a release waits for a node that has gone down with one of its replicas.
@@ -92,6 +100,8 @@ pub(super) struct Standing<'a> {
     pub(super) is_untried_on_server: bool,
     /// Its successor was healthy when last heard, and its node has been down since it became so.
     pub(super) was_interrupted: bool,
+    /// Its successor is on trial, and its engine does not answer.
+    is_unwatched: bool,
     /// The slot is kept by an ended task of an older template.
     pub(super) ended_outdated: bool,
     /// The slot is kept by a task of the wanted template that failed and is not restarted.
@@ -171,6 +181,7 @@ impl<'a> Standing<'a> {
                 .and_then(|task| node_of(pass.store, task))
                 .is_some_and(|node| node.spec.class == NodeClass::Server),
             was_interrupted: goes.is_none() && stays.is_some_and(was_interrupted),
+            is_unwatched: false,
             ended_outdated: occupant.is_some_and(|task| !current(&task)),
             failed_for_good: occupant
                 .is_some_and(|task| task.observed.state == TaskState::Failed && current(&task)),
@@ -245,13 +256,8 @@ impl<'a> Standing<'a> {
             let monitored = match brought.filter(|_| is_under_way(service) || is_late) {
                 Some(rollout) => {
                     let (since, watched) = (task.healthy_since.unwrap_or(task.since), service.spec.watched());
-                    // Canaries that were good stay so: their soak judges them.
-                    let is_proven = rollout.state == RolloutState::AwaitingPromotion
-                        || rollout
-                            .canary
-                            .as_ref()
-                            .is_some_and(|it| it.promoted && task.created < rollout.since);
-                    let again = watched_again(pass.store, task, since, watched).filter(|_| !is_proven);
+                    let again =
+                        watched_again(pass.store, task, since, watched).filter(|_| !is_proven(rollout, task));
                     (since + watched).max(again.unwrap_or_default())
                 }
                 None => ClusterTime(0),
@@ -263,8 +269,14 @@ impl<'a> Standing<'a> {
             if self.failure.is_some() {
                 return;
             }
-            self.good = monitored <= pass.now;
-            self.next_look = (!self.good).then_some(monitored);
+            let is_proven = service
+                .rollout
+                .as_ref()
+                .is_none_or(|it| is_proven(it, task) || it.state == RolloutState::RollingBack);
+            self.is_unwatched = !is_proven && is_unwatched(pass.store, task, monitored);
+            self.was_interrupted |= self.is_unwatched;
+            self.good = monitored <= pass.now && !self.is_unwatched;
+            self.next_look = (monitored > pass.now).then_some(monitored);
             return;
         }
         let rollout = service.rollout.as_ref().filter(|_| is_under_way(service));
@@ -394,8 +406,12 @@ impl<'a> Standing<'a> {
         let is_judged =
             service.rollout.as_ref().is_some_and(slots::waits_for_a_person) && is_under_way(service);
         let is_canary = is_judged && !self.held && self.goes.is_none() && self.healthy;
+        let own = self.stays.filter(|_| self.is_unwatched).and_then(|task| node_of(pass.store, task));
+        let has_lost_engine = own.is_some_and(|node| node.facts.engine_lost);
+        self.is_untried_on_server |= has_lost_engine;
         let unreachable = match service.spec.mode {
             _ if is_awaited || is_canary => false,
+            _ if has_lost_engine => true,
             Mode::Global => !takes_new(pass, service, self) || engine.is_some_and(|it| it.engine_lost),
             Mode::Replicated(_) => self.is_lost && (self.goes.is_none() || self.stays.is_none()),
         };
@@ -550,6 +566,12 @@ fn needs_its_room(pass: &Pass<'_>, service: &Service, (old, new): (&Task, &Task)
         && !old.moves
         && fits_nowhere(new)
         && node_of(pass.store, old).is_some_and(|node| room::fits_in_their_place(pass.store, service, node))
+}
+
+/// Canaries that were good stay so: their soak judges them.
+fn is_proven(rollout: &Rollout, task: &Task) -> bool {
+    rollout.state == RolloutState::AwaitingPromotion
+        || rollout.canary.as_ref().is_some_and(|it| it.promoted && task.created < rollout.since)
 }
 
 fn continues(service: &Service) -> bool {

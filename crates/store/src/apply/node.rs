@@ -46,6 +46,7 @@ impl Writer<'_> {
             proven: None,
             key: key.cloned(),
             unfit_since: None,
+            engine_back: None,
         };
         self.node_event(&node, ObjectChange::Created, format!("joined as {}", node.spec.class));
         self.put_node(node);
@@ -226,6 +227,9 @@ impl Writer<'_> {
         };
         if reason(&node) != self.store.nodes.get(&node.id).and_then(|old| reason(old)) {
             node.unfit_since = reason(&node).map(|_| self.at);
+        }
+        if node.facts.engine_ok && self.store.nodes.get(&node.id).is_some_and(|old| !old.facts.engine_ok) {
+            node.engine_back = Some(self.at);
         }
         node.generation = self.generation;
         self.node_event(&node, ObjectChange::Updated, message);
