@@ -1,6 +1,7 @@
 //! What an engine does not notice. A container that ends while containerd is away for long "runs"
-//! until somebody stops it (`findings/docker-misses-an-end-without-containerd.sh`), and Docker 20.10
-//! checks none that has outlived its restart (`findings/docker-live-restore-ends-health-checks.sh`).
+//! until somebody stops it (`findings/docker-misses-an-end-without-containerd.sh`), and Docker
+//! 20.10 checks none that has outlived its restart
+//! (`findings/docker-live-restore-ends-health-checks.sh`).
 
 use std::{path::PathBuf, time::Duration};
 
@@ -69,8 +70,8 @@ impl Engine {
     }
 
     /// Waits for the end of a container's process, and stops the container if the engine does not
-    /// notice. It then counts as stopped from outside, which is wanted: its exit code may be a false
-    /// 0. `None`: there was nothing to do, or this agent does not see the process.
+    /// notice. It then counts as stopped from outside, which is wanted: its exit code may be a
+    /// false 0. `None`: there was nothing to do, or this agent does not see the process.
     pub(super) async fn notice_end(self, container: String) -> Option<()> {
         let process = self.process_of(&container).await?;
         let place = PathBuf::from(format!("/proc/{process}"));

@@ -194,9 +194,9 @@ impl Engine {
             .map_or(Ok(()), |error| Err(error.message))
     }
 
-    /// Restarts the containers that still have a volume's files of before a restore, since the agent
-    /// or the engine ended in its last step. What they write would be in no backup, and be removed
-    /// with the volume that is set aside.
+    /// Restarts the containers that still have a volume's files of before a restore, since the
+    /// agent or the engine ended in its last step. What they write would be in no backup, and be
+    /// removed with the volume that is set aside.
     ///
     /// # Errors
     /// The engine cannot be asked; in words.

@@ -486,7 +486,8 @@ impl Task {
             || was_well && self.lease().is_some();
         let outside = match exit.code {
             _ if was_stopped => STOPPED_FROM_OUTSIDE,
-            // An engine that starts stops what it finds running, and gives 255 to what it finds dead.
+            // An engine that starts stops what it finds running, and gives 255 to what it finds
+            // dead.
             0 | 137 | 143 | 255 if away && is_unexplained && (failed || is_replica) => FOUND_ENDED,
             _ => "",
         };

@@ -285,8 +285,8 @@ impl Manager {
         }
     }
 
-    /// Notes a restore as cut off of which this leader knows no client. One that a former leader still
-    /// carries to its end takes that back.
+    /// Notes a restore as cut off of which this leader knows no client. One that a former leader
+    /// still carries to its end takes that back.
     pub(crate) fn follow_loads(&mut self) {
         let mut volumes = self.store.cluster().into_iter().flat_map(|cluster| cluster.volumes.iter());
         let is_over = |volume: &&Volume| {
@@ -320,7 +320,7 @@ impl Manager {
         }
     }
 
-    /// A volume whose home a node is and stays, once all managers can read notes about it.
+    /// A volume whose home a node is and may stay, once all managers can read notes about it.
     fn kept_on(&self, node: NodeId, volume: &str) -> Option<&VolumeSpec> {
         let spec = &self.volume(volume)?.spec;
         let work = DataWork { task: DataTask::Backup, ..DataWork::default() };

@@ -59,7 +59,8 @@ pub async fn receive(
             volume::is_free(engine, name).await.map_err(|why| why.replace("this node", "the receiving node"))
         }
     };
-    // Before the last pass it may be this move's own copy, of which an earlier leader has not heard.
+    // Before the last pass it may be this move's own copy, of which an earlier leader has not
+    // heard.
     if !last {
         is_free().await?;
     }

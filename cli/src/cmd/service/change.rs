@@ -88,7 +88,8 @@ async fn send(
 }
 
 /// A declaration that was made from `before`, for a service that is `now`; `None`: it would undo
-/// somebody's change. A count that it does not set is left as it is: the move of a volume changes that.
+/// somebody's change. A count that it does not set is left as it is: the move of a volume changes
+/// that.
 fn rebased(
     spec: &ServiceSpec,
     (before, now): (&ServiceSpec, &ServiceSpec),

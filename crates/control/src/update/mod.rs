@@ -9,8 +9,9 @@
 //! Guarantees (I11): stop-first never stops a healthy replica unless at least N - parallelism stay
 //! healthy; start-first never stops one before its successor is good, unless it must leave its node
 //! and no node can take the successor, or a way back leaves a release with a lease or a volume of
-//! its own. A replica that is not healthy is replaced first and costs nothing. What a lost node
-//! last said counts as not healthy.
+//! its own. A replica that is not healthy is replaced first and costs nothing; start-first keeps
+//! one that is starting again after its engine went down. What a lost node last said counts as not
+//! healthy.
 //!
 //! Not counted in N, or one dead machine would hold an update for ever: slots whose node is down or
 //! paused and that no other node can take, slots that had no room before the rollout either, slots

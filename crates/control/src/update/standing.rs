@@ -70,8 +70,8 @@ fn stopped_for_release<'a>(store: &'a Store, service: &Service, slot: Slot) -> O
         .then_some(newest)
 }
 
-/// The slots to judge, in order: the wanted ones, and those of a global service whose node went down
-/// between the stop of the old task and the start of the new one, while it is waited for.
+/// The slots to judge, in order: the wanted ones, and those of a global service whose node went
+/// down between the stop of the old task and the start of the new one, while it is waited for.
 pub(super) fn slots(pass: &Pass<'_>, service: &Service) -> Vec<Slot> {
     let mut slots = slots::wanted(pass, service, 0);
     if service.spec.mode == Mode::Global {
@@ -98,7 +98,7 @@ pub(super) struct Standing<'a> {
     pub(super) goes: Option<&'a Task>,
     /// On a server there is one, or a successor that is not known to be healthy.
     pub(super) is_untried_on_server: bool,
-    /// Its successor was healthy when last heard, and its node has been down since it became so.
+    /// Its successor was healthy when last heard, and its node or engine has been down since.
     pub(super) was_interrupted: bool,
     /// Its successor is on trial, and its engine does not answer.
     is_unwatched: bool,
@@ -269,11 +269,9 @@ impl<'a> Standing<'a> {
             if self.failure.is_some() {
                 return;
             }
-            let is_proven = service
-                .rollout
-                .as_ref()
-                .is_none_or(|it| is_proven(it, task) || it.state == RolloutState::RollingBack);
-            self.is_unwatched = !is_proven && is_unwatched(pass.store, task, monitored);
+            let is_on_trial = |it: &Rollout| !is_proven(it, task) && it.state != RolloutState::RollingBack;
+            self.is_unwatched = service.rollout.as_ref().is_some_and(is_on_trial)
+                && is_unwatched(pass.store, task, monitored);
             self.was_interrupted |= self.is_unwatched;
             self.good = monitored <= pass.now && !self.is_unwatched;
             self.next_look = (monitored > pass.now).then_some(monitored);
