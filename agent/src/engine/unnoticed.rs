@@ -77,6 +77,7 @@ impl Engine {
         let place = PathBuf::from(format!("/proc/{process}"));
         // In another namespace of processes the number means another one.
         tokio::fs::read_to_string(place.join("cgroup")).await.ok()?.contains(&container).then_some(())?;
+        // Not a pidfd: tokio's safe way to wait for one is deprecated.
         while place.exists() {
             sleep(LOOK_EVERY).await;
         }

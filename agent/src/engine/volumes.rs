@@ -18,7 +18,7 @@ use bollard::{
 };
 use model::{
     container::{ContainerSpec, MountSource},
-    volume::{UNFINISHED, VolumeFacts, VolumeOptions, replaced_of, unfinished_of},
+    volume::{VolumeFacts, VolumeOptions, set_aside_of, unfinished_of},
 };
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 
@@ -202,9 +202,7 @@ impl Engine {
     /// The engine cannot be asked; in words.
     pub async fn finish_restores(&self) -> Result<(), String> {
         for former in self.volume_names().await? {
-            let Some(volume) = replaced_of(&former).filter(|_| !former.ends_with(UNFINISHED)) else {
-                continue;
-            };
+            let Some(volume) = set_aside_of(&former) else { continue };
             // Somebody may mount both, to copy files back.
             let (mut behind, on_purpose) = (Vec::new(), self.users_of_volume(&former).await?);
             let users = self.users_of_volume(volume).await?;

@@ -13,7 +13,7 @@ use model::{
     service::{Failover, FailoverTo, Mode, Service, Slot},
     task::Task,
     time::ClusterTime,
-    volume::{MoveStep, Snapshot, UNFINISHED, UsedBackup, Volume, VolumeMove, replaced_of},
+    volume::{MoveStep, Snapshot, UsedBackup, Volume, VolumeMove, set_aside_of},
 };
 use store::Store;
 
@@ -323,7 +323,7 @@ pub(crate) fn happened(store: &Store, volume: &Volume) -> Option<Waiting> {
         .filter(|_| !moved.is_under_way())
         .into_iter()
         .flat_map(|node| &node.facts.volumes);
-    let is_aside = |own: &&str| replaced_of(own) == Some(name) && !own.ends_with(UNFINISHED);
+    let is_aside = |own: &&str| set_aside_of(own) == Some(name);
     let aside = own.map(String::as_str).filter(is_aside).collect::<Vec<_>>().join(", ");
     let why = if aside.is_empty() { why } else { format!("{why}; set aside on node {to}: {aside}") };
     Some(Waiting { what: format!("volume {name}"), why, since: failover.lost })

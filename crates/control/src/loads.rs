@@ -6,7 +6,6 @@ use model::{
     service::{Service, Slot},
     task::Task,
     time::ClusterTime,
-    volume::VolumeSpec,
 };
 use store::Store;
 
@@ -45,8 +44,7 @@ pub(crate) fn awaited<'s>(store: &'s Store, service: &Service) -> Option<(&'s st
 /// A volume that a container would find half filled, or lose when its files are replaced.
 pub(crate) fn under<'s>(store: &'s Store, container: &ContainerSpec) -> Option<&'s str> {
     let mut volumes = store.cluster()?.volumes.iter().map(|volume| &volume.spec);
-    let is_restored = |it: &VolumeSpec| it.restoring || it.load.is_some_and(|load| !load.is_cut);
-    Some(&volumes.find(|it| is_restored(it) && container.has_volume(&it.name))?.name)
+    Some(&volumes.find(|it| it.is_being_restored() && container.has_volume(&it.name))?.name)
 }
 
 /// The service whose migration may be changing a volume now: it mounts it, or needs a service that

@@ -181,13 +181,13 @@ impl Manager {
                          {volume} --to {to}"
                     )));
                 }
-                if let Some(taken) = self.volume(&copy_of(&volume)).map(|taken| &taken.spec) {
+                let copy = copy_of(&volume);
+                if let Some(taken) = self.volume(&copy).map(|taken| &taken.spec) {
                     let (name, service) = (&taken.name, &taken.service);
                     return Err(conflict(format!(
                         "its copy would be in volume {name}, which is {service}'s"
                     )));
                 }
-                let copy = copy_of(&volume);
                 if known.spec.lost.is_some()
                     && self.store.node(to).is_some_and(|it| it.facts.volumes.contains(&copy))
                 {

@@ -290,8 +290,7 @@ impl Manager {
     pub(crate) fn follow_loads(&mut self) {
         let mut volumes = self.store.cluster().into_iter().flat_map(|cluster| cluster.volumes.iter());
         let is_over = |volume: &&Volume| {
-            (volume.spec.restoring || volume.spec.load.is_some_and(|load| !load.is_cut))
-                && self.execs.not_restoring(&volume.spec.name).is_ok()
+            volume.spec.is_being_restored() && self.execs.not_restoring(&volume.spec.name).is_ok()
         };
         if let Some(volume) = volumes.find(is_over).map(|volume| volume.spec.name.clone())
             && !self.proposals.any(|purpose| matches!(purpose, Purpose::VolumeMove))

@@ -244,6 +244,11 @@ pub fn replaced_of(name: &str) -> Option<&str> {
     Some(name.rsplit_once(".before-")?.0)
 }
 
+/// The volume whose former data is in the one of this name; `None` also for an unfinished restore.
+pub fn set_aside_of(name: &str) -> Option<&str> {
+    replaced_of(name).filter(|_| !name.ends_with(UNFINISHED))
+}
+
 /// The volume that [`copy_of`] or [`former_of`] would make this name of.
 pub fn origin_of(name: &str) -> Option<&str> {
     name.strip_suffix(".moving").or_else(|| replaced_of(name))
@@ -301,6 +306,11 @@ impl VolumeSpec {
     pub fn as_declared(self) -> Self {
         let Self { name, service, labels, backup, .. } = self;
         Self { name, service, labels, backup, ..Self::default() }
+    }
+
+    /// Whether a restore of its files, or by hook, is under way.
+    pub fn is_being_restored(&self) -> bool {
+        self.restoring || self.load.is_some_and(|load| !load.is_cut)
     }
 
     /// That a restore by hook was cut off, and the ways on, in words.

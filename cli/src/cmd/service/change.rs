@@ -95,9 +95,11 @@ fn rebased(
     (before, now): (&ServiceSpec, &ServiceSpec),
     has_count: bool,
 ) -> Option<ServiceSpec> {
-    let is_same =
-        *now == ServiceSpec { mode: if has_count { before.mode } else { now.mode }, ..before.clone() };
-    is_same.then(|| ServiceSpec { mode: if has_count { spec.mode } else { now.mode }, ..spec.clone() })
+    let recounted = |spec: &ServiceSpec| ServiceSpec {
+        mode: if has_count { spec.mode } else { now.mode },
+        ..spec.clone()
+    };
+    (recounted(before) == *now).then(|| recounted(spec))
 }
 
 /// `service rollback`

@@ -8,7 +8,7 @@ use model::{
     cluster::ObjectKind,
     node::Facts,
     request::{ClusterStatus, NodeView, Request, ServiceRow, Waiting},
-    volume::{MoveStep, UNFINISHED, Volume, VolumeMove, replaced_of},
+    volume::{MoveStep, Volume, VolumeMove, set_aside_of},
 };
 
 use super::Session;
@@ -74,7 +74,7 @@ pub(super) async fn run(session: &Session, client: &Client, wanted: Move) -> Res
 /// Names the copies that a node has set aside, and the volumes of crons that it lacks.
 async fn tell_of_the_rest(client: &Client, name: &str, node: &str) -> Result<(), Failure> {
     let Facts { hostname: host, volumes, .. } = get_node(client, node.to_owned()).await?.node.facts;
-    let is_former = |other: &&String| replaced_of(other) == Some(name) && !other.ends_with(UNFINISHED);
+    let is_former = |other: &&String| set_aside_of(other) == Some(name);
     for former in volumes.iter().filter(is_former) {
         output::note(format!(
             "{host} keeps what it had before as {former}: orchctl volume rm {former} --node {host} --confirm {former}"

@@ -54,28 +54,16 @@ impl Rules for VolumeSpec {
     /// A backup may have ended since the declaration was written.
     fn with_known(&self, old: Option<&Volume>) -> Cow<'_, Self> {
         let known = old.map(|old| old.spec.clone()).unwrap_or_default();
-        let Self {
-            backed_up,
-            backup_problem,
-            backup_suspended,
-            lost,
-            removed,
-            load,
-            restoring,
-            moving,
-            outdated,
-            ..
-        } = known;
         Cow::Owned(Self {
-            backed_up,
-            backup_problem,
-            backup_suspended,
-            lost,
-            removed,
-            load,
-            restoring,
-            moving,
-            outdated,
+            backed_up: known.backed_up,
+            backup_problem: known.backup_problem,
+            backup_suspended: known.backup_suspended,
+            lost: known.lost,
+            removed: known.removed,
+            load: known.load,
+            restoring: known.restoring,
+            moving: known.moving,
+            outdated: known.outdated,
             ..self.clone()
         })
     }
