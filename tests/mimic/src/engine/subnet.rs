@@ -46,6 +46,11 @@ mod tests {
         assert_ne!(one.at(1), two.at(1));
         let before = one.at(1);
         drop(one);
-        assert_eq!(Subnet::claim("x").unwrap().at(1), before);
+        // A child that another test is starting has a copy of the socket until it runs its program.
+        let is_free_again = (0..1000).any(|_| {
+            std::thread::sleep(std::time::Duration::from_millis(10));
+            Subnet::claim("x").unwrap().at(1) == before
+        });
+        assert!(is_free_again, "{before} is not given again");
     }
 }
