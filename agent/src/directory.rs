@@ -2,19 +2,37 @@
 
 use std::{
     fs::{self, DirBuilder, File, OpenOptions},
-    io::{self, Read, Write},
+    io::{self, Write},
     os::unix::fs::{DirBuilderExt, OpenOptionsExt},
     path::{Path, PathBuf},
 };
 
 use anyhow::{Context, Result, bail};
-use rustix::fs::{FlockOperation, flock};
+
+/// A file that nobody else can lock, as long as the value lives.
+#[derive(Debug)]
+pub struct Locked(pub File);
+
+impl Locked {
+    /// `None`: somebody else has it.
+    pub fn take(file: File) -> Option<Self> {
+        file.try_lock().is_ok().then(|| Self(file))
+    }
+}
+
+impl Drop for Locked {
+    /// Closing is not enough: a child that another thread is starting has a copy of each open file
+    /// until it runs its program, and would keep the lock for so long.
+    fn drop(&mut self) {
+        drop(self.0.unlock());
+    }
+}
 
 /// A directory that this process alone uses, as long as the value lives.
 #[derive(Debug)]
 pub struct Directory {
     path: PathBuf,
-    _lock: File,
+    _lock: Locked,
 }
 
 impl Directory {
@@ -30,21 +48,19 @@ impl Directory {
             .create(path)
             .with_context(|| format!("directory {shown}"))?;
         let file = path.join("lock");
-        let mut lock = OpenOptions::new()
-            .read(true)
+        let lock = OpenOptions::new()
             .write(true)
             .create(true)
             .truncate(false)
             .mode(0o600)
             .open(&file)
             .with_context(|| format!("lock file {}", file.display()))?;
-        if flock(&lock, FlockOperation::NonBlockingLockExclusive).is_err() {
-            let mut holder = String::new();
-            lock.read_to_string(&mut holder)?;
+        let Some(mut lock) = Locked::take(lock) else {
+            let holder = fs::read_to_string(&file)?;
             bail!("{shown} is in use by another orch-agent (process {}); stop that one first", holder.trim());
-        }
-        lock.set_len(0)?;
-        writeln!(lock, "{}", std::process::id())?;
+        };
+        lock.0.set_len(0)?;
+        writeln!(lock.0, "{}", std::process::id())?;
         Ok(Self { path: path.to_owned(), _lock: lock })
     }
 
@@ -102,6 +118,17 @@ mod tests {
         assert!(refusal.contains(&std::process::id().to_string()), "{refusal}");
         drop(held);
         Directory::take(place.path()).unwrap();
+    }
+
+    #[test]
+    fn a_lock_ends_although_a_copy_of_its_file_is_open() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let take = || Locked::take(file.reopen().unwrap());
+        let held = take().unwrap();
+        let _of_a_child = held.0.try_clone().unwrap();
+        assert!(take().is_none());
+        drop(held);
+        assert!(take().is_some());
     }
 
     #[test]

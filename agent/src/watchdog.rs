@@ -8,7 +8,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fs::{self, File, OpenOptions},
+    fs::{self, OpenOptions},
     io,
     os::unix::fs::OpenOptionsExt,
     path::Path,
@@ -18,12 +18,11 @@ use std::{
 
 use anyhow::{Context, Result};
 use rustix::{
-    fs::{FlockOperation, flock},
     io::Errno,
     process::{Pid, Signal, kill_process},
 };
 
-use crate::{clock::since_boot, files::Files, program};
+use crate::{clock::since_boot, directory::Locked, files::Files, program};
 
 /// Between two looks. So long a container may run that an engine starts after its lease has ended.
 const LOOK: Duration = Duration::from_millis(50);
@@ -78,11 +77,11 @@ fn start(directory: &Path) -> Result<()> {
 }
 
 /// The watchdog's lock; `None`: another one has it.
-fn lock(directory: &Path) -> Result<Option<File>> {
+fn lock(directory: &Path) -> Result<Option<Locked>> {
     let path = directory.join(LOCK);
     let file = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&path);
     let file = file.with_context(|| path.display().to_string())?;
-    Ok(flock(&file, FlockOperation::NonBlockingLockExclusive).is_ok().then_some(file))
+    Ok(Locked::take(file))
 }
 
 /// Watches until the directory is gone, which happens when the node leaves its cluster.

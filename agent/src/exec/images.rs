@@ -13,12 +13,12 @@ use std::{
 
 use model::exec::{Frame, Upload};
 use ring::digest::{Context, SHA256};
-use rustix::fs::{FlockOperation, flock, statvfs};
+use rustix::fs::statvfs;
 use tokio::task::spawn_blocking;
 use tokio_util::io::ReaderStream;
 
 use super::{Cut, FromClient, ToClient};
-use crate::engine::Engine;
+use crate::{directory::Locked, engine::Engine};
 
 /// In the agent's directory.
 pub const DIRECTORY: &str = "uploads";
@@ -75,7 +75,7 @@ async fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) 
 /// What there is of an archive. While it is open nobody else adds to it.
 struct Part {
     path: PathBuf,
-    file: File,
+    file: Locked,
     length: u64,
 }
 
@@ -88,11 +88,11 @@ impl Part {
         remove_old(directory)?;
         let path = directory.join(upload.digest.to_lowercase());
         let file = OpenOptions::new().create(true).append(true).read(true).mode(0o600).open(&path)?;
-        flock(&file, FlockOperation::NonBlockingLockExclusive)
-            .map_err(|_| io::Error::other("somebody sends it to this node already"))?;
-        let mut length = file.metadata()?.len();
+        let file =
+            Locked::take(file).ok_or_else(|| io::Error::other("somebody sends it to this node already"))?;
+        let mut length = file.0.metadata()?.len();
         if length > upload.size {
-            file.set_len(0)?;
+            file.0.set_len(0)?;
             length = 0;
         }
         let disk = statvfs(directory)?;
@@ -109,7 +109,7 @@ impl Part {
     }
 
     fn with(mut self, bytes: &[u8]) -> io::Result<Self> {
-        self.file.write_all(bytes)?;
+        self.file.0.write_all(bytes)?;
         self.length += bytes.len() as u64;
         Ok(self)
     }
