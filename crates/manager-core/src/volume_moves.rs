@@ -157,7 +157,7 @@ impl Manager {
             (Some(_), None) if owner.is_some_and(|owner| failover::is_outdated(&self.store, owner)) => {
                 return Err(conflict(format!("volume {volume} has no data yet: its secondary begins anew")));
             }
-            (Some(_), None) if self.is_in_doubt(&volume, owner) => {
+            (Some(_), None) if self.is_in_doubt(&volume) => {
                 return Err(conflict(format!(
                     "volume {volume} may have moved before the managers' restore or recovery, and a move could replace \
                      its newest copy; first name the node that has it: orchctl volume set-home {volume} NODE"
@@ -283,8 +283,9 @@ impl Manager {
 
     /// Whether a volume's home is unknown, or its node holds back a writer from before a restore,
     /// which it has found replaced.
-    fn is_in_doubt(&self, volume: &str, owner: Option<&Service>) -> bool {
+    fn is_in_doubt(&self, volume: &str) -> bool {
         let Some(cluster) = self.store.cluster() else { return false };
+        let owner = self.volume(volume).and_then(|known| self.store.service_by_name(&known.spec.service));
         let mut tasks = owner.into_iter().flat_map(|owner| self.store.tasks_of_service(owner.id));
         cluster.settings.volume_homes.get(volume) == Some(&UNKNOWN_HOME)
             || tasks.any(Task::is_held_since_restore)
@@ -445,7 +446,10 @@ impl Manager {
     /// Why a move ends before its time: one of its nodes is lost, or the lost node of a failover is
     /// back with all of the data, or the managers know of it from a backup only.
     fn ends_early(&self, volume: &str, moving: &VolumeMove) -> Option<String> {
-        if self.store.cluster()?.settings.volume_homes.get(volume) == Some(&UNKNOWN_HOME) {
+        // A node may say only after the move has begun that it holds the writer back.
+        if self.store.cluster()?.settings.volume_homes.get(volume) == Some(&UNKNOWN_HOME)
+            || (moving.failover.is_none() && self.is_in_doubt(volume))
+        {
             return Some("the managers were restored or recovered".into());
         }
         if let Some(failover) =

@@ -225,13 +225,16 @@ fn a_volume_whose_writer_is_held_back_after_a_restore_is_not_moved() {
     let made = make(&mut world);
     let member = bring_back(&mut world, &made);
     world.run_for(Duration::from_secs(5));
+    let to = Some(other.to_string());
+    world.admin(Request::MoveVolume { volume: "data".into(), to: to.clone(), replace: true });
     let writer = world.store(member).tasks().find(|task| task.is_active()).expect("a writer");
     let (task, node) = (writer.id, writer.node.expect("placed"));
     let message = model::task::REPLACED_BEFORE_RESTORE.into();
     let observed = Observed { state: TaskState::Preparing, attempt: 2, message, ..Observed::default() };
     world.say(node, AgentMessage::Report(vec![TaskReport { task, observed }]));
-    world.run_for(Duration::from_secs(1));
-    let to = Some(other.to_string());
+    world.run_for(Duration::from_secs(2));
+    let begun = world.store(member).cluster().expect("known").volumes[0].spec.moving.clone();
+    assert_eq!(begun.expect("begun").problem, "the managers were restored or recovered");
     let moved = world.insist(admin(), Request::MoveVolume { volume: "data".into(), to, replace: true });
     assert!(moved.is_err_and(|refusal| refusal.message.contains("volume set-home data")));
 }

@@ -343,3 +343,20 @@ fn failover_comes_to_nothing_when_it_is_called_off_or_its_node_is_paused_meanwhi
         assert_ne!(homes.get("data"), Some(&other), "{:?}", moving(&world));
     }
 }
+
+#[test]
+fn writer_that_no_node_has_confirmed_since_a_restore_waits_after_a_failover_from_files() {
+    for (is_dump, step) in [(false, "restore"), (true, "set aside")] {
+        let (mut world, own, other) = world(341, is_dump.then_some("dump"));
+        // A release that a restore pauses holds its writers anyway.
+        world.until("its release to be done", |world| !world.store(ONE).services().any(|it| it.is_rolling()));
+        let made = crate::backup::make(&mut world);
+        lose(&mut world, own);
+        crate::backup::bring_back_as(&mut world, &made, false);
+        world.run_for(AFTER * 2);
+        work_of(&mut world, "list snapshots of", true, vec![snapshot("newer", is_dump, Some(true))]);
+        work(&mut world, step, true);
+        world.until("it is placed", |world| !world.agents[&other].held.is_empty());
+        assert!(world.agents[&other].held.values().all(|it| it.is_restored != is_dump), "{step}");
+    }
+}

@@ -57,7 +57,8 @@ pub fn work_of(world: &mut World, verb: &str, done: bool, snapshots: Vec<Snapsho
 }
 
 fn tell(world: &mut World, end: &ExecEnd) {
-    world.insist(Identity::Manager(ONE), Request::NoteExec(Box::new(end.clone()))).expect("noted");
+    let (manager, _) = world.running().next().expect("a manager");
+    world.insist(Identity::Manager(manager), Request::NoteExec(Box::new(end.clone()))).expect("noted");
 }
 
 #[test]

@@ -265,6 +265,9 @@ impl Writer<'_> {
             self.declare_home(&mut cluster, moving.from, is_beside);
         }
         self.put_cluster(cluster);
+        if has_arrived {
+            self.move_unconfirmed(volume, moving.to);
+        }
         for (service, replicas) in &moving.services {
             let mode = self.store.services.get(service).map(|service| service.spec.mode);
             match (moving.step, mode) {
@@ -279,6 +282,19 @@ impl Writer<'_> {
 }
 
 impl Writer<'_> {
+    /// A copy of a volume may have the files of a newer release as well: what is
+    /// [unconfirmed](model::task::Unconfirmed) since a restore does not start at its new home either.
+    fn move_unconfirmed(&mut self, volume: &str, home: NodeId) {
+        let users = self.store.services().filter(|it| it.spec.template.container.has_volume(volume));
+        let tasks = users.flat_map(|service| self.store.tasks_of_service(service.id));
+        let marked: Vec<Task> = tasks.filter(|task| task.inherited.unconfirmed.is_some()).cloned().collect();
+        for mut task in marked {
+            task.inherited.unconfirmed.iter_mut().for_each(|mark| mark.node = home);
+            task.generation = self.generation;
+            self.put_task(task);
+        }
+    }
+
     /// Makes a node the home of those of its volumes that are `wanted` and have none. Not of those
     /// of which other nodes use their own.
     fn declare_home(&self, cluster: &mut Cluster, node: NodeId, wanted: impl Fn(&str) -> bool) {
@@ -365,6 +381,10 @@ impl Writer<'_> {
         let (Some(home), Some(service)) = (home, self.store.services.get(&failover.service).cloned()) else {
             return Ok(Answer::Done);
         };
+        // A dump is read by the service itself, into an empty volume.
+        if failover.backup.as_ref().is_some_and(|backup| !backup.dump) {
+            self.move_unconfirmed(volume, home);
+        }
         let name = self.store.nodes.get(&home).map(|node| node.facts.hostname.clone()).unwrap_or_default();
         let data = if takes_over {
             failover.data()
