@@ -130,6 +130,7 @@ impl World {
             self.later_manager(manager, LOOK_FOR_ROOM, ManagerInput::LookForRoom);
         }
         if let Some(space) = changed {
+            self.checks.audit.full_until = self.now() + crate::queue::SEC;
             self.checks.count(if enough { "disks with room again" } else { "disks with little room" });
             self.tell_manager(manager, Input::Space(space));
         }

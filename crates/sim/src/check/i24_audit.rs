@@ -10,7 +10,7 @@ use model::{
 };
 use store::Store;
 
-use crate::{client::Purpose, world::World};
+use crate::{client::Purpose, queue::Time, world::World};
 
 /// Indices kept; a member that is further behind is compared when it has caught up.
 const KEPT: usize = 4_096;
@@ -31,6 +31,8 @@ pub(crate) struct Audits {
     /// Requests that were answered, and whether they were done.
     answered: Vec<(RequestId, bool)>,
     refused: u64,
+    /// Until when answers may arrive that were given while a disk was full.
+    pub(crate) full_until: Time,
 }
 
 impl World {
@@ -105,7 +107,8 @@ impl World {
 
     fn any_disk_is_full(&self) -> bool {
         let mut processes = self.managers.iter().filter_map(|host| host.process.as_ref());
-        processes.any(|process| process.writer.space() != SpaceState::Enough)
+        self.now() < self.checks.audit.full_until
+            || processes.any(|process| process.writer.space() != SpaceState::Enough)
     }
 
     /// At the end: of what clients were told nothing is missing, and nothing is there twice.

@@ -128,6 +128,12 @@ impl World {
             let mut jobs =
                 cron.runs.iter().filter_map(|run| store.service(run.job.as_ref()?.0)?.job.as_ref());
             let ends = jobs.any(|job| job.deadline < due + MAKES_WAY && due < job.deadline + MAKES_WAY);
+            // One that is not kept is gone a moment before the cron looks again.
+            let ends = ends
+                || cron
+                    .runs
+                    .iter()
+                    .any(|run| run.ended.is_some_and(|end| store.time() < end + slack && due < end));
             let waits = if ends && cron.spec.overlap == Overlap::Forbid { MAKES_WAY } else { Duration::ZERO };
             (due + waits + slack < store.time()).then(|| cron.spec.name.clone())
         });

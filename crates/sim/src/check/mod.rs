@@ -83,7 +83,7 @@ pub(crate) struct Checks {
     rows: i27_rows::Rows,
     jobs: jobs::Jobs,
     rotation: rotation::Rotation,
-    audit: i24_audit::Audits,
+    pub(crate) audit: i24_audit::Audits,
     pub(crate) logins: i19_logins::Logins,
     pub(crate) sessions: i21_sessions::Sessions,
 }
