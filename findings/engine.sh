@@ -45,9 +45,10 @@ mount -t tmpfs tmpfs /run/containerd
 ip link set lo up
 containerd --root "$2/containerd" --state "$2/run/containerd" --address "$2/run/containerd.sock" &
 while [ ! -S "$2/run/containerd.sock" ]; do sleep 0.1; done
-# One that is stopped starts again.
+# One that is stopped or killed starts again.
 while dockerd --config-file "$2/daemon.json" --pidfile "$2/run/dockerd.pid" --data-root "$2/docker" --exec-root "$2/run/docker" \
-  --host "unix://$2/docker.sock" --containerd "$2/run/containerd.sock" --exec-opt native.cgroupdriver=cgroupfs; do :; done
+  --host "unix://$2/docker.sock" --containerd "$2/run/containerd.sock" --exec-opt native.cgroupdriver=cgroupfs ||
+  [ $? = 137 ]; do :; done
 START
   unshare --mount --net --pid --fork --kill-child --mount-proc sh "$home/start" "$work/$2" "$home" > "$home/log" 2>&1 &
   pids="$pids $!"

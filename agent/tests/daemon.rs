@@ -87,6 +87,16 @@ impl Node {
         self.agent.as_ref().unwrap()
     }
 
+    /// What the agent has stored of its tasks; it is restarted for that.
+    fn records(&mut self) -> Vec<(u64, TaskRecord)> {
+        self.agent().terminate(PATIENCE).unwrap();
+        let ledger = Ledger::open(&self.dir().join("ledger")).unwrap().ledger;
+        let records = ledger.read::<TaskRecord>(RECORDS).unwrap().values;
+        drop(ledger);
+        self.start();
+        records
+    }
+
     /// Ids of the running containers of a task.
     fn running(&self, task: u64) -> Vec<String> {
         let filter = format!("label=orch.task={}", TaskId(task));
@@ -238,6 +248,11 @@ fn an_engine_that_is_killed_and_back_runs_each_task_once() {
     engine.start().unwrap();
     node.runs(1, None);
     node.runs(2, None);
+    for (_, record) in node.records() {
+        let exit = record.observed.exit.unwrap();
+        assert!(exit.is_from_outside(), "{exit:?}");
+    }
+    let engine = node.lab.host(0).engine();
     engine.restart().unwrap();
     node.runs(1, None);
     node.runs(2, None);
@@ -293,11 +308,7 @@ fn a_container_beyond_its_memory_is_restarted_and_its_end_is_remembered_in_words
         let leak = || host.get((address, MIMIC_PORT), "/leak?mb=32").is_err();
         wait::until_true("the container to be killed", PATIENCE, leak).unwrap();
         running = node.runs(1, Some(&running));
-        node.agent().terminate(PATIENCE).unwrap();
-        let ledger = Ledger::open(&node.dir().join("ledger")).unwrap().ledger;
-        let records = ledger.read::<TaskRecord>(RECORDS).unwrap().values;
-        drop(ledger);
-        node.start();
+        let records = node.records();
         let [(1, record)] = &records[..] else { panic!("{records:?}") };
         record.observed.exit.clone().unwrap()
     });

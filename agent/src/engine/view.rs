@@ -51,6 +51,7 @@ pub(super) fn view(inspected: ContainerInspectResponse, now: OffsetDateTime) -> 
         addresses: addresses(networks),
         anonymous_volumes: anonymous_volumes(inspected.mounts.unwrap_or_default()),
         cause: None,
+        ms_after_signal: None,
     })
 }
 

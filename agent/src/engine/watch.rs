@@ -38,6 +38,8 @@ use crate::{kept::keeper::Keeper, ours::Ours};
 const PAUSE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
 /// To reach the engine and list its containers; a frozen one accepts and stays silent.
 const GREETING: Duration = Duration::from_secs(20);
+/// To tell of events that are past.
+const PAST_EVENTS: Duration = Duration::from_secs(5);
 /// Containers looked at together.
 const LOOKS: usize = 4;
 /// How long an engine may take to clear up after a container, and to show the end of its log, before its end is acted upon.
@@ -159,7 +161,10 @@ impl Engine {
         let disconnected = disconnects.map(move |message| disconnected(asked.clone(), message));
         let disconnected = disconnected.buffer_unordered(LOOKS).filter_map(future::ready).boxed();
         let mut meanwhile = Vec::new();
-        let listing = self.list(&client, ours);
+        let listing = self.list(&client, ours).and_then(|mut containers| async {
+            note_signals(&client, &info, ours, &mut containers).await;
+            Ok(containers)
+        });
         tokio::pin!(listing);
         // The subscription is only sent to the engine when the stream is polled.
         let containers = loop {
@@ -276,11 +281,39 @@ fn subscribe(
     filters.insert("event".to_owned(), actions.iter().map(|action| (*action).to_owned()).collect());
     let mut options = EventsOptionsBuilder::new().filters(&filters);
     // By the engine's own clock; without it, only what happens after the subscription arrives, which is before the list.
-    let now = info.system_time.as_deref().and_then(|text| OffsetDateTime::parse(text, &Rfc3339).ok());
-    if let Some(now) = now {
-        options = options.since(&format!("{}.{:09}", now.unix_timestamp(), now.nanosecond()));
+    if let Some(now) = time_of(info) {
+        options = options.since(&now);
     }
     client.events(Some(options.build())).boxed()
+}
+
+/// When the engine told of itself, by its own clock, as it takes times in a query.
+fn time_of(info: &SystemInfo) -> Option<String> {
+    let now = OffsetDateTime::parse(info.system_time.as_deref()?, &Rfc3339).ok()?;
+    Some(format!("{}.{:09}", now.unix_timestamp(), now.nanosecond()))
+}
+
+/// Finds out which containers ended with 0 after a signal that nobody watched. An engine that
+/// follows a killed one stops all containers before it listens, and only its events tell of that
+/// (`findings/docker-stops-containers-before-it-listens.sh`).
+async fn note_signals(client: &Docker, info: &SystemInfo, ours: Ours, containers: &mut [ContainerView]) {
+    let ended_well =
+        |it: &ContainerView| matches!(&it.status, ContainerStatus::Ended { exit, .. } if exit.code == 0);
+    let Some(now) = time_of(info).filter(|_| containers.iter().any(ended_well)) else { return };
+    let mut filters = ours.filters();
+    filters.insert("event".to_owned(), vec!["kill".to_owned(), "die".to_owned()]);
+    let options = EventsOptionsBuilder::new().filters(&filters).since("1").until(&now).build();
+    let past = client.events(Some(options)).take_until(tokio::time::sleep(PAST_EVENTS));
+    let past: Vec<EventMessage> = past.filter_map(|message| future::ready(message.ok())).collect().await;
+    for container in containers.iter_mut().filter(|it| ended_well(it)) {
+        let is_its = |message: &&EventMessage| {
+            message.actor.as_ref().is_some_and(|it| it.id.as_ref() == Some(&container.id))
+        };
+        let last =
+            |action| past.iter().filter(is_its).rfind(|it| it.action.as_deref() == Some(action))?.time_nano;
+        let after = last("kill").zip(last("die")).map(|(signal, end)| (end - signal).max(0) / 1_000_000);
+        container.ms_after_signal = after.and_then(|after| after.try_into().ok());
+    }
 }
 
 /// Tells the agent everything until the stream breaks; answers why it did.

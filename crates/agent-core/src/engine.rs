@@ -158,6 +158,9 @@ pub struct ContainerView {
     pub anonymous_volumes: Box<str>,
     /// What its log names as the cause, where it ended or was looked at.
     pub cause: Option<Box<Cause>>,
+    /// Milliseconds that it ran on after the engine's last signal. Only in a list, of one that has
+    /// ended with 0, and while the engine remembers it.
+    pub ms_after_signal: Option<u32>,
 }
 
 /// What a container's log names as the cause of an end, or of why it does not answer.

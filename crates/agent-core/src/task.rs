@@ -338,6 +338,10 @@ impl Task {
             }
             ContainerStatus::Ended { exit, ran } => {
                 let (exit, ran) = (exit.clone(), *ran);
+                if let Some(after) = view.ms_after_signal {
+                    let end = container.started.filter(|_| away).map_or(context.now, |started| started + ran);
+                    container.signalled = Some(Instant(end.0.saturating_sub(u64::from(after) * 1_000_000)));
+                }
                 self.ended(&view.id.clone(), exit, ran, away, context);
             }
         }

@@ -157,6 +157,9 @@ fn command(world: &mut World, words: &[&str]) {
         "mute" => world.mute = true,
         "die" => {
             let container = world.container_of(number(1)).unwrap();
+            // So many milliseconds after a signal, of which only a list tells.
+            let after = words.get(3).map(|after| after.parse().unwrap());
+            world.engine.containers.get_mut(&container).unwrap().ms_after_signal = after;
             world.engine.end(&container, number(2).try_into().unwrap(), world.now);
             world.deliver_events();
         }

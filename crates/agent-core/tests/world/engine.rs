@@ -26,6 +26,7 @@ pub struct Container {
     pub check: String,
     /// What its log names as a cause.
     pub cause: Option<Cause>,
+    pub ms_after_signal: Option<u32>,
 }
 
 pub enum Phase {
@@ -96,6 +97,7 @@ impl Engine {
             health: Health::None,
             check: String::new(),
             cause: None,
+            ms_after_signal: None,
         };
         self.containers.insert(id.clone(), container);
         self.events.push(ContainerChange { id: id.clone(), labels, change: Change::Created });
@@ -177,5 +179,6 @@ fn view(container: &Container, now: Instant) -> ContainerView {
         addresses: vec![("bridge".to_owned(), std::net::Ipv4Addr::new(172, 17, 0, 2))],
         anonymous_volumes: Box::default(),
         cause: container.cause.clone().map(Box::new),
+        ms_after_signal: container.ms_after_signal,
     }
 }

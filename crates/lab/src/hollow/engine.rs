@@ -156,6 +156,7 @@ impl Engine {
             addresses: Vec::new(),
             anonymous_volumes: Box::default(),
             cause: None,
+            ms_after_signal: None,
         }))
     }
 }

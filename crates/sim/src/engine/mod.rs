@@ -237,6 +237,7 @@ impl Container {
             addresses: if self.is_live() { vec![("bridge".to_owned(), self.address)] } else { Vec::new() },
             anonymous_volumes: Box::default(),
             cause: None,
+            ms_after_signal: None,
         })
     }
 }

@@ -36,7 +36,7 @@ fn carry_out(engine: &Arc<Engine>, call: &Call, stream: &UnixStream) -> Outcome 
         ("GET", ["info"]) => found(info(engine)),
         ("GET", ["events"]) => {
             let mut wanted = events::Wanted::new(call);
-            engine.pour(stream, |state| (state.events.read(&mut wanted), false))
+            engine.pour(stream, |state| (state.events.read(&mut wanted), !call.param("until").is_empty()))
         }
         ("GET", ["images", "json"]) => found(IMAGES.iter().map(Image::inspect).collect()),
         ("GET", ["images", name @ .., "json"]) => found(Image::find(&name.join("/"))?.inspect()),

@@ -1,0 +1,27 @@
+#!/bin/sh
+# dockerd is killed, without `live-restore`, while a job runs that ends with 0 when it is told to
+# stop. What can a client learn of that job from the next dockerd?
+#
+# Guess before: it is found with 137 or 255, as after a power cut.
+# Seen on 2027-01-01 with Docker 20.10.24 and 28.5.2 of Debian: the next dockerd stops it before it
+# listens. Its state is that of a job that has done its work: code 0 and no error. Only a query for
+# past events shows the signal.
+. "$(dirname "$0")/engine.sh"
+
+job() { # NAME
+  image "$1"
+  on "$1" run --detach --name job finding:1 /bin/sh -c 'trap "exit 0" TERM; sleep 600 & wait' > /dev/null
+  sleep 1
+  old=$(pgrep -P "$(pgrep -P "${pids##* }")" -x dockerd)
+  kill -9 "$old"
+  while kill -0 "$old" 2> /dev/null; do sleep 0.2; done
+  until on "$1" version > /dev/null 2>&1; do sleep 0.2; done
+  state=$(on "$1" inspect --format '{{.State.Status}} {{.State.ExitCode}} error={{.State.Error}}' job)
+  events=$(on "$1" events --since 0 --until 0s --filter container=job --format '{{.Action}}' | sort | xargs)
+  echo "$state; events: $events"
+}
+
+engine old bookworm 20.10.24+dfsg1-1+deb12u1+b6 classic
+expect "Docker 20.10" "$(job old)" "exited 0 error=; events: die kill stop"
+engine new forky 28.5.2+dfsg4-5 classic
+expect "Docker 28.5" "$(job new)" "exited 0 error=; events: die kill stop"
