@@ -25,6 +25,7 @@ use crate::{
     reports::FirstReports,
     restart,
     scheduler::{Batch, Want, nodes::Nodes},
+    slots::SLACK,
     stack, standby, words, writers,
 };
 
@@ -268,7 +269,10 @@ impl Pass<'_> {
         let rollout = fill.service.rollout.as_ref().filter(|_| fill.service.is_rolling());
         let rollout = rollout.filter(|rollout| rollout.target == fill.version);
         let before = |task: &&Task| rollout.is_some_and(|rollout| task.created < rollout.begun());
-        let previous = fill.previous.filter(same).filter(|task| !before(task));
+        // A successor is replaced at once, unless its move was given up. Then this is another one.
+        let is_given_up =
+            |task: &&Task| fill.alongside.is_some() && !task.is_active() && task.since + SLACK < self.now;
+        let previous = fill.previous.filter(same).filter(|task| !before(task) && !is_given_up(task));
         // Also through another release: that may be rolled back before it had a container.
         let unconfirmed = fill.previous.and_then(|task| task.inherited.unconfirmed);
         Inheritance { unconfirmed, ..previous.map(restart::inherit).unwrap_or_default() }

@@ -349,11 +349,15 @@ impl<'a> Standing<'a> {
         if has_run || has_waited || (1..=MAX_STUMBLES).contains(&task.observed.restarts) {
             return task.since;
         }
-        let earlier = tasks
+        let rejected = tasks
             .ended
             .iter()
             .filter(|ended| ended.template == task.template && ended.observed.state == TaskState::Rejected);
-        earlier.map(|ended| ended.created).min().unwrap_or(task.created).min(task.created)
+        let mut earlier: Vec<ClusterTime> = rejected.map(|ended| ended.created).collect();
+        earlier.sort_unstable();
+        // Only the row that has led to this task: the slot may have run for months after others.
+        let row = usize::try_from(task.inherited.failures).unwrap_or(usize::MAX);
+        earlier.into_iter().rev().take(row).fold(task.created, ClusterTime::min)
     }
 
     fn failure_of(&self, pass: &Pass<'_>, service: &Service, task: &Task) -> Option<String> {
