@@ -33,7 +33,7 @@ mod pipeline;
 mod policy;
 mod port_forward;
 mod ps;
-mod rebalance;
+pub(crate) mod rebalance;
 mod registry;
 mod run;
 mod scale;

@@ -25,10 +25,8 @@ pub async fn run(session: &Session, rebalance: Rebalance) -> Result<Code, Failur
             let waited = wait::bounded(&client, "the rebalance", waited).await;
             progress.finish();
             waited?;
-            correct(
-                &mut moved,
-                &client.ask::<Vec<TaskRow>>(Request::ListTasks(TaskFilter::default())).await?,
-            );
+            let all = Request::ListTasks(TaskFilter { all: true, ..TaskFilter::default() });
+            correct(&mut moved, &client.ask::<Vec<TaskRow>>(all).await?).into_iter().for_each(output::warn);
         }
     }
     session.print(&moved, || {
@@ -45,19 +43,25 @@ pub async fn run(session: &Session, rebalance: Rebalance) -> Result<Code, Failur
     Ok(Code::DONE)
 }
 
-/// Writes down where the replicas are now, with a warning for each that did not get to its place.
-fn correct(moved: &mut [PreviewedMove], rows: &[TaskRow]) {
-    for one in moved {
-        let is_it =
-            |row: &&TaskRow| row.task.is_active() && task_name(&row.service, row.task.slot) == one.replica;
-        let placed = rows.iter().filter(is_it).filter(|row| row.task.node.is_some());
-        let now = placed.min_by_key(|row| row.node_down).map_or("no node", |row| &row.node);
-        if now != one.to {
-            output::warn(format!(
-                "{} was to go to {}, and is on {now}: rebalance again",
-                one.replica, one.to
-            ));
-            now.clone_into(&mut one.to);
-        }
-    }
+/// Writes down where the replicas are now; returns a warning for each that did not get to its place.
+pub(crate) fn correct(moved: &mut [PreviewedMove], rows: &[TaskRow]) -> Vec<String> {
+    let warning = |one: &mut PreviewedMove| {
+        let slot = || rows.iter().filter(|row| task_name(&row.service, row.task.slot) == one.replica);
+        let placed = slot().filter(|row| row.task.is_active() && row.task.node.is_some());
+        let placed = placed.min_by_key(|row| row.node_down);
+        let now = placed.map_or("no node", |row| &row.node);
+        let is_successor = |row: &&TaskRow| {
+            placed.is_some_and(|it| it.task.created < row.task.created) && row.task.node.is_some()
+        };
+        let successor = slot().filter(is_successor).max_by_key(|row| row.task.created);
+        let advice = match successor.filter(|row| now == one.from && !row.task.observed.message.is_empty()) {
+            Some(row) => {
+                format!("its successor on {} did not serve: {}", row.node, row.task.observed.message)
+            }
+            None => "rebalance again".to_owned(),
+        };
+        let warning = format!("{} was to go to {}, and is on {now}: {advice}", one.replica, one.to);
+        (std::mem::replace(&mut one.to, now.to_owned()) != now).then_some(warning)
+    };
+    moved.iter_mut().filter_map(warning).collect()
 }

@@ -20,7 +20,7 @@ use model::{
     id::{NodeId, ServiceId, TaskId},
     node::{Availability, NodeState},
     request::{ErrorCode, NodeView, Request, ServiceRow, ServiceView, TaskFilter, TaskRow},
-    service::Mode,
+    service::{Mode, Slot},
     task::Task,
 };
 
@@ -311,7 +311,7 @@ pub async fn drained(
         _ => false,
     };
     let services = service_names(client).await?;
-    let (mut left, mut heard) = (BTreeSet::new(), Instant::now());
+    let (mut left, mut heard, began) = (BTreeMap::new(), Instant::now(), Instant::now());
     until(client, index, of_node, async || {
         let (view, index) = client.ask_at::<NodeView>(Request::GetNode(node.to_string())).await?;
         if view.node.spec.availability != Availability::Drain {
@@ -319,7 +319,17 @@ pub async fn drained(
             return Err(Failure::new(Code::CONFLICT, message));
         }
         let tasks: Vec<_> = view.tasks.iter().filter(|task| task.may_have_container()).collect();
-        left.extend(tasks.iter().map(|task| task.id));
+        left.extend(tasks.iter().map(|task| (task.id, (task.service, task.slot))));
+        let others: Vec<TaskRow> = match began.elapsed() > STAYS_DOWN {
+            true => client.ask(Request::ListTasks(TaskFilter::default())).await?,
+            false => Vec::new(),
+        };
+        let successor = |task: &Task| {
+            let mut slot =
+                others.iter().filter(|row| (row.task.service, row.task.slot) == (task.service, task.slot));
+            let why = slot.find_map(|row| row.task.pending.as_deref().filter(|_| row.task.is_active()));
+            why.map(|why| format!("; its successor waits: {}", why.message)).unwrap_or_default()
+        };
         let waits = match (view.node.state, view.node.facts.engine_ok) {
             (NodeState::Down, _) => "; its node is down",
             (_, false) => "; the engine of its node does not answer",
@@ -335,7 +345,7 @@ pub async fn drained(
                     Some(service) => output::event::task_name(service, task.slot),
                     None => task.id.to_string(),
                 },
-                text: output::rows::state(&task.observed, task.desired) + waits,
+                text: output::rows::state(&task.observed, task.desired) + waits + &successor(task),
                 done: false,
             })
             .collect();
@@ -351,21 +361,26 @@ pub async fn drained(
 }
 
 /// What is not well with the tasks that have `left` a node, and with their successors.
-fn after_drain(rows: &[TaskRow], left: &BTreeSet<TaskId>) -> Vec<String> {
+fn after_drain(rows: &[TaskRow], left: &BTreeMap<TaskId, (ServiceId, Slot)>) -> Vec<String> {
     let mut told = Vec::new();
-    for TaskRow { task, service, .. } in rows.iter().filter(|row| left.contains(&row.task.id)) {
-        let name = output::event::task_name(service, task.slot);
-        if task.observed.exit.as_ref().is_some_and(|exit| exit.code == KILLED) {
+    // By its slot: a task is forgotten at once where many successors were rejected.
+    for (id, place) in left {
+        let slot = || rows.iter().filter(|row| (row.task.service, row.task.slot) == *place);
+        let Some(TaskRow { service, .. }) = slot().next() else { continue };
+        let name = output::event::task_name(service, place.1);
+        let slot = || slot().map(|row| &row.task);
+        let was_killed = |task: &&Task| task.observed.exit.as_ref().is_some_and(|exit| exit.code == KILLED);
+        if let Some(task) = slot().find(|task| task.id == *id).filter(was_killed) {
             told.push(format!("{name}: {}", output::rows::why(&task.observed, None)));
         }
-        let slot =
-            rows.iter().map(|row| &row.task).filter(|it| (it.service, it.slot) == (task.service, task.slot));
-        let next = slot.filter(|it| it.is_active()).max_by_key(|it| it.observed.is_healthy());
+        let next = slot().filter(|it| it.is_active()).max_by_key(|it| it.observed.is_healthy());
         if let Some(next) = next.filter(|next| !next.observed.is_healthy()) {
             let state = output::rows::state(&next.observed, next.desired);
             told.push(format!("{name} has no healthy successor yet ({state}): orchctl why {service}"));
         }
     }
+    told.sort();
+    told.dedup();
     told
 }
 

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use model::{
     id::{Generation, NodeId, ServiceId, TaskId},
     node::{NodeClass, NodeState},
-    request::{ServiceView, TaskNode},
+    request::{PreviewedMove, ServiceView, TaskNode, TaskRow},
     service::{
         Canary, CanaryPolicy, ImagePin, Mode, Promotion, Rollout, RolloutState, Service, ServiceSpec, Slot,
         TaskTemplate, TemplateVersion,
@@ -378,4 +378,30 @@ fn what_a_node_said_before_it_went_down_decides_nothing() {
     Arc::make_mut(&mut global.spec).mode = Mode::Global;
     let never_began = Task { slot: Slot::Node(NodeId(1)), ..task(1, 1, 2, TaskState::Assigned) };
     assert_eq!(when_down(global, vec![never_began]).verdict, Verdict::Converged);
+}
+
+fn row(task: Task, node: &str) -> TaskRow {
+    let (service, node, image) = ("ispyb".into(), node.into(), String::new());
+    TaskRow { task, service, node, node_down: false, engine_down: false, image }
+}
+
+#[test]
+fn a_drain_warns_of_a_slot_whose_old_task_is_forgotten() {
+    let left = [(TaskId(1), (ServiceId(1), Slot::Replica(1)))].into();
+    let told = super::after_drain(&[row(task(7, 1, 2, TaskState::Pending), "")], &left);
+    assert_eq!(told, ["ispyb.1 has no healthy successor yet (pending): orchctl why ispyb"]);
+}
+
+#[test]
+fn a_rebalance_says_why_a_replica_has_stayed() {
+    let mut rejected = task(2, 1, 2, TaskState::Rejected);
+    rejected.observed.message = "no such directory".into();
+    let rows = [row(task(1, 1, 2, TaskState::Running), "h1"), row(rejected, "h2")];
+    let mut moved = [PreviewedMove { replica: "ispyb.1".into(), from: "h1".into(), to: "h2".into() }];
+    let told = crate::cmd::rebalance::correct(&mut moved, &rows);
+    assert_eq!(
+        told,
+        ["ispyb.1 was to go to h2, and is on h1: its successor on h2 did not serve: no such directory"]
+    );
+    assert_eq!(moved[0].to, "h1");
 }
