@@ -272,6 +272,7 @@ fn status(rollout: &Rollout) -> Value {
     let message = match (&*rollout.message, rollout.state) {
         ("", RolloutState::Done) => "update completed",
         ("", RolloutState::RolledBack) => "rollback completed",
+        ("", RolloutState::AwaitingPromotion) => "its canaries wait to be promoted: see orchctl why",
         ("", _) => "update in progress",
         (message, _) => message,
     };

@@ -17,10 +17,11 @@ mod wording;
 use std::collections::BTreeMap;
 
 use model::{
+    container::Mount,
     network::Network,
     request::{ApiError, ErrorCode},
     route::IngressPort,
-    service::ServiceSpec,
+    service::{ServiceSpec, Share},
 };
 use serde_json::Value;
 
@@ -81,9 +82,9 @@ pub fn change(
 ) -> Result<(ServiceSpec, Vec<String>), ApiError> {
     let (before, after) = (Notes::default(), Notes::default());
     let given_out = shown(present, known);
-    let given = &in_order_of(&given_out, given, known);
+    let mut given = in_order_of(&given_out, given, known);
     let base = read::spec(&given_out, known, Some(present), &before);
-    let theirs = read::spec(given, known, Some(present), &after);
+    let theirs = read::spec(&given, known, Some(present), &after);
     let (problems, warnings) = (before.problems.into_inner(), before.warnings.into_inner());
     after.problems.borrow_mut().retain(|problem| !problems.contains(problem));
     after.warnings.borrow_mut().retain(|warning| !warnings.contains(warning));
@@ -93,8 +94,24 @@ pub fn change(
     if base.ports != theirs.ports {
         spec.ports = ports(&present.ports, &theirs.ports);
     }
-    wording::keep(given, &show::spec(&spec, known), &mut spec.labels);
+    keep_one_writer(&present.template.container.mounts, &mut spec.template.container.mounts);
+    // A count of failures is shown as a part of the replicas, which is no wording of the client's.
+    if let (Share::Count(_), Some(Value::Object(update))) =
+        (spec.update.max_failures, given.get_mut("UpdateConfig"))
+    {
+        update.remove("MaxFailureRatio");
+    }
+    wording::keep(&given, &show::spec(&spec, known), &mut spec.labels);
     Ok((spec, warnings))
+}
+
+/// Docker's volumes take any number of writers. A new mount of one that takes only one, or in its
+/// place, does not end that.
+fn keep_one_writer(present: &[Mount], mounts: &mut [Mount]) {
+    for new in mounts.iter_mut().filter(|mount| !present.contains(mount)) {
+        let mut exclusive = present.iter().filter(|old| old.exclusive_volume().is_some());
+        new.shared &= !exclusive.any(|old| old.source == new.source || old.target == new.target);
+    }
 }
 
 /// Lists that the docker CLI sorts whatever it is asked to change, each with what names an entry.

@@ -383,3 +383,31 @@ fn a_stack_of_orchctl_keeps_its_routes_and_replicas_when_docker_deploys_it() {
     assert!(refusal.message.contains("route on port 80"), "{refusal:?}");
     deployed("web:1", ServiceSpec { ports: Vec::new(), ..present.clone() }).expect("by --publish-rm");
 }
+
+#[test]
+fn a_new_mount_does_not_give_a_volume_more_writers() {
+    let (mut present, known) = (ours(), known());
+    present.template.container.mounts[0].cache = false;
+    let writers = |mounts: &[(&str, &str)]| {
+        let mut given = shown(&present, &known);
+        let mount = |(name, at): &(&str, &str)| json!({ "Type": "volume", "Source": name, "Target": at });
+        given["TaskTemplate"]["ContainerSpec"]["Mounts"] = mounts.iter().map(mount).collect();
+        let mounts = change(&present, &given, &known).expect("valid").0.template.container.mounts;
+        mounts.iter().map(|mount| if mount.shared { "any" } else { "one" }).collect::<Vec<_>>()
+    };
+    assert_eq!(writers(&[("data", "/data"), ("data", "/more"), ("files", "/files")]), ["one", "one", "any"]);
+    assert_eq!(writers(&[("restored", "/data")]), ["one"]);
+}
+
+#[test]
+fn scaling_changes_nothing_else_whatever_failures_are_allowed() {
+    for (max_failures, ratio) in [(Share::Count(1), json!(0.5)), (Share::Percent(100), json!(1))] {
+        let (mut present, known) = (ours(), known());
+        present.update.max_failures = max_failures;
+        let mut given = shown(&present, &known);
+        (given["Mode"]["Replicated"]["Replicas"], given["UpdateConfig"]["MaxFailureRatio"]) =
+            (json!(3), ratio);
+        let (scaled, _) = change(&present, &given, &known).expect("valid");
+        assert_eq!(scaled, ServiceSpec { mode: Mode::Replicated(3), ..present });
+    }
+}

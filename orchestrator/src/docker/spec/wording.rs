@@ -83,6 +83,8 @@ fn compare(given: &Value, shown: Option<&Value>, path: String, kept: &mut Map<St
         return;
     }
     match (given, shown) {
+        // Go writes 1.0 as 1.
+        (Value::Number(given), Some(Value::Number(shown))) if given.as_f64() == shown.as_f64() => {}
         _ if path == ENV => drop(kept.insert(path, Value::Array(vec![Value::Null, names(given)]))),
         (Value::Object(given), Some(Value::Object(shown))) => {
             for (key, value) in given {
