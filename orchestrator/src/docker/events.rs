@@ -59,7 +59,7 @@ pub async fn watch(caller: Caller, params: Params) -> Result<Response, Refusal> 
         Some(Duration::ZERO) => Some(applied(&caller).await?),
         _ => None,
     };
-    let answers = Box::pin(caller.watch(Request::Watch { after, until: last }).await?);
+    let answers = Box::pin(caller.events(after, last).await?);
     let end = left.filter(|left| !left.is_zero()).map(|left| Instant::now() + left);
     let teller =
         Teller { caller, filters, times: (since, until), changed: BTreeMap::new(), removed: Vec::new() };

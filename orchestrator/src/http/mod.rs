@@ -18,8 +18,10 @@ use axum::{
     extract::FromRequestParts,
     response::{IntoResponse, Response},
 };
+use futures_util::{Stream, StreamExt, stream};
 use http_body_util::BodyExt as _;
 use model::{
+    event::Revision,
     identity::Identity,
     request::{ApiError, Consistency, ErrorCode, LogSource, Reply, Request as Question, Response as Answer},
     service::{Service, TemplateVersion},
@@ -30,7 +32,6 @@ use pki::{CaCertificate, Fingerprint};
 use rpc::identity::Peer;
 use serde_json::json;
 use tokio::time::timeout;
-use tokio_stream::Stream;
 
 use crate::api::{
     MAX_CALL,
@@ -249,6 +250,44 @@ impl Caller {
         question: Question,
     ) -> Result<impl Stream<Item = Result<Reply, ApiError>> + Send + use<>, ApiError> {
         self.control.watch_for(&self.who, &question).await
+    }
+
+    /// Events behind `after` (`None`: from now on) up to the log index `until`. They go on without
+    /// a gap when the manager that told them is lost: Docker's clients do not resume.
+    ///
+    /// # Errors
+    /// As for [`watch`](Self::watch).
+    pub async fn events(
+        &self,
+        after: Option<Revision>,
+        until: Option<u64>,
+    ) -> Result<impl Stream<Item = Result<Reply, ApiError>> + Send + use<>, ApiError> {
+        let first = self.watch(Question::Watch { after, until }).await?.boxed();
+        Ok(stream::unfold(Some((self.clone(), first, after)), move |open| async move {
+            let (caller, mut answers, after) = open?;
+            let is_lost =
+                |error: &ApiError| matches!(error.code, ErrorCode::Unavailable | ErrorCode::NotLeader);
+            // A leader that is shut down ends its streams without an error.
+            let answer = match answers.next().await.filter(|answer| !answer.as_ref().is_err_and(is_lost)) {
+                Some(answer) => answer,
+                None => match caller.watch(Question::Watch { after, until }).await {
+                    Ok(again) => {
+                        answers = again.boxed();
+                        answers.next().await?
+                    }
+                    Err(error) => Err(error),
+                },
+            };
+            let after = match &answer {
+                Ok(Reply { response: Answer::Events(events), index, .. }) => {
+                    let begun = Revision { index: *index, ordinal: u32::MAX };
+                    events.last().map(|last| last.revision).or(after).or(Some(begun))
+                }
+                Ok(Reply { response: Answer::Resync { at }, .. }) => Some(*at),
+                _ => return Some((answer, None)),
+            };
+            Some((answer, Some((caller, answers, after))))
+        }))
     }
 
     /// Lines of a service or task, each frame with its source's place in the list.

@@ -7,7 +7,7 @@ use axum::response::sse::{Event, KeepAlive, Sse};
 use futures_util::{Stream, StreamExt as _, stream};
 use model::{
     event::Revision,
-    request::{ApiError, Reply, Request as Question, Response as Answer},
+    request::{ApiError, Reply, Response as Answer},
 };
 use serde::Deserialize;
 use serde_json::json;
@@ -30,7 +30,7 @@ pub async fn watch(
 ) -> Result<Sse<impl Stream<Item = Result<Event, Infallible>>>, Refusal> {
     let last = headers.get("last-event-id").and_then(|id| id.to_str().ok()).map(str::to_owned);
     let after = last.or(begin.after).map(|text| text.parse::<Revision>()).transpose().map_err(invalid)?;
-    let mut answers = Box::pin(caller.watch(Question::Watch { after, until: None }).await?);
+    let mut answers = Box::pin(caller.events(after, None).await?);
     // The first answer comes at once, and says whether there will be others.
     let first = answers.next().await.transpose()?;
     let all = stream::iter(first.map(Ok)).chain(answers);
