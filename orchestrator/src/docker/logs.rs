@@ -1,7 +1,7 @@
 //! `/services/{id}/logs` and `/tasks/{id}/logs`: lines of all containers, each in a frame that tells its stream.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::BTreeSet,
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
 
@@ -10,14 +10,14 @@ use axum::{
     extract::Path,
     response::{IntoResponse, Response},
 };
-use futures_util::{StreamExt as _, stream};
+use futures_util::{Stream, StreamExt as _, stream};
 use model::{
-    id::TaskId,
+    id::{NodeId, ServiceId, TaskId},
     request::{ApiError, ErrorCode, LogSource, ServiceView},
     session::{LogFrame, LogOptions},
 };
 
-use super::{Refusal, query::Params, services, tasks};
+use super::{Refusal, follow::follow, query::Params, services, tasks};
 use crate::http::Caller;
 
 /// `GET /services/{id}/logs`
@@ -58,24 +58,9 @@ async fn read(caller: &Caller, of: String, view: &ServiceView, params: &Params) 
         timestamps: shape.timestamps,
         ..LogOptions::default()
     };
-    let (sources, frames) = caller.logs(of, options).await?;
     let service = view.service.id;
-    let nodes: BTreeMap<TaskId, String> = view
-        .tasks
-        .iter()
-        .map(|task| (task.id, task.node.map(|node| node.to_string()).unwrap_or_default()))
-        .collect();
-    // What the client looks up to name the task and its node.
-    let details: Vec<String> = sources
-        .iter()
-        .map(|source| {
-            let node = nodes.get(&source.task).cloned().unwrap_or_default();
-            let task = source.task;
-            format!(
-                "com.docker.swarm.node.id={node},com.docker.swarm.service.id={service},com.docker.swarm.task.id={task}"
-            )
-        })
-        .collect();
+    let follows_service = options.follow && of == service.to_string();
+    let (sources, frames) = caller.logs(of, options.clone()).await?;
     let gap = |source: &LogSource, why: &str| format!("{} on {}: {why}", source.label, source.node);
     let mut gaps: Vec<String> =
         sources.iter().filter_map(|source| Some(gap(source, source.missing.as_ref()?))).collect();
@@ -83,6 +68,17 @@ async fn read(caller: &Caller, of: String, view: &ServiceView, params: &Params) 
         let message = format!("none of the logs can be read now: {}", gaps.join("; "));
         return Err(Refusal::new(::http::StatusCode::SERVICE_UNAVAILABLE, message));
     }
+    if follows_service {
+        let pieces = follow(caller.clone(), view, options, (&sources, frames)).filter_map(move |next| {
+            std::future::ready(match next {
+                Ok((task, node, frame)) => shape.piece(&frame, &details(service, task, node)),
+                Err(error) => shape.incomplete(&[error.message]),
+            })
+        });
+        return Ok(shape.response(pieces));
+    }
+    let node = |task: TaskId| view.tasks.iter().find(|it| it.id == task)?.node;
+    let details: Vec<String> = sources.iter().map(|it| details(service, it.task, node(it.task))).collect();
     // A task that is still being prepared has written nothing that could be missing.
     let begun = view.tasks.iter().filter(|task| task.observed.attempt > 0);
     let begun: BTreeSet<TaskId> = begun.map(|task| task.id).collect();
@@ -96,14 +92,17 @@ async fn read(caller: &Caller, of: String, view: &ServiceView, params: &Params) 
             Some((source, frame)) => details.get(source).and_then(|details| shape.piece(&frame, details)),
             None => shape.incomplete(&gaps),
         };
-        async move { piece.map(Ok::<_, std::convert::Infallible>) }
+        std::future::ready(piece)
     });
-    let kind = if shape.framed {
-        "application/vnd.docker.multiplexed-stream"
-    } else {
-        "application/vnd.docker.raw-stream"
-    };
-    Ok(([("content-type", kind)], Body::from_stream(pieces)).into_response())
+    Ok(shape.response(pieces))
+}
+
+/// What the client looks up to name the task and its node.
+fn details(service: ServiceId, task: TaskId, node: Option<NodeId>) -> String {
+    let node = node.map(|node| node.to_string()).unwrap_or_default();
+    format!(
+        "com.docker.swarm.node.id={node},com.docker.swarm.service.id={service},com.docker.swarm.task.id={task}"
+    )
 }
 
 /// Seconds since 1970, with or without a fraction; only lines from then on.
@@ -130,6 +129,15 @@ struct Shape {
 }
 
 impl Shape {
+    fn response(self, pieces: impl Stream<Item = Bytes> + Send + 'static) -> Response {
+        let kind = match self.framed {
+            true => "application/vnd.docker.multiplexed-stream",
+            false => "application/vnd.docker.raw-stream",
+        };
+        let body = Body::from_stream(pieces.map(Ok::<_, std::convert::Infallible>));
+        ([("content-type", kind)], body).into_response()
+    }
+
     /// The last frame when logs are missing, as Swarm sends it: `docker` prints it and fails.
     fn incomplete(self, gaps: &[String]) -> Option<Bytes> {
         /// The stream of the daemon's own errors.

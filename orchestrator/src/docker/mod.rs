@@ -12,6 +12,7 @@
 
 mod events;
 mod fields;
+mod follow;
 mod images;
 mod items;
 mod logs;

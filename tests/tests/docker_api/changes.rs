@@ -1,6 +1,7 @@
 //! Services, secrets and networks, made and changed by `docker`.
 
 use tests::image::{MIMIC_1, MIMIC_2};
+use tests::process::Process;
 
 use super::{PATIENCE, Site};
 
@@ -25,6 +26,13 @@ fn every_manager_takes_what_docker_asks_and_knows_it_at_once() {
     assert!(said.code == 0 && said.all().contains("converged"), "{said:?}");
     let first = site.running("Shop_web");
     assert_eq!(first.len(), 2);
+    let background = |manager, args: &[&str]| {
+        let mut command = site.client("docker", manager);
+        command.args(args);
+        Process::spawn(&format!("docker-{}-{manager}", args[0]), site.cluster.dir(), command).expect("docker")
+    };
+    let followed = background(follower, &["service", "logs", "--follow", "Shop_web"]);
+    let watchers = [0, 1, 2].map(|manager| background(manager, &["events", "--since", "1"]));
 
     site.docker(follower, &["service", "scale", "--detach=false", "Shop_web=3"]);
     let third = site.running("Shop_web");
@@ -51,12 +59,18 @@ fn every_manager_takes_what_docker_asks_and_knows_it_at_once() {
         (logs.lines().filter(|line| line.starts_with("Shop_web.")).count() == 3).then_some(())
     };
     site.cluster.ask("a line of each", PATIENCE, each).expect("three lines");
+    let begun = || followed.log_text().matches(" starting, ").count();
+    site.cluster
+        .ask("the first line of each container of both releases", PATIENCE, || (begun() >= 6).then_some(()))
+        .expect("followed");
 
     let taken = site.say(follower, &[&CREATE[..], &["Shop_web", MIMIC_1]].concat());
     assert!(taken.code != 0 && taken.err.contains("already exists"), "{taken:?}");
     site.docker(follower, &["service", "rm", "Shop_web"]);
     let gone = site.say(follower, &["service", "inspect", "Shop_web"]);
     assert!(gone.err.contains("no such service"), "{gone:?}");
+    assert!(followed.wait_exit(PATIENCE).expect("it ends with its service").success());
+    assert_eq!(begun(), 6, "no line comes twice: {}", followed.log_text());
     // It is in use until the last task has stopped, which is for the managers to wait for.
     site.docker(follower, &["network", "rm", "net0"]);
 
@@ -69,6 +83,19 @@ fn every_manager_takes_what_docker_asks_and_knows_it_at_once() {
     let next = site.cluster.ask("another leader", PATIENCE, next).expect("one is elected");
     let said = site.say(3 - former - next, &["service", "logs", "late"]);
     assert!(!said.err.contains("not connected to the new leader"), "{said:?}");
+    site.docker(next, &["network", "create", "--driver", "overlay", "afterwards"]);
+    for watcher in [next, 3 - former - next].map(|manager| &watchers[manager]) {
+        watcher.wait_for_line("name=afterwards", PATIENCE).expect("events go on with the next leader");
+        assert_eq!(watcher.log_text().matches("name=net1").count(), 1, "{}", watcher.log_text());
+    }
+
+    // Also when that is shut down, as in an upgrade.
+    site.cluster.manager(former).start().expect("it starts");
+    let is_back = || site.say(former, &["network", "ls"]).out.contains("afterwards").then_some(());
+    site.cluster.ask("it to catch up", PATIENCE, is_back).expect("back");
+    site.cluster.manager(next).stop().expect("stopped");
+    site.docker(former, &["network", "create", "--driver", "overlay", "last"]);
+    watchers[3 - former - next].wait_for_line("name=last", PATIENCE).expect("events go on");
 }
 
 #[test]
