@@ -438,7 +438,9 @@ fn explain_service(store: &Store, service: &Service) -> Vec<String> {
     });
     if let Some(last) = newest.max_by_key(|task| (task.since, task.id)) {
         let slot = slot_name(store, last.slot);
-        lines.push(format!("last end: slot {slot} {}{}", last.observed.state, with_cause(last)));
+        let minutes = store.time().since(last.since).as_secs() / 60;
+        let age = if minutes > 1 { format!(", {minutes} min ago") } else { String::new() };
+        lines.push(format!("last end{age}: slot {slot} {}{}", last.observed.state, with_cause(last)));
     }
     lines
 }

@@ -56,7 +56,10 @@ fn failed_successor<'a>(tasks: &SlotTasks<'a>, task: &Task) -> Option<&'a Task> 
 pub(super) fn stays(pass: &Pass<'_>, service: &Service, tasks: &SlotTasks<'_>, task: &Task) -> bool {
     // After a replacement that failed, the next ones need the pauses between tries of an empty
     // slot. One that may be serving has had a pause of its own.
-    let needs_pause = failed_successor(tasks, task).is_some() && is_on_lost_node(pass.store, task);
+    let is_since_loss =
+        |failed: &Task| node_of(pass.store, task).is_none_or(|node| failed.since >= node.since);
+    let needs_pause =
+        failed_successor(tasks, task).is_some_and(is_since_loss) && is_on_lost_node(pass.store, task);
     let is_wanted = task.observed.is_healthy() && !task.moves && pass.store.is_current(task);
     is_wanted && service.spec.order().start_first && !needs_pause
 }

@@ -3,6 +3,7 @@
 use model::{
     id::ServiceId,
     node::{Availability, Node, NodeState},
+    release::ReleaseResult,
     service::Slot,
     task::{DesiredState, Health, Task, TaskState},
 };
@@ -20,9 +21,9 @@ pub(crate) struct SlotTasks<'a> {
     pub(crate) standby: Vec<&'a Task>,
     /// On its way out on a node that can be heard: its container may still run.
     pub(crate) stopping: Option<&'a Task>,
-    /// Ended ones, oldest first.
+    /// Ended ones, oldest first; but `newest` is the last.
     pub(crate) ended: Vec<&'a Task>,
-    /// The last one created, whatever became of it.
+    /// The last one created, whatever became of it; or the [survivor](Self::survivor).
     pub(crate) newest: Option<&'a Task>,
 }
 
@@ -46,17 +47,37 @@ impl<'a> SlotTasks<'a> {
         }
         tasks.active.sort_unstable_by_key(|task| age(task));
         tasks.ended.sort_unstable_by_key(|task| age(task));
+        if let Some(last) = tasks.survivor(store) {
+            tasks.newest = Some(last);
+            tasks.ended.sort_by_key(|task| task.id == last.id);
+        }
         tasks
+    }
+
+    /// The replica that has outlived successors which were given up, where they would be taken for
+    /// the slot's state: it has ended for good, or the newest one has in a release that is past.
+    fn survivor(&self, store: &'a Store) -> Option<&'a Task> {
+        // One that has completed was not given up, and must not run again.
+        let is_over =
+            |it: &&Task| it.observed.state.is_terminal() && it.observed.state != TaskState::Completed;
+        let newest = self.newest.filter(|it| is_over(it) && self.active.is_empty())?;
+        let service = store.service(newest.service).filter(|service| service.job.is_none())?;
+        let last = self.stopping.or_else(|| self.ended.iter().copied().max_by_key(|task| task.since))?;
+        let is_given_up = newest.template != service.template
+            && service.release(newest.template).is_none_or(|it| it.result != ReleaseResult::Done);
+        let hides_it = is_given_up && has_ended_for_good(newest) && last.node.is_some();
+        (has_ended_for_good(last) || hides_it).then_some(last)
     }
 
     /// The task that ended for good and keeps the slot: its policy is exhausted or it completed.
     pub(crate) fn occupant(&self) -> Option<&'a Task> {
-        self.newest.filter(|task| {
-            self.active.is_empty()
-                && task.desired == DesiredState::Running
-                && matches!(task.observed.state, TaskState::Completed | TaskState::Failed)
-        })
+        self.newest.filter(|task| self.active.is_empty() && has_ended_for_good(task))
     }
+}
+
+fn has_ended_for_good(task: &Task) -> bool {
+    task.desired == DesiredState::Running
+        && matches!(task.observed.state, TaskState::Completed | TaskState::Failed)
 }
 
 /// Orders a slot's tasks; the id decides between tasks of one log entry.

@@ -453,7 +453,13 @@ impl<'a> Standing<'a> {
     /// Whether it had no room before the release either, or was added and has never had any.
     fn never_had_room(&self, service: &Service, tasks: &SlotTasks<'_>) -> bool {
         let started = service.rollout.as_ref().map(|rollout| rollout.started);
-        let waited = || tasks.ended.iter().rev().take_while(|task| task.node.is_none());
+        // A successor that was given up beside a replica says nothing of that one's room.
+        let was_outlived = |task: &&&Task| {
+            Some(task.since) < started
+                && tasks.ended.iter().any(|it| it.node.is_some() && it.since > task.since)
+        };
+        let unplaced = || tasks.ended.iter().rev().take_while(|task| task.node.is_none());
+        let waited = || unplaced().filter(|task| !was_outlived(task));
         // Not for a release before that has failed: each new try would empty another node.
         let is_done =
             |task: &&Task| service.release(task.template).is_some_and(|it| it.result == ReleaseResult::Done);
