@@ -60,7 +60,8 @@ impl Directory {
             bail!("{shown} is in use by another orch-agent (process {}); stop that one first", holder.trim());
         };
         lock.0.set_len(0)?;
-        writeln!(lock.0, "{}", std::process::id())?;
+        // Only for the message above: a full disk is no reason not to start.
+        drop(writeln!(lock.0, "{}", std::process::id()));
         Ok(Self { path: path.to_owned(), _lock: lock })
     }
 

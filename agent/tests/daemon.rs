@@ -263,6 +263,30 @@ fn an_engine_that_is_killed_and_back_runs_each_task_once() {
 }
 
 #[test]
+fn an_agent_goes_on_and_starts_again_when_its_disk_is_full() {
+    if !can_run("agent: full disk", &LAB) {
+        return;
+    }
+    let mut node = Node::new(&[1]);
+    let shell = |node: &Node, script: &str| {
+        let mut command = node.lab.host(0).command("sh");
+        assert!(command.args(["-ec", script]).arg(node.dir()).status().unwrap().success(), "{script}");
+    };
+    shell(&node, "cp -a $0 $0.own; mount -t tmpfs -o size=20m,mode=700 tmpfs $0; cp -a $0.own/. $0");
+    let mut running = None;
+    for _ in 0..2 {
+        node.start();
+        let before = node.runs(1, running.as_deref());
+        shell(&node, "! cat /dev/zero >> $0/filled 2> /dev/null");
+        node.lab.host(0).engine().docker(&["kill", &before]).unwrap();
+        let next = node.runs(1, Some(&before));
+        assert!(node.agent().terminate(PATIENCE).unwrap().success(), "{}", node.agent().log_text());
+        node.lab.host(0).engine().docker(&["kill", &next]).unwrap();
+        running = Some(next);
+    }
+}
+
+#[test]
 fn an_asked_agent_ends_and_its_containers_go_on() {
     if !can_run("agent: shutdown", &LAB) {
         return;

@@ -11,6 +11,7 @@
 
 mod error;
 mod open;
+mod room;
 mod value;
 
 use std::{fs::File, path::PathBuf};
@@ -31,6 +32,7 @@ pub struct Table(pub u8);
 pub struct Ledger {
     db: sled::Db,
     file: File,
+    reserve: Option<File>,
 }
 
 /// A ledger, and what had to be given up to have it.
@@ -108,6 +110,9 @@ impl Ledger {
 
     fn sync(&self) -> Result<(), LedgerError> {
         self.db.flush()?;
+        // Each time, since sled also shortens its file.
+        room::allocate_ahead(&self.file);
+        self.reserve.iter().for_each(room::top_up);
         Ok(self.file.sync_data()?)
     }
 }

@@ -5,12 +5,12 @@
 
 use std::{
     fs::{self, File, OpenOptions},
-    io::{self, Write},
+    io,
     panic::{self, AssertUnwindSafe},
     path::{Path, PathBuf},
 };
 
-use crate::{Ledger, LedgerError, Opened};
+use crate::{Ledger, LedgerError, Opened, room};
 
 /// Small: the ledger is read once at the start and written afterwards.
 const CACHE_BYTES: u64 = 2 << 20;
@@ -25,6 +25,7 @@ impl Ledger {
     /// # Errors
     /// [`LedgerError::Busy`] when another process has it; otherwise the directory cannot be used at all.
     pub fn open(directory: &Path) -> Result<Opened, LedgerError> {
+        room::release(directory);
         let mark = directory.with_extension("opening");
         let tries = tries_so_far(&mark);
         if tries < FATAL_TRIES {
@@ -65,8 +66,9 @@ fn tries_so_far(mark: &Path) -> u8 {
 }
 
 fn leave_mark(mark: &Path, tries: u8) -> io::Result<()> {
-    let mut file = File::create(mark)?;
-    file.write_all(&vec![b'.'; usize::from(tries)])?;
+    let file = File::create(mark)?;
+    // Without contents, so that it takes no room on a full disk.
+    file.set_len(tries.into())?;
     file.sync_all()
 }
 
@@ -76,7 +78,7 @@ fn try_open(directory: &Path) -> Result<Ledger, LedgerError> {
     let panicked = |_| Err(sled::Error::ReportableBug("it panicked while it was opened".to_owned()));
     let db = opened.unwrap_or_else(panicked).map_err(busy_or_broken)?;
     let file = OpenOptions::new().write(true).open(directory.join("db"))?;
-    let ledger = Ledger { db, file };
+    let ledger = Ledger { db, file, reserve: room::reserve(directory) };
     ledger.sync()?;
     sync_directory(directory)?;
     if let Some(parent) = directory.parent() {
