@@ -32,7 +32,7 @@ use crate::{
     docker_api::DockerApi,
     engine::{self, Engine, Images, Logins, Parts},
     entropy,
-    exec::Execs,
+    exec::{self, Execs},
     facts::{self, MeshAddress},
     files::Files,
     identity::Identity,
@@ -117,6 +117,8 @@ impl Daemon {
         let clock = Clock::start();
         let (sender, events) = mpsc::channel(QUEUE);
         let ledger_path: PathBuf = directory.join("ledger");
+        // Before the ledger, which needs room.
+        exec::tidy_uploads(directory.path());
         let (ledger, stored) = memory::open(&ledger_path)?;
         let mut configured: Vec<_> =
             config.managers.iter().map(|manager| rpc::tls::with_port(manager)).collect();
@@ -197,6 +199,7 @@ impl Daemon {
         let disks = (directory.path().to_owned(), engine.clone());
         keepers.spawn(facts::watch(facts, own_devices, mesh_address, disks, sender.clone()));
         keepers.spawn(sharing::serve(engine.clone(), directory.path().to_owned()));
+        keepers.spawn(exec::keep_uploads_tidy(directory.path().to_owned()));
         let probes = Probes::default();
         if let Some(listener) = metrics {
             let engine = (engine.clone(), ours);

@@ -26,6 +26,9 @@ pub const DIRECTORY: &str = "uploads";
 const KEPT: Duration = Duration::from_secs(24 * 3600);
 /// The agent and its neighbours need room on that disk too.
 const SPARE: u64 = 1 << 30;
+/// With fewer bytes free, no part is kept.
+const NEARLY_FULL: u64 = 64 << 20;
+const TIDY_EVERY: Duration = Duration::from_secs(60);
 const PIECE: usize = 64 << 10;
 
 /// Receives what is missing of an archive, has the engine load it, and answers the images' names.
@@ -58,6 +61,11 @@ pub async fn load(
     }
     let archive = tokio::fs::File::open(&part.path).await.map_err(unkept)?;
     let loaded = engine.load(ReaderStream::with_capacity(archive, PIECE)).await;
+    if let Err(why) = &loaded
+        && engine.ping_runtime().await.is_err()
+    {
+        return Err(Cut::Over(format!("{why}; the node keeps the archive for the same command")));
+    }
     blocking(move || part.remove()).await?;
     let names = loaded.map_err(Cut::Over)?.join("\n");
     to.send(Frame::Data { stderr: false, bytes: names.into() }).await?;
@@ -85,7 +93,7 @@ impl Part {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
             _ => {}
         }
-        remove_old(directory)?;
+        remove_unwanted(directory, 0)?;
         let path = directory.join(upload.digest.to_lowercase());
         let file = OpenOptions::new().create(true).append(true).read(true).mode(0o600).open(&path)?;
         let file =
@@ -95,8 +103,7 @@ impl Part {
             file.0.set_len(0)?;
             length = 0;
         }
-        let disk = statvfs(directory)?;
-        let free = disk.f_bavail.saturating_mul(disk.f_frsize);
+        let free = free_bytes(directory)?;
         let missing = upload.size - length;
         if free < missing.saturating_add(SPARE) {
             let message = format!(
@@ -109,7 +116,11 @@ impl Part {
     }
 
     fn with(mut self, bytes: &[u8]) -> io::Result<Self> {
-        self.file.0.write_all(bytes)?;
+        if let Err(error) = self.file.0.write_all(bytes) {
+            // Most likely the disk is full.
+            self.remove();
+            return Err(error);
+        }
         self.length += bytes.len() as u64;
         Ok(self)
     }
@@ -131,20 +142,61 @@ impl Part {
     }
 }
 
-fn remove_old(directory: &Path) -> io::Result<()> {
+/// Removes the parts in an agent's directory that are old, and all when its disk is nearly full.
+pub fn tidy_uploads(agent: &Path) {
+    match remove_unwanted(&agent.join(DIRECTORY), NEARLY_FULL) {
+        Err(error) if error.kind() != io::ErrorKind::NotFound => {
+            tracing::warn!(%error, "old archives of images stay")
+        }
+        _ => {}
+    }
+}
+
+/// Does that again and again.
+pub async fn keep_uploads_tidy(agent: PathBuf) {
+    loop {
+        tokio::time::sleep(TIDY_EVERY).await;
+        let agent = agent.clone();
+        drop(spawn_blocking(move || tidy_uploads(&agent)).await);
+    }
+}
+
+/// Of the parts that nobody sends: the old ones, and all where fewer bytes than `needed` are free.
+fn remove_unwanted(directory: &Path, needed: u64) -> io::Result<()> {
+    let is_full = free_bytes(directory)? < needed;
     for entry in fs::read_dir(directory)? {
         let entry = entry?;
         let age = entry.metadata()?.modified()?.elapsed().unwrap_or_default();
-        if age > KEPT {
+        if (is_full || age > KEPT)
+            && let Some(_held) = Locked::take(File::open(entry.path())?)
+        {
             fs::remove_file(entry.path())?;
         }
     }
     Ok(())
 }
 
+fn free_bytes(directory: &Path) -> io::Result<u64> {
+    let disk = statvfs(directory)?;
+    Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn parts_that_nobody_sends_go_when_they_are_old_or_the_disk_is_full() {
+        let place = tempfile::tempdir().unwrap();
+        let part =
+            |digest: &str| Part::open(place.path(), &Upload { digest: digest.into(), size: 10 }).unwrap();
+        let (_sent, left, old) = (part("a"), part("b").path, part("c").path);
+        File::open(&old).unwrap().set_modified(std::time::SystemTime::now() - KEPT * 2).unwrap();
+        remove_unwanted(place.path(), 0).unwrap();
+        assert_eq!((left.exists(), old.exists()), (true, false));
+        remove_unwanted(place.path(), u64::MAX).unwrap();
+        assert_eq!((place.path().join("a").exists(), left.exists()), (true, false));
+    }
 
     #[test]
     fn an_archive_goes_on_where_it_was_cut_and_one_client_at_a_time_sends_it() {

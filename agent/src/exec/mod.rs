@@ -20,9 +20,9 @@ use std::{
 };
 
 use agent_core::event::Event;
-pub use images::DIRECTORY as UPLOADS;
+pub use images::{DIRECTORY as UPLOADS, keep_uploads_tidy, tidy_uploads};
 use model::{
-    exec::{Exec, Frame, MAX_IDLE, Work},
+    exec::{AGENT_STOPS, Exec, Frame, MAX_IDLE, Work},
     volume::{DataTask, DataWork},
 };
 use proto::{
@@ -278,7 +278,7 @@ impl Execs {
             done = work => done,
             // While a command does not take its input, only this tells.
             () = client.closed() => Err(Cut::Gone),
-            () = self.stop.cancelled() => Err(Cut::Over("ended: the agent of its node stops".into())),
+            () = self.stop.cancelled() => Err(Cut::Over(AGENT_STOPS.into())),
             () = quiet.for_long(MAX_IDLE) => {
                 Err(Cut::Over(format!("ended: nothing was read or written for {}", hours(MAX_IDLE))))
             }

@@ -11,7 +11,7 @@ use std::{
 
 use bytes::Bytes;
 use model::{
-    exec::{Exec, Frame, MAX_DATA, Upload, Work},
+    exec::{AGENT_STOPS, Exec, Frame, MAX_DATA, NODE_LOST, Upload, Work},
     node::NodeState,
     request::{Request, Response},
 };
@@ -238,6 +238,7 @@ async fn names(output: &mut ExecOutput) -> Result<Vec<String>, Cut> {
             Frame::Exited(_) => {
                 return Ok(String::from_utf8_lossy(&said).lines().map(str::to_owned).collect());
             }
+            Frame::Failed(why) if [NODE_LOST, AGENT_STOPS].contains(&&*why) => return Err(Cut::Broke(why)),
             Frame::Failed(why) => return Err(Failure::error(why).into()),
             _ => {}
         }

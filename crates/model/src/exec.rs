@@ -19,6 +19,11 @@ pub const MAX_DATA: usize = 64 << 10;
 /// Bytes of one encoded frame at most: its data, and what is around them.
 pub const MAX_FRAME: usize = MAX_DATA + 1_024;
 
+/// Why work has failed whose node was lost meanwhile.
+pub const NODE_LOST: &str = "the connection to the node broke";
+/// The same where its agent was shut down.
+pub const AGENT_STOPS: &str = "ended: the agent of its node stops";
+
 /// Connections of one [`Work::Forward`] at a time.
 pub const FORWARD_STREAMS: usize = 128;
 /// What may lie unread of them at each end; yamux wants 256 KiB for each.

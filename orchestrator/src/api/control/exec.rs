@@ -10,7 +10,7 @@ use bytes::Bytes;
 use futures_util::future::try_join_all;
 use model::{
     audit::{MAX_TEXT, cut},
-    exec::{Frame, MAX_FRAME, Work},
+    exec::{Frame, MAX_FRAME, NODE_LOST, Work},
     id::NodeId,
     request::{ApiError, ErrorCode, ExecEnd, Reply, Response as ApiResponse},
     volume::{DataTask, Snapshot},
@@ -271,7 +271,7 @@ async fn output(
         }
         next = frames.recv().await;
     }
-    ("the connection to the node broke".into(), true)
+    (NODE_LOST.into(), true)
 }
 
 /// Sends what comes from the client; returns when it has gone.
