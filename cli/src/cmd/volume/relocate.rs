@@ -8,7 +8,7 @@ use model::{
     cluster::ObjectKind,
     node::Facts,
     request::{ClusterStatus, NodeView, Request, ServiceRow, Waiting},
-    volume::{MoveStep, Volume, VolumeMove, set_aside_of},
+    volume::{MoveStep, Volume, VolumeMove, copy_of, set_aside_of},
 };
 
 use super::Session;
@@ -56,6 +56,13 @@ pub(super) async fn run(session: &Session, client: &Client, wanted: Move) -> Res
     };
     if !moved.problem.is_empty() {
         let from = get_node(client, moved.from.to_string()).await?.node.facts.hostname;
+        let copy = copy_of(&name);
+        if get_node(client, target.id.to_string()).await.is_ok_and(|it| it.node.facts.volumes.contains(&copy))
+        {
+            output::note(format!(
+                "{host} keeps what has come, for the next try; to remove it: orchctl volume rm {copy} --node {host} --confirm {copy}"
+            ));
+        }
         let message = format!("{name} stays on {from}, with its services: {}", moved.problem);
         return Err(Failure::error(message));
     }
