@@ -73,6 +73,13 @@ fn leave_mark(mark: &Path, tries: u8) -> io::Result<()> {
 }
 
 fn try_open(directory: &Path) -> Result<Ledger, LedgerError> {
+    // What an opening has left that a full disk or a power cut has ended; sled would take it for
+    // damage (findings/sled-reads-its-unfinished-snapshot.sh).
+    for entry in fs::read_dir(directory).into_iter().flatten().flatten() {
+        if entry.path().extension().is_some_and(|ending| ending == "generating") {
+            fs::remove_file(entry.path())?;
+        }
+    }
     let config = sled::Config::new().path(directory).cache_capacity(CACHE_BYTES).flush_every_ms(None);
     let opened = panic::catch_unwind(AssertUnwindSafe(|| config.open()));
     let panicked = |_| Err(sled::Error::ReportableBug("it panicked while it was opened".to_owned()));

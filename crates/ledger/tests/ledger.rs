@@ -161,3 +161,11 @@ fn flipped_bits_lose_values_at_most_and_never_change_one() {
         }
     }
 }
+
+#[test]
+fn an_opening_that_was_cut_short_is_no_damage() {
+    let directory = tempfile::tempdir().unwrap();
+    write(&open(directory.path()), &[(1, "a")]);
+    fs::write(directory.path().join("ledger/snap.00000000000000FF.generating"), "").unwrap();
+    assert_eq!(read(&open(directory.path())), [(1, "a".into())]);
+}

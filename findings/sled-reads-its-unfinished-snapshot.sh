@@ -1,0 +1,43 @@
+#!/bin/sh
+# sled writes a snapshot of its index whenever it opens a database that has changed: under another
+# name first, and then renamed. One opening fails on a full disk. Does the next one work when there
+# is room again?
+#
+# Guess before: yes; that is what the other name is for.
+# Seen on 2027-01-01 with sled 0.34.7: no. It takes the unfinished file for its newest snapshot and
+# reports corruption, for ever. Without that file the database opens, with all of its data.
+set -eu
+[ "$(id -u)" = 0 ] || { echo "needs root"; exit 2; }
+work=$(mktemp -d /var/tmp/finding.XXXXXX)
+trap 'rm -rf "$work"' EXIT
+cd "$work"
+cargo init --quiet --name finding --vcs none
+cargo add --quiet sled@=0.34.7
+cat > src/main.rs <<'END'
+fn main() {
+    match sled::open(std::env::current_dir().unwrap().join("disk/db")) {
+        Ok(db) => {
+            let before = db.insert("key", &std::process::id().to_be_bytes()).unwrap();
+            db.flush().unwrap();
+            println!("{}", if before.is_some() { "whole" } else { "new" });
+        }
+        Err(sled::Error::Corruption { .. }) => println!("corrupt"),
+        Err(_) => println!("error"),
+    }
+}
+END
+cargo build --quiet --target-dir target
+mkdir disk
+seen=$(unshare --mount sh -ec '
+  mount -t tmpfs -o size=8m tmpfs disk
+  target/debug/finding
+  target/debug/finding
+  ! cat /dev/zero > disk/filled 2> /dev/null
+  target/debug/finding
+  rm disk/filled
+  target/debug/finding
+  target/debug/finding
+  rm -f disk/db/*.generating
+  target/debug/finding' | xargs)
+echo "$seen"
+[ "$seen" = 'new whole error corrupt corrupt whole' ]
