@@ -132,6 +132,8 @@ impl ConfigApplier {
         if self.proxy.retiring.is_cancelled() {
             return;
         }
+        // Its failure was logged when it was new.
+        drop(self.storage.flush());
         let table = self.proxy.table.load();
         let mut problems = self.contradictions.lock().unwrap_or_else(PoisonError::into_inner).clone();
         problems.extend(self.http.certificates.reconcile(&table, &self.authority()));

@@ -5,6 +5,7 @@ use std::{
     io::{self, Write},
     os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
+    sync::{Mutex, PoisonError},
 };
 
 use anyhow::{Context, Result};
@@ -12,12 +13,16 @@ use mesh::control::MeshConfig;
 
 /// The file; replaced as a whole. Not synced: after a power cut the agent configures the mesh anyway.
 #[derive(Debug)]
-pub struct Storage(PathBuf);
+pub struct Storage {
+    path: PathBuf,
+    /// What could not be written yet.
+    unsaved: Mutex<Option<Vec<u8>>>,
+}
 
 impl Storage {
     /// In an agent's directory.
     pub fn new(directory: &Path) -> Self {
-        Self(directory.join("mesh.table"))
+        Self { path: directory.join("mesh.table"), unsaved: Mutex::default() }
     }
 
     /// Reads it; `None` when there is none.
@@ -25,8 +30,8 @@ impl Storage {
     /// # Errors
     /// It cannot be read or understood.
     pub fn load(&self) -> Result<Option<MeshConfig>> {
-        let shown = self.0.display();
-        match fs::read(&self.0) {
+        let shown = self.path.display();
+        match fs::read(&self.path) {
             Ok(bytes) => {
                 proto::codec::decode_bare(&bytes).map(Some).with_context(|| format!("{shown} is damaged"))
             }
@@ -37,7 +42,7 @@ impl Storage {
 
     /// Whether it is known not to be there.
     pub fn is_gone(&self) -> bool {
-        matches!(self.0.try_exists(), Ok(false))
+        matches!(self.path.try_exists(), Ok(false))
     }
 
     /// Replaces it.
@@ -46,15 +51,43 @@ impl Storage {
     /// The disk is full or fails; the old one is still there.
     pub fn save(&self, config: &MeshConfig) -> Result<()> {
         let bytes = proto::codec::encode_bare(config).context("the configuration has no encoding")?;
-        let fresh = self.0.with_extension("table.new");
+        *self.unsaved.lock().unwrap_or_else(PoisonError::into_inner) = Some(bytes);
+        self.flush()
+    }
+
+    /// Writes what [`save`](Self::save) could not: an agent that starts would go back to the routes
+    /// in the file.
+    ///
+    /// # Errors
+    /// As for that.
+    pub fn flush(&self) -> Result<()> {
+        let mut unsaved = self.unsaved.lock().unwrap_or_else(PoisonError::into_inner);
+        let Some(bytes) = unsaved.as_ref() else { return Ok(()) };
+        let fresh = self.path.with_extension("table.new");
         let written = OpenOptions::new()
             .write(true)
             .create(true)
             .truncate(true)
             .mode(0o600)
             .open(&fresh)
-            .and_then(|mut file| file.write_all(&bytes))
-            .and_then(|()| fs::rename(&fresh, &self.0));
-        written.with_context(|| format!("{}", self.0.display()))
+            .and_then(|mut file| file.write_all(bytes))
+            .and_then(|()| fs::rename(&fresh, &self.path));
+        written.map(|()| *unsaved = None).with_context(|| format!("{}", self.path.display()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_could_not_be_saved_is_written_later() {
+        let place = tempfile::tempdir().unwrap();
+        let directory = place.path().join("not yet");
+        let storage = Storage::new(&directory);
+        storage.save(&MeshConfig::default()).unwrap_err();
+        fs::create_dir(&directory).unwrap();
+        storage.flush().unwrap();
+        assert!(storage.load().unwrap().is_some());
     }
 }

@@ -73,7 +73,11 @@ pub fn enter(agent: &Path, asked: Option<&str>) -> Result<Home> {
     let former_owner = fs::symlink_metadata(&home)?.uid();
     give(&home, former_owner, owner).context("its directory")?;
     symlink_anew(&Path::new(TRAFFIC).join("access"), &agent.join("access"))?;
-    share_identity(agent, &load(&agent.join(FILE))?)?;
+    // On a full disk the one that is there will do: the agent shares each renewal.
+    let shared = share_identity(agent, &load(&agent.join(FILE))?);
+    if !home.join(FILE).exists() {
+        shared.context("its identity")?;
+    }
     if owner == ours {
         return Ok(Home { directory: home, former });
     }
