@@ -171,7 +171,11 @@ async fn rows(client: &Client) -> Result<Vec<Row>, Failure> {
         let is_news = |name: &String, moving: &VolumeMove| {
             // After a secondary's failover the lost node may be its home again, with a new copy.
             let is_left = moving.failover.is_some() && homes.get(name) != Some(&node.id);
-            moving.from == node.id && (moving.is_under_way() || !moving.problem.is_empty() || is_left)
+            // A failover that has failed is past when its node is back.
+            let is_back =
+                moving.failover.is_some() && node.state == NodeState::Ready && !moving.is_in_place();
+            let is_told = if moving.problem.is_empty() { is_left } else { !is_back };
+            moving.from == node.id && (moving.is_under_way() || is_told)
         };
         let is_old = |name: &String| homes.get(name).is_some_and(|home| *home != node.id && is_node(home));
         let row = |name: &String| Row {

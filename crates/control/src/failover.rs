@@ -296,6 +296,11 @@ pub(crate) fn happened(store: &Store, volume: &Volume) -> Option<Waiting> {
     let moved =
         volume.spec.moving.as_deref().filter(|moved| moved.problem.is_empty() && !moved.is_in_place())?;
     let (failover, name) = (moved.failover.as_ref()?, &volume.spec.name);
+    // Somebody has gone back to the former data, which nobody must be advised to remove.
+    let home = store.cluster()?.settings.volume_homes.get(name);
+    if !moved.is_under_way() && home.is_some_and(|home| *home != moved.to) {
+        return None;
+    }
     let former = store.node(moved.from);
     let is_recent = store.time().since(failover.lost) < TOLD_FOR;
     if !moved.is_under_way() && !former.map_or(is_recent, |node| node.facts.volumes.contains(name)) {

@@ -218,6 +218,10 @@ impl Manager {
                 lead.volume_plans.failed.insert(end.task.clone(), now + AGAIN);
             }
         }
+        if let Some(lead) = self.lead.as_mut().filter(|_| end.done) {
+            // Whatever was wrong has been mended.
+            lead.volume_plans.failed.remove(&end.task);
+        }
         let is_verified = self.plan(&end.task).is_some_and(|plan| plan.verify.is_some());
         match &end.who {
             // One that was not verified does not count for one that was.

@@ -4,12 +4,13 @@
 use std::{sync::Arc, time::Duration};
 
 use model::{
-    cluster::Object,
+    cluster::{ClusterSettings, Object},
     container::MountSource,
     id::NodeId,
-    node::Availability,
+    node::{Availability, Facts},
     request::{NodeChange, Request, Response},
     service::{Failover, FailoverTo, ServiceSpec},
+    session::AgentMessage,
     task::{Task, TaskState},
     volume::{BackupPlan, MoveStep, Snapshot, VolumeSpec},
 };
@@ -359,4 +360,28 @@ fn writer_that_no_node_has_confirmed_since_a_restore_waits_after_a_failover_from
         world.until("it is placed", |world| !world.agents[&other].held.is_empty());
         assert!(world.agents[&other].held.values().all(|it| it.is_restored != is_dump), "{step}");
     }
+}
+
+#[test]
+fn failover_ends_a_loss_and_is_not_told_once_the_former_data_counts_again() {
+    let (mut world, own, other) = world(342, None);
+    let facts = world.store(ONE).node(own).expect("known").facts.clone();
+    for volumes in [vec!["data".to_owned()], Vec::new(), vec!["data".to_owned()]] {
+        world
+            .say(own, AgentMessage::Facts(Facts { volumes: volumes.into_iter().collect(), ..facts.clone() }));
+        world.run_for(Duration::from_secs(1));
+    }
+    assert!(volume(&world).spec.lost.is_some());
+    lose(&mut world, own);
+    work_of(&mut world, "list snapshots of", true, vec![snapshot("good", false, Some(true))]);
+    work(&mut world, "restore", true);
+    world.until("it runs there", |world| world.store(ONE).tasks().any(|task| runs(task, other)));
+    assert_eq!(volume(&world).spec.lost, None);
+    assert!(why(&mut world).contains("orchctl volume rm data"));
+    let settings = world.store(ONE).cluster().expect("founded").settings.clone();
+    world.admin(Request::SetSettings(ClusterSettings {
+        volume_homes: [("data".into(), own)].into(),
+        ..settings
+    }));
+    assert!(!why(&mut world).contains("orchctl volume rm data"), "that is the one in use");
 }

@@ -126,6 +126,19 @@ fn failed_backup_is_tried_again_and_told_when_two_are_missing() {
 }
 
 #[test]
+fn schedule_goes_on_at_once_after_a_good_backup() {
+    let mut world = world(310);
+    let known = volume(&world).spec;
+    let plan = BackupPlan { schedule: "* * * * *".into(), ..BackupPlan::default() };
+    world.admin(Request::put(Object::Volume(VolumeSpec { backup: Some(plan), ..known })));
+    world.run_for(2 * MINUTE);
+    ended(&mut world, false);
+    ended(&mut world, true);
+    world.run_for(2 * MINUTE);
+    assert_eq!(world.volume_backups.len(), 2);
+}
+
+#[test]
 fn backup_that_was_not_verified_does_not_count_where_they_are_to_be() {
     let mut world = world(304);
     let known = volume(&world).spec;

@@ -238,6 +238,7 @@ impl Writer<'_> {
         // A failover brings good data.
         spec.backup_suspended &= !(has_arrived && moving.failover.is_some());
         spec.load.take_if(|_| has_arrived && moving.failover.is_some());
+        spec.lost.take_if(|_| has_arrived && moving.failover.is_some());
         if let Some(failover) = moving.failover.as_ref().filter(|failover| failover.secondary.is_none()) {
             return self.fail_over(cluster, volume, (before, moving), failover);
         }
