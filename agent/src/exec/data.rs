@@ -16,7 +16,7 @@ use bytes::Bytes;
 use model::{
     exec::{Frame, MAX_DATA, Program},
     id::ClusterId,
-    volume::{BackedUp, DataOrder, DataTask, DataWork, LATEST, Restored, Snapshot, unfinished_of},
+    volume::{BackedUp, DataOrder, DataTask, DataWork, LATEST, Restored, Snapshot, chosen, unfinished_of},
 };
 use serde::{Deserialize, Serialize};
 use tokio::{
@@ -204,10 +204,6 @@ fn choose(listed: Listed, wanted: &str, volume: &str) -> Result<Snapshot, Cut> {
             "a snapshot that may be the newest cannot be read; name another one with --snapshot ({why})"
         )));
     }
-    let fits = |snapshot: &Snapshot| match wanted {
-        LATEST => snapshot.verified != Some(false) && !snapshot.foreign,
-        _ => snapshot.id.starts_with(wanted),
-    };
     let which = match wanted {
         LATEST if all.iter().any(|snapshot| !snapshot.foreign) => "but those whose verification failed",
         LATEST if !all.is_empty() => "but those of another cluster; name one with --snapshot",
@@ -215,7 +211,7 @@ fn choose(listed: Listed, wanted: &str, volume: &str) -> Result<Snapshot, Cut> {
     };
     let missing =
         || Cut::Over(format!("volume {volume} has no snapshot {which}: orchctl volume snapshots {volume}"));
-    all.into_iter().rfind(fits).ok_or_else(missing)
+    chosen(&all, wanted).cloned().ok_or_else(missing)
 }
 
 /// Does it. `hook`: what runs in the container for it.

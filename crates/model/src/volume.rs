@@ -79,6 +79,14 @@ pub struct DumpLoad {
     pub is_cut: bool,
 }
 
+/// Which of a volume's snapshots, oldest first, is meant by the beginning of an id or by [`LATEST`].
+pub fn chosen<'a>(all: &'a [Snapshot], wanted: &str) -> Option<&'a Snapshot> {
+    all.iter().rfind(|snapshot| match wanted {
+        LATEST => snapshot.verified != Some(false) && !snapshot.foreign,
+        _ => snapshot.id.starts_with(wanted),
+    })
+}
+
 /// What has happened to a volume's data at its home.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]

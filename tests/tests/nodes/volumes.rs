@@ -162,6 +162,18 @@ impl Site {
         let all = all.as_array().expect("a list").iter().rev().map(|one| one["verified"].as_bool());
         assert_eq!(all.take(3).collect::<Vec<_>>(), [Some(false), Some(true), Some(true)]);
         assert_eq!((self.verifiers(), self.volumes()), (0, volumes), "nothing is left");
+        let wrong = ctl.say(&[
+            "volume",
+            "restore",
+            "rows",
+            "--snapshot",
+            "fff0",
+            "--hook",
+            "cat",
+            "--confirm",
+            "rows",
+        ]);
+        assert!(wrong.err.contains("has no snapshot") && !wrong.err.contains("suspended"), "{wrong:?}");
         // The newest one has files, which no hook reads; the good one before it is a dump.
         self.ok(&["volume", "restore", "rows", "--hook", "cat > /dev/null", "--confirm", "rows"]);
 

@@ -8,7 +8,7 @@ use model::{
     request::{ErrorCode, ExecPlace, Request},
     volume::{
         BackedUp, BackupPlan, DataTask, DataWork, Restored, Snapshot, Volume, VolumeFacts, VolumeOptions,
-        VolumeSpec,
+        VolumeSpec, chosen,
     },
 };
 use serde::de::DeserializeOwned;
@@ -142,7 +142,18 @@ pub(super) async fn restore(
     if let Some(typed) = confirm.as_ref().filter(|typed| **typed != name) {
         return Err(Failure::invalid(format!("\"{typed}\" is not {name}: nothing was changed")));
     }
-    let task = DataTask::Restore { snapshot, replace: confirm.is_some() };
+    let mut replace = confirm.is_some();
+    if replace && hook.is_some() {
+        // Once confirmed, managers take the volume for changed and suspend its backups. So one that
+        // cannot begin is asked for without that, and its node says why.
+        let list = DataWork { node: to.clone(), ..DataWork::default() };
+        match ask::<Vec<Snapshot>>(session, client, &name, list, None).await {
+            Ok((all, _)) => replace = chosen(&all, &snapshot).is_some_and(|found| found.dump),
+            Err(failure) if failure.api.is_none() => return Err(failure),
+            Err(_) => {}
+        }
+    }
+    let task = DataTask::Restore { snapshot, replace };
     let (is_read, is_elsewhere) = (hook.is_some(), to.is_some() && hook.is_none());
     let work = DataWork { task, node: to, hook, order: None };
     let asked = ask(session, client, &name, work, despite_freeze).await;
