@@ -22,7 +22,7 @@ const AGAIN: Duration = Duration::from_secs(2);
 /// One certificate.
 #[derive(Debug, Default)]
 struct Standing {
-    /// The version that the shell keeps; 0: none, or one of a former life of this agent.
+    /// The version that the shell keeps; 0: none, or one from before this session.
     kept: u64,
     /// Asked for on this connection, or to be asked for again at that time.
     asked: Option<(u64, Instant)>,
@@ -50,8 +50,9 @@ impl Agent {
     /// Asks for what is missing or was replaced, and wipes what no port needs.
     pub(crate) fn follow_certificates(&mut self, now: Instant) {
         let Some(connection) = self.session.open_with(PROTOCOL).filter(|_| self.traffic.is_told()) else {
-            // Nobody to ask, nor to say what is needless: the next session begins anew.
-            self.certificates.0.values_mut().for_each(|standing| standing.asked = None);
+            // Nobody to ask, nor to say what is needless: the next session begins anew. A secret may be
+            // removed and made again meanwhile, and count its versions from 1.
+            self.certificates.0.values_mut().for_each(|standing| (standing.kept, standing.asked) = (0, None));
             return;
         };
         let wanted = &self.traffic.certificates;

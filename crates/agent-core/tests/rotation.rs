@@ -287,7 +287,18 @@ fn certificate_of_a_port_is_asked_for_and_again_when_its_secret_changes_and_wipe
     world.feed(kept(2));
     said_of_certificates(&mut world);
 
-    world.say(ManagerMessage::Routes(Box::new(change(3, false, &[1]))));
+    // Meanwhile the secret was removed, and made again.
+    world.close_session();
+    world.advance(Duration::from_secs(5));
+    world.open_session();
+    let anew = |change: RouteChange| {
+        let version = RouteVersion { session: 2, ..change.version };
+        ManagerMessage::Routes(Box::new(RouteChange { version, ..change }))
+    };
+    world.say(anew(certified(1, 1)));
+    assert!(said_of_certificates(&mut world).contains(&"ask for web".to_owned()));
+
+    world.say(anew(change(2, false, &[1])));
     assert_eq!(said_of_certificates(&mut world), ["wipe web", "mesh"]);
 }
 
