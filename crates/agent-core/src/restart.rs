@@ -75,11 +75,11 @@ pub(crate) fn judge(
         RestartCondition::OnFailure if !end.failed => return Verdict::Completed,
         RestartCondition::OnFailure | RestartCondition::Any => {}
     }
-    if end.blameless {
-        return Verdict::Restart { after: Duration::ZERO, crash_loop: false };
-    }
     if end.ran >= policy.stable_after.max(MIN_STABLE) {
         history.failures = 0;
+    }
+    if end.blameless {
+        return Verdict::Restart { after: Duration::ZERO, crash_loop: false };
     }
     if let Some(reason) = exhausted(policy, history, now) {
         return Verdict::Failed { reason: Some(reason) };
@@ -185,6 +185,13 @@ mod tests {
         assert!(after(&verdicts[2]) > Duration::from_secs(1));
         assert_eq!(after(&verdicts[3]), Duration::ZERO);
         assert!(after(&verdicts[4]) >= Duration::from_millis(800));
+    }
+
+    #[test]
+    fn a_stable_run_counts_also_when_a_reboot_ends_it() {
+        let reboot = End { ran: Duration::from_secs(31), blameless: true, ..CRASH };
+        let verdicts = pauses(&RestartPolicy::default(), &[CRASH, CRASH, CRASH, reboot, CRASH]);
+        assert_eq!(after(&verdicts[4]), Duration::ZERO);
     }
 
     #[test]
