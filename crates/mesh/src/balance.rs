@@ -161,6 +161,12 @@ impl Balancer {
             match health.and_then(|health| health.until.map(|until| (until, health.probing))) {
                 None if is_kept => return Some(task),
                 Some(_) if is_kept && health.is_some_and(is_just_away) => return Some(task),
+                // Its own clients find out whether it is back: one at a time, unless it failed long ago.
+                Some((until, probing))
+                    if is_kept && until <= now && (!probing || until + LONGEST_EJECTION <= now) =>
+                {
+                    return Some(task);
+                }
                 None if silence.is_some() => silent.push((task, in_flight)),
                 None => good.push((task, in_flight)),
                 Some((until, probing)) => {
@@ -390,6 +396,17 @@ mod tests {
             assert_eq!(balancer.choose(&mut TASKS.into_iter(), &[], own, at(millis), 7) == own, stays);
             assert_ne!(choose(&balancer, &[], at(millis), 7), own);
         }
+    }
+
+    #[test]
+    fn an_outage_that_is_over_moves_no_sticky_client() {
+        let mut balancer = Balancer::default();
+        TASKS.into_iter().for_each(|task| balancer.fail(task, Failure::Unreachable, at(0)));
+        let own = Some(TaskId(2));
+        assert_eq!(balancer.choose(&mut TASKS.into_iter(), &[], own, at(60_000), 7), own);
+        balancer.begin(TaskId(2), at(5_000));
+        let beside_it = |millis| balancer.choose(&mut TASKS.into_iter(), &[], own, at(millis), 7) == own;
+        assert_eq!([5_000, 60_000].map(beside_it), [false, true]);
     }
 
     #[test]
