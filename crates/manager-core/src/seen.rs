@@ -24,6 +24,9 @@ pub(crate) const FEW: u64 = 10;
 /// What a node says before it has been back for so long may be of the time when it was away.
 const BACK_FOR: Duration = Duration::from_secs(5);
 
+/// A node through which no request has come for so long does not know that a cause is mended.
+const RECENT: Duration = Duration::from_secs(120);
+
 /// What one node's mesh saw of one replica.
 #[derive(Debug, Clone, Copy)]
 struct Observation {
@@ -38,8 +41,9 @@ struct Observation {
 #[derive(Debug, Default)]
 pub(crate) struct OutlierStats {
     watched: BTreeMap<TaskId, BTreeMap<NodeId, Observation>>,
-    /// Of each replica, what the nodes last said whose meshes have seen it fail.
-    failing: BTreeMap<TaskId, BTreeMap<NodeId, Seen>>,
+    /// Of each replica, what the nodes last said whose meshes have seen it fail, and until when that
+    /// says something of the present.
+    failing: BTreeMap<TaskId, BTreeMap<NodeId, (Seen, ClusterTime)>>,
 }
 
 impl Manager {
@@ -51,7 +55,14 @@ impl Manager {
         for seen in
             seen.iter().filter(|seen| seen.failures.max(seen.late) > 0 && store.task(seen.task).is_some())
         {
-            lead.outliers.failing.entry(seen.task).or_default().insert(node, *seen);
+            let known = lead.outliers.failing.entry(seen.task).or_default().entry(node);
+            let is_just_back =
+                store.node(node).is_some_and(|it| it.state == NodeState::Down || time < it.since + BACK_FOR);
+            let until = if is_just_back { time } else { time + RECENT };
+            let known = known.or_insert((*seen, until));
+            if known.0 != *seen {
+                *known = (*seen, until);
+            }
         }
         let sights = &mut lead.outliers.watched;
         sights.retain(|task, _| concerned(store, *task).is_some());
@@ -83,12 +94,14 @@ impl Manager {
 impl OutlierStats {
     /// Answers of a replica that were too late.
     pub(crate) fn late(&self, task: TaskId) -> u64 {
-        self.of(task).map(|seen| seen.late).sum()
+        self.of(task).map(|(seen, _)| seen.late).sum()
     }
 
-    /// Requests to a replica from nodes for which not one of them went well, and none was late.
-    pub(crate) fn all_failed(&self, task: TaskId) -> u64 {
-        let hopeless = self.of(task).filter(|seen| seen.failures == seen.requests && seen.late == 0);
+    /// Requests to a replica from nodes for which not one of them went well, none was late, and the
+    /// last one is recent.
+    pub(crate) fn all_failed(&self, task: TaskId, now: ClusterTime) -> u64 {
+        let recent = self.of(task).filter(|(_, until)| now < *until).map(|(seen, _)| seen);
+        let hopeless = recent.filter(|seen| seen.failures == seen.requests && seen.late == 0);
         hopeless.map(|seen| seen.requests).sum()
     }
 
@@ -97,7 +110,7 @@ impl OutlierStats {
         self.failing.keys().copied()
     }
 
-    fn of(&self, task: TaskId) -> impl Iterator<Item = &Seen> {
+    fn of(&self, task: TaskId) -> impl Iterator<Item = &(Seen, ClusterTime)> {
         self.failing.get(&task).into_iter().flat_map(BTreeMap::values)
     }
 }

@@ -105,7 +105,7 @@ impl Manager {
     }
 
     fn all_failed(&self, task: &Task) -> u64 {
-        self.lead.as_ref().map_or(0, |lead| lead.outliers.all_failed(task.id))
+        self.lead.as_ref().map_or(0, |lead| lead.outliers.all_failed(task.id, self.cluster_time()))
     }
 
     /// Services whose replicas are all healthy, and answer no request.

@@ -5,6 +5,7 @@ use std::time::Duration;
 use model::{
     node::NodeState,
     request::{Request, Response},
+    route::IngressPort,
     session::{AgentMessage, Seen},
     traffic::{Counts, ServiceCounts, Span, Traffic},
 };
@@ -67,4 +68,21 @@ fn failures_that_a_node_saw_while_it_was_cut_off_fail_no_release() {
         world.store(ONE).task(task).is_none_or(|task| task.faulted.is_some())
     };
     assert_eq!([30, 60].map(&mut is_faulted_by), [false, true]);
+}
+
+#[test]
+fn requests_that_all_failed_are_told_only_while_they_are_recent() {
+    let mut world = World::new(6);
+    let node = world.join_node();
+    let mut web = spec("web", 1);
+    web.ports = vec![IngressPort { published: 80, target: 81, http: None, proxy_protocol: false }];
+    world.admin(Request::CreateService(web.into()));
+    world.run_for(Duration::from_secs(10));
+    let task = world.store(ONE).tasks().next().expect("a replica").id;
+    let mut is_told_after = |failures, seconds| {
+        world.say(node, AgentMessage::Seen(vec![Seen { task, requests: failures, failures, late: 0 }]));
+        world.run_for(Duration::from_secs(seconds));
+        format!("{:?}", world.admin(Request::Explain("web".into()))).contains("answered none well")
+    };
+    assert_eq!([is_told_after(12, 100), is_told_after(12, 100), is_told_after(13, 1)], [true, false, true]);
 }
