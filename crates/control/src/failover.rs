@@ -308,6 +308,10 @@ pub(crate) fn happened(store: &Store, volume: &Volume) -> Option<Waiting> {
     }
     let (lost, to, data) = (node_name(store, moved.from), node_name(store, moved.to), failover.data());
     let left = if failover.backup.is_some() { "What was written later" } else { "The former data" };
+    let is_replaced = volume.spec.lost.is_none()
+        && store
+            .node(moved.to)
+            .is_some_and(|it| it.state == NodeState::Ready && it.facts.volumes.contains(name));
     let why = match (moved.is_under_way(), former) {
         // Its service is scaled to 0 meanwhile, so that no replica tells of it.
         (true, _) if moved.step != MoveStep::Fill => moved.secondary().map(|_| {
@@ -317,6 +321,9 @@ pub(crate) fn happened(store: &Store, volume: &Volume) -> Option<Waiting> {
             "node {to} is taking over from node {lost}: its service reads a backup, and gets no requests until then; {data}"
         ),
         (false, None) => format!("node {to} took over from node {lost}, which was removed: {data}"),
+        (false, Some(_)) if !is_replaced => format!(
+            "node {to} took over from node {lost}, and is away or has lost the volume: keep the former data on node {lost}"
+        ),
         (false, Some(_)) => format!(
             "node {to} took over from node {lost}: {data}. {left} is on node {lost} only; when nobody needs it: \
              orchctl volume rm {name} --node {lost} --confirm {name}"

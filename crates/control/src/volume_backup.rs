@@ -2,7 +2,12 @@
 
 use std::time::Duration;
 
-use model::{request::Waiting, service::Service, time::ClusterTime, volume::Volume};
+use model::{
+    request::Waiting,
+    service::Service,
+    time::ClusterTime,
+    volume::{Volume, copy_of},
+};
 use store::Store;
 
 use crate::schedule::Schedule;
@@ -66,10 +71,18 @@ pub(crate) fn lost(store: &Store, volume: &Volume) -> Option<Waiting> {
     let since = volume.spec.lost.filter(|since| store.time() < *since + LOSS_IS_TOLD)?;
     let mounts = |service: &&Service| service.spec.template.container.volumes().any(|own| own == name);
     let service = &store.services().find(mounts).filter(|service| service.created < since)?.spec.name;
-    let way_back = match volume.spec.backed_up {
-        Some(_) => format!("; if that was not meant: orchctl volume restore {name} --confirm {name}"),
+    let mut way_back = match volume.spec.backed_up {
+        Some(_) => format!(
+            "; if that was not meant: orchctl volume restore {name} --confirm {name}{}",
+            volume.spec.hook_flag()
+        ),
         None => String::new(),
     };
+    let copy = copy_of(name);
+    if let Some(node) = store.nodes().find(|node| node.facts.volumes.contains(&copy)) {
+        way_back +=
+            &format!("; what a move had copied of it is in volume {copy} on node {}", node.facts.hostname);
+    }
     let why =
         format!("it was removed from its node, so service {service} begins with an empty one{way_back}");
     Some(Waiting { what: format!("volume {name}"), why, since })

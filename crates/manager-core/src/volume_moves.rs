@@ -176,9 +176,15 @@ impl Manager {
                 }
                 if self.store.node(from).is_some_and(|node| node.state == NodeState::Down) {
                     let [from, to] = [from, to].map(|node| self.node_name(node));
+                    // A dump is read by a replica, which has to run there first.
+                    let way = match known.spec.hook_flag() {
+                        "" => format!("restore {volume} --to {to}"),
+                        hook => format!(
+                            "set-home {volume} {to} --confirm {volume}, then volume restore {volume} --confirm {volume}{hook}"
+                        ),
+                    };
                     return Err(conflict(format!(
-                        "node {from}, which has volume {volume}, is down; to go on from a backup: orchctl volume restore \
-                         {volume} --to {to}"
+                        "node {from}, which has volume {volume}, is down; to go on from a backup: orchctl volume {way}"
                     )));
                 }
                 let copy = copy_of(&volume);

@@ -334,13 +334,18 @@ impl VolumeSpec {
 
     /// That its schedule is [suspended](Self::backup_suspended), and the ways on, in words.
     pub fn why_suspended(&self) -> Option<String> {
-        let name = &self.name;
+        let (name, hook) = (&self.name, self.hook_flag());
         self.scheduled().filter(|_| self.backup_suspended).map(|_| {
             format!(
-                "its scheduled backups are suspended, since it was removed, lost, restored in part or got another home; they go on after `orchctl volume restore {name}`, \
+                "its scheduled backups are suspended, since it was removed, lost, restored in part or got another home; they go on after `orchctl volume restore {name}{hook}`, \
                  or after `orchctl volume backup {name}` if the data there is right"
             )
         })
+    }
+
+    /// What an advised `volume restore` needs besides: its backups may be dumps.
+    pub fn hook_flag(&self) -> &'static str {
+        if self.backup.as_ref().is_some_and(|plan| plan.hook.is_some()) { " --hook COMMAND" } else { "" }
     }
 }
 

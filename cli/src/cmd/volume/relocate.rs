@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use model::{
     cluster::ObjectKind,
-    node::Facts,
+    node::{Facts, NodeState},
     request::{ClusterStatus, NodeView, Request, ServiceRow, Waiting},
     volume::{MoveStep, Volume, VolumeMove, copy_of, set_aside_of},
 };
@@ -55,15 +55,30 @@ pub(super) async fn run(session: &Session, client: &Client, wanted: Move) -> Res
         }
     };
     if !moved.problem.is_empty() {
-        let from = get_node(client, moved.from.to_string()).await?.node.facts.hostname;
+        let source = get_node(client, moved.from.to_string()).await?.node;
+        let Facts { hostname: from, volumes, .. } = source.facts;
+        let known: Vec<Volume> = client.ask(Request::List(ObjectKind::Volume)).await?;
+        let is_lost =
+            !volumes.contains(&name) || known.iter().any(|it| it.spec.name == name && it.spec.lost.is_some());
         let copy = copy_of(&name);
         if get_node(client, target.id.to_string()).await.is_ok_and(|it| it.node.facts.volumes.contains(&copy))
         {
-            output::note(format!(
-                "{host} keeps what has come, for the next try; to remove it: orchctl volume rm {copy} --node {host} --confirm {copy}"
-            ));
+            output::note(match is_lost {
+                true => {
+                    format!("{from} has lost {name}: save what has come of it, in volume {copy} on {host}")
+                }
+                false if source.state != NodeState::Ready => {
+                    format!("{from} is away: keep what has come, in volume {copy} on {host}")
+                }
+                false => format!(
+                    "{host} keeps what has come, for the next try; to remove it: orchctl volume rm {copy} --node {host} --confirm {copy}"
+                ),
+            });
         }
-        let message = format!("{name} stays on {from}, with its services: {}", moved.problem);
+        let message = match is_lost {
+            true => format!("{name} has not moved, and its services are on {from}: {}", moved.problem),
+            false => format!("{name} stays on {from}, with its services: {}", moved.problem),
+        };
         return Err(Failure::error(message));
     }
     starts(client, &name, &moved).await?;

@@ -377,11 +377,18 @@ fn failover_ends_a_loss_and_is_not_told_once_the_former_data_counts_again() {
     work(&mut world, "restore", true);
     world.until("it runs there", |world| world.store(ONE).tasks().any(|task| runs(task, other)));
     assert_eq!(volume(&world).spec.lost, None);
-    assert!(why(&mut world).contains("orchctl volume rm data"));
+    let told = [(["data".to_owned()].into(), "orchctl volume rm data"), ([].into(), "keep the former data")];
+    for (volumes, advice) in told {
+        let facts = world.store(ONE).node(other).expect("known").facts.clone();
+        world.say(other, AgentMessage::Facts(Facts { volumes, ..facts }));
+        world.run_for(Duration::from_secs(1));
+        assert!(why(&mut world).contains(advice), "{advice}");
+    }
     let settings = world.store(ONE).cluster().expect("founded").settings.clone();
     world.admin(Request::SetSettings(ClusterSettings {
         volume_homes: [("data".into(), own)].into(),
         ..settings
     }));
     assert!(!why(&mut world).contains("orchctl volume rm data"), "that is the one in use");
+    assert_eq!(volume(&world).spec.lost, None);
 }

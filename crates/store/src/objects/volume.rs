@@ -111,6 +111,11 @@ impl Writer<'_> {
         if tasks.any(|task| task.is_active() && task.node == Some(home)) {
             return;
         }
+        // A copy there makes up for a loss; not the empty one that a replica there has got.
+        let has_it = self.store.node(home).is_some_and(|node| node.facts.volumes.contains(volume));
+        if let Some(spec) = spec_of(cluster, volume).ok().filter(|_| has_it) {
+            spec.lost = None;
+        }
         let beside = users().flat_map(|service| service.spec.template.container.volumes());
         for name in beside.chain([volume]) {
             if let Some(spec) = spec_of(cluster, name).ok().filter(|spec| spec.scheduled().is_some()) {
