@@ -165,7 +165,10 @@ fn without_hook(before: &Store, store: &Store, service: &Service) -> Option<Stri
     }
     let succeeded =
         |task: &Task| task.template == rollout.target && task.observed.state == TaskState::Completed;
-    let passed = rollout.hook.is_none() && !before.tasks_of_slot(service.id, Slot::HOOK).any(succeeded);
+    // Whoever takes the hook out of the declaration before it has begun does without it.
+    let is_declared = service.spec.update.pre_deploy.is_some();
+    let passed =
+        is_declared && rollout.hook.is_none() && !before.tasks_of_slot(service.id, Slot::HOOK).any(succeeded);
     passed.then(|| format!("release {} goes on without its hook", rollout.target.0))
 }
 
