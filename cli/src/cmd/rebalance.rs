@@ -43,7 +43,8 @@ pub async fn run(session: &Session, rebalance: Rebalance) -> Result<Code, Failur
     Ok(Code::DONE)
 }
 
-/// Writes down where the replicas are now; returns a warning for each that did not get to its place.
+/// Writes down where the replicas are now; returns a warning for each that did not get to its
+/// place.
 pub(crate) fn correct(moved: &mut [PreviewedMove], rows: &[TaskRow]) -> Vec<String> {
     let warning = |one: &mut PreviewedMove| {
         let slot = || rows.iter().filter(|row| task_name(&row.service, row.task.slot) == one.replica);

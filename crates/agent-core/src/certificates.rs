@@ -50,8 +50,8 @@ impl Agent {
     /// Asks for what is missing or was replaced, and wipes what no port needs.
     pub(crate) fn follow_certificates(&mut self, now: Instant) {
         let Some(connection) = self.session.open_with(PROTOCOL).filter(|_| self.traffic.is_told()) else {
-            // Nobody to ask, nor to say what is needless: the next session begins anew. A secret may be
-            // removed and made again meanwhile, and count its versions from 1.
+            // Nobody to ask, nor to say what is needless: the next session begins anew. A secret
+            // may be removed and made again meanwhile, and count its versions from 1.
             self.certificates.0.values_mut().for_each(|standing| (standing.kept, standing.asked) = (0, None));
             return;
         };

@@ -1,5 +1,6 @@
-//! Room that the ledger holds on its disk, so that it opens and takes writes when others have filled
-//! that. It is done without where the file system cannot hold room, as those that copy on write.
+//! Room that the ledger holds on its disk, so that it opens and takes writes when others have
+//! filled that. It is done without where the file system cannot hold room, as those that copy on
+//! write.
 
 use std::{
     fs::{self, File},

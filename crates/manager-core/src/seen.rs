@@ -41,8 +41,8 @@ struct Observation {
 #[derive(Debug, Default)]
 pub(crate) struct OutlierStats {
     watched: BTreeMap<TaskId, BTreeMap<NodeId, Observation>>,
-    /// Of each replica, what the nodes last said whose meshes have seen it fail, and until when that
-    /// says something of the present.
+    /// Of each replica, what the nodes last said whose meshes have seen it fail, and until when
+    /// that says something of the present.
     failing: BTreeMap<TaskId, BTreeMap<NodeId, (Seen, ClusterTime)>>,
 }
 

@@ -161,7 +161,8 @@ impl Balancer {
             match health.and_then(|health| health.until.map(|until| (until, health.probing))) {
                 None if is_kept => return Some(task),
                 Some(_) if is_kept && health.is_some_and(is_just_away) => return Some(task),
-                // Its own clients find out whether it is back: one at a time, unless it failed long ago.
+                // Its own clients find out whether it is back: one at a time, unless it failed long
+                // ago.
                 Some((until, probing))
                     if is_kept && until <= now && (!probing || until + LONGEST_EJECTION <= now) =>
                 {

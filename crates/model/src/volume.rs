@@ -79,7 +79,8 @@ pub struct DumpLoad {
     pub is_cut: bool,
 }
 
-/// Which of a volume's snapshots, oldest first, is meant by the beginning of an id or by [`LATEST`].
+/// Which of a volume's snapshots, oldest first, is meant by the beginning of an id or by
+/// [`LATEST`].
 pub fn chosen<'a>(all: &'a [Snapshot], wanted: &str) -> Option<&'a Snapshot> {
     all.iter().rfind(|snapshot| match wanted {
         LATEST => snapshot.verified != Some(false) && !snapshot.foreign,

@@ -121,8 +121,8 @@ impl Follower {
                     let reading = self.tasks.entry(task).or_default();
                     match frame {
                         LogFrame::Data { ref bytes, ref cursor, .. } if !bytes.is_empty() => {
-                            (reading.cursor, reading.since) = (Some(cursor.clone().unwrap_or_default()), Some(Instant::now()));
-                            reading.failures = 0;
+                            reading.cursor = Some(cursor.clone().unwrap_or_default());
+                            (reading.since, reading.failures) = (Some(Instant::now()), 0);
                             return Ok(Some((task, reading.node, frame)));
                         }
                         LogFrame::End(why) => (reading.is_open, reading.problem) = (false, why),
@@ -135,7 +135,8 @@ impl Follower {
                     // However long that took, lines get their turn.
                     self.looks.reset();
                     if !goes_on && self.warnings.is_empty() {
-                        return self.gap.take().map_or(Ok(None), |gap| Err(ApiError::new(ErrorCode::Unavailable, gap)));
+                        let incomplete = |gap| Err(ApiError::new(ErrorCode::Unavailable, gap));
+                        return self.gap.take().map_or(Ok(None), incomplete);
                     }
                 }
             }
@@ -153,14 +154,7 @@ impl Follower {
         };
         let tasks: BTreeMap<TaskId, &Task> =
             view.iter().flat_map(|view| &view.tasks).map(|it| (it.id, it)).collect();
-        let is_gone = |id: &TaskId, reading: &Reading| !reading.is_open && !tasks.contains_key(id);
-        let given_up = self
-            .tasks
-            .iter_mut()
-            .filter(|(id, it)| it.asked > 0 && (is_gone(id, it) || it.tries >= LAST_TRIES));
-        let given_up: Vec<_> = given_up.filter_map(|(id, it)| Some((*id, it.problem.take()?))).collect();
-        given_up.into_iter().for_each(|(task, why)| self.warn(task, &why));
-        self.tasks.retain(|id, reading| !is_gone(id, reading));
+        self.give_up(&tasks);
         let mut goes_on =
             view.as_ref().is_some_and(|it| !it.service.job.as_ref().is_some_and(JobStatus::is_over));
         for task in tasks.values() {
@@ -182,20 +176,36 @@ impl Follower {
                 reading.problem = Some(format!("node {} is down", node.name));
                 continue;
             }
-            let since = reading.since.map(|since| since.elapsed());
-            let is_inexact = reading.cursor.take_if(|cursor| cursor.is_empty()).is_some();
-            let after = Some(reading.cursor.clone().unwrap_or_default());
-            if is_inexact {
-                self.warn(task.id, "its agent is too old to go on at the same line");
-            }
-            let options = LogOptions { tail: None, since, after, ..self.options.clone() };
-            match self.caller.logs(task.id.to_string(), options).await {
-                Ok((sources, frames)) => self.take((&sources, frames)),
-                Err(error) if is_final(&error) => return Err(error),
-                Err(error) => self.tasks.entry(task.id).or_default().problem = Some(error.message),
-            }
+            self.reopen(task.id).await?;
         }
         Ok(goes_on || self.tasks.values().any(|reading| reading.is_open))
+    }
+
+    /// Forgets tasks that are not among the `present` ones, and says what will not come any more.
+    fn give_up(&mut self, present: &BTreeMap<TaskId, &Task>) {
+        let is_gone = |id: &TaskId, reading: &Reading| !reading.is_open && !present.contains_key(id);
+        let have_run = self.tasks.iter_mut().filter(|(_, reading)| reading.asked > 0);
+        let over = have_run.filter(|(id, reading)| is_gone(id, reading) || reading.tries >= LAST_TRIES);
+        let missing: Vec<_> = over.filter_map(|(id, reading)| Some((*id, reading.problem.take()?))).collect();
+        missing.into_iter().for_each(|(task, why)| self.warn(task, &why));
+        self.tasks.retain(|id, reading| !is_gone(id, reading));
+    }
+
+    /// Opens a task's logs from where they ended, or from the beginning for a new one.
+    async fn reopen(&mut self, task: TaskId) -> Result<(), ApiError> {
+        let reading = self.tasks.entry(task).or_default();
+        let since = reading.since.map(|since| since.elapsed());
+        let after = Some(reading.cursor.clone().unwrap_or_default());
+        if reading.cursor.take_if(|cursor| cursor.is_empty()).is_some() {
+            self.warn(task, "its agent is too old to go on at the same line");
+        }
+        let options = LogOptions { tail: None, since, after, ..self.options.clone() };
+        match self.caller.logs(task.to_string(), options).await {
+            Ok((sources, frames)) => self.take((&sources, frames)),
+            Err(error) if is_final(&error) => return Err(error),
+            Err(error) => self.tasks.entry(task).or_default().problem = Some(error.message),
+        }
+        Ok(())
     }
 
     /// Says that lines of a task are missing: now, and again at the end.
@@ -226,7 +236,8 @@ fn warning(text: &str) -> LogFrame {
     LogFrame::Data { stderr: true, bytes: format!("warning: {text}\n").into(), cursor: None }
 }
 
-/// Whether asking again will not help, or would take more of the calls that the caller may have open.
+/// Whether asking again will not help, or would take more of the calls that the caller may have
+/// open.
 fn is_final(error: &ApiError) -> bool {
     matches!(error.code, ErrorCode::Denied | ErrorCode::Unauthenticated | ErrorCode::Exhausted)
 }

@@ -256,7 +256,8 @@ impl<'a> Standing<'a> {
             let monitored = match brought.filter(|_| is_under_way(service) || is_late) {
                 Some(rollout) => {
                     let (since, watched) = (task.healthy_since.unwrap_or(task.since), service.spec.watched());
-                    // When its release is resumed, routers get the time to see whether it is mended.
+                    // When its release is resumed, routers get the time to see whether it is
+                    // mended.
                     let since = task.faulted.as_ref().map_or(since, |_| since.max(rollout.begun()));
                     let again =
                         watched_again(pass.store, task, since, watched).filter(|_| !is_proven(rollout, task));

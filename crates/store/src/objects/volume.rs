@@ -289,7 +289,8 @@ impl Writer<'_> {
 
 impl Writer<'_> {
     /// A copy of a volume may have the files of a newer release as well: what is
-    /// [unconfirmed](model::task::Unconfirmed) since a restore does not start at its new home either.
+    /// [unconfirmed](model::task::Unconfirmed) since a restore does not start at its new home
+    /// either.
     fn move_unconfirmed(&mut self, volume: &str, home: NodeId) {
         let users = self.store.services().filter(|it| it.spec.template.container.has_volume(volume));
         let tasks = users.flat_map(|service| self.store.tasks_of_service(service.id));
