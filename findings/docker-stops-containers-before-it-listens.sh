@@ -17,7 +17,8 @@ job() { # NAME
   while kill -0 "$old" 2> /dev/null; do sleep 0.2; done
   until on "$1" version > /dev/null 2>&1; do sleep 0.2; done
   state=$(on "$1" inspect --format '{{.State.Status}} {{.State.ExitCode}} error={{.State.Error}}' job)
-  events=$(on "$1" events --since 0 --until 0s --filter container=job --format '{{.Action}}' | sort | xargs)
+  events=$(on "$1" events --since 0 --until "$(date +%s.%N)" --filter container=job \
+    --format '{{.Action}}' | sort | xargs)
   echo "$state; events: $events"
 }
 
