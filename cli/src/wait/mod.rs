@@ -37,6 +37,8 @@ use crate::{
 const DEFAULT_WAIT: Duration = Duration::from_secs(600);
 /// A node that has been down for so long is not just starting its agent anew.
 const STAYS_DOWN: Duration = Duration::from_secs(10);
+/// A drain that takes longer says why successors wait, for which all tasks have to be read.
+const SLOW_DRAIN: Duration = Duration::from_secs(10);
 /// The exit code after SIGKILL.
 const KILLED: i64 = 137;
 /// Reasons of pending tasks change without an event; the picture follows them at this pace.
@@ -320,7 +322,7 @@ pub async fn drained(
         }
         let tasks: Vec<_> = view.tasks.iter().filter(|task| task.may_have_container()).collect();
         left.extend(tasks.iter().map(|task| (task.id, (task.service, task.slot))));
-        let others: Vec<TaskRow> = match began.elapsed() > STAYS_DOWN {
+        let others: Vec<TaskRow> = match began.elapsed() > SLOW_DRAIN {
             true => client.ask(Request::ListTasks(TaskFilter::default())).await?,
             false => Vec::new(),
         };

@@ -1,6 +1,6 @@
 //! One container of a task, as far as the agent knows it.
 
-use std::net::Ipv4Addr;
+use std::{net::Ipv4Addr, time::Duration};
 
 use model::{
     task::{BoundPort, Health},
@@ -74,6 +74,11 @@ pub(crate) struct Container {
 }
 
 impl Container {
+    /// When it ended: `now`, unless that happened while the agent was `away`.
+    pub(crate) fn ended_at(&self, ran: Duration, away: bool, now: Instant) -> Instant {
+        self.started.filter(|_| away).map_or(now, |started| started + ran)
+    }
+
     pub(crate) fn new(attempt: u32) -> Self {
         Self {
             attempt,

@@ -339,7 +339,7 @@ impl Task {
             ContainerStatus::Ended { exit, ran } => {
                 let (exit, ran) = (exit.clone(), *ran);
                 if let Some(after) = view.ms_after_signal {
-                    let end = container.started.filter(|_| away).map_or(context.now, |started| started + ran);
+                    let end = container.ended_at(ran, away, context.now);
                     container.signalled = Some(Instant(end.0.saturating_sub(u64::from(after) * 1_000_000)));
                 }
                 self.ended(&view.id.clone(), exit, ran, away, context);
@@ -470,7 +470,7 @@ impl Task {
         let interrupted =
             (may_be_stopped || lacked_memory) && self.assignment.as_ref().is_some_and(is_unfinished);
         // A signal of long ago has only made it read its configuration anew, say.
-        let end = container.started.filter(|_| away).map_or(context.now, |started| started + ran);
+        let end = container.ended_at(ran, away, context.now);
         let is_just_signalled = container.signalled.is_some_and(|at| end <= at + grace + SIGNAL_EXPLAINS);
         let is_unexplained =
             is_wanted && !exit.oom && !lacked_memory && named.as_ref().is_none_or(|it| it.error.is_none());

@@ -212,15 +212,16 @@ impl Manager {
             }
             return;
         }
-        if let Some(lead) = self.lead.as_mut().filter(|_| is_own) {
-            lead.volume_plans.ended(&end.task);
-            if !end.done {
-                lead.volume_plans.failed.insert(end.task.clone(), now + AGAIN);
+        if let Some(plans) = self.lead.as_mut().map(|lead| &mut lead.volume_plans) {
+            if is_own {
+                plans.ended(&end.task);
             }
-        }
-        if let Some(lead) = self.lead.as_mut().filter(|_| end.done) {
-            // Whatever was wrong has been mended.
-            lead.volume_plans.failed.remove(&end.task);
+            if end.done {
+                // Whatever was wrong has been mended.
+                plans.failed.remove(&end.task);
+            } else if is_own {
+                plans.failed.insert(end.task.clone(), now + AGAIN);
+            }
         }
         let is_verified = self.plan(&end.task).is_some_and(|plan| plan.verify.is_some());
         match &end.who {
