@@ -18,10 +18,10 @@ use model::{
 use store::Store;
 
 use crate::{
-    enforce,
     home::{self, Home},
     routes::out_of_rotation,
     scheduler::{Batch, Want, view::built},
+    slots,
     words::node_name,
 };
 
@@ -106,10 +106,7 @@ pub fn successor(store: &Store, lost: &Lost, tried: &[NodeId]) -> Result<NodeId,
     // People switch workstations off: as for a first start, they come last.
     let workstations = store.nodes().filter(|node| node.spec.class == NodeClass::Workstation);
     let with_workstations: Vec<NodeId> = workstations.map(|node| node.id).chain(tried.clone()).collect();
-    // While a release is paused, what ran before starts again.
-    let held = store.replicas_of_service(service.id).find(|task| task.is_active() && !service.is_rolling());
-    let held = held.filter(|_| !service.is_rolled_out());
-    let version = held.map_or(service.template, |task| enforce::template(store, service, task));
+    let version = slots::next_version(store, service);
     for avoid in [&with_workstations, &tried] {
         let want = Want { service, version, only: None, avoid, hook: false };
         let (_, node) = Batch::default().place(&mut nodes, want, || task).map_err(|reason| reason.message)?;
@@ -165,7 +162,8 @@ fn healthy_peer<'s>(store: &'s Store, of: &Service) -> Result<Peer<'s>, String> 
     let excludes =
         |constraint: &&Constraint| store.node(peer.node).is_some_and(|node| !constraint.admits(node));
     let is_primary = of.spec.failover.as_ref().is_some_and(|failover| failover.to == FailoverTo::Secondary);
-    let excluded = of.spec.template.placement.constraints.iter().find(excludes).filter(|_| is_primary);
+    let template = of.template_of(slots::next_version(store, of)).map_or(&of.spec.template, |it| &**it);
+    let excluded = template.placement.constraints.iter().find(excludes).filter(|_| is_primary);
     match why.or_else(|| excluded.map(|constraint| format!("{constraint} excludes its node"))) {
         Some(why) => Err(format!("service {}: {why}", peer.service.spec.name)),
         None => Ok(peer),

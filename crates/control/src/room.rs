@@ -19,6 +19,7 @@ use crate::{
         nodes::Nodes,
         view::{built, follow},
     },
+    slots,
     words::{node_name, slot_name},
 };
 
@@ -170,7 +171,8 @@ pub fn lacks<'s>(
 ) -> Option<(&'s Service, String)> {
     let (mut nodes, mut batch, mut ids) = (built(store), Batch::default(), (1..).map(TaskId));
     for (service, count) in replicas.iter().filter_map(|(id, count)| Some((store.service(*id)?, *count))) {
-        let want = Want { service, version: service.template, only: Some(node), avoid: &[], hook: false };
+        let version = slots::next_version(store, service);
+        let want = Want { service, version, only: Some(node), avoid: &[], hook: false };
         for _ in 0..count {
             let id = || ids.find(|id| store.task(*id).is_none()).unwrap_or_default();
             if let Err(reason) = batch.place(&mut nodes, want, id) {

@@ -295,6 +295,29 @@ pub(crate) fn version_for(
     slot: Slot,
     previous: Option<&Task>,
 ) -> TemplateVersion {
+    if keeps_its_own(pass, service, slot) { held_version(service, previous) } else { service.template }
+}
+
+/// The template with which the one replica of a service would start again now: [`version_for`], for
+/// those who choose its node outside of a plan.
+pub(crate) fn next_version(store: &Store, service: &Service) -> TemplateVersion {
+    let is_held = |rollout: &Rollout| match rollout.state {
+        RolloutState::Paused => true,
+        RolloutState::Updating => {
+            (rollout.awaited_hook().is_some() || order::awaited(store, service).is_some())
+                || order::frozen_node(store, service).is_some()
+        }
+        _ => false,
+    };
+    if !service.rollout.as_ref().is_some_and(is_held) {
+        return service.template;
+    }
+    let replicas = store.replicas_of_service(service.id);
+    held_version(service, replicas.max_by_key(|task| (task.is_active(), task.since, task.created)))
+}
+
+/// The template for a new task of a slot that its rollout does not touch.
+fn held_version(service: &Service, previous: Option<&Task>) -> TemplateVersion {
     let kept = |version: &TemplateVersion| service.templates.contains_key(version);
     let rollout = service.rollout.as_ref();
     // Not what a slot had that was empty when the rollout began, nor a canary that has gone
@@ -310,17 +333,13 @@ pub(crate) fn version_for(
     let own = previous.filter(is_own).map(|task| enforce::last_placed(service, task.template));
     // What a way back comes from is the release that is being left.
     let from = rollout.and_then(|it| if it.is_paused_rollback() { Some(it.target) } else { it.from });
-    match keeps_its_own(pass, service, slot) {
-        true => own
-            .into_iter()
-            .chain(from)
-            // `from` is forgotten with its last task if a later release had the same contents.
-            .chain(service.previous_template())
-            .chain(previous.map(|task| task.template))
-            .find(kept)
-            .unwrap_or(service.template),
-        false => service.template,
-    }
+    own.into_iter()
+        .chain(from)
+        // `from` is forgotten with its last task if a later release had the same contents.
+        .chain(service.previous_template())
+        .chain(previous.map(|task| task.template))
+        .find(kept)
+        .unwrap_or(service.template)
 }
 
 /// Whether the stored cursor stands in the middle of a rollout.
