@@ -233,13 +233,14 @@ fn follows_later(store: &Store, service: &Service) -> impl Iterator<Item = Strin
     let off = (!off.is_empty()).then(|| format!("workstations that are off: {}", off.join(", ")));
     let frozen = frozen_behind(store, service).filter(|_| service.is_rolled_out());
     let is_behind = |task: &&Task| service.is_rolled_out() && task.is_active() && !store.is_current(task);
-    let behind =
-        store.replicas_of_service(service.id).filter(is_behind).filter_map(|task| node_of(store, task));
+    let behind = || store.replicas_of_service(service.id).filter(is_behind);
+    let needed = behind().next().and_then(|_| needs::missing(store, service));
+    let behind = behind().filter_map(|task| node_of(store, task));
     let paused = behind.filter(|node| node.spec.availability == Availability::Pause);
     let paused: BTreeSet<_> =
         paused.map(|node| format!("node {}, which is paused", node.facts.hostname)).collect();
-    off.into_iter()
-        .chain(frozen.into_iter().chain(paused).map(|node| format!("the last release waits for {node}")))
+    let awaited = frozen.into_iter().chain(paused).chain(needed);
+    off.into_iter().chain(awaited.map(|what| format!("the last release waits for {what}")))
 }
 
 fn waiting_node(store: &Store, node: &Node) -> Option<Waiting> {

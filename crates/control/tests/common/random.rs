@@ -264,7 +264,13 @@ impl Run {
         let (plan, rejected) = self.world.decide();
         // Of a service's own step and the way back of its stack, the later one is decided again.
         let goes_back = plan.decisions.iter().any(|decision| matches!(decision, Decision::RollBack { .. }));
-        let is_later = |(_, why): &(usize, Rejection)| goes_back && matches!(why, Rejection::Stale { .. });
+        // The step of a run that its cron replaces in the same plan is needed no more.
+        let runs_cron = plan.decisions.iter().any(|decision| matches!(decision, Decision::RunCron { .. }));
+        let is_later = |(_, why): &(usize, Rejection)| match why {
+            Rejection::Stale { .. } => goes_back,
+            Rejection::Conflict(why) => runs_cron && why.contains("is over"),
+            _ => false,
+        };
         assert!(rejected.iter().all(is_later), "refused: {rejected:?} of {:?}", plan.decisions);
         let spins = plan.decisions.is_empty() && plan.wake_at.is_some_and(|at| at <= self.world.now);
         assert!(!spins, "it wakes at once and decides nothing");
@@ -427,9 +433,12 @@ impl Run {
     }
 }
 
-/// Data on a removed node, a port of two services, and a need without replicas.
+/// Data on a removed node, a port of two services, a need without replicas, and a volume that a way
+/// back has brought to several replicas.
 fn wants_a_person(why: &str) -> bool {
-    ["volume set-home", "has volume", "/tcp taken", "waits for service"].iter().any(|word| why.contains(word))
+    ["volume set-home", "has volume", "/tcp taken", "waits for service", "--replicas-max-per-node"]
+        .iter()
+        .any(|word| why.contains(word))
 }
 
 fn is_good(store: &Store, task: &Task) -> bool {
