@@ -10,7 +10,7 @@ use std::{
     io::{self, BufReader, Read},
     os::unix::{
         ffi::OsStrExt as _,
-        fs::{FileExt as _, PermissionsExt as _, lchown, symlink},
+        fs::{FileExt as _, MetadataExt as _, PermissionsExt as _, lchown, symlink},
         net::UnixStream,
     },
     path::{Path, PathBuf},
@@ -18,7 +18,7 @@ use std::{
 
 use anyhow::{Context as _, Result, bail, ensure};
 use rustix::{
-    fs::{AtFlags, CWD, FallocateFlags, Mode, fallocate, mkfifoat, syncfs, utimensat},
+    fs::{AtFlags, CWD, FallocateFlags, Mode, fallocate, fstatvfs, mkfifoat, syncfs, utimensat},
     io::Errno,
 };
 
@@ -31,6 +31,10 @@ const INDEX: &str = "index";
 /// Blocks that are written between two syncs, 32 MiB: gigabytes at once would keep the syncs of
 /// databases and managers on the same disk waiting.
 const SYNC_EVERY: usize = 128;
+
+/// A copy leaves a hundredth of its disk free, and at most so many bytes: what runs on this node
+/// writes to the same disk.
+const MAX_SPARE: u64 = 1 << 30;
 
 struct Receiver<'a> {
     from: &'a mut dyn Read,
@@ -53,8 +57,17 @@ pub fn pass(directory: &Path, last: bool, mut socket: &UnixStream) -> Result<()>
     own.sync_all()?;
     wire::write_message(&mut socket, &before)?;
     let mut from = BufReader::new(socket);
+    let is_first = !is(&files, Metadata::is_dir);
     make_directory(&files)?;
-    Receiver { from: &mut from, linked: Vec::new() }.directory(&files, 0)?;
+    if let Err(error) = (Receiver { from: &mut from, linked: Vec::new() }).directory(&files, 0) {
+        // A later pass keeps its copy, which may be the last one.
+        if is_first
+            && error.downcast_ref().is_some_and(|it: &io::Error| it.kind() == io::ErrorKind::StorageFull)
+        {
+            remove(&files)?;
+        }
+        return Err(error);
+    }
     let new = index.with_extension("new");
     remove(&new)?;
     fs::write(&new, wire::read_message(&mut from, MAX_INDEX)?)?;
@@ -125,7 +138,10 @@ impl Receiver<'_> {
         let mut written = 0;
         let attributes = loop {
             match Item::read(self.from)? {
-                Item::Block(offset, bytes) => file.write_all_at(&bytes, offset)?,
+                Item::Block(offset, bytes) => {
+                    has_room(&file, bytes.len() as u64)?;
+                    file.write_all_at(&bytes, offset)?;
+                }
                 Item::End(attributes) => break attributes,
                 Item::Entry(..) => bail!("the other node sends a name inside of a file"),
             }
@@ -138,6 +154,7 @@ impl Receiver<'_> {
         if attributes.allocated && attributes.size > 0 {
             // Zeros are not sent. A database reserves room with them, and InnoDB damages its files
             // when a write there finds the disk full.
+            has_room(&file, attributes.size.saturating_sub(file.metadata()?.blocks() * 512))?;
             match fallocate(&file, FallocateFlags::empty(), 0, attributes.size) {
                 Err(Errno::NOTSUP) => {}
                 reserved => reserved?,
@@ -145,6 +162,16 @@ impl Receiver<'_> {
         }
         Ok(attributes.set_on(&file)?)
     }
+}
+
+/// # Errors
+/// The disk of a file has no room for so many bytes beside what is to stay free.
+fn has_room(file: &File, bytes: u64) -> io::Result<()> {
+    let disk = fstatvfs(file)?;
+    let [all, free] = [disk.f_blocks, disk.f_bavail].map(|blocks| blocks.saturating_mul(disk.f_frsize));
+    // File systems that have no limit count none.
+    let fits = all == 0 || bytes == 0 || free >= bytes.saturating_add((all / 100).min(MAX_SPARE));
+    if fits { Ok(()) } else { Err(Errno::NOSPC.into()) }
 }
 
 fn is(path: &Path, kind: fn(&Metadata) -> bool) -> bool {

@@ -71,6 +71,8 @@ impl Stage {
         run(host(there).command("mount").args(["-t", "tmpfs", "-o", "size=4m", "tmpfs", &copy]))?;
         let refusal = self.move_to(there).err().context("it has moved to a full disk")?;
         ensure!(format!("{refusal:#}").contains("No space left"), "{refusal:#}");
+        let left = run(host(there).command("ls").args(["-A", &copy]))?;
+        ensure!(left.trim().is_empty(), "the copy that failed still fills the disk: {left}");
         run(host(there).command("umount").arg(&copy))?;
         self.move_to(there)?;
         run(host(here).command("umount").arg(&own))?;
