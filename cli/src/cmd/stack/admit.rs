@@ -87,12 +87,6 @@ pub(super) async fn ask_ahead(
         let known = present.service(&service.name).filter(|_| service.change == Change::Update);
         known.is_some_and(|known| (known.spec.mode == Mode::Global) != (service.spec.mode == Mode::Global))
     };
-    if let Some(ServicePlan { name, .. }) = changing(plan).find(changes_mode) {
-        return Err(Failure::invalid(format!(
-            "service {name}: a service stays replicated or global; give it another name, or first: orchctl service rm \
-             {name}\nno service was changed"
-        )));
-    }
     let previews = changing(plan).map(async |service| {
         let spec = Arc::new(service.spec.clone());
         let request = match present.service(&service.name).filter(|_| service.change == Change::Update) {
@@ -113,7 +107,14 @@ pub(super) async fn ask_ahead(
             let breaches: Vec<String> = breaches.iter().map(ToString::to_string).collect();
             (service, ApiError::new(ErrorCode::Denied, breaches.join("; ")).into())
         }
-        (None, None) => return Ok(()),
+        // Last, or somebody removes the service for a stack that is refused all the same.
+        (None, None) => match changing(plan).find(changes_mode) {
+            Some(ServicePlan { name, .. }) => {
+                let advice = format!("give it another name, or first: orchctl service rm {name}");
+                (name, Failure::invalid(format!("a service stays replicated or global; {advice}")))
+            }
+            None => return Ok(()),
+        },
     };
     let message = format!("service {name}: {failure}\nno service was changed");
     Err(Failure { message, problems: Vec::new(), ..failure })
