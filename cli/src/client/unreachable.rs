@@ -117,6 +117,12 @@ impl Attempts {
         for (address, reason) in &self.reasons {
             message.push_str(&format!("\n  {address}: {reason}"));
         }
+        if self.reasons.values().any(|reason| reason.ends_with("(wrong CA)")) {
+            message.push_str(
+                "\nIf the cluster's authority was replaced, ask an admin for another certificate or deploy token, or log \
+                 in with its new certificate.",
+            );
+        }
         Failure::new(code, message)
     }
 }

@@ -91,7 +91,9 @@ impl Manager {
         let former = self.store.cluster()?.authority.rotation()?;
         let (managers, nodes) = (self.store.members_behind().count(), self.store.nodes_behind().count());
         let why = format!(
-            "what the former one issued counts still (managers to go: {managers}, nodes: {nodes}) until orchctl authority finish; orchctl authority show"
+            "what the former one issued counts still (managers to go: {managers}, nodes: {nodes}) until orchctl \
+             authority finish, which also ends the certificates of people and the deploy tokens of before; orchctl \
+             authority show"
         );
         Some(Waiting { what: "authority".into(), why, since: former.replaced })
     }

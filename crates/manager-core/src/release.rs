@@ -61,7 +61,8 @@ impl Manager {
         if !note.at_next_window && note.despite_freeze.is_none() {
             let tasks = self.store.tasks_of_service(id).filter(|task| task.is_active());
             let nodes = tasks.filter_map(|task| task.node);
-            self.not_frozen(nodes, "--at-next-window brings it then; --despite-freeze REASON now")?;
+            let hint = "--at-next-window brings it then; whoever operates the cluster may say --despite-freeze REASON";
+            self.not_frozen(nodes, hint)?;
         }
         if again {
             self.same_versions("a deployment of a tag that means something else by now")?;

@@ -228,12 +228,14 @@ impl Manager {
         if self.node.role() == Role::Leader {
             let silent = self.member_rows().into_iter().filter(|row| !row.reachable);
             list.extend(silent.map(|row| {
-                let Member { id, name, address, .. } = row.member;
-                let why = format!(
-                    "it cannot be reached at {address}. If it is gone for good: orchctl manager rm {id}"
-                );
+                let Member { id, name, address, joined, .. } = row.member;
                 let since = self.time_before(self.silent_for(id));
-                Waiting { what: format!("manager {name}"), why, since }
+                let is_new = since < joined;
+                let start = if is_new { " It has joined, and may not be started yet." } else { "" };
+                let why = format!(
+                    "it cannot be reached at {address}.{start} If it is gone for good: orchctl manager rm {id}"
+                );
+                Waiting { what: format!("manager {name}"), why, since: since.max(joined) }
             }));
         }
         list.extend(self.disks_waiting());

@@ -47,6 +47,9 @@ fn a_manager_waits_and_joins_when_it_is_approved_under_the_fingerprint_that_both
     let joined = world.insist(identity, request).expect("admitted");
     assert!(matches!(joined, Response::Joined { member: Some(_), .. }), "{joined:?}");
     assert!(waiting(&mut world).is_empty());
+    let Ok(Response::Status(status)) = world.insist(admin(), Request::GetStatus) else { panic!("no status") };
+    let told = status.waiting.iter().find(|waiting| waiting.what == "manager m2").expect("it is not heard");
+    assert!(told.why.contains("may not be started yet"), "{told:?}");
 }
 
 #[test]

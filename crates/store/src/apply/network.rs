@@ -51,7 +51,7 @@ impl Writer<'_> {
             } else {
                 format!(
                     "service \"{user}\" has left network \"{name}\", but a rollback or tasks that are still \
-                     listed need it; that ends after up to five further updates, such as: orchctl service update --force {user}"
+                     listed need it; that ends as further releases come, or with: orchctl deploy settle {user}"
                 )
             }));
         }

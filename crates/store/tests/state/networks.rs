@@ -66,7 +66,7 @@ fn a_network_goes_only_when_no_service_is_in_it_or_would_be_after_a_rollback() {
         note: Default::default(),
     });
     let refusal = world.refused(Command::RemoveNetwork { id: NetworkId(1) }).to_string();
-    assert!(refusal.contains("rollback"), "{refusal}");
+    assert!(refusal.contains("rollback") && refusal.ends_with("deploy settle web"), "{refusal}");
     world.done(Command::RemoveService { id: ServiceId(1) });
     world.done(Command::RemoveNetwork { id: NetworkId(1) });
     world.store.check().unwrap();
