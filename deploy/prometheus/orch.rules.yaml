@@ -58,7 +58,7 @@ groups:
           summary: Only {{ $value }} replicas of service {{ $labels.service }} are healthy.
           runbook: docs/monitoring.md#orchservicedegraded
       - alert: OrchCrashLoop
-        expr: (max by (service, slot) (increase(orch_task_restarts_total[15m])) >= 5 or max by (service, slot) (avg_over_time(orch_task_crash_loop[5m])) > 0.5) and on (service, slot) orch_task_crash_loop
+        expr: (max by (service, slot) (increase(orch_task_restarts_total[15m])) >= 5 or max by (service, slot) (avg_over_time(orch_task_crash_loop[5m])) > 0.5) and on (service, slot) (orch_task_restarts_total > 0 or orch_task_crash_loop > 0)
         labels: { severity: warning }
         annotations:
           summary: Replica {{ $labels.service }}.{{ $labels.slot }} ends again and again.
@@ -107,18 +107,19 @@ groups:
   - name: orch-nodes
     rules:
       - alert: OrchRequestsFail
-        expr: sum by (service) (rate(orch_requests_total{code=~"5.+"}[5m])) / sum by (service) (rate(orch_requests_total[5m])) > 0.05
+        expr: sum by (service) (rate(orch_requests_total{code=~"5.+"}[5m])) / sum by (service) (rate(orch_requests_total[5m])) > 0.05 unless on (service) orch_service_replicas_wanted == 0
         for: 5m
         labels: { severity: warning }
         annotations:
           summary: Of 100 requests to service {{ $labels.service }} more than 5 end with a server error.
           runbook: docs/monitoring.md#orchrequestsfail
       - alert: OrchSlowAnswers
-        expr: histogram_quantile(0.9, sum by (service, le) (rate(orch_request_duration_seconds_bucket[10m]))) > 5
+        # Between two bounds of the histogram, such as 2.5 and 10, a quantile is only a guess.
+        expr: histogram_quantile(0.9, sum by (service, le) (rate(orch_request_duration_seconds_bucket[10m]))) > 2.5
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: One of ten answers of service {{ $labels.service }} takes more than 5 seconds to begin.
+          summary: One of ten answers of service {{ $labels.service }} takes more than 2.5 seconds to begin.
           runbook: docs/monitoring.md#orchslowanswers
       - alert: OrchMemoryNearLimit
         expr: max by (service, slot) (orch_task_memory_bytes / orch_task_memory_limit_bytes) > 0.95

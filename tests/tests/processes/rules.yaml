@@ -19,6 +19,23 @@ tests:
       - { series: 'orch_task_crash_loop{service="web",slot="1"}', values: 1+0x5 stale }
     promql_expr_test:
       - { expr: 'ALERTS{alertname="OrchCrashLoop"}', eval_time: 8m }
+  - name: nor does one whose release has mended it
+    interval: 1m
+    input_series:
+      - { series: 'orch_task_restarts_total{service="web",slot="1"}', values: 0+2x5 0+0x20 }
+      - { series: 'orch_task_crash_loop{service="web",slot="1"}', values: 1+0x5 0+0x20 }
+    promql_expr_test:
+      - { expr: 'ALERTS{alertname="OrchCrashLoop"}', eval_time: 8m }
+  - name: requests to a service that was scaled to 0 are no fault
+    interval: 1m
+    input_series:
+      - { series: 'orch_requests_total{service="off",code="503"}', values: 0+60x20 }
+      - { series: 'orch_requests_total{service="web",code="503"}', values: 0+60x20 }
+      - { series: 'orch_service_replicas_wanted{service="off"}', values: 0+0x20 }
+    promql_expr_test:
+      - expr: count by (service) (ALERTS{alertname="OrchRequestsFail",alertstate="firing"})
+        eval_time: 15m
+        exp_samples: [{ labels: '{service="web"}', value: 1 }]
   - name: one kill for memory is told, and not for ever
     interval: 1m
     input_series:
