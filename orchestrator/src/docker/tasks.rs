@@ -242,6 +242,10 @@ fn row(service: &Service, task: &Task, known: &Known, created: ClusterTime) -> V
         },
         "NetworksAttachments": observed.addresses.iter().filter_map(attached).collect::<Vec<_>>(),
     });
+    // Another task may have them by now, and Prometheus would take it for this one.
+    if observed.state.is_terminal() {
+        (shown["NetworksAttachments"], shown["Status"]["PortStatus"]) = (json!([]), json!({}));
+    }
     if service.job.is_some() {
         shown["JobIteration"] = json!({ "Index": 0 });
         if task.desired == DesiredState::Running {
