@@ -10,7 +10,6 @@ use model::{
     cluster::ObjectKind,
     freeze::FreezeView,
     id::NodeId,
-    identity::Identity,
     node::{NodeClass, NodeState, unfit_certificate},
     overview::{Level, Manager, Overview, Place, Problem, Released, Replica, Row},
     request::{
@@ -64,16 +63,11 @@ pub async fn with_releases(caller: &Caller) -> Result<Overview, ApiError> {
     Ok(Overview { releases: releases(caller, &seen).await, ..seen.overview() })
 }
 
-/// The leader alone knows which managers and disks do not answer. Those who are not known do not
-/// trouble it.
-pub fn is_known(caller: &Caller) -> bool {
-    !matches!(caller.identity(), Identity::Manager(_))
-}
-
 impl Seen {
     async fn ask(caller: &Caller) -> Result<Self, ApiError> {
         let (status, rows, tasks, nodes, freezes, me) = tokio::try_join!(
-            caller.see(Question::GetStatus, is_known(caller)),
+            // The leader alone knows which managers, disks and requests fail.
+            caller.see(Question::GetStatus, true),
             caller.see(Question::ListServices, false),
             caller.see(Question::ListTasks(TaskFilter::default()), false),
             caller.see(Question::ListNodes, false),

@@ -182,7 +182,11 @@ impl Overview {
         let problem = self.problems.iter().find(|problem| problem.kind == kind && problem.name == name);
         // For the whole it is one of many; who asks for it by name misses all of it.
         let (state, message) = match problem {
-            _ if self.cut_off && kind != "manager" => (State::Unknown, self.summary.clone()),
+            _ if self.cut_off && kind == "manager" && is_away => (
+                State::Critical,
+                format!("{name}: not heard by the manager that answers, which knows no leader"),
+            ),
+            _ if self.cut_off => (State::Unknown, self.summary.clone()),
             _ if is_away => {
                 (State::Critical, problem.map_or_else(|| format!("{name}: {said}"), Problem::text))
             }
@@ -274,6 +278,7 @@ mod tests {
         assert_eq!(state("manager", "m2"), Ok(State::Critical));
         assert_eq!([state("service", "wbe"), state("nodes", "n1")], [Err(Code::INVALID); 2]);
         assert_eq!(overview(&problems, true).one("service", "db").map(|it| it.state), Ok(State::Unknown));
+        assert_eq!(overview(&problems, true).one("manager", "m1").map(|it| it.state), Ok(State::Unknown));
     }
 
     #[test]

@@ -39,10 +39,16 @@ fn text(status: &ClusterStatus, now: ClusterTime) -> String {
     let voters = status.members.iter().filter(|member| member.voter).count();
     let reachable = status.members.iter().filter(|member| member.voter && member.reachable).count();
     let needed = voters / 2 + 1;
+    let quorum = match status.leader {
+        Some(leader) if leader != status.answered_by => {
+            "only the leader knows who is reachable, and all that waits: ask without --stale".into()
+        }
+        _ => quorum(reachable, voters, needed),
+    };
     let mut lines = vec![
         format!("cluster   {}", status.cluster),
         format!("leader    {}", leader(status)),
-        format!("quorum    {}", quorum(reachable, voters, needed)),
+        format!("quorum    {quorum}"),
         format!(
             "state     index {}, term {}, told by manager {}",
             status.applied, status.term, status.answered_by

@@ -237,7 +237,7 @@ impl Manager {
             None => ApiError::new(
                 ErrorCode::Unavailable,
                 "no manager leads at the moment: an election is under way, or a majority of the managers is not reachable. \
-                 Reads are answered all the same with --stale",
+                 orchctl reads all the same with --stale",
             ),
         }
     }

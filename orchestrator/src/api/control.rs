@@ -173,9 +173,12 @@ impl Control {
     pub async fn look(&self, who: &Asker, request: &ApiRequest) -> Result<Reply, ApiError> {
         // Only the leader knows what a token is worth.
         if who.token.is_none() && self.context.shared.standing.borrow().leader.is_some() {
-            let reply = self.answer(who, request, Consistency::Stale).await?;
-            if reply.index >= self.context.acknowledged.load(Ordering::Relaxed) {
-                return Ok(reply);
+            let acknowledged = self.context.acknowledged.load(Ordering::Relaxed);
+            match self.answer(who, request, Consistency::Stale).await {
+                Ok(reply) if reply.index < acknowledged => {}
+                // It has no index, and may be of what this manager has just had made.
+                Err(error) if error.code == ErrorCode::NotFound => {}
+                answer => return answer,
             }
         }
         self.answer(who, request, Consistency::Linearizable).await
@@ -771,7 +774,7 @@ impl WithoutReferral for ApiError {
         if self.code != ErrorCode::NotLeader {
             return self;
         }
-        let message = "no manager leads right now (no quorum, or an election is under way): retry, or read with --stale";
+        let message = "no manager leads right now (no quorum, or an election is under way): retry, or read with orchctl --stale";
         Self::new(ErrorCode::Unavailable, message)
     }
 }

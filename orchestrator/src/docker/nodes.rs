@@ -33,7 +33,7 @@ pub struct Machine {
 /// `GET /nodes`
 pub async fn list(caller: Caller, params: Params) -> Answered {
     let filters = params.filters(&FILTERS)?;
-    let (machines, _) = all(&caller).await?;
+    let machines = as_the_leader_sees(&caller).await?;
     Ok(Json(machines.iter().filter(|machine| machine.is_asked_for(&filters)).map(Machine::shown).collect()))
 }
 
@@ -52,6 +52,8 @@ pub async fn update(
     let given = declaration(&caller, body).await?;
     let machine = find(&caller, &id).await?;
     let Some(node) = &machine.node else { return Err(machine.runs_no_containers()) };
+    // Against what a manager knew before it was cut off, a change might seem to be none.
+    let NodeView { node, .. } = &caller.ask(Request::GetNode(node.id.to_string())).await?.try_into()?;
     if params.number("version")? != Some(node.generation.0) {
         let message = "rpc error: code = Unknown desc = update out of sequence";
         return Err(Refusal::new(::http::StatusCode::INTERNAL_SERVER_ERROR, message));
@@ -120,6 +122,19 @@ pub async fn all(caller: &Caller) -> Result<(Vec<Machine>, ClusterStatus), Refus
     Ok((machines, status))
 }
 
+/// All machines, with the leader's word on which managers answer: the others do not hear each other.
+async fn as_the_leader_sees(caller: &Caller) -> Result<Vec<Machine>, Refusal> {
+    let (mut machines, own) = all(caller).await?;
+    if own.members.iter().any(|manager| !manager.reachable) {
+        let status: ClusterStatus = caller.see(Request::GetStatus, true).await?.response.try_into()?;
+        for manager in machines.iter_mut().filter_map(|machine| machine.manager.as_mut()) {
+            manager.reachable =
+                status.members.iter().any(|it| it.member.id == manager.member.id && it.reachable);
+        }
+    }
+    Ok(machines)
+}
+
 fn is_on(manager: &MemberStatus, node: &Node) -> bool {
     let host = host_of(&manager.member.address);
     manager.member.name == node.facts.hostname
@@ -129,7 +144,7 @@ fn is_on(manager: &MemberStatus, node: &Node) -> bool {
 
 /// By whole id, name, or beginning of the id.
 async fn find(caller: &Caller, reference: &str) -> Result<Machine, Refusal> {
-    let (mut machines, _) = all(caller).await?;
+    let mut machines = as_the_leader_sees(caller).await?;
     let exact = machines.iter().position(|machine| machine.id() == reference || machine.name() == reference);
     let begin = || {
         let mut begin =

@@ -218,6 +218,10 @@ impl Caller {
     /// # Errors
     /// The cluster's refusal.
     pub async fn look(&self, question: Question) -> Result<Answer, ApiError> {
+        // The others do not hear from each other.
+        if matches!(question, Question::ListMembers) {
+            return self.ask(question).await;
+        }
         Ok(self.control.look(&self.who, &question).await?.response)
     }
 

@@ -89,13 +89,13 @@ pub fn router(control: Arc<Control>) -> Router {
 
 /// `GET /v1/status`
 async fn status(caller: Caller, _: Params<Nothing>) -> Answered {
-    let status: ClusterStatus = caller.look(Question::GetStatus).await?.try_into()?;
+    let status: ClusterStatus = caller.ask(Question::GetStatus).await?.try_into()?;
     json(status)
 }
 
 /// `GET /v1/overview`
 async fn overview(Viewer(caller): Viewer, _: Params<Nothing>) -> Answered {
-    let question = caller.with_rights(&format!("overview {}", overview::is_known(&caller))).await?;
+    let question = caller.with_rights("overview").await?;
     let made = async {
         let overview = overview::with_releases(&caller).await?;
         serde_json::to_vec(&overview).map(Bytes::from).map_err(|_| Refusal::from(unexpected()))

@@ -134,7 +134,7 @@ pub async fn why(caller: Caller, Path((kind, name)): Path<(String, String)>, _: 
     if !matches!(&*kind, "services" | "nodes" | "tasks") {
         return Err(missing(&kind, "explanations"));
     }
-    let sentences: Vec<String> = caller.look(Question::Explain(name.clone())).await?.try_into()?;
+    let sentences: Vec<String> = caller.ask(Question::Explain(name.clone())).await?.try_into()?;
     if sentences.is_empty() {
         return Err(missing(&kind, &name));
     }

@@ -50,6 +50,15 @@ fn every_manager_takes_what_docker_asks_and_knows_it_at_once() {
         &["service", "ps", "--format", "{{.Name}} {{.Image}} {{.DesiredState}}", "Shop_web"],
     );
     assert!(told.contains(&format!("Shop_web.1 {MIMIC_2} Running")), "{told}");
+    let ended =
+        site.docker(follower, &["service", "ps", "-q", "--filter", "desired-state=shutdown", "Shop_web"]);
+    let addresses = ["inspect", "--type", "task", "--format", "{{len .NetworksAttachments}}"];
+    let addresses = Vec::from_iter(addresses.into_iter().chain(ended.lines()));
+    let are_free = || site.docker(follower, &addresses).lines().all(|count| count == "0").then_some(());
+    site.cluster.ask("tasks that have ended to have no address", PATIENCE, are_free).expect("none has");
+    let managers = || site.docker(follower, &["node", "ls", "--format", "{{.ManagerStatus}}"]);
+    let are_heard = || (managers().matches("Reachable").count() == 2).then_some(());
+    site.cluster.ask("both followers to be reachable", PATIENCE, are_heard).expect("as the leader says");
     let names = site.docker(follower, &["node", "ls", "--format", "{{.Hostname}}"]);
     let node_ps = ["node", "ps", "--format", "{{.Image}}"];
     let images = site.docker(follower, &node_ps.into_iter().chain(names.lines()).collect::<Vec<_>>());

@@ -570,3 +570,25 @@ fn a_manager_is_verified_under_its_aliases_also_after_a_renewal() {
     cluster.ctl().ok(&["context", "docker", "--dir", &dir]).expect("the new authority");
     assert!(is_verified("orch.example"));
 }
+
+#[test]
+fn followers_find_what_they_have_just_made_and_tell_what_the_leader_knows() {
+    let cluster = Cluster::start(Plan::loopback(3)).expect("managers");
+    let certificates = cluster.dir().join("docker");
+    let dir = certificates.display().to_string();
+    cluster.ctl().ok(&["context", "docker", "--dir", &dir]).expect("an admin's certificate");
+    let (admin, runtime) = (client(&certificates, true), Runtime::new().expect("a runtime"));
+    let follower = (cluster.leader().expect("a leader") + 1) % 3;
+    let url = |path: &str| format!("https://{}{path}", cluster.address(follower));
+    let get = |path: &str| runtime.block_on(admin.get(url(path)).send()).expect("an answer");
+    for number in 0..60 {
+        let body = json!({ "Name": format!("n{number}"), "Driver": "overlay" }).to_string();
+        let made = runtime.block_on(admin.post(url("/v1.44/networks/create")).body(body).send());
+        assert_eq!(made.expect("an answer").status(), 201);
+        assert_eq!(get(&format!("/v1.44/networks/n{number}")).status(), 200);
+    }
+    cluster.manager((follower + 1) % 3).kill().expect("killed");
+    let text = |path| runtime.block_on(get(path).text()).expect("a body");
+    let is_missed = || text("/v1/status").contains("it cannot be reached").then_some(());
+    cluster.ask("the other follower to be missed", PATIENCE, is_missed).expect("as the leader says");
+}
