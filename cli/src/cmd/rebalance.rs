@@ -16,9 +16,13 @@ use crate::{
 /// Why it did not do what it was asked.
 pub async fn run(session: &Session, rebalance: Rebalance) -> Result<Code, Failure> {
     let client = session.client()?;
-    let Preview { mut moved, .. } = client.ask(Request::Preview(Box::new(Request::Rebalance))).await?;
-    if !rebalance.preview && !moved.is_empty() {
-        let (_, index) = client.change(Request::Rebalance).await?;
+    let (Preview { mut moved, .. }, mut index) =
+        client.ask_at(Request::Preview(Box::new(Request::Rebalance))).await?;
+    if !rebalance.preview {
+        // With nothing to begin, the moves of an earlier one may still be under way.
+        if !moved.is_empty() {
+            index = client.change(Request::Rebalance).await?.1;
+        }
         if !rebalance.wait.detach {
             let mut progress = Progress::new(rebalance.wait.quiet || session.global.json);
             let waited = wait::moved(&client, index, &mut progress);

@@ -56,7 +56,12 @@ impl Expected {
         (old.spec.template != spec.template).then_some(TemplateVersion(old.template.0 + 1))
     }
 
-    /// Of a declaration that a service has already. A rollout of it that is paused has still not
+    /// Of a declaration that has made this release, or none.
+    pub fn declared(before: Option<Rollout>, made: Option<TemplateVersion>) -> Self {
+        if made.is_none() { Self::again(before) } else { Self { before, made, ..Self::default() } }
+    }
+
+    /// Of a template that a service has already. A rollout of it that is paused has still not
     /// arrived.
     pub fn again(before: Option<Rollout>) -> Self {
         // What is declared during a way back is where that leads.
@@ -208,7 +213,7 @@ fn job_task(view: &ServiceView, slot: Slot) -> Option<&Task> {
 
 /// Ends what is said of a release that is paused.
 pub fn how_to_end_pause(service: &str) -> String {
-    format!("\nmend it, or: orchctl service rollback {service}")
+    format!("\nmend it and: orchctl deploy resume {service}; or: orchctl service rollback {service}")
 }
 
 fn verdict(
@@ -228,12 +233,8 @@ fn verdict(
     match ours.map(|rollout| (rollout.state, rollout)) {
         Some((RolloutState::Paused, rollout)) => {
             let (name, why) = (&view.service.spec.name, failure(view, rollout, nodes));
-            return Verdict::Paused(match rollout.is_paused_rollback() {
-                true => format!(
-                    "{why}\nmend it and: orchctl deploy resume {name}; or: orchctl service rollback {name} --to NUMBER"
-                ),
-                false => why + &how_to_end_pause(name),
-            });
+            let to = if rollout.is_paused_rollback() { " --to NUMBER" } else { "" };
+            return Verdict::Paused(why + &how_to_end_pause(name) + to);
         }
         Some((RolloutState::RolledBack, rollout)) if !expected.rollback => {
             return Verdict::RolledBack(failure(view, rollout, nodes));

@@ -49,11 +49,7 @@ pub async fn update(session: &Session, update: &Update) -> Result<Code, Failure>
     let spec = Arc::new(spec);
     let (before, index) = send(&client, &seen, &spec, has_count).await?;
     seen.service.spreads_paused_image(&spec).iter().for_each(output::warn);
-    let made = Expected::release_of(&seen.service, &spec);
-    let expected = match spec == seen.service.spec {
-        true => Expected::again(before),
-        false => Expected { before, made, ..Expected::default() },
-    };
+    let expected = Expected::declared(before, Expected::release_of(&seen.service, &spec));
     let target = Target { id: seen.service.id, name: seen.service.spec.name.clone(), expected };
     scale::finish(session, &client, vec![target], index, &update.wait).await
 }

@@ -195,9 +195,7 @@ pub(super) async fn run(
                 }
             };
             index = index.max(at);
-            // Rollouts that went on before say nothing about this deployment.
-            let before = known.and_then(|known| known.rollout.clone());
-            let expected = Expected { before, made, ..Expected::default() };
+            let expected = Expected::declared(known.and_then(|known| known.rollout.clone()), made);
             targets.push(Target { id, name: service.name.clone(), expected });
             changed.push((id, Undo::of(service, known, made)));
         }

@@ -35,8 +35,8 @@ pub(super) enum Undo {
     Remove,
     /// To this declaration, from the release that was made.
     RollBack(Option<Arc<ServiceSpec>>, Option<TemplateVersion>),
-    /// It made no release, so a rollback would go to an earlier one.
-    Declare(Arc<ServiceSpec>),
+    /// It made no release, so a rollback would go to an earlier one; with the release that it had.
+    Declare(Arc<ServiceSpec>, TemplateVersion),
     /// It took the place of this one, without which those that need it could start no replica.
     Restore(Arc<ServiceSpec>),
     /// The job before it had failed, and is not worth another run.
@@ -59,7 +59,9 @@ impl Undo {
                 }
                 Self::Restore(spec)
             }
-            Some(known) if known.spec.template == service.spec.template => Self::Declare(known.spec.clone()),
+            Some(known) if known.spec.template == service.spec.template => {
+                Self::Declare(known.spec.clone(), known.template)
+            }
             Some(known) => Self::RollBack(Some(known.spec.clone()), made),
         }
     }
@@ -109,16 +111,20 @@ pub(super) async fn go_back(
         }
         return failure;
     }
-    let (back, is_whole) = take_back(client, changed).await;
-    output::note(format!(
-        "stack {} goes back {}",
-        stack.name,
-        if is_whole { "as a whole" } else { "in part" }
-    ));
+    // A deployment that is repeated has only followed the one before.
+    if changed.is_empty() {
+        return failure;
+    }
+    let (back, mut is_whole) = take_back(client, changed).await;
     // Whoever followed that advice now would return to the release that has failed.
     for Target { name, .. } in &back.targets {
-        failure.message = failure.message.replace(&how_to_end_pause(name), "");
+        if !failure.message.contains(&(how_to_end_pause(name) + " --to")) {
+            failure.message = failure.message.replace(&how_to_end_pause(name), "");
+        }
     }
+    is_whole &= !stack.services.iter().any(|it| failure.message.contains(&how_to_end_pause(&it.name)));
+    let extent = if is_whole { "as a whole" } else { "in part" };
+    output::note(format!("stack {} goes back {extent}", stack.name));
     // Those go back too, and would seem to be left halfway.
     if let Some(at) = failure.message.find(wait::UNFINISHED).filter(|_| is_whole) {
         failure.message.truncate(at.saturating_sub(1));
@@ -133,7 +139,7 @@ pub(super) async fn take_back(client: &Client, changed: &[(ServiceId, Undo)]) ->
     let (mut back, mut is_whole) = (Return::default(), true);
     let needs_ports = changed.iter().any(|(_, undo)| match undo {
         Undo::Restore(_) => true,
-        Undo::Declare(before) => !before.ports.is_empty(),
+        Undo::Declare(before, _) => !before.ports.is_empty(),
         // It does not wait, and gets its ports afterwards.
         Undo::RollBack(..) | Undo::Remove | Undo::Keep => false,
     });
@@ -154,7 +160,9 @@ pub(super) async fn take_back(client: &Client, changed: &[(ServiceId, Undo)]) ->
                 back.targets.push(target);
                 back.index = back.index.max(at);
             }),
-            Undo::Declare(spec) => declare(client, *id, spec).await.map(drop),
+            Undo::Declare(spec, release) => {
+                declare_again(client, *id, spec, *release).await.map(|target| back.targets.extend(target))
+            }
             Undo::Keep => Ok(()),
             Undo::Restore(spec) => restore(client, spec).await.map(|restored| {
                 let Some((target, is_as_before)) = restored else { return };
@@ -177,6 +185,36 @@ pub(super) async fn take_back(client: &Client, changed: &[(ServiceId, Undo)]) ->
         }
     }
     (back, is_whole)
+}
+
+/// Brings back the declaration that a service had with a release, unless it has left that release:
+/// the declaration would bring it again. Returns the service if it is on a way back.
+async fn declare_again(
+    client: &Client,
+    id: ServiceId,
+    spec: &Arc<ServiceSpec>,
+    release: TemplateVersion,
+) -> Result<Option<Target>, Failure> {
+    let service = wait::view(client, id.to_string()).await?.0.service;
+    if service.template == release {
+        return declare(client, id, spec).await.map(|_| None);
+    }
+    returning(&service).map(Some).ok_or_else(|| is_overtaken(&service.spec.name))
+}
+
+/// A service to wait for, if it goes back already, or has.
+fn returning(service: &Service) -> Option<Target> {
+    let state = service.rollout.as_ref()?.state;
+    let expected = Expected { rollback: true, ..Expected::default() };
+    matches!(state, RolloutState::RolledBack | RolloutState::RollingBack).then(|| Target {
+        id: service.id,
+        name: service.spec.name.clone(),
+        expected,
+    })
+}
+
+fn is_overtaken(service: &str) -> Failure {
+    Failure::error(format!("somebody has made another release meanwhile: orchctl service history {service}"))
 }
 
 /// Publishes the ports of `before` again if a service went back to it without them, since another
@@ -247,21 +285,14 @@ async fn roll_back(
 ) -> Result<(Target, u64, Option<u64>), Failure> {
     let (view, at) = wait::view(client, id.to_string()).await?;
     let service = view.service;
-    let goes_back = service
-        .rollout
-        .as_ref()
-        .is_some_and(|rollout| matches!(rollout.state, RolloutState::RolledBack | RolloutState::RollingBack));
-    if goes_back {
-        let expected = Expected { rollback: true, ..Expected::default() };
-        return Ok((Target { id, name: service.spec.name.clone(), expected }, at, stamp(&service.spec)));
+    if let Some(target) = returning(&service) {
+        return Ok((target, at, stamp(&service.spec)));
     }
     let name = &service.spec.name;
     // The way back from a later release may lead to the very one that is to be undone.
     let left_to = service.previous_template();
     if made.is_some_and(|made| made != service.template && left_to.is_none_or(|left_to| left_to >= made)) {
-        return Err(Failure::error(format!(
-            "somebody has made another release meanwhile: orchctl service history {name}"
-        )));
+        return Err(is_overtaken(name));
     }
     if service.is_held_by_migration() {
         return Err(Failure::error(format!(
