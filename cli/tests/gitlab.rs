@@ -32,7 +32,7 @@ fn scripts() -> Vec<(String, String)> {
 /// The commands of a script that begin with `orchctl`, each as its words with every variable filled in.
 fn orchctl(script: &str) -> Vec<Vec<String>> {
     let script = script.replace("${ORCH_RELEASE:+", "").replace("\"}", "\"").replace("then ", "");
-    let commands = script.split(['\n', ';']);
+    let commands = script.split(['\n', ';', '|']);
     let ours = commands.map(str::trim).filter(|command| command.starts_with("orchctl "));
     ours.map(|command| command.split_whitespace().map(filled).collect()).collect()
 }
@@ -44,6 +44,7 @@ fn filled(word: &str) -> String {
         ("$ORCH_SERVICE", "ispyb"),
         ("$ORCH_STACK", "ispyb"),
         ("$ORCH_COMPOSE", "--compose-file=compose.yaml"),
+        ("$ORCH_REVIEW_TIMEOUT", "10m"),
         ("$ORCH_REVIEW", "ispyb-branch"),
         ("$ORCH_IMAGE", digest.as_str()),
         ("$ORCH_PORT", "8080"),

@@ -56,7 +56,7 @@ orch:deploy:
   environment:
     name: production
     url: $ORCH_URL
-  # One pipeline after the other; the cluster refuses the second one in any case.
+  # One pipeline after the other; in the cluster the second one waits for the first in any case.
   resource_group: orch-$ORCH_SERVICE
   script:
     - orchctl deploy "$ORCH_SERVICE" --image "$ORCH_IMAGE" --job "$CI_JOB_URL" --wait --wait-busy "$ORCH_WAIT_BUSY" --timeout "$ORCH_TIMEOUT"

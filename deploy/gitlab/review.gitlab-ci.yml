@@ -8,6 +8,8 @@
 variables:
   # Where the application listens in its container.
   ORCH_PORT: "8080"
+  # A first image that crashes is waited for so long, and the request's next push behind it.
+  ORCH_REVIEW_TIMEOUT: 10m
 
 # A merge request's pipeline has an image too, and its branch no second one.
 orch:build:
@@ -45,7 +47,8 @@ orch:review:
       if exists; then
         orchctl deploy "$ORCH_REVIEW" --image "$ORCH_IMAGE" --job "$CI_JOB_URL" --wait --wait-busy "$ORCH_WAIT_BUSY" --timeout "$ORCH_TIMEOUT"
       else
-        orchctl service create --name "$ORCH_REVIEW" --label review="$CI_COMMIT_REF_SLUG" --publish "$ORCH_PORT" --replicas 1 --timeout "$ORCH_TIMEOUT" "$ORCH_IMAGE"
+        orchctl service create --name "$ORCH_REVIEW" --label review="$CI_COMMIT_REF_SLUG" --publish "$ORCH_PORT" --replicas 1 --timeout "$ORCH_REVIEW_TIMEOUT" "$ORCH_IMAGE" ||
+          { code=$?; orchctl logs --tail 50 "$ORCH_REVIEW" || true; exit $code; }
       fi
     - orchctl service ps "$ORCH_REVIEW"
   rules:

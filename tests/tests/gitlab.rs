@@ -168,8 +168,8 @@ fn production_is_changed_from_the_protected_default_branch_only_and_taken_back_w
     );
 }
 
-/// Runs a job of a merge request with an `orchctl` that lists `services` and whose `deploy` ends
-/// with `code`; the job's exit code, and the changes that it asked for.
+/// Runs a job of a merge request with an `orchctl` that lists `services` and whose `deploy` and
+/// `create` end with `code`; the job's exit code, and the changes that it asked for.
 fn review(name: &str, services: &str, code: i32) -> (Option<i32>, String) {
     let job = job(&include(&["orch.gitlab-ci.yml", "review.gitlab-ci.yml"]), name);
     let orchctl = format!(
@@ -179,6 +179,7 @@ fn review(name: &str, services: &str, code: i32) -> (Option<i32>, String) {
                 "service ls") printf '%s\n' {services} ;;
                 "service ps") ;;
                 deploy*) echo deploy; return {code} ;;
+                "service create") echo create; return {code} ;;
                 *) echo "$2" ;;
             esac
         }}"#
@@ -194,6 +195,7 @@ fn review(name: &str, services: &str, code: i32) -> (Option<i32>, String) {
 #[test]
 fn a_review_is_made_once_keeps_the_exit_code_of_its_deployment_and_may_be_stopped_twice() {
     assert_eq!(review("orch:review", "web web-mr-30", 0), (Some(0), "create".into()));
+    assert_eq!(review("orch:review", "web", 7), (Some(7), "create\n--tail".into()), "with its last lines");
     for code in [0, 1, 3] {
         assert_eq!(review("orch:review", "web web-mr-3", code), (Some(code), "deploy".into()));
     }

@@ -103,6 +103,8 @@ pub struct ComposeFiles {
     #[arg(long, value_name = "FILE")]
     pub env_file: Vec<PathBuf>,
     /// The stack's name; without it the one in the files, or their directory's
+    // An empty one is a variable that was not set, and `--prune` would reach another stack.
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub stack: Option<String>,
 }
 

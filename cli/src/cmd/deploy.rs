@@ -6,16 +6,18 @@
 
 use std::{
     collections::BTreeSet,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use model::{
     id::NodeId,
+    identity::Identity,
     registry::ImageName,
     request::{ErrorCode, Request, ServiceView},
     service::{
-        ImagePin, Mode, Promotion, ReleaseNote, ReleaseResult, Rollout, RolloutState, RolloutStep, Service,
-        TemplateVersion,
+        ImagePin, Mode, Promotion, Release, ReleaseNote, ReleaseResult, Rollout, RolloutState, RolloutStep,
+        Service, TemplateVersion,
     },
     task::Task,
 };
@@ -127,6 +129,7 @@ async fn release(session: &Session, args: &DeployRelease) -> Result<Code, Failur
             Some(until) if until > Instant::now() => {
                 output::note(format!("{refused}; waiting for its end"));
                 free(&client, &again.service, index, until).await?;
+                is_not_taken_back(&client, &again.service).await?;
             }
             _ if attempt >= ATTEMPTS => return Err(refused),
             _ if busy => return Err(refused),
@@ -175,7 +178,7 @@ async fn stay(
             let before = service.rollout.clone().filter(|_| !has_failed);
             follow(session, client, (service, service.template), (before, false), index, flags).await
         }
-        Present::Stopped(why) => Err(stopped(service, &why)),
+        Present::Stopped(why) => Err(stopped(client, service, &why)),
         Present::Coming => {
             let (name, number) = (&service.spec.name, service.template.0);
             output::note(format!("{name}: release {number} with this image is under way"));
@@ -208,6 +211,23 @@ async fn free(client: &Client, service: &Service, index: u64, until: Instant) ->
         Ok(done) => done,
         Err(_) => Ok(()),
     }
+}
+
+/// # Errors
+/// Exit 5 if somebody has taken back the release that `busy` had under way: the next image most
+/// likely has what they did not want.
+async fn is_not_taken_back(client: &Client, busy: &Service) -> Result<(), Failure> {
+    let now = wait::view(client, busy.id.to_string()).await?.0.service;
+    let is_way_back =
+        |release: &&Arc<Release>| release.number > busy.template && release.returns_to.is_some();
+    let mut by = now.releases.iter().filter(is_way_back).filter_map(|release| release.by.as_ref());
+    let Some(by) = by.find(|by| !matches!(by, Identity::Manager(_))) else { return Ok(()) };
+    let (name, number) = (&busy.spec.name, busy.template.0);
+    let message = format!(
+        "{by} has taken back release {number} of service {name}, for which this deployment waited; deploy again if its \
+         image is still wanted"
+    );
+    Err(Failure::new(Code::CONFLICT, message))
 }
 
 /// Follows a release to its end, and keeps the last lines of what it starts. `aborts`: the way back
@@ -286,16 +306,19 @@ fn last_lines(view: &ServiceView, release: TemplateVersion, kept: &logs::Kept) -
     tasks.iter().find_map(lines).unwrap_or_default()
 }
 
-fn stopped(service: &Service, why: &str) -> Failure {
-    let name = &service.spec.name;
-    Failure::new(
-        Code::ROLLED_BACK,
-        format!(
-            "service {name} has this image as release {}, which is paused: {why}\ngo on with: orchctl deploy resume {name}, \
-             or return with: orchctl deploy abort {name}",
-            service.template.0
+fn stopped(client: &Client, service: &Service, why: &str) -> Failure {
+    let (name, number) = (&service.spec.name, service.template.0);
+    let advice = match client.is_bearer() {
+        true => format!(
+            "no deploy token resumes it; to try again: orchctl service rollback {name}, then deploy it anew"
         ),
-    )
+        false => {
+            format!("go on with: orchctl deploy resume {name}, or return with: orchctl deploy abort {name}")
+        }
+    };
+    let message =
+        format!("service {name} has this image as release {number}, which is paused: {why}\n{advice}");
+    Failure::new(Code::ROLLED_BACK, message)
 }
 
 /// Says how it ended.

@@ -87,6 +87,67 @@ fn slow_deployment_does_not_prune_what_a_later_one_has_declared() {
 }
 
 #[test]
+fn change_beside_a_paused_release_does_not_pass_for_its_arrival() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let (ctl, prune) = (cluster.ctl(), ["--prune", "--timeout", "30s"]);
+    let new = |replicas| format!("environment: [A=1], deploy: {{ replicas: {replicas} }}");
+    ends(deploy(&cluster, &[("web", ""), ("old", "")], &[]), 0, "");
+    ends(deploy(&cluster, &[("web", &new(1)), ("old", "")], &["--detach"]), 0, "");
+    ctl.ok(&["deploy", "pause", "s_web"]).expect("paused");
+    let said = deploy(&cluster, &[("web", &new(1))], &prune);
+    assert!(!said.all().contains("goes back"), "{said:?}");
+    ends(said, 3, "orchctl deploy resume s_web");
+    ends(deploy(&cluster, &[("web", &new(0))], &prune), 3, "goes back in part");
+    id(&cluster, "s_old");
+    let update = ["service", "update", "--update-progress-deadline", "60s", "--timeout", "30s", "s_web"];
+    ends(ctl.say(&update), 3, "orchctl deploy resume s_web");
+}
+
+#[test]
+fn empty_name_is_not_taken_for_none() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    ends(cluster.ctl().say(&["stack", "deploy", "--prune", "-c", "compose.yaml", ""]), 2, "[STACK]");
+}
+
+#[test]
+fn deployment_that_waits_its_turn_ends_when_somebody_takes_the_one_before_back() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let ctl = cluster.ctl();
+    ends(deploy(&cluster, &[("web", "")], &[]), 0, "");
+    ends(deploy(&cluster, &[("web", "environment: [A=1], deploy: { replicas: 1 }")], &["--detach"]), 0, "");
+    let log = cluster.dir().join("waiter.log");
+    let mut waiter = ctl.command(&["deploy", "s_web", "--image", "app:2", "--wait-busy", "60s", "--detach"]);
+    let mut waiter = waiter.stderr(std::fs::File::create(&log).expect("a file")).spawn().expect("it starts");
+    let said = || std::fs::read_to_string(&log).unwrap_or_default();
+    cluster
+        .ask("its wait", PATIENCE, || said().contains("waiting for its end").then_some(()))
+        .expect("it waits");
+    ctl.ok(&["service", "rollback", "--timeout", "30s", "s_web"]).expect("it is back");
+    assert_eq!(waiter.wait().expect("it ends").code(), Some(5), "{}", said());
+    assert!(said().contains("has taken back release 2"), "{}", said());
+}
+
+#[test]
+fn second_deployment_does_not_bring_again_the_release_that_has_gone_back_under_it() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let ctl = cluster.ctl();
+    let bad = |replicas| format!("environment: [BAD=1], deploy: {{ replicas: {replicas} }}");
+    ends(deploy(&cluster, &[("web", "")], &[]), 0, "");
+    ends(deploy(&cluster, &[("web", &bad(1))], &["--detach"]), 0, "");
+    let said = thread::scope(|scope| {
+        let second = scope.spawn(|| deploy(&cluster, &[("web", &bad(2))], &["--timeout", "60s"]));
+        let shown = || ctl.ok(&["service", "ls"]).ok().filter(|list| list.contains("0/2"));
+        cluster.ask("its count", PATIENCE, shown).expect("it is declared");
+        ctl.ok(&["deploy", "abort", "--detach", "s_web"]).expect("it goes back");
+        ctl.ok(&["scale", "s_web=0"]).expect("it is back");
+        second.join().expect("it ends")
+    });
+    ends(said, 3, "");
+    let view = ctl.json(&["service", "inspect", "s_web"]).expect("it is there");
+    assert!(!view[0]["service"]["spec"].to_string().contains("BAD"), "{view}");
+}
+
+#[test]
 fn one_of_two_writers_gives_the_volume_up_or_is_pruned() {
     // Writers meet only where there is a node.
     let cluster = Cluster::start(Plan::preview(1, 1)).expect("a manager and a node");
