@@ -75,6 +75,7 @@ orch:canary:
 
 # By hand, at any time, also while orch:deploy runs or after it failed. The last release that was
 # done before comes back, from the images on the nodes; where it is back already, nothing happens.
+# First cancel the deploy jobs that GitLab has queued: the next one would replace it at once.
 # ORCH_RELEASE names an older one (`orchctl service history` lists them).
 orch:rollback:
   extends: .orch

@@ -309,9 +309,7 @@ fn last_lines(view: &ServiceView, release: TemplateVersion, kept: &logs::Kept) -
 fn stopped(client: &Client, service: &Service, why: &str) -> Failure {
     let (name, number) = (&service.spec.name, service.template.0);
     let advice = match client.is_bearer() {
-        true => format!(
-            "no deploy token resumes it; to try again: orchctl service rollback {name}, then deploy it anew"
-        ),
+        true => format!("an operator may go on with: orchctl deploy resume {name}; or deploy another image"),
         false => {
             format!("go on with: orchctl deploy resume {name}, or return with: orchctl deploy abort {name}")
         }

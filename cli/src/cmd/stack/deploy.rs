@@ -111,12 +111,15 @@ pub(super) async fn run(
         rollout.state == RolloutState::Paused && rollout.message.contains(FOR_NEEDED) == for_needed
     };
     // Then the deployment fails, and would take back only what it had resumed.
-    let stays_paused = plan.services.iter().filter(|service| service.change == Change::Same).any(|service| {
-        present
-            .service(&service.name)
-            .and_then(|it| it.rollout.as_ref())
-            .is_some_and(|it| is_paused(it, false))
+    let stays_paused = plan.services.iter().any(|service| {
+        let is_kept =
+            |it: &&Service| service.change == Change::Same || it.spec.template == service.spec.template;
+        let rollout = present.service(&service.name).filter(is_kept).and_then(|it| it.rollout.as_ref());
+        rollout.is_some_and(|it| is_paused(it, false))
     });
+    // It has not failed itself: its pause would take this deployment back, migration and all.
+    let goes_on =
+        |known: &&Service| known.rollout.as_ref().is_some_and(|it| is_paused(it, true)) && !stays_paused;
     for service in &plan.services {
         let known = present.service(&service.name);
         let kept = with_image_of_start(&client, service, known, digests.get(&service.name)).await;
@@ -128,17 +131,9 @@ pub(super) async fn run(
             // A deployment that is repeated has arrived no more than the first.
             let Some(known) = known.filter(|_| present.unsettled.contains(&service.name)) else { continue };
             let mut before = known.rollout.clone();
-            // It has not failed itself: its pause would take this deployment back, migration and
-            // all.
-            if before.take_if(|rollout| is_paused(rollout, true) && !stays_paused).is_some() {
-                let (service, release) = (known.id.to_string(), Some(known.template));
-                let resume = Request::SteerRollout { service, release, step: RolloutStep::Resume };
-                let (_, at) = client.change(resume).await.map_err(|failure| Failure {
-                    message: format!("service {}: {failure}; the stack is deployed in part", known.spec.name),
-                    ..failure
-                })?;
-                index = index.max(at);
-                changed.push((known.id, Undo::RollBack(known.previous.clone(), release)));
+            if goes_on(&known) {
+                (before, index) = (None, index.max(resume(&client, known).await?));
+                changed.push((known.id, Undo::RollBack(known.previous.clone(), Some(known.template))));
             }
             let expected = Expected::again(before);
             targets.push(Target { id: known.id, name: service.name.clone(), expected });
@@ -195,9 +190,18 @@ pub(super) async fn run(
                 }
             };
             index = index.max(at);
-            let expected = Expected::declared(known.and_then(|known| known.rollout.clone()), made);
-            targets.push(Target { id, name: service.name.clone(), expected });
-            changed.push((id, Undo::of(service, known, made)));
+            let (mut before, mut undo) =
+                (known.and_then(|it| it.rollout.clone()), Undo::of(service, known, made));
+            if let Some(known) = updated.filter(|_| made.is_none()).filter(goes_on) {
+                (before, index) = (None, index.max(resume(&client, known).await?));
+                undo = Undo::RollBack(known.previous.clone(), Some(known.template));
+            }
+            targets.push(Target {
+                id,
+                name: service.name.clone(),
+                expected: Expected::declared(before, made),
+            });
+            changed.push((id, undo));
         }
         if is_awaited {
             if let Err(failure) = await_job(session, &client, &service.spec, (&targets, index), flags).await {
@@ -245,6 +249,16 @@ pub(super) async fn run(
         });
     }
     Ok(Code::DONE)
+}
+
+/// Lets the paused release of a service go on; returns the log index.
+async fn resume(client: &Client, known: &Service) -> Result<u64, Failure> {
+    let (service, release) = (known.id.to_string(), Some(known.template));
+    let resumed = client.change(Request::SteerRollout { service, release, step: RolloutStep::Resume }).await;
+    resumed.map(|(_, index)| index).map_err(|failure| Failure {
+        message: format!("service {}: {failure}; the stack is deployed in part", known.spec.name),
+        ..failure
+    })
 }
 
 /// A plan is as old as the wait that it has caused.

@@ -7,7 +7,7 @@ use model::{
     id::ServiceId,
     job::JobState,
     request::{ApiError, ErrorCode, Preview, Request},
-    service::{ImagePin, RolloutState, Service, ServiceSpec, TemplateVersion},
+    service::{ImagePin, Mode, RolloutState, Service, ServiceSpec, TemplateVersion},
     stack::REMOVED,
 };
 
@@ -199,7 +199,16 @@ async fn declare_again(
     if service.template == release {
         return declare(client, id, spec).await.map(|_| None);
     }
-    returning(&service).map(Some).ok_or_else(|| is_overtaken(&service.spec.name))
+    let target = returning(&service).ok_or_else(|| is_overtaken(&spec.name))?;
+    if let (Mode::Replicated(now), Mode::Replicated(before)) = (service.spec.mode, spec.mode)
+        && now != before
+    {
+        output::warn(format!(
+            "service {} has {now} replicas, and had {before} before this deployment",
+            spec.name
+        ));
+    }
+    Ok(Some(target))
 }
 
 /// A service to wait for, if it goes back already, or has.
