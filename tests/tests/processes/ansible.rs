@@ -33,7 +33,19 @@ fn playbook_says_what_it_would_change_changes_it_once_and_takes_it_back() {
     let idle = format!("{{ image: \"{MIMIC_1}\", deploy: {{ replicas: 0 }} }}");
     fs::write(&compose, format!("services: {{ api: {idle}, old: {idle} }}")).expect("written");
 
+    // With this in its path, Python's syslog writes to a file.
+    let (with_syslog, syslog) = (home.join("python"), home.join("syslog"));
+    fs::create_dir_all(&with_syslog).expect("a directory");
+    let module = format!(
+        "LOG_USER = LOG_INFO = LOG_PID = 0\ndef openlog(*_): pass\ndef syslog(_, text): open({syslog:?}, 'a').write(text)\n"
+    );
+    let hook = format!(
+        "import sys, types\nm = sys.modules['syslog'] = types.ModuleType('syslog')\nexec({module:?}, m.__dict__)\n"
+    );
+    fs::write(with_syslog.join("sitecustomize.py"), hook).expect("written");
+
     let variables = serde_json::json!({
+        "with_syslog": with_syslog,
         "ansible_python_interpreter": "{{ ansible_playbook_python }}",
         "image": MIMIC_1,
         "failing": MIMIC_FAILING,
@@ -68,4 +80,6 @@ fn playbook_says_what_it_would_change_changes_it_once_and_takes_it_back() {
     }
     assert_eq!(services(), 0);
     play(&["-e", "on_failure=rollback"]);
+    let logged = fs::read_to_string(syslog).unwrap_or_default();
+    assert!(!logged.contains("pa55"), "{logged}");
 }

@@ -31,6 +31,20 @@
       loop: ["{{ image }}", "{{ failing }}", "{{ failing }}", "{{ image }}"]
       register: released
       failed_when: (released.failed | default(false)) != (item == failing)
+    - name: a job that fails
+      when: on_failure is defined
+      orch.cluster.orch_service:
+        name: migrate
+        declaration:
+          job: {}
+          template: { restart: { condition: none }, container: { image: "{{ image }}", args: [work, "1500", "3"] } }
+        wait: 60
+      register: ended
+      failed_when: "'the job has failed' not in ended.msg | default('')"
+    - name: a secret, with Ansible's log in sight
+      when: on_failure is defined
+      orch.cluster.orch_object: { kind: secrets, name: pw, declaration: { value: "pa55\nword" } }
+      environment: { PYTHONPATH: "{{ with_syslog }}" }
     - name: a stack
       orch.cluster.orch_stack:
         name: app

@@ -7,7 +7,7 @@ import time
 from urllib.error import HTTPError
 from urllib.parse import quote
 
-from ansible.module_utils.basic import env_fallback
+from ansible.module_utils.basic import AnsibleModule, env_fallback
 from ansible.module_utils.urls import open_url
 
 ARGUMENTS = {
@@ -17,6 +17,14 @@ ARGUMENTS = {
 }
 # A manager that does not lead asks the leader; during an election nobody answers for some tenths of a second.
 ATTEMPTS = 10
+
+
+class Module(AnsibleModule):
+    """Writes nothing to the system's log: Ansible would put the whole declaration there, with the
+    value of a secret, before a module can name what is secret in it."""
+
+    def log(self, msg, log_args=None):
+        pass
 
 
 class Manager:

@@ -1,8 +1,7 @@
 #!/usr/bin/python
 """Any object of the cluster."""
 
-from ansible.module_utils.basic import AnsibleModule
-from ansible_collections.orch.cluster.plugins.module_utils.manager import ARGUMENTS, Manager
+from ansible_collections.orch.cluster.plugins.module_utils.manager import ARGUMENTS, Manager, Module
 
 DOCUMENTATION = r"""
 module: orch_object
@@ -49,18 +48,25 @@ replaced:
 
 def secrets_of(kind, declaration):
     """What no output may repeat."""
-    if kind == "secrets":
-        values = [declaration.get("value"), declaration.get("value_base64")]
-    elif kind == "registries":
-        login = declaration.get("login") or {}
-        values = [login.get("token"), (login.get("password") or {}).get("password")]
-    else:
-        values = []
-    return [value for value in values if value]
+    # Also of a kind or a login that is misspelt, and about to be refused.
+    if kind.startswith("secret"):
+        return texts_of([declaration.get("value"), declaration.get("value_base64")])
+    if kind.startswith("registr"):
+        return texts_of(declaration.get("login"))
+    return []
+
+
+def texts_of(value):
+    """All texts within a value, but the names of users."""
+    if isinstance(value, dict):
+        value = [inner for field, inner in value.items() if field != "username"]
+    if isinstance(value, list):
+        return [text for inner in value for text in texts_of(inner)]
+    return [str(value)] if value else []
 
 
 def main():
-    module = AnsibleModule(
+    module = Module(
         argument_spec={
             **ARGUMENTS,
             "kind": {"type": "str", "required": True},

@@ -4,8 +4,7 @@
 import time
 from urllib.parse import quote
 
-from ansible.module_utils.basic import AnsibleModule
-from ansible_collections.orch.cluster.plugins.module_utils.manager import ARGUMENTS, Manager
+from ansible_collections.orch.cluster.plugins.module_utils.manager import ARGUMENTS, Manager, Module
 
 DOCUMENTATION = r"""
 module: orch_service
@@ -29,7 +28,9 @@ options:
     default: present
     type: str
   wait:
-    description: Seconds in which all replicas have to be healthy and the release over; 0 does not wait.
+    description:
+      - Seconds in which all replicas have to be healthy and the release over, a job complete, or a
+        removed service gone; 0 does not wait.
     type: int
     default: 600
 """
@@ -67,21 +68,35 @@ def wait_until_healthy(module, manager, name, earlier):
             rollout["state"] = "done"
         if rollout["state"] in ("paused", "rolled-back"):
             module.fail_json(msg="the release is %s: %s" % (rollout["state"], rollout.get("message", "")))
+        job = service.get("job") or {}
+        if job.get("state") == "failed":
+            module.fail_json(msg="the job has failed: " + job.get("message", ""))
         healthy = [task for task in view["tasks"] if task["desired"] == "running" and task["healthy_since"]]
         # A release that goes back to the same containers keeps them, with their older number.
         if rollout["state"] != "done" or rollout.get("target") != service["template"]:
             healthy = [task for task in healthy if task["template"] == service["template"]]
         is_over = rollout["state"] in ("done", "awaiting-promotion")
-        if is_over and len(healthy) >= view["wanted"] or rollout["state"] == "awaiting-promotion":
+        is_whole = is_over and len(healthy) >= view["wanted"] or rollout["state"] == "awaiting-promotion"
+        if job["state"] == "complete" if job else is_whole:
             return
         if time.monotonic() > deadline:
             why = manager.ask("GET", "/v1/services/%s/why" % name)
-            module.fail_json(msg="%s of %s replicas are healthy" % (len(healthy), view["wanted"]), why=why)
+            counted = "%s of %s replicas are healthy" % (len(healthy), view["wanted"])
+            module.fail_json(msg="the job has not ended" if job else counted, why=why)
         time.sleep(1)
 
 
+def wait_until_gone(module, manager, name):
+    """Its networks, secrets and name are free only when its containers have stopped."""
+    deadline = time.monotonic() + module.params["wait"]
+    while manager.ask("GET", "/v1/services/" + quote(name, safe=""), missing_ok=True):
+        if time.monotonic() > deadline:
+            module.fail_json(msg="it is still being removed")
+        time.sleep(0.5)
+
+
 def main():
-    module = AnsibleModule(
+    module = Module(
         argument_spec={
             **ARGUMENTS,
             "name": {"type": "str", "required": True},
@@ -95,8 +110,11 @@ def main():
     is_present = module.params["state"] == "present"
     before = manager.ask("GET", "/v1/services/" + quote(name, safe=""), missing_ok=True)
     result = manager.declare("services", name, module.params["declaration"], is_present)
-    if is_present and module.params["wait"] and not module.check_mode:
-        wait_until_healthy(module, manager, name, before and before["service"]["rollout"] or {})
+    if module.params["wait"] and not module.check_mode:
+        if is_present:
+            wait_until_healthy(module, manager, name, before and before["service"]["rollout"] or {})
+        else:
+            wait_until_gone(module, manager, name)
     module.exit_json(**result)
 
 

@@ -24,6 +24,10 @@ options:
     description: Remove what the files do not declare any more; never a volume.
     type: bool
     default: false
+  wait:
+    description: Seconds in which its services have to be healthy, also when nothing has changed.
+    type: int
+    default: 3600
   context:
     description: The context of C(orchctl), in place of the current one.
     type: str
@@ -54,6 +58,7 @@ def main():
             "name": {"type": "str", "required": True},
             "files": {"type": "list", "elements": "path"},
             "prune": {"type": "bool", "default": False},
+            "wait": {"type": "int", "default": 3600},
             "context": {"type": "str"},
             "orchctl": {"type": "path", "default": "orchctl"},
             "state": {"choices": ["present", "absent"], "default": "present"},
@@ -83,8 +88,11 @@ def main():
     result = {"changed": plan["changes"] or (asked["prune"] and has_surplus)}
     if module._diff:
         result["diff"] = {"prepared": stack(["diff"] + files + [asked["name"]])}
-    if result["changed"] and not module.check_mode:
-        stack(["deploy", "--quiet"] + ["--prune"] * asked["prune"] + files + [asked["name"]])
+    # Also without a change: it waits for what has not arrived, and fails for a paused release.
+    if not module.check_mode:
+        prunes = asked["prune"] and result["changed"]
+        flags = ["--quiet", "--timeout", "%ds" % asked["wait"]] + ["--prune"] * prunes
+        stack(["deploy"] + flags + files + [asked["name"]])
     module.exit_json(**result)
 
 
