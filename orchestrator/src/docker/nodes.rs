@@ -59,7 +59,7 @@ pub async fn update(
         return Err(Refusal::new(::http::StatusCode::INTERNAL_SERVER_ERROR, message));
     }
     let change = wanted(&given, node, machine.role())?;
-    if change != NodeChange::default() {
+    if change != (NodeChange { if_room: change.if_room, ..NodeChange::default() }) {
         caller.ask(Request::UpdateNode { node: node.id.to_string(), change }).await?;
     }
     Ok(())
@@ -92,6 +92,8 @@ fn wanted(given: &Value, node: &Node, present: &str) -> Result<NodeChange, ApiEr
     let change = NodeChange {
         availability: availability.filter(|availability| *availability != node.spec.availability),
         remove_labels: old.keys().filter(|key| !labels.contains_key(*key)).cloned().collect(),
+        // As in Swarm, a drain stops what has no other place.
+        if_room: availability != Some(Availability::Drain) || node.spec.availability == Availability::Drain,
         set_labels: labels.into_iter().filter(|(key, value)| old.get(key) != Some(value)).collect(),
         ..NodeChange::default()
     };

@@ -119,6 +119,7 @@ pub async fn update(caller: Caller, Path(id): Path<String>, params: Params, body
             warnings.extend(spec::stack::after_orchctl(
                 &service.spec,
                 service.pins.get(&service.template),
+                &given,
                 &mut spec,
             )?);
             if spec == *service.spec {

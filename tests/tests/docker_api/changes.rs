@@ -205,7 +205,13 @@ fn roles_and_policies_hold_for_docker_too() {
 fn replica_on_a_node_that_is_down_is_not_passed_over_in_silence() {
     let Some(site) = Site::start("node down", 1, &[]) else { return };
     let ctl = site.cluster.ctl();
-    ctl.ok(&["service", "create", "--name", "web", "--quiet", MIMIC_1]).expect("running");
+    let node = site.cluster.node(0).agent().name();
+    site.docker(0, &["node", "update", "--label-add", "web=yes", node]);
+    let create =
+        ["service", "create", "--name", "web", "--constraint", "node.labels.web==yes", "--quiet", MIMIC_1];
+    ctl.ok(&create).expect("running");
+    let stranded = site.say(0, &["node", "update", "--label-rm", "web", node]);
+    assert!(stranded.code != 0 && stranded.err.contains("--force"), "{stranded:?}");
     site.cluster.node(0).agent().kill().expect("killed");
     let is_down =
         || site.docker(0, &["node", "ls", "--format", "{{.Status}}"]).contains("Down").then_some(());

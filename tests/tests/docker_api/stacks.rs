@@ -61,6 +61,8 @@ fn docker_deploys_a_stack_of_orchctl_again_but_drops_no_route() {
     let by_docker = ["stack", "deploy", "--resolve-image", "never", "-c", &path, "app"];
     by_orchctl("");
     site.docker(0, &by_docker);
+    let action = ["service", "inspect", "--format", "{{.Spec.UpdateConfig.FailureAction}}", "app_web"];
+    assert_eq!(site.docker(0, &action), "rollback", "as orchctl has it where a file does not say");
     site.docker(0, &["service", "scale", "--detach", "app_web=1"]);
     assert_eq!(ctl.say(&["stack", "drift", "app"]).code, 1);
 

@@ -8,15 +8,18 @@ use model::{
     service::{ImagePin, ServiceSpec},
     stack::DIGEST,
 };
+use serde_json::Value;
 
 /// Takes out of `next` what only differs between the two clients, and returns a warning if its
-/// replicas are replaced all the same. `pin`: what the present image means.
+/// replicas or its update policy change all the same. `pin`: what the present image means. `given`:
+/// what docker has sent.
 ///
 /// # Errors
 /// An HTTP route would go, which docker cannot have seen in the file.
 pub fn after_orchctl(
     present: &ServiceSpec,
     pin: Option<&ImagePin>,
+    given: &Value,
     next: &mut ServiceSpec,
 ) -> Result<Option<String>, ApiError> {
     // `docker service update` keeps the labels that it finds.
@@ -34,6 +37,10 @@ pub fn after_orchctl(
     }
     // `orchctl stack drift` compares with it.
     next.labels.insert(DIGEST.to_owned(), digest.clone());
+    // Where a file does not say, orchctl rolls back and docker pauses.
+    if given["UpdateConfig"]["FailureAction"].as_str().is_none_or(str::is_empty) {
+        next.update.failure_action = present.update.failure_action;
+    }
     // Docker writes the digest behind the tag, which here is kept beside the declaration.
     let (tag, image) = (&present.template.container.image, &next.template.container.image);
     let digest_of = |image: &str| image.rsplit_once('@').map(|(_, digest)| digest.to_owned());
@@ -44,5 +51,5 @@ pub fn after_orchctl(
         next.template = with_tag;
     }
     let warning = "orchctl has deployed this before, and docker does not read x-orch: orchctl stack drift shows what differs now";
-    Ok((next.template != present.template).then(|| warning.to_owned()))
+    Ok((next.template != present.template || next.update != present.update).then(|| warning.to_owned()))
 }
