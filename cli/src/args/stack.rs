@@ -76,7 +76,7 @@ pub enum StackCommand {
         #[command(flatten)]
         wait: WaitFlags,
     },
-    /// Print the declarations of a stack's services, as `service create --file` takes them
+    /// Print the declarations of a stack's services and crons, as `apply` takes them
     Export {
         /// Which
         stack: String,

@@ -50,8 +50,9 @@ pub async fn get(session: &Session, get: Get) -> Result<Code, Failure> {
             all.iter().for_each(|document| output::print(format!("{}/{}", document.kind, document.name)));
         }
         (OutputArg::Yaml, []) => {}
-        (OutputArg::Yaml, all) => output::print(to_yaml(all).trim_end()),
-        (OutputArg::Toml, all) => output::print(to_toml(all).trim_end()),
+        // To the last blank: it may be the end of a config.
+        (OutputArg::Yaml, all) => output::raw(to_yaml(all).as_bytes()),
+        (OutputArg::Toml, all) => output::raw(to_toml(all).as_bytes()),
         (_, [only]) if !get.names.is_empty() || first.contains('/') => json::print(only),
         (_, all) => json::print(&json!({ "items": all })),
     }

@@ -28,12 +28,11 @@ use model::{
 
 use super::{Session, deploy::is_exact, ps, service};
 use crate::{
-    args::{ComposeFiles, ListFlags, StackCommand},
+    args::{ComposeFiles, Get, ListFlags, OutputArg, StackCommand},
     client::Client,
     compose::{self, NAMESPACE, Remark, Stack, Verdict, short},
     exit::{Code, Failure},
     output::{self, rows, table::Table},
-    spec::file,
 };
 use plan::{Change, Field, Plan, Present, is_of};
 
@@ -95,15 +94,10 @@ pub async fn run(session: &Session, command: StackCommand) -> Result<Code, Failu
             undo::rollback(session, &stack, migration, &wait).await
         }
         StackCommand::Export { stack } => {
-            let services = services(&session.client()?, &stack).await?;
-            let declared = services.iter().map(|row| &row.service).filter(|service| is_declared(service));
-            let specs: Vec<&ServiceSpec> = declared.map(|service| &*service.spec).collect();
-            let trees: Vec<_> = specs.iter().map(|spec| file::tree(spec)).collect();
-            session.print(&trees, || {
-                let texts: Vec<String> = specs.iter().map(|spec| file::to_toml(spec)).collect();
-                texts.join("\n# ----\n").trim_end().to_owned()
-            });
-            Ok(Code::DONE)
+            services(&session.client()?, &stack).await?;
+            let selector = Some(format!("{NAMESPACE}={stack}"));
+            let (kind, output) = (Some("services,crons".to_owned()), Some(OutputArg::Toml));
+            super::object::get(session, Get { kind, names: Vec::new(), output, selector }).await
         }
         StackCommand::Rm { stacks } => deploy::remove(session, &stacks).await,
     }
@@ -207,8 +201,11 @@ async fn services(client: &Client, stack: &str) -> Result<Vec<ServiceRow>, Failu
 }
 
 async fn list(session: &Session, flags: &ListFlags) -> Result<Code, Failure> {
-    let rows = service::rows(&session.client()?).await?;
-    let mut stacks: BTreeMap<&str, (usize, usize)> = BTreeMap::new();
+    let client = session.client()?;
+    let (rows, crons) = (service::rows(&client).await?, super::cron::crons(&client).await?);
+    // A stack may have nothing but crons.
+    let of_crons = crons.iter().filter_map(|cron| cron.spec.job.labels.get(NAMESPACE));
+    let mut stacks: BTreeMap<&str, (usize, usize)> = of_crons.map(|stack| (&**stack, (0, 0))).collect();
     for row in rows.iter().filter(|row| is_declared(&row.service)) {
         if let Some(stack) = row.service.spec.labels.get(NAMESPACE) {
             let (services, healthy) = stacks.entry(stack).or_default();
