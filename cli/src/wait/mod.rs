@@ -386,6 +386,18 @@ fn after_drain(rows: &[TaskRow], left: &BTreeMap<TaskId, (ServiceId, Slot)>) -> 
     told
 }
 
+/// Warns of the services that need those which were removed.
+pub async fn warn_of_needs(client: &Client, removed: &[&str]) {
+    // The removal is done, whatever becomes of this question.
+    let rows: Vec<ServiceRow> = client.ask(Request::ListServices).await.unwrap_or_default();
+    for other in rows.iter().map(|row| &row.service).filter(|other| !other.removing && other.job.is_none()) {
+        for gone in other.spec.needs.iter().filter(|name| removed.contains(&name.as_str())) {
+            let name = &other.spec.name;
+            output::warn(format!("service {name} needs {gone}, and starts no new replica without it"));
+        }
+    }
+}
+
 /// Waits until no replica is on its way to another node.
 ///
 /// # Errors

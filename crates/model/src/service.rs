@@ -359,6 +359,22 @@ impl Service {
         self.spec.update.failure_action == FailureAction::Pause && !self.migrations_that_stay(None).is_empty()
     }
 
+    /// Why a rollback needs a release's number: the one before was never done, perhaps for its new
+    /// secret, and the last one that was has a secret that may count no more.
+    pub fn unclear_way_back(&self) -> Option<String> {
+        let previous = self.previous_template().and_then(|number| self.release(number));
+        let left = previous.filter(|release| release.result == ReleaseResult::Superseded);
+        let (left, done) = left.zip(self.earlier())?;
+        let differs = left.spec.template.container.secrets != done.spec.template.container.secrets;
+        let (name, left, done) = (&self.spec.name, left.number.0, done.number.0);
+        differs.then(|| {
+            format!(
+                "the way back of service {name} leads to release {left}, which was never done, and release {done} has \
+                 other secrets: choose with orchctl service rollback {name} --to {left} or --to {done}"
+            )
+        })
+    }
+
     /// A warning if the next declaration ends the pause of a release and keeps its image.
     pub fn spreads_paused_image(&self, next: &ServiceSpec) -> Option<String> {
         let rollout = self.rollout.as_ref().filter(|rollout| rollout.state == RolloutState::Paused)?;

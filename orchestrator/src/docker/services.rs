@@ -111,6 +111,9 @@ pub async fn update(caller: Caller, Path(id): Path<String>, params: Params, body
                 return Err(Refusal::new(StatusCode::BAD_REQUEST, message));
             }
             let instead = format!("say orchctl service rollback {} --keep-migration", service.spec.name);
+            if let Some(why) = service.unclear_way_back() {
+                return Err(ApiError::new(ErrorCode::Conflict, why).into());
+            }
             passes_no_migration(&service, None, &instead)?;
             (Request::RollbackService(reference), Vec::new())
         } else {

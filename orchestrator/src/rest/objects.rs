@@ -225,8 +225,17 @@ pub async fn put(
 pub async fn foretell(
     caller: &Caller,
     change: Option<Question>,
-    (before, after): (Option<Value>, Option<Value>),
+    declarations: (Option<Value>, Option<Value>),
 ) -> Answered {
+    answer(foresee(caller, change, declarations).await?)
+}
+
+/// What [`foretell`] answers.
+pub async fn foresee(
+    caller: &Caller,
+    change: Option<Question>,
+    (before, after): (Option<Value>, Option<Value>),
+) -> Result<Value, Refusal> {
     let preview: Option<Preview> = match change {
         Some(change) => Some(caller.ask(Question::Preview(Box::new(change))).await?.try_into()?),
         None => None,
@@ -241,7 +250,7 @@ pub async fn foretell(
     };
     let preview = preview.unwrap_or_default();
     let (replaced, stopped) = (preview.replaced, preview.stopped);
-    answer(
+    Ok(
         json!({ "change": change, "before": before, "after": after, "replaced": replaced, "stopped": stopped }),
     )
 }

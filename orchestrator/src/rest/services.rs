@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 
 use super::{
     Answered, Nothing, Params, Path, body, check, invalid, json as answer, missing,
-    objects::{Options, View, foretell},
+    objects::{Options, View, foresee, foretell},
     tagged, unexpected,
 };
 use crate::http::{Caller, Refusal, passes_no_migration};
@@ -145,8 +145,11 @@ pub async fn put(
             }
         };
         if options.dry_run {
+            let warning = before.as_ref().and_then(|service| service.spreads_paused_image(&spec));
             let before = before.map(|service| declaration(&service.spec));
-            return foretell(&caller, Some(change), (before, Some(declaration(&spec)))).await;
+            let mut told = foresee(&caller, Some(change), (before, Some(declaration(&spec)))).await?;
+            told["warnings"] = json!(Vec::from_iter(warning));
+            return answer(told);
         }
         match caller.ask(change).await {
             Ok(_) => {
@@ -239,6 +242,9 @@ const KEEP_MIGRATION: &str = "add --keep-migration to orchctl's line, or send \"
 pub async fn roll_back(verb: Verb, given: Body) -> Answered {
     act(verb, given, |service, Back { release, keep_migration }| {
         let release = release.map(TemplateVersion);
+        if let Some(why) = service.unclear_way_back().filter(|_| release.is_none()) {
+            return Err(ApiError::new(ErrorCode::Conflict, why));
+        }
         if !keep_migration {
             passes_no_migration(service, release, KEEP_MIGRATION)?;
         }

@@ -131,6 +131,23 @@ fn a_declaration_leaves_versions_and_labels_of_secrets_to_the_cluster() {
 }
 
 #[test]
+fn a_plain_rollback_does_not_choose_between_an_old_secret_and_one_that_never_worked() {
+    let site = Site::start();
+    let post = |path, body| site.ask(Method::POST, path, &[], &body).0;
+    let mut declared = web("registry.example/web:1");
+    declared["template"]["container"]["secrets"] = json!([{ "name": "pw" }]);
+    declared["mode"]["replicated"] = json!(0);
+    assert_eq!(site.put("/secrets/pw", &json!({ "value": "old" })).0, 201);
+    assert_eq!(site.put("/services/web", &declared).0, 201);
+    assert_eq!(post("/services/web/scale", json!({ "replicas": 1 })), 202);
+    for value in ["mistyped", "new"] {
+        assert_eq!(site.put("/secrets/pw", &json!({ "value": value })).0, 200);
+    }
+    assert_eq!(post("/services/web/rollback", Value::Null), 409);
+    assert_eq!(post("/services/web/rollback", json!({ "release": 1 })), 202);
+}
+
+#[test]
 fn a_service_is_declared_read_changed_and_removed_over_http() {
     let site = Site::start();
     let first = web("registry.example/web:1");

@@ -104,6 +104,63 @@ fn change_beside_a_paused_release_does_not_pass_for_its_arrival() {
 }
 
 #[test]
+fn release_that_was_paused_for_a_needed_one_goes_on_although_its_count_changes() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let ctl = cluster.ctl();
+    let service = |replicas, more| format!("environment: [A=1], deploy: {{ replicas: {replicas} }}{more}");
+    let both = |replicas| [service(replicas, ""), service(replicas, ", depends_on: [db]")];
+    ends(deploy(&cluster, &[("db", ""), ("web", "depends_on: [db]")], &[]), 0, "");
+    let [db, web] = both(1);
+    ends(deploy(&cluster, &[("db", &db), ("web", &web)], &["--detach"]), 0, "");
+    ctl.ok(&["deploy", "abort", "--timeout", "30s", "s_db"]).expect("it is back");
+    let is_paused =
+        || ctl.ok(&["why", "s_web"]).ok().filter(|why| why.contains("which it needs, has gone back"));
+    cluster.ask("the pause of web", PATIENCE, is_paused).expect("it is paused");
+    let [db, web] = both(0);
+    ends(deploy(&cluster, &[("db", &db), ("web", &web)], &["--timeout", "30s"]), 0, "");
+}
+
+#[test]
+fn what_is_printed_is_applied_unchanged_and_a_stack_of_crons_is_listed() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let ctl = cluster.ctl();
+    let applied = |name: &str, words: &[&str]| {
+        let file = cluster.dir().join(name);
+        std::fs::write(&file, ctl.command(words).output().expect("it runs").stdout).expect("written");
+        ctl.ok(&["apply", "-f", file.to_str().expect("text")]).expect("applied")
+    };
+    let cron = ("dump", "x-orch: { schedule: '0 3 * * *' }, deploy: {}");
+    ends(deploy(&cluster, &[cron], &[]), 0, "");
+    assert_eq!(ctl.ok(&["stack", "ls", "--quiet"]).expect("a list").trim(), "s");
+    ends(deploy(&cluster, &[cron, ("db", ""), ("web", "")], &[]), 0, "");
+    assert_eq!(applied("s.toml", &["stack", "export", "s"]).matches(" unchanged").count(), 3);
+    let value = cluster.dir().join("value");
+    std::fs::write(&value, "last line  \n\n\n").expect("written");
+    ctl.ok(&["config", "create", "c", value.to_str().expect("text")]).expect("a config");
+    assert_eq!(applied("c.yaml", &["get", "config", "c", "-o", "yaml"]).trim(), "config/c unchanged");
+}
+
+#[test]
+fn apply_and_delete_warn_as_the_commands_of_a_service_do() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let ctl = cluster.ctl();
+    ends(deploy(&cluster, &[("db", ""), ("web", "depends_on: [db]")], &[]), 0, "");
+    ctl.ok(&["service", "update", "--image", "app:2", "--replicas", "1", "--detach", "s_web"])
+        .expect("begun");
+    ctl.ok(&["deploy", "pause", "s_web"]).expect("paused");
+    let mut declared = ctl.json(&["get", "service", "s_web"]).expect("a declaration");
+    declared["template"]["container"]["env"] = serde_json::json!({ "A": "1" });
+    let file = cluster.dir().join("web.json");
+    std::fs::write(&file, declared.to_string()).expect("written");
+    ends(
+        ctl.say(&["apply", "-f", file.to_str().expect("text")]),
+        0,
+        "brings its image app:2 to all replicas",
+    );
+    ends(ctl.say(&["delete", "service", "s_db"]), 0, "service s_web needs s_db");
+}
+
+#[test]
 fn empty_name_is_not_taken_for_none() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
     ends(cluster.ctl().say(&["stack", "deploy", "--prune", "-c", "compose.yaml", ""]), 2, "[STACK]");

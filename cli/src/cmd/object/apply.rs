@@ -227,6 +227,7 @@ pub async fn diff(session: &Session, files: Files) -> Result<Code, Failure> {
                     before: stored.map(|(_, tree)| tree).unwrap_or_default(),
                     after: document.tree(),
                     replaced: Vec::new(),
+                    warnings: Vec::new(),
                     stopped: Vec::new(),
                 }
             }
@@ -272,6 +273,9 @@ async fn plan<'a>(
         let kind = &kinds[place];
         let query = together(&document, &mounts);
         let told = foretell(client, kind, &document, &query).await?;
+        for warning in told.iter().flat_map(|told| &told.warnings) {
+            output::warn(format!("{}/{}: {warning}", kind.kind, document.name));
+        }
         planned.push(Step { kind, document, query, told });
     }
     judge_followers(client, &mut planned, &mounts).await?;
@@ -556,6 +560,7 @@ mod tests {
             before,
             after,
             replaced: Vec::new(),
+            warnings: Vec::new(),
             stopped: Vec::new(),
         };
         let lines = difference(&told(tree("a\nb\nc\n", 2), tree("a\nB\nB\nc\n", 3)));

@@ -73,6 +73,12 @@ pub async fn delete(session: &Session, delete: Delete) -> Result<Code, Failure> 
         }
         gone.push(serde_json::json!({ "kind": kind.kind, "name": name, "change": change }));
     }
+    // Only now: what needs one may have gone with it.
+    let services = before.iter().filter(|(kind, _)| kind.kind == "service" && !delete.dry_run);
+    let services: Vec<&str> = services.map(|(_, name)| name.as_str()).collect();
+    if !services.is_empty() {
+        wait::warn_of_needs(&client, &services).await;
+    }
     let ended = failures.into_result();
     if session.global.json && (ended.is_ok() || !gone.is_empty()) {
         json::print(&gone);

@@ -145,6 +145,8 @@ struct Told {
     replaced: Vec<model::request::PreviewedTask>,
     #[serde(default)]
     stopped: Vec<model::request::PreviewedTask>,
+    #[serde(default)]
+    warnings: Vec<String>,
 }
 
 fn unreadable(error: impl std::fmt::Display) -> Failure {

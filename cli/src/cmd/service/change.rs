@@ -6,9 +6,7 @@ use model::{
     id::ServiceId,
     request::{ErrorCode, Request, ServiceView},
     route::changed_target,
-    service::{
-        Mode, ReleaseNote, ReleaseResult, Rollout, RolloutState, Service, ServiceSpec, TemplateVersion,
-    },
+    service::{Mode, ReleaseNote, Rollout, RolloutState, Service, ServiceSpec, TemplateVersion},
     validate::lint_service,
 };
 
@@ -119,8 +117,8 @@ pub async fn rollback(
     if is_back(&service) {
         output::note(format!("{}: release {} is a way back already", service.spec.name, service.template.0));
     } else {
-        if to.is_none() {
-            has_plain_way_back(&service)?;
+        if let Some(why) = service.unclear_way_back().filter(|_| to.is_none()) {
+            return Err(Failure::new(Code::CONFLICT, why));
         }
         keeps_migrations(&service, to, migration)?;
         let before = service.previous.as_ref().filter(|_| to.is_none()).map(|previous| previous.mode);
@@ -209,14 +207,8 @@ pub async fn remove(session: &Session, services: &[String], flags: &WaitFlags) -
     }
     let index = wait::begin_removal(&client, &views).await?;
     let seen: Vec<_> = views.iter().map(|view| &view.service).collect();
-    // Only a warning: the removal is done, whatever becomes of this question.
-    let rows: Vec<model::request::ServiceRow> = client.ask(Request::ListServices).await.unwrap_or_default();
-    for other in rows.iter().map(|row| &row.service).filter(|other| !other.removing && other.job.is_none()) {
-        for gone in seen.iter().map(|gone| &gone.spec.name).filter(|gone| other.spec.needs.contains(gone)) {
-            let name = &other.spec.name;
-            output::warn(format!("service {name} needs {gone}, and starts no new replica without it"));
-        }
-    }
+    let names: Vec<&str> = seen.iter().map(|service| service.spec.name.as_str()).collect();
+    wait::warn_of_needs(&client, &names).await;
     let ids: Vec<ServiceId> = seen.iter().map(|service| service.id).collect();
     if !flags.detach {
         let mut progress = Progress::new(flags.quiet || session.global.json);
@@ -227,7 +219,6 @@ pub async fn remove(session: &Session, services: &[String], flags: &WaitFlags) -
         wait::warn_of_nodes_lost_since(&client, &views).await;
     }
     if session.global.json {
-        let names: Vec<&str> = seen.iter().map(|service| service.spec.name.as_str()).collect();
         json::print(&serde_json::json!({ "removed": names, "index": index, "waited": !flags.detach }));
         return Ok(Code::DONE);
     }
@@ -240,24 +231,6 @@ pub async fn remove(session: &Session, services: &[String], flags: &WaitFlags) -
 /// Warns about what the cluster accepts but nobody should want.
 fn advise(spec: &ServiceSpec) {
     lint_service(spec).iter().for_each(|advice| output::warn(advice.to_string()));
-}
-
-/// # Errors
-/// The release before was never done, perhaps for its new secret, and the last one that was has a
-/// secret that may count no more: only a person can choose.
-fn has_plain_way_back(service: &Service) -> Result<(), Failure> {
-    let previous = service.previous_template().and_then(|number| service.release(number));
-    let left = previous.filter(|release| release.result == ReleaseResult::Superseded);
-    let Some((left, done)) = left.zip(service.earlier()) else { return Ok(()) };
-    if left.spec.template.container.secrets == done.spec.template.container.secrets {
-        return Ok(());
-    }
-    let (name, left, done) = (&service.spec.name, left.number.0, done.number.0);
-    let message = format!(
-        "the way back of service {name} leads to release {left}, which was never done, and release {done} has other \
-         secrets: choose with --to {left} or --to {done}"
-    );
-    Err(Failure::new(Code::CONFLICT, message))
 }
 
 #[cfg(test)]

@@ -331,6 +331,7 @@ pub fn all(schemas: &mut Schemas) -> Map<String, Value> {
             "before": declaration("The declaration as it is; null: there is none."),
             "after": declaration("The declaration as it would be."),
             "replaced": tasks("Replicas that would be replaced, in that order."),
+            "warnings": { "type": "array", "items": { "type": "string" }, "description": "Of a service: what else it would bring about." },
             "stopped": tasks("Replicas that would be stopped for good."),
         },
     });
