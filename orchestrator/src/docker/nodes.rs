@@ -30,6 +30,10 @@ pub struct Machine {
     pub manager: Option<MemberStatus>,
 }
 
+/// How often a change is sent while that of another node is being committed, and the time between.
+const ATTEMPTS: u32 = 50;
+const PAUSE: std::time::Duration = std::time::Duration::from_millis(20);
+
 /// `GET /nodes`
 pub async fn list(caller: Caller, params: Params) -> Answered {
     let filters = params.filters(&FILTERS)?;
@@ -59,10 +63,18 @@ pub async fn update(
         return Err(Refusal::new(::http::StatusCode::INTERNAL_SERVER_ERROR, message));
     }
     let change = wanted(&given, node, machine.role())?;
-    if change != (NodeChange { if_room: change.if_room, ..NodeChange::default() }) {
-        caller.ask(Request::UpdateNode { node: node.id.to_string(), change }).await?;
+    if change == (NodeChange { if_room: change.if_room, ..NodeChange::default() }) {
+        return Ok(());
     }
-    Ok(())
+    let request = Request::UpdateNode { node: node.id.to_string(), change };
+    // Nodes are judged one at a time, Ansible labels several at once, and no client asks again.
+    for _ in 1..ATTEMPTS {
+        match caller.ask(request.clone()).await {
+            Err(error) if error.message.ends_with("ask again") => tokio::time::sleep(PAUSE).await,
+            answer => return Ok(answer.map(drop)?),
+        }
+    }
+    Ok(caller.ask(request).await.map(drop)?)
 }
 
 /// What a node's declaration changes.

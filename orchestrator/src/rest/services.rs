@@ -243,7 +243,7 @@ pub async fn roll_back(verb: Verb, given: Body) -> Answered {
     act(verb, given, |service, Back { release, keep_migration }| {
         let release = release.map(TemplateVersion);
         if let Some(why) = service.unclear_way_back().filter(|_| release.is_none()) {
-            return Err(ApiError::new(ErrorCode::Conflict, why));
+            return Err(ApiError::new(ErrorCode::Conflict, why + ", or send it as \"release\""));
         }
         if !keep_migration {
             passes_no_migration(service, release, KEEP_MIGRATION)?;

@@ -33,6 +33,8 @@ fn playbook_says_what_it_would_change_changes_it_once_and_takes_it_back() {
     let idle = format!("{{ image: \"{MIMIC_1}\", deploy: {{ replicas: 0 }} }}");
     fs::write(&compose, format!("services: {{ api: {idle}, old: {idle} }}")).expect("written");
 
+    let down = format!("services: {{ api: {{ image: \"{MIMIC_1}\", restart: always }} }}");
+    fs::write(home.join("compose.yaml.down"), down).expect("written");
     // With this in its path, Python's syslog writes to a file.
     let (with_syslog, syslog) = (home.join("python"), home.join("syslog"));
     fs::create_dir_all(&with_syslog).expect("a directory");

@@ -52,6 +52,16 @@
         orchctl: "{{ orchctl }}"
         prune: true
         state: "{{ state }}"
+    - name: a stack that is down, and has not changed
+      when: on_failure is defined
+      orch.cluster.orch_stack:
+        name: down
+        files: ["{{ compose }}.down"]
+        orchctl: "{{ orchctl }}"
+        wait: "{{ item }}"
+      loop: [0, 1]
+      register: down
+      failed_when: ('not as declared' in down.msg | default('')) != (item == 1)
     - name: a service with what a check has not made
       when: ansible_check_mode
       orch.cluster.orch_service:

@@ -81,7 +81,7 @@ fn a_stack_is_deployed_changed_broken_taken_back_and_removed() {
     let (code, said) = stack(&site, &broken, &["deploy", "lab"]);
     assert_eq!(code, 3, "{said}");
     let images = || {
-        let export = site.ok(&["stack", "export", "lab"]);
+        let export = site.ok(&["get", "services", "-l", "com.docker.stack.namespace=lab", "-o", "toml"]);
         export.lines().filter(|line| line.starts_with("image =")).collect::<Vec<_>>().join(" ")
     };
     wait::until_true("the whole stack to go back", PATIENCE, || {

@@ -190,18 +190,17 @@ pub(super) async fn run(
                 }
             };
             index = index.max(at);
-            let (mut before, mut undo) =
-                (known.and_then(|it| it.rollout.clone()), Undo::of(service, known, made));
+            let mut before = known.and_then(|it| it.rollout.clone());
+            changed.push((id, Undo::of(service, known, made)));
             if let Some(known) = updated.filter(|_| made.is_none()).filter(goes_on) {
                 (before, index) = (None, index.max(resume(&client, known).await?));
-                undo = Undo::RollBack(known.previous.clone(), Some(known.template));
+                changed.push((id, Undo::RollBack(known.previous.clone(), Some(known.template))));
             }
             targets.push(Target {
                 id,
                 name: service.name.clone(),
                 expected: Expected::declared(before, made),
             });
-            changed.push((id, undo));
         }
         if is_awaited {
             if let Err(failure) = await_job(session, &client, &service.spec, (&targets, index), flags).await {

@@ -160,9 +160,10 @@ pub(super) async fn take_back(client: &Client, changed: &[(ServiceId, Undo)]) ->
                 back.targets.push(target);
                 back.index = back.index.max(at);
             }),
-            Undo::Declare(spec, release) => {
-                declare_again(client, *id, spec, *release).await.map(|target| back.targets.extend(target))
-            }
+            Undo::Declare(spec, release) => declare_again(client, *id, spec, *release).await.map(|target| {
+                let is_awaited = back.targets.iter().any(|known| known.id == *id);
+                back.targets.extend(target.filter(|_| !is_awaited));
+            }),
             Undo::Keep => Ok(()),
             Undo::Restore(spec) => restore(client, spec).await.map(|restored| {
                 let Some((target, is_as_before)) = restored else { return };

@@ -2,6 +2,7 @@
 """An application from its Compose files."""
 
 import json
+import time
 
 from ansible.module_utils.basic import AnsibleModule
 
@@ -25,9 +26,9 @@ options:
     type: bool
     default: false
   wait:
-    description: Seconds in which its services have to be healthy, also when nothing has changed.
+    description: Seconds in which its services have to be healthy, also when nothing has changed; 0 does not wait.
     type: int
-    default: 3600
+    default: 1800
   context:
     description: The context of C(orchctl), in place of the current one.
     type: str
@@ -52,13 +53,33 @@ EXAMPLES = r"""
 RETURN = r""" # """
 
 
+def wait_until_healthy(module, services):
+    """A deployment that is repeated has arrived no more than the first. `services` lists the stack's."""
+    deadline = time.monotonic() + module.params["wait"]
+    while True:
+        behind = []
+        for row in services():
+            service = row["service"]
+            name, rollout = service["spec"]["name"], service["rollout"] or {"state": "done"}
+            if rollout["state"] == "paused":
+                module.fail_json(msg="the release of %s is paused: %s" % (name, rollout.get("message", "")))
+            is_rolling = rollout["state"] in ("updating", "rolling-back")
+            if not service.get("job") and (is_rolling or row["healthy"] < row["wanted"]):
+                behind.append(name)
+        if not behind:
+            return
+        if time.monotonic() > deadline:
+            module.fail_json(msg="not as declared: %s; see orchctl why" % ", ".join(behind))
+        time.sleep(1)
+
+
 def main():
     module = AnsibleModule(
         argument_spec={
             "name": {"type": "str", "required": True},
             "files": {"type": "list", "elements": "path"},
             "prune": {"type": "bool", "default": False},
-            "wait": {"type": "int", "default": 3600},
+            "wait": {"type": "int", "default": 1800},
             "context": {"type": "str"},
             "orchctl": {"type": "path", "default": "orchctl"},
             "state": {"choices": ["present", "absent"], "default": "present"},
@@ -88,11 +109,11 @@ def main():
     result = {"changed": plan["changes"] or (asked["prune"] and has_surplus)}
     if module._diff:
         result["diff"] = {"prepared": stack(["diff"] + files + [asked["name"]])}
-    # Also without a change: it waits for what has not arrived, and fails for a paused release.
-    if not module.check_mode:
-        prunes = asked["prune"] and result["changed"]
-        flags = ["--quiet", "--timeout", "%ds" % asked["wait"]] + ["--prune"] * prunes
-        stack(["deploy"] + flags + files + [asked["name"]])
+    if result["changed"] and not module.check_mode:
+        waits = ["--timeout", "%ds" % asked["wait"]] if asked["wait"] else ["--detach"]
+        stack(["deploy", "--quiet"] + waits + ["--prune"] * asked["prune"] + files + [asked["name"]])
+    elif asked["wait"] and not module.check_mode:
+        wait_until_healthy(module, lambda: json.loads(stack(["services", "--json", asked["name"]])))
     module.exit_json(**result)
 
 

@@ -5,7 +5,7 @@ use model::{
     registry::is_named,
     request::{ApiError, ErrorCode},
     route::IngressPort,
-    service::{ImagePin, ServiceSpec},
+    service::{FailureAction, ImagePin, ServiceSpec},
     stack::DIGEST,
 };
 use serde_json::Value;
@@ -39,7 +39,7 @@ pub fn after_orchctl(
     next.labels.insert(DIGEST.to_owned(), digest.clone());
     // Where a file does not say, orchctl rolls back and docker pauses.
     if given["UpdateConfig"]["FailureAction"].as_str().is_none_or(str::is_empty) {
-        next.update.failure_action = present.update.failure_action;
+        next.update.failure_action = FailureAction::Rollback;
     }
     // Docker writes the digest behind the tag, which here is kept beside the declaration.
     let (tag, image) = (&present.template.container.image, &next.template.container.image);

@@ -17,8 +17,9 @@ services:
     x-orch:
       probe-startup: http:8080/ispyb/,deadline=1m
       probe-readiness: http:8080/ispyb/ispyb-ws/rest/schema/status,body-not=Exception,interval=2s
+  # No way back changes a cron, so its image is the same in all releases.
   nightly:
-    image: ${IMAGE}
+    image: orch/mimic:1
     secrets: [db-password]
     x-orch: { schedule: "0 3 * * *", tz: Europe/Paris }
 volumes: { db: }
