@@ -30,6 +30,8 @@ use rustix::{
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite, BufReader, ReadHalf, WriteHalf, split},
     net::{TcpStream, UnixStream},
+    sync::mpsc,
+    time::{MissedTickBehavior, interval, timeout},
 };
 
 use super::{
@@ -50,7 +52,19 @@ const BEGINS_WITHIN: Duration = Duration::from_secs(10);
 /// Less than the agent gives itself to stop.
 const GRACE: Duration = Duration::from_millis(1_500);
 
+/// Two seconds after a program's end the engine drops what it could not pass on, and tells nobody
+/// (`findings/docker-exec-drops-the-end-of-output.sh`). So while its reader is behind, the engine is
+/// asked so often whether it has ended, and has so long to answer: during those seconds it does not.
+const END_SEEN_WITHIN: Duration = Duration::from_millis(250);
+/// Bytes that are then read ahead: more than the pipes and sockets on the way hold.
+const READ_AHEAD: usize = 1 << 20;
+/// Pieces of output that wait for their reader at most, and while the program runs.
+const MAX_PIECES: usize = 512;
+const FEW_PIECES: usize = 2;
+
 type Stream = TokioIo<Upgraded>;
+/// Bytes of output, and whether they are of standard error.
+type Piece = (bool, Bytes);
 
 /// A program that runs.
 pub struct Attached {
@@ -63,7 +77,20 @@ pub struct Attached {
 }
 
 /// What a program writes.
-pub struct Output {
+pub struct Output(mpsc::Receiver<io::Result<Piece>>);
+
+impl Output {
+    /// The next bytes, and whether they are of standard error; `None` at the end.
+    ///
+    /// # Errors
+    /// The engine broke off.
+    pub async fn next(&mut self) -> io::Result<Option<Piece>> {
+        self.0.recv().await.transpose()
+    }
+}
+
+/// The engine's stream of it.
+struct Pieces {
     stream: BufReader<ReadHalf<Stream>>,
     is_terminal: bool,
     /// Of the piece that is being read: whether it is of standard error, and how many bytes are still to come.
@@ -71,12 +98,27 @@ pub struct Output {
     buffer: Vec<u8>,
 }
 
-impl Output {
-    /// The next bytes, and whether they are of standard error; `None` at the end.
-    ///
-    /// # Errors
-    /// The engine broke off.
-    pub async fn next(&mut self) -> io::Result<Option<(bool, Bytes)>> {
+impl Pieces {
+    /// Passes them on as fast as they are taken, and the last ones at once. `id`: of the program.
+    async fn pass_on(mut self, engine: Engine, id: String, to: &mpsc::Sender<io::Result<Piece>>) {
+        let (mut looks, mut ahead) = (interval(END_SEEN_WITHIN), 0_usize);
+        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            while ahead == 0 {
+                tokio::select! {
+                    biased;
+                    _ = to.reserve_many(MAX_PIECES - FEW_PIECES) => break,
+                    _ = looks.tick() => ahead = if engine.is_known_to_run(&id).await { 0 } else { READ_AHEAD },
+                }
+            }
+            let Some(piece) = self.next().await.transpose() else { return };
+            let length = piece.as_ref().map(|(_, bytes)| bytes.len()).ok();
+            let (Ok(()), Some(length)) = (to.send(piece).await, length) else { return };
+            ahead = ahead.saturating_sub(length);
+        }
+    }
+
+    async fn next(&mut self) -> io::Result<Option<Piece>> {
         while !self.is_terminal && self.piece.1 == 0 {
             let mut header = [0; HEADER];
             // The stream ends between two pieces.
@@ -135,8 +177,21 @@ impl Engine {
         };
         let (read, input) = split(TokioIo::new(stream?));
         let stream = BufReader::new(read);
-        let output = Output { stream, is_terminal, piece: (false, 0), buffer: vec![0; MAX_DATA] };
-        Ok(Attached { id, output, input })
+        let pieces = Pieces { stream, is_terminal, piece: (false, 0), buffer: vec![0; MAX_DATA] };
+        let ((to, output), engine, own) = (mpsc::channel(MAX_PIECES), self.clone(), id.clone());
+        tokio::spawn(async move {
+            tokio::select! {
+                () = pieces.pass_on(engine, own, &to) => {}
+                () = to.closed() => {}
+            }
+        });
+        Ok(Attached { id, output: Output(output), input })
+    }
+
+    /// Whether the engine says in time that a program has not ended.
+    async fn is_known_to_run(&self, id: &str) -> bool {
+        let state = timeout(END_SEEN_WITHIN, async { self.client().await?.inspect_exec(id).await }).await;
+        matches!(state, Ok(Ok(state)) if state.running == Some(true))
     }
 
     /// Gives a program's terminal another size. One that has ended needs none.

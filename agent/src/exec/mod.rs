@@ -177,10 +177,10 @@ impl Execs {
         match &exec.work {
             Work::Run(program) => {
                 // Not given up half-way: what runs has to be known to be ended.
-                let attached = engine.attach(&container, program).await?;
-                let id = attached.id.clone();
-                let code = self.within(bounds, program::talk(engine, program, attached, from, to)).await;
-                engine.end(&container, &id).await;
+                let mut attached = engine.attach(&container, program).await?;
+                let code = self.within(bounds, program::talk(engine, program, &mut attached, from, to)).await;
+                // Its input is open until then, or half a script would pass for a whole one.
+                engine.end(&container, &attached.id).await;
                 code
             }
             Work::Read { path } | Work::ReadPrevious { path } => {

@@ -10,12 +10,12 @@ use crate::engine::{Attached, Engine};
 pub async fn talk(
     engine: &Engine,
     program: &Program,
-    attached: Attached,
+    attached: &mut Attached,
     mut from: FromClient<'_>,
     to: ToClient<'_>,
 ) -> Result<i64, Cut> {
-    let Attached { id, mut output, mut input } = attached;
-    let id = &id;
+    let Attached { id, output, input } = attached;
+    let id = &*id;
     let writes = async {
         // An engine that breaks off says with the exit code what became of it.
         while let Ok(Some((stderr, bytes))) = output.next().await {

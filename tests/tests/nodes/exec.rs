@@ -163,6 +163,35 @@ fn nothing_is_left_of_a_command_whose_client_has_gone() {
 }
 
 #[test]
+fn no_output_is_cut_short_and_no_half_input_passes_for_all() {
+    let Some(site) = Site::with_shell("whole input and output", 1, 1) else { return };
+    let ctl = site.cluster.ctl();
+    let file = |path| Some(ctl.say(&["exec", "box.1", "--", "cat", path])).filter(|said| said.code == 0);
+    // It ends when all on the way is full, and nobody reads for longer than the engine waits.
+    let script = "echo ready; setsid sh -c 'until [ -e /tmp/count ]; do sleep 1; done; sleep 3; \
+        mv /tmp/count /tmp/written' >/dev/null 2>&1 & dd if=/dev/zero bs=4k & \
+        count() { awk '/wchar/ { print $2 }' /proc/$!/io; }; \
+        until [ \"$(count)\" = \"$last\" ]; do last=$(count); sleep 1; done; kill -9 $!; echo $last > /tmp/count";
+    let (mut child, mut output) = site.begin(ctl.command(&["exec", "box.1", "--", "sh", "-c", script]));
+    let written = site.cluster.ask("its end", PATIENCE, || file("/tmp/written")).expect("it has ended");
+    let (written, mut read) = (written.out.parse::<usize>().expect("a count"), Vec::new());
+    output.read_to_end(&mut read).expect("all of it");
+    assert!(written > 0 && read.len() >= written, "{} of {written} bytes", read.len());
+    assert!(child.wait().expect("it ended").success());
+
+    let script = "trap '' HUP; echo ready; cat > /dev/null && echo 98763 > /tmp/whole";
+    let (mut child, _output) = site.begin(ctl.command(&["exec", "-i", "box.1", "--", "sh", "-c", script]));
+    child.kill().expect("killed");
+    child.wait().expect("it ended");
+    site.is_gone("98763");
+    assert!(file("/tmp/whole").is_none(), "it saw the end of its input");
+    let directory = std::fs::File::open(site.cluster.dir()).expect("a directory");
+    let unread =
+        ctl.command(&["exec", "-i", "box.1", "--", "cat"]).stdin(directory).output().expect("it runs");
+    assert!(String::from_utf8_lossy(&unread.stderr).contains("the input cannot be read"), "{unread:?}");
+}
+
+#[test]
 fn a_terminal_has_its_size_and_its_keys_are_the_commands() {
     let Some(site) = Site::with_shell("terminals in tasks", 1, 1) else { return };
     let script = "trap 'echo heard; exit 9' INT; until [ \"$(stty size)\" = '33 101' ]; do :; done; echo $TERM; echo go; while :; do sleep 0.1; done";

@@ -108,7 +108,7 @@ fn environment(words: &[String], has_terminal: bool) -> Result<BTreeMap<String, 
 
 /// What happens beside the program's output.
 enum Here {
-    Input(Option<Vec<u8>>),
+    Input(Option<io::Result<Vec<u8>>>),
     Resized,
     Asked(Code),
 }
@@ -127,11 +127,15 @@ async fn talk(stream: ExecStream, interactive: bool, has_terminal: bool) -> Resu
                 happened = next_signal(&mut signals) => happened,
             };
             match happened {
-                Here::Input(Some(bytes)) => {
+                // Its end would let the program take half of it for all.
+                Here::Input(Some(Err(error))) => {
+                    return Err(Failure::error(format!("the input cannot be read: {error}")));
+                }
+                Here::Input(Some(Ok(bytes))) => {
                     let sent = match &mut escape {
                         Some(escape) => match escape.pass(&bytes) {
                             Some(bytes) => bytes,
-                            None => return Code::INTERRUPTED,
+                            None => return Ok(Code::INTERRUPTED),
                         },
                         None => bytes,
                     };
@@ -148,18 +152,20 @@ async fn talk(stream: ExecStream, interactive: bool, has_terminal: bool) -> Resu
                         input.send(Frame::Resize(size)).await;
                     }
                 }
-                Here::Asked(code) => return code,
+                Here::Asked(code) => return Ok(code),
             }
         }
     };
     let there = async {
         loop {
             match output.next().await.map_err(|why| Failure::error(format!("the connection broke: {why}")))? {
-                Frame::Data { stderr, bytes } => {
-                    if write(stderr, bytes, has_terminal).await.is_err() {
-                        return Ok(NO_READER);
+                Frame::Data { stderr, bytes } => match write(stderr, bytes, has_terminal).await {
+                    Ok(()) => {}
+                    Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(NO_READER),
+                    Err(error) => {
+                        return Err(Failure::error(format!("the output cannot be written: {error}")));
                     }
-                }
+                },
                 Frame::Exited(code) => return Ok(Code(u8::try_from(code & 0xff).unwrap_or(u8::MAX))),
                 Frame::Failed(why) => return Err(Failure::error(why)),
                 Frame::Ready | Frame::Found { .. } | Frame::Has(_) | Frame::End | Frame::Resize(_) => {}
@@ -168,18 +174,23 @@ async fn talk(stream: ExecStream, interactive: bool, has_terminal: bool) -> Resu
     };
     tokio::select! {
         code = there => code,
-        code = here => Ok(code),
+        code = here => code,
     }
 }
 
 /// This command's input as it comes. It is read on a thread that nobody waits for: a read cannot be given up.
-fn read_input() -> mpsc::Receiver<Vec<u8>> {
+fn read_input() -> mpsc::Receiver<io::Result<Vec<u8>>> {
     let (sender, bytes) = mpsc::channel(READ_AHEAD);
     thread::spawn(move || {
         let mut buffer = vec![0; MAX_DATA];
         let mut stdin = io::stdin().lock();
-        while let Ok(read @ 1..) = stdin.read(&mut buffer) {
-            if sender.blocking_send(buffer[..read].to_vec()).is_err() {
+        loop {
+            let read = match stdin.read(&mut buffer) {
+                Ok(0) => return,
+                Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
+                read => read.map(|read| buffer[..read].to_vec()),
+            };
+            if sender.blocking_send(read).is_err() {
                 return;
             }
         }
@@ -187,7 +198,7 @@ fn read_input() -> mpsc::Receiver<Vec<u8>> {
     bytes
 }
 
-async fn next_input(typed: &mut Option<mpsc::Receiver<Vec<u8>>>) -> Option<Vec<u8>> {
+async fn next_input(typed: &mut Option<mpsc::Receiver<io::Result<Vec<u8>>>>) -> Option<io::Result<Vec<u8>>> {
     match typed {
         Some(typed) => typed.recv().await,
         None => std::future::pending().await,
