@@ -1,9 +1,15 @@
 //! Files of containers, as tar archives, and where a container is reached.
 
-use std::{io, net::IpAddr};
+use std::{
+    io,
+    net::IpAddr,
+    path::Path,
+    sync::{MutexGuard, PoisonError},
+};
 
 use bollard::{
     body_try_stream,
+    models::ContainerInspectResponse,
     query_parameters::{
         ContainerArchiveInfoOptionsBuilder, DownloadFromContainerOptionsBuilder,
         UploadToContainerOptionsBuilder,
@@ -20,12 +26,52 @@ use super::{
 /// The bit by which the engine says that a file is a directory.
 const DIRECTORY: u32 = 1 << 31;
 
+/// A tmpfs of every container, with `/dev/shm` in it.
+const DEVICES: &str = "/dev";
+
+/// A copy that is under way, until this is dropped.
+pub struct Copying(Engine, String);
+
+impl Drop for Copying {
+    fn drop(&mut self) {
+        let mut copies = self.0.copies();
+        if let Some(place) = copies.iter().position(|container| *container == self.1) {
+            copies.swap_remove(place);
+        }
+    }
+}
+
 impl Engine {
-    /// Makes ready for copies from and to a container that has started.
+    fn copies(&self) -> MutexGuard<'_, Vec<String>> {
+        self.0.copies.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Whether files of a container are being copied. Other calls about it wait for the end of that.
+    pub fn is_copying(&self, container: &str) -> bool {
+        self.copies().iter().any(|known| known == container)
+    }
+
+    /// Makes ready for a copy from or to a path of a container that has started.
     ///
     /// # Errors
-    /// The engine cannot be asked, or a place of the container is not there any more; in words.
-    pub async fn prepare_copies(&self, container: &str) -> Result<(), String> {
+    /// The engine cannot be asked, the path is in a tmpfs, or a place of the container is not there
+    /// any more; in words.
+    pub async fn begin_copy(&self, container: &str, path: &str) -> Result<Copying, String> {
+        let failed = |error| sorted(Doing::Use, &error).message;
+        let client = self.client().await.map_err(failed)?;
+        let found = client.inspect_container(container, None).await.map_err(failed)?;
+        if let Some(place) = tmpfs_of(found, path) {
+            return Err(format!(
+                "{place} is a tmpfs, and the engine would copy to or from the directory under it: use orchctl exec \
+                 with cat or tar"
+            ));
+        }
+        self.hold_places(container).await?;
+        self.copies().push(container.to_owned());
+        Ok(Copying(self.clone(), container.to_owned()))
+    }
+
+    async fn hold_places(&self, container: &str) -> Result<(), String> {
         let Some(holds) = self.0.holds.clone() else { return Ok(()) };
         let view = self.look(container).await.map_err(|error| error.message)?;
         let name = super::calls::held_for(view.map(|view| view.labels));
@@ -99,4 +145,16 @@ impl Engine {
             client.wait_container(container, None).next().await;
         }
     }
+}
+
+/// The tmpfs of a container in which a path lies, unless another mount within that has it.
+fn tmpfs_of(container: ContainerInspectResponse, path: &str) -> Option<String> {
+    let by_option = container.host_config.and_then(|config| config.tmpfs).unwrap_or_default().into_keys();
+    let in_memory = by_option.chain([DEVICES.to_owned()]).map(|place| (place, true));
+    let mounts = container.mounts.into_iter().flatten().filter_map(|mount| {
+        Some((mount.destination?, mount.typ.is_some_and(|kind| kind.to_string() == "tmpfs")))
+    });
+    let path = Path::new("/").join(path);
+    let around = in_memory.chain(mounts).filter(|(place, _)| path.starts_with(place));
+    around.max_by_key(|(place, _)| place.len()).and_then(|(place, is_tmpfs)| is_tmpfs.then_some(place))
 }

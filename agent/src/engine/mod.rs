@@ -106,6 +106,8 @@ struct Inner {
     remaps_users: AtomicBool,
     refused: Refused,
     images: Option<Images>,
+    /// Containers from or to which files are being copied, once for each copy.
+    copies: Mutex<Vec<String>>,
 }
 
 /// What an engine's containers get of a node, and what they do not.
@@ -142,6 +144,7 @@ impl Engine {
         Self(Arc::new(Inner {
             address: address.to_owned(),
             negotiated: Mutex::new(None),
+            copies: Mutex::default(),
             cpu_millis: AtomicU64::new(0),
             logins,
             networks,

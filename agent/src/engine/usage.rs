@@ -54,7 +54,9 @@ impl Engine {
         let client = self.client().await.map_err(asking)?;
         let options = ListContainersOptionsBuilder::new().filters(&ours.filters()).build();
         let running = client.list_containers(Some(options)).await.map_err(asking)?;
-        let looks = running.into_iter().map(|container| used_by(&client, container));
+        // The answer about one that is being copied would hold up all.
+        let is_free = |it: &ContainerSummary| !it.id.as_ref().is_some_and(|id| self.is_copying(id));
+        let looks = running.into_iter().filter(is_free).map(|container| used_by(&client, container));
         Ok(stream::iter(looks).buffer_unordered(LOOKS).filter_map(std::future::ready).collect().await)
     }
 }

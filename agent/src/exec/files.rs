@@ -17,7 +17,7 @@ pub async fn read(
     from: FromClient<'_>,
     to: ToClient<'_>,
 ) -> Result<i64, Cut> {
-    engine.prepare_copies(container).await.map_err(Cut::Over)?;
+    let _copying = engine.begin_copy(container, path).await.map_err(Cut::Over)?;
     let archive = engine.read_archive(container, path).await.map_err(Cut::Over)?;
     let mut archive = std::pin::pin!(archive);
     let sending = async {
@@ -44,7 +44,7 @@ pub async fn write(
     mut from: FromClient<'_>,
     to: ToClient<'_>,
 ) -> Result<i64, Cut> {
-    engine.prepare_copies(container).await.map_err(Cut::Over)?;
+    let _copying = engine.begin_copy(container, path).await.map_err(Cut::Over)?;
     let directory = engine.is_directory(container, path).await;
     to.send(Frame::Found { directory }).await?;
     let beside = path.trim_end_matches('/').rsplit_once('/').map_or("", |(parent, _)| parent);

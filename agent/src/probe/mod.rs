@@ -19,9 +19,14 @@ use crate::engine::{Engine, lacks_containerd};
 const ENGINE_ANSWERS: Duration = Duration::from_secs(1);
 
 /// Asks; an error says in words that the container did not answer in time, or not as the check
-/// wants. `None`: the question goes through the engine, and that does not answer.
+/// wants. `None`: the question goes through the engine, and that does not answer, or is copying
+/// files of the container.
 pub async fn ask(engine: Engine, request: ProbeRequest) -> Option<Result<(), String>> {
     let limit = request.timeout;
+    let is_held_up = || matches!(request.check, Check::Exec(_)) && engine.is_copying(&request.container);
+    if is_held_up() {
+        return None;
+    }
     let answers = (0..request.parallel).map(|_| answer(&engine, &request));
     let answers = timeout(limit, try_join_all(answers)).await;
     // Containers serve on while their engine hangs; else all of them would fail at once.
@@ -31,6 +36,7 @@ pub async fn ask(engine: Engine, request: ProbeRequest) -> Option<Result<(), Str
             Ok(Ok(_)) => {}
             Ok(Err(why)) if lacks_containerd(why) => return None,
             Ok(Err(_)) => drop(timeout(limit, engine.call(EngineCall::Ping)).await.ok()?.ok()?),
+            Err(_elapsed) if is_held_up() => return None,
             Err(_elapsed) => timeout(limit, engine.ping_runtime()).await.ok()?.ok()?,
         }
     }

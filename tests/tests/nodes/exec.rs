@@ -269,6 +269,8 @@ fn files_are_copied_both_ways_and_ports_are_reached() {
     site.ok(&["cp", "box.1:/tmp/conf", &path("back")]);
     assert_eq!(std::fs::read_to_string(path("back/b")).expect("it is there"), "text");
     assert_eq!(std::fs::read_link(path("back/b")).expect("a link"), std::path::Path::new("old/a"));
+    let hidden = site.cluster.ctl().say(&["cp", &path("conf"), "box.1:/dev/shm"]);
+    assert!(hidden.code == 1 && hidden.err.contains("is a tmpfs"), "{hidden:?}");
     let missing = site.cluster.ctl().say(&["cp", "box.1:/nothing", &path("nothing")]);
     assert!(missing.code == 1 && missing.err.contains("nothing"), "{missing:?}");
 

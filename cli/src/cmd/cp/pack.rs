@@ -76,8 +76,9 @@ fn one(archive: &mut Builder<impl Write>, path: &Path, name: &Path, about: &Meta
         return Err(io::Error::other("it is neither a file nor a directory"));
     }
     // One that grows meanwhile, such as a log, is copied as long as it was.
-    let file = File::open(path)?.take(about.len());
-    archive.append_data(&mut header, name, file)
+    let mut file = File::open(path)?.take(about.len());
+    archive.append_data(&mut header, name, &mut file)?;
+    if file.limit() > 0 { Err(io::Error::other("it became shorter while it was read")) } else { Ok(()) }
 }
 
 #[cfg(test)]
