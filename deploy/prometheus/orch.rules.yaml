@@ -96,6 +96,13 @@ groups:
         annotations:
           summary: Backups of volume {{ $labels.volume }} fail, or their verification does.
           runbook: docs/monitoring.md#orchvolumebackupfailed
+      - alert: OrchCronFailed
+        expr: max by (cron) (orch_cron_failed) > 0
+        for: 5m
+        labels: { severity: warning }
+        annotations:
+          summary: The last run of cron {{ $labels.cron }} has failed, was missed or does not end.
+          runbook: docs/monitoring.md#orchcronfailed
       - alert: OrchChangesAreSlow
         expr: histogram_quantile(0.9, sum by (le) (rate(orch_change_duration_seconds_bucket[10m]))) > 1
         for: 10m

@@ -9,6 +9,7 @@ use axum::response::{IntoResponse, Response};
 use http::header::CONTENT_TYPE;
 use model::{
     cluster::ObjectKind,
+    cron::{Cron, RunState},
     node::{Availability, NodeClass, NodeState},
     request::{
         ApiError, ClusterStatus, ErrorCode, NodeView, Request as Question, Response as Answer, ServiceRow,
@@ -57,6 +58,11 @@ struct OfVolume {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
+struct OfCron {
+    cron: String,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
 struct OfManager {
     manager: String,
 }
@@ -86,6 +92,9 @@ async fn text(caller: &Caller) -> Result<String, ApiError> {
     // What a manager knew when it was cut off would hide what the others say.
     if status.leader.is_some() {
         state(&mut registry, caller).await?;
+        if let Answer::Crons(all) = caller.look(Question::ListCrons).await? {
+            crons(&mut registry, &all, &status);
+        }
     }
     context.metrics.register(&mut registry);
     single(
@@ -225,6 +234,20 @@ fn tasks(registry: &mut Registry, rows: &[TaskRow]) {
         memory.get_or_create(&labels).set(observed.exit.as_ref().is_some_and(|exit| exit.oom).into());
     }
     registry.register("task_restarts", "How often a replica was started anew where it is", restarts);
+}
+
+fn crons(registry: &mut Registry, crons: &[Cron], status: &ClusterStatus) {
+    let help = "When the last complete run of a cron ended; 0: none is on record";
+    let ended = gauge(registry, "cron_complete_timestamp_seconds", help, None);
+    let help = "1 when a cron's last run has failed, was missed or does not end";
+    let failed = gauge(registry, "cron_failed", help, None);
+    for Cron { spec, runs, .. } in crons {
+        let (of, what) = (OfCron { cron: spec.name.clone() }, format!("cron {}", spec.name));
+        let complete = runs.iter().filter(|run| run.state == RunState::Complete);
+        let at = complete.filter_map(|run| run.ended).max().unwrap_or_default();
+        ended.get_or_create(&of).set(number(at.0 / 1_000_000));
+        failed.get_or_create(&of).set(status.waiting.iter().any(|waiting| waiting.what == what).into());
+    }
 }
 
 fn backups(registry: &mut Registry, volumes: &[Volume]) {

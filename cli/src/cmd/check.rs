@@ -104,6 +104,10 @@ pub fn refuse(error: &str) -> Code {
     Code(report.state as u8)
 }
 
+fn absent(kind: &str, name: &str) -> Failure {
+    Failure::invalid(format!("there is no {kind} \"{name}\""))
+}
+
 async fn overview(client: &Client) -> Result<Overview, Failure> {
     let (_, seen) = client.rest(Method::GET, "/v1/overview", None).await?;
     serde_json::from_value(seen).map_err(|error| Failure::invalid(format!("/v1/overview: {error}")))
@@ -130,6 +134,12 @@ async fn look(session: &Session, of: &[String], limit: Duration) -> Result<Repor
     match of {
         [] => Ok(seen.all()),
         [service] => seen.one("service", service),
+        // The overview has crons only among its problems.
+        [kind, name, ..] if kind == "cron" && !seen.cut_off => {
+            let crons = super::cron::crons(&client).await?;
+            let is_there = crons.iter().any(|cron| cron.spec.name == *name);
+            if is_there { seen.one(kind, name) } else { Err(absent(kind, name)) }
+        }
         [kind, name, ..] => seen.one(kind, name),
     }
 }
@@ -158,7 +168,7 @@ impl Overview {
     }
 
     fn one(&self, kind: &str, name: &str) -> Result<Report, Failure> {
-        let absent = || Failure::invalid(format!("there is no {kind} \"{name}\""));
+        let absent = || absent(kind, name);
         let (is_away, said, performance) = match kind {
             "service" => {
                 let service = self.services.iter().find(|row| row.name == name).ok_or_else(absent)?;
@@ -177,7 +187,8 @@ impl Overview {
                 let state = if manager.reachable { "reachable" } else { "is down" };
                 (!manager.reachable, state.to_owned(), Vec::new())
             }
-            _ => return Err(Failure::invalid(format!("{kind}: write service, node or manager"))),
+            "cron" => (false, "no run has failed since the last complete one".to_owned(), Vec::new()),
+            _ => return Err(Failure::invalid(format!("{kind}: write service, cron, node or manager"))),
         };
         let problem = self.problems.iter().find(|problem| problem.kind == kind && problem.name == name);
         // For the whole it is one of many; who asks for it by name misses all of it.

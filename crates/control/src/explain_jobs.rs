@@ -101,21 +101,37 @@ fn run_sentence(cron: &Cron, run: &CronRun) -> String {
     format!("the run of {}{job}: {}{why}", local(run.due, &cron.spec.zone), run.state)
 }
 
-/// A cron whose run that ended last has failed, or whose time passed without one.
+/// A cron with a run that has failed, or whose time passed without one, until a later one
+/// completes; or with a run that [hangs].
 pub(crate) fn waiting_cron(cron: &Cron) -> Option<Waiting> {
-    // What is left out for an overlap was declared so, and the run before it has a deadline.
-    let counts = |run: &&CronRun| match run.state {
-        RunState::Complete | RunState::Failed => true,
-        RunState::Running => false,
+    let is_bad = |run: &&CronRun| match run.state {
+        RunState::Failed => true,
+        // What is left out for an overlap was declared so.
         RunState::Skipped => run.decided.since(run.due) > cron.spec.missed.patience(),
+        RunState::Complete | RunState::Running => false,
     };
     let end = |run: &CronRun| run.ended.unwrap_or(run.decided);
-    let last = cron.runs.iter().filter(counts).max_by_key(|run| end(run))?;
-    if last.state == RunState::Complete {
-        return None;
-    }
-    let what = format!("cron {}", cron.spec.name);
-    Some(Waiting { what, why: run_sentence(cron, last), since: end(last) })
+    // Where runs overlap, an older one may complete after a newer one has failed.
+    let is_mended = |bad: &CronRun| {
+        let mut complete = cron.runs.iter().filter(|run| run.state == RunState::Complete);
+        complete.any(|run| run.due >= bad.due && end(run) >= end(bad))
+    };
+    let last = cron.runs.iter().filter(is_bad).filter(|run| !is_mended(run)).max_by_key(|run| end(run));
+    let (why, since) = last.map(|run| (run_sentence(cron, run), end(run))).or_else(|| hangs(cron))?;
+    Some(Waiting { what: format!("cron {}", cron.spec.name), why, since })
+}
+
+/// That a run has cost two times and more, and takes twice as long as any complete one on record;
+/// and since when. Its deadline may be a day away.
+fn hangs(cron: &Cron) -> Option<(String, ClusterTime)> {
+    let running = cron.runs.iter().rposition(|run| run.state == RunState::Running)?;
+    let (run, later) = (&cron.runs[running], &cron.runs[running + 1..]);
+    let complete = cron.runs.iter().filter(|run| run.state == RunState::Complete);
+    let usual = complete.filter_map(|run| Some(run.ended?.since(run.decided))).max().unwrap_or_default();
+    let skipped = later.iter().filter(|later| later.state == RunState::Skipped);
+    let since = skipped.skip(1).map(|later| later.decided).find(|at| at.since(run.decided) > 2 * usual)?;
+    let job = &run.job.as_ref()?.1;
+    Some((format!("job {job} does not end, and the times after it are left out: orchctl why {job}"), since))
 }
 
 /// A time as the clocks of a place show it.

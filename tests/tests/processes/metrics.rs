@@ -112,12 +112,25 @@ fn prometheus_reads_the_metrics_and_its_rules_name_only_what_is_there() {
         .ok(&["job", "create", "--name", "dump", "--detach", "registry.example/web:1"])
         .expect("a job");
 
+    let cron = ["cron", "set", "--name", "nightly", "--schedule", "0 3 29 2 *", "--deadline", "1s", "app:1"];
+    cluster.ctl().ok(&cron).expect("a cron");
+    assert_eq!(cluster.ctl().say(&["check", "cron", "nightly"]).code, 0);
+    assert_eq!(cluster.ctl().say(&["check", "cron", "nigthly"]).code, 3);
+    assert_ne!(
+        cluster.ctl().say(&["cron", "run-now", "--timeout", "30s", "nightly"]).code,
+        0,
+        "it has no node"
+    );
+    let checked = cluster.ctl().say(&["check", "cron", "nightly"]);
+    assert!([1, 2].contains(&checked.code) && checked.out.contains("failed"), "{checked:?}");
+
     let directory = tempfile::tempdir().expect("a directory");
     let prometheus =
         Prometheus::start(&programs, directory.path(), [beside(&cluster, 0, 2), address], &rules);
     assert_eq!(prometheus.value("orch_service_replicas_wanted"), "2");
     assert_eq!(prometheus.value("orch_service_replicas_ready"), "0", "what is 0 is there");
     assert_eq!(prometheus.value("orch_has_leader"), "1");
+    assert_eq!(prometheus.value("orch_cron_failed"), "1");
     assert_ne!(prometheus.value("orch_answers_bytes_total"), "0", "orchctl had answers");
 
     let text = http::send("GET", address, "/metrics", &[], PATIENCE).expect("metrics").body;
