@@ -92,9 +92,6 @@ async fn text(caller: &Caller) -> Result<String, ApiError> {
     // What a manager knew when it was cut off would hide what the others say.
     if status.leader.is_some() {
         state(&mut registry, caller).await?;
-        if let Answer::Crons(all) = caller.look(Question::ListCrons).await? {
-            crons(&mut registry, &all, &status);
-        }
     }
     context.metrics.register(&mut registry);
     single(
@@ -138,6 +135,9 @@ async fn state(registry: &mut Registry, caller: &Caller) -> Result<(), ApiError>
     }
     if let Answer::Volumes(volumes) = caller.look(Question::List(ObjectKind::Volume)).await? {
         backups(registry, &volumes);
+    }
+    if let Answer::Crons(all) = caller.look(Question::ListCrons).await? {
+        crons(registry, &all);
     }
     Ok(())
 }
@@ -236,17 +236,17 @@ fn tasks(registry: &mut Registry, rows: &[TaskRow]) {
     registry.register("task_restarts", "How often a replica was started anew where it is", restarts);
 }
 
-fn crons(registry: &mut Registry, crons: &[Cron], status: &ClusterStatus) {
+fn crons(registry: &mut Registry, crons: &[Cron]) {
     let help = "When the last complete run of a cron ended; 0: none is on record";
     let ended = gauge(registry, "cron_complete_timestamp_seconds", help, None);
     let help = "1 when a cron's last run has failed, was missed or does not end";
     let failed = gauge(registry, "cron_failed", help, None);
-    for Cron { spec, runs, .. } in crons {
-        let (of, what) = (OfCron { cron: spec.name.clone() }, format!("cron {}", spec.name));
-        let complete = runs.iter().filter(|run| run.state == RunState::Complete);
+    for cron in crons {
+        let of = OfCron { cron: cron.spec.name.clone() };
+        let complete = cron.runs.iter().filter(|run| run.state == RunState::Complete);
         let at = complete.filter_map(|run| run.ended).max().unwrap_or_default();
         ended.get_or_create(&of).set(number(at.0 / 1_000_000));
-        failed.get_or_create(&of).set(status.waiting.iter().any(|waiting| waiting.what == what).into());
+        failed.get_or_create(&of).set(manager_core::waiting_cron(cron).is_some().into());
     }
 }
 

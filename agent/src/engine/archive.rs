@@ -62,8 +62,8 @@ impl Engine {
         let found = client.inspect_container(container, None).await.map_err(failed)?;
         if let Some(place) = tmpfs_of(found, path) {
             return Err(format!(
-                "{place} is a tmpfs, and the engine would copy to or from the directory under it: use orchctl exec \
-                 with cat or tar"
+                "{place} is a tmpfs, and the engine would copy to or from the directory under it; while the task \
+                 runs, use orchctl exec with cat or tar"
             ));
         }
         self.hold_places(container).await?;
@@ -154,7 +154,8 @@ fn tmpfs_of(container: ContainerInspectResponse, path: &str) -> Option<String> {
     let mounts = container.mounts.into_iter().flatten().filter_map(|mount| {
         Some((mount.destination?, mount.typ.is_some_and(|kind| kind.to_string() == "tmpfs")))
     });
-    let path = Path::new("/").join(path);
+    // Only the engine knows where such a path leads.
+    let path = Some(Path::new("/").join(path)).filter(|path| path.iter().all(|part| part != ".."))?;
     let around = in_memory.chain(mounts).filter(|(place, _)| path.starts_with(place));
     around.max_by_key(|(place, _)| place.len()).and_then(|(place, is_tmpfs)| is_tmpfs.then_some(place))
 }

@@ -9,6 +9,7 @@
 use std::{
     fs, io,
     path::Path,
+    sync::Arc,
     thread,
     time::{Duration, Instant},
 };
@@ -30,7 +31,7 @@ use rustix::{
 use tokio::{
     io::{AsyncRead, AsyncReadExt as _, AsyncWrite, BufReader, ReadHalf, WriteHalf, split},
     net::{TcpStream, UnixStream},
-    sync::mpsc,
+    sync::{OwnedSemaphorePermit, Semaphore, mpsc},
     time::{MissedTickBehavior, interval, timeout},
 };
 
@@ -58,13 +59,17 @@ const GRACE: Duration = Duration::from_millis(1_500);
 const END_SEEN_WITHIN: Duration = Duration::from_millis(250);
 /// Bytes that are then read ahead: more than the pipes and sockets on the way hold.
 const READ_AHEAD: usize = 1 << 20;
-/// Pieces of output that wait for their reader at most, and while the program runs.
-const MAX_PIECES: usize = 512;
-const FEW_PIECES: usize = 2;
+/// Bytes of memory that output takes while it waits for its reader, at most. An engine that is only
+/// slow makes it be read ahead too.
+const MAX_WAITING: u32 = 8 << 20;
+/// What a piece of it takes beside its bytes.
+const OF_A_PIECE: usize = 128;
 
 type Stream = TokioIo<Upgraded>;
 /// Bytes of output, and whether they are of standard error.
 type Piece = (bool, Bytes);
+/// A piece with its share of [`MAX_WAITING`].
+type Waiting = (io::Result<Piece>, OwnedSemaphorePermit);
 
 /// A program that runs.
 pub struct Attached {
@@ -77,7 +82,7 @@ pub struct Attached {
 }
 
 /// What a program writes.
-pub struct Output(mpsc::Receiver<io::Result<Piece>>);
+pub struct Output(mpsc::UnboundedReceiver<Waiting>);
 
 impl Output {
     /// The next bytes, and whether they are of standard error; `None` at the end.
@@ -85,7 +90,7 @@ impl Output {
     /// # Errors
     /// The engine broke off.
     pub async fn next(&mut self) -> io::Result<Option<Piece>> {
-        self.0.recv().await.transpose()
+        self.0.recv().await.map(|(piece, _)| piece).transpose()
     }
 }
 
@@ -100,20 +105,23 @@ struct Pieces {
 
 impl Pieces {
     /// Passes them on as fast as they are taken, and the last ones at once. `id`: of the program.
-    async fn pass_on(mut self, engine: Engine, id: String, to: &mpsc::Sender<io::Result<Piece>>) {
+    async fn pass_on(mut self, engine: Engine, id: String, to: &mpsc::UnboundedSender<Waiting>) {
+        let room = Arc::new(Semaphore::new(MAX_WAITING as usize));
         let (mut looks, mut ahead) = (interval(END_SEEN_WITHIN), 0_usize);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             while ahead == 0 {
                 tokio::select! {
                     biased;
-                    _ = to.reserve_many(MAX_PIECES - FEW_PIECES) => break,
+                    _ = room.acquire_many(MAX_WAITING - MAX_DATA as u32) => break,
                     _ = looks.tick() => ahead = if engine.is_known_to_run(&id).await { 0 } else { READ_AHEAD },
                 }
             }
             let Some(piece) = self.next().await.transpose() else { return };
             let length = piece.as_ref().map(|(_, bytes)| bytes.len()).ok();
-            let (Ok(()), Some(length)) = (to.send(piece).await, length) else { return };
+            let share = room.clone().acquire_many_owned((length.unwrap_or(0) + OF_A_PIECE) as u32).await;
+            let sent = to.send((piece, share.expect("it is never closed")));
+            let (Ok(()), Some(length)) = (sent, length) else { return };
             ahead = ahead.saturating_sub(length);
         }
     }
@@ -178,7 +186,7 @@ impl Engine {
         let (read, input) = split(TokioIo::new(stream?));
         let stream = BufReader::new(read);
         let pieces = Pieces { stream, is_terminal, piece: (false, 0), buffer: vec![0; MAX_DATA] };
-        let ((to, output), engine, own) = (mpsc::channel(MAX_PIECES), self.clone(), id.clone());
+        let ((to, output), engine, own) = (mpsc::unbounded_channel(), self.clone(), id.clone());
         tokio::spawn(async move {
             tokio::select! {
                 () = pieces.pass_on(engine, own, &to) => {}

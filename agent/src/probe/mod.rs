@@ -25,6 +25,8 @@ pub async fn ask(engine: Engine, request: ProbeRequest) -> Option<Result<(), Str
     let limit = request.timeout;
     let is_held_up = || matches!(request.check, Check::Exec(_)) && engine.is_copying(&request.container);
     if is_held_up() {
+        // A warm-up would ask again at once.
+        tokio::time::sleep(limit).await;
         return None;
     }
     let answers = (0..request.parallel).map(|_| answer(&engine, &request));

@@ -102,8 +102,8 @@ fn run_sentence(cron: &Cron, run: &CronRun) -> String {
 }
 
 /// A cron with a run that has failed, or whose time passed without one, until a later one
-/// completes; or with a run that [hangs].
-pub(crate) fn waiting_cron(cron: &Cron) -> Option<Waiting> {
+/// completes; or with a run that hangs.
+pub fn waiting_cron(cron: &Cron) -> Option<Waiting> {
     let is_bad = |run: &&CronRun| match run.state {
         RunState::Failed => true,
         // What is left out for an overlap was declared so.

@@ -53,6 +53,7 @@ mod writers;
 pub use balance::{Move, moves};
 pub use control::Control;
 pub use explain::{explain, frozen_behind, frozen_sentence, is_given_up, keeps_slot, waiting};
+pub use explain_jobs::waiting_cron;
 pub use fetches::{Fetch, Fetches};
 pub use home::{excluded as excludes_home, stopped_for_move};
 pub use host_ports::{

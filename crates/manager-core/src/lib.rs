@@ -86,7 +86,7 @@ pub use access::matrix;
 pub use action::{Action, LogRecord, Notice, Persist, SnapshotBlob};
 pub use backup::Backup;
 pub use config::{Bootstrap, Config, Entropy, Knobs};
-pub use control::NODES_CONNECT;
+pub use control::{NODES_CONNECT, waiting_cron};
 pub use event::{Event, Recovered, SpaceState};
 pub use listing::Listing;
 pub use logins::{LoginAnswer, LoginQuestion, LoginRefusal, Proven};

@@ -53,19 +53,29 @@ EXAMPLES = r"""
 RETURN = r""" # """
 
 
+def is_on_its_way(row):
+    service = row["service"]
+    if service.get("job"):
+        return service["job"]["state"] == "running"
+    rollout = service["rollout"] or {"state": "done"}
+    if rollout["state"] == "awaiting-promotion":
+        return rollout["canary"]["policy"].get("promotion") != "manual"
+    return rollout["state"] in ("updating", "rolling-back") or row["healthy"] < row["wanted"]
+
+
 def wait_until_healthy(module, services):
-    """A deployment that is repeated has arrived no more than the first. `services` lists the stack's."""
-    deadline = time.monotonic() + module.params["wait"]
+    """A deployment that is repeated has arrived no more than the first. `services` lists them by name."""
+    deadline, earlier = time.monotonic() + module.params["wait"], None
     while True:
-        behind = []
-        for row in services():
-            service = row["service"]
-            name, rollout = service["spec"]["name"], service["rollout"] or {"state": "done"}
-            if rollout["state"] == "paused":
-                module.fail_json(msg="the release of %s is paused: %s" % (name, rollout.get("message", "")))
-            is_rolling = rollout["state"] in ("updating", "rolling-back")
-            if not service.get("job") and (is_rolling or row["healthy"] < row["wanted"]):
-                behind.append(name)
+        rows = services()
+        now = {name: row["service"].get("job") or row["service"]["rollout"] or {} for name, row in rows.items()}
+        earlier = earlier or now
+        for name, progress in now.items():
+            state = progress.get("state")
+            is_new = earlier.get(name, {}).get("state") not in ("failed", "rolling-back", "rolled-back")
+            if state == "paused" or (is_new and state in ("failed", "rolled-back")):
+                module.fail_json(msg="%s is %s: %s" % (name, state, progress.get("message", "")))
+        behind = [name for name, row in rows.items() if is_on_its_way(row)]
         if not behind:
             return
         if time.monotonic() > deadline:
@@ -104,6 +114,12 @@ def main():
 
     files = [word for file in asked["files"] for word in ("-c", file)]
     plan = json.loads(stack(["diff", "--json"] + files + [asked["name"]]))
+
+    def declared():
+        names = [service["name"] for service in plan["services"]]
+        rows = json.loads(stack(["services", "--json", asked["name"]]))
+        return {row["service"]["spec"]["name"]: row for row in rows if row["service"]["spec"]["name"] in names}
+
     # Secrets, configs and networks may have to stay for a rollback; they go with a later deployment.
     has_surplus = bool(plan["surplus"]["services"] or plan["surplus"]["crons"])
     result = {"changed": plan["changes"] or (asked["prune"] and has_surplus)}
@@ -113,7 +129,7 @@ def main():
         waits = ["--timeout", "%ds" % asked["wait"]] if asked["wait"] else ["--detach"]
         stack(["deploy", "--quiet"] + waits + ["--prune"] * asked["prune"] + files + [asked["name"]])
     elif asked["wait"] and not module.check_mode:
-        wait_until_healthy(module, lambda: json.loads(stack(["services", "--json", asked["name"]])))
+        wait_until_healthy(module, declared)
     module.exit_json(**result)
 
 
