@@ -124,6 +124,8 @@ struct Known {
     services: BTreeSet<String>,
     /// Services whose profile is not asked for.
     left_out: BTreeSet<String>,
+    /// The services for whose end others wait, also others that a profile leaves out.
+    complete: BTreeSet<String>,
     variables: BTreeMap<String, String>,
     /// In their place for services of included files, by service.
     included: BTreeMap<String, BTreeMap<String, String>>,
@@ -192,9 +194,10 @@ pub fn check(options: &Options) -> Result<(Stack, Vec<Problem>), Failure> {
     if variables.insert(PROJECT.to_owned(), name.clone()).as_ref() != Some(&name) {
         tree = load::read(&files, &variables, &notes)?;
     }
+    let complete = awaited_ends(&tree);
     let left_out = leave_out(&mut tree, &profiles, &notes);
     let included = load::included_variables(&mut tree);
-    let known = Known { stack: name, left_out, variables, included, ..Known::default() };
+    let known = Known { stack: name, left_out, complete, variables, included, ..Known::default() };
     let stack = convert(Section::new("", Value::Object(tree), &notes), known);
     let (remarks, problems) = notes.into_parts();
     Ok((Stack { remarks, ..stack }, problems))
@@ -258,6 +261,16 @@ fn directory_name(file: &Path) -> Option<String> {
     Some(name.chars().filter(|letter| letter.is_ascii_alphanumeric() || "-_".contains(*letter)).collect())
 }
 
+/// The services that others depend on with `service_completed_successfully`.
+fn awaited_ends(tree: &serde_json::Map<String, Value>) -> BTreeSet<String> {
+    let services = tree.get("services").and_then(Value::as_object).into_iter().flat_map(|all| all.values());
+    let needs = services.filter_map(|service| service["depends_on"].as_object()).flatten();
+    needs
+        .filter(|(_, how)| how["condition"] == "service_completed_successfully")
+        .map(|(name, _)| name.clone())
+        .collect()
+}
+
 /// Takes services away whose profiles are not asked for. Returns their names.
 fn leave_out(
     tree: &mut serde_json::Map<String, Value>,
@@ -309,8 +322,12 @@ fn convert(mut tree: Section<'_>, mut known: Known) -> Stack {
         .into_iter()
         .map(|(name, section)| service::convert(&name, section, &known, &mut said))
         .collect();
-    let service::Said { complete, mut crons, may_end, links } = said;
-    for name in may_end.iter().filter(|name| specs.iter().all(|spec| !spec.needs.contains(name))) {
+    let service::Said { mut crons, may_end, links } = said;
+    let complete: BTreeSet<String> = known.complete.iter().map(|name| known.scoped(name)).collect();
+    for name in may_end
+        .iter()
+        .filter(|name| !complete.contains(*name) && specs.iter().all(|spec| !spec.needs.contains(name)))
+    {
         let how = "without it a container that ends is started again, as in Swarm; write \"no\" to run it once, or always";
         notes.remark(&format!("services.{}.restart", short(name, &known.stack)), Verdict::Mapped(how.into()));
     }

@@ -36,8 +36,6 @@ const SCHEDULE: &str = "schedule";
 /// What services say of others, by their names in the cluster.
 #[derive(Default)]
 pub(super) struct Said {
-    /// Those whose end others wait for.
-    pub complete: BTreeSet<String>,
     /// Those with a schedule, each with the declaration of its jobs by name.
     pub crons: Vec<CronSpec>,
     /// Those that say nothing of restarts, and nothing that only a server would say.
@@ -695,7 +693,7 @@ fn mounts(section: &mut Section<'_>, spec: &mut ServiceSpec, known: &Known) {
 /// What has to be there first. `links` are that too, and other names.
 fn needs(section: &mut Section<'_>, spec: &mut ServiceSpec, known: &Known, said: &mut Said) {
     let notes = section.notes;
-    let mut wanted: Vec<(String, String)> = Vec::new();
+    let mut wanted: Vec<String> = Vec::new();
     match section.take("depends_on") {
         None => {}
         Some(Value::Object(all)) => {
@@ -703,30 +701,27 @@ fn needs(section: &mut Section<'_>, spec: &mut ServiceSpec, known: &Known, said:
                 let path = format!("{}.{name}", section.at("depends_on"));
                 let mut settings = Section::new(&path, settings, notes);
                 let conditions = ["service_started", "service_healthy", "service_completed_successfully"];
-                let condition = settings.choice("condition", &conditions.map(|word| (word, word)));
+                settings.choice("condition", &conditions.map(|word| (word, word)));
                 settings.ignore(&[
                     ("restart", "services find each other again by their names"),
                     ("required", "services that are left out are not waited for"),
                 ]);
                 settings.finish();
-                wanted.push((name, condition.unwrap_or_default().to_owned()));
+                wanted.push(name);
             }
         }
-        Some(Value::Array(names)) => {
-            let names = section.all_texts("depends_on", &names);
-            wanted.extend(names.into_iter().map(|name| (name, String::new())))
-        }
+        Some(Value::Array(names)) => wanted.extend(section.all_texts("depends_on", &names)),
         Some(_) => notes.problem(&section.at("depends_on"), "a list or a mapping is expected here"),
     }
     for link in section.texts("links") {
         let (name, alias) = link.split_once(':').unwrap_or((&link, &link));
-        wanted.push((name.to_owned(), String::new()));
+        wanted.push(name.to_owned());
         if alias != name {
             said.links.push([spec.name.clone(), known.scoped(name), alias.to_owned()]);
         }
     }
     section.ignore(&[("external_links", "services of one network find each other by name")]);
-    for (name, condition) in wanted {
+    for name in wanted {
         if !known.services.contains(&name) {
             // One that a profile left out is not there to be waited for.
             if !known.left_out.contains(&name) {
@@ -735,9 +730,6 @@ fn needs(section: &mut Section<'_>, spec: &mut ServiceSpec, known: &Known, said:
             continue;
         }
         let in_cluster = known.scoped(&name);
-        if condition == "service_completed_successfully" {
-            said.complete.insert(in_cluster.clone());
-        }
         if !spec.needs.contains(&in_cluster) {
             spec.needs.push(in_cluster);
         }

@@ -740,3 +740,11 @@ fn what_may_be_meant_to_run_once_is_told_that_it_is_started_again() {
     let told: Vec<String> = told.map(|remark| remark.path).filter(|path| path.ends_with("restart")).collect();
     assert_eq!(told, ["services.seed.restart"]);
 }
+
+#[test]
+fn a_migration_stays_a_job_when_a_profile_leaves_out_what_waits_for_it() {
+    let text = "services: { migrate: { image: m:1 }, web: { image: web:1, profiles: [app], \
+                depends_on: { migrate: { condition: service_completed_successfully } } } }";
+    let stack = stack_of(text).unwrap();
+    assert!(matches!(&stack.services[..], [migrate] if migrate.job.is_some()), "{:?}", stack.services);
+}
