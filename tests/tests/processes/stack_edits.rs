@@ -161,6 +161,37 @@ fn apply_and_delete_warn_as_the_commands_of_a_service_do() {
 }
 
 #[test]
+fn rollback_after_a_failed_deployment_does_not_take_back_the_good_one() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    ends(deploy(&cluster, &[("web", "")], &[]), 0, "");
+    ends(deploy(&cluster, &[("web", "environment: [A=1]")], &[]), 0, "");
+    let failing = "environment: [A=2], deploy: { replicas: 1 }, x-orch: { update-progress-deadline: 1s }";
+    ends(deploy(&cluster, &[("web", failing)], &["--timeout", "60s"]), 3, "goes back");
+    ends(cluster.ctl().say(&["stack", "rollback", "s"]), 5, "has gone back from a later deployment");
+    ends(deploy(&cluster, &[("web", "environment: [A=1]"), ("new", "")], &[]), 0, "");
+    ends(deploy(&cluster, &[("web", "environment: [A=1]"), ("new", "environment: [A=1]")], &[]), 0, "");
+    ends(cluster.ctl().say(&["stack", "rollback", "s"]), 0, "");
+}
+
+#[test]
+fn diff_foretells_no_refusal_for_what_the_deployment_makes_first() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    ends(deploy(&cluster, &[("web", "")], &[]), 0, "");
+    let file = cluster.dir().join("next.yaml");
+    for (used, declared) in
+        [("networks: [n]", "networks: { n: }"), ("configs: [c]", "configs: { c: { content: x } }")]
+    {
+        let text = format!("services: {{ web: {{ image: 'app:1', {used} }} }}\n{declared}");
+        std::fs::write(&file, text).expect("written");
+        let said = cluster.ctl().say(&["stack", "diff", "-c", file.to_str().expect("text"), "s"]);
+        assert!(
+            said.code == 0 && said.out.contains("service web") && !said.out.contains("refused"),
+            "{said:?}"
+        );
+    }
+}
+
+#[test]
 fn empty_name_is_not_taken_for_none() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
     ends(cluster.ctl().say(&["stack", "deploy", "--prune", "-c", "compose.yaml", ""]), 2, "[STACK]");

@@ -243,8 +243,10 @@ pub(super) async fn run(
         surplus.for_each(|what| output::note(format!("{what} is not declared any more; --prune removes it")));
     }
     if is_same {
-        session.print(&serde_json::json!({ "stack": stack.name, "changed": [] }), || {
-            format!("stack {} is as declared", stack.name)
+        let crons: Vec<&str> = plan.crons.iter().map(|(cron, _)| cron.name.as_str()).collect();
+        session.print(&serde_json::json!({ "stack": stack.name, "changed": crons }), || {
+            let changed: String = crons.iter().map(|name| format!("cron {name} was set\n")).collect();
+            format!("{changed}stack {} is as declared", stack.name)
         });
     }
     Ok(Code::DONE)

@@ -20,6 +20,7 @@ use model::{
     container::HIDDEN,
     cron::Cron,
     item::ItemKind,
+    job::JobState,
     request::{
         ApiError, ErrorCode, ItemView, NetworkView, Preview, PreviewedTask, Request, ServiceRow, TaskFilter,
     },
@@ -210,7 +211,8 @@ async fn list(session: &Session, flags: &ListFlags) -> Result<Code, Failure> {
         if let Some(stack) = row.service.spec.labels.get(NAMESPACE) {
             let (services, healthy) = stacks.entry(stack).or_default();
             *services += 1;
-            *healthy += usize::from(row.healthy >= row.wanted);
+            let has_failed = row.service.job.as_ref().is_some_and(|job| job.state == JobState::Failed);
+            *healthy += usize::from(row.healthy >= row.wanted && !has_failed);
         }
     }
     let values: Vec<_> = stacks
@@ -287,6 +289,8 @@ async fn diff(session: &Session, stack: &Stack, exit_code: bool) -> Result<Code,
         };
         let effect = match client.ask::<Preview>(Request::Preview(Box::new(change))).await {
             Ok(preview) => Ok(preview),
+            // The deployment makes that first.
+            Err(refusal) if refusal.api.is_some() && names_what_is_new(&refusal, &plan) => continue,
             Err(refusal) if refusal.api.is_some() => Err(refusal.to_string()),
             Err(failure) => return Err(failure),
         };
@@ -312,6 +316,15 @@ async fn diff(session: &Session, stack: &Stack, exit_code: bool) -> Result<Code,
     });
     session.print(&told, || planned(stack, &plan, &values, &effects));
     Ok(if exit_code && changes { Code::ERROR } else { Code::DONE })
+}
+
+/// Whether a refusal is for a secret, config or network that the plan is yet to make.
+fn names_what_is_new(refusal: &Failure, plan: &Plan) -> bool {
+    let files = plan.files.iter().filter(|(_, is_new)| *is_new).map(|(file, _)| &file.name);
+    let mut new = files.chain(plan.networks.iter().map(|network| &network.name));
+    new.any(|name| {
+        refusal.names(name) || refusal.problems.iter().any(|it| it.path.ends_with(&format!(".{name}")))
+    })
 }
 
 /// Takes values that are hidden from this user to be as declared; whether there are such variables.

@@ -176,8 +176,10 @@ impl Plan {
             present.items.iter().any(|item| (item.spec.kind, &item.spec.name) == (file.kind, &file.name))
         };
         // Two deployments within a second, or by a clock that is behind, still have their order.
-        let specs =
-            present.services.iter().flat_map(|service| service.previous.iter().chain([&service.spec]));
+        let specs = present.services.iter().flat_map(|service| {
+            let released = service.releases.iter().map(|release| &release.spec);
+            released.chain(&service.previous).chain([&service.spec])
+        });
         let now = specs.filter_map(|spec| stamp(spec)).map(|last| last.saturating_add(1)).fold(now, u64::max);
         // What the files have now is the newest version; what is external stays as it is mounted.
         let newest = |kind: ItemKind, name: &str| {

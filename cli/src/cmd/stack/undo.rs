@@ -324,7 +324,7 @@ async fn send_back(client: &Client, service: &Service) -> Result<(Target, u64), 
 /// the others of its stack.
 ///
 /// # Errors
-/// Exit 5 while it is being rolled back, or when it had a release since; 1 after a rollback.
+/// Exit 5 while it is being rolled back, when it had a release since, or a later deployment failed; 1 after a rollback.
 fn allows_rollback(service: &Service, last: Option<u64>) -> Result<(), Failure> {
     let name = &service.spec.name;
     let conflict = |why: String| {
@@ -343,6 +343,11 @@ fn allows_rollback(service: &Service, last: Option<u64>) -> Result<(), Failure> 
         before if before > last && service.previous.is_some() => Err(Failure::error(format!(
             "service {name} was rolled back already; to go further back, deploy the files of before. No service was changed"
         ))),
+        // The deployment that somebody wants to be rid of is the one that has failed.
+        _ if left.is_some_and(|left| stamp(&left.spec) > last) => conflict(
+            "has gone back from a later deployment already; to go further back, deploy the files of before"
+                .to_owned(),
+        ),
         before if before == last && stamp(&service.spec) == last => conflict(format!(
             "has had a release since the stack was deployed (`orchctl service history {name}`); to take the whole \
              stack back, deploy the files of before"
