@@ -126,10 +126,18 @@ impl Fed {
     }
 }
 
+/// The line that follows a hook's dump, and is no part of it. Nothing else tells a whole dump from
+/// one whose end the engine has dropped (`findings/docker-exec-drops-the-end-of-output.sh`).
+const END_OF_DUMP: &str = "orch: end of dump 5f0c1d7e9a3b4c62\n";
+
 /// A hook's program.
 pub fn program(hook: &str, task: &DataTask) -> Program {
-    let command = ["sh", "-c", hook].map(str::to_owned).to_vec();
-    Program { command, stdin: matches!(task, DataTask::Restore { .. }), ..Program::default() }
+    let stdin = matches!(task, DataTask::Restore { .. });
+    let command: &[&str] = match stdin {
+        true => &["sh", "-c", hook],
+        false => &["sh", "-c", r#"sh -c "$1" && echo "$2""#, "sh", hook, END_OF_DUMP.trim_end()],
+    };
+    Program { command: command.iter().map(|word| (*word).to_owned()).collect(), stdin, ..Program::default() }
 }
 
 /// Looks whether the work can be done, and changes nothing. `container`: that of the task that it
@@ -399,23 +407,31 @@ async fn back_up_output(
     let mut fed = Fed::new(process).map_err(|error| Cut::Over(format!("restic cannot be fed: {error}")))?;
     let Attached { id, output, .. } = hook;
     let feeding = async move {
-        let (mut said, mut some) = (Vec::new(), false);
+        let (mut said, mut last, mut some) = (Vec::new(), Vec::new(), false);
         while let Ok(Some((stderr, bytes))) = output.next().await {
             if stderr {
                 remember(&mut said, &bytes);
                 continue;
             }
-            some = true;
-            if fed.input.write_all(&bytes).await.is_err() {
+            last.extend_from_slice(&bytes);
+            let dump = last.len().saturating_sub(END_OF_DUMP.len());
+            some |= dump > 0;
+            if fed.input.write_all(&last[..dump]).await.is_err() {
                 // Restic has ended, and says why.
                 return Ok(fed.finish().await);
             }
+            last.drain(..dump);
         }
         let code = engine.exit_code(id).await?;
         if code != 0 || !some {
             let how =
                 if code == 0 { "wrote nothing".to_owned() } else { format!("ended with exit code {code}") };
             return Err(Cut::Over(format!("nothing was backed up: the hook {how}{}", line(&said))));
+        }
+        if last != END_OF_DUMP.as_bytes() {
+            let why = "the engine has dropped the end of the dump, or a program of the hook wrote on after it had \
+                       ended: end a hook that uses & with wait";
+            return Err(Cut::Over(format!("nothing was backed up: {why}")));
         }
         Ok(fed.finish().await)
     };

@@ -337,6 +337,10 @@ fn damaged_volume_comes_back_from_its_snapshot_with_every_row() {
     let failed =
         ctl.say(&["volume", "backup", "rows", "--hook", "head -n 3 /data/rows; echo no >&2; exit 3"]);
     assert!(failed.code != 0 && failed.err.contains("exit code 3: no"), "{failed:?}");
+    // Its end is not the last of its output.
+    let late = "echo head; { while kill -0 $PPID 2> /dev/null; do :; done; echo more; } &";
+    let failed = ctl.say(&["volume", "backup", "rows", "--hook", late]);
+    assert!(failed.code != 0 && failed.err.contains("nothing was backed up"), "{failed:?}");
     site.ok(&["volume", "backup", "rows", "--hook", "cat /data/rows"]);
     let all = ctl.json(&["volume", "snapshots", "rows"]).expect("a list");
     assert_eq!(all.as_array().map(Vec::len), Some(2), "{all}");
