@@ -150,9 +150,14 @@ fn a_follower_that_is_behind_goes_on_with_the_next_container() {
     site.cluster.wait_one_per_slot("web", 1, PATIENCE).expect("running");
 
     let (mut of_first, is_second) = (0, |line: &String| line.ends_with("second 1"));
-    let found = lines.inspect(|line| of_first += usize::from(line.contains("xxx"))).find(is_second);
+    let found = lines.by_ref().inspect(|line| of_first += usize::from(line.contains("xxx"))).find(is_second);
     assert_eq!((of_first, found.is_some()), (8000, true));
-    following.kill().and_then(|()| following.wait()).expect("killed");
+
+    // Nor does the service's end take what is still on its way.
+    site.tell(&second, &format!("/log?lines=1000&text={}", "y".repeat(1000)));
+    site.ok(&["service", "rm", "web"]);
+    assert_eq!(lines.filter(|line| line.contains("yyy")).count(), 1000);
+    assert!(following.wait().expect("it ends").success());
 }
 
 #[test]

@@ -225,7 +225,12 @@ impl<'a> Follower<'a> {
                     let WatchItem::Events(events) = item? else { continue };
                     for event in events {
                         match event.kind {
-                            EventKind::Service { id, change: ObjectChange::Removed, .. } if id == subject.service => return Ok(()),
+                            EventKind::Service { id, change: ObjectChange::Removed, .. } if id == subject.service => {
+                                // A slow reader is behind.
+                                self.drain().await;
+                                self.warn_of_missing(|reading| reading.is_open);
+                                return Ok(());
+                            }
                             EventKind::Task { id, service, slot, state, .. } if subject.has(service, slot) => {
                                 self.changed(id, state, subject.ended).await?;
                             }
@@ -271,11 +276,15 @@ impl<'a> Follower<'a> {
                 break;
             }
         }
-        for task in self.tasks_that(|reading| reading.is_open || reading.is_broken) {
+        self.warn_of_missing(|reading| reading.is_open || reading.is_broken);
+        Ok(())
+    }
+
+    fn warn_of_missing(&mut self, lacks_lines: impl Fn(&Reading) -> bool) {
+        for task in self.tasks_that(lacks_lines) {
             self.printer.end(task);
             output::warn(format!("the last lines of task {task} may be missing: orchctl logs {task}"));
         }
-        Ok(())
     }
 
     /// Prints until no stream is open, or all are silent. Whether a line came.
