@@ -166,7 +166,9 @@ fn nothing_is_left_of_a_command_whose_client_has_gone() {
 fn no_output_is_cut_short_and_no_half_input_passes_for_all() {
     let Some(site) = Site::with_shell("whole input and output", 1, 1) else { return };
     let ctl = site.cluster.ctl();
-    let file = |path| Some(ctl.say(&["exec", "box.1", "--", "cat", path])).filter(|said| said.code == 0);
+    let file = |path| {
+        Some(ctl.say(&["--timeout", "30s", "exec", "box.1", "--", "cat", path])).filter(|said| said.code == 0)
+    };
     // It ends when all on the way is full, and nobody reads for longer than the engine waits.
     let script = "echo ready; setsid sh -c 'until [ -e /tmp/count ]; do sleep 1; done; sleep 3; \
         mv /tmp/count /tmp/written' >/dev/null 2>&1 & dd if=/dev/zero bs=4k & \

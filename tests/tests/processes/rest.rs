@@ -598,12 +598,19 @@ fn followers_find_what_they_have_just_made_and_tell_what_the_leader_knows() {
     let follower = (cluster.leader().expect("a leader") + 1) % 3;
     let url = |path: &str| format!("https://{}{path}", cluster.address(follower));
     let get = |path: &str| runtime.block_on(admin.get(url(path)).send()).expect("an answer");
-    for number in 0..60 {
-        let body = json!({ "Name": format!("n{number}"), "Driver": "overlay" }).to_string();
-        let made = runtime.block_on(admin.post(url("/v1.44/networks/create")).body(body).send());
+    // Side by side, so that the follower is often a step behind.
+    let make_and_find = |name: String| {
+        let (body, path) = (json!({ "Name": name, "Driver": "overlay" }), format!("/v1.44/networks/{name}"));
+        let made = runtime.block_on(admin.post(url("/v1.44/networks/create")).body(body.to_string()).send());
         assert_eq!(made.expect("an answer").status(), 201);
-        assert_eq!(get(&format!("/v1.44/networks/n{number}")).status(), 200);
-    }
+        assert_eq!(get(&path).status(), 200);
+        assert_eq!(runtime.block_on(admin.delete(url(&path)).send()).expect("an answer").status(), 204);
+    };
+    std::thread::scope(|scope| {
+        for client in 0..6 {
+            scope.spawn(move || (0..30).for_each(|number| make_and_find(format!("n{client}-{number}"))));
+        }
+    });
     cluster.manager((follower + 1) % 3).kill().expect("killed");
     let text = |path| runtime.block_on(get(path).text()).expect("a body");
     let is_missed = || text("/v1/status").contains("it cannot be reached").then_some(());
