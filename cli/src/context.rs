@@ -141,7 +141,8 @@ impl Contexts {
     }
 
     fn parse(text: &str) -> Result<Self, Failure> {
-        let contexts: Self = toml::from_str(text).map_err(|error| Failure::invalid(error.to_string()))?;
+        let contexts: Self =
+            toml::from_str(text).map_err(|error| Failure::invalid(crate::exit::without_excerpt(error)))?;
         for (at, context) in contexts.contexts.iter().enumerate() {
             context.check()?;
             if contexts.contexts[..at].iter().any(|other| other.name == context.name) {

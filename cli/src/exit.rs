@@ -169,6 +169,16 @@ impl From<Vec<Problem>> for Failure {
     }
 }
 
+/// A syntax error of YAML or TOML without the lines that it quotes, for files that may hold secrets:
+/// errors end up in the logs of pipelines.
+pub fn without_excerpt(error: impl std::fmt::Display) -> String {
+    let is_quoted = |line: &str| {
+        let line = line.trim_start_matches(|letter: char| letter == ' ' || letter.is_ascii_digit());
+        line.starts_with('|') || line.starts_with("-->") || line.starts_with("...")
+    };
+    error.to_string().lines().filter(|line| !is_quoted(line)).collect::<Vec<_>>().join(": ")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -327,6 +327,11 @@ impl Restic {
     /// What restic said last, without what is secret.
     fn why(&self, stderr: &[u8]) -> String {
         let text = String::from_utf8_lossy(stderr);
+        // It would quote a part of the address, or all of it with escapes, which nothing below finds.
+        if text.contains("parsing repository location failed") {
+            return "restic: RESTIC_REPOSITORY is no valid address; percent-encode a password in it"
+                .to_owned();
+        }
         // Some errors come with Go's stack: a line for each function, and one for its file.
         let is_frame = |line: &&str| {
             line.starts_with('\t')
@@ -507,5 +512,8 @@ mod tests {
         let restic = of(secret).unwrap_or_else(|why| panic!("{why}"));
         let said = "opening rest:https://ann:hunter2@nas/x\nGet https://ann:hunter2@nas/: swordfish";
         assert_eq!(restic.why(said.as_bytes()), "restic: opening the repository; Get https://ann:…@nas/: …");
+        let part =
+            restic.why(b"Fatal: parsing repository location failed: invalid port \":half\" after host");
+        assert!(!part.contains("half"), "{part}");
     }
 }

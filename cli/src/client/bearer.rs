@@ -20,8 +20,12 @@ pub fn from_environment() -> Result<Option<Context>, Failure> {
 fn from(var: impl Fn(&str) -> Option<String>) -> Result<Option<Context>, Failure> {
     let token = match (var("ORCH_TOKEN"), var("ORCH_TOKEN_FILE")) {
         (Some(token), _) => token,
-        (None, Some(path)) => std::fs::read_to_string(&path)
-            .map_err(|error| Failure::file("read ORCH_TOKEN_FILE", path.as_ref(), &error))?,
+        (None, Some(path)) => std::fs::read_to_string(&path).map_err(|error| {
+            // A token that was put there by mistake is not repeated.
+            let shown =
+                if path.to_ascii_uppercase().contains("ORCHD") { "(a token: use ORCH_TOKEN)" } else { &path };
+            Failure::file("read ORCH_TOKEN_FILE", shown.as_ref(), &error)
+        })?,
         (None, None) => return Ok(None),
     };
     let managers = var("ORCH_MANAGERS").ok_or_else(|| {

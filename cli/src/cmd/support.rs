@@ -243,10 +243,27 @@ fn hide(tree: &mut Value, hides: bool) {
     }
 }
 
-/// A text without what may be secret in addresses and options; messages quote those too.
+/// A text without what may be secret in addresses and options, which messages quote too, and without
+/// the command lines and the output of checks and hooks.
 fn without_secrets(text: &str) -> String {
     static SECRET: LazyLock<Regex> = LazyLock::new(|| {
-        Regex::new(r#"(?<host>https?://[^/\s"]+/)[^\s"]+|(?<query>/[^\s?]*\?)[^\s"]+"#).expect("a pattern")
+        let addresses = r#"(?<host>https?://[^/\s"]+/)[^\s"]+|(?<query>/[^\s?]*\?)[^\s"]+"#;
+        let said = r"(?<said>(?:probe|check) says: |ended with exit code [0-9]+: )[^\n]+";
+        Regex::new(&format!("{addresses}|{said}")).expect("a pattern")
     });
-    SECRET.replace_all(&without_passwords(text), format!("${{host}}${{query}}{HIDDEN}")).into_owned()
+    SECRET.replace_all(&without_passwords(text), format!("${{host}}${{query}}${{said}}{HIDDEN}")).into_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn what_a_check_or_a_hook_has_said_is_hidden() {
+        for text in
+            ["its readiness probe says: ping -ppa55", "the hook ended with exit code 2: + dump -ppa55"]
+        {
+            assert!(without_secrets(text).ends_with(": (hidden)"), "{text}");
+        }
+    }
 }

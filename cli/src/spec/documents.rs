@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde_json::{Map, Value};
 
 use super::file::read_text;
-use crate::exit::Failure;
+use crate::exit::{Failure, without_excerpt};
 
 const ENDINGS: [&str; 4] = ["yaml", "yml", "json", "toml"];
 
@@ -115,7 +115,7 @@ fn parse(path: &Path, text: &str) -> Result<Vec<Value>, String> {
     let is_toml = path.extension().is_some_and(|end| end.eq_ignore_ascii_case("toml"));
     // JSON is YAML, but for its errors.
     let trees: Vec<Value> = if is_toml {
-        vec![toml::from_str(text).map_err(|error| format!("is no TOML: {error}"))?]
+        vec![toml::from_str(text).map_err(|error| format!("is no TOML: {}", without_excerpt(error)))?]
     } else if text.trim_start().starts_with('{') {
         serde_json::Deserializer::from_str(text)
             .into_iter()
@@ -128,7 +128,7 @@ fn parse(path: &Path, text: &str) -> Result<Vec<Value>, String> {
                 Ok(tree) => vec![tree],
                 Err(_) => {
                     return Err(wrong.map_or_else(
-                        |error| format!("is no YAML: {error}"),
+                        |error| format!("is no YAML: {}", without_excerpt(error)),
                         |_| "is neither YAML, JSON nor TOML with fields".into(),
                     ));
                 }
@@ -168,6 +168,16 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn a_syntax_error_names_its_line_and_quotes_none() {
+        for (file, text) in
+            [("a.yaml", "kind: secret\nvalue: pa55\nlabels: {a: b\n"), ("a.toml", "\n\nvalue = pa55\n")]
+        {
+            let error = parse(Path::new(file), text).unwrap_err();
+            assert!(error.contains("line ") && !error.contains("pa55"), "{error}");
+        }
+    }
 
     #[test]
     fn declarations_read_back_from_every_format_as_they_were() {

@@ -107,10 +107,8 @@ impl Declaration for AlertSpec {
                 "write where messages go, or name the secret that holds the address".into()
             }),
             None => problems.ensure(is_https(&self.url), "url", || {
-                format!(
-                    "{} is no receiver: write https://…, smtps://HOST:PORT or smtp://HOST:PORT, without a login in it",
-                    text::quote(&self.url)
-                )
+                // Not quoted: its login or its path may be a secret.
+                "it is no receiver: write https://…, smtps://HOST:PORT or smtp://HOST:PORT, without a login in it".into()
             }),
         }
         if let Some(secret) = &self.secret {
