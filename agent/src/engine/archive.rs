@@ -151,9 +151,11 @@ impl Engine {
 fn tmpfs_of(container: ContainerInspectResponse, path: &str) -> Option<String> {
     let by_option = container.host_config.and_then(|config| config.tmpfs).unwrap_or_default().into_keys();
     let in_memory = by_option.chain([DEVICES.to_owned()]).map(|place| (place, true));
-    let mounts = container.mounts.into_iter().flatten().filter_map(|mount| {
-        Some((mount.destination?, mount.typ.is_some_and(|kind| kind.to_string() == "tmpfs")))
-    });
+    let mounts = container
+        .mounts
+        .into_iter()
+        .flatten()
+        .filter_map(|mount| Some((mount.destination?, mount.typ.is_some_and(|kind| kind == "tmpfs"))));
     // Only the engine knows where such a path leads.
     let path = Some(Path::new("/").join(path)).filter(|path| path.iter().all(|part| part != ".."))?;
     let around = in_memory.chain(mounts).filter(|(place, _)| path.starts_with(place));

@@ -22,8 +22,11 @@ fn from(var: impl Fn(&str) -> Option<String>) -> Result<Option<Context>, Failure
         (Some(token), _) => token,
         (None, Some(path)) => std::fs::read_to_string(&path).map_err(|error| {
             // A token that was put there by mistake is not repeated.
-            let shown =
-                if path.to_ascii_uppercase().contains("ORCHD") { "(a token: use ORCH_TOKEN)" } else { &path };
+            let shown = if path.to_ascii_uppercase().contains("ORCHD1-") {
+                "(a token: use ORCH_TOKEN)"
+            } else {
+                &path
+            };
             Failure::file("read ORCH_TOKEN_FILE", shown.as_ref(), &error)
         })?,
         (None, None) => return Ok(None),

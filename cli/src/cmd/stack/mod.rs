@@ -322,9 +322,12 @@ async fn diff(session: &Session, stack: &Stack, exit_code: bool) -> Result<Code,
 fn names_what_is_new(refusal: &Failure, plan: &Plan) -> bool {
     let files = plan.files.iter().filter(|(_, is_new)| *is_new).map(|(file, _)| &file.name);
     let mut new = files.chain(plan.networks.iter().map(|network| &network.name));
-    new.any(|name| {
-        refusal.names(name) || refusal.problems.iter().any(|it| it.path.ends_with(&format!(".{name}")))
-    })
+    let text = refusal.to_string();
+    let is_missing = text.contains("there is no ") || text.contains("does not exist");
+    is_missing
+        && new.any(|name| {
+            refusal.names(name) || refusal.problems.iter().any(|it| it.path.ends_with(&format!(".{name}")))
+        })
 }
 
 /// Takes values that are hidden from this user to be as declared; whether there are such variables.

@@ -53,10 +53,12 @@ EXAMPLES = r"""
 RETURN = r""" # """
 
 
-def is_on_its_way(row):
+def is_on_its_way(row, rows):
     service = row["service"]
     if service.get("job"):
-        return service["job"]["state"] == "running"
+        # As a deployment, only for one that others need.
+        needs = [name for other in rows for name in other["service"]["spec"].get("needs", [])]
+        return service["job"]["state"] == "running" and service["spec"]["name"] in needs
     rollout = service["rollout"] or {"state": "done"}
     if rollout["state"] == "awaiting-promotion":
         return rollout["canary"]["policy"].get("promotion") != "manual"
@@ -75,7 +77,7 @@ def wait_until_healthy(module, services):
             is_new = earlier.get(name, {}).get("state") not in ("failed", "rolling-back", "rolled-back")
             if state == "paused" or (is_new and state in ("failed", "rolled-back")):
                 module.fail_json(msg="%s is %s: %s" % (name, state, progress.get("message", "")))
-        behind = [name for name, row in rows.items() if is_on_its_way(row)]
+        behind = [name for name, row in rows.items() if is_on_its_way(row, rows.values())]
         if not behind:
             return
         if time.monotonic() > deadline:
