@@ -88,7 +88,9 @@ fn node_tells_prometheus_what_its_replicas_use_and_how_requests_were_answered() 
     let (_, rules) = rules.split_once("name: orch-nodes").expect("rules for nodes");
     for name in rules.split(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_') {
         let family = name.trim_end_matches("_total").trim_end_matches("_bucket");
-        assert!(!name.starts_with("orch_") || text.contains(&format!("# TYPE {family} ")), "{name}\n{text}");
+        // How many replicas are wanted, the managers say.
+        let is_of_nodes = name.starts_with("orch_") && name != "orch_service_replicas_wanted";
+        assert!(!is_of_nodes || text.contains(&format!("# TYPE {family} ")), "{name}\n{text}");
     }
     site.ok(&["scale", "web=0"]);
     site.whole("web", 0);
