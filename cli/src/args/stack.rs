@@ -69,6 +69,10 @@ pub enum StackCommand {
     Rollback {
         /// Which
         stack: String,
+        /// Do nothing if the releases of the newest deployment have gone back already, such as after
+        /// a failed one
+        #[arg(long)]
+        once: bool,
         /// What a migration needs.
         #[command(flatten)]
         migration: KeepMigration,

@@ -161,16 +161,18 @@ fn apply_and_delete_warn_as_the_commands_of_a_service_do() {
 }
 
 #[test]
-fn rollback_after_a_failed_deployment_does_not_take_back_the_good_one() {
+fn rollback_after_a_failed_deployment_warns_or_with_once_leaves_the_good_one() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
     ends(deploy(&cluster, &[("web", "")], &[]), 0, "");
     ends(deploy(&cluster, &[("web", "environment: [A=1]")], &[]), 0, "");
     let failing = "environment: [A=2], deploy: { replicas: 1 }, x-orch: { update-progress-deadline: 1s }";
     ends(deploy(&cluster, &[("web", failing)], &["--timeout", "60s"]), 3, "goes back");
-    ends(cluster.ctl().say(&["stack", "rollback", "s"]), 5, "has gone back from a later deployment");
-    ends(deploy(&cluster, &[("web", "environment: [A=1]"), ("new", "")], &[]), 0, "");
-    ends(deploy(&cluster, &[("web", "environment: [A=1]"), ("new", "environment: [A=1]")], &[]), 0, "");
-    ends(cluster.ctl().say(&["stack", "rollback", "s"]), 0, "");
+    let ctl = cluster.ctl();
+    let has_good = || ctl.ok(&["stack", "export", "s"]).expect("declarations").contains("A = \"1\"");
+    ends(ctl.say(&["stack", "rollback", "--once", "s"]), 0, "has gone back from its newest deployment");
+    assert!(has_good());
+    ends(ctl.say(&["stack", "rollback", "s"]), 0, "this takes back the one before");
+    assert!(!has_good());
 }
 
 #[test]

@@ -91,8 +91,8 @@ pub async fn run(session: &Session, command: StackCommand) -> Result<Code, Failu
             Ok(Code::DONE)
         }
         StackCommand::Drift { stack } => drift(session, &stack).await.map_err(Failure::of_comparison),
-        StackCommand::Rollback { stack, migration, wait } => {
-            undo::rollback(session, &stack, migration, &wait).await
+        StackCommand::Rollback { stack, once, migration, wait } => {
+            undo::rollback(session, &stack, (once, migration), &wait).await
         }
         StackCommand::Export { stack } => {
             services(&session.client()?, &stack).await?;

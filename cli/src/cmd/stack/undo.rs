@@ -324,7 +324,7 @@ async fn send_back(client: &Client, service: &Service) -> Result<(Target, u64), 
 /// the others of its stack.
 ///
 /// # Errors
-/// Exit 5 while it is being rolled back, when it had a release since, or a later deployment failed; 1 after a rollback.
+/// Exit 5 while it is being rolled back, or when it had a release since; 1 after a rollback.
 fn allows_rollback(service: &Service, last: Option<u64>) -> Result<(), Failure> {
     let name = &service.spec.name;
     let conflict = |why: String| {
@@ -343,11 +343,6 @@ fn allows_rollback(service: &Service, last: Option<u64>) -> Result<(), Failure> 
         before if before > last && service.previous.is_some() => Err(Failure::error(format!(
             "service {name} was rolled back already; to go further back, deploy the files of before. No service was changed"
         ))),
-        // The deployment that somebody wants to be rid of is the one that has failed.
-        _ if left.is_some_and(|left| stamp(&left.spec) > last) => conflict(
-            "has gone back from a later deployment already; to go further back, deploy the files of before"
-                .to_owned(),
-        ),
         before if before == last && stamp(&service.spec) == last => conflict(format!(
             "has had a release since the stack was deployed (`orchctl service history {name}`); to take the whole \
              stack back, deploy the files of before"
@@ -411,7 +406,7 @@ async fn ask_ahead(client: &Client, going: &[Service]) -> Result<Vec<ServiceId>,
 pub(super) async fn rollback(
     session: &Session,
     stack: &str,
-    migration: KeepMigration,
+    (once, migration): (bool, KeepMigration),
     flags: &WaitFlags,
 ) -> Result<Code, Failure> {
     let client = session.client()?;
@@ -419,6 +414,17 @@ pub(super) async fn rollback(
     // A job has no releases.
     rows.retain(|row| row.service.job.is_none());
     let last = rows.iter().filter_map(|row| stamp(&row.service.spec)).max();
+    let mut has_failed = false;
+    for row in &rows {
+        let service = wait::view(&client, row.service.id.to_string()).await?.0.service;
+        let left = service.releases.iter().rfind(|release| release.number < service.template);
+        has_failed |= left.is_some_and(|left| stamp(&left.spec) > last);
+    }
+    if has_failed && once {
+        let told = serde_json::json!({ "stack": stack, "changed": [] });
+        session.print(&told, || format!("stack {stack} has gone back from its newest deployment already"));
+        return Ok(Code::DONE);
+    }
     let is_there = |name: &str| rows.iter().any(|row| row.service.spec.name == name);
     let changed = rows.iter().map(|row| &row.service.spec).filter(|spec| stamp(spec) == last);
     let mut removed = changed.filter_map(|spec| spec.labels.get(REMOVED)).flat_map(|names| names.split(','));
@@ -460,6 +466,12 @@ pub(super) async fn rollback(
         }
     }
     let later = ask_ahead(&client, &going).await?;
+    if has_failed && !going.is_empty() {
+        output::warn(format!(
+            "stack {stack} has gone back from its newest deployment already, and this takes back the one before; \
+             with --once it would not"
+        ));
+    }
     for name in staying.iter().map(|(_, spec)| &spec.name) {
         output::warn(format!(
             "service {name} stays as it is: the last deployment changed only what is no release, such as replicas or ports; \
