@@ -121,8 +121,11 @@ fn prometheus_reads_the_metrics_and_its_rules_name_only_what_is_there() {
         0,
         "it has no node"
     );
-    let checked = cluster.ctl().say(&["check", "cron", "nightly"]);
-    assert!([1, 2].contains(&checked.code) && checked.out.contains("failed"), "{checked:?}");
+    // Until its task is stopped, what that waits for is told first.
+    let is_told =
+        || Some(cluster.ctl().say(&["check", "cron", "nightly"])).filter(|it| it.out.contains("failed"));
+    let checked = cluster.ask("the failed run to be told", PATIENCE, is_told).expect("it is");
+    assert!([1, 2].contains(&checked.code), "{checked:?}");
 
     let directory = tempfile::tempdir().expect("a directory");
     let prometheus =
