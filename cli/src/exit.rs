@@ -169,8 +169,8 @@ impl From<Vec<Problem>> for Failure {
     }
 }
 
-/// A syntax error of YAML or TOML without the lines that it quotes, for files that may hold secrets:
-/// errors end up in the logs of pipelines.
+/// A syntax error of YAML or TOML without the lines that it quotes, for files that may hold
+/// secrets: errors end up in the logs of pipelines.
 pub fn without_excerpt(error: impl std::fmt::Display) -> String {
     let is_quoted = |line: &str| {
         let line = line.trim_start_matches(|letter: char| letter == ' ' || letter.is_ascii_digit());

@@ -46,7 +46,7 @@ impl Engine {
         self.0.copies.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether files of a container are being copied. Other calls about it wait for the end of that.
+    /// Whether files of a container are being copied. Other calls about it wait meanwhile.
     pub fn is_copying(&self, container: &str) -> bool {
         self.copies().iter().any(|known| known == container)
     }

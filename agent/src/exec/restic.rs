@@ -327,7 +327,7 @@ impl Restic {
     /// What restic said last, without what is secret.
     fn why(&self, stderr: &[u8]) -> String {
         let text = String::from_utf8_lossy(stderr);
-        // It would quote a part of the address, or all of it with escapes, which nothing below finds.
+        // It would quote the address in part or with escapes, which nothing below finds.
         if text.contains("parsing repository location failed") {
             return "restic: RESTIC_REPOSITORY is no valid address; percent-encode a password in it"
                 .to_owned();

@@ -69,8 +69,8 @@ pub enum StackCommand {
     Rollback {
         /// Which
         stack: String,
-        /// Do nothing if the releases of the newest deployment have gone back already, such as after
-        /// a failed one
+        /// Do nothing if the releases of the newest deployment have gone back already, such as
+        /// after a failed one
         #[arg(long)]
         once: bool,
         /// What a migration needs.

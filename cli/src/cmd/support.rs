@@ -243,8 +243,8 @@ fn hide(tree: &mut Value, hides: bool) {
     }
 }
 
-/// A text without what may be secret in addresses and options, which messages quote too, and without
-/// the command lines and the output of checks and hooks.
+/// A text without what may be secret in addresses and options, which messages quote too, and
+/// without the command lines and the output of checks and hooks.
 fn without_secrets(text: &str) -> String {
     static SECRET: LazyLock<Regex> = LazyLock::new(|| {
         let addresses = r#"(?<host>https?://[^/\s"]+/)[^\s"]+|(?<query>/[^\s?]*\?)[^\s"]+"#;

@@ -136,7 +136,7 @@ pub async fn all(caller: &Caller) -> Result<(Vec<Machine>, ClusterStatus), Refus
     Ok((machines, status))
 }
 
-/// All machines, with the leader's word on which managers answer: the others do not hear each other.
+/// All machines, with the leader's word on which managers answer: followers do not know it.
 async fn as_the_leader_sees(caller: &Caller) -> Result<Vec<Machine>, Refusal> {
     let (mut machines, own) = all(caller).await?;
     if own.members.iter().any(|manager| !manager.reachable) {

@@ -223,6 +223,11 @@ fn returning(service: &Service) -> Option<Target> {
     })
 }
 
+/// The declaration of the release that a service has left last.
+fn left_spec(service: &Service) -> Option<&ServiceSpec> {
+    service.releases.iter().rfind(|release| release.number < service.template).map(|release| &*release.spec)
+}
+
 fn is_overtaken(service: &str) -> Failure {
     Failure::error(format!("somebody has made another release meanwhile: orchctl service history {service}"))
 }
@@ -233,8 +238,7 @@ fn is_overtaken(service: &str) -> Failure {
 async fn regains_ports(client: &Client, id: ServiceId, before: &ServiceSpec, leaving: &[String]) -> bool {
     let declared = async {
         let service = wait::view(client, id.to_string()).await?.0.service;
-        let left = service.releases.iter().rfind(|release| release.number < service.template);
-        let has_kept_them = left.is_some_and(|left| left.spec.ports == service.spec.ports);
+        let has_kept_them = left_spec(&service).is_some_and(|left| left.ports == service.spec.ports);
         if has_kept_them && service.spec.ports != before.ports && stamp(&service.spec) == stamp(before) {
             for other in leaving {
                 // It may be gone already; if it stays, the declaration says so.
@@ -332,9 +336,8 @@ fn allows_rollback(service: &Service, last: Option<u64>) -> Result<(), Failure> 
             .into())
     };
     let state = service.rollout.as_ref().map(|rollout| rollout.state);
-    let left = service.releases.iter().rfind(|release| release.number < service.template);
     // Where a rollback of the stack was cut short, the rest may follow.
-    let is_ahead = stamp(&service.spec) < last && left.is_some_and(|left| stamp(&left.spec) == last);
+    let is_ahead = stamp(&service.spec) < last && left_spec(service).is_some_and(|left| stamp(left) == last);
     if state == Some(RolloutState::RollingBack) && !is_ahead {
         return conflict(format!("is being rolled back; `orchctl deploy status {name}` shows how far it is"));
     }
@@ -414,12 +417,11 @@ pub(super) async fn rollback(
     // A job has no releases.
     rows.retain(|row| row.service.job.is_none());
     let last = rows.iter().filter_map(|row| stamp(&row.service.spec)).max();
-    let mut has_failed = false;
-    for row in &rows {
-        let service = wait::view(&client, row.service.id.to_string()).await?.0.service;
-        let left = service.releases.iter().rfind(|release| release.number < service.template);
-        has_failed |= left.is_some_and(|left| stamp(&left.spec) > last);
+    let mut views = Vec::new();
+    for row in rows.iter().filter(|_| last.is_some()) {
+        views.push(wait::view(&client, row.service.id.to_string()).await?.0);
     }
+    let has_failed = views.iter().any(|view| left_spec(&view.service).is_some_and(|left| stamp(left) > last));
     if has_failed && once {
         let told = serde_json::json!({ "stack": stack, "changed": [] });
         session.print(&told, || format!("stack {stack} has gone back from its newest deployment already"));
@@ -432,8 +434,7 @@ pub(super) async fn rollback(
         return Err(cannot(format!("has ended service {name}, which the others may need")));
     }
     let (mut going, mut staying) = (Vec::new(), Vec::new());
-    for row in rows.iter().filter(|_| last.is_some()) {
-        let (view, _) = wait::view(&client, row.service.id.to_string()).await?;
+    for view in views {
         allows_rollback(&view.service, last)?;
         if stamp(&view.service.spec) != last {
             continue;
