@@ -35,7 +35,9 @@ pub fn two_writers(
             earlier.iter().any(|spec| has_alone(&spec.template, volume) && did(spec))
         };
         let path = format!("template.container.mounts[{position}].shared");
-        if meets_itself(new) && !before(meets_itself) {
+        let is_release = |old: &&Service| old.spec.template != new.template;
+        let waits = old.filter(is_release).is_some_and(|old| has_replica_without_limit(store, old));
+        if meets_itself(new) && (waits || !before(meets_itself)) {
             let message = format!(
                 "two replicas on one node would write to volume {volume} at once; let each node have one (--replicas-max-per-node 1), \
                  or add \"shared\" to the --mount if the program can do that"
@@ -217,17 +219,21 @@ pub(crate) fn lacks_limit(
         |task: &Task| task.node.is_some() && service.template_of(task.template).is_some_and(|it| has_it(it));
     let mut since =
         service.releases.iter().map(|release| &release.spec.template).skip_while(|it| !may_meet(it));
-    // As 0.2 allowed it.
-    let was_declared = service
-        .releases
-        .iter()
-        .any(|it| it.returns_to.is_none() && has_it(&it.spec.template) && meets_itself(&it.spec));
+    // As 0.2 allowed it. Releases after a way back only inherit what that has brought.
+    let first = service.releases.iter().find(|it| has_it(&it.spec.template) && meets_itself(&it.spec));
+    let was_declared = first.is_some_and(|it| it.returns_to.is_none());
     let is_allowed_later = !may_meet(&service.spec.template) || since.any(|it| !may_meet(it));
     let waits = (is_further && !was_declared && may_meet(template) && is_allowed_later)
         && !store.tasks_of_slot(service.id, slot).any(had_it);
     waits.then(|| {
         format!("waits for a release with --replicas-max-per-node 1: two replicas on one node would write to volume {volume}")
     })
+}
+
+/// Whether a replica of its present declaration waits because of [`lacks_limit`].
+fn has_replica_without_limit(store: &Store, service: &Service) -> bool {
+    let mut waiting = store.replicas_of_service(service.id).filter(|it| it.is_active() && it.node.is_none());
+    waiting.any(|task| lacks_limit(store, service, &service.spec.template, task.slot).is_some())
 }
 
 /// Whether a service writes to a volume, or has not finished the release that gives it up.
