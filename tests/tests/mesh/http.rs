@@ -513,6 +513,8 @@ fn who_sends_a_head_too_slowly_is_cut_off_and_who_sends_too_much_is_refused() {
     let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
     let backend = Backend::start(1, target);
     mesh.serve(&config(http(port, target), &[1]));
+    let mut kept = Client::connect(port).unwrap();
+    kept.ask("GET", "/", "", "").unwrap();
     let mut slow = Client::connect(port).unwrap();
     slow.send(b"GET / HTTP/1.1\r\nHost: a\r\n").unwrap();
     let mut silent = Client::connect(port).unwrap();
@@ -528,7 +530,8 @@ fn who_sends_a_head_too_slowly_is_cut_off_and_who_sends_too_much_is_refused() {
     assert!(told.is_err() || told.is_ok_and(|answer| answer.status == 408));
     assert!(silent.is_closed(LIMIT));
     assert!(begun.elapsed() < Duration::from_secs(60), "{:?}", begun.elapsed());
-    assert_eq!(backend.requests(), 0);
+    assert_eq!(backend.requests(), 1);
+    assert_eq!(kept.ask("POST", "/", "", "").unwrap().status, 200, "between requests it has longer");
 }
 
 #[test]

@@ -35,7 +35,7 @@ use super::{
     kept::{Kept, SMALL_BODY, body_time},
     patience::Patience,
     reply::{BODY_BROKEN, BODY_LATE, Reply, in_grpc, refuse},
-    state::{Arrival, HEAD},
+    state::{Arrival, HEAD, IDLE},
     upload::{Turn, Upload},
 };
 
@@ -135,9 +135,10 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Client<'a, S> {
     }
 
     /// The next request. Clients that take too long for it are not waited for.
-    pub async fn next(&mut self) -> Next {
+    pub async fn next(&mut self, is_first: bool) -> Next {
         self.upload = None;
-        let (mut until, mut wanted, mut is_new) = (Instant::now() + HEAD, None, !self.read.is_empty());
+        let began = Instant::now();
+        let (mut until, mut wanted, mut is_new) = (began + HEAD, None, !self.read.is_empty());
         let mut keeps = true;
         poll_fn(|cx| {
             BUFFER.with_borrow_mut(|buffer| {
@@ -179,6 +180,12 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Client<'a, S> {
                         Poll::Ready(_) => return Poll::Ready(Next::Over),
                         Poll::Pending => {
                             ready!(self.patience.poll(cx, until));
+                            // In steps, so that a process that retires need not wake anybody.
+                            let is_idle = !is_first && self.read.is_empty() && until < began + IDLE;
+                            if is_idle && !self.arrival.proxy.retiring.is_cancelled() {
+                                until += HEAD;
+                                continue;
+                            }
                             let late = || Next::Refused(refuse(StatusCode::REQUEST_TIMEOUT, BODY_LATE));
                             return Poll::Ready(wanted.map_or(Next::Over, |_| late()));
                         }
@@ -190,6 +197,9 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Client<'a, S> {
                         self.upload = upload;
                         self.read.extend_from_slice(&bytes[used..]);
                         return Poll::Ready(Next::Asked(asked));
+                    }
+                    if self.read.is_empty() && !is_first {
+                        until = Instant::now() + HEAD;
                     }
                     // A head is looked at again only when a line of it has ended.
                     is_new = self.read.is_empty() || wanted.is_some() || bytes.contains(&b'\n');

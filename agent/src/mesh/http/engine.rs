@@ -55,9 +55,9 @@ pub async fn serve<S>(arrival: &Arrival, stream: S) -> Option<(Vec<u8>, S)>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
-    let mut client = Client::new(arrival, stream);
+    let (mut client, mut is_first) = (Client::new(arrival, stream), true);
     loop {
-        let goes_on = match client.next().await {
+        let goes_on = match client.next(std::mem::take(&mut is_first)).await {
             Next::Asked(asked) => {
                 if !client.is_uploading() {
                     arrival.place.establish();

@@ -7,8 +7,11 @@ use rpc::admission::Place;
 use super::{kept::Budget, pool::Pools, secure::Certificates};
 use crate::mesh::{access::AccessLog, proxy::ProxyState};
 
-/// A request's head comes in this time, and the next one on the same connection too.
+/// A request's head comes in this time.
 pub const HEAD: Duration = Duration::from_secs(10);
+/// So long a connection is kept for the next request. Longer than clients and proxies keep theirs
+/// (a minute): a request that crosses the close is lost.
+pub const IDLE: Duration = Duration::from_secs(80);
 
 /// Shared by all HTTP connections.
 #[derive(Debug)]
