@@ -494,6 +494,22 @@ fn a_request_and_its_answer_go_both_ways_at_once() {
 }
 
 #[test]
+fn a_replica_that_accepts_an_upload_before_its_end_gets_all_of_it() {
+    let chunked = "HTTP/1.1 202 Accepted\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n";
+    for answer in ["HTTP/1.1 202 Accepted\r\nContent-Length: 0\r\n\r\n", chunked] {
+        let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+        let count = |mut reader| std::io::copy(&mut reader, &mut std::io::sink()).unwrap();
+        let replica = answer_early(target, answer, count);
+        mesh.serve(&config(http(port, target), &[1]));
+        let mut client = Client::connect(port).unwrap();
+        client.send(b"PUT / HTTP/1.1\r\nHost: h\r\nContent-Length: 2000000\r\n\r\n").unwrap();
+        assert_eq!(client.receive_head().unwrap().status, 202);
+        client.send(&vec![b'x'; 2_000_000]).unwrap();
+        assert_eq!(replica.join().unwrap(), 2_000_000);
+    }
+}
+
+#[test]
 fn a_connection_changes_its_protocol_and_carries_both_ways() {
     let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
     let _backend = Backend::start(1, target);

@@ -120,6 +120,27 @@ impl ReplicaConn {
         client.poll_upload(cx, &mut self.transport)
     }
 
+    /// Passes on the rest of a request's body after all of its answer, if that was a success: the
+    /// client believes that the replica gets it.
+    pub async fn finish_upload<S>(mut self, client: &mut Client<'_, S>, status: u16)
+    where
+        S: AsyncRead + AsyncWrite + Unpin,
+    {
+        // A call of HTTP/2 is over with its answer.
+        if !(200..300).contains(&status) || self.guard.is_none() {
+            return;
+        }
+        let cut = self.cut();
+        let passed = poll_fn(|cx| match self.poll_upload(cx, client) {
+            Poll::Ready(_) => Poll::Ready(()),
+            Poll::Pending => client.poll_late(cx).map(drop),
+        });
+        tokio::select! {
+            () = passed => {}
+            () = cut => {}
+        }
+    }
+
     /// Sends a request and waits until its answer begins.
     ///
     /// # Errors

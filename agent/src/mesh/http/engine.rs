@@ -345,12 +345,22 @@ impl Exchange<'_> {
             return false;
         }
         let passed = match body {
+            None if client.is_uploading() => {
+                let sent = client.send(&out).await;
+                Box::pin(conn.finish_upload(client, status)).await;
+                sent
+            }
             None => {
                 // Free for the next request before the client has this answer.
                 self.give_back((is_kept && !client.is_unfinished()).then_some(conn), ticket);
                 client.send(&out).await
             }
             Some(body) => match pump::pump(client, conn, body, out, note).await {
+                Ok((conn, _)) if client.is_uploading() => {
+                    let flushed = client.flush().await;
+                    Box::pin(conn.finish_upload(client, status)).await;
+                    flushed
+                }
                 Ok((conn, is_whole)) => {
                     let is_kept = is_kept && is_whole && !client.is_unfinished();
                     self.give_back(is_kept.then_some(conn), ticket);

@@ -13,7 +13,7 @@ use tokio::{
     time::Instant,
 };
 
-use super::{client::Client, conn::ReplicaConn, engine::BUFFER};
+use super::{client::Client, conn::ReplicaConn, engine::BUFFER, upload::Upload};
 use crate::mesh::access::Note;
 
 /// An answer that does not move for this long is given up: its replica hangs.
@@ -68,10 +68,12 @@ impl Pump<'_> {
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        if client.is_uploading()
-            && let Poll::Ready(Err(error)) = conn.poll_upload(cx, client)
-        {
-            return Poll::Ready(Err(error));
+        if client.is_uploading() {
+            let _ = conn.poll_upload(cx, client)?;
+            // The answer may stand for as long as the upload moves.
+            let upload = client.upload.as_ref().filter(|upload| upload.is_open());
+            self.stands =
+                self.stands.zip(upload.and_then(Upload::stands_since)).map(|(it, other)| it.max(other));
         }
         while let Poll::Ready(moved) = self.poll_move(cx, client, conn) {
             self.stands = None;

@@ -103,6 +103,11 @@ impl Upload {
         self.end == End::Whole
     }
 
+    /// Since when nothing of it has moved.
+    pub fn stands_since(&self) -> Option<Instant> {
+        self.stands.map(|(since, _)| since)
+    }
+
     /// Until when it has to move, and who is waited for.
     pub fn until(&self) -> Option<(Instant, Turn)> {
         let (since, turn) = self.stands?;
