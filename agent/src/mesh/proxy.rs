@@ -174,6 +174,30 @@ impl ProxyState {
         }
         Ok(opened)
     }
+
+    /// The same, again and again until a time while the replica neither takes nor refuses
+    /// connections, as when its queue is full.
+    ///
+    /// # Errors
+    /// As [`Self::open`].
+    pub async fn open_until(
+        &self,
+        until: Option<Instant>,
+        table: &Table,
+        replica: &Replica,
+        port: u16,
+        client: SocketAddr,
+    ) -> Result<Backend, Failure> {
+        loop {
+            let silent = until.map(|until| Instant::now() + dial::CONNECT..until);
+            match self.open(table, replica, port, client).await {
+                Err(Failure::Unreachable)
+                    if silent.is_some_and(|it| it.contains(&Instant::now()))
+                        && self.welcomes(replica.task) => {}
+                opened => return opened,
+            }
+        }
+    }
 }
 
 impl Ticket {

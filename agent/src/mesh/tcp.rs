@@ -3,11 +3,13 @@
 use std::{net::SocketAddr, sync::Arc};
 
 use mesh::{
-    Table, proxy_protocol,
+    Table,
+    balance::HANGS_SURELY,
+    proxy_protocol,
     retry::MAX_TRIES,
     table::{Port, Service, Target},
 };
-use tokio::{io::AsyncWriteExt, net::TcpStream};
+use tokio::{io::AsyncWriteExt, net::TcpStream, time::Instant};
 
 use super::{
     dial::Backend,
@@ -57,18 +59,21 @@ pub async fn join(mut socket: TcpStream, mut backend: Backend, head: &[u8]) {
     }
 }
 
-/// Each try goes by the table of its moment: the replicas of an older one may all have left.
+/// Each try goes by the table of its moment: the replicas of an older one may all have left. The
+/// last replica is waited for: a pool that fills itself overruns a server's queue for a moment.
 async fn reach(
     proxy: &Arc<ProxyState>,
     find: impl Fn(&Table) -> Option<(Arc<Service>, Target)>,
     client: SocketAddr,
 ) -> Option<(Backend, Ticket)> {
-    let mut tried = Vec::new();
+    let (mut tried, until) = (Vec::new(), Instant::now() + HANGS_SURELY);
     while tried.len() < MAX_TRIES {
         let table = proxy.table.load_full();
         let (service, target) = find(&table)?;
         let (replica, ticket) = proxy.choose(&service, &tried, None, None)?;
-        match proxy.open(&table, replica, target.of(replica.task), client).await {
+        let is_last = tried.len() + 1 >= service.endpoints.len().min(MAX_TRIES);
+        let port = target.of(replica.task);
+        match proxy.open_until(is_last.then_some(until), &table, replica, port, client).await {
             Ok(backend) => {
                 ticket.succeed();
                 return Some((backend, ticket));

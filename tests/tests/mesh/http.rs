@@ -13,7 +13,7 @@ use tests::wait;
 
 use super::backend::Backend;
 use super::client::{Client, Load, get};
-use super::stage::{LIMIT, Mesh, address_of, config, free_port, http, sticky};
+use super::stage::{LIMIT, Mesh, address_of, config, free_port, http, sticky, tcp};
 
 fn two(target: u16) -> [Backend; 2] {
     [1, 2].map(|task| Backend::start(task, target))
@@ -120,6 +120,20 @@ fn a_sticky_client_waits_for_a_replica_whose_queue_is_full() {
     let cookie = get(port, "/").cookie().unwrap();
     mesh.serve(&config(sticky(port, target), &[1, 2]));
     drop(own);
+    is_answered_after_full_queue(port, target, &cookie);
+}
+
+#[test]
+fn everybody_waits_for_the_only_replica_while_its_queue_is_full() {
+    for kind in [http, tcp] {
+        let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+        mesh.serve(&config(kind(port, target), &[1]));
+        is_answered_after_full_queue(port, target, "none=0");
+    }
+}
+
+/// Task 1 takes no connection for a while.
+pub fn is_answered_after_full_queue(port: u16, target: u16, cookie: &str) {
     let listener = TcpListener::bind((address_of(1), target)).unwrap();
     rustix::net::listen(&listener, 0).unwrap();
     let _queued = TcpStream::connect((address_of(1), target)).unwrap();
@@ -474,6 +488,22 @@ fn an_answer_that_comes_before_the_end_of_its_upload_reaches_the_client() {
 }
 
 #[test]
+fn a_replica_that_accepts_an_upload_before_its_end_gets_all_of_it() {
+    let chunked = "HTTP/1.1 202 Accepted\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n";
+    for answer in ["HTTP/1.1 202 Accepted\r\nContent-Length: 0\r\n\r\n", chunked] {
+        let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+        let count = |mut reader| std::io::copy(&mut reader, &mut std::io::sink()).unwrap();
+        let replica = answer_early(target, answer, count);
+        mesh.serve(&config(http(port, target), &[1]));
+        let mut client = Client::connect(port).unwrap();
+        client.send(b"PUT / HTTP/1.1\r\nHost: h\r\nContent-Length: 2000000\r\n\r\n").unwrap();
+        assert_eq!(client.receive_head().unwrap().status, 202);
+        client.send(&vec![b'x'; 2_000_000]).unwrap();
+        assert_eq!(replica.join().unwrap(), 2_000_000);
+    }
+}
+
+#[test]
 fn a_request_and_its_answer_go_both_ways_at_once() {
     let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
     let answer = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n";
@@ -491,22 +521,6 @@ fn a_request_and_its_answer_go_both_ways_at_once() {
         assert_eq!(client.read(chunk.len()).unwrap(), chunk.as_bytes());
     }
     replica.join().unwrap();
-}
-
-#[test]
-fn a_replica_that_accepts_an_upload_before_its_end_gets_all_of_it() {
-    let chunked = "HTTP/1.1 202 Accepted\r\nTransfer-Encoding: chunked\r\n\r\n0\r\n\r\n";
-    for answer in ["HTTP/1.1 202 Accepted\r\nContent-Length: 0\r\n\r\n", chunked] {
-        let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
-        let count = |mut reader| std::io::copy(&mut reader, &mut std::io::sink()).unwrap();
-        let replica = answer_early(target, answer, count);
-        mesh.serve(&config(http(port, target), &[1]));
-        let mut client = Client::connect(port).unwrap();
-        client.send(b"PUT / HTTP/1.1\r\nHost: h\r\nContent-Length: 2000000\r\n\r\n").unwrap();
-        assert_eq!(client.receive_head().unwrap().status, 202);
-        client.send(&vec![b'x'; 2_000_000]).unwrap();
-        assert_eq!(replica.join().unwrap(), 2_000_000);
-    }
 }
 
 #[test]

@@ -1,15 +1,17 @@
 //! The leg between two nodes.
 
-use std::io::{ErrorKind, Read, Write};
+use std::io::{BufReader, ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
 use mesh::control::MeshConfig;
 use model::id::{NodeId, TaskId};
+use model::route::IngressPort;
 use tests::wait;
 
 use super::backend::Backend;
 use super::client::{Client, Load, get};
+use super::http::{answer_early, is_answered_after_full_queue};
 use super::stage::{Authority, LIMIT, Mesh, address_of, config, free_port, http, peer, tcp};
 
 /// Where a node of a test is dialled.
@@ -39,12 +41,12 @@ pub fn wait_until_served(port: u16) {
         .unwrap();
 }
 
-/// Two meshes that carry a TCP port to task 1 on the second node, once it answers.
-fn tcp_between_nodes(port: u16, target: u16) -> [Mesh; 2] {
+/// Two meshes that carry a port to task 1 on the second node, once it answers.
+fn between_nodes(port: IngressPort) -> [Mesh; 2] {
     let authority = Authority::found();
     let (mut here, mut there) = (Mesh::start(&authority, 1), Mesh::start(&authority, 2));
     let address = somewhere();
-    let wanted = config(tcp(port, target), &[1]);
+    let (port, wanted) = (port.published, config(port, &[1]));
     there.serve(&MeshConfig { listen: Some(address.clone()), ..at_home(wanted.clone(), None) });
     here.serve(&MeshConfig { listen: Some(somewhere()), ..from_afar(wanted, Some(address)) });
     wait_until_served(port);
@@ -63,7 +65,7 @@ fn learns_of_close(mut end: TcpStream) {
 fn a_client_that_only_writes_learns_that_a_task_on_another_node_has_closed() {
     let (port, target) = (free_port(), free_port());
     let _backend = Backend::start(1, target);
-    let _meshes = tcp_between_nodes(port, target);
+    let _meshes = between_nodes(tcp(port, target));
     let mut client = TcpStream::connect(("127.0.0.1", port)).unwrap();
     client.write_all(b"GET /break HTTP/1.1\r\n\r\n").unwrap();
     learns_of_close(client);
@@ -73,13 +75,45 @@ fn a_client_that_only_writes_learns_that_a_task_on_another_node_has_closed() {
 fn a_task_that_only_writes_learns_that_a_client_on_another_node_has_closed() {
     let (port, target) = (free_port(), free_port());
     let backend = Backend::start(1, target);
-    let _meshes = tcp_between_nodes(port, target);
+    let _meshes = between_nodes(tcp(port, target));
     drop(backend);
     let listener = TcpListener::bind((address_of(1), target)).unwrap();
     let client = TcpStream::connect(("127.0.0.1", port)).unwrap();
     let (task, _) = listener.accept().unwrap();
     drop(client);
     learns_of_close(task);
+}
+
+#[test]
+fn an_answer_without_a_length_is_whole_only_if_its_task_has_ended_it() {
+    for end in ["close", "reset", "node lost"] {
+        let (port, target) = (free_port(), free_port());
+        let backend = Backend::start(1, target);
+        let [_here, there] = between_nodes(http(port, target));
+        drop(backend);
+        let replica = answer_early(target, "HTTP/1.0 200 OK\r\n\r\nsome", BufReader::into_inner);
+        let mut client = Client::connect(port).unwrap();
+        client.send(b"GET / HTTP/1.1\r\nHost: h\r\n\r\n").unwrap();
+        assert_eq!(client.receive_head().unwrap().status, 200);
+        assert_eq!(client.read(9).unwrap(), b"4\r\nsome\r\n");
+        let socket = replica.join().unwrap();
+        match end {
+            "reset" => rustix::net::sockopt::set_socket_linger(&socket, Some(Duration::ZERO)).unwrap(),
+            "node lost" => drop(there),
+            _ => {}
+        }
+        drop(socket);
+        assert_eq!(client.read(5).is_ok(), end == "close", "{end}");
+    }
+}
+
+#[test]
+fn the_only_task_is_waited_for_while_its_queue_is_full() {
+    let (port, target) = (free_port(), free_port());
+    let backend = Backend::start(1, target);
+    let _meshes = between_nodes(tcp(port, target));
+    drop(backend);
+    is_answered_after_full_queue(port, target, "none=0");
 }
 
 #[test]

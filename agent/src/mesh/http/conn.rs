@@ -106,7 +106,12 @@ impl ReplicaConn {
     pub fn poll_body(&mut self, cx: &mut Context<'_>, buffer: &mut [u8]) -> Poll<io::Result<usize>> {
         let mut into = ReadBuf::new(buffer);
         ready!(Pin::new(&mut self.transport).poll_read(cx, &mut into))?;
-        Poll::Ready(Ok(into.filled().len()))
+        let read = into.filled().len();
+        // An answer without a length would be taken for whole.
+        if read == 0 && matches!(&self.transport, Either::Left(Transport::Peer(it)) if it.is_broken()) {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
+        }
+        Poll::Ready(Ok(read))
     }
 
     /// Passes on more of the request's body.

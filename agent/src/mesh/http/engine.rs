@@ -35,7 +35,6 @@ use super::{
 };
 use crate::mesh::{
     access::{self, Note},
-    dial::CONNECT,
     proxy::Ticket,
 };
 
@@ -218,7 +217,7 @@ impl Exchange<'_> {
                 Some(conn) => Ok(conn),
                 None => {
                     let has_session = named.is_some_and(|named| named.task == replica.task);
-                    let dialled = self.dial(replica, has_session).await;
+                    let dialled = self.dial(replica, has_session || tries.is_last()).await;
                     now = Instant::now();
                     dialled
                 }
@@ -276,23 +275,15 @@ impl Exchange<'_> {
         }
     }
 
-    /// A replica that has the client's session is waited for while it neither takes nor refuses
-    /// connections, as when its queue is full in a pause of the JVM.
-    async fn dial(&self, replica: &Replica, has_session: bool) -> Result<ReplicaConn, Failure> {
+    /// `is_awaited`: no other replica would do, so a full queue is waited for, as in a pause of the
+    /// JVM.
+    async fn dial(&self, replica: &Replica, is_awaited: bool) -> Result<ReplicaConn, Failure> {
         let (proxy, settings) = (&self.arrival.proxy, &self.route.settings);
         let port = self.route.target.of(replica.task);
         // Half of the request's time stays for another replica.
         let until = self.asked.began + HANGS_SURELY.min(settings.try_timeout).min(settings.timeout / 2);
-        let opened = loop {
-            let silent_from = Instant::now() + CONNECT;
-            match proxy.open(self.table, replica, port, self.arrival.client).await {
-                Err(Failure::Unreachable)
-                    if has_session
-                        && (silent_from..until).contains(&Instant::now())
-                        && proxy.welcomes(replica.task) => {}
-                opened => break opened?,
-            }
-        };
+        let client = self.arrival.client;
+        let opened = proxy.open_until(is_awaited.then_some(until), self.table, replica, port, client).await?;
         match self.route.settings.backend {
             Backend::Http1 => Ok(ReplicaConn::new(opened)),
             Backend::H2c => {

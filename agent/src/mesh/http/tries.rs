@@ -72,6 +72,11 @@ impl<'a> Tries<'a> {
         self.count <= 1
     }
 
+    /// Whether nobody can be asked after the present one.
+    pub fn is_last(&self) -> bool {
+        self.count >= retry::MAX_TRIES || self.tried.len() + 1 >= self.service.endpoints.len()
+    }
+
     /// Whom to ask next; `None` when all were asked.
     pub fn next(&mut self) -> Option<(&'a Replica, Ticket)> {
         let chosen = self.proxy.choose(self.service, &self.tried, self.preferred, self.draw)?;

@@ -123,6 +123,12 @@ impl PeerStream {
         self.shared.purpose.get_or_init(|| purpose);
     }
 
+    /// Whether the end that was read is a reset, or the loss of the connection. yamux reads those as
+    /// a plain end, but only they close our half too.
+    pub fn is_broken(&self) -> bool {
+        !self.sent_end && self.stream.get_ref().is_closed()
+    }
+
     /// Fails when it was aborted; else the task is woken when it is.
     fn watch(&self, cx: &Context<'_>) -> io::Result<()> {
         self.shared.task.register(cx.waker());
