@@ -130,14 +130,29 @@ impl Fed {
 /// one whose end the engine has dropped (`findings/docker-exec-drops-the-end-of-output.sh`).
 const END_OF_DUMP: &str = "orch: end of dump 5f0c1d7e9a3b4c62\n";
 
+/// Why a command that was to read a dump has failed, although its exit code was 0.
+const UNREAD: &str = "it ended without reading all of the dump";
+
 /// A hook's program.
 pub fn program(hook: &str, task: &DataTask) -> Program {
-    let stdin = matches!(task, DataTask::Restore { .. });
-    let command: &[&str] = match stdin {
-        true => &["sh", "-c", hook],
-        false => &["sh", "-c", r#"sh -c "$1" && echo "$2""#, "sh", hook, END_OF_DUMP.trim_end()],
-    };
-    Program { command: command.iter().map(|word| (*word).to_owned()).collect(), stdin, ..Program::default() }
+    match task {
+        DataTask::Restore { .. } => reader(hook),
+        _ => shell(&[r#"sh -c "$1" && echo "$2""#, "sh", hook, END_OF_DUMP.trim_end()], false),
+    }
+}
+
+/// A command that fails if it leaves input unread. The buffers on the way take a small dump whole,
+/// so only the container can tell.
+fn reader(command: &str) -> Program {
+    let script = r#"sh -c "$1" || exit
+[ "$({ head -c 1 | wc -c; } 2>/dev/null)" != 1 ] || { echo "$2" >&2; exit 1; }"#;
+    shell(&[script, "sh", command, UNREAD], true)
+}
+
+/// `words`: a script and its arguments.
+fn shell(words: &[&str], stdin: bool) -> Program {
+    let command = ["sh", "-c"].iter().chain(words).map(|word| (*word).to_owned()).collect();
+    Program { command, stdin, ..Program::default() }
 }
 
 /// Looks whether the work can be done, and changes nothing. `container`: that of the task that it
@@ -364,8 +379,7 @@ async fn verify(
             restic.restore(snapshot, own.directory.parent().unwrap_or(&own.directory)).await?;
         }
         engine.start_verifier(&own).await?;
-        let command = ["sh", "-c", &verifier.command].map(str::to_owned).to_vec();
-        let program = Program { command, stdin: made.dump, ..Program::default() };
+        let program = if made.dump { reader(&verifier.command) } else { shell(&[&verifier.command], false) };
         let mut asked = engine.attach(&own.container, &program).await?;
         if made.dump {
             return feed(engine, restic, restic.dump(snapshot, volume)?, &mut asked).await;
@@ -519,9 +533,10 @@ async fn feed(
         let _ = input.shutdown().await;
         Ok(true)
     };
-    match tokio::try_join!(writing, listen(engine, id, output))? {
-        (true, said) => Ok(said),
-        (false, _) => Err("it ended without reading all of the dump".to_owned()),
+    match tokio::try_join!(writing, listen(engine, id, output)) {
+        Ok((true, said)) => Ok(said),
+        Err(why) if !why.ends_with(UNREAD) => Err(why),
+        _ => Err(UNREAD.to_owned()),
     }
 }
 

@@ -177,6 +177,10 @@ impl Site {
         // The newest one has files, which no hook reads; the good one before it is a dump.
         self.ok(&["volume", "restore", "rows", "--hook", "cat > /dev/null", "--confirm", "rows"]);
 
+        let failed = ctl.say(&["volume", "restore", "rows", "--hook", "true", "--confirm", "rows"]);
+        assert!(failed.code != 0 && failed.err.contains("failed: it ended without reading"), "{failed:?}");
+        self.ok(&["volume", "restore", "rows", "--hook", "cat > /dev/null", "--confirm", "rows"]);
+
         // More than the buffers between them hold.
         set(&["--hook", "head -c 30000000 /dev/zero", "--verify", "true"]);
         let failed = ctl.say(&["volume", "backup", "rows"]);
