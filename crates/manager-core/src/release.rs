@@ -15,8 +15,8 @@ use model::{
         ReleaseNote, Rollout, RolloutState, RolloutStep, Service, ServiceSpec, TemplateVersion, UpdateOrder,
     },
     stack::NAMESPACE,
-    time::ClusterTime,
 };
+use store::Store;
 
 use crate::Manager;
 
@@ -53,7 +53,10 @@ impl Manager {
             return Ok(Command::UpdateService { id, expected, spec, note });
         }
         if service.is_rolling() && !overtakes {
-            return Err(ApiError::new(ErrorCode::Conflict, busy(service, self.store.time())));
+            return Err(ApiError::new(
+                ErrorCode::Conflict,
+                busy(&self.store.seen_at(self.cluster_time()), service),
+            ));
         }
         if note.canary.is_some() {
             self.same_versions("canaries")?;
@@ -283,7 +286,7 @@ impl Manager {
 }
 
 /// Who, what and since when.
-fn busy(service: &Service, now: ClusterTime) -> String {
+fn busy(store: &Store, service: &Service) -> String {
     let name = &service.spec.name;
     let number = service.template;
     let Some(release) = service.release(number) else {
@@ -291,10 +294,12 @@ fn busy(service: &Service, now: ClusterTime) -> String {
     };
     let by = release.by.as_ref().map_or_else(String::new, |by| format!(" by {by}"));
     let job = if release.job.is_empty() { String::new() } else { format!(" ({})", release.job) };
+    let state =
+        control::frozen_behind(store, service).map_or("is under way".into(), |it| format!("waits for {it}"));
     format!(
-        "service \"{name}\" is busy: release {} with {} came{by}{job} {} s ago and is under way",
+        "service \"{name}\" is busy: release {} with {} came{by}{job} {} s ago and {state}",
         number.0,
         release.spec.template.container.image,
-        now.since(release.at).as_secs()
+        store.time().since(release.at).as_secs()
     )
 }

@@ -327,6 +327,8 @@ fn frozen_node_is_left_alone_until_its_freeze_ends_or_somebody_says_why_not() {
     let queued = site.deploy(MIMIC_2, &["--at-next-window"]);
     assert!(queued.code == 0 && queued.out.contains("frozen"), "{}", queued.all());
     assert!(site.ok(&["why", "web"]).contains("MX-2345"));
+    let behind = site.deploy(MIMIC_1, &["--at-next-window"]);
+    assert!(behind.code == 5 && behind.err.contains("waits for node"), "{}", behind.all());
     let old = site.only("web");
     drop(site.get(&old, "/crash?code=1"));
     site.wait_successor("web", &old);
