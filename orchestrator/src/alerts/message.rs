@@ -6,7 +6,7 @@ use declaration::units::time_text;
 use futures_util::StreamExt as _;
 use model::{
     alert::Told,
-    overview::{Level, Problem},
+    overview::{Level, Overview, Problem},
     printable::printable,
     request::{Request as Question, Response as Answer},
     session::{LogFrame, LogOptions},
@@ -41,6 +41,8 @@ pub struct Message {
     /// Causes beyond those.
     more: usize,
     over: Vec<Told>,
+    /// The services among those that are not there any more.
+    removed: Vec<String>,
 }
 
 #[derive(Debug, Serialize)]
@@ -70,8 +72,8 @@ struct Author {
 
 impl Message {
     /// Asks for what belongs to the news.
-    pub async fn new(caller: &Caller, alert: &str, now: ClusterTime, news: &News<'_>) -> Self {
-        let mut new = Vec::new();
+    pub async fn new(caller: &Caller, alert: &str, seen: &Overview, news: &News<'_>) -> Self {
+        let (mut new, now) = (Vec::new(), seen.time);
         for (place, problem) in news.new.iter().chain(&news.back).enumerate() {
             let (release, logs) = match place < DETAILED {
                 true => tokio::join!(author(caller, problem), last_lines(caller, problem)),
@@ -79,12 +81,13 @@ impl Message {
             };
             let Problem { level, kind, name, summary, since, .. } = (*problem).clone();
             let summary = if place < news.new.len() { summary } else { format!("is back; still: {summary}") };
+            let told = news.told.iter().find(|told| told.kind == kind && told.name == name);
             new.push(Cause {
                 level,
                 kind,
                 name,
                 summary: printable(&summary).into_owned(),
-                since,
+                since: told.filter(|_| place < news.new.len()).map_or(since, |told| told.since),
                 latest: match place < news.new.len() {
                     true => problem.reasons.iter().map(|reason| reason.since).max().unwrap_or(since),
                     // Its reasons were told before, and receivers drop an id that they know.
@@ -94,8 +97,18 @@ impl Message {
                 logs,
             });
         }
-        Self { alert: alert.into(), new, more: news.more, over: news.over.clone(), ..Self::default() }
-            .written(now)
+        let is_removed =
+            |told: &&Told| told.kind == "service" && seen.services.iter().all(|row| row.name != told.name);
+        let removed = news.over.iter().filter(is_removed).map(|told| told.name.clone()).collect();
+        Self {
+            alert: alert.into(),
+            new,
+            more: news.more,
+            over: news.over.clone(),
+            removed,
+            ..Self::default()
+        }
+        .written(now)
     }
 
     /// With the id of one that may have arrived, if it has the same causes: their newest reasons
@@ -130,7 +143,9 @@ impl Message {
     fn written(mut self, now: ClusterTime) -> Self {
         let over = |told: &Told| {
             let minutes = now.since(told.since).as_secs().div_ceil(60);
-            format!("{} needs nobody any more, after {minutes} min", told.name)
+            let is_removed = told.kind == "service" && self.removed.contains(&told.name);
+            let how = if is_removed { "was removed" } else { "needs nobody any more" };
+            format!("{} {how}, after {minutes} min", told.name)
         };
         let over: Vec<String> = self.over.iter().map(over).collect();
         let first = self.new.first().map(|cause| format!("{}: {}", cause.name, cause.summary));

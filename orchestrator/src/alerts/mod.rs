@@ -159,7 +159,7 @@ async fn tell(control: &Control, caller: &Caller, view: AlertView, seen: &Overvi
             break;
         }
     }
-    let message = Message::new(caller, &view.alert.spec.name, seen.time, &news).await;
+    let message = Message::new(caller, &view.alert.spec.name, seen, &news).await;
     let message = message.in_place_of(desk.failed.take());
     // Another manager may lead since the question.
     if !control.context.shared.standing.borrow().is_leader {

@@ -149,8 +149,8 @@ pub fn news<'a>(
     }
     told.extend(new.iter().map(|problem| {
         let Problem { kind, name, since, level, .. } = *problem;
-        Told { kind: kind.clone(), name: name.clone(), down: false, degraded: false, since: *since }
-            .at(*level)
+        let since = history.span(kind, name, *level).map_or(*since, |span| span.began.min(*since));
+        Told { kind: kind.clone(), name: name.clone(), down: false, degraded: false, since }.at(*level)
     }));
     // An outage takes the place of something minor.
     if told.len() > MAX_TOLD {
@@ -306,8 +306,9 @@ mod tests {
         frozen.frozen = true;
         let mut problems = [frozen, problem("web", Level::Down, 0)];
         assert_eq!(tell(&mut view, &problems, 1_000, &mut history), "");
-        problems[0].frozen = false;
+        (problems[0].frozen, problems[0].since) = (false, at(1_000));
         assert_eq!(tell(&mut view, &problems, 1_001, &mut history), "+mx-db");
+        assert_eq!(view.told[0].since, at(0), "not since its last attempt");
         problems[0].frozen = true;
         assert_eq!(tell(&mut view, &problems, 2_000, &mut history), "", "a freeze is no end");
     }

@@ -140,7 +140,7 @@ fn people_hear_of_each_cause_once_and_of_its_end_whoever_leads() {
     chat.resume().expect("it listens again");
     heard("db: 0 of 1 replicas serve");
     ctl.ok(&["service", "rm", "web"]).expect("removed");
-    heard("web needs nobody any more, after ");
+    heard("web was removed, after ");
     let told = |what: &str| texts().iter().filter(|text| text.contains(what)).count();
     assert_eq!([told("web: 0 of 1"), told("db: 0 of 1")], [1, 1], "{:#?}", texts());
 
