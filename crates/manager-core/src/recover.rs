@@ -176,11 +176,13 @@ fn under_way(state: &store::Store, from_backup: bool) -> Vec<(Decision, String)>
             held.push((Decision::EndJob { service, expected, state: JobState::Failed, message }, said));
         }
     }
-    for cron in state.crons().filter(|cron| from_backup && !cron.spec.suspended) {
+    for cron in state.crons().filter(|cron| !cron.spec.suspended) {
         let Some(due) = cron.next.filter(|due| *due <= now) else { continue };
         let Ok(schedule) = Schedule::parse(&cron.spec.schedule, &cron.spec.zone) else { continue };
-        let step = CronStep::Skip { message: "the managers were restored, and it may have run".into() };
-        let said = format!("cron {} does not make up for its times since the backup", cron.spec.name);
+        let step =
+            CronStep::Skip { message: "the managers were restored or recovered, and it may have run".into() };
+        let said =
+            format!("cron {} does not make up for times that have passed: it may have run", cron.spec.name);
         let (cron, expected, next) = (cron.id, cron.generation, schedule.next(now));
         held.push((Decision::RunCron { cron, expected, due, next, step }, said));
     }

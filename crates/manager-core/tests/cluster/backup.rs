@@ -238,3 +238,16 @@ fn a_volume_whose_writer_is_held_back_after_a_restore_is_not_moved() {
     let moved = world.insist(admin(), Request::MoveVolume { volume: "data".into(), to, replace: true });
     assert!(moved.is_err_and(|refusal| refusal.message.contains("volume set-home data")));
 }
+
+#[test]
+fn a_cron_that_lost_managers_may_have_run_is_not_run_again_by_a_survivor() {
+    let mut world = World::of_three(98);
+    world.admin(jobs::cron("* * * * *", "UTC"));
+    world.run_for(Duration::from_secs(1));
+    let disk = world.hosts[&ONE].disk.recovered();
+    world.run_for(Duration::from_secs(61));
+    let recovery = manager_core::recover(&disk, "elsewhere:7443", world.now.wall).expect("recovered");
+    let runs = &recovery.state.cron_by_name("sync").expect("known").runs;
+    assert_eq!(runs.last().map(|run| run.state), Some(RunState::Skipped), "{runs:?}");
+    assert!(recovery.held.concat().contains("cron sync"), "{:?}", recovery.held);
+}
