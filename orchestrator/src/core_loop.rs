@@ -577,6 +577,10 @@ impl CoreLoop {
 
     fn send_agent(&mut self, connection: u64, message: ManagerMessage) {
         let Some(sink) = self.agents.get(&connection) else { return };
+        // Its containers run on, and only its own log would tell. It asks every few minutes.
+        if let ManagerMessage::Refused { message, again: None } = &message {
+            tracing::warn!(reason = message, "a node is refused");
+        }
         if sink.try_send(Box::new(message)).is_err() {
             // It does not read, or it is gone: dropping the sink ends the stream, and the agent comes back afresh.
             self.agents.remove(&connection);

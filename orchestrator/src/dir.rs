@@ -178,7 +178,7 @@ impl DataDir {
         }
         let text = fs::read_to_string(&path).with_context(|| {
             format!(
-                "{} holds no manager (cannot read {}): run `orch-manager init` or `orch-manager join` first",
+                "{} holds no manager (cannot read {}): run `orch-manager init`, `join` or `restore` first",
                 self.root.display(),
                 path.display()
             )

@@ -27,11 +27,18 @@ use crate::{
 /// Serial numbers of certificates made here: far above those that the log counts, apart from those of init.
 const FIRST_SERIAL: u64 = (1 << 62) + (1 << 32);
 
+/// How the directory of an old log begins; the id of its successor follows.
+const KEPT: &str = "raft.before-";
+
 /// Recovers and says what to do next.
 pub fn recover(root: &Path, address: Option<&str>) -> Result<()> {
     let dir = DataDir::new(root);
     let identity = dir.identity()?;
     let address = address.map_or(identity.address.clone(), with_port);
+    let fresh = root.join("raft.recovered");
+    if fresh.exists() {
+        put_back(&dir)?;
+    }
     let (wal, old) = storage::open(&dir.raft(), false, 0)?;
     drop(wal);
     let (key_file, ring) = unlock::open(&dir)?;
@@ -39,7 +46,6 @@ pub fn recover(root: &Path, address: Option<&str>) -> Result<()> {
     let recovery = manager_core::recover(&old, &address, wall)
         .with_context(|| format!("nothing can be recovered from {}", dir.raft().display()))?;
 
-    let fresh = root.join("raft.recovered");
     if fresh.exists() {
         fs::remove_dir_all(&fresh).with_context(|| format!("cannot remove {}", fresh.display()))?;
     }
@@ -50,7 +56,7 @@ pub fn recover(root: &Path, address: Option<&str>) -> Result<()> {
     let cluster = recovery.state.cluster().context("the recovered state has no cluster")?;
     let certificate = certify(cluster, &ring, (recovery.member, &address), &key, wall)?;
 
-    let kept = root.join(format!("raft.before-{}", recovery.member));
+    let kept = root.join(format!("{KEPT}{}", recovery.member));
     fs::rename(dir.raft(), &kept).with_context(|| format!("cannot rename {}", dir.raft().display()))?;
     fs::rename(&fresh, dir.raft()).with_context(|| format!("cannot rename {}", fresh.display()))?;
     dir.write_authority(&cluster.authority.bundle())?;
@@ -73,6 +79,17 @@ pub fn recover(root: &Path, address: Option<&str>) -> Result<()> {
         "Then join new managers (`orchctl token create --role manager`); never start the old ones again with their data."
     );
     Ok(())
+}
+
+/// Brings back the old log, if a recovery was cut off when there was none.
+fn put_back(dir: &DataDir) -> Result<()> {
+    if fs::read_dir(dir.raft()).is_ok_and(|mut files| files.next().is_some()) {
+        return Ok(());
+    }
+    let number = |entry: fs::DirEntry| entry.file_name().to_str()?.strip_prefix(KEPT)?.parse::<u64>().ok();
+    let Some(newest) = fs::read_dir(dir.root())?.flatten().filter_map(number).max() else { return Ok(()) };
+    let kept = dir.root().join(format!("{KEPT}{newest}"));
+    fs::rename(&kept, dir.raft()).with_context(|| format!("cannot rename {}", kept.display()))
 }
 
 /// The certificate of the only manager that there is in a state, signed with the authority's key that the state has.

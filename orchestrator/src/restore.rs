@@ -116,6 +116,10 @@ pub async fn restore(args: &RestoreArgs) -> Result<()> {
         return Ok(());
     }
     println!(
+        "note: a backup has neither manager.toml ([backup], aliases) nor what `orch-manager lock` has set: \
+         bring them back before the start."
+    );
+    println!(
         "Then join new managers (`orchctl token create --role manager`); never start the old ones again."
     );
     if !view.managers.contains(&address) {
@@ -131,7 +135,8 @@ fn is_empty(root: &Path) -> Result<()> {
     let shown = root.display();
     ensure!(
         data_in(root).is_empty(),
-        "{shown} is not empty: a backup is restored into an empty directory (--dir)"
+        "{shown} is not empty: a backup is restored into an empty directory (--dir). Empty it first if a \
+         restore was cut off there"
     );
     Ok(())
 }

@@ -196,7 +196,8 @@ impl Agent {
         };
         task.observed.message = format!(
             "{REPLACED_BEFORE_RESTORE}: volume {volume} may have moved, or be of a newer release. See \
-             orchctl volume ls; then volume set-home {volume} NODE, or service update {} --force to start here",
+             orchctl volume ls; then volume set-home {volume} OTHER-NODE, or to start here: service update {} \
+             --force, with the --image that ran last",
             wanted.service_name
         );
         // In the backup it runs, and what is only assigned is not reported.

@@ -315,14 +315,16 @@ impl Manager {
         let Some(id) = self.sessions.by_connection.get(&connection).map(|session| session.node) else {
             return;
         };
-        if self.store.node(id).is_none() {
-            let message =
-                format!("node {id} is not (or no longer) of this cluster; remove its data and join again");
-            return self.reject(connection, message);
-        }
         let problems = model::validate::validate_facts(&hello.facts);
         if let Some(problem) = problems.first() {
             return self.reject(connection, format!("the facts of the node are not valid: {problem}"));
+        }
+        if self.store.node(id).is_none() {
+            let host = &hello.facts.hostname;
+            let message = format!(
+                "node {id} ({host}) is not (or no longer) of this cluster; run `orch-agent leave` there, and join again"
+            );
+            return self.reject(connection, message);
         }
         if let Some(older) = self.rival_of(id, connection, hello.run) {
             let until = self.now.mono + PONG_WITHIN;

@@ -233,6 +233,9 @@ fn survivor_of_a_lost_majority_is_made_a_cluster_again() {
     let asked = survivor.call(&["recover"]).expect("it ends");
     assert_ne!(asked.code, 0, "without a confirmation nothing happens");
     assert!(asked.err.contains("--others-are-gone"), "{}", asked.err);
+    // As one leaves it that is cut off between its renames.
+    std::fs::rename(survivor.dir().join("raft"), survivor.dir().join("raft.before-4")).expect("moved");
+    std::fs::create_dir(survivor.dir().join("raft.recovered")).expect("made");
     let said = survivor.call(&["recover", "--others-are-gone"]).expect("it ends");
     assert_eq!(said.code, 0, "{}", said.all());
     survivor.start().expect("started");
