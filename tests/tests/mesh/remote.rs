@@ -2,11 +2,13 @@
 
 use std::io::{BufReader, ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
+use std::thread;
 use std::time::{Duration, Instant};
 
 use mesh::control::MeshConfig;
 use model::id::{NodeId, TaskId};
 use model::route::IngressPort;
+use rustix::process::{Resource, Rlimit};
 use tests::wait;
 
 use super::backend::Backend;
@@ -114,6 +116,27 @@ fn the_only_task_is_waited_for_while_its_queue_is_full() {
     let _meshes = between_nodes(tcp(port, target));
     drop(backend);
     is_answered_after_full_queue(port, target, "none=0");
+}
+
+#[test]
+fn connections_between_two_nodes_grow_with_what_they_carry() {
+    let limit = rustix::process::getrlimit(Resource::Nofile);
+    rustix::process::setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit }).unwrap();
+    let (port, target) = (free_port(), free_port());
+    let backend = Backend::start(1, target);
+    let _meshes = between_nodes(tcp(port, target));
+    drop(backend);
+    let listener = TcpListener::bind((address_of(1), target)).unwrap();
+    // More than the first two hold.
+    const HELD: usize = 1_100;
+    let greet = |mut server: TcpStream| server.write_all(b"!").map(|()| server);
+    let servers = thread::spawn(move || Vec::from_iter(listener.incoming().flatten().take(HELD).map(greet)));
+    let mut clients = Vec::new();
+    for _ in 0..HELD {
+        clients.push(Client::connect(port).unwrap());
+        clients.last_mut().unwrap().read(1).unwrap();
+    }
+    servers.join().unwrap();
 }
 
 #[test]

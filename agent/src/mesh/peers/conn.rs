@@ -132,6 +132,11 @@ impl PeerConn {
         self.opened() < MAX_STREAMS && !self.is_unreachable()
     }
 
+    /// Whether it is time to dial another one. The other end's streams count: it may be unable to.
+    pub(super) fn is_filling(&self) -> bool {
+        self.streams.len() >= MAX_STREAMS * 3 / 4
+    }
+
     /// Whether new streams belong on another connection: the other end asked for it, or is
     /// unreachable.
     pub fn is_retired(&self) -> bool {

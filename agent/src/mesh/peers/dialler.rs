@@ -18,7 +18,6 @@ use tokio::{
 };
 
 use super::{
-    CONNS,
     conn::{self, PeerConn},
     inbound,
     set::Peers,
@@ -56,7 +55,7 @@ pub async fn keep_links(proxy: &Arc<ProxyState>) {
         let table = proxy.table.load_full();
         let wanted = wanted(&table, proxy.node);
         for (node, address) in &wanted {
-            let missing = CONNS.saturating_sub(proxy.peers.count(*node));
+            let missing = proxy.peers.missing(*node);
             for _ in 0..attempts.allowed(*node, missing) {
                 tokio::spawn(dial(proxy.clone(), attempts.clone(), *node, address.clone()));
             }

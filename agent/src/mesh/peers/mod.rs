@@ -1,6 +1,6 @@
 //! Streams to other nodes, each to one task, over few connections that are kept.
 //!
-//! Every pair of nodes has up to [`CONNS`] connections, TLS with both certificates and yamux
+//! Every pair of nodes has [`CONNS`] connections with room, TLS with both certificates and yamux
 //! within. Who made a connection does not matter: streams are opened from either end, so that a
 //! node that can only dial out is reached over the connections that it made. A stream ends at the
 //! task's own node, which refuses at once what is not there: an answer within one round trip.
@@ -23,3 +23,5 @@ pub use listener::Listener;
 
 /// Connections to a node: a second one, so that one stalled by bulk does not hold up the rest.
 const CONNS: usize = 2;
+/// As they fill up there are more, up to so many: room for all that ports and names may have open.
+const MOST_CONNS: usize = 64;

@@ -15,7 +15,7 @@ use model::{
 };
 use tokio::{sync::Notify, time::timeout};
 
-use super::{conn::PeerConn, stream::PeerStream};
+use super::{CONNS, MOST_CONNS, conn::PeerConn, stream::PeerStream};
 
 /// Until the task's node has answered: its own connect timeout and a way there and back.
 const OPEN: Duration = Duration::from_millis(700);
@@ -130,6 +130,9 @@ impl Peers {
         client: SocketAddr,
     ) -> Result<(PeerStream, Arc<PeerConn>), Failure> {
         let conn = timeout(CONNECT, self.conn(node)).await.map_err(|_| Failure::Unreachable)?;
+        if conn.is_filling() {
+            self.look_again();
+        }
         let opened = timeout(OPEN, conn.open(Header::Open { task, port, client })).await;
         let stream = opened.unwrap_or(Err(Failure::Unreachable))?;
         Ok((stream, conn))
@@ -176,7 +179,7 @@ impl Peers {
 
     /// Waits until a node is connected.
     pub async fn met(&self, node: NodeId) {
-        self.once_linked(|| (self.count(node) > 0).then_some(())).await;
+        self.once_linked(|| (self.count(node, |_| true) > 0).then_some(())).await;
     }
 
     fn is_reachable(&self, node: NodeId) -> bool {
@@ -190,8 +193,15 @@ impl Peers {
         usable.min_by_key(|conn| (conn.is_retired(), conn.opened())).cloned()
     }
 
-    pub(super) fn count(&self, node: NodeId) -> usize {
-        self.lock().get(&node).map_or(0, |conns| conns.iter().filter(|conn| !conn.is_retired()).count())
+    /// The connections with a node that are not retired, and so.
+    fn count(&self, node: NodeId, is_so: impl Fn(&PeerConn) -> bool) -> usize {
+        self.lock().get(&node).into_iter().flatten().filter(|conn| !conn.is_retired() && is_so(conn)).count()
+    }
+
+    /// How many more connections there should be with a node.
+    pub(super) fn missing(&self, node: NodeId) -> usize {
+        let with_room = self.count(node, |conn| !conn.is_filling());
+        CONNS.saturating_sub(with_room).min(MOST_CONNS.saturating_sub(self.count(node, |_| true)))
     }
 
     pub(super) fn add(&self, conn: Arc<PeerConn>) {

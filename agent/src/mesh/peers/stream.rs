@@ -82,6 +82,11 @@ impl Streams {
         });
     }
 
+    /// How many there are, whoever opened them.
+    pub fn len(&self) -> usize {
+        self.lock().len()
+    }
+
     /// Whether there is none, whoever opened it.
     pub fn is_empty(&self) -> bool {
         self.lock().is_empty()
