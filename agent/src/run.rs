@@ -151,9 +151,9 @@ impl Daemon {
             seed: entropy::number()?,
             engine_patience: ENGINE_PATIENCE,
         };
-        let routes = mesh::last_routes(directory.path());
+        let mesh = mesh::last_config(directory.path());
         let certificates = files.kept_certificates();
-        let stored = Stored { routes, files: files.kept(), certificates, ..stored };
+        let stored = Stored { mesh, files: files.kept(), certificates, ..stored };
         let agent = Agent::new(core, stored, clock.now());
         let variable =
             |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);

@@ -41,7 +41,7 @@ mod workers;
 use std::{net::IpAddr, path::Path, time::Duration};
 
 use anyhow::{Context, Result};
-use model::route::RouteTable;
+use mesh::control::MeshConfig;
 pub use peers::images::dial as dial_for_images;
 pub use user::{current, forget, leave_links, listen_for_images, user_of};
 
@@ -81,8 +81,8 @@ impl Settings {
 const MOST_THREADS: usize = 4;
 
 /// What the mesh of an agent's directory last went by; `None` when that is not known.
-pub fn last_routes(directory: &Path) -> Option<RouteTable> {
-    storage::Storage::new(&current(directory)).load().ok().flatten().map(|config| config.table)
+pub fn last_config(directory: &Path) -> Option<MeshConfig> {
+    storage::Storage::new(&current(directory)).load().ok().flatten()
 }
 
 /// Serves until it is told to end; connections may go on for `grace` after that.

@@ -24,7 +24,7 @@ use rustix::{
 };
 use tokio::net::UnixListener;
 
-use super::{handover, last_routes};
+use super::{handover, last_config};
 use crate::identity::{FILE, TRAFFIC, load, share_identity};
 
 /// The user, unless the admin names another. A machine without it leaves the process to the agent's.
@@ -102,8 +102,8 @@ pub fn user_of(asked: Option<&str>) -> Result<Option<(u32, u32)>> {
 /// the machine: another user could not read it. What another user has stored does not count.
 fn reads_files_as_root(agent: &Path) -> bool {
     let is_ours = fs::symlink_metadata(current(agent)).is_ok_and(|found| found.uid() == geteuid().as_raw());
-    let Some(table) = is_ours.then(|| last_routes(agent)).flatten() else { return false };
-    let mut ports = table.services.iter().flat_map(|route| &route.ports);
+    let Some(config) = is_ours.then(|| last_config(agent)).flatten() else { return false };
+    let mut ports = config.table.services.iter().flat_map(|route| &route.ports);
     ports.any(|port| port.tls().is_some_and(|tls| tls.secret().is_none()))
 }
 

@@ -168,7 +168,7 @@ impl Agent {
             timers: BTreeSet::new(),
             pending: Pending::default(),
             reports: Reports::default(),
-            traffic: Traffic::new(stored.routes, config.mesh),
+            traffic: Traffic::new(stored.mesh, config.mesh),
             probes: BTreeMap::new(),
             next_probe: 0,
             actions: VecDeque::new(),

@@ -2,9 +2,9 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use mesh::control::MeshConfig;
 use model::{
     id::TaskId,
-    route::RouteTable,
     session::{Assignment, Fence, ManagerAddress},
     task::Observed,
 };
@@ -21,8 +21,8 @@ pub struct Stored {
     pub assignments: Vec<Assignment>,
     /// What is known of its tasks.
     pub records: Vec<(TaskId, TaskRecord)>,
-    /// The routes that the node's mesh last went by.
-    pub routes: Option<RouteTable>,
+    /// What the node's mesh last went by.
+    pub mesh: Option<MeshConfig>,
     /// Tasks whose secrets and configs the shell still has in memory.
     pub files: BTreeSet<TaskId>,
     /// The secrets whose certificates the shell still has in memory.

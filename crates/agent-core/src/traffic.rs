@@ -75,6 +75,9 @@ pub(crate) struct Traffic {
     /// In this session a whole table has come: the next ones may be differences.
     in_session: bool,
     given: Option<MeshConfig>,
+    /// What the mesh knew of this node's containers when the agent began. It holds until the engine
+    /// has listed them, or they would lose their clients and names meanwhile.
+    pub(crate) before: Option<MeshConfig>,
     /// Other nodes get images from this one, which the mesh process hands on.
     gives_images: bool,
     /// The mesh process listens to us.
@@ -86,9 +89,10 @@ pub(crate) struct Traffic {
 }
 
 impl Traffic {
-    pub(crate) fn new(table: Option<RouteTable>, listen: Option<String>) -> Self {
-        let table = table.unwrap_or_default();
+    pub(crate) fn new(mut before: Option<MeshConfig>, listen: Option<String>) -> Self {
+        let table = before.as_mut().map(|it| std::mem::take(&mut it.table)).unwrap_or_default();
         Self {
+            before,
             version: table.version,
             ingress: table.ingress,
             outbound: table.outbound,
@@ -296,7 +300,11 @@ impl Agent {
 
     /// Gives the mesh what changed, once per input.
     pub(crate) fn configure_mesh(&mut self) {
-        let (locals, members, resolvers) = (self.locals(), self.members(), self.resolvers());
+        let (members, resolvers) = match &self.traffic.before {
+            Some(before) => (before.members.clone(), before.resolvers.clone()),
+            None => (self.members(), self.resolvers()),
+        };
+        let locals = self.locals();
         let traffic = &mut self.traffic;
         if !traffic.changed
             && traffic.given.as_ref().is_some_and(|given| {
@@ -356,6 +364,9 @@ impl Agent {
             !task.leaving && !loses_lease && task.assignment.as_ref().is_none_or(runs)
         };
         let reached = |(id, task): (&TaskId, &Task)| {
+            if let Some(before) = &self.traffic.before {
+                return before.locals.iter().find(|local| local.task == *id).cloned();
+            }
             let (_, container) = task.current().filter(|(_, container)| container.phase == Phase::Running)?;
             let unready = !self.traffic.in_session
                 && !task.awaits_probes()

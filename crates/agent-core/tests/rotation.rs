@@ -331,3 +331,19 @@ fn without_managers_the_agent_takes_its_own_unready_task_out_of_rotation() {
     check(&mut world, Health::Healthy);
     assert_eq!(unready(&mut world), Some(false));
 }
+
+#[test]
+fn a_restarted_agent_leaves_the_mesh_its_containers_until_the_engine_has_listed_them() {
+    let mut world = running(None);
+    world.feed(Event::MeshUp);
+    let before = configs(&mut world).pop().expect("a configuration");
+    assert_eq!((before.locals.len(), before.members.len()), (1, 1));
+    world.ledger.mesh = Some(before.clone());
+    world.restart();
+    world.feed(Event::MeshUp);
+    let given = configs(&mut world);
+    assert!(!given.is_empty() && given.iter().all(|config| *config == before), "{given:?}");
+    world.engine.containers.clear();
+    world.engine_up();
+    assert!(configs(&mut world).pop().is_some_and(|it| it.locals.is_empty() && it.members.is_empty()));
+}

@@ -100,10 +100,10 @@ impl NodeHost {
         // Short enough for many faults of engines to outlast it.
         let engine_patience = std::time::Duration::from_secs(2);
         let config = Config { cluster, node: self.node, managers, facts, mesh: None, seed, engine_patience };
-        let routes = self.router.stored.as_ref().map(|config| config.table.clone());
+        let mesh = self.router.stored.clone();
         let core = Agent::new(
             config,
-            Stored { routes, files: self.files.keys().copied().collect(), ..self.ledger.clone() },
+            Stored { mesh, files: self.files.keys().copied().collect(), ..self.ledger.clone() },
             now,
         );
         self.lives += 1;
