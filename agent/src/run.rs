@@ -151,7 +151,7 @@ impl Daemon {
             seed: entropy::number()?,
             engine_patience: ENGINE_PATIENCE,
         };
-        let mesh = mesh::last_config(directory.path());
+        let mesh = traffic::last_config(directory.path());
         let certificates = files.kept_certificates();
         let stored = Stored { mesh, files: files.kept(), certificates, ..stored };
         let agent = Agent::new(core, stored, clock.now());

@@ -416,6 +416,14 @@ fn socket(directory: &Path) -> PathBuf {
     current(directory).join("mesh.sock")
 }
 
+/// What the mesh of a directory last went by; `None` when that is not known. Of a process that has
+/// ended only the routes count: the machine may have started anew.
+pub fn last_config(directory: &Path) -> Option<MeshConfig> {
+    let config = crate::mesh::last_config(directory)?;
+    let runs = std::os::unix::net::UnixStream::connect(socket(directory)).is_ok();
+    Some(if runs { config } else { MeshConfig { table: config.table, ..MeshConfig::default() } })
+}
+
 /// Ends the mesh of a directory, if there is one, and waits until it has ended.
 ///
 /// # Errors

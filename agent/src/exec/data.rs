@@ -144,7 +144,9 @@ pub fn program(hook: &str, task: &DataTask) -> Program {
 /// A command that fails if it leaves input unread. The buffers on the way take a small dump whole,
 /// so only the container can tell.
 fn reader(command: &str) -> Program {
-    let script = r#"sh -c "$1" || exit
+    // It outlasts a hangup for as long as the command does: its end would close the input, and half a
+    // dump would look whole.
+    let script = r#"trap : HUP; sh -c "$1" || exit
 [ "$({ head -c 1 | wc -c; } 2>/dev/null)" != 1 ] || { echo "$2" >&2; exit 1; }"#;
     shell(&[script, "sh", command, UNREAD], true)
 }

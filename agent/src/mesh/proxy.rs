@@ -156,6 +156,11 @@ impl ProxyState {
         Some((service.replica(task)?, ticket))
     }
 
+    /// Whether a replica's node can be reached: a node that is away is as silent as a full queue.
+    pub fn reaches(&self, replica: &Replica) -> bool {
+        replica.node == self.node || self.peers.is_reachable(replica.node)
+    }
+
     /// Connects to a replica that was chosen.
     ///
     /// # Errors

@@ -217,7 +217,8 @@ impl Exchange<'_> {
                 Some(conn) => Ok(conn),
                 None => {
                     let has_session = named.is_some_and(|named| named.task == replica.task);
-                    let dialled = self.dial(replica, has_session || tries.is_last()).await;
+                    let is_last = tries.is_last() && proxy.reaches(replica);
+                    let dialled = self.dial(replica, has_session || is_last).await;
                     now = Instant::now();
                     dialled
                 }
@@ -335,11 +336,11 @@ impl Exchange<'_> {
             }
             return false;
         }
+        let mut uploading = None;
         let passed = match body {
             None if client.is_uploading() => {
-                let sent = client.send(&out).await;
-                Box::pin(conn.finish_upload(client, status)).await;
-                sent
+                uploading = Some(conn);
+                client.send(&out).await
             }
             None => {
                 // Free for the next request before the client has this answer.
@@ -348,9 +349,8 @@ impl Exchange<'_> {
             }
             Some(body) => match pump::pump(client, conn, body, out, note).await {
                 Ok((conn, _)) if client.is_uploading() => {
-                    let flushed = client.flush().await;
-                    Box::pin(conn.finish_upload(client, status)).await;
-                    flushed
+                    uploading = Some(conn);
+                    client.flush().await
                 }
                 Ok((conn, is_whole)) => {
                     let is_kept = is_kept && is_whole && !client.is_unfinished();
@@ -362,6 +362,9 @@ impl Exchange<'_> {
         };
         if passed.is_ok() {
             note.is_whole();
+            if let Some(conn) = uploading {
+                Box::pin(conn.finish_upload(client, status)).await;
+            }
         }
         passed.is_ok() && !closes
     }

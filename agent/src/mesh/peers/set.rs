@@ -182,7 +182,8 @@ impl Peers {
         self.once_linked(|| (self.count(node, |_| true) > 0).then_some(())).await;
     }
 
-    fn is_reachable(&self, node: NodeId) -> bool {
+    /// Whether a node is connected, and answers.
+    pub fn is_reachable(&self, node: NodeId) -> bool {
         self.lock().get(&node).is_some_and(|conns| conns.iter().any(|conn| !conn.is_unreachable()))
     }
 

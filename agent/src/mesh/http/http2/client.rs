@@ -8,6 +8,7 @@ use std::{
     pin::Pin,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     task::{Context, Poll},
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -21,7 +22,7 @@ use hyper::{
     server::conn::http2,
     service::service_fn,
 };
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use mesh::http1::{
     Reading,
     body::{self, Form},
@@ -33,7 +34,7 @@ use tokio::{
 };
 
 use super::text::{self, Text};
-use crate::mesh::http::{MAX_HEAD, client::LINGER, engine, state::Arrival};
+use crate::mesh::http::{MAX_HEAD, client::LINGER, engine, pump::ANSWER_IDLE, state::Arrival};
 
 /// Requests at a time on one connection.
 const MAX_STREAMS: u32 = 200;
@@ -42,6 +43,8 @@ const STREAM_WINDOW: u32 = 256 << 10;
 /// Those of all requests of a client, who can make us hold so much. Seven may stall before the
 /// others do.
 const CONNECTION_WINDOW: u32 = 8 * STREAM_WINDOW;
+/// A client that answers no ping is gone.
+const PING_INTERVAL: Duration = Duration::from_secs(20);
 /// Of an answer, until the client takes it.
 const MOST_WRITTEN: usize = 64 * 1024;
 
@@ -74,13 +77,15 @@ pub async fn serve(arrival: Arrival, io: impl AsyncRead + AsyncWrite + Unpin + S
     let arrival = Arc::new(arrival);
     let retiring = arrival.proxy.retiring.clone();
     let mut builder = http2::Builder::new(TokioExecutor::new());
-    // No pings: they wait behind all that a slow client has yet to read. TCP's keepalive finds those
-    // that are gone.
     builder
+        .timer(TokioTimer::new())
         .max_concurrent_streams(MAX_STREAMS)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
-        .max_header_list_size(u32::try_from(MAX_HEAD).expect("64 KiB"));
+        .max_header_list_size(u32::try_from(MAX_HEAD).expect("64 KiB"))
+        .keep_alive_interval(PING_INTERVAL)
+        // A ping waits behind all that a slow client has yet to read.
+        .keep_alive_timeout(ANSWER_IDLE);
     let service = service_fn(move |request| answer(arrival.clone(), request));
     let mut connection = std::pin::pin!(builder.serve_connection(TokioIo::new(io), service));
     tokio::select! {
