@@ -60,8 +60,9 @@ pub struct NodeSpec {
     pub resources: Counts,
 }
 
-/// Named volumes of a node that managers are told of.
-pub const MAX_VOLUMES: usize = 256;
+/// Named volumes of a node that managers are told of; with the longest names they fill half an entry
+/// of the log. Further ones are taken for volumes that no node has.
+pub const MAX_VOLUMES: usize = 2_048;
 
 /// What the agent reports about its machine at registration.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
