@@ -24,7 +24,7 @@ use proto::{
     v1::{LogPush, agents_client::AgentsClient},
 };
 use rpc::tls::{ClientTls, channel};
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::{Semaphore, SemaphorePermit, mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 
 use self::output::Output;
@@ -34,8 +34,11 @@ use crate::{
     ours::Ours,
 };
 
-/// Followers at a time; each holds a connection to the engine and one to the manager.
-const MAX_STREAMS: usize = 32;
+/// Streams that are followed at a time, one for each task and follower; each holds a connection to
+/// the engine and one to the manager.
+const MAX_FOLLOWED: usize = 256;
+/// Streams that end by themselves; further ones wait for their turn.
+const MAX_READ: usize = 64;
 /// Frames read ahead of the network.
 const FRAMES: usize = 16;
 
@@ -52,7 +55,8 @@ pub struct Logs {
     attempts: Attempts,
     kept: Option<Store>,
     tls: ClientTls,
-    places: Arc<Semaphore>,
+    followed: Arc<Semaphore>,
+    read: Arc<Semaphore>,
 }
 
 /// One stream as the manager asked for it.
@@ -75,7 +79,8 @@ impl Logs {
         (attempts, kept): (Attempts, Option<Store>),
         tls: ClientTls,
     ) -> Self {
-        Self { engine, ours, attempts, kept, tls, places: Arc::new(Semaphore::new(MAX_STREAMS)) }
+        let [followed, read] = [MAX_FOLLOWED, MAX_READ].map(|most| Arc::new(Semaphore::new(most)));
+        Self { engine, ours, attempts, kept, tls, followed, read }
     }
 
     /// Sends one stream until it ends, or until the manager hangs up.
@@ -88,11 +93,10 @@ impl Logs {
     /// Sends what is kept of a service's logs, and what comes if it is to be followed.
     pub async fn push_found(self, address: String, number: u64, service: ServiceId, options: LogOptions) {
         let (sender, frames) = mpsc::channel(FRAMES);
-        let places = self.places.clone();
-        let store = self.kept.clone();
+        let own = self.clone();
         let searching = async move {
-            let found = match (places.try_acquire(), store) {
-                (Err(_), _) => Err(busy()),
+            let found = match (own.place(options.follow, &sender).await, own.kept.clone()) {
+                (Err(why), _) => Err(why),
                 (_, None) => Err("this node is set to keep no logs (logs_mib)".to_owned()),
                 (Ok(_place), Some(store)) => found::send(store, service, options, &sender).await,
             };
@@ -151,9 +155,9 @@ impl Logs {
     }
 
     async fn pour(self, wanted: Wanted, frames: mpsc::Sender<LogFrame>) {
-        let Ok(_place) = self.places.try_acquire() else {
-            drop(frames.send(LogFrame::End(Some(busy()))).await);
-            return;
+        let _place = match self.place(wanted.options.follow, &frames).await {
+            Ok(place) => place,
+            Err(why) => return drop(frames.send(LogFrame::End(Some(why))).await),
         };
         // A follower of a silent container learns only from this that nobody listens any more.
         tokio::select! {
@@ -161,10 +165,24 @@ impl Logs {
             () = frames.closed() => {}
         }
     }
-}
 
-fn busy() -> String {
-    format!("this node sends {MAX_STREAMS} log streams already; end one of them")
+    /// A place among the streams, or why there is none.
+    async fn place(
+        &self,
+        follow: bool,
+        frames: &mpsc::Sender<LogFrame>,
+    ) -> Result<SemaphorePermit<'_>, String> {
+        let place = match follow {
+            true => self.followed.try_acquire().ok(),
+            false => tokio::select! {
+                place = self.read.acquire() => place.ok(),
+                () = frames.closed() => None,
+            },
+        };
+        place.ok_or_else(|| {
+            format!("this node follows {MAX_FOLLOWED} logs already; end some, or read without --follow")
+        })
+    }
 }
 
 /// Pours everything there is of a task, attempt by attempt; only the last container is followed. A [`LogFrame::End`] is the last frame.

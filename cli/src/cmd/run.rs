@@ -67,10 +67,12 @@ pub async fn run(session: &Session, run: Run) -> Result<Code, Failure> {
     if run.create.wait.detach {
         return job::begun(session, &client, (id, &name), index, &run.create.wait).await;
     }
-    let view = attached(session, &client, (id, &spec), index, run.create.wait.quiet).await?;
+    let (view, has_all_lines) = attached(session, &client, (id, &spec), index, run.create.wait.quiet).await?;
     let code = end(session, &view);
-    if run.rm {
+    if run.rm && has_all_lines {
         remove(&client, id).await?;
+    } else if run.rm {
+        output::warn(format!("job {name} is kept for its logs; afterwards: orchctl job rm {name}"));
     }
     code
 }
@@ -93,14 +95,14 @@ fn tail() -> String {
     id[id.len() - 5..].to_owned()
 }
 
-/// Prints what it writes until it has ended.
+/// Prints what it writes until it has ended; says whether that was all.
 async fn attached(
     session: &Session,
     client: &Client,
     (id, spec): (ServiceId, &ServiceSpec),
     index: u64,
     quiet: bool,
-) -> Result<ServiceView, Failure> {
+) -> Result<(ServiceView, bool), Failure> {
     let mut progress = Progress::new(quiet || session.global.json);
     let done = wait::job(client, id, index, true, &mut progress);
     let style = match session.global.json {

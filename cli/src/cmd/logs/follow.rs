@@ -123,6 +123,7 @@ pub async fn keep(client: &Client, service: ServiceId, index: u64, kept: Kept) {
 }
 
 /// Prints what the tasks of a job write until it has come to its end, and then what is left of it. `done` resolves at the end.
+/// Returns the job, and whether all of its lines have come.
 ///
 /// # Errors
 /// Those of `done`, and of following.
@@ -132,7 +133,7 @@ pub async fn until(
     index: u64,
     style: Style,
     done: impl Future<Output = Result<ServiceView, Failure>>,
-) -> Result<ServiceView, Failure> {
+) -> Result<(ServiceView, bool), Failure> {
     client.wait_longer();
     let subject = Subject { service, slot: None, index, ended: true, is_job: false };
     let options = LogOptions { follow: true, ..LogOptions::default() };
@@ -146,7 +147,9 @@ pub async fn until(
         }
     };
     follower.finish(&view).await?;
-    Ok(view)
+    let mut ran = view.tasks.iter().filter(|task| !task.observed.container.is_empty());
+    let is_cut = ran.any(|task| follower.tasks.get(&task.id).is_some_and(Reading::lacks_lines));
+    Ok((view, !is_cut))
 }
 
 /// How far a task's logs have come.
@@ -172,6 +175,11 @@ impl Reading {
     /// Whether it is to be opened again.
     fn is_due(&self) -> bool {
         !self.is_open && (self.is_broken || self.is_outdated)
+    }
+
+    /// Whether its stream has not come to its own end.
+    fn lacks_lines(&self) -> bool {
+        self.is_open || self.is_broken
     }
 
     /// Notes why a stream ended, and whether to tell it: once, and of a task without lines only
@@ -276,7 +284,7 @@ impl<'a> Follower<'a> {
                 break;
             }
         }
-        self.warn_of_missing(|reading| reading.is_open || reading.is_broken);
+        self.warn_of_missing(Reading::lacks_lines);
         Ok(())
     }
 
