@@ -29,6 +29,8 @@ use crate::{Action, Manager, exec::Opening, proposal::Purpose};
 
 /// Schedules have minutes.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
+/// From the end of a backup to the next that is due: by then the log says that it was made.
+const NEXT_AFTER: Duration = Duration::from_secs(1);
 /// What failed is tried again after so long.
 const AGAIN: Duration = Duration::from_secs(600);
 
@@ -213,8 +215,8 @@ impl Manager {
             return;
         }
         if let Some(plans) = self.lead.as_mut().map(|lead| &mut lead.volume_plans) {
-            if is_own {
-                plans.ended(&end.task);
+            if is_own && plans.ended(&end.task) {
+                plans.look_at = plans.look_at.min(now + NEXT_AFTER);
             }
             if end.done {
                 // Whatever was wrong has been mended.

@@ -79,6 +79,24 @@ fn backup_is_begun_when_it_is_due_and_the_next_one_at_its_time() {
 }
 
 #[test]
+fn backups_that_are_due_together_follow_each_other_without_a_pause() {
+    let mut world = world(302);
+    let mut other = (*world.store(ONE).service_by_name("db").expect("known").spec).clone();
+    other.name = "wiki".into();
+    other.template.container.mounts[0].source = MountSource::Volume("pages".into());
+    world.admin(Request::CreateService(other.into()));
+    world.admin(Request::put(Object::Volume(VolumeSpec { name: "pages".into(), ..volume(&world).spec })));
+    for _ in 0..11 * 60 {
+        if world.volume_backups.is_empty() {
+            world.run_for(Duration::from_secs(1));
+        }
+    }
+    ended(&mut world, true);
+    world.run_for(Duration::from_secs(2));
+    assert_eq!(world.volume_backups, ["data", "pages"]);
+}
+
+#[test]
 fn backup_that_is_due_at_the_start_of_a_manager_begins_when_its_node_has_connected() {
     let mut world = world(309);
     world.crash(ONE);
