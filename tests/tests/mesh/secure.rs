@@ -99,7 +99,19 @@ fn a_port_speaks_tls_with_the_certificate_of_the_moment() {
         ask(&authority, port, &["http/1.1"]).is_ok_and(|found| found.certificate == der(&second.0))
     })
     .unwrap();
-    mesh.serve(&config(published, &[1]));
+    mesh.serve(&config(published.clone(), &[1]));
+
+    // The routes name another one before it has come.
+    let elsewhere = tempfile::tempdir().unwrap();
+    let (mut renamed, third) = (published, authority.host(3));
+    let files = write(elsewhere.path(), &third);
+    std::fs::remove_file(&files.certificate).unwrap();
+    renamed.http.as_mut().unwrap().tls = Some(files);
+    assert_eq!(mesh.configure(&config(renamed.clone(), &[1])).len(), 1);
+    assert_eq!(ask(&authority, port, &[]).unwrap().certificate, der(&second.0));
+    write(elsewhere.path(), &third);
+    mesh.serve(&config(renamed, &[1]));
+    assert_eq!(ask(&authority, port, &[]).unwrap().certificate, der(&third.0));
 }
 
 #[test]

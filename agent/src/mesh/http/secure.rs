@@ -8,6 +8,7 @@
 use std::{
     collections::BTreeMap,
     fmt, fs,
+    path::Path,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::{Duration, SystemTime, UNIX_EPOCH},
 };
@@ -39,7 +40,14 @@ const HTTP1: &[u8] = b"http/1.1";
 
 /// All certificates that some port uses.
 #[derive(Debug, Default)]
-pub struct Certificates(Mutex<BTreeMap<PortTls, Loaded>>);
+pub struct Certificates(Mutex<Known>);
+
+#[derive(Debug, Default)]
+struct Known {
+    loaded: BTreeMap<PortTls, Loaded>,
+    /// By port and hosts, what was presented last: routes name a certificate before it has come.
+    presented: BTreeMap<(u16, Vec<String>), Arc<CertifiedKey>>,
+}
 
 #[derive(Debug, Default)]
 struct Loaded {
@@ -53,41 +61,49 @@ impl Certificates {
     /// Reads what is new or has changed; says what cannot be used. `authority`: the [`bundle`](model::cluster::Authority::bundle) of the
     /// cluster's authority, whose certificates are identities.
     pub fn reconcile(&self, table: &Table, authority: &str) -> Vec<String> {
-        let mut known = self.lock();
-        let ports = table.ports.values().filter_map(|port| match port {
-            Port::Http(routes) => Some(routes),
+        let Known { loaded: known, presented } = &mut *self.lock();
+        let ports = table.ports.iter().filter_map(|(number, port)| match port {
+            Port::Http(routes) => {
+                Some(routes.certificates.iter().map(|(hosts, files)| (*number, hosts, files)))
+            }
             Port::Tcp(_) => None,
         });
-        let used: Vec<_> = ports.flat_map(|routes| &routes.certificates).collect();
-        known.retain(|held, _| used.iter().any(|(_, files)| files == held));
-        let mut problems = Vec::new();
-        for (hosts, files) in used {
+        let used: Vec<_> = ports.flatten().collect();
+        known.retain(|held, _| used.iter().any(|(.., files)| *files == held));
+        let (mut problems, before) = (Vec::new(), std::mem::take(presented));
+        for (port, hosts, files) in used {
             let loaded = known.entry(files.clone()).or_default();
             loaded.refresh(files, authority);
+            let place = (port, hosts.clone());
+            let meanwhile =
+                || before.get(&place).filter(|_| !Path::new(&files.certificate).exists()).cloned();
+            presented.extend(loaded.certified.clone().or_else(meanwhile).map(|it| (place, it)));
             let problem = loaded.problem.clone().or_else(|| loaded.ending(files, SystemTime::now()));
             problems.extend(problem.or_else(|| loaded.misnamed(files, hosts)));
         }
         problems
     }
 
-    fn find(&self, routes: &HttpRoutes, name: Option<&str>) -> Option<Arc<CertifiedKey>> {
+    fn find(&self, port: u16, routes: &HttpRoutes, name: Option<&str>) -> Option<Arc<CertifiedKey>> {
         let known = self.lock();
-        let certified = |files: &PortTls| known.get(files).and_then(|loaded| loaded.certified.clone());
+        let certified = |hosts: &Vec<String>, files: &PortTls| {
+            let own = known.loaded.get(files).and_then(|loaded| loaded.certified.as_ref());
+            own.or_else(|| known.presented.get(&(port, hosts.clone()))).cloned()
+        };
         let named = name.and_then(|name| {
-            let ranked = routes
-                .certificates
-                .iter()
-                .filter_map(|(hosts, files)| Some((rules::host_match(name, hosts)?, certified(files)?)));
+            let ranked = routes.certificates.iter().filter_map(|(hosts, files)| {
+                Some((rules::host_match(name, hosts)?, certified(hosts, files)?))
+            });
             // Routes of one host may name several certificates, and one may be for another host.
             let best = ranked.max_by(|(rank, one), (other_rank, other)| {
                 rank.cmp(other_rank).then_with(|| is_for(one, name).cmp(&is_for(other, name)))
             });
             best.map(|(_, certified)| certified)
         });
-        named.or_else(|| routes.certificates.iter().find_map(|(_, files)| certified(files)))
+        named.or_else(|| routes.certificates.iter().find_map(|(hosts, files)| certified(hosts, files)))
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<PortTls, Loaded>> {
+    fn lock(&self) -> MutexGuard<'_, Known> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -188,7 +204,7 @@ struct OfPort {
 impl ResolvesServerCert for OfPort {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         match self.proxy.table.load().ports.get(&self.port)? {
-            Port::Http(routes) => self.certificates.find(routes, hello.server_name()),
+            Port::Http(routes) => self.certificates.find(self.port, routes, hello.server_name()),
             Port::Tcp(_) => None,
         }
     }
