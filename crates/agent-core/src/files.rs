@@ -24,8 +24,11 @@ use crate::{
 
 /// The version of the conversation that knows secrets and configs.
 const PROTOCOL: u32 = 4;
-/// A manager answers at once; one that cannot yet is asked again after this, too.
+/// A manager that cannot give them yet is asked again after this.
 const AGAIN: Duration = Duration::from_secs(2);
+/// For the next part of an answer. Nothing is lost on a connection, but megabytes may be ahead of it,
+/// and a second answer would get mixed with the first.
+const NEXT_PART: Duration = Duration::from_secs(60);
 
 /// How far the files of a task have come.
 #[derive(Debug)]
@@ -85,16 +88,17 @@ impl Agent {
             (Some(Standing::Asked { connection, until, .. }), Some(open))
                 if *connection == open && *until > now =>
             {
-                (Some(*until), None)
+                // The connection may end meanwhile.
+                (Some(now + AGAIN), None)
             }
             (Some(Standing::Refused { until, why }), _) if *until > now => {
                 (Some(*until), Some(format!("waits for {missing} from the managers: {why}")))
             }
             (_, Some(connection)) => {
-                let until = now + AGAIN;
+                let until = now + NEXT_PART;
                 self.files.standings.insert(id, Standing::Asked { connection, until, files: Vec::new() });
                 self.tell(AgentMessage::FileWish { task: id });
-                (Some(until), None)
+                (Some(now + AGAIN), None)
             }
             (_, None) => {
                 (None, Some(format!("waits for {missing} from the managers, which cannot be reached")))
@@ -120,7 +124,8 @@ impl Agent {
 
     /// The manager's answer, or a part of it.
     pub(crate) fn files_answered(&mut self, id: TaskId, answer: FileAnswer, now: Instant) {
-        let Some(Standing::Asked { files, .. }) = self.files.standings.get_mut(&id) else { return };
+        let Some(Standing::Asked { files, until, .. }) = self.files.standings.get_mut(&id) else { return };
+        *until = now + NEXT_PART;
         let Some(task) = self.tasks.get_mut(&id).filter(|task| task.is_wanted()) else { return };
         self.dirty.insert(id);
         match answer {

@@ -214,6 +214,16 @@ fn nothing_of_a_value_is_stored_or_printed() {
 }
 
 #[test]
+fn an_answer_that_comes_slowly_is_not_asked_for_again() {
+    let mut world = assigned();
+    for (place, more) in [(0, true), (1, false)] {
+        world.advance(Duration::from_secs(40));
+        answer(&mut world, vec![file(place, "long")], more);
+    }
+    assert_eq!((wishes(&world), keeps(&world)), (1, 1));
+}
+
+#[test]
 fn engine_that_goes_down_during_a_start_costs_no_files_and_they_are_wiped_later() {
     let mut world = running();
     let container = world.container_of(1).expect("it is there");
