@@ -37,7 +37,10 @@ use crate::{docker_api::DockerApi, host_ports::are_free_for, sharing};
 
 /// An engine that lives answers a ping in milliseconds.
 const PING: Duration = Duration::from_secs(5);
-/// Reading and making take tens of milliseconds, seconds on a machine that is overloaded.
+/// The engine mounts new volumes and fills them from the image. One that is given up goes on, and
+/// keeps the name from the next try.
+const CREATE: Duration = Duration::from_secs(600);
+/// Reading and removing take tens of milliseconds, seconds on a machine that is overloaded.
 const SHORT: Duration = Duration::from_secs(60);
 /// Starts queue in the engine.
 const START: Duration = Duration::from_secs(120);
@@ -60,7 +63,7 @@ impl Engine {
         match call {
             EngineCall::Ping => within(PING, self.ping()).await,
             EngineCall::Pull { image, login, from } => within(PULL, self.pull(&image, login, from)).await,
-            EngineCall::Create(request) => within(SHORT, self.create(&request)).await,
+            EngineCall::Create(request) => within(CREATE, self.create(&request)).await,
             EngineCall::Start { container } => within(START, self.start(&container)).await,
             EngineCall::Stop { container, grace } => {
                 let limit = match grace {
