@@ -4,6 +4,7 @@
 //! lines. A disk that others fill gets room first.
 
 use std::{
+    cmp::Reverse,
     collections::BTreeMap,
     fs::{self, DirBuilder},
     io,
@@ -26,6 +27,8 @@ use crate::{
 const SEGMENT: u64 = 4 << 20;
 /// Segments of a service, the newest ones: a crash loop makes one for each attempt.
 const SEGMENTS: usize = 4_096;
+/// Services whose lines are kept: each run of a cron is one, and all are listed when a container ends.
+const SERVICES: usize = 1_024;
 
 /// How much is kept on a node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -117,7 +120,7 @@ impl Store {
     pub fn prune(&self) -> io::Result<()> {
         let _alone = self.0.pruning.lock().unwrap_or_else(PoisonError::into_inner);
         let mut services = Vec::new();
-        for directory in self.directories()? {
+        for directory in without_surplus(self.directories()?) {
             let mut segments = Segment::list(&directory)?;
             let surplus = segments.len().saturating_sub(SEGMENTS);
             segments.drain(..surplus).try_for_each(|segment| segment.remove())?;
@@ -159,6 +162,31 @@ impl Store {
         let least = self.0.limits.free >> 20;
         Err(io::Error::new(io::ErrorKind::StorageFull, format!("less than {least} MiB of the disk are free")))
     }
+}
+
+/// Removes the directories beyond [`SERVICES`], and returns the others. The runs of a cron or job
+/// differ in what follows the last dash of their names: the one with most runs loses its oldest.
+fn without_surplus(directories: Vec<PathBuf>) -> Vec<PathBuf> {
+    let surplus = directories.len().saturating_sub(SERVICES);
+    if surplus == 0 {
+        return directories;
+    }
+    let mut by_name: BTreeMap<String, Vec<PathBuf>> = BTreeMap::new();
+    for directory in directories {
+        let name = directory.file_stem().unwrap_or_default().to_string_lossy();
+        let name = name.rsplit_once('-').map_or(&*name, |(name, _)| name).to_owned();
+        by_name.entry(name).or_default().push(directory);
+    }
+    for runs in by_name.values_mut() {
+        runs.sort_by_cached_key(|run| Reverse(fs::metadata(run).and_then(|it| it.modified()).ok()));
+    }
+    for _ in 0..surplus {
+        if let Some(oldest) = by_name.values_mut().max_by_key(|runs| runs.len()).and_then(Vec::pop) {
+            // What stays is tried again the next time.
+            let _ = fs::remove_dir_all(oldest);
+        }
+    }
+    by_name.into_values().flatten().collect()
 }
 
 /// The last line of a source that is kept.

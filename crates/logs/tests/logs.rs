@@ -203,6 +203,20 @@ fn segments_are_compressed_and_read_on_where_a_search_ended() {
 }
 
 #[test]
+fn the_runs_of_a_cron_push_out_each_other_and_no_quiet_service() {
+    let world = World::new();
+    world.writer(&source(1, 1)).append(&lines(0, &["quiet"])).unwrap();
+    let run = |number| Source { service: ServiceId(number), name: format!("sync-{number}"), ..source(1, 1) };
+    for number in 100..1_200 {
+        world.writer(&run(number)).append(&lines(1, &["done"])).unwrap();
+    }
+    world.store.prune().unwrap();
+    assert_eq!((world.files().len(), world.found(all())), (1_024, vec!["1 quiet".to_owned()]));
+    let is_kept = |number| !world.found(Query { service: Some(ServiceId(number)), ..all() }).is_empty();
+    assert_eq!([100, 1_199].map(is_kept), [false, true]);
+}
+
+#[test]
 fn who_writes_most_loses_its_oldest_lines_and_a_quiet_service_none() {
     let world = World::limited(6 * MIB);
     let quiet = Source { service: ServiceId(8), name: "db".to_owned(), ..source(1, 1) };
