@@ -270,12 +270,6 @@ pub(super) fn named(volumes: Option<Vec<Volume>>) -> BTreeSet<String> {
     let is_named = |name: &String| name.len() != 64 || !name.bytes().all(|byte| byte.is_ascii_hexdigit());
     // Sorted first: the engine's order changes from call to call.
     let all: BTreeSet<String> = names.filter(is_named).collect();
-    if let Some(first) = all.iter().nth(MAX_VOLUMES) {
-        tracing::warn!(
-            first,
-            "the managers hear of {MAX_VOLUMES} volumes, and not of the others: remove some"
-        );
-    }
     all.into_iter().take(MAX_VOLUMES).collect()
 }
 

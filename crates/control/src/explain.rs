@@ -10,7 +10,7 @@ use model::{
     external::address_of,
     id::NodeId,
     job::JobStatus,
-    node::{Availability, HIDDEN_CONTAINERS, Node, NodeClass, NodeState},
+    node::{Availability, HIDDEN_CONTAINERS, MAX_VOLUMES, Node, NodeClass, NodeState},
     request::Waiting,
     service::{Mode, Promotion, RolloutState, Service, Slot},
     task::{DesiredState, HOOK_FAILED, Health, PULLING, Task, TaskState},
@@ -260,6 +260,11 @@ fn waiting_node(store: &Store, node: &Node) -> Option<Waiting> {
         }
         (NodeState::Ready, Availability::Drain) if problems.is_empty() => drain_sentence(store, node)?,
         (NodeState::Ready, _) if !problems.is_empty() => problems.join("; "),
+        (NodeState::Ready, _) if node.facts.volumes.len() >= MAX_VOLUMES * 9 / 10 => format!(
+            "it has {} named volumes or more; of over {MAX_VOLUMES} any may be missed, and its service start elsewhere \
+             on an empty one: remove some (orchctl volume ls)",
+            MAX_VOLUMES * 9 / 10
+        ),
         (NodeState::Ready, _) => return None,
     };
     let unfit_since = node.unfit_since.filter(|_| node.state == NodeState::Ready);

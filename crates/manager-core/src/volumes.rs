@@ -3,12 +3,16 @@
 use std::borrow::Cow;
 
 use model::{
-    cluster::Object,
+    cluster::{Object, ObjectKind},
     command::Command,
     service::{Service, ServiceSpec},
+    volume::{MAX_VOLUMES, VolumeSpec},
 };
 
 use crate::{Manager, proposal::Purpose};
+
+/// Room for volumes whose declarations are on their way into the log together.
+const SPARE: usize = 256;
 
 impl Manager {
     pub(crate) fn note_owners(&mut self, command: &Command) {
@@ -29,8 +33,27 @@ impl Manager {
             Command::RemoveCron { id } => self.store.cron(*id).map(|cron| of_cron(&cron.spec)),
             _ => None,
         };
-        for volume in spec.map(|spec| self.store.new_volumes(&spec)).unwrap_or_default() {
+        let Some(spec) = spec else { return };
+        let new = self.store.new_volumes(&spec);
+        for name in self.surplus_volumes(&spec, new.len()) {
+            self.propose_own(Command::delete(ObjectKind::Volume, name), Purpose::Nobody);
+        }
+        for volume in new {
             self.propose_own(Command::put(Object::Volume(volume)), Purpose::Nobody);
         }
+    }
+
+    /// Those to forget so that there is room for `more` volumes of a declaration. Each review stack
+    /// leaves some of which there is neither data nor a snapshot.
+    fn surplus_volumes(&self, spec: &ServiceSpec, more: usize) -> Vec<String> {
+        let Some(cluster) = self.store.cluster().filter(|_| more > 0) else { return Vec::new() };
+        let is_unused = |volume: &&VolumeSpec| {
+            (volume.backup.is_none() && volume.backed_up.is_none() && !volume.backup_suspended)
+                && !spec.template.container.has_volume(&volume.name)
+                && self.store.may_forget_volume(&volume.name).is_ok()
+        };
+        let unused = cluster.volumes.iter().map(|volume| &volume.spec).filter(is_unused);
+        let surplus = (cluster.volumes.len() + more).saturating_sub(MAX_VOLUMES - SPARE);
+        unused.take(surplus).map(|volume| volume.name.clone()).collect()
     }
 }

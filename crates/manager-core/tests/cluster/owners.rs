@@ -87,6 +87,30 @@ fn a_volume_outlives_its_service_and_stays_its_teams() {
 }
 
 #[test]
+fn volumes_of_which_nothing_is_left_make_room_for_new_ones() {
+    let (mut world, _) = world(399);
+    world.admin(Request::CreateService(with_volume("a-db", "a").into()));
+    let names = |world: &World| -> Vec<String> {
+        world.store(ONE).cluster().expect("founded").volumes.iter().map(|it| it.spec.name.clone()).collect()
+    };
+    let mounted = names(&world);
+    for round in 0..70 {
+        let mut review = with_volume(&format!("review-{round}"), "a");
+        let like = review.template.container.mounts.remove(0);
+        let mount = |number| Mount {
+            source: MountSource::Volume(format!("review-{round}-{number}")),
+            target: format!("/{number}"),
+            ..like.clone()
+        };
+        (review.mode, review.template.container.mounts) = (Mode::Replicated(0), (0..60).map(mount).collect());
+        world.admin(Request::CreateService(review.into()));
+        world.admin(Request::RemoveService(format!("review-{round}")));
+    }
+    let names = names(&world);
+    assert!(names.contains(&mounted[0]) && names.contains(&"review-69-59".to_owned()), "{}", names.len());
+}
+
+#[test]
 fn a_service_that_goes_to_another_team_takes_its_volume_along_and_a_namesake_does_not() {
     let (mut world, [ann, mal]) = world(93);
     let relabel = |world: &mut World, app| {
