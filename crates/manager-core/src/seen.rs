@@ -50,7 +50,7 @@ impl Manager {
     pub(crate) fn on_seen(&mut self, node: NodeId, seen: Vec<Seen>) {
         let time = self.cluster_time();
         let Some(lead) = &mut self.lead else { return };
-        let store = &self.store;
+        let (store, led) = (&self.store, self.now.mono.since(lead.began));
         lead.outliers.failing.retain(|task, _| store.task(*task).is_some_and(Task::is_active));
         for seen in
             seen.iter().filter(|seen| seen.failures.max(seen.late) > 0 && store.task(seen.task).is_some())
@@ -71,7 +71,9 @@ impl Manager {
             let Some((task, service, rollout)) = concerned(store, now.task) else { continue };
             let of_task = sights.entry(now.task).or_default();
             of_task.retain(|node, _| store.node(*node).is_some());
-            let mut observation = Observation::renewed(of_task.get(&node).copied(), now, task, rollout);
+            // Of one that is older than this leader, nobody knows how the others fared meanwhile.
+            let is_new = task.created >= rollout.begun() && time.since(task.created) <= led;
+            let mut observation = Observation::renewed(of_task.get(&node).copied(), now, is_new, rollout);
             // A node that was cut off has seen every replica of the others fail.
             let was_away = |it: &Node| {
                 it.state == NodeState::Down || (rollout.begun() < it.since && time < it.since + BACK_FOR)
@@ -116,7 +118,7 @@ impl OutlierStats {
 }
 
 impl Observation {
-    fn renewed(known: Option<Self>, latest: Seen, task: &Task, rollout: &Rollout) -> Self {
+    fn renewed(known: Option<Self>, latest: Seen, is_new: bool, rollout: &Rollout) -> Self {
         let begun = rollout.begun();
         let none = Seen { requests: 0, failures: 0, late: 0, ..latest };
         let before = match known {
@@ -124,7 +126,7 @@ impl Observation {
             Some(known) if known.latest.requests > latest.requests => none,
             Some(known) if known.begun == begun => known.before,
             Some(known) => known.latest,
-            None if task.created >= begun => none,
+            None if is_new => none,
             None => latest,
         };
         Self { begun, before, latest }

@@ -71,6 +71,30 @@ fn failures_that_a_node_saw_while_it_was_cut_off_fail_no_release() {
 }
 
 #[test]
+fn a_new_leader_counts_failures_of_a_release_from_its_own_beginning() {
+    let mut world = World::new(7);
+    let node = world.join_node();
+    let mut web = spec("web", 1);
+    web.update.monitor = Duration::from_secs(300);
+    world.admin(Request::CreateService(web.clone().into()));
+    world.run_for(Duration::from_secs(5));
+    let expected = world.store(ONE).resolve_service("web").expect("there").generation;
+    web.template.force = 1;
+    world.admin(Request::UpdateService { service: "web".into(), expected, spec: web.into() });
+    world.run_for(Duration::from_secs(5));
+    let task = world.store(ONE).tasks().find(|task| task.template.0 == 2).expect("a successor").id;
+    world.crash(ONE);
+    world.restart(ONE);
+    world.run_for(Duration::from_secs(10));
+    let mut is_faulted_by = |failures| {
+        world.say(node, AgentMessage::Seen(vec![Seen { task, requests: failures, failures, late: 0 }]));
+        world.run_for(Duration::from_secs(10));
+        world.store(ONE).task(task).is_none_or(|task| task.faulted.is_some())
+    };
+    assert_eq!([30, 60].map(&mut is_faulted_by), [false, true]);
+}
+
+#[test]
 fn requests_that_all_failed_are_told_only_while_they_are_recent() {
     let mut world = World::new(6);
     let node = world.join_node();
