@@ -154,7 +154,11 @@ impl Engine {
         let missing = |message| EngineError { kind: EngineErrorKind::MountMissing, message };
         for name in spec.volume_names() {
             let client = self.client().await.map_err(|error| sorted(Doing::Create, &error))?;
-            let Ok(volume) = client.inspect_volume(name).await else { continue };
+            let volume = match client.inspect_volume(name).await {
+                Ok(volume) => volume,
+                Err(error) if sorted(Doing::Use, &error).kind == EngineErrorKind::NotFound => continue,
+                Err(error) => return Err(sorted(Doing::Use, &error)),
+            };
             if spec.mounts.iter().any(|mount| is_another(&volume, &mount.source)) {
                 return Err(missing(format!(
                     "this node has a volume {name} with other options, which the engine would keep: give the mount \

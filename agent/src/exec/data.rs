@@ -326,7 +326,7 @@ pub async fn work(
             stopped.map_err(|why| {
                 format!("the files are restored, but a container may go on with the former ones, in {beside}, until it is restarted: {why}")
             })?;
-            let had_files = place.read_dir().is_ok_and(|mut files| files.next().is_some());
+            let had_files = !place.read_dir().is_ok_and(|mut files| files.next().is_none());
             let former = had_files.then(|| beside.clone());
             if !had_files {
                 let _ = engine.remove_volume(beside).await;
