@@ -154,6 +154,8 @@ impl Daemon {
         let mesh = traffic::last_config(directory.path());
         let certificates = files.kept_certificates();
         let stored = Stored { mesh, files: files.kept(), certificates, ..stored };
+        let containers = stored.records.iter().map(|(_, record)| record.observed.container.clone());
+        let containers = containers.filter(|id| !id.is_empty()).collect();
         let agent = Agent::new(core, stored, clock.now());
         let variable =
             |name: &str| std::env::var_os(name).filter(|value| !value.is_empty()).map(PathBuf::from);
@@ -195,7 +197,7 @@ impl Daemon {
             let store = store.clone().context("logs_to needs kept logs: logs_mib is 0")?;
             keepers.spawn(collector.shipper(store, directory.path(), &facts.hostname, sender.clone())?.run());
         }
-        keepers.spawn(engine::watch(engine.clone(), ours, kept.clone(), sender.clone()));
+        keepers.spawn(engine::watch(engine.clone(), ours, containers, kept.clone(), sender.clone()));
         let disks = (directory.path().to_owned(), engine.clone());
         keepers.spawn(facts::watch(facts, own_devices, mesh_address, disks, sender.clone()));
         keepers.spawn(sharing::serve(engine.clone(), directory.path().to_owned()));

@@ -275,7 +275,7 @@ fn a_spec_reaches_the_engine_whole_with_what_is_always_set() {
         };
         let engine = engine();
         let (sender, mut events) = mpsc::channel(100);
-        let watcher = tokio::spawn(watch(engine.clone(), OURS, Keeper::new().0, sender));
+        let watcher = tokio::spawn(watch(engine.clone(), OURS, [].into(), Keeper::new().0, sender));
         next(&mut events, |event| matches!(event, Event::EngineUp(_)).then_some(())).await;
         let id = create(&engine, 50, spec).await;
         watcher.abort();
@@ -555,7 +555,7 @@ fn events_follow_the_list_and_both_come_again_after_the_engine_was_killed() {
         let old = create(&engine, 70, mimic()).await;
         view(&engine, EngineCall::Start { container: old }).await;
         let (sender, mut events) = mpsc::channel(100);
-        let watcher = tokio::spawn(watch(engine.clone(), OURS, Keeper::new().0, sender));
+        let watcher = tokio::spawn(watch(engine.clone(), OURS, [].into(), Keeper::new().0, sender));
         let up = next(&mut events, |event| match event {
             Event::EngineUp(facts) => Some(facts.clone()),
             _ => None,

@@ -5,6 +5,7 @@
 
 use std::{
     collections::{BTreeSet, HashMap, HashSet},
+    pin::pin,
     sync::atomic::Ordering,
     time::Duration,
 };
@@ -25,7 +26,11 @@ use bollard::{
 use futures_util::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, future, stream};
 use model::{node::MAX_VOLUMES, task::Health};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
-use tokio::{sync::mpsc, task::JoinSet, time::Instant};
+use tokio::{
+    sync::mpsc,
+    task::JoinSet,
+    time::{Instant, timeout},
+};
 
 use super::{
     Engine, cause,
@@ -38,6 +43,8 @@ use crate::{kept::keeper::Keeper, ours::Ours};
 const PAUSE: (Duration, Duration) = (Duration::from_millis(50), Duration::from_secs(2));
 /// To reach the engine and list its containers; a frozen one accepts and stays silent.
 const GREETING: Duration = Duration::from_secs(20);
+/// So much longer it is waited for before it is asked anew: a volume plugin may take its time.
+const SLOW_GREETING: Duration = Duration::from_secs(120);
 /// To tell of events that are past.
 const PAST_EVENTS: Duration = Duration::from_secs(5);
 /// Containers looked at together.
@@ -56,13 +63,28 @@ const ACTIONS: [&str; 9] =
     ["create", "start", "kill", "die", "oom", "health_status", "pause", "unpause", "destroy"];
 
 /// Keeps the agent informed until it goes away: `EngineUp`, `EngineListed`, changes, `EngineDown`, and all over again.
-pub async fn watch(engine: Engine, ours: Ours, kept: Keeper, events: mpsc::Sender<Event>) {
+/// `known`: the containers that an earlier agent had.
+pub async fn watch(
+    engine: Engine,
+    ours: Ours,
+    mut known: HashSet<String>,
+    kept: Keeper,
+    events: mpsc::Sender<Event>,
+) {
     let mut pause = PAUSE.0;
     let mut told = String::new();
-    let mut known = HashSet::new();
     loop {
-        let greeting = async { all_listed(engine.greet(ours).await?, &known, &events).await };
-        let broken = match tokio::time::timeout(GREETING, greeting).await {
+        let greeted = {
+            let mut greeting = pin!(async { all_listed(engine.greet(ours).await?, &known, &events).await });
+            match timeout(GREETING, &mut greeting).await {
+                // An engine that is merely slow would never get further if it had to begin again.
+                Err(_) if tell_down(late(), &mut told, &events).await => {
+                    timeout(SLOW_GREETING, greeting).await
+                }
+                greeted => greeted,
+            }
+        };
+        let broken = match greeted {
             Ok(Ok(greeting)) => {
                 told.clear();
                 known = greeting.containers.iter().map(|container| container.id.clone()).collect();
@@ -81,18 +103,28 @@ pub async fn watch(engine: Engine, ours: Ours, kept: Keeper, events: mpsc::Sende
                 broken
             }
             Ok(Err(error)) => error.message,
-            Err(_elapsed) => format!("it did not list its containers within {} s", GREETING.as_secs()),
+            Err(_elapsed) => late(),
         };
-        if broken != told {
-            tracing::warn!(reason = %broken, "the engine is not reachable; containers go on, trying again");
-            told.clone_from(&broken);
-            if events.send(Event::EngineDown { reason: broken }).await.is_err() {
-                return;
-            }
+        if !tell_down(broken, &mut told, &events).await {
+            return;
         }
         tokio::time::sleep(pause).await;
         pause = (pause * 2).min(PAUSE.1);
     }
+}
+
+fn late() -> String {
+    format!("it did not list its volumes and containers within {} s", GREETING.as_secs())
+}
+
+/// Says why the engine cannot be used, unless that was `told` last. False when the agent is gone.
+async fn tell_down(reason: String, told: &mut String, events: &mpsc::Sender<Event>) -> bool {
+    if reason == *told {
+        return true;
+    }
+    tracing::warn!(reason, "the engine is not reachable; containers go on, trying again");
+    told.clone_from(&reason);
+    events.send(Event::EngineDown { reason }).await.is_ok()
 }
 
 /// # Errors
@@ -165,7 +197,7 @@ impl Engine {
             note_signals(&client, &info, ours, &mut containers).await;
             Ok(containers)
         });
-        tokio::pin!(listing);
+        let mut listing = pin!(listing);
         // The subscription is only sent to the engine when the stream is polled.
         let containers = loop {
             tokio::select! {
@@ -231,7 +263,7 @@ async fn settled(client: Docker, message: Result<EventMessage, DockerError>) -> 
             cause = cause::in_log(&client, id).await;
             Some(())
         };
-        is_late = tokio::time::timeout(CLEARING, look).await.is_err();
+        is_late = timeout(CLEARING, look).await.is_err();
     }
     Ok(Told { message, out_of_memory, cause, ask_later: is_late.then_some(client) })
 }
@@ -247,7 +279,7 @@ async fn disconnected(client: Docker, message: Result<EventMessage, DockerError>
 
 /// Tells the cause of an end that was told without one, if the container's log has any.
 async fn tell_cause(client: Docker, ended: ContainerChange, events: mpsc::Sender<Event>) {
-    if let Ok(Some(cause)) = tokio::time::timeout(LATE_CAUSE, cause::in_log(&client, &ended.id)).await {
+    if let Ok(Some(cause)) = timeout(LATE_CAUSE, cause::in_log(&client, &ended.id)).await {
         let change = ContainerChange { change: Change::Cause(cause), ..ended };
         drop(events.send(Event::EngineChanged(change)).await);
     }

@@ -68,10 +68,14 @@ impl Networks {
         let mut made = self.0.made.lock().await;
         let mut outcome = Ok(());
         for network in wanted {
-            match self.make_one(engine, network).await {
-                Ok(()) => drop(made.insert(network.network, network.clone())),
-                Err(error) => outcome = outcome.and(Err(format!("network {}: {error}", network.name))),
+            let one = self.make_one(engine, network).await;
+            // One that an earlier agent has made keeps its rules, whatever stands in the way now.
+            let has_bridge =
+                || bridges(&[&plan::bridge_alias(self.0.ours.node)]).contains(&plan::bridge_name(network));
+            if one.is_ok() || has_bridge() {
+                made.insert(network.network, network.clone());
             }
+            outcome = outcome.and(one.map_err(|error| format!("network {}: {error}", network.name)));
         }
         if made.is_empty() {
             return outcome;
@@ -126,9 +130,9 @@ impl Networks {
         for bridge in bridges(&[&plan::bridge_alias(self.0.ours.node)]) {
             if !wanted.iter().chain(&left).any(|(_, name)| *name == bridge) {
                 kernel::Kernel::open()?.remove_bridge(&bridge).await?;
+                made.retain(|_, network| plan::bridge_name(network) != bridge);
             }
         }
-        // After a restart nothing counts as made while something stands in the way, and is in use.
         if made.is_empty() && wanted.is_empty() {
             rules::remove(self.0.ours.node).await?;
         }

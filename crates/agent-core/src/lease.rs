@@ -109,7 +109,9 @@ impl Agent {
         for task in self.tasks.values() {
             let Some(end) = task.leased_until else { continue };
             let there = task.containers.iter().filter(|(_, container)| container.phase != Phase::Ended);
-            ends.extend(there.map(|(id, _)| (id.clone(), end)));
+            // An engine that hangs has listed none, and the last agent's time for it is running out.
+            let remembered = Some(&task.observed.container).filter(|id| !task.verified && !id.is_empty());
+            ends.extend(there.map(|(id, _)| id).chain(remembered).map(|id| (id.clone(), end)));
         }
         self.actions.push_back(Action::Leases(ends));
     }

@@ -629,6 +629,9 @@ impl Task {
             self.is_well();
         }
         self.note_start(&id, health);
+        // The next agent has to know it also if the engine does not list it.
+        let matters = || self.spec().is_some_and(|spec| spec.lease.is_some() || spec.writes_data());
+        self.unsaved |= self.observed.container != id && matters();
         let observed = &mut self.observed;
         if !why.is_empty() || !matches!(observed.health, Health::None | Health::Healthy) {
             observed.message.clone_from(&why);

@@ -129,3 +129,17 @@ fn agent_that_begins_anew_neither_stops_nor_forgets_what_has_a_lease() {
     assert!(watched(&world) > Some(Instant::ZERO + LEASE));
     assert_eq!(has_started(&world), 1);
 }
+
+#[test]
+fn lease_is_renewed_by_an_agent_that_has_restarted_beside_an_engine_that_hangs() {
+    let mut world = assigned();
+    renew(&mut world);
+    world.restart_while_hung();
+    world.advance(Duration::from_secs(5));
+    world.open_session();
+    world.assign();
+    world.run();
+    let asked = world.now;
+    renew(&mut world);
+    assert_eq!(watched(&world), Some(asked + LEASE));
+}

@@ -97,7 +97,7 @@ impl Manager {
     pub(crate) fn facts_to_record(&mut self, node: NodeId, mut facts: Facts) -> Facts {
         self.sessions.withheld.remove(&node);
         let Some(known) = self.store.node(node).map(|node| &node.facts) else { return facts };
-        facts.keep_volumes_of(known);
+        facts.keep_engine_facts_of(known);
         let lost: Vec<String> =
             known.volumes.iter().filter(|name| facts.lacks_volume(name)).cloned().collect();
         lost.into_iter().for_each(|volume| self.note_loss(node, volume));

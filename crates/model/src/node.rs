@@ -165,8 +165,11 @@ impl Facts {
 
     /// An agent that has not reached its engine since it started knows of no volumes. Those that
     /// the node had are still there, and their replicas must not begin elsewhere without them.
-    pub fn keep_volumes_of(&mut self, known: &Self) {
+    /// Nor has the node shrunk.
+    pub fn keep_engine_facts_of(&mut self, known: &Self) {
         if self.engine.is_empty() {
+            (self.cpu_millis, self.memory) =
+                (self.cpu_millis.max(known.cpu_millis), self.memory.max(known.memory));
             self.volumes
                 .extend(known.volumes.iter().take(MAX_VOLUMES.saturating_sub(self.volumes.len())).cloned());
         }

@@ -192,14 +192,17 @@ fn services_start_again_when_a_move_is_given_up_while_they_are_being_stopped() {
 }
 
 #[test]
-fn node_keeps_its_volumes_while_its_agent_has_not_reached_the_engine() {
+fn node_keeps_its_volumes_and_size_while_its_agent_has_not_reached_the_engine() {
     let (mut world, other) = world(318);
     let mut says = |engine: &str, volumes: &[&str]| {
         let volumes = volumes.iter().map(|name| (*name).to_owned()).collect();
         let known = world.store(ONE).node(other).expect("joined").facts.clone();
-        world.say(other, AgentMessage::Facts(Facts { engine: engine.into(), volumes, ..known }));
+        let memory = if engine.is_empty() { 0 } else { 8 << 30 };
+        world.say(other, AgentMessage::Facts(Facts { engine: engine.into(), volumes, memory, ..known }));
         world.run_for(std::time::Duration::from_secs(2));
-        world.store(ONE).node(other).expect("joined").facts.volumes.len()
+        let facts = &world.store(ONE).node(other).expect("joined").facts;
+        assert_eq!(facts.memory, 8 << 30);
+        facts.volumes.len()
     };
     assert_eq!([says("28", &["wiki"]), says("", &[]), says("28", &[])], [1, 1, 0]);
 }
