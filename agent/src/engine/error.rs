@@ -59,6 +59,9 @@ const NO_SUCH_IMAGE: [&str; 6] = [
 const BLOCKED: [&str; 4] =
     ["no space left on device", "HTTP response to HTTPS client", "x509: ", "failed to verify certificate"];
 
+/// The names that stand beside these may have any word in them.
+const NOT_THERE: [&str; 3] = ["no such container", "no such image", "no such volume"];
+
 /// Sorts an error of the engine or of the way to it.
 pub fn sorted(doing: Doing, error: &DockerError) -> EngineError {
     let (kind, message) = match error {
@@ -104,7 +107,7 @@ fn of_status(doing: Doing, status: u16, message: &str) -> Kind {
         (_, 503) => Kind::Unavailable,
         _ if lacks_containerd(message) => Kind::Unavailable,
         (Doing::Create, 404) if message.to_lowercase().contains("no such image") => Kind::ImageMissing,
-        (Doing::Use, 404) if says(message, &["No such container", "No such image"]) => Kind::NotFound,
+        (Doing::Use, 404) if says(&message.to_lowercase(), &NOT_THERE) => Kind::NotFound,
         // A container whose network was removed by hand is there; only its network is not.
         (_, 404) if message.contains("network") => Kind::Other,
         (Doing::Use, 404) => Kind::NotFound,
@@ -170,6 +173,11 @@ mod tests {
         assert!(told("user=ann%x,PASSWORD=y").contains("user=ann%(hidden),PASSWORD=(hidden): "));
         assert!(told("pass=x: y").ends_with("pass=(hidden): connection refused"));
         assert!(told("pass=x: y,vers=3.0").ends_with("pass=(hidden),vers=3.0: connection refused"));
+    }
+
+    #[test]
+    fn a_volume_may_have_network_in_its_name() {
+        check(Doing::Use, 404, "get network-monitor_db: no such volume", Kind::NotFound);
     }
 
     fn check(doing: Doing, status_code: u16, message: &str, expected: Kind) {

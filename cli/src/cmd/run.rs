@@ -72,7 +72,7 @@ pub async fn run(session: &Session, run: Run) -> Result<Code, Failure> {
     if run.rm && has_all_lines {
         remove(&client, id).await?;
     } else if run.rm {
-        output::warn(format!("job {name} is kept for its logs; afterwards: orchctl job rm {name}"));
+        output::warn(format!("job {name} stays for a minute, for its logs: orchctl logs {name}"));
     }
     code
 }

@@ -165,28 +165,34 @@ impl Store {
 }
 
 /// Removes the directories beyond [`SERVICES`], and returns the others. The runs of a cron or job
-/// differ in what follows the last dash of their names: the one with most runs loses its oldest.
+/// differ in what follows the last dash of their names: the one with most runs loses its oldest,
+/// unless a container still writes there.
 fn without_surplus(directories: Vec<PathBuf>) -> Vec<PathBuf> {
-    let surplus = directories.len().saturating_sub(SERVICES);
+    let mut surplus = directories.len().saturating_sub(SERVICES);
     if surplus == 0 {
         return directories;
     }
-    let mut by_name: BTreeMap<String, Vec<PathBuf>> = BTreeMap::new();
+    let mut by_name: BTreeMap<String, Vec<_>> = BTreeMap::new();
     for directory in directories {
         let name = directory.file_stem().unwrap_or_default().to_string_lossy();
         let name = name.rsplit_once('-').map_or(&*name, |(name, _)| name).to_owned();
-        by_name.entry(name).or_default().push(directory);
+        let age = Reverse(fs::metadata(&directory).and_then(|it| it.modified()).ok());
+        by_name.entry(name).or_default().push((age, directory));
     }
-    for runs in by_name.values_mut() {
-        runs.sort_by_cached_key(|run| Reverse(fs::metadata(run).and_then(|it| it.modified()).ok()));
-    }
-    for _ in 0..surplus {
-        if let Some(oldest) = by_name.values_mut().max_by_key(|runs| runs.len()).and_then(Vec::pop) {
+    by_name.values_mut().for_each(|runs| runs.sort());
+    let mut written = Vec::new();
+    while surplus > 0 {
+        let most = by_name.values_mut().max_by_key(|runs| (runs.len(), runs.last().map(|(age, _)| *age)));
+        let Some((_, oldest)) = most.and_then(Vec::pop) else { break };
+        if Segment::list(&oldest).is_ok_and(|all| all.iter().any(|segment| !segment.is_packed)) {
+            written.push(oldest);
+        } else {
             // What stays is tried again the next time.
             let _ = fs::remove_dir_all(oldest);
+            surplus -= 1;
         }
     }
-    by_name.into_values().flatten().collect()
+    by_name.into_values().flatten().map(|(_, directory)| directory).chain(written).collect()
 }
 
 /// The last line of a source that is kept.

@@ -205,13 +205,25 @@ fn segments_are_compressed_and_read_on_where_a_search_ended() {
 #[test]
 fn the_runs_of_a_cron_push_out_each_other_and_no_quiet_service() {
     let world = World::new();
-    world.writer(&source(1, 1)).append(&lines(0, &["quiet"])).unwrap();
-    let run = |number| Source { service: ServiceId(number), name: format!("sync-{number}"), ..source(1, 1) };
+    let mut ended = world.writer(&source(1, 1));
+    ended.append(&lines(0, &["ended"])).and_then(|()| ended.finish()).unwrap();
+    let packed = world.files().remove(0);
+    // Its name is like those of the runs.
+    let live = Source { name: "sync-db".into(), ..source(2, 1) };
+    world.writer(&live).append(&lines(1, &["quiet"])).unwrap();
     for number in 100..1_200 {
-        world.writer(&run(number)).append(&lines(1, &["done"])).unwrap();
+        let run = world.place.path().join(format!("logs/sync-{number}.{}", ServiceId(number)));
+        fs::create_dir(&run).unwrap();
+        fs::hard_link(&packed, run.join(packed.file_name().unwrap())).unwrap();
+        let age = std::time::Duration::from_secs(1_200 - number);
+        fs::File::open(&run).unwrap().set_modified(std::time::SystemTime::now() - age).unwrap();
     }
+    fs::File::open(world.place.path().join(format!("logs/sync-db.{}", live.service)))
+        .and_then(|oldest| oldest.set_modified(std::time::UNIX_EPOCH))
+        .unwrap();
     world.store.prune().unwrap();
-    assert_eq!((world.files().len(), world.found(all())), (1_024, vec!["1 quiet".to_owned()]));
+    assert_eq!(world.files().len(), 1_024);
+    assert_eq!(world.found(all()), ["1 ended", "2 quiet"]);
     let is_kept = |number| !world.found(Query { service: Some(ServiceId(number)), ..all() }).is_empty();
     assert_eq!([100, 1_199].map(is_kept), [false, true]);
 }

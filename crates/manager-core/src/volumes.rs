@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use model::{
     cluster::{Object, ObjectKind},
     command::Command,
+    node::{self, Node},
     service::{Service, ServiceSpec},
     volume::{MAX_VOLUMES, VolumeSpec},
 };
@@ -47,6 +48,11 @@ impl Manager {
     /// leaves some of which there is neither data nor a snapshot.
     fn surplus_volumes(&self, spec: &ServiceSpec, more: usize) -> Vec<String> {
         let Some(cluster) = self.store.cluster().filter(|_| more > 0) else { return Vec::new() };
+        let may_hide_some =
+            |node: &Node| node.facts.has_old_agent() || node.facts.volumes.len() >= node::MAX_VOLUMES;
+        if self.store.nodes().any(may_hide_some) {
+            return Vec::new();
+        }
         let is_unused = |volume: &&VolumeSpec| {
             (volume.backup.is_none() && volume.backed_up.is_none() && !volume.backup_suspended)
                 && !spec.template.container.has_volume(&volume.name)
