@@ -104,6 +104,8 @@ pub(crate) struct Task {
     pub history: History,
     pub prepare: Prepare,
     pub op: Option<(u64, Call)>,
+    /// When that was asked of the engine.
+    pub called: Instant,
     /// No attempt before this time.
     pub retry_at: Option<Instant>,
     /// No look, stop or removal before this time: the last one failed.
@@ -174,6 +176,7 @@ impl Task {
             history: History::default(),
             prepare: Prepare::default(),
             op: None,
+            called: Instant::default(),
             retry_at: None,
             pause_until: None,
             removal_due: None,

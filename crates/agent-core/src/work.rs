@@ -26,6 +26,8 @@ use crate::{
 
 /// Characters kept of what the engine says.
 const MAX_MESSAGE: usize = 500;
+/// A create or start that takes longer hangs, as on a share that is away, and makes way for others.
+const HOLDS_START: Duration = Duration::from_secs(30);
 /// Between two looks at a device or volume that another container still has.
 const LOOK_AGAIN: Duration = Duration::from_millis(200);
 /// How long the removal of a container waits at most for other containers' starts.
@@ -42,7 +44,7 @@ impl Agent {
                 self.warmups
                     .grant_each_service()
                     .or_else(|| self.starts.grant())
-                    .or_else(|| self.pulls.grant())
+                    .or_else(|| self.pulls.grant_each_service())
             } else {
                 None
             };
@@ -124,6 +126,8 @@ impl Agent {
                     None => self.warmups.release(id),
                 }
             }
+        } else if task.called + HOLDS_START <= now {
+            self.starts.release(id);
         }
         match step {
             Step::Idle => {}
@@ -335,7 +339,10 @@ impl Agent {
         }
         let engine_call = reconcile::engine_call(task, &call, self.cluster, &self.traffic, given);
         self.next_op += 1;
-        task.op = Some((self.next_op, call));
+        if self.starts.holds(id) {
+            self.timers.insert((now + HOLDS_START, id));
+        }
+        (task.op, task.called) = (Some((self.next_op, call)), now);
         task.settle(&self.traffic);
         if !task.leaving {
             self.reports.note(id, &task.observed, now);
