@@ -46,6 +46,13 @@ pub(crate) struct Failovers {
     failed: BTreeMap<(String, NodeId), (Instant, Duration)>,
 }
 
+impl Failovers {
+    /// Whether one of this volume has failed in this outage.
+    pub(crate) fn has_failed(&self, volume: &str) -> bool {
+        self.failed.keys().any(|(name, _)| name == volume)
+    }
+}
+
 impl Manager {
     /// Begins the next failover that is due.
     pub(crate) fn begin_failover(&mut self) {

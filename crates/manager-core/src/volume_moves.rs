@@ -333,8 +333,13 @@ impl Manager {
     }
 
     /// Whether a volume is on its way: no backup begins then, so that its services wait for none.
+    /// Not one whose step fails again and again, which may take days.
     pub(crate) fn moves_volume(&self) -> bool {
-        self.lead.as_ref().is_some_and(|lead| !lead.volume_moves.steps.is_empty())
+        let goes_on = |volume: &String| {
+            let moving = self.volume(volume).and_then(|it| it.spec.moving.as_deref());
+            moving.is_none_or(|moving| moving.last_try.is_empty())
+        };
+        self.lead.as_ref().is_some_and(|lead| lead.volume_moves.steps.keys().any(goes_on))
     }
 
     /// Takes the next step of each move, if it is time for it.
@@ -373,7 +378,9 @@ impl Manager {
         }
         // A backup that forgets old snapshots has the repository to itself, and may take hours. It
         // stays due.
-        let reads_backups = moving.step == MoveStep::Choose || used(&moving).is_some();
+        // One that finds no snapshot again and again must not end each backup of others.
+        let chooses = moving.step == MoveStep::Choose && !lead.volume_moves.failovers.has_failed(volume);
+        let reads_backups = chooses || used(&moving).is_some();
         if lead.volume_plans.ended(volume) {
             self.act(Action::EndData { volume: volume.to_owned() });
         } else if reads_backups && let Some(other) = lead.volume_plans.end_any() {

@@ -127,6 +127,7 @@ impl Manager {
         // The one that has waited longest: one that is always due must not keep the others out.
         let due = planned()
             .filter(|volume| !moves && !plans.failed.contains_key(&volume.spec.name))
+            .filter(|volume| !volume.spec.moving.as_deref().is_some_and(VolumeMove::is_under_way))
             .filter(|volume| {
                 // Half of a migration would count as the newest backup, and push a good one out.
                 (backup_is_due(volume, time) && self.execs.not_restoring(&volume.spec.name).is_ok())

@@ -303,6 +303,14 @@ fn failover_does_not_wait_for_the_backup_of_another_volume() {
     lose(&mut world, own);
     world.run_for(AFTER);
     world.until("it begins", |world| world.volume_work.iter().any(|work| work.verb == "list snapshots of"));
+
+    // One that has found no snapshot lets the next backup run to its end.
+    for _ in 0..3 {
+        world.volume_work.retain(|work| work.task != "uploads");
+        work_of(&mut world, "list snapshots of", true, Vec::new());
+        world.run_for(Duration::from_secs(125));
+    }
+    assert_eq!(world.volume_backups.iter().filter(|volume| *volume == "uploads").count(), 2);
 }
 
 #[test]
