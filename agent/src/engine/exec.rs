@@ -1,5 +1,7 @@
 //! Programs run inside a container.
 
+use std::time::Duration;
+
 use agent_core::engine::EngineError;
 use bollard::{
     container::LogOutput,
@@ -7,6 +9,7 @@ use bollard::{
     exec::{CreateExecOptions, StartExecResults},
 };
 use futures_util::StreamExt;
+use tokio::{runtime::Handle, time::sleep};
 
 use super::{
     Engine,
@@ -17,6 +20,24 @@ use super::{
 /// Bytes of the output that are kept while it runs: the last ones. A JVM's threads are hundreds of
 /// thousands.
 pub(super) const MAX_OUTPUT: usize = 1 << 20;
+
+/// For so long a program goes on that nobody waits for: a remedy may still help. Without an end,
+/// those of a probe that hangs would fill the container's memory.
+const OVERTIME: Duration = Duration::from_secs(20);
+
+/// Ends a program, by its container and id, some time after this is dropped.
+struct Abandoned(Option<(Engine, String, String)>);
+
+impl Drop for Abandoned {
+    fn drop(&mut self) {
+        if let Some(((engine, container, id), runtime)) = self.0.take().zip(Handle::try_current().ok()) {
+            runtime.spawn(async move {
+                sleep(OVERTIME).await;
+                engine.end(&container, &id).await;
+            });
+        }
+    }
+}
 
 /// How a program ended.
 #[derive(Debug)]
@@ -38,8 +59,8 @@ impl Engine {
         version.await.map(drop).map_err(|error| sorted(Doing::Use, &error))
     }
 
-    /// Runs a program in a container, as the container's user, and waits for its end. When the caller stops waiting, the program goes
-    /// on: engines have no way to end it.
+    /// Runs a program in a container, as the container's user, and waits for its end. When the caller stops waiting, the program is
+    /// ended [`OVERTIME`] later.
     ///
     /// # Errors
     /// The container does not run, or the engine cannot be asked. A program that is not there ends with 126 or 127.
@@ -66,6 +87,7 @@ impl Engine {
             ..CreateExecOptions::default()
         };
         let id = client.create_exec(container, options).await?.id;
+        let mut abandoned = Abandoned(Some((self.clone(), container.to_owned(), id.clone())));
         if let StartExecResults::Attached { mut output, .. } = client.start_exec(&id, None).await? {
             while let Some(piece) = output.next().await {
                 let piece: LogOutput = piece?;
@@ -73,6 +95,7 @@ impl Engine {
                 printed.drain(..printed.len().saturating_sub(MAX_OUTPUT));
             }
         }
+        abandoned.0 = None;
         Ok(client.inspect_exec(&id).await?.exit_code.unwrap_or(-1))
     }
 }

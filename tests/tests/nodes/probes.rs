@@ -131,6 +131,20 @@ fn each_kind_of_probe_is_asked_and_an_attempt_that_does_not_start_in_time_ends()
 }
 
 #[test]
+fn program_of_a_probe_that_hangs_is_ended() {
+    let Some(site) = Site::start("a probe that hangs") else { return };
+    site.create("slow", 1, &["--probe-liveness", "exec:/mimic work 600000 0,interval=5s,failures=100"]);
+    let container = site.only("slow");
+    let (node, _) = site.cluster.locate(&container).expect("on a node");
+    let programs = || {
+        let all = node.engine().lines(&["top", &container.id, "-o", "pid,args"]).expect("its processes");
+        all.into_iter().filter(|line| line.contains("work 600000")).collect::<Vec<_>>()
+    };
+    let first = site.cluster.ask("a probe", PATIENCE, || programs().pop()).expect("it is asked");
+    site.cluster.ask("its end", PATIENCE, || (!programs().contains(&first)).then_some(())).expect("ended");
+}
+
+#[test]
 fn probe_that_cannot_be_is_refused_with_its_field() {
     let Some(site) = Site::start("bad probes") else { return };
     let refused = |flag: &str, probe: &str| {
