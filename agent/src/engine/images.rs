@@ -146,6 +146,10 @@ impl Engine {
                 Err(DockerError::DockerResponseServerError { status_code: 404, .. }) => {
                     images.forget(&image).await
                 }
+                Err(error @ DockerError::DockerResponseServerError { .. }) => {
+                    tracing::warn!(image, %error, "an image cannot be looked at, and stays");
+                    in_use.insert(image);
+                }
                 Err(error) => return Err(error),
             }
         }
@@ -155,6 +159,11 @@ impl Engine {
                 Ok(_) => removed += 1,
                 // Another image is built on it, or a container was made of it just now.
                 Err(DockerError::DockerResponseServerError { status_code: 409, .. }) => continue,
+                // As the oldest one it would stand before all others for ever.
+                Err(error @ DockerError::DockerResponseServerError { .. }) => {
+                    tracing::warn!(image, %error, "an image that no service needs cannot be removed");
+                    continue;
+                }
                 Err(error) => return Err(error),
             }
             tracing::info!(image, "removed an image that no service needs");

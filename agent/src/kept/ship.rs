@@ -129,16 +129,17 @@ impl Shipper {
                 })
                 .await;
                 search = back;
-                match batch {
-                    Ok(batch) => {
-                        let Some(until) = batch.until else { break };
-                        self.send(&batch).await;
-                        self.note_taken(until.min(complete)).await;
-                    }
-                    Err(error) => {
+                if let Some(until) = batch.until {
+                    self.send(&batch).await;
+                    self.note_taken(until.min(complete)).await;
+                }
+                match &batch.failure {
+                    Some(error) => {
                         tracing::warn!(%error, "kept logs cannot be read to be sent");
                         sleep(PAUSES[1]).await;
                     }
+                    None if batch.until.is_none() => break,
+                    None => {}
                 }
             }
             while self.store.writes() == written {
@@ -326,19 +327,22 @@ struct Batch {
     sources: Vec<Source>,
     /// Each with the place of its source.
     records: Vec<(usize, Value)>,
+    /// Why a segment after these could not be read.
+    failure: Option<io::Error>,
 }
 
 impl Batch {
-    fn read(search: &mut Search) -> io::Result<Self> {
+    fn read(search: &mut Search) -> Self {
         let mut batch = Self::default();
-        while batch.records.len() < LINES && batch.text < TEXT {
-            match search.step()? {
-                Some(Step::Line { source, stderr, at, text }) => batch.push(source, stderr, at, text),
-                Some(Step::Reached(_)) => {}
-                None => break,
+        while batch.records.len() < LINES && batch.text < TEXT && batch.failure.is_none() {
+            match search.step() {
+                Ok(Some(Step::Line { source, stderr, at, text })) => batch.push(source, stderr, at, text),
+                Ok(Some(Step::Reached(_))) => {}
+                Ok(None) => break,
+                Err(error) => batch.failure = Some(error),
             }
         }
-        Ok(batch)
+        batch
     }
 
     fn push(&mut self, source: &Source, stderr: bool, at: Stamp, text: &[u8]) {
@@ -437,10 +441,10 @@ mod tests {
         let shipper = collector.shipper(store.clone(), place.path(), "n1", mpsc::channel(1).0).unwrap();
         drop(shipper.begin().await);
         write(&store, "", &[(Stamp::from(OffsetDateTime::now_utc()).as_str(), "waits")]);
-        assert_eq!(Batch::read(&mut shipper.begin().await).unwrap().records.len(), 1);
+        assert_eq!(Batch::read(&mut shipper.begin().await).records.len(), 1);
         fs::write(place.path().join(TAKEN), "").unwrap();
         let mut search = timeout(PATIENCE, shipper.begin()).await.expect("an empty file stops nothing");
-        assert_eq!(Batch::read(&mut search).unwrap().records.len(), 1);
+        assert_eq!(Batch::read(&mut search).records.len(), 1);
     }
 
     #[test]
