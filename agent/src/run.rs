@@ -12,7 +12,7 @@ use agent_core::{
     event::Event,
     stored::Stored,
 };
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, anyhow, bail};
 use model::node::Facts;
 use tokio::{
     net::TcpListener,
@@ -236,20 +236,22 @@ impl Daemon {
         let mut interrupt = signal(SignalKind::interrupt()).context("signals")?;
         crate::notify::ready();
         self.agent.handle_timeout(self.clock.now());
-        while self.act() {
+        let mut outcome = Ok(());
+        while outcome.is_ok() && self.act() {
             let wake = self.agent.poll_timeout().map(|at| self.clock.deadline(at));
             tokio::select! {
                 Some(event) = self.events.recv() => self.take(event),
                 () = sleep_until(wake) => self.agent.handle_timeout(self.clock.now()),
                 _ = terminate.recv() => self.shut_down(),
                 _ = interrupt.recv() => self.shut_down(),
-                Ok(error) = &mut self.disk_failed => return Err(error).context("stopping: nothing can be stored"),
-                Some(ended) = self.keepers.join_next() => bail!("a part of the agent ended: {ended:?}"),
-                Some(ended) = self.executor.ended() => ended.context("a call of the agent panicked")?,
+                Ok(error) = &mut self.disk_failed => outcome = Err(error).context("stopping: nothing can be stored"),
+                Some(ended) = self.keepers.join_next() => outcome = Err(anyhow!("a part of the agent ended: {ended:?}")),
+                Some(ended) = self.executor.ended() => outcome = ended.context("a call of the agent panicked"),
             }
         }
+        // Also after a failure: a hook that is not ended takes the end of its input for that of a dump.
         self.executor.finish(GRACE).await;
-        Ok(())
+        outcome
     }
 
     fn take(&mut self, event: Event) {

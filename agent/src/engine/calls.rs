@@ -309,8 +309,13 @@ impl Engine {
         let holds = self.0.holds.as_ref()?;
         let inspected = self.client().await.ok()?.inspect_container(container, None).await.ok()?;
         let mounts = inspected.host_config?.mounts.unwrap_or_default();
-        let mut sources = mounts.into_iter().filter_map(|mount| mount.source);
-        let gone = sources.find(|source| holds.has_lost(Path::new(source)))?;
+        let sources = mounts.into_iter().filter_map(|mount| mount.source);
+        let held: Vec<String> = sources.filter(|source| holds.is_own(Path::new(source))).collect();
+        // One that is there may be of a file server that is away.
+        let is_gone = |source: &String| matches!(Path::new(source).try_exists(), Ok(false));
+        let look =
+            places::within(held.join(" or "), places::PATIENCE, move || held.into_iter().find(is_gone));
+        let gone = look.await.ok()??;
         self.remove(container).await.ok()?;
         let message = format!("container {container} was made for {gone}, which is not held any more");
         Some(EngineError { kind: EngineErrorKind::NotFound, message })

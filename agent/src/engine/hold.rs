@@ -183,9 +183,9 @@ impl Holds {
         }
     }
 
-    /// Whether a path is one of a place that was held and is not any more.
-    pub fn has_lost(&self, path: &Path) -> bool {
-        self.files.held().is_ok_and(|held| path.starts_with(held)) && !path.exists()
+    /// Whether a path is one of those at which places are held.
+    pub fn is_own(&self, path: &Path) -> bool {
+        self.files.held().is_ok_and(|held| path.starts_with(held))
     }
 
     /// Whether anything is held, or noted.
