@@ -78,8 +78,8 @@ impl Engine {
                 }
                 within(SHORT, self.remove(&container)).await
             }
-            EngineCall::Diagnose { container, diagnosis, attempt } => {
-                self.diagnose(&container, &diagnosis, attempt).await
+            EngineCall::Diagnose { container, diagnosis, attempt, runs_on } => {
+                self.diagnose(&container, &diagnosis, attempt, runs_on).await
             }
             EngineCall::Inspect { container } => within(SHORT, self.examine(&container)).await,
             EngineCall::FindImage { images, binds } => within(SHORT, self.find(&images, binds)).await,

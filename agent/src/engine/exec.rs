@@ -33,7 +33,11 @@ impl Drop for Abandoned {
         if let Some(((engine, container, id), runtime)) = self.0.take().zip(Handle::try_current().ok()) {
             runtime.spawn(async move {
                 sleep(OVERTIME).await;
-                engine.end(&container, &id).await;
+                let state = async { engine.client().await?.inspect_exec(&id).await };
+                // What it has left in the background on purpose stays.
+                if state.await.is_ok_and(|state| state.running == Some(true)) {
+                    engine.end(&container, &id).await;
+                }
             });
         }
     }
@@ -66,17 +70,19 @@ impl Engine {
     /// The container does not run, or the engine cannot be asked. A program that is not there ends with 126 or 127.
     pub async fn execute(&self, container: &str, command: &[String]) -> Result<Executed, EngineError> {
         let mut printed = Vec::new();
-        let code = self.run(container, command, &mut printed).await;
+        let code = self.run(container, command, false, &mut printed).await;
         let code = code.map_err(|error| sorted(Doing::Use, &error))?;
         let output = view::line(&String::from_utf8_lossy(&printed)).unwrap_or_default();
         Ok(Executed { code, output })
     }
 
     /// The same; `printed` has the end of what came until then, also when the caller stops waiting. Returns the exit code.
+    /// `runs_on`: it is not ended then.
     pub(super) async fn run(
         &self,
         container: &str,
         command: &[String],
+        runs_on: bool,
         printed: &mut Vec<u8>,
     ) -> Result<i64, DockerError> {
         let client = self.client().await?;
@@ -87,7 +93,7 @@ impl Engine {
             ..CreateExecOptions::default()
         };
         let id = client.create_exec(container, options).await?.id;
-        let mut abandoned = Abandoned(Some((self.clone(), container.to_owned(), id.clone())));
+        let mut abandoned = Abandoned((!runs_on).then(|| (self.clone(), container.to_owned(), id.clone())));
         if let StartExecResults::Attached { mut output, .. } = client.start_exec(&id, None).await? {
             while let Some(piece) = output.next().await {
                 let piece: LogOutput = piece?;

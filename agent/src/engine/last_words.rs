@@ -53,6 +53,7 @@ impl Engine {
         container: &str,
         diagnosis: &Diagnosis,
         attempt: AttemptId,
+        runs_on: bool,
     ) -> Result<OpOutcome, EngineError> {
         match &diagnosis.by {
             DiagnosisBy::Signal(signal) => {
@@ -77,7 +78,8 @@ impl Engine {
             }
             DiagnosisBy::Exec(command) => {
                 let mut printed = Vec::new();
-                let ran = timeout(diagnosis.within(), self.run(container, command, &mut printed)).await;
+                let ran =
+                    timeout(diagnosis.within(), self.run(container, command, runs_on, &mut printed)).await;
                 let succeeded = matches!(ran, Ok(Ok(0)));
                 let end = match ran {
                     Ok(Ok(code)) => format!("ended with {code}"),

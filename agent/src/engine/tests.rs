@@ -459,7 +459,7 @@ fn removed_container_leaves_its_last_lines_and_what_its_diagnosis_printed() {
         let attempt = AttemptId { task: TaskId(70), number: 2 };
         let diagnose = async |by: DiagnosisBy, within: u64| {
             let diagnosis = Diagnosis { by, within: Duration::from_millis(within) };
-            let call = EngineCall::Diagnose { container: id.clone(), diagnosis, attempt };
+            let call = EngineCall::Diagnose { container: id.clone(), diagnosis, attempt, runs_on: false };
             engine.call(call).await.map_err(|error| error.message)
         };
         let program = |words: &[&str]| DiagnosisBy::Exec(words.iter().map(ToString::to_string).collect());
@@ -484,6 +484,7 @@ fn removed_container_leaves_its_last_lines_and_what_its_diagnosis_printed() {
         let output = said(What::Output);
         assert!(output.iter().any(|line| line.starts_with("20") && line.contains("starting")), "{output:?}");
         let gone = EngineCall::Diagnose {
+            runs_on: false,
             container: id,
             diagnosis: Diagnosis { by: DiagnosisBy::Signal("SIGQUIT".to_owned()), within: Duration::ZERO },
             attempt,

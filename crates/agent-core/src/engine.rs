@@ -72,6 +72,8 @@ pub enum EngineCall {
         diagnosis: Diagnosis,
         /// Whose attempt it is.
         attempt: AttemptId,
+        /// A program that outlasts its time is not ended.
+        runs_on: bool,
     },
     /// Look at a container. Answered by [`OpOutcome::Container`] or [`EngineErrorKind::NotFound`].
     Inspect {

@@ -234,16 +234,19 @@ pub(crate) fn engine_call(
             container: container.clone(),
             diagnosis: task.diagnosis().expect("a diagnosis is only decided on when one is declared").clone(),
             attempt: attempt(task, task.attempt),
+            runs_on: false,
         },
         Call::Remedy { container } => EngineCall::Diagnose {
             container: container.clone(),
             diagnosis: task.remedy().expect("a remedy is only decided on when one is declared").clone(),
             attempt: attempt(task, task.attempt),
+            runs_on: false,
         },
         Call::Switch { container, to_standby } => EngineCall::Diagnose {
             container: container.clone(),
             diagnosis: task.on_switch(*to_standby).expect("it is only told what is declared").clone(),
             attempt: attempt(task, task.attempt),
+            runs_on: true,
         },
         Call::Look { container } | Call::Examine { container } => {
             EngineCall::Inspect { container: container.clone() }

@@ -25,8 +25,9 @@ use crate::{Action, Manager};
 
 /// After so long a pull counts no more, whatever became of it: an engine's own limit.
 const LONGEST: Duration = Duration::from_secs(3_600);
-/// Pulls that one node may wish for at once: as many as an agent begins.
-const MAX_PER_NODE: usize = 3;
+/// Pulls that one node may wish for at once: as many as an agent begins, which is three, and one each
+/// for two more services.
+const MAX_PER_NODE: usize = 5;
 
 /// Nodes with this label, set by an admin, and the same value of it get images from each other.
 const SITE: &str = "image-site";

@@ -165,7 +165,7 @@ pub enum Check {
     Tcp(u16),
     /// `grpc.health.v1.Health/Check` must answer `SERVING` (HTTP/2 without TLS).
     Grpc(GrpcCheck),
-    /// A program in the container that must end with 0. One that outlasts the timeout counts as failed and goes on.
+    /// A program in the container that must end with 0. One that outlasts the timeout fails, and is ended.
     Exec(Vec<String>),
 }
 

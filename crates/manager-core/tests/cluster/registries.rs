@@ -166,19 +166,19 @@ fn wish(world: &mut World, node: NodeId, pulls: &[TaskId]) -> Vec<TaskId> {
 fn node_gets_leave_for_pulls_of_its_own_tasks_and_for_no_more_than_it_begins() {
     let mut world = with_service(knows_everything);
     world.until("it runs", runs);
-    world.admin(Request::ScaleServices(vec![("web".into(), 5)]));
-    world.until("all run", |world| world.agents.values().all(|agent| agent.running() == 5));
+    world.admin(Request::ScaleServices(vec![("web".into(), 7)]));
+    world.until("all run", |world| world.agents.values().all(|agent| agent.running() == 7));
     let node = *world.agents.keys().next().expect("a node");
     let tasks: Vec<TaskId> = world.agents[&node].held.keys().copied().collect();
     assert_eq!(wish(&mut world, node, &[TaskId(77)]), [], "not its own");
-    assert_eq!(wish(&mut world, node, &tasks), tasks[..3]);
+    assert_eq!(wish(&mut world, node, &tasks), tasks[..5]);
     // Somebody else's connection that never says hello takes nothing from it.
     let connection = 1 << 40;
     world.feed(ONE, Event::AgentOpened { connection, identity: Identity::Node(node) });
     world.feed(ONE, Event::AgentClosed { connection });
-    assert_eq!(wish(&mut world, node, &tasks[3..]), []);
+    assert_eq!(wish(&mut world, node, &tasks[5..]), []);
     world.say(node, AgentMessage::PullEnded { pull: tasks[0], came: true });
-    assert_eq!(wish(&mut world, node, &tasks[3..]), tasks[3..4]);
+    assert_eq!(wish(&mut world, node, &tasks[5..]), tasks[5..6]);
 }
 
 /// Five nodes with tasks; all but the last are of one site.
