@@ -199,6 +199,7 @@ impl Control {
             nodes: &mut self.nodes,
             soft: &mut self.soft,
             fetches: &mut self.fetches,
+            reason_bytes: 0,
             batch: Batch::default(),
             decisions: Vec::new(),
             acted: Default::default(),

@@ -31,6 +31,9 @@ use crate::{
 
 /// Decisions that one slot may need at once; a pass stops before its plan could overflow.
 const MAX_PER_SLOT: usize = 16;
+/// A plan is one entry, and the log takes none over 8 MiB. Reasons quote constraints, so thousands of
+/// tasks that wait could make it that long.
+const MAX_REASON_BYTES: usize = 2 << 20;
 /// Up to so many waiting tasks have the exact counts of their refusal stored; of more, only a change in which filters
 /// refuse is stored, or every node event would rewrite thousands of tasks.
 const MAX_EXACT_REASONS: usize = 64;
@@ -99,6 +102,8 @@ pub(crate) struct Pass<'a> {
     pub(crate) fetches: &'a mut Fetches,
     pub(crate) batch: Batch,
     pub(crate) decisions: Vec<Decision>,
+    /// Of the texts in them that say why tasks wait.
+    pub(crate) reason_bytes: usize,
     /// Slots that this plan has decided something for, and how often: nothing more is decided for them on the same observation.
     pub(crate) acted: FxHashMap<(ServiceId, Slot), u32>,
     /// Services with a slot that waits for the budget. A second look at that slot does not say so.
@@ -131,7 +136,12 @@ pub(crate) struct Fill<'a> {
 impl Pass<'_> {
     /// No room for what another slot may need.
     pub(crate) fn is_full(&self) -> bool {
-        self.decisions.len() + MAX_PER_SLOT > MAX_DECISIONS
+        self.decisions.len() + MAX_PER_SLOT > MAX_DECISIONS || self.reason_bytes > MAX_REASON_BYTES
+    }
+
+    fn count(&mut self, reason: &PendingReason) {
+        self.reason_bytes +=
+            reason.message.len() + reason.filters.iter().map(|it| it.filter.len()).sum::<usize>();
     }
 
     /// Notes that something was, or remains to be, decided for a slot.
@@ -243,6 +253,7 @@ impl Pass<'_> {
                 if self.says_more(task.pending.as_deref(), &reason) {
                     self.act(service.id, task.slot);
                     let (id, expected) = (task.id, task.generation);
+                    self.count(&reason);
                     self.decisions.push(Decision::ExplainPending { id, expected, reason });
                 }
             }
@@ -474,6 +485,7 @@ impl Pass<'_> {
         self.soft.tentative.push(Taken { task: id, key: Key::Slot(service, slot), created_on: node });
         self.act(service, slot);
         let (template, alongside, devices) = (fill.version, fill.alongside, self.devices(id, &inherited));
+        pending.iter().for_each(|reason| self.count(reason));
         self.decisions.push(Decision::CreateTask {
             id,
             service,

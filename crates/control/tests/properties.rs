@@ -615,3 +615,19 @@ fn skipped_replica_is_still_behind_when_its_late_successor_is_lost() {
     fails.iter().chain(&goes_back).for_each(|op| apply(&mut world, op));
     heal(&mut world);
 }
+
+#[test]
+fn the_reasons_of_a_plan_fit_into_an_entry_of_the_log() {
+    let mut world = World::new();
+    let mut web = ServiceSpec { name: "web".into(), mode: Mode::Replicated(5_000), ..ServiceSpec::default() };
+    web.template.container.image = "app:1".into();
+    for number in 0..20 {
+        let host = format!("{number}-{}", "x".repeat(50));
+        world.join(facts(&host, 1, 1), NodeSpec::default());
+        web.template.placement.constraints.push(format!("node.hostname!={host}").parse().unwrap());
+    }
+    world.create(web);
+    let decided = world.decide().0.decisions.len();
+    assert!((1..2_000).contains(&decided), "{decided}");
+    assert!(!world.decide().0.decisions.is_empty(), "the rest follows");
+}
