@@ -91,10 +91,11 @@ impl Store {
     /// # Errors
     /// [`Rejection::Missing`], or [`Rejection::Conflict`] when several fit.
     pub fn resolve_task(&self, reference: &str) -> Result<&Task, Rejection> {
-        if let Some((service, slot)) = reference.rsplit_once('.')
-            && let Some(service) = self.service_by_name(service)
-            && let Some(slot) = self.slot_named(slot)
-        {
+        // The names of both services and nodes may have dots.
+        let split = |(at, _): (usize, &str)| {
+            Some((self.service_by_name(&reference[..at])?, self.slot_named(&reference[at + 1..])?))
+        };
+        if let Some((service, slot)) = reference.rmatch_indices('.').find_map(split) {
             let tasks = self.tasks_of_slot(service.id, slot);
             let newest = tasks.max_by_key(|task| (task.is_active(), task.created, task.id));
             return newest.ok_or_else(|| missing("task", reference));

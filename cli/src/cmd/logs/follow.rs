@@ -64,7 +64,7 @@ impl Subject {
 /// # Errors
 /// Those of the call.
 pub async fn subject(client: &Client, of: &str) -> Result<Option<Subject>, Failure> {
-    let replica = of.rsplit_once('.').map(|(service, slot)| (service, Some(slot)));
+    let replica = of.rmatch_indices('.').map(|(at, _)| (&of[..at], Some(&of[at + 1..])));
     for (service, slot) in [(of, None)].into_iter().chain(replica) {
         let (view, index) = match wait::view(client, service.to_owned()).await {
             Err(failure) if failure.api == Some(ErrorCode::NotFound) => continue,

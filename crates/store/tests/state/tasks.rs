@@ -399,3 +399,14 @@ fn a_lost_task_is_never_heard_of_again() {
     world.report(11, observed(TaskState::Running, 1));
     assert_eq!(world.task(11).observed.state, TaskState::Lost);
 }
+
+#[test]
+fn a_global_task_is_found_by_a_node_with_dots_in_its_name() {
+    let mut world = World::with_nodes(&[1]);
+    world.join(NodeId(2), "n2.example.org");
+    let mut global = spec("probe", "probe:1", 0);
+    global.mode = Mode::Global;
+    world.create(global);
+    world.decide(create_task(11, Slot::Node(NodeId(2)), TemplateVersion(1), Some(2), None)).expect("there");
+    assert_eq!(world.store.resolve_task("probe.n2.example.org").map(|task| task.id), Ok(TaskId(11)));
+}
