@@ -540,7 +540,13 @@ pub fn cron_name(service: &str) -> String {
 
 /// What has a schedule is no service: its declaration is that of a cron's jobs.
 fn take_jobs(crons: &mut [CronSpec], specs: &mut Vec<ServiceSpec>, notes: &Notes) {
+    let mut named = BTreeMap::new();
     for cron in crons {
+        if let Some(other) = named.insert(cron.name.clone(), cron.job.name.clone()) {
+            let message =
+                format!("its cron would be called {}, as that of {other} is: rename one", cron.name);
+            notes.problem(&format!("services.{}", cron.job.name), message);
+        }
         let Some(at) = specs.iter().position(|spec| spec.name == cron.job.name) else { continue };
         let job = specs.remove(at);
         let awaited = specs.iter().find(|spec| spec.needs.contains(&job.name));

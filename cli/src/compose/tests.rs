@@ -336,6 +336,8 @@ fn a_service_with_a_schedule_is_a_cron_and_nobody_waits_for_it() {
     let waits = format!("services:\n  web: {{ image: 'a:1', depends_on: [n] }}\n  {night}\n");
     let refused = stack_of(&waits).unwrap_err();
     assert!(refused.problems.iter().any(|problem| problem.message.contains("by a schedule")), "{refused:?}");
+    let refused = stack_of(&format!("services:\n  a_{night}\n  a-{night}\n")).unwrap_err();
+    assert!(refused.problems.iter().any(|problem| problem.message.contains("rename one")), "{refused:?}");
 }
 
 /// All keys of a service in the specification's schema of June 2026.
