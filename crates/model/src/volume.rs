@@ -250,7 +250,10 @@ pub fn unfinished_of(former: &str) -> String {
 
 /// The volume that [`former_of`] would make this name of.
 pub fn replaced_of(name: &str) -> Option<&str> {
-    Some(name.rsplit_once(".before-")?.0)
+    let (volume, at) = name.rsplit_once(".before-")?;
+    let at = at.strip_suffix(UNFINISHED).unwrap_or(at);
+    // People call their own copies `db.before-upgrade` or `db.before-2024`.
+    (at.len() == 10 && at.bytes().all(|byte| byte.is_ascii_digit())).then_some(volume)
 }
 
 /// The volume whose former data is in the one of this name; `None` also for an unfinished restore.
@@ -258,9 +261,9 @@ pub fn set_aside_of(name: &str) -> Option<&str> {
     replaced_of(name).filter(|_| !name.ends_with(UNFINISHED))
 }
 
-/// The volume that [`copy_of`] or [`former_of`] would make this name of.
+/// The volume that [`copy_of`] or [`former_of`] would make this name of, or one like it.
 pub fn origin_of(name: &str) -> Option<&str> {
-    name.strip_suffix(".moving").or_else(|| replaced_of(name))
+    name.strip_suffix(".moving").or_else(|| Some(name.rsplit_once(".before-")?.0))
 }
 
 /// Letters of a snapshot's id that people read.
@@ -610,5 +613,17 @@ impl fmt::Display for DataWork {
             DataTask::Restore { snapshot, .. } => write!(f, "snapshot {snapshot}")?,
         }
         self.hook.as_ref().map_or(Ok(()), |hook| write!(f, " through {hook}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_copy_that_somebody_has_named_is_not_one_that_was_set_aside() {
+        let own = former_of("db", 1_800_000_000);
+        assert_eq!([&*own, &unfinished_of(&own)].map(replaced_of), [Some("db"); 2]);
+        assert_eq!(["db.before-upgrade", "db.before-2024"].map(replaced_of), [None; 2]);
     }
 }

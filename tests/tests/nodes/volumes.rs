@@ -498,7 +498,8 @@ fn restore_that_its_agent_leaves_after_the_exchange_restarts_the_service() {
             .trim()
             .to_owned()
     };
-    let [own, former, _] = ["rows", "rows.before-1", "rows.before-1.unfinished"].map(directory);
+    let [own, former, _] =
+        ["rows", "rows.before-1800000000", "rows.before-1800000000.unfinished"].map(directory);
     let exchange = format!("rmdir {former} && mv {own} {former} && mkdir {own}");
     run(site.host().command("sh").args(["-c", &exchange])).expect("exchanged");
     agent.start().expect("started");
