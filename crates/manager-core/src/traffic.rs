@@ -13,8 +13,8 @@ use model::{
 
 use crate::Manager;
 
-/// Services that are counted: with a full day of each that is 20 MB. Further ones have no curves.
-const MAX_SERVICES: usize = 500;
+/// Services that are counted: with a full day of each that is 80 MB. Further ones have no curves.
+const MAX_SERVICES: usize = 2_000;
 /// Steps of the last hour, in microseconds; as often as nodes tell.
 const FINE: u64 = 10_000_000;
 /// In a list of all services.
