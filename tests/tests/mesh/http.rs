@@ -504,6 +504,46 @@ fn a_replica_that_accepts_an_upload_before_its_end_gets_all_of_it() {
 }
 
 #[test]
+fn a_client_of_http_1_0_learns_by_a_reset_that_its_answer_broke_off() {
+    for (rest, is_whole) in [("", false), ("0\r\n\r\n", true)] {
+        let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+        let answer = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n4\r\nsome\r\n";
+        answer_early(target, answer, move |mut reader| reader.get_mut().write_all(rest.as_bytes()));
+        mesh.serve(&config(http(port, target), &[1]));
+        let mut client = TcpStream::connect(("127.0.0.1", port)).unwrap();
+        client.write_all(b"GET / HTTP/1.0\r\nHost: h\r\n\r\n").unwrap();
+        assert_eq!(std::io::copy(&mut client, &mut std::io::sink()).is_ok(), is_whole);
+    }
+}
+
+#[test]
+fn an_upload_over_http_2_that_is_reset_without_an_error_code_is_not_whole() {
+    let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+    let (heard, head) = std::sync::mpsc::channel();
+    let replica = answer_early(target, "", move |reader| {
+        heard.send(()).unwrap();
+        std::io::read_to_string(reader).unwrap_or_default()
+    });
+    mesh.serve(&config(http(port, target), &[1]));
+    let frame = |kind, flags, stream, bytes: &[u8]| {
+        [&[0, 0, bytes.len() as u8, kind, flags, 0, 0, 0, stream], bytes].concat()
+    };
+    let mut client = Client::connect(port).unwrap();
+    client.send(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").unwrap();
+    // SETTINGS; HEADERS of a POST to http://h/; DATA; and later RST_STREAM.
+    client
+        .send(
+            &[frame(4, 0, 0, b""), frame(1, 4, 1, b"\x83\x86\x84\x01\x01h"), frame(0, 0, 1, b"some")]
+                .concat(),
+        )
+        .unwrap();
+    head.recv().unwrap();
+    client.send(&frame(3, 0, 1, &[0; 4])).unwrap();
+    let body = replica.join().unwrap();
+    assert!(!body.ends_with("0\r\n\r\n"), "{body:?}");
+}
+
+#[test]
 fn a_request_and_its_answer_go_both_ways_at_once() {
     let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
     let answer = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n";

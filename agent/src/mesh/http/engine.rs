@@ -5,7 +5,7 @@
 //! side, and a short body is sent with it. That takes less than half of what a library for all
 //! purposes needs.
 
-use std::{cell::RefCell, time::Duration};
+use std::{cell::RefCell, sync::atomic::Ordering, time::Duration};
 
 use mesh::{
     Table,
@@ -70,7 +70,9 @@ where
             Next::Over => false,
         };
         if !goes_on {
-            client.close().await;
+            if !arrival.is_cut.load(Ordering::Relaxed) {
+                client.close().await;
+            }
             return None;
         }
     }
@@ -365,6 +367,8 @@ impl Exchange<'_> {
             if let Some(conn) = uploading {
                 Box::pin(conn.finish_upload(client, status)).await;
             }
+        } else if self.asked.terms.is_old {
+            self.arrival.is_cut.store(true, Ordering::Relaxed);
         }
         passed.is_ok() && !closes
     }

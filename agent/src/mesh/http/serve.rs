@@ -1,6 +1,6 @@
 //! A client's connection, as it comes in.
 
-use std::{io::Cursor, time::Duration};
+use std::{io::Cursor, sync::atomic::Ordering, time::Duration};
 
 use tokio::{
     io::{AsyncReadExt, join},
@@ -15,8 +15,10 @@ use super::{engine, http2, secure::HTTP2, state::Arrival};
 const HANDSHAKE: Duration = Duration::from_secs(10);
 
 /// Serves a plain connection: HTTP/1.1, or HTTP/2 when it begins so.
-pub async fn serve(arrival: Arrival, socket: TcpStream) {
-    let Some((read, socket)) = engine::serve(&arrival, socket).await else { return };
+pub async fn serve(arrival: Arrival, mut socket: TcpStream) {
+    let Some((read, _)) = engine::serve(&arrival, &mut socket).await else {
+        return reset_if_cut(&arrival, &socket);
+    };
     let (reader, writer) = socket.into_split();
     let whole = join(Cursor::new(read).chain(reader), writer);
     Box::pin(http2::client::serve(arrival, whole)).await;
@@ -24,11 +26,19 @@ pub async fn serve(arrival: Arrival, socket: TcpStream) {
 
 /// Serves a connection that begins with a handshake.
 pub async fn serve_tls(arrival: Arrival, acceptor: TlsAcceptor, socket: TcpStream) {
-    let Ok(Ok(stream)) = timeout(HANDSHAKE, Box::pin(acceptor.accept(socket))).await else { return };
+    let Ok(Ok(mut stream)) = timeout(HANDSHAKE, Box::pin(acceptor.accept(socket))).await else { return };
     let is_http2 = stream.get_ref().1.alpn_protocol() == Some(HTTP2);
     if is_http2 {
         Box::pin(http2::client::serve(arrival, stream)).await;
     } else {
-        drop(engine::serve(&arrival, stream).await);
+        drop(engine::serve(&arrival, &mut stream).await);
+        reset_if_cut(&arrival, stream.get_ref().0);
+    }
+}
+
+fn reset_if_cut(arrival: &Arrival, socket: &TcpStream) {
+    if arrival.is_cut.load(Ordering::Relaxed) {
+        // It ends either way.
+        let _ = rustix::net::sockopt::set_socket_linger(socket, Some(Duration::ZERO));
     }
 }

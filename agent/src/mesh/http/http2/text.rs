@@ -47,7 +47,11 @@ impl Text {
     pub fn poll_read(&mut self, cx: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         while self.read == self.text.len() {
             let Some(body) = &mut self.body else { return Poll::Ready(Ok(())) };
-            let frame = ready!(Pin::new(body).poll_frame(cx)).transpose().map_err(io::Error::other)?;
+            let frame = ready!(Pin::new(&mut *body).poll_frame(cx)).transpose().map_err(io::Error::other)?;
+            // The library takes a reset without an error code for the end.
+            if frame.is_none() && !body.is_end_stream() {
+                return Poll::Ready(Err(io::ErrorKind::UnexpectedEof.into()));
+            }
             (self.text, self.read) = (Vec::new(), 0);
             self.write(frame);
         }
