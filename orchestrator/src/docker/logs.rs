@@ -139,11 +139,15 @@ impl Shape {
     }
 
     /// The last frame when logs are missing, as Swarm sends it: `docker` prints it and fails.
+    /// A terminal's log has no frames, and gets it as its last line.
     fn incomplete(self, gaps: &[String]) -> Option<Bytes> {
         /// The stream of the daemon's own errors.
         const SYSTEM_ERROR: u8 = 3;
         let text = format!("warning: incomplete log stream: {}\n", gaps.join("; "));
-        let length = u32::try_from(text.len()).ok().filter(|_| self.framed && !gaps.is_empty())?;
+        let length = u32::try_from(text.len()).ok().filter(|_| !gaps.is_empty())?;
+        if !self.framed {
+            return Some(text.into());
+        }
         Some([&[SYSTEM_ERROR, 0, 0, 0], &length.to_be_bytes(), text.as_bytes()].concat().into())
     }
 
