@@ -146,7 +146,7 @@ impl Shape {
         let text = format!("warning: incomplete log stream: {}\n", gaps.join("; "));
         let length = u32::try_from(text.len()).ok().filter(|_| !gaps.is_empty())?;
         if !self.framed {
-            return Some(text.into());
+            return Some(format!("\r\n{text}").into());
         }
         Some([&[SYSTEM_ERROR, 0, 0, 0], &length.to_be_bytes(), text.as_bytes()].concat().into())
     }

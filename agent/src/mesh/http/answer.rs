@@ -49,6 +49,8 @@ pub struct Begun {
     pub is_kept: bool,
     /// The client's connection is closed after it.
     pub closes: bool,
+    /// Only that close tells the client where the body ends.
+    pub is_endless: bool,
 }
 
 impl Begun {
@@ -104,7 +106,15 @@ impl Begun {
         }
         // What follows an answer was not asked for: nothing that comes after it can be trusted.
         let is_kept = response.is_kept && taken.used == bytes.len();
-        Reading::Whole(Self { status: response.status, out, data: taken.data, body, is_kept, closes })
+        Reading::Whole(Self {
+            status: response.status,
+            out,
+            data: taken.data,
+            body,
+            is_kept,
+            closes,
+            is_endless,
+        })
     }
 
     /// The connection is a WebSocket from here on, and what follows is already said on it. Nothing
@@ -115,6 +125,14 @@ impl Begun {
             response.forward(&mut out, Added { connection: Some("upgrade"), ..Added::default() });
             out.extend_from_slice(bytes);
         }
-        Reading::Whole(Self { status: SWITCHING, out, data: 0, body: None, is_kept: false, closes: true })
+        Reading::Whole(Self {
+            status: SWITCHING,
+            out,
+            data: 0,
+            body: None,
+            is_kept: false,
+            closes: true,
+            is_endless: false,
+        })
     }
 }

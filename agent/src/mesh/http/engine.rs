@@ -328,7 +328,7 @@ impl Exchange<'_> {
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        let Begun { status, out, data, body, is_kept, closes } = begun;
+        let Begun { status, out, data, body, is_kept, closes, is_endless } = begun;
         note.answered(status);
         note.passed(data);
         if status == SWITCHING {
@@ -367,7 +367,8 @@ impl Exchange<'_> {
             if let Some(conn) = uploading {
                 Box::pin(conn.finish_upload(client, status)).await;
             }
-        } else if self.asked.terms.is_old {
+        } else if is_endless && !(status >= 400 && client.is_unfinished()) {
+            // A replica that refuses an upload resets its connection too, after all of its answer.
             self.arrival.is_cut.store(true, Ordering::Relaxed);
         }
         passed.is_ok() && !closes

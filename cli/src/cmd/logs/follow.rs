@@ -72,10 +72,10 @@ pub async fn subject(client: &Client, of: &str) -> Result<Option<Subject>, Failu
         };
         let is_job = view.service.job.is_some();
         let subject = |slot| Subject { service: view.service.id, slot, index, ended: is_job, is_job };
-        return Ok(match slot {
-            None => Some(subject(None)),
-            Some(name) => slot_named(&view, name).map(|slot| subject(Some(slot))),
-        });
+        match slot.map(|name| slot_named(&view, name)) {
+            Some(None) => {}
+            slot => return Ok(Some(subject(slot.flatten()))),
+        }
     }
     Ok(None)
 }
