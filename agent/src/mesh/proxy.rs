@@ -11,6 +11,7 @@ use arc_swap::ArcSwap;
 use mesh::{
     Table,
     balance::{Balancer, Draw, Failure},
+    retry::MAX_TRIES,
     table::{Replica, Service},
 };
 use model::id::{NodeId, ServiceId, TaskId};
@@ -156,9 +157,11 @@ impl ProxyState {
         Some((service.replica(task)?, ticket))
     }
 
-    /// Whether a replica's node can be reached: a node that is away is as silent as a full queue.
-    pub fn reaches(&self, replica: &Replica) -> bool {
-        replica.node == self.node || self.peers.is_reachable(replica.node)
+    /// Whether a replica is worth waiting for, since none can be tried after it. `tries`: with this
+    /// one; `failed`: other replicas so far. A node that is away is as silent as a full queue.
+    pub fn is_last_resort(&self, service: &Service, replica: &Replica, tries: usize, failed: usize) -> bool {
+        (tries >= MAX_TRIES || failed + 1 >= service.endpoints.len())
+            && (replica.node == self.node || self.peers.is_reachable(replica.node))
     }
 
     /// Connects to a replica that was chosen.

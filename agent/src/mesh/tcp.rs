@@ -71,7 +71,7 @@ async fn reach(
         let table = proxy.table.load_full();
         let (service, target) = find(&table)?;
         let (replica, ticket) = proxy.choose(&service, &tried, None, None)?;
-        let is_last = tried.len() + 1 >= service.endpoints.len().min(MAX_TRIES) && proxy.reaches(replica);
+        let is_last = proxy.is_last_resort(&service, replica, tried.len() + 1, tried.len());
         let port = target.of(replica.task);
         match proxy.open_until(is_last.then_some(until), &table, replica, port, client).await {
             Ok(backend) => {

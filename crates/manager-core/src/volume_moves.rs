@@ -325,7 +325,7 @@ impl Manager {
         Ok(all?.into_iter().filter(|(_, count)| *count > 0).collect())
     }
 
-    fn under_way(&self) -> BTreeMap<String, VolumeMove> {
+    pub(crate) fn under_way(&self) -> BTreeMap<String, VolumeMove> {
         let volumes = self.store.cluster().into_iter().flat_map(|cluster| cluster.volumes.iter());
         let moves = volumes.filter_map(|volume| Some((&volume.spec.name, volume.spec.moving.as_deref()?)));
         let moves = moves.filter(|(_, moving)| moving.is_under_way());

@@ -124,16 +124,14 @@ impl Manager {
             let waiting: Vec<_> = names.map(|name| (name.clone(), why(name))).collect();
             return waiting.iter().for_each(|(name, why)| self.note_volume_backup(name, why));
         }
-        let mut moved = BTreeSet::new();
-        for VolumeSpec { name, moving, .. } in cluster.volumes.iter().map(|volume| &volume.spec) {
-            if let Some(moving) = moving.as_deref().filter(|moving| moving.is_under_way()) {
-                moved.extend(moving.secondary().into_iter().chain([name.as_str()]));
-            }
-        }
+        let (failed, under_way) = (plans.failed.clone(), self.under_way());
+        let is_moved =
+            |name: &str| under_way.iter().any(|(own, it)| own == name || it.secondary() == Some(name));
         // The one that has waited longest: one that is always due must not keep the others out.
         let due = planned()
-            .filter(|volume| !moves && !plans.failed.contains_key(&volume.spec.name))
-            .filter(|volume| !moved.contains(volume.spec.name.as_str()))
+            .filter(|volume| {
+                !moves && !failed.contains_key(&volume.spec.name) && !is_moved(&volume.spec.name)
+            })
             .filter(|volume| {
                 // Half of a migration would count as the newest backup, and push a good one out.
                 (backup_is_due(volume, time) && self.execs.not_restoring(&volume.spec.name).is_ok())

@@ -219,8 +219,7 @@ impl Exchange<'_> {
                 Some(conn) => Ok(conn),
                 None => {
                     let has_session = named.is_some_and(|named| named.task == replica.task);
-                    let is_last = tries.is_last() && proxy.reaches(replica);
-                    let dialled = self.dial(replica, has_session || is_last).await;
+                    let dialled = self.dial(replica, has_session || tries.is_last(replica)).await;
                     now = Instant::now();
                     dialled
                 }

@@ -72,9 +72,9 @@ impl<'a> Tries<'a> {
         self.count <= 1
     }
 
-    /// Whether nobody can be asked after the present one.
-    pub fn is_last(&self) -> bool {
-        self.count >= retry::MAX_TRIES || self.tried.len() + 1 >= self.service.endpoints.len()
+    /// Whether the present one is the [last resort](ProxyState::is_last_resort).
+    pub fn is_last(&self, replica: &Replica) -> bool {
+        self.proxy.is_last_resort(self.service, replica, self.count, self.tried.len())
     }
 
     /// Whom to ask next; `None` when all were asked.

@@ -194,7 +194,7 @@ impl Peers {
         usable.min_by_key(|conn| (conn.is_retired(), conn.opened())).cloned()
     }
 
-    /// The connections with a node that are not retired, and so.
+    /// How many connections with a node are not retired and meet a condition.
     fn count(&self, node: NodeId, is_so: impl Fn(&PeerConn) -> bool) -> usize {
         self.lock().get(&node).into_iter().flatten().filter(|conn| !conn.is_retired() && is_so(conn)).count()
     }

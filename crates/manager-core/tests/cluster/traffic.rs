@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use model::{
+    id::{NodeId, TaskId},
     node::NodeState,
     request::{Request, Response},
     route::IngressPort,
+    service::ServiceSpec,
     session::{AgentMessage, Seen},
     traffic::{Counts, ServiceCounts, Span, Traffic},
 };
@@ -42,56 +44,49 @@ fn what_nodes_counted_is_added_up_and_the_next_leader_begins_anew() {
     assert!(after.services.is_empty() && after.since > seen.since, "{after:?}");
 }
 
+/// The first replica of a service's second release, which is watched for five minutes.
+fn watched_successor(world: &mut World, mut web: ServiceSpec) -> TaskId {
+    web.update.monitor = Duration::from_secs(300);
+    world.admin(Request::CreateService(web.clone().into()));
+    world.run_for(Duration::from_secs(5));
+    let expected = world.store(ONE).resolve_service("web").expect("there").generation;
+    web.template.force = 1;
+    world.admin(Request::UpdateService { service: "web".into(), expected, spec: web.into() });
+    world.run_for(Duration::from_secs(5));
+    world.store(ONE).tasks().find(|task| task.template.0 == 2).expect("a successor").id
+}
+
+fn is_faulted_by(world: &mut World, node: NodeId, task: TaskId, failures: u64) -> bool {
+    world.say(node, AgentMessage::Seen(vec![Seen { task, requests: failures, failures, late: 0 }]));
+    world.run_for(Duration::from_secs(10));
+    world.store(ONE).task(task).is_none_or(|task| task.faulted.is_some())
+}
+
 #[test]
 fn failures_that_a_node_saw_while_it_was_cut_off_fail_no_release() {
     let mut world = World::new(5);
     let (home, client) = (world.join_node(), world.join_node());
     let mut web = spec("web", 1);
     web.template.placement.constraints = vec![format!("node.id=={home}").parse().expect("a constraint")];
-    web.update.monitor = Duration::from_secs(300);
-    world.admin(Request::CreateService(web.clone().into()));
-    world.run_for(Duration::from_secs(5));
-    let expected = world.store(ONE).resolve_service("web").expect("there").generation;
-    web.template.force = 1;
-    world.admin(Request::UpdateService { service: "web".into(), expected, spec: web.into() });
-    world.run_for(Duration::from_secs(5));
-    let task = world.store(ONE).tasks().find(|task| task.template.0 == 2).expect("a successor").id;
+    let task = watched_successor(&mut world, web);
     let is = |state| move |world: &World| world.store(ONE).node(client).is_some_and(|it| it.state == state);
     world.away.insert(client);
     world.hang_up(client);
     world.until("it is down", is(NodeState::Down));
     world.away.remove(&client);
     world.until("it is back", is(NodeState::Ready));
-    let mut is_faulted_by = |failures| {
-        world.say(client, AgentMessage::Seen(vec![Seen { task, requests: failures, failures, late: 0 }]));
-        world.run_for(Duration::from_secs(10));
-        world.store(ONE).task(task).is_none_or(|task| task.faulted.is_some())
-    };
-    assert_eq!([30, 60].map(&mut is_faulted_by), [false, true]);
+    assert_eq!([30, 60].map(|failures| is_faulted_by(&mut world, client, task, failures)), [false, true]);
 }
 
 #[test]
 fn a_new_leader_counts_failures_of_a_release_from_its_own_beginning() {
     let mut world = World::new(7);
     let node = world.join_node();
-    let mut web = spec("web", 1);
-    web.update.monitor = Duration::from_secs(300);
-    world.admin(Request::CreateService(web.clone().into()));
-    world.run_for(Duration::from_secs(5));
-    let expected = world.store(ONE).resolve_service("web").expect("there").generation;
-    web.template.force = 1;
-    world.admin(Request::UpdateService { service: "web".into(), expected, spec: web.into() });
-    world.run_for(Duration::from_secs(5));
-    let task = world.store(ONE).tasks().find(|task| task.template.0 == 2).expect("a successor").id;
+    let task = watched_successor(&mut world, spec("web", 1));
     world.crash(ONE);
     world.restart(ONE);
     world.run_for(Duration::from_secs(10));
-    let mut is_faulted_by = |failures| {
-        world.say(node, AgentMessage::Seen(vec![Seen { task, requests: failures, failures, late: 0 }]));
-        world.run_for(Duration::from_secs(10));
-        world.store(ONE).task(task).is_none_or(|task| task.faulted.is_some())
-    };
-    assert_eq!([30, 60].map(&mut is_faulted_by), [false, true]);
+    assert_eq!([30, 60].map(|failures| is_faulted_by(&mut world, node, task, failures)), [false, true]);
 }
 
 #[test]
