@@ -207,7 +207,7 @@ impl Manager {
             let serial = cluster.last_serial + 1;
             let member = MemberId(cluster.last_member.0 + 1);
             // An older manager would not note them.
-            let notes = self.same_versions("a certificate's key").is_ok();
+            let notes = !self.store.has_old_manager();
             let key = issue.key.clone().filter(|_| notes);
             let command = match issue.subject.clone() {
                 Subject::NewNode { token, facts } => {

@@ -259,7 +259,7 @@ impl Manager {
 
     /// A member that was not heard yet may have an older program, which could not read the entry.
     fn all_can_read(&self) -> bool {
-        self.store.members().all(|member| !member.is_unheard()) && self.other_version().is_none()
+        self.store.members().all(|member| !member.is_unheard()) && !self.store.has_old_manager()
     }
 
     fn propose_step(&mut self, command: Command) {

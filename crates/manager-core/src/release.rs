@@ -111,8 +111,8 @@ impl Manager {
             job: new_values(&old.spec, next),
             // Those that the service declares are as it declares them next.
             canary: holding.filter(|policy| old.spec.update.canary.as_ref() != Some(policy)).cloned(),
-            skips_unfinished: self.may_skip(old) || (is_on_trial && self.other_version().is_none()),
-            keeps_targets: has_ports && self.other_version().is_none(),
+            skips_unfinished: self.may_skip(old) || (is_on_trial && !self.store.has_old_manager()),
+            keeps_targets: has_ports && !self.store.has_old_manager(),
             ..ReleaseNote::default()
         }
     }
@@ -122,7 +122,7 @@ impl Manager {
     pub(crate) fn may_skip(&self, service: &Service) -> bool {
         let secrets = &service.spec.template.container.secrets;
         let is_same = |previous: &Arc<ServiceSpec>| previous.template.container.secrets == *secrets;
-        self.other_version().is_none() && service.previous.as_ref().is_some_and(is_same)
+        !self.store.has_old_manager() && service.previous.as_ref().is_some_and(is_same)
     }
 
     pub(crate) fn return_to(
@@ -242,7 +242,7 @@ impl Manager {
             let message = "update.order: start-first: the old and the new container would have the lease at once; write auto or stop-first";
             return Err(ApiError::new(ErrorCode::Invalid, message));
         }
-        if self.other_version().is_none() {
+        if !self.store.has_old_manager() {
             return Ok(spec);
         }
         let start_first = spec.order().start_first;
@@ -278,7 +278,7 @@ impl Manager {
     }
 
     /// A manager with another version than this one, as far as the state knows.
-    pub(crate) fn other_version(&self) -> Option<(&str, &str)> {
+    fn other_version(&self) -> Option<(&str, &str)> {
         let other = |version: &str| !version.is_empty() && version != self.config.version;
         let member = self.store.members().find(|member| other(&member.version))?;
         Some((&member.name, &member.version))

@@ -102,7 +102,7 @@ impl Manager {
             known.volumes.iter().filter(|name| facts.lacks_volume(name)).cloned().collect();
         lost.into_iter().for_each(|volume| self.note_loss(node, volume));
         let Some(known) = self.store.node(node).map(|node| &node.facts) else { return facts };
-        if facts.has_old_agent() || !known.has_old_agent() || self.other_version().is_none() {
+        if facts.has_old_agent() || !known.has_old_agent() || !self.store.has_old_manager() {
             return facts;
         }
         self.sessions.withheld.insert(node, facts.clone());
@@ -110,7 +110,7 @@ impl Manager {
     }
 
     fn take_withheld_facts(&mut self) {
-        if self.sessions.withheld.is_empty() || self.other_version().is_some() {
+        if self.sessions.withheld.is_empty() || self.store.has_old_manager() {
             return;
         }
         for (node, facts) in std::mem::take(&mut self.sessions.withheld) {

@@ -15,8 +15,8 @@ use crate::{
 
 /// In worlds of one version.
 pub(crate) const USUAL: &str = "sim";
-const OLDER: &str = "sim-1";
-const NEWER: &str = "sim-2";
+const OLDER: &str = "0.2.0";
+const NEWER: &str = "0.3.0";
 /// Of a thousand starts of an older program so many are upgrades.
 const UPGRADES: u32 = 400;
 

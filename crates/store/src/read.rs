@@ -352,11 +352,10 @@ impl Store {
         self.index.template_uses.get(&(service, template)).copied().unwrap_or(0)
     }
 
-    /// Whether all managers have one version, as far as they said which: what a new one decides an older one might not read.
-    pub fn has_one_version(&self) -> bool {
-        let mut versions = self.members().map(|member| &member.version).filter(|version| !version.is_empty());
-        let first = versions.next();
-        versions.all(|version| Some(version) == first)
+    /// Whether a manager is [too old](Member::is_old) for what the others decide and note by
+    /// themselves. Later versions that differ hold up none of that.
+    pub fn has_old_manager(&self) -> bool {
+        self.members().any(Member::is_old)
     }
 
     /// Whether a task runs what its service declares now: the newest template, or one of the same contents and the same

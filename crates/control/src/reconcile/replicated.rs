@@ -33,7 +33,7 @@ pub(crate) fn choose(store: &Store, service: &Service) -> Option<Decision> {
     let is_left = |task: &Task| task.is_active() && is_surplus(service, task.slot);
     let has_surplus = store.tasks_of_service(service.id).any(is_left);
     // Managers of before do not know this decision: until the last one is upgraded the highest slots go.
-    if keeps_data || !has_surplus || !store.has_one_version() {
+    if keeps_data || !has_surplus || store.has_old_manager() {
         return None;
     }
     let mut kept: BTreeSet<u32> = best_first(store, service).into_iter().take(replicas as usize).collect();

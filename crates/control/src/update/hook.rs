@@ -59,7 +59,7 @@ fn noted_as_waiting(store: &Store, service: &Service, rollout: &Rollout) -> Opti
     let has_begun = |task: &Task| task.template == rollout.target && task.node.is_some();
     // A leader of before would start it without taking the note back.
     let is_new = (rollout.hook.is_some() && !rollout.hook_waits && rollout.resumed.is_none())
-        && store.has_one_version()
+        && !store.has_old_manager()
         && !store.tasks_of_slot(service.id, Slot::HOOK).any(has_begun);
     is_new.then(|| Next::Change(Rollout { hook_waits: true, ..rollout.clone() }))
 }

@@ -196,6 +196,10 @@ fn a_moved_manager_tells_its_new_address() {
 #[test]
 fn the_first_upgraded_leader_decides_nothing_that_an_older_manager_cannot_read() {
     let mut world = World::of_three(9);
+    for member in [ONE, TWO, THREE] {
+        world.restart_as(member, "0.2.0");
+        world.run_for(Duration::from_secs(3));
+    }
     world.join_node();
     world.create("web", 2);
     let all_run = |world: &World| world.agents.values().map(Agent::running).sum::<usize>();
@@ -219,7 +223,7 @@ fn the_first_upgraded_leader_decides_nothing_that_an_older_manager_cannot_read()
     for id in others {
         world.crash(id);
         let recovered = world.hosts[&id].disk.recovered();
-        world.boot(Config { version: "2".into(), ..world.hosts[&id].config.clone() }, recovered);
+        world.boot(Config { version: "0.3.0".into(), ..world.hosts[&id].config.clone() }, recovered);
     }
     world.until("one replica less", |world| all_run(world) == 2);
     let upgraded = world.leader().expect("a leader");

@@ -253,7 +253,8 @@ fn volumes_of_a_node_are_recorded_when_no_manager_is_older_any_more() {
     world.say(node, AgentMessage::Facts(newer.clone()));
     world.until("what all can read is recorded", |world| facts(world).kernel == "7");
     assert!(facts(&world).volumes.is_empty() && !facts(&world).lacks_volume("wiki"));
-    world.restart_as(TWO, &world.config(ONE).version);
+    // Versions may still differ.
+    world.restart_as(TWO, "0.3.1");
     world.until("all is recorded", |world| facts(world) == newer);
 }
 
