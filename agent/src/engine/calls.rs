@@ -1,6 +1,6 @@
 //! One call of the agent, carried out. Each has a time limit that says when its outcome counts as unknown.
 
-use std::{future::Future, path::Path, time::Duration};
+use std::{collections::HashMap, future::Future, path::Path, time::Duration};
 
 use agent_core::{
     engine::{
@@ -13,8 +13,8 @@ use bollard::{
     errors::Error as DockerError,
     models::{ImageInspect, Mount as DockerMount},
     query_parameters::{
-        CreateContainerOptionsBuilder, CreateImageOptionsBuilder, RemoveContainerOptionsBuilder,
-        StopContainerOptionsBuilder,
+        CreateContainerOptionsBuilder, CreateImageOptionsBuilder, ListContainersOptionsBuilder,
+        RemoveContainerOptionsBuilder, StopContainerOptionsBuilder,
     },
 };
 use futures_util::TryStreamExt;
@@ -386,7 +386,12 @@ impl Engine {
     /// A container, one that ended with what its log names as the cause; `None` when it is not one of ours.
     pub(super) async fn look(&self, container: &str) -> Result<Option<ContainerView>, EngineError> {
         let client = self.client().await.map_err(using)?;
-        let inspected = client.inspect_container(container, None).await.map_err(using)?;
+        let inspected = match client.inspect_container(container, None).await.map_err(using) {
+            Err(error) if error.kind == EngineErrorKind::Other => {
+                return damaged(&client, container).await.map(Some).ok_or(error);
+            }
+            inspected => inspected?,
+        };
         let mut view = view::view(inspected, OffsetDateTime::now_utc());
         if let Some(view) = view.as_mut().filter(|view| matches!(view.status, ContainerStatus::Ended { .. }))
         {
@@ -443,6 +448,14 @@ impl Engine {
             (Err(refusal), None) => Err(missing(&refused(refusal).message)),
         }
     }
+}
+
+/// A container of ours that does not run and that the engine only lists, as when a power cut has
+/// cost it its layer.
+async fn damaged(client: &Docker, container: &str) -> Option<ContainerView> {
+    let filters = HashMap::from([("id", vec![container])]);
+    let options = ListContainersOptionsBuilder::new().all(true).filters(&filters).build();
+    view::of_ended(client.list_containers(Some(options)).await.ok()?.pop()?)
 }
 
 /// The registry of one image, as the engine reaches it.

@@ -585,11 +585,22 @@ fn events_follow_the_list_and_both_come_again_after_the_engine_was_killed() {
         next(&mut events, changed(72, Change::Died { code: 0 })).await;
         host.docker(&["rm", &hidden]).unwrap();
         next(&mut events, changed(72, Change::Destroyed)).await;
+        let damaged = create(&engine, 73, printing("done", 0)).await;
+        view(&engine, EngineCall::Start { container: damaged.clone() }).await;
+        next(&mut events, changed(73, Change::Died { code: 0 })).await;
+        let upper = host.docker(&["inspect", "-f", "{{.GraphDriver.Data.UpperDir}}", &damaged]).unwrap();
         host.kill().unwrap();
         next(&mut events, |event| matches!(event, Event::EngineDown { .. }).then_some(())).await;
         assert_eq!(refused(&engine, EngineCall::Ping).await, EngineErrorKind::Unavailable);
+        // As a power cut leaves it; the engine then lists the container, and fails to describe it.
+        if let Some(layer) = upper.trim().strip_suffix("/diff") {
+            std::fs::remove_dir_all(layer).unwrap();
+        }
         host.start().unwrap();
-        assert_eq!(next(&mut events, listed).await, 1);
+        assert_eq!(next(&mut events, listed).await, 2);
+        let ended = view(&engine, EngineCall::Inspect { container: damaged.clone() }).await.status;
+        assert!(matches!(&ended, ContainerStatus::Ended { exit, .. } if exit.code == 0), "{ended:?}");
+        engine.call(EngineCall::Remove { container: damaged, keep: None }).await.unwrap();
         watcher.abort();
     });
 }

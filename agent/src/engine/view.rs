@@ -11,8 +11,9 @@ use agent_core::{
     labels::Labels,
 };
 use bollard::models::{
-    ContainerInspectResponse, ContainerState, ContainerStateStatusEnum as Status, EndpointSettings,
-    HealthStatusEnum, HealthcheckResult, MountPoint, PortMap,
+    ContainerInspectResponse, ContainerState, ContainerStateStatusEnum as Status, ContainerSummary,
+    ContainerSummaryStateEnum as Listed, EndpointSettings, HealthStatusEnum, HealthcheckResult, MountPoint,
+    PortMap,
 };
 use model::{
     container::Protocol,
@@ -50,6 +51,26 @@ pub(super) fn view(inspected: ContainerInspectResponse, now: OffsetDateTime) -> 
         ports: bound(&ports),
         addresses: addresses(networks),
         anonymous_volumes: anonymous_volumes(inspected.mounts.unwrap_or_default()),
+        cause: None,
+        ms_after_signal: None,
+    })
+}
+
+/// What a list tells of a container of ours that does not run. One that never ran has failed.
+pub(super) fn of_ended(listed: ContainerSummary) -> Option<ContainerView> {
+    listed.state.filter(|state| matches!(state, Listed::EXITED | Listed::CREATED))?;
+    // As in "Exited (137) 2 hours ago".
+    let code = listed.status.and_then(|status| status.split(['(', ')']).nth(1)?.parse().ok());
+    let exit = Exit { code: code.unwrap_or(-1), oom: false, message: String::new() };
+    Some(ContainerView {
+        id: listed.id?,
+        // A list names the image by its id once the tag has moved, so no copy can be told.
+        labels: labels(&listed.labels?, None)?,
+        status: ContainerStatus::Ended { exit, ran: Duration::ZERO },
+        image: listed.image_id.unwrap_or_default(),
+        ports: Vec::new(),
+        addresses: Default::default(),
+        anonymous_volumes: anonymous_volumes(listed.mounts.unwrap_or_default()),
         cause: None,
         ms_after_signal: None,
     })
