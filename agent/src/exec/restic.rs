@@ -13,6 +13,7 @@ use model::{
     volume::{DataOrder, Snapshot},
 };
 use serde::Deserialize;
+use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 use tokio::{
     process::{Child, Command},
     time::{Instant, sleep, timeout},
@@ -69,6 +70,8 @@ pub struct Restic {
     tag: String,
     /// The tag of this cluster's. Only snapshots with both are ever removed.
     cluster: String,
+    /// The time of a snapshot that is made, in UTC as restic reads it.
+    time: Option<String>,
     /// Reads do without a lock.
     no_lock: bool,
 }
@@ -128,7 +131,10 @@ impl Restic {
             }
         }
         let (tag, cluster) = (format!("volume:{}", order.volume), format!("{CLUSTER}{cluster}"));
-        Ok(Self { variables, tag, cluster, no_lock: false })
+        let at =
+            order.at.and_then(|at| OffsetDateTime::from_unix_timestamp_nanos(i128::from(at.0) * 1_000).ok());
+        let time = at.and_then(|at| Some(at.format(&Rfc3339).ok()?.trim_end_matches('Z').replace('T', " ")));
+        Ok(Self { variables, tag, cluster, time, no_lock: false })
     }
 
     /// Prepares a restore. A lock keeps others from pruning meanwhile, but a repository that is
@@ -194,6 +200,9 @@ impl Restic {
         let mut command = self.command(&["backup", "--json", "--tag", &self.tag, "--tag", &self.cluster]);
         if to_verify {
             command.args(["--tag", UNVERIFIED]);
+        }
+        if let Some(time) = &self.time {
+            command.env("TZ", "UTC").args(["--time", time]);
         }
         command.env("RESTIC_PROGRESS_FPS", PROGRESS).stdout(Stdio::piped());
         match directory {
@@ -433,6 +442,14 @@ mod tests {
     fn of(secret: &str) -> Result<Restic, String> {
         let repository = Clear::new(secret.to_owned());
         Restic::of(&DataOrder { volume: "db".into(), repository, ..DataOrder::default() }, ClusterId(1))
+    }
+
+    #[test]
+    fn snapshot_gets_the_time_of_the_cluster() {
+        let repository = Clear::new("RESTIC_REPOSITORY=/r\nRESTIC_PASSWORD=p");
+        let at = Some(model::time::ClusterTime(1_800_000_000_250_000));
+        let restic = Restic::of(&DataOrder { repository, at, ..DataOrder::default() }, ClusterId(1)).unwrap();
+        assert_eq!(restic.time.as_deref(), Some("2027-01-15 08:00:00.25"));
     }
 
     #[test]

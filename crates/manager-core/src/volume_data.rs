@@ -268,8 +268,8 @@ impl Manager {
         let repository = repository.map_err(|error| conflict(format!("secret {name}: {error}")))?;
         // Copies that somebody asked for remove no others.
         let DataOrder { keep, verify, .. } = work.order.take().unwrap_or_default();
-        work.order =
-            Some(DataOrder { volume: volume.to_owned(), repository, keep, verify, is_failover: false });
+        let (volume, at) = (volume.to_owned(), Some(self.cluster_time()));
+        work.order = Some(DataOrder { volume, repository, keep, verify, is_failover: false, at });
         Ok(exec)
     }
 }

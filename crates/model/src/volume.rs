@@ -497,6 +497,9 @@ pub struct DataOrder {
     /// A restore is for a failover: one that ends halfway has harmed no data.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_failover: bool,
+    /// The time that a snapshot gets. Their order decides which is restored and which are removed,
+    /// so it is not left to the clocks of nodes.
+    pub at: Option<ClusterTime>,
 }
 
 /// A volume's data at some time, in the repository.

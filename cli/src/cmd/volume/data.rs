@@ -290,7 +290,8 @@ fn table(snapshots: &[Snapshot]) -> Table {
     for snapshot in snapshots {
         table.row([
             short(&snapshot.id).to_owned(),
-            snapshot.time.get(..19).unwrap_or(&snapshot.time).replace('T', " "),
+            snapshot.time.get(..19).unwrap_or(&snapshot.time).replace('T', " ")
+                + if snapshot.time.ends_with('Z') { " UTC" } else { "" },
             snapshot.host.clone() + if snapshot.foreign { " (another cluster)" } else { "" },
             match (snapshot.dump, snapshot.partial) {
                 (true, _) => "output of a hook".into(),
