@@ -117,14 +117,12 @@ impl Renewal {
         let leaf = LeafCertificate::from_pem(&self.pems.certificate)?;
         let wall = now(std::time::Instant::now()).wall;
         let certificate = match leaf.validity.check(wall) {
-            Err(problem @ ClockProblem::Expired { .. }) => {
+            // One that begins in the future was signed here while the clock was ahead.
+            Err(problem) => {
                 tracing::warn!(%problem, "others refuse this manager; it signs a certificate for itself");
                 self.own().await?
             }
-            problem => {
-                if let Err(problem) = problem {
-                    tracing::error!(%problem, "others refuse this manager: compare the machines' clocks");
-                }
+            Ok(()) => {
                 let is_behind = news.is_some_and(|news| news.renew);
                 if is_behind || leaf.validity.renew_at() <= wall {
                     match self.issued().await {

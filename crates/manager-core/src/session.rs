@@ -27,6 +27,8 @@ use crate::{Action, Manager, dispatch::Sent, proposal::Purpose, routes, views::t
 
 /// So far a clock may be off: the network and a busy machine take their time, and logs are compared by people.
 const CLOCK_OFF: Duration = Duration::from_secs(30);
+/// A cluster's time that is off by less is right again within the hour.
+const TIME_OFF: Duration = Duration::from_secs(6 * 60);
 /// Agents connected to one leader: the size that it is measured for, twice over.
 const MAX_SESSIONS: usize = 20_000;
 /// Every agent beats at least so often within the patience with its node.
@@ -435,6 +437,24 @@ impl Manager {
         let error = ClockError::of(clock, own);
         let since = session.clock.map_or(now, |(_, since)| since);
         session.clock = error.map(|error| (error, since));
+    }
+
+    /// That the cluster's time is not that of this machine, for the status.
+    pub(crate) fn time_waiting(&self) -> Option<Waiting> {
+        let since = self.cluster_time();
+        let error = ClockError::of(WallTime(since.0), self.now.wall);
+        let ClockError { off, is_ahead } = error.filter(|error| error.off >= TIME_OFF)?;
+        let (side, remedy) = match is_ahead {
+            true => ("ahead of", "a backup from before that time ends it"),
+            false => ("behind", "stopping all managers together ends it"),
+        };
+        let why = format!(
+            "it is {} s {side} the clock of manager {}, and crons and freezes go by it. If that clock is \
+             right, it takes ten times as long to make up for this; {remedy}",
+            off.as_secs(),
+            self.config.name
+        );
+        Some(Waiting { what: "cluster time".into(), why, since })
     }
 
     /// Nodes whose clocks are wrong, for the status.

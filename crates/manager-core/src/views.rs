@@ -240,6 +240,7 @@ impl Manager {
         }
         list.extend(self.disks_waiting());
         list.extend(self.doubles_waiting());
+        list.extend(self.time_waiting());
         list.extend(self.clocks_waiting());
         list
     }

@@ -55,4 +55,14 @@ fn managers_that_were_all_off_for_longer_than_their_certificates_live_come_back_
     }
     let status = cluster.manager(removed).wait_exit(PATIENCE).expect("its process ends by itself");
     assert_eq!(status.code(), Some(DENIED), "{}", cluster.manager(removed).last_words());
+
+    // It was their clocks that were wrong.
+    let others = || (0..3).filter(|index| *index != removed).map(|index| cluster.manager(index));
+    for manager in others() {
+        manager.stop().expect("it ends");
+        manager.shim().expect("it has one").set_clock(0).expect("set");
+    }
+    others().for_each(|manager| manager.start().expect("started"));
+    let told = || cluster.ctl().say(&["status"]).out.contains("ahead of the clock of manager").then_some(());
+    cluster.ask("a majority that tells of the cluster's time", PATIENCE, told).expect("they answer");
 }
