@@ -206,7 +206,7 @@ async fn may_restart(client: &Client, id: MemberId) -> Result<u64, Failure> {
 /// That a node is left alone, if a freeze covers it now.
 fn frozen(freezes: &[FreezeView], view: &NodeView) -> Option<Report> {
     let of_node = freezes.iter().filter(|freeze| freeze.nodes.iter().any(|(id, _)| *id == view.node.id));
-    let mut open = of_node.filter_map(|freeze| Some((freeze, freeze.freeze.open_until(age::now())?)));
+    let mut open = of_node.filter_map(|freeze| Some((freeze, freeze.open_until?)));
     let (freeze, until) = open.next()?;
     let message =
         format!("left alone: freeze {} is open until {}", freeze.freeze.spec.name, age::date(until));
