@@ -119,7 +119,7 @@ impl Shipper {
     /// Sends until the agent ends.
     pub async fn run(mut self) {
         let mut complete = self.complete_until();
-        let mut search = self.begin().await;
+        let (mut search, mut since) = self.begin().await;
         loop {
             let written = self.store.writes();
             loop {
@@ -147,7 +147,12 @@ impl Shipper {
                 sleep(LOOK_EVERY).await;
             }
             complete = self.complete_until();
-            search = self.again(search).await;
+            // After the clock was set back, new lines are older than what the search asks for.
+            if OffsetDateTime::now_utc() < since {
+                (search, since) = self.begin().await;
+            } else {
+                search = self.again(search).await;
+            }
         }
     }
 
@@ -158,28 +163,29 @@ impl Shipper {
         Query::default().behind(&self.store, now).map_or(now, |(_, from)| from)
     }
 
-    async fn begin(&self) -> Search {
+    /// A search, and from when on it has lines.
+    async fn begin(&self) -> (Search, OffsetDateTime) {
         loop {
             let (store, taken) = (self.store.clone(), self.taken.clone());
             let begun = blocking(move || {
+                let now = OffsetDateTime::now_utc();
                 let since = match fs::read_to_string(&taken) {
                     Ok(text) => match OffsetDateTime::parse(text.trim(), &Rfc3339) {
-                        Ok(until) => until - AGAIN,
+                        Ok(until) => until.min(now) - AGAIN,
                         // A loss of power may empty it.
-                        Err(_) => OffsetDateTime::from(fs::metadata(&taken)?.modified()?) - AGAIN,
+                        Err(_) => OffsetDateTime::from(fs::metadata(&taken)?.modified()?).min(now) - AGAIN,
                     },
                     Err(error) if error.kind() == io::ErrorKind::NotFound => {
                         // Or a restart before the first answer would begin later.
-                        let now = OffsetDateTime::now_utc();
                         fs::write(&taken, Stamp::from(now).as_str())?;
                         now
                     }
                     Err(error) => return Err(error),
                 };
-                Search::new(store, Query { since: Some(since.into()), ..Query::default() })
+                Ok((Search::new(store, Query { since: Some(since.into()), ..Query::default() })?, since))
             });
             match begun.await {
-                Ok(search) => return search,
+                Ok(begun) => return begun,
                 Err(error) => tracing::warn!(%error, "kept logs cannot be read to be sent"),
             }
             sleep(PAUSES[1]).await;
@@ -441,9 +447,11 @@ mod tests {
         let shipper = collector.shipper(store.clone(), place.path(), "n1", mpsc::channel(1).0).unwrap();
         drop(shipper.begin().await);
         write(&store, "", &[(Stamp::from(OffsetDateTime::now_utc()).as_str(), "waits")]);
-        assert_eq!(Batch::read(&mut shipper.begin().await).records.len(), 1);
+        assert_eq!(Batch::read(&mut shipper.begin().await.0).records.len(), 1);
+        fs::write(place.path().join(TAKEN), "2999-01-01T00:00:00Z").unwrap();
+        assert_eq!(Batch::read(&mut shipper.begin().await.0).records.len(), 1, "the clock was ahead");
         fs::write(place.path().join(TAKEN), "").unwrap();
-        let mut search = timeout(PATIENCE, shipper.begin()).await.expect("an empty file stops nothing");
+        let (mut search, _) = timeout(PATIENCE, shipper.begin()).await.expect("an empty file stops nothing");
         assert_eq!(Batch::read(&mut search).records.len(), 1);
     }
 
