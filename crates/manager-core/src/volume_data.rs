@@ -10,9 +10,11 @@ use model::{
     item::ItemKind,
     request::{ApiError, ErrorCode, ExecPlace},
     service::Service,
+    share::{Resource, ResourceKind},
     task::{DesiredState, Task, TaskState},
     volume::{BackupPlan, DataOrder, DataTask, DataWork},
 };
+use store::Owner;
 
 use crate::{Manager, admit::not_found, exec::Opening};
 
@@ -221,10 +223,20 @@ impl Manager {
         let owner = self.volume(volume).map_or("", |volume| &volume.spec.service);
         let mut users: Vec<_> = self.users_of(volume).filter(|(_, task)| task.node == Some(on)).collect();
         users.sort_by_key(|(service, _)| (service.spec.name != owner, !writes(service, volume)));
+        let owners = self.store.owners(&Resource::new(ResourceKind::Volume, volume));
+        let is_of_its_teams = |service: &Service| {
+            let mut teams = self.store.teams().filter(|team| owners.iter().any(|owner| owner.is_in(team)));
+            teams.all(|team| Owner::of(&service.spec).is_in(team))
+        };
         let mut refusal = None;
         for (service, task) in users {
             let allowed = match identity {
-                Identity::Manager(_) if service.spec.name == owner => Ok(()),
+                Identity::Manager(_) if service.spec.name == owner && is_of_its_teams(service) => Ok(()),
+                Identity::Manager(_) if service.spec.name == owner => {
+                    return Err(conflict(format!(
+                        "its hook or verification runs in service {owner}, which is another team's now"
+                    )));
+                }
                 Identity::Manager(_) => {
                     let user = &service.spec.name;
                     return Err(conflict(format!(

@@ -54,7 +54,7 @@ impl Manager {
             return Vec::new();
         }
         let is_unused = |volume: &&VolumeSpec| {
-            (volume.backup.is_none() && volume.backed_up.is_none() && !volume.backup_suspended)
+            (volume.backup.is_none() && !volume.may_have_snapshots())
                 && !spec.template.container.has_volume(&volume.name)
                 && self.store.may_forget_volume(&volume.name).is_ok()
         };

@@ -418,6 +418,18 @@ pub struct Cluster {
     /// What no alert tells of for a while, by name.
     #[serde(default, skip_serializing_if = "none_of")]
     pub silences: Arc<Vec<Silence>>,
+    /// Whose the removed services and crons were that a grant, deploy token or binding still names.
+    #[serde(default, skip_serializing_if = "none_of")]
+    pub former_owners: Arc<Vec<FormerOwner>>,
+}
+
+/// A service or cron that was removed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FormerOwner {
+    /// Its name.
+    pub name: String,
+    /// Those of its labels that teams are known by.
+    pub labels: BTreeMap<String, String>,
 }
 
 /// What an administrator said of a manager that joins.

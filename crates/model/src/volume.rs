@@ -320,6 +320,11 @@ impl VolumeSpec {
         Self { name, service, labels, backup, ..Self::default() }
     }
 
+    /// Whether the repository may have snapshots of it.
+    pub fn may_have_snapshots(&self) -> bool {
+        self.backed_up.is_some() || self.backup_suspended
+    }
+
     /// Whether a restore of its files, or by hook, is under way.
     pub fn is_being_restored(&self) -> bool {
         self.restoring || self.load.is_some_and(|load| !load.is_cut)

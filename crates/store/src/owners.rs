@@ -1,20 +1,22 @@
 //! Whose is what a declaration names outside its own container: the one lookup for access, advice and lists.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use model::{
     access::{Scope, UserRole},
+    cluster::FormerOwner,
     cluster::Ownership,
     cron::CronSpec,
     item::{Item, ItemSpec},
     network::NetworkSpec,
+    policy::{Grants, Policy},
     route::IngressPort,
     service::{Service, ServiceSpec},
     share::{Resource, ResourceKind, Share, ShareSpec},
     volume::{Volume, VolumeSpec},
 };
 
-use crate::{Store, objects::Rules};
+use crate::{Store, objects::Rules, write::Writer};
 
 /// Whose something is: a [scope](Scope) covers a service, cron, network, secret or config by its name and labels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -135,6 +137,25 @@ impl Store {
         })
     }
 
+    /// Whose a removed service or cron was, while rights go by its name: those would pass to
+    /// whoever takes it.
+    pub fn former_owner(&self, name: &str) -> Option<Owner<'_>> {
+        let former = self.cluster()?.former_owners.iter().find(|former| former.name == name)?;
+        self.has_rights(name).then_some(Owner { name: &former.name, labels: &former.labels })
+    }
+
+    /// Whether a grant, a deploy token or a binding is for exactly this name.
+    fn has_rights(&self, name: &str) -> bool {
+        let grants = |Policy { spec, .. }: &Policy| {
+            spec.grants != Grants::default() && spec.services.names.iter().any(|named| named == name)
+        };
+        self.policies().iter().any(grants)
+            || self.cluster().is_some_and(|cluster| {
+                cluster.deploy_tokens.iter().any(|token| token.spec.service == name)
+                    || cluster.bindings.iter().any(|binding| binding.spec.service == name)
+            })
+    }
+
     /// Whether a team's declaration may name only what is its own, shared or granted.
     pub fn asks_owners(&self) -> bool {
         self.cluster().is_some_and(|cluster| cluster.settings.ownership == Ownership::On)
@@ -158,5 +179,22 @@ impl Store {
             VolumeSpec { name, service, labels, ..VolumeSpec::default() }
         };
         unknown.map(note).collect()
+    }
+}
+
+impl Writer<'_> {
+    /// Keeps the name of a service or cron that is removed for its team; see [`Store::former_owner`].
+    pub(crate) fn note_former_owner(&mut self, Owner { name, labels }: Owner<'_>) {
+        let store = &*self.store;
+        let is_kept = store.has_rights(name) && !store.has_old_manager();
+        let Some(mut cluster) = store.cluster().filter(|_| is_kept).cloned() else { return };
+        let is_key =
+            |key: &str| store.teams().any(|team| matches!(team, Scope::Label(label) if label.key == key));
+        let mut labels = labels.clone();
+        labels.retain(|key, _| is_key(key));
+        let all = Arc::make_mut(&mut cluster.former_owners);
+        all.retain(|former| former.name != name && store.has_rights(&former.name));
+        all.push(FormerOwner { name: name.to_owned(), labels });
+        self.put_cluster(cluster);
     }
 }

@@ -151,6 +151,7 @@ impl<'a> Person<'a> {
                 if let Some(cron) = self.store.cron_by_name(&spec.name) {
                     self.owns(NAMESAKE, Owner::of_cron(&cron.spec))?;
                 }
+                self.inherits(&spec.name)?;
                 self.names(None, spec)
             }
             Need::Redeclare { service, spec } => {
@@ -189,6 +190,7 @@ impl<'a> Person<'a> {
                 if let Some(service) = self.store.service_by_name(&spec.name).filter(|_| old.is_none()) {
                     self.owns(NAMESAKE, Owner::of(&service.spec))?;
                 }
+                self.inherits(&spec.name)?;
                 self.names(old, &spec.job)
             }
             Need::Cron(name) => match self.store.cron_by_name(name) {
@@ -197,7 +199,16 @@ impl<'a> Person<'a> {
             },
             Need::Node { node, change } => self.node(node, change),
             Need::Put(object) => self.object(object.kind(), object.name(), &self.store.may_put(object)),
-            Need::Delete { kind, name } => self.object(kind, name, &self.store.may_delete(kind, name)),
+            Need::Delete { kind, name } => {
+                self.object(kind, name, &self.store.may_delete(kind, name))?;
+                // Snapshots go by the name, which any team could take afterwards.
+                let mut volumes = self.store.cluster().into_iter().flat_map(|cluster| cluster.volumes.iter());
+                let has_snapshots = kind == ObjectKind::Volume
+                    && volumes.any(|it| it.spec.name == name && it.spec.may_have_snapshots());
+                let doing =
+                    || format!("delete volume \"{name}\", whose snapshots would go to the next of that name");
+                self.must(!has_snapshots || self.operates(), doing, "operator")
+            }
             Need::CreateNetwork(spec) => {
                 self.declares("create", None, Owner::of_network(spec))?;
                 // It takes in every new service with its labels, whatever that is called.
@@ -315,6 +326,15 @@ impl<'a> Person<'a> {
     fn owns(&self, doing: &str, subject: Owner<'_>) -> Result<(), ApiError> {
         let allowed = self.operates() || self.has(subject);
         self.must(allowed, || format!("{doing} \"{}\"", subject.name), &wanted(subject))
+    }
+
+    /// A name that nothing has now, and that rights go by, stays its former team's.
+    fn inherits(&self, name: &str) -> Result<(), ApiError> {
+        let is_free = self.store.service_by_name(name).is_none() && self.store.cron_by_name(name).is_none();
+        let former = self.store.former_owner(name).filter(|_| is_free);
+        let doing =
+            || format!("{NAMESAKE} \"{name}\", which a grant or a pipeline of a removed service still names");
+        former.map_or(Ok(()), |former| self.must(self.operates() || self.has(former), doing, &wanted(former)))
     }
 
     /// A new declaration, in place of an old one if there is one.

@@ -19,8 +19,10 @@ use model::{
     service::{CanaryPolicy, Mode, Promotion, RestartCondition, RolloutStep, ServiceSpec},
     session::{LogOptions, LogSearch},
     share::ShareSpec,
+    volume::DataTask,
 };
 
+use crate::volume_plans;
 use crate::world::{ONE, World, admin, spec, told};
 
 /// A world that asks owners, with a user of each team.
@@ -279,6 +281,46 @@ fn a_cron_does_not_get_the_name_of_another_teams_service_nor_the_other_way() {
         assert_eq!(world.insist(mal.clone(), request).expect_err("hers").code, ErrorCode::Denied);
     }
     world.insist(ann, set_cron("web", "mx")).expect("both are hers");
+}
+
+#[test]
+fn a_name_with_a_grant_stays_its_teams_until_the_grant_ends() {
+    let (mut world, [ann, mal]) = world(96);
+    let mut policy = PolicySpec { name: "backup".into(), ..PolicySpec::default() };
+    policy.services.names = vec!["backup".into(), "sync".into()];
+    policy.grants.binds = vec!["/etc:ro".into()];
+    world.admin(Request::put(Object::Policy(Box::new(policy))));
+    let create = |name, app| Request::CreateService(of_team(name, app).into());
+    let remove = || Request::RemoveService("backup".into());
+    for request in
+        [create("backup", "mx"), set_cron("sync", "mx"), remove(), Request::RemoveCron("sync".into())]
+    {
+        world.insist(ann.clone(), request).expect("hers");
+    }
+    world.until("it is gone", |world| world.store(ONE).services().count() == 0);
+    for request in [create("backup", "mal"), set_cron("backup", "mal"), create("sync", "mal")] {
+        assert_eq!(world.insist(mal.clone(), request).expect_err("hers").code, ErrorCode::Denied);
+    }
+    world.insist(ann, create("backup", "mx")).expect("hers still");
+    world.admin(Request::delete(ObjectKind::Policy, "backup"));
+    world.insist(mal, create("sync", "mal")).expect("nothing goes by that name");
+}
+
+#[test]
+fn hooks_and_snapshots_of_a_volume_reach_no_namesake_of_another_team() {
+    let mut world = volume_plans::world(97);
+    let [ann, _] = [user(&mut world, "ann", "team:app=mx"), user(&mut world, "mal", "team:app=mal")];
+    volume_plans::done_by_hand(&mut world, &DataTask::Backup);
+    let mut hers = volume_plans::volume(&world).spec;
+    hers.labels.insert("app".into(), "mx".into());
+    hers.backup.as_mut().expect("planned").hook = Some("dump".into());
+    world.admin(Request::put(Object::Volume(hers)));
+    world.run_for(Duration::from_secs(11 * 60));
+    assert!(volume_plans::volume(&world).spec.backup_problem.contains("another team's"));
+    world.admin(Request::RemoveService("db".into()));
+    let refused =
+        world.insist(ann, Request::delete(ObjectKind::Volume, "data")).expect_err("it has snapshots");
+    assert!(refused.message.contains("whose snapshots would go"), "{refused}");
 }
 
 #[test]

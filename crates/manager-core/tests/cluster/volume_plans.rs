@@ -305,7 +305,7 @@ fn restore(hook: Option<&str>) -> Request {
 }
 
 /// Tells the leader that an admin's work at the volume's home has ended well.
-fn done_by_hand(world: &mut World, task: &DataTask) {
+pub fn done_by_hand(world: &mut World, task: &DataTask) {
     let (node, end) =
         (world.store(ONE).nodes().next().map(|it| it.id), ExecEnd::new(admin(), task.verb(), "data"));
     let end = ExecEnd { volume: true, node, done: true, outcome: "exit code 0".into(), ..end };
@@ -356,8 +356,12 @@ fn snapshots_of_a_removed_volume_are_none_of_the_next_one_of_its_name() {
     world.until("it is gone", |world| world.store(ONE).services().next().is_none());
     let name = format!("volume/{}", volume(&world).spec.name);
     world.admin(Request::put(Object::Share(model::share::ShareSpec { name, with: Vec::new() })));
+    let mut settings = world.store(ONE).cluster().expect("founded").settings.clone();
+    settings.volume_homes.extend(world.store(ONE).nodes().map(|node| ("data".into(), node.id)));
+    world.admin(Request::SetSettings(settings));
     done_by_hand(&mut world, &DataTask::Remove { with_data: true });
-    assert!(world.store(ONE).cluster().is_some_and(|it| it.shares.is_empty()), "nor is its share");
+    let cluster = world.store(ONE).cluster().expect("founded");
+    assert!(cluster.shares.is_empty() && cluster.settings.volume_homes.is_empty(), "nor its share and home");
     assert!(!is_used(&world) && volume(&world).spec.backed_up.is_none());
 }
 

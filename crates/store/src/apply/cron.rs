@@ -16,7 +16,7 @@ use super::{
     decide::{Decided, conflict},
     expect_generation,
 };
-use crate::{requests::Outcome, resolve::missing, write::Writer};
+use crate::{Owner, requests::Outcome, resolve::missing, write::Writer};
 
 impl Writer<'_> {
     pub(super) fn set_cron(
@@ -62,6 +62,7 @@ impl Writer<'_> {
     pub(super) fn remove_cron_of(&mut self, id: CronId) -> Outcome {
         let cron = self.store.crons.get(&id).cloned().ok_or_else(|| missing("cron", id))?;
         self.remove_cron(id);
+        self.note_former_owner(Owner::of_cron(&cron.spec));
         let jobs = cron.runs.iter().filter_map(|run| Some(run.job.as_ref()?.0));
         for job in jobs {
             let over = self.store.service(job).is_some_and(|service| {

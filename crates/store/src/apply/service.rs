@@ -22,7 +22,7 @@ use super::{
     expect_generation,
     release::{expect_newest, left_behind},
 };
-use crate::{requests::Outcome, resolve::missing, write::Writer};
+use crate::{Owner, requests::Outcome, resolve::missing, write::Writer};
 
 impl Writer<'_> {
     pub(super) fn create_service(&mut self, id: ServiceId, spec: &Arc<ServiceSpec>) -> Outcome {
@@ -181,6 +181,7 @@ impl Writer<'_> {
         self.note_removal(&old);
         if !old.removing {
             self.unshare(&Resource::new(ResourceKind::Service, &old.spec.name));
+            self.note_former_owner(Owner::of(&old.spec));
         }
         if self.store.tasks_of_service(id).next().is_none() {
             self.remove_service(id);

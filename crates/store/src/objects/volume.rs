@@ -187,6 +187,11 @@ impl Writer<'_> {
             spec.removed = Some(since);
             // Its team stays, for the snapshots.
             end_share(&mut cluster, &Resource::new(ResourceKind::Volume, volume));
+            // The next of this name may be made anywhere. An old copy must not be taken for it.
+            let home = cluster.settings.volume_homes.get(volume).copied();
+            if !self.store.nodes().any(|node| Some(node.id) != home && node.facts.volumes.contains(volume)) {
+                cluster.settings.volume_homes.remove(volume);
+            }
         }
         self.put_cluster(cluster);
         Ok(Answer::Done)
