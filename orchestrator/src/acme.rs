@@ -94,8 +94,10 @@ async fn issue(order: &Order, fresh: &mut Option<Clear>, asking: Asking) -> Resu
     let wanted = NewOrder::new(&hosts);
     let mut placed = match known(order).await? {
         Some(account) => match account.new_order(&wanted).await {
-            // It has forgotten everything, as one that was set up anew.
-            Err(Error::Api(problem)) if is(&problem, "accountDoesNotExist") => {
+            // It has forgotten everything, as one that was set up anew; or it has revoked the account.
+            Err(Error::Api(problem))
+                if is(&problem, "accountDoesNotExist") || is(&problem, "unauthorized") =>
+            {
                 open(order, fresh).await?.new_order(&wanted).await?
             }
             placed => placed?,
