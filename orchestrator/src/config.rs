@@ -4,11 +4,26 @@ use std::{fs, time::Duration};
 
 use anyhow::{Context, Result, ensure};
 use manager_core::Knobs;
-use rpc::tls::MANAGER_PORT;
+use rpc::tls::{MANAGER_PORT, with_port};
 use rustls_pki_types::ServerName;
 use serde::Deserialize;
 
-use crate::{backup::schedule::Schedule, dir::DataDir};
+use crate::{
+    backup::schedule::Schedule,
+    dir::{DataDir, write_durably},
+};
+
+/// Sets `listen` in `manager.toml`. What an administrator has written there before stays.
+pub fn set_listen(dir: &DataDir, listen: &str) -> Result<()> {
+    let path = dir.root().join("manager.toml");
+    let old = match fs::read_to_string(&path) {
+        Err(error) if error.kind() == std::io::ErrorKind::NotFound => String::new(),
+        read => read.with_context(|| format!("cannot read {}", path.display()))?,
+    };
+    let is_other = |line: &&str| line.split_once('=').is_none_or(|(key, _)| key.trim() != "listen");
+    let others: String = old.split_inclusive('\n').filter(is_other).collect();
+    write_durably(&path, format!("listen = \"{}\"\n{others}", with_port(listen)).as_bytes(), 0o644)
+}
 
 /// The file.
 #[derive(Debug, Clone, Default, Deserialize)]
@@ -112,6 +127,16 @@ pub fn listen_for(address: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn other_settings_outlive_a_new_place_to_listen() {
+        let root = tempfile::tempdir().unwrap();
+        fs::write(root.path().join("manager.toml"), "listen = \"[::]:1\"\n[raft]\ntick_ms = 20").unwrap();
+        let dir = DataDir::new(root.path());
+        set_listen(&dir, "10.0.0.2:9").unwrap();
+        let file = FileConfig::read(&dir).unwrap();
+        assert_eq!((file.listen.as_deref(), file.raft.tick_ms), (Some("10.0.0.2:9"), Some(20)));
+    }
 
     #[test]
     fn it_listens_in_the_family_of_its_address() {

@@ -21,6 +21,7 @@ use seal::{DataKey, Keyring};
 
 use crate::{
     config::listen_for,
+    config::set_listen,
     context::AdminContext,
     core_loop::CERTIFICATE_LIFE,
     dir::{DataDir, Identity as MemberIdentity, Pems},
@@ -75,8 +76,7 @@ pub fn init(args: &InitArgs) -> Result<()> {
         key: manager_key.key_pem(),
     })?;
     if let Some(listen) = &args.listen {
-        let text = format!("listen = \"{}\"\n", with_port(listen));
-        crate::dir::write_durably(&dir.root().join("manager.toml"), text.as_bytes(), 0o644)?;
+        set_listen(&dir, listen)?;
     }
 
     let config = Config {

@@ -16,6 +16,7 @@ use tokio::net::TcpListener;
 use crate::{
     client,
     config::listen_for,
+    config::set_listen,
     dir::{DataDir, Identity, Pems, Seed},
     entropy, reach, storage,
 };
@@ -80,8 +81,7 @@ pub async fn join(args: &JoinArgs) -> Result<()> {
     let member = member.context("the answer names no member")?;
     dir.write_pems(&Pems { authority, certificate, key: key.key_pem() })?;
     if let Some(listen) = &args.listen {
-        let text = format!("listen = \"{}\"\n", with_port(listen));
-        crate::dir::write_durably(&dir.root().join("manager.toml"), text.as_bytes(), 0o644)?;
+        set_listen(&dir, listen)?;
     }
     let (wal, found) = storage::open(&dir.raft(), true, entropy::number()?)?;
     ensure!(found.entries.is_empty(), "{} holds a log already", dir.raft().display());

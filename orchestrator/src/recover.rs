@@ -5,7 +5,7 @@
 
 use std::{fs, path::Path};
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, bail};
 use model::{
     cluster::Cluster,
     id::MemberId,
@@ -17,6 +17,7 @@ use rpc::tls::with_port;
 use seal::Keyring;
 
 use crate::{
+    config::FileConfig,
     core_loop::CERTIFICATE_LIFE,
     dir::{DataDir, Identity as MemberIdentity},
     entropy,
@@ -34,7 +35,12 @@ const KEPT: &str = "raft.before-";
 pub fn recover(root: &Path, address: Option<&str>) -> Result<()> {
     let dir = DataDir::new(root);
     let identity = dir.identity()?;
-    let address = address.map_or(identity.address.clone(), with_port);
+    // The next start goes by the file.
+    let set = FileConfig::read(&dir)?.address.as_deref().map(with_port);
+    let address = address.map(with_port).or(set.clone()).unwrap_or_else(|| identity.address.clone());
+    if let Some(set) = set.filter(|set| *set != address) {
+        bail!("--address: manager.toml says address = \"{set}\"; change or remove that first");
+    }
     let fresh = root.join("raft.recovered");
     if fresh.exists() {
         put_back(&dir)?;

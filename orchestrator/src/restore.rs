@@ -18,7 +18,8 @@ use tokio::time::timeout;
 use zeroize::Zeroizing;
 
 use crate::{
-    dir::{DataDir, Identity, Pems, write_durably},
+    config::set_listen,
+    dir::{DataDir, Identity, Pems},
     entropy,
     keyring::{self, Found},
     recover::certify,
@@ -83,8 +84,7 @@ pub async fn restore(args: &RestoreArgs) -> Result<()> {
         };
         file.keep(0, &ring)?;
         if let Some(listen) = &args.listen {
-            let text = format!("listen = \"{}\"\n", with_port(listen));
-            write_durably(&root.join("manager.toml"), text.as_bytes(), 0o644)?;
+            set_listen(&dir, listen)?;
         }
         let key = KeyAndCsr::generate()?;
         let certificate = certify(cluster, &ring, (member, &address), &key, wall)?;
