@@ -138,20 +138,21 @@ impl Teller {
             }
             EventKind::Task { .. } | EventKind::Member { .. } | EventKind::Token { .. } => return None,
         };
+        let mut attributes = BTreeMap::from([("name".to_owned(), name.clone())]);
+        attributes.extend(more.map(|(key, value)| (key.to_owned(), value.to_owned())));
+        // As with Docker, a filter of one kind lets no events of other kinds through.
+        let is_named = |of: &&str| {
+            self.filters.admits(of, |value| *of == kind && (name == value || id.starts_with(value)))
+        };
         let is_wanted = self.filters.is("type", kind)
             && self.filters.is("event", action)
             && self.filters.is("scope", "swarm")
-            && self.filters.of("container").is_empty()
-            && self.filters.of("image").is_empty()
-            && self.filters.admits(kind, |value| name == value || id.starts_with(value))
+            && self.filters.labels("label", &attributes)
+            && FILTERS.iter().filter(|of| !["type", "event", "scope", "label"].contains(of)).all(is_named)
             && self.times.0.is_none_or(|since| event.at.0 as f64 / 1e6 >= since)
             && self.times.1.is_none_or(|until| event.at.0 as f64 / 1e6 <= until);
         if !is_wanted {
             return None;
-        }
-        let mut attributes = json!({ "name": name });
-        if let Some((key, value)) = more {
-            attributes[key] = json!(value);
         }
         Some(json!({
             "Type": kind,

@@ -100,12 +100,22 @@ pub fn router(control: Arc<Control>) -> Router {
     Router::new().fallback(move |request: Request| {
         let api = api.clone();
         async move {
-            match without_version(request) {
+            match without_version(request).and_then(without_dry_run) {
                 Ok(request) => api.oneshot(request).await.into_response(),
                 Err(refusal) => refusal.into_response(),
             }
         }
     })
+}
+
+/// Refuses a dry run that would be carried out: it is meant for our own API, on the same port.
+fn without_dry_run(request: Request) -> Result<Request, Refusal> {
+    let uri = request.uri();
+    let is_dry = uri.query().is_some_and(|query| query.split('&').any(|pair| pair.starts_with("dry-run")));
+    if is_dry && uri.path() != "/services/create" {
+        return Err(Refusal::new(StatusCode::BAD_REQUEST, "dry-run: the Docker API has none; use /v1/…"));
+    }
+    Ok(request)
 }
 
 /// The request as the newest version knows it.
@@ -272,4 +282,16 @@ fn item_id(kind: ItemKind, name: &str, version: u64) -> String {
     let mut hash = Fnv::new();
     hash.write(format!("{kind} {name} {version}").as_bytes());
     ServiceId(hash.finish_mixed()).to_string()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_dry_run_that_would_be_carried_out_is_refused() {
+        let passes = |uri| without_dry_run(Request::delete(uri).body(Default::default()).unwrap()).is_ok();
+        assert!(passes("/services/web?force=1") && passes("/services/create?dry-run=1"));
+        assert!(!passes("/services/web?force=1&dry-run=true"));
+    }
 }

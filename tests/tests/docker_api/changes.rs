@@ -82,6 +82,10 @@ fn every_manager_takes_what_docker_asks_and_knows_it_at_once() {
     assert_eq!(begun(), 6, "no line comes twice: {}", followed.log_text());
     // It is in use until the last task has stopped, which is for the managers to wait for.
     site.docker(follower, &["network", "rm", "net0"]);
+    let now = std::time::UNIX_EPOCH.elapsed().expect("a time").as_secs().to_string();
+    let past = ["events", "--since", "1", "--until", &now, "--filter", "service=Shop_web"];
+    let past = site.docker(follower, &past);
+    assert!(past.contains("service create") && !past.contains("network create"), "{past}");
 
     // Docker's client does not ask again, so a follower waits for what a new leader puts off.
     site.docker(follower, &[&CREATE[..], &["late", "--detach=false", MIMIC_1]].concat());
