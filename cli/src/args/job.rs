@@ -93,7 +93,13 @@ pub struct Run {
     #[arg(long, value_name = "SERVICE", conflicts_with = "file")]
     pub like: Option<String>,
     /// The image, where the first word is not
-    #[arg(long = "image", value_name = "IMAGE", requires = "like", id = "other_image")]
+    #[arg(
+        long = "image",
+        value_name = "IMAGE",
+        requires = "like",
+        conflicts_with = "file",
+        id = "other_image"
+    )]
     pub image: Option<String>,
     /// Remove it when it has ended
     #[arg(long, conflicts_with = "keep")]

@@ -94,11 +94,11 @@ pub struct LoginMethodSet {
         value_name = "URL",
         requires = "people",
         required_unless_present = "oidc",
-        conflicts_with = "oidc"
+        conflicts_with_all = ["oidc", "client_id", "groups_claim", "name_claim", "scope"]
     )]
     pub ldap: Option<String>,
     /// An issuer of OpenID Connect: https://HOST[:PORT][/PATH], as its tokens say
-    #[arg(long, value_name = "URL", requires = "client_id", conflicts_with_all = ["people", "group_base", "bind_dn"])]
+    #[arg(long, value_name = "URL", requires = "client_id", conflicts_with_all = ["people", "search_filter", "group_base", "group_filter", "bind_dn"])]
     pub oidc: Option<String>,
     /// What the issuer calls this cluster: a public client, to which it gives no secret
     #[arg(long, value_name = "ID", requires = "oidc")]
@@ -113,7 +113,7 @@ pub struct LoginMethodSet {
     #[arg(long, value_name = "SCOPE", requires = "oidc")]
     pub scope: Vec<String>,
     /// Where people's entries are, with {user} in it
-    #[arg(long, value_name = "DN")]
+    #[arg(long, value_name = "DN", conflicts_with_all = ["search_filter", "bind_dn", "bind_password_stdin"])]
     pub user_dn: Option<String>,
     /// Below which entry people are searched instead
     #[arg(long, value_name = "DN", requires = "bind_dn")]

@@ -83,7 +83,7 @@ async fn release(session: &Session, args: &DeployRelease) -> Result<Code, Failur
         // What a tag means now, and whether a freeze holds the image back, the managers find out.
         let is_known = is_exact(image) && args.despite_freeze.is_none();
         if is_known && !matches!(present(&service, image), Present::Other) {
-            return stay(session, &client, &service, (image, index), &args.flags).await;
+            return stay(session, &client, &service, (image, index), args).await;
         }
         let note = ReleaseNote {
             job: args.job.clone().unwrap_or_default(),
@@ -99,7 +99,7 @@ async fn release(session: &Session, args: &DeployRelease) -> Result<Code, Failur
             Ok((_, index)) => {
                 let (now, _) = wait::view(&client, service.id.to_string()).await?;
                 if now.service.template == service.template {
-                    return stay(session, &client, &now.service, (image, index), &args.flags).await;
+                    return stay(session, &client, &now.service, (image, index), args).await;
                 }
                 // Another one may have come since.
                 let number = TemplateVersion(service.template.0 + 1);
@@ -159,7 +159,7 @@ async fn stay(
     client: &Client,
     service: &Service,
     (image, index): (&str, u64),
-    flags: &WaitFlags,
+    DeployRelease { flags, at_next_window, .. }: &DeployRelease,
 ) -> Result<Code, Failure> {
     match present(service, image) {
         Present::Already | Present::Other => {
@@ -182,6 +182,11 @@ async fn stay(
         Present::Coming => {
             let (name, number) = (&service.spec.name, service.template.0);
             output::note(format!("{name}: release {number} with this image is under way"));
+            if *at_next_window
+                && is_held(client, &wait::view(client, service.id.to_string()).await?.0).await?
+            {
+                return Ok(finished(session, flags, service, "frozen"));
+            }
             follow(session, client, (service, service.template), (None, false), index, flags).await
         }
     }

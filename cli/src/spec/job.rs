@@ -63,6 +63,7 @@ pub fn run(run: &Run, like: Option<&ServiceSpec>, tail: &str) -> Result<ServiceS
 /// A service's template without what makes sense for a service only.
 fn alike(service: &ServiceSpec) -> ServiceSpec {
     let mut template = service.template.clone();
+    template.restart.max_attempts = None;
     template.container.ports.clear();
     template.container.probes = Probes::default();
     template.container.healthcheck = None;
@@ -135,7 +136,8 @@ fn flags(flags: &JobFlags, spec: &mut ServiceSpec, problems: &mut Problems) {
     spec.template.container.healthcheck.get_or_insert_with(off);
     let restart = &mut spec.template.restart;
     // A service's own default would never let a job end.
-    let retries = flags.retries.or((restart.condition == RestartCondition::Any).then_some(0));
+    let is_any = restart.condition == RestartCondition::Any;
+    let retries = flags.retries.or(is_any.then(|| restart.max_attempts.unwrap_or(0)));
     if let Some(retries) = retries {
         let RestartPolicy { condition, max_attempts, .. } = RestartPolicy::retries(retries);
         (restart.condition, restart.max_attempts) = (condition, max_attempts);

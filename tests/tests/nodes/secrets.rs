@@ -96,6 +96,10 @@ fn new_value_rolls_the_replicas_and_a_rollback_brings_the_old_one_back() {
     assert_eq!(values(), ["two", "two"]);
     site.ok(&["service", "rollback", "web"]);
     assert_eq!(values(), ["one", "one"]);
+    site.set(&["--timeout", "90s", "apply", "-f", "-", "--wait"], "kind: secret\nname: db\nvalue: three\n");
+    let status = site.cluster.ctl().json(&["deploy", "status", "web"]).expect("it is shown");
+    assert_eq!(status["rollout"]["state"], "done", "{status}");
+    assert_eq!(values(), ["three", "three"]);
 }
 
 #[test]

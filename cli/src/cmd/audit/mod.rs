@@ -14,7 +14,7 @@ use crate::{
     args::{AuditCommand, AuditLs},
     client::Client,
     exit::{Code, Failure},
-    output::{age, audit},
+    output::{age, audit, json, select::Rows},
 };
 
 /// How often reading begins anew because records went meanwhile.
@@ -44,7 +44,7 @@ pub async fn run(session: &Session, command: AuditCommand) -> Result<Code, Failu
     match command {
         AuditCommand::Ls(wanted) => {
             let chain = read(&session.client()?).await?;
-            let records = chosen(&chain.records, &wanted, age::now());
+            let records = chosen(&chain.records, &wanted, age::now())?;
             let number = |record: &&Record| record.number.to_string();
             session.list(&wanted.list, &records, number, || audit::records(&records))?;
         }
@@ -131,7 +131,7 @@ fn told(session: &Session, chain: &Chain) -> Result<(), Failure> {
     Ok(())
 }
 
-fn chosen<'a>(records: &'a [Record], wanted: &AuditLs, now: ClusterTime) -> Vec<&'a Record> {
+fn chosen<'a>(records: &'a [Record], wanted: &AuditLs, now: ClusterTime) -> Result<Vec<&'a Record>, Failure> {
     let fits = |record: &&Record| {
         wanted.since.is_none_or(|span| now.since(record.at) <= span)
             && wanted.who.as_deref().is_none_or(|who| is_of(&record.who, who))
@@ -139,10 +139,15 @@ fn chosen<'a>(records: &'a [Record], wanted: &AuditLs, now: ClusterTime) -> Vec<
             && wanted.verdict.as_deref().is_none_or(|verdict| ended(record.verdict, verdict))
     };
     let mut found: Vec<&Record> = records.iter().filter(fits).collect();
+    // Before the limit, or it would find nothing that is older.
+    if !wanted.list.filter.is_empty() {
+        let rows = Rows { table: audit::records(&found), trees: found.iter().map(json::tree).collect() };
+        found = rows.matching(&wanted.list.filter)?.into_iter().map(|place| found[place]).collect();
+    }
     if wanted.limit > 0 {
         found.drain(..found.len().saturating_sub(wanted.limit));
     }
-    found
+    Ok(found)
 }
 
 /// The whole of it, its kind or its name.

@@ -96,7 +96,7 @@ fn records_are_chosen_by_who_object_verdict_age_and_number() {
     ];
     let all =
         AuditLs { since: None, who: None, object: None, verdict: None, limit: 0, list: ListFlags::default() };
-    let count = |wanted: AuditLs| chosen(&records, &wanted, ClusterTime(11_000_000)).len();
+    let count = |wanted: AuditLs| chosen(&records, &wanted, ClusterTime(11_000_000)).unwrap().len();
     let of = |who: &str| count(AuditLs { who: Some(who.into()), ..all_of(&all) });
     assert_eq!((of("ann"), of("operator ann"), of("operator"), of("an")), (2, 1, 2, 0));
     let about = |object: &str| count(AuditLs { object: Some(object.into()), ..all_of(&all) });
@@ -105,8 +105,10 @@ fn records_are_chosen_by_who_object_verdict_age_and_number() {
     assert_eq!((ended("accepted"), ended("refused"), ended("denied"), ended("frozen")), (2, 1, 1, 0));
     let since = |seconds| count(AuditLs { since: Some(Duration::from_secs(seconds)), ..all_of(&all) });
     assert_eq!((since(5), since(20)), (0, 3));
-    let newest = chosen(&records, &AuditLs { limit: 1, ..all_of(&all) }, ClusterTime(0));
+    let newest = chosen(&records, &AuditLs { limit: 1, ..all_of(&all) }, ClusterTime(0)).unwrap();
     assert_eq!(newest[0].who, "node ann");
+    let list = ListFlags { filter: vec!["verdict=denied".into()], ..ListFlags::default() };
+    assert_eq!(count(AuditLs { limit: 1, list, ..all_of(&all) }), 1, "the newest of those that match");
 }
 
 fn all_of(wanted: &AuditLs) -> AuditLs {

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use http::{Method, StatusCode};
 use model::{
-    request::{ErrorCode, PreviewedTask},
+    item::ItemKind,
+    request::{ErrorCode, ItemView, PreviewedTask, Request},
     service::Slot,
 };
 use serde_json::{Value, json};
@@ -106,6 +107,19 @@ async fn make_true(
                 } else {
                     None
                 };
+                if apply.wait {
+                    // Those of the files come by themselves.
+                    let mut others = mounters(&client, kind, &document.name).await;
+                    others.retain(|name| {
+                        !steps.iter().any(|it| it.kind.kind == "service" && it.document.name == *name)
+                            && !awaited.iter().any(|(known, _)| known == name)
+                    });
+                    for name in others {
+                        let Ok((view, _)) = wait::view(&client, name.clone()).await else { continue };
+                        awaited
+                            .push((name, Expected { before: view.service.rollout, ..Expected::default() }));
+                    }
+                }
                 let (path, tree) = (kind.at(&document.name, &format!("?{query}")), document.tree());
                 let mut put = client.rest(Method::PUT, &path, Some(&tree)).await;
                 // Somebody has made it at the same moment: now it is changed.
@@ -204,6 +218,17 @@ async fn arrival(
     let waited = wait::bounded(client, "the change", waiting).await;
     progress.finish();
     waited.map(drop)
+}
+
+/// The services that mount a secret or config; none of any other kind, or of one that is new.
+async fn mounters(client: &Client, kind: &Kind, name: &str) -> BTreeSet<String> {
+    let kind = match kind.kind.as_str() {
+        "secret" => ItemKind::Secret,
+        "config" => ItemKind::Config,
+        _ => return BTreeSet::new(),
+    };
+    let view = client.ask::<ItemView>(Request::GetItem { kind, name: name.to_owned() }).await;
+    view.into_iter().flat_map(|view| view.versions).flat_map(|version| version.mounted_by).collect()
 }
 
 /// Shows what `apply` would change; exit code 1 when there is something.
