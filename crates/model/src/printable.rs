@@ -64,11 +64,12 @@ fn after_sequence(text: &str) -> &str {
             .find(|c| !(' '..='?').contains(&c))
             .filter(|end| body[*end..].starts_with(|c| ('@'..='~').contains(&c)))
             .map(|end| end + 1),
-        // DCS, SOS, OSC, PM, APC: a text up to its terminator, on the same line.
+        // DCS, SOS, OSC, PM, APC: a text up to its terminator, on the same line. The search ends at
+        // the next sequence, or a line of many would be read once for each.
         '\u{90}' | '\u{98}' | '\u{9d}'..='\u{9f}' => {
-            let line = body.split('\n').next().unwrap_or_default();
+            let stop = body.find(|c| matches!(c, '\n' | '\u{7}' | ESCAPE | '\u{80}'..='\u{9f}'));
             let ends = ["\u{1b}\\", "\u{9c}", "\u{7}"];
-            ends.iter().filter_map(|end| Some(line.find(end)? + end.len())).min()
+            stop.and_then(|at| Some(at + ends.iter().find(|end| body[at..].starts_with(**end))?.len()))
         }
         _ => None,
     };
@@ -101,6 +102,7 @@ mod tests {
     fn a_sequence_without_an_end_hides_nothing() {
         for (text, shown) in [
             ("\u{1b}]0;error: no space\nnext\u{7}", "0;error: no space\nnext"),
+            ("\u{1b}]one\u{1b}]two\u{7}", "one"),
             ("\u{1b}[31", "31"),
             ("\u{1b}[3é", "3é"),
             ("\u{1b}", ""),

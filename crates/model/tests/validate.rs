@@ -65,6 +65,11 @@ fn failover_needs_a_lease_and_one_replica_with_one_volume() {
         whole(spec);
         spec.template.container.lease = None;
     });
+    let endless = with(|spec| {
+        whole(spec);
+        spec.template.container.stop_grace = Some(Duration::MAX);
+    });
+    assert!(endless.iter().any(|problem| problem.path.ends_with("stop_grace")), "{endless:?}");
     check("failover", "mounts 0 named volumes", |spec| {
         whole(spec);
         spec.template.container.mounts.clear();

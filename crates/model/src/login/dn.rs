@@ -72,7 +72,7 @@ fn value_of(text: &str) -> Option<String> {
     // Spaces at the ends count only where they are escaped.
     let trimmed = text.trim_start();
     let end = trimmed.trim_end();
-    let kept = if end.ends_with('\\') && end.len() < trimmed.len() { &trimmed[..=end.len()] } else { end };
+    let kept = if end.ends_with('\\') { &trimmed[..trimmed.ceil_char_boundary(end.len() + 1)] } else { end };
     // A value in its raw form is not compared.
     if kept.starts_with('#') || kept.is_empty() {
         return None;
@@ -117,6 +117,7 @@ mod tests {
     fn what_is_escaped_is_no_border() {
         assert_eq!(Dn::parse("cn=a\\,ou=b"), Dn::parse("cn=a\\2Cou\\3Db"));
         assert_ne!(Dn::parse("cn=a\\,ou=b"), Dn::parse("cn=a,ou=b"));
+        assert!(Dn::parse("cn=a\\\\\u{a0},dc=x").is_some(), "a space of two bytes");
         assert_ne!(Dn::parse("cn=a\\+cn=b"), Dn::parse("cn=a+cn=b"));
     }
 

@@ -96,7 +96,7 @@ pub(super) fn container(problems: &mut Problems, path: &str, spec: &ContainerSpe
         &[("stop_grace", spec.stop_grace(), MAX_GRACE), ("drain", spec.drain(), MAX_GRACE)],
     );
     if let Some(lease) = spec.lease {
-        let least = LEAST_LEASE.max(spec.stop_grace() + LEASE_SPARE);
+        let least = LEAST_LEASE.max(spec.stop_grace().saturating_add(LEASE_SPARE));
         problems.ensure((least..=MAX_GRACE).contains(&lease), at("lease"), || {
             format!(
                 "between {} s, which is the stop grace period and time to renew it, and {} s",
