@@ -263,12 +263,12 @@ pub fn audit(usual: usize) -> usize {
     return usual;
 }
 
-/// The hash of a state as this version of the software takes it. Versions that the simulator calls `sim-…` differ as if each
+/// The hash of a state as this version of the software takes it. Versions that the simulator calls `…sim-…` differ as if each
 /// knew one field more than the one before.
 #[inline]
 pub fn dialect(version: &str, hash: u64) -> u64 {
     #[cfg(feature = "bugs")]
-    if let Some(number) = version.strip_prefix("sim-") {
+    if let Some((_, number)) = version.split_once("sim-") {
         return number.bytes().fold(hash, |hash, byte| hash.rotate_left(7) ^ u64::from(byte));
     }
     let _ = version;

@@ -15,8 +15,8 @@ use crate::{
 
 /// In worlds of one version.
 pub(crate) const USUAL: &str = "sim";
-const OLDER: &str = "0.2.0";
-const NEWER: &str = "0.3.0";
+const OLDER: &str = "0.2.0-sim-1";
+const NEWER: &str = "0.3.0-sim-2";
 /// Of a thousand starts of an older program so many are upgrades.
 const UPGRADES: u32 = 400;
 
