@@ -175,6 +175,9 @@ pub async fn prepare(
         // leaves it there.
         let _ = restic.unlock().await;
     }
+    if work.task == DataTask::Backup {
+        restic.follow_newest().await;
+    }
     let step = match &work.task {
         DataTask::List => Step::List(restic.snapshots().await?),
         DataTask::Backup if work.hook.is_some() => Step::Backup(None),

@@ -13,7 +13,7 @@ use model::{
     volume::{DataOrder, Snapshot},
 };
 use serde::Deserialize;
-use time::{OffsetDateTime, format_description::well_known::Rfc3339};
+use time::{OffsetDateTime, UtcOffset, format_description::well_known::Rfc3339};
 use tokio::{
     process::{Child, Command},
     time::{Instant, sleep, timeout},
@@ -70,8 +70,8 @@ pub struct Restic {
     tag: String,
     /// The tag of this cluster's. Only snapshots with both are ever removed.
     cluster: String,
-    /// The time of a snapshot that is made, in UTC as restic reads it.
-    time: Option<String>,
+    /// The time of a snapshot that is made; `None`: as this machine's clock says.
+    time: Option<OffsetDateTime>,
     /// Reads do without a lock.
     no_lock: bool,
 }
@@ -131,10 +131,20 @@ impl Restic {
             }
         }
         let (tag, cluster) = (format!("volume:{}", order.volume), format!("{CLUSTER}{cluster}"));
-        let at =
+        let time =
             order.at.and_then(|at| OffsetDateTime::from_unix_timestamp_nanos(i128::from(at.0) * 1_000).ok());
-        let time = at.and_then(|at| Some(at.format(&Rfc3339).ok()?.trim_end_matches('Z').replace('T', " ")));
         Ok(Self { variables, tag, cluster, time, no_lock: false })
+    }
+
+    /// Prepares a backup: it is to be the newest, also after the managers were restored to an
+    /// earlier time. What is wrong with the repository, the backup will say.
+    pub async fn follow_newest(&mut self) {
+        let Ok(Ok((found, _))) = timeout(LOCKS_WITHIN, self.found()).await else { return };
+        let own = found.iter().filter(|found| found.tags.contains(&self.cluster));
+        let newest = own.filter_map(|found| OffsetDateTime::parse(&found.time, &Rfc3339).ok()).max();
+        self.time = self.time.map(|time| {
+            newest.and_then(|it| it.checked_add(time::Duration::MILLISECOND)).map_or(time, |it| it.max(time))
+        });
     }
 
     /// Prepares a restore. A lock keeps others from pruning meanwhile, but a repository that is
@@ -201,8 +211,8 @@ impl Restic {
         if to_verify {
             command.args(["--tag", UNVERIFIED]);
         }
-        if let Some(time) = &self.time {
-            command.env("TZ", "UTC").args(["--time", time]);
+        if let Some(time) = self.time.and_then(|time| time.to_offset(UtcOffset::UTC).format(&Rfc3339).ok()) {
+            command.env("TZ", "UTC").arg("--time").arg(time.trim_end_matches('Z').replace('T', " "));
         }
         command.env("RESTIC_PROGRESS_FPS", PROGRESS).stdout(Stdio::piped());
         match directory {
@@ -442,14 +452,6 @@ mod tests {
     fn of(secret: &str) -> Result<Restic, String> {
         let repository = Clear::new(secret.to_owned());
         Restic::of(&DataOrder { volume: "db".into(), repository, ..DataOrder::default() }, ClusterId(1))
-    }
-
-    #[test]
-    fn snapshot_gets_the_time_of_the_cluster() {
-        let repository = Clear::new("RESTIC_REPOSITORY=/r\nRESTIC_PASSWORD=p");
-        let at = Some(model::time::ClusterTime(1_800_000_000_250_000));
-        let restic = Restic::of(&DataOrder { repository, at, ..DataOrder::default() }, ClusterId(1)).unwrap();
-        assert_eq!(restic.time.as_deref(), Some("2027-01-15 08:00:00.25"));
     }
 
     #[test]

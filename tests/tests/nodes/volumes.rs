@@ -451,6 +451,19 @@ fn repository_is_shared_with_another_cluster_and_read_when_it_takes_no_lock() {
     let refused = ctl.say(&restore);
     assert!(refused.code != 0 && refused.err.contains("of another cluster"), "{refused:?}");
 
+    // One of ours, of a time when the cluster's was ahead.
+    let own =
+        format!("cluster:{}", ctl.json(&["status"]).expect("shown")["cluster"].as_str().expect("an id"));
+    let ahead = ["backup", "--tag", "volume:rows", "--tag", &own, "--tag", "verified", "--stdin"];
+    let mut ahead = restic(directory, &[&ahead[..], &["--time", "2099-01-01 00:00:00"]].concat());
+    assert!(
+        ahead
+            .stdin(fs::File::open(directory.join("secret")).expect("a file"))
+            .status()
+            .expect("restic")
+            .success()
+    );
+
     // Their next backup runs while ours is verified, and ends when ours has been refused a lock.
     let mut theirs = restic(directory, &theirs).stdin(Stdio::piped()).spawn().expect("restic");
     let locks = directory.join("repository/locks");
