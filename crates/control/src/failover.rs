@@ -192,7 +192,11 @@ fn obstacle(store: &Store, service: &Service, volume: &str) -> Option<String> {
     }
     let writes =
         |other: &&Service| other.id != service.id && other.spec.template.container.writes_volume(volume);
-    let other = store.services().find(writes)?;
+    // A job that has ended, or waits for the lost node, writes nothing.
+    let runs = |other: &&Service| {
+        other.job.is_none() || store.tasks_of_service(other.id).any(Task::may_have_container)
+    };
+    let other = store.services().filter(writes).find(runs)?;
     Some(format!("service {} may still write to volume {volume} there", other.spec.name))
 }
 

@@ -6,6 +6,7 @@ use model::{
     service::{Service, Slot},
     task::Task,
     time::ClusterTime,
+    volume::{MoveStep, VolumeMove, VolumeSpec},
 };
 use store::Store;
 
@@ -44,7 +45,9 @@ pub(crate) fn awaited<'s>(store: &'s Store, service: &Service) -> Option<(&'s st
 /// A volume that a container would find half filled, or lose when its files are replaced.
 pub(crate) fn under<'s>(store: &'s Store, container: &ContainerSpec) -> Option<&'s str> {
     let mut volumes = store.cluster()?.volumes.iter().map(|volume| &volume.spec);
-    Some(&volumes.find(|it| it.is_being_restored() && container.has_volume(&it.name))?.name)
+    let is_filled = |moving: &VolumeMove| moving.is_under_way() && moving.step == MoveStep::Fill;
+    let is_partial = |it: &VolumeSpec| it.is_being_restored() || it.moving.as_deref().is_some_and(is_filled);
+    Some(&volumes.find(|it| is_partial(it) && container.has_volume(&it.name))?.name)
 }
 
 /// The service whose migration may be changing a volume now: it mounts it, or needs a service that
