@@ -36,6 +36,7 @@ use crate::{
 };
 
 /// What older managers could not keep of a node.
+pub(crate) const ONE_FAILS_OVER: &str = "only a service with one replica can fail over";
 const RESOURCES: &str = "a counted resource of a node";
 
 /// What a change turns into.
@@ -363,6 +364,9 @@ impl Manager {
                 |message: &str| problems.push(Problem { path: name.clone(), message: message.into() });
             if service.spec.mode == Mode::Global {
                 wrong("is global: it has one task per node and is not scaled");
+            }
+            if service.spec.failover.is_some() && *count > 1 {
+                wrong(ONE_FAILS_OVER);
             }
             let scaled = ServiceSpec { mode: Mode::Replicated(*count), ..(*service.spec).clone() };
             for problem in control::two_writers(&self.store, Some(service), None, &scaled) {

@@ -12,7 +12,8 @@ use model::{
     request::{ApiError, ErrorCode},
     route::{IngressPort, changed_target},
     service::{
-        ReleaseNote, Rollout, RolloutState, RolloutStep, Service, ServiceSpec, TemplateVersion, UpdateOrder,
+        Mode, ReleaseNote, Rollout, RolloutState, RolloutStep, Service, ServiceSpec, TemplateVersion,
+        UpdateOrder,
     },
     stack::NAMESPACE,
 };
@@ -196,6 +197,10 @@ impl Manager {
                     "port {} is published by service {} by now, and port {} leads to {}",
                     port.published, other.spec.name, kept.published, kept.target
                 ))
+            })
+            .or_else(|| {
+                let has_several = matches!(service.spec.mode, Mode::Replicated(2..));
+                (has_several && spec.failover.is_some()).then(|| crate::admit::ONE_FAILS_OVER.to_owned())
             })
             .or_else(|| control::excludes_home(store, service, &spec))
             .or_else(|| Some(format!("it would wait for itself, by {}", circle?.join(", "))))?;

@@ -108,6 +108,34 @@ fn service_goes_on_with_the_newest_verified_backup_and_says_how_old_it_is() {
 }
 
 #[test]
+fn service_that_fails_over_is_not_scaled_up() {
+    let (mut world, ..) = world(322, None);
+    let refused = world.insist(admin(), Request::ScaleServices(vec![("db".into(), 2)])).expect_err("refused");
+    assert!(told(&refused).contains("one replica can fail over"), "{refused}");
+}
+
+#[test]
+fn job_that_has_no_container_holds_up_no_failover_and_waits_for_its_end() {
+    let (mut world, own, other) = world(322, Some("dump"));
+    lose(&mut world, own);
+    world.run_for(AFTER / 2);
+    let mut job = (*world.store(ONE).service_by_name("db").expect("declared").spec).clone();
+    (job.name, job.job, job.failover) = ("clean".into(), Some(Default::default()), None);
+    job.template.restart = model::service::RestartPolicy::retries(0);
+    job.template.container.lease = None;
+    job.template.container.mounts[0].shared = true;
+    world.admin(Request::CreateService(job.into()));
+    work_of(&mut world, "list snapshots of", true, vec![snapshot("dump", true, Some(true))]);
+    work(&mut world, "set aside", true);
+    world.until("it reads", |world| !world.volume_work.is_empty());
+    world.run_for(Duration::from_secs(5));
+    let running = |world: &World| world.store(ONE).tasks().filter(|task| runs(task, other)).count();
+    assert_eq!(running(&world), 1, "the job would find half of the data");
+    work(&mut world, "restore", true);
+    world.until("the job runs too", |world| running(world) == 2);
+}
+
+#[test]
 fn node_that_came_back_while_no_manager_led_keeps_its_service() {
     let (mut world, own, _) = world(331, None);
     lose(&mut world, own);
