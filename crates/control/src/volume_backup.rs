@@ -70,7 +70,13 @@ pub(crate) fn lost(store: &Store, volume: &Volume) -> Option<Waiting> {
     }
     let since = volume.spec.lost.filter(|since| store.time() < *since + LOSS_IS_TOLD)?;
     let mounts = |service: &&Service| service.spec.template.container.volumes().any(|own| own == name);
-    let service = &store.services().find(mounts).filter(|service| service.created < since)?.spec.name;
+    let service = store.services().filter(mounts).find(|service| service.created < since);
+    let mut crons = store.crons().filter(|cron| cron.created < since);
+    let cron = crons.find(|cron| cron.spec.job.template.container.has_volume(name));
+    let user = match service {
+        Some(service) => format!("service {}", service.spec.name),
+        None => format!("cron {}", cron?.spec.name),
+    };
     let mut way_back = match volume.spec.backed_up {
         Some(_) => format!(
             "; if that was not meant: orchctl volume restore {name} --confirm {name}{}",
@@ -83,8 +89,7 @@ pub(crate) fn lost(store: &Store, volume: &Volume) -> Option<Waiting> {
         way_back +=
             &format!("; what a move had copied of it is in volume {copy} on node {}", node.facts.hostname);
     }
-    let why =
-        format!("it was removed from its node, so service {service} begins with an empty one{way_back}");
+    let why = format!("it was removed from its node, so {user} begins with an empty one{way_back}");
     Some(Waiting { what: format!("volume {name}"), why, since })
 }
 

@@ -235,6 +235,15 @@ impl Manager {
             let volumes = service.spec.template.container.mounts.iter().filter_map(Mount::exclusive_volume);
             volumes.filter(|name| is_new(name) || (is_written(name) && !is_decided(service)))
         });
+        // Between its runs nothing else knows where a cron's volume is.
+        let jobs = store.crons().map(|cron| &cron.spec.job).filter(|job| job.mode != Mode::Global);
+        let of_crons =
+            jobs.flat_map(|job| &job.template.container.mounts).filter_map(Mount::exclusive_volume);
+        let is_known = |name: &str| store.nodes().any(|other| other.facts.volumes.contains(name));
+        let has_service = |name: &str| {
+            store.services().any(|it| it.job.is_none() && it.spec.template.container.has_volume(name))
+        };
+        let moved = moved.chain(of_crons.filter(|name| is_new(name) && is_known(name) && !has_service(name)));
         let moved = moved.filter(|name| cluster.settings.volume_homes.get(*name) != Some(&node));
         let volume_homes: BTreeMap<_, _> = moved.map(|name| (name.to_owned(), UNKNOWN_HOME)).collect();
         if !volume_homes.is_empty() {

@@ -15,7 +15,7 @@ use model::{
     id::{NodeId, ServiceId},
     node::{Availability, NodeState},
     request::{ApiError, ErrorCode, ExecEnd},
-    service::{Mode, Service, Slot},
+    service::{Mode, Service, Slot, TaskTemplate},
     task::Task,
     time::{ClusterTime, Instant},
     volume::{DataTask, DataWork, MoveStep, UsedBackup, VolumeMove, copy_of},
@@ -205,7 +205,8 @@ impl Manager {
                 }
                 self.not_frozen([from, to].into_iter(), "Move it afterwards")?;
                 let users = self.users_of_move(&volume, None).map_err(conflict)?;
-                self.hinders(&users, from, to).map_or(Ok(()), |why| Err(conflict(why)))?;
+                let why = self.hinders(&users, from, to).or_else(|| self.cron_stays(&volume, from, to));
+                why.map_or(Ok(()), |why| Err(conflict(why)))?;
                 let (step, (services, problem, last_try)) = (MoveStep::Copy, Default::default());
                 VolumeMove { from, to, replace, step, services, problem, last_try, failover: None }
             }
@@ -218,6 +219,18 @@ impl Manager {
         let services = users.iter().filter_map(|(id, _)| self.store.service(*id));
         let mut placed = services.filter(|service| self.has_a_place(service));
         self.cannot_start(users, to).or_else(|| placed.find_map(|service| self.must_run_on(service, from)))
+    }
+
+    /// That a cron which mounts a volume could not follow it.
+    fn cron_stays(&self, volume: &str, from: NodeId, to: NodeId) -> Option<String> {
+        let (from, to) = (self.store.node(from)?, self.store.node(to)?);
+        let mut crons = self.store.crons().filter(|cron| cron.spec.job.mode != Mode::Global);
+        let cron = crons.find(|cron| {
+            let TaskTemplate { container, placement, .. } = &cron.spec.job.template;
+            container.has_volume(volume) && placement.admits(from) && !placement.admits(to)
+        })?;
+        let (name, node) = (&cron.spec.name, &to.facts.hostname);
+        Some(format!("cron {name} could not run on node {node}: change its constraints first"))
     }
 
     /// Why a service that runs on a node is not stopped now.

@@ -607,17 +607,26 @@ async fn remove_one(client: &Client, stack: &str) -> Result<(), Failure> {
             });
         }
     }
-    remove_services(client, &all.services).await?;
-    for (_, request) in removals(&all) {
-        match client.change(request).await {
-            // Somebody else removes the stack too.
-            Err(gone) if gone.api == Some(ErrorCode::NotFound) => {}
-            Err(failure) => {
-                let message = format!("{failure}; stack {stack} is removed in part");
-                return Err(Failure { message, ..failure });
-            }
-            Ok(_) => {}
+    let remove = async |(_, request): (String, Request)| match client.change(request).await {
+        // Somebody else may remove the stack too.
+        Err(failure) if failure.api != Some(ErrorCode::NotFound) => {
+            Err(Failure { message: format!("{failure}; stack {stack} is removed in part"), ..failure })
         }
+        _ => Ok(()),
+    };
+    remove_services(client, &all.services).await?;
+    let mut removals = removals(&all);
+    for cron in removals.by_ref().take(all.crons.len()) {
+        remove(cron).await?;
+    }
+    if !all.crons.is_empty() {
+        // Runs that began while the services stopped.
+        let rows = services(client, stack).await.unwrap_or_default().into_iter().map(|row| row.service);
+        let runs = rows.filter(|it| !it.removing && it.job.as_ref().is_some_and(|job| job.cron.is_some()));
+        remove_services(client, &runs.map(|run| run.spec.name.clone()).collect::<Vec<_>>()).await?;
+    }
+    for other in removals {
+        remove(other).await?;
     }
     Ok(())
 }

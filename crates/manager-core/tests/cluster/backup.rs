@@ -206,6 +206,31 @@ fn a_volume_that_has_moved_since_the_backup_waits_for_its_home_to_be_named() {
 }
 
 #[test]
+fn a_volume_that_only_a_cron_mounts_is_doubted_too() {
+    let (mut world, other) = volume_moves::world(95);
+    let mut job = (*world.store(ONE).service_by_name("db").expect("declared").spec).clone();
+    (job.name, job.job) = (String::new(), Some(Default::default()));
+    job.template.restart = model::service::RestartPolicy::retries(0);
+    world.admin(Request::RemoveService("db".into()));
+    world.until("it is gone", |world| world.store(ONE).services().next().is_none());
+    let (name, schedule) = ("dump".into(), "1 1 1 1 *".into());
+    world.admin(Request::SetCron(
+        model::cron::CronSpec { name, schedule, job: job.into(), ..Default::default() }.into(),
+    ));
+    let own = world.agents.keys().copied().find(|node| *node != other).expect("its node");
+    let has_it =
+        |world: &mut World, node| world.agents.get_mut(&node).expect("known").volumes = vec!["data".into()];
+    has_it(&mut world, own);
+    world.hang_up(own);
+    world.run_for(Duration::from_secs(5));
+    let made = make(&mut world);
+    has_it(&mut world, other);
+    let member = bring_back(&mut world, &made);
+    let home = |world: &World| world.store(member).cluster()?.settings.volume_homes.get("data").copied();
+    world.until("the doubt", |world| home(world) == Some(model::cluster::UNKNOWN_HOME));
+}
+
+#[test]
 fn a_backup_is_on_record_before_it_is_made_and_a_followers_client_is_sent_to_the_leader() {
     let mut world = World::of_three(92);
     let made = make(&mut world);

@@ -237,6 +237,22 @@ fn volume_is_not_moved_to_a_node_where_its_service_could_not_start() {
 }
 
 #[test]
+fn volume_is_not_moved_to_a_node_where_its_cron_could_not_run() {
+    let (mut world, other) = world(331);
+    let mut job = (*world.store(ONE).service_by_name("db").expect("declared").spec).clone();
+    (job.name, job.job) = (String::new(), Some(Default::default()));
+    job.template.restart = model::service::RestartPolicy::retries(0);
+    job.template.container.mounts[0].read_only = true;
+    job.template.placement.constraints = vec![format!("node.id!={other}").parse().expect("a constraint")];
+    let (name, schedule) = ("dump".into(), "1 1 1 1 *".into());
+    world.admin(Request::SetCron(
+        model::cron::CronSpec { name, schedule, job: job.into(), ..Default::default() }.into(),
+    ));
+    let refused = world.insist(admin(), ask(Some(other))).expect_err("every run would fail");
+    assert!(refused.message.starts_with("cron dump could not run on node"), "{refused:?}");
+}
+
+#[test]
 fn volumes_of_a_node_are_recorded_when_no_manager_is_older_any_more() {
     let mut world = World::with_older_manager(319);
     let node = world.join_node();
