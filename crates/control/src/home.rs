@@ -6,7 +6,7 @@
 //! node that has a volume of that name, or is about to make it for another service. So what ran
 //! before this rule stays where it is.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
     cluster::UNKNOWN_HOME,
@@ -164,11 +164,18 @@ fn declared<'t>(store: &Store, template: &'t TaskTemplate) -> impl Iterator<Item
 
 /// The other services that mount a volume and can be on one node with this one.
 fn users<'s>(store: &'s Store, service: &'s Service, volume: &'s str) -> impl Iterator<Item = &'s Service> {
-    store.services().filter(move |other| {
-        let is_over = other.removing || other.job.as_ref().is_some_and(JobStatus::is_over);
-        (other.id != service.id && other.spec.mode != Mode::Global && !is_over)
-            && volumes(&other.spec.template).any(|it| it == volume)
-            && share_a_node(store, &service.spec, &other.spec)
+    let meets =
+        move |other: &&Service| other.id != service.id && share_a_node(store, &service.spec, &other.spec);
+    all_users(store, volume).filter(meets)
+}
+
+/// The services that keep data in a volume on one node.
+fn all_users<'s>(store: &'s Store, volume: &'s str) -> impl Iterator<Item = &'s Service> {
+    store.services_with(volume).filter(move |service| {
+        let is_over = service.removing || service.job.as_ref().is_some_and(JobStatus::is_over);
+        service.spec.mode != Mode::Global
+            && !is_over
+            && volumes(&service.spec.template).any(|it| it == volume)
     })
 }
 
@@ -212,18 +219,24 @@ fn is_of_others(store: &Store, service: &Service, volume: &str, node: NodeId) ->
             && store.node(node).is_some_and(|node| placement.admits(node))
             && !share_a_node(store, &service.spec, &other.spec)
     };
-    store.services().any(uses)
+    store.services_with(volume).any(uses)
 }
 
 /// A service and those that have to be on its node: they share a volume with it, or with
 /// each other.
 pub(crate) fn group<'s>(store: &'s Store, service: &'s Service) -> Vec<&'s Service> {
     let (mut group, mut next) = (vec![service], 0);
+    // Each volume's users that are not in it yet: hundreds may share one.
+    let (mut known, mut left) = (BTreeSet::from([service.id]), BTreeMap::<&str, Vec<&Service>>::new());
     while let Some(member) = group.get(next).copied() {
-        for other in volumes(&member.spec.template).flat_map(|volume| users(store, member, volume)) {
-            if group.iter().all(|known| known.id != other.id) {
-                group.push(other);
-            }
+        for volume in volumes(&member.spec.template) {
+            left.entry(volume).or_insert_with(|| all_users(store, volume).collect()).retain(|other| {
+                if !known.contains(&other.id) && share_a_node(store, &member.spec, &other.spec) {
+                    known.insert(other.id);
+                    group.push(other);
+                }
+                !known.contains(&other.id)
+            });
         }
         next += 1;
     }

@@ -3,7 +3,7 @@
 //! A task takes new connections and requests while it is wanted, runs, is healthy, and its node is not known to be down. The
 //! moment the managers decide to stop it, it is out of every table; its own agent lets what is under way end first.
 
-use std::borrow::Cow;
+use std::{borrow::Cow, collections::BTreeMap};
 
 use model::{
     id::{NetworkId, NodeId},
@@ -28,6 +28,7 @@ pub fn service_route(store: &Store, service: &Service) -> Option<ServiceRoute> {
     if service.spec.ports.is_empty() && addresses.is_empty() && !had_networks() {
         return None;
     }
+    let mut targets = BTreeMap::new();
     let mut endpoints: Vec<Endpoint> = store
         .replicas_of_service(service.id)
         .filter(|task| out_of_rotation(store, task).is_none())
@@ -36,7 +37,10 @@ pub fn service_route(store: &Store, service: &Service) -> Option<ServiceRoute> {
                 task: task.id,
                 node: task.node?,
                 addresses: task.observed.addresses.clone(),
-                targets: former_targets(store, service, task),
+                targets: match targets.entry(task.template).or_insert_with(|| former_targets(service, task)) {
+                    former if former.is_empty() || store.is_current(task) => Vec::new(),
+                    former => former.clone(),
+                },
             })
         })
         .collect();
@@ -62,11 +66,9 @@ pub fn service_route(store: &Store, service: &Service) -> Option<ServiceRoute> {
 
 /// Where the published ports lead in a task; empty unless it is of a release that listens
 /// elsewhere.
-fn former_targets(store: &Store, service: &Service, task: &Task) -> Vec<u16> {
+fn former_targets(service: &Service, task: &Task) -> Vec<u16> {
     match service.ports_of(task.template) {
-        Cow::Owned(ports) if ports != service.spec.ports && !store.is_current(task) => {
-            ports.iter().map(|port| port.target).collect()
-        }
+        Cow::Owned(ports) if ports != service.spec.ports => ports.iter().map(|port| port.target).collect(),
         _ => Vec::new(),
     }
 }

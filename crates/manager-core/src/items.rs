@@ -2,9 +2,13 @@
 
 use std::sync::Arc;
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use model::{
     acme::{authority_for, is_own},
     command::Command,
+    container::ContainerSpec,
+    cron::Cron,
     item::{Item, ItemKind, ItemSpec, NewVersion},
     policy::host,
     request::{ApiError, ErrorCode, ItemVersionView, ItemView, Response},
@@ -23,6 +27,19 @@ fn is_on_trial(service: &Service) -> bool {
     let held = service.rollout.as_ref().filter(|rollout| rollout.is_held() && !rollout.is_paused_rollback());
     let before = held.and_then(|rollout| service.template_of(rollout.from?));
     before.is_some_and(|before| !has_same_contents(before, &service.spec.template))
+}
+
+/// Names of the services and crons that have a version of a secret or config.
+#[derive(Clone, Default)]
+struct Users {
+    mounted_by: Vec<String>,
+    /// Only for a way back.
+    kept_for: Vec<String>,
+}
+
+fn versions_in(container: &ContainerSpec, kind: ItemKind) -> impl Iterator<Item = (&str, u64)> {
+    let mounts = container.files().filter(move |(of, _)| *of == kind);
+    mounts.filter_map(|(_, mount)| Some((mount.name.as_str(), mount.version?)))
 }
 
 impl Manager {
@@ -242,12 +259,13 @@ impl Manager {
     pub(crate) fn item_views(&self, kind: ItemKind) -> Response {
         // The managers' own are nobody's to declare: a copy of all declarations has none of them.
         let items = self.store.items().filter(|item| item.spec.kind == kind && !is_own(&item.spec.name));
-        Response::Items(items.map(|item| self.item_view(item)).collect())
+        let users = self.item_users(kind);
+        Response::Items(items.map(|item| self.item_view(item, &users)).collect())
     }
 
     pub(crate) fn item_with_value(&self, kind: ItemKind, name: &str) -> Result<Response, ApiError> {
         let item = self.store.item(kind, name).ok_or_else(|| not_found(&kind.to_string(), name))?;
-        let mut view = self.item_view(item);
+        let mut view = self.item_view(item, &self.item_users(kind));
         // Nobody reads a secret back.
         view.value = match kind {
             ItemKind::Config => self.unseal(item, item.newest().number).ok(),
@@ -256,36 +274,43 @@ impl Manager {
         Ok(Response::Item(Box::new(view)))
     }
 
-    fn item_view(&self, item: &Item) -> ItemView {
-        let (kind, name) = (item.spec.kind, item.spec.name.as_str());
+    /// Who has each version of the items of a kind. One walk for all: a list has hundreds.
+    fn item_users(&self, kind: ItemKind) -> BTreeMap<(&str, u64), Users> {
+        let mut all = BTreeMap::<_, Users>::new();
+        for service in self.store.services() {
+            let own = &service.spec.name;
+            let mounted: BTreeSet<_> = versions_in(&service.spec.template.container, kind).collect();
+            let kept: BTreeSet<_> = service.containers().flat_map(|it| versions_in(it, kind)).collect();
+            kept.difference(&mounted).for_each(|key| all.entry(*key).or_default().kept_for.push(own.clone()));
+            let ports = service.spec.ports.iter().filter(|_| kind == ItemKind::Secret);
+            let names =
+                ports.filter_map(|port| port.certificate().map(str::to_owned).or_else(|| port.ordered()));
+            let items = names.filter_map(|name| self.store.item(kind, &name));
+            let presented = items.map(|item| (item.spec.name.as_str(), item.newest().number)).collect();
+            mounted
+                .union(&presented)
+                .for_each(|key| all.entry(*key).or_default().mounted_by.push(own.clone()));
+        }
+        for Cron { spec, .. } in self.store.crons() {
+            let mounted: BTreeSet<_> = versions_in(&spec.job.template.container, kind).collect();
+            mounted
+                .into_iter()
+                .for_each(|key| all.entry(key).or_default().mounted_by.push(spec.name.clone()));
+        }
+        all
+    }
+
+    fn item_view(&self, item: &Item, users: &BTreeMap<(&str, u64), Users>) -> ItemView {
         let versions = item.versions.iter().map(|version| {
-            let mounts = |spec: &ServiceSpec| {
-                spec.template.container.mounts_item(kind, name).any(|number| number == version.number)
-            };
-            let is_newest = version.number == item.newest().number;
-            let presents = |spec: &ServiceSpec| {
-                is_newest && kind == ItemKind::Secret && spec.ports.iter().any(|port| port.presents(name))
-            };
-            let services =
-                self.store.services().filter(|service| mounts(&service.spec) || presents(&service.spec));
-            let crons = self.store.crons().filter(|cron| mounts(&cron.spec.job));
-            let kept = self.store.services().filter(|service| {
-                let mut containers = service.containers();
-                let kept = containers.any(|container| {
-                    container.mounts_item(kind, name).any(|number| number == version.number)
-                });
-                kept && !mounts(&service.spec)
-            });
+            let Users { mounted_by, kept_for } =
+                users.get(&(&item.spec.name, version.number)).cloned().unwrap_or_default();
             ItemVersionView {
                 number: version.number,
                 size: version.size,
                 by: version.by.clone(),
                 at: version.at,
-                mounted_by: services
-                    .map(|service| service.spec.name.clone())
-                    .chain(crons.map(|cron| cron.spec.name.clone()))
-                    .collect(),
-                kept_for: kept.map(|service| service.spec.name.clone()).collect(),
+                mounted_by,
+                kept_for,
             }
         });
         ItemView {

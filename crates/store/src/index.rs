@@ -79,6 +79,8 @@ fn published(template: &TaskTemplate) -> impl Iterator<Item = (u16, Protocol)> {
 #[derive(Clone, Default, PartialEq)]
 pub(crate) struct Index {
     pub service_names: OrdMap<String, ServiceId>,
+    /// The named volumes that services declare now.
+    pub volumes: OrdSet<(String, ServiceId)>,
     pub node_names: OrdSet<(String, NodeId)>,
     /// The /24 that nodes have.
     pub node_numbers: OrdSet<u8>,
@@ -96,6 +98,10 @@ pub(crate) struct Index {
 impl Index {
     /// Follows a service's change.
     pub fn service(&mut self, old: Option<&Service>, new: Option<&Service>) {
+        if !old.zip(new).is_some_and(|(old, new)| Arc::ptr_eq(&old.spec, &new.spec)) {
+            old.into_iter().flat_map(volume_keys).for_each(|key| drop(self.volumes.remove(&key)));
+            self.volumes.extend(new.into_iter().flat_map(volume_keys));
+        }
         if old.map(|service| &service.spec.name) == new.map(|service| &service.spec.name) {
             return;
         }
@@ -212,6 +218,10 @@ fn follow<K: Ord + Clone>(
         before.and_then(|key| set.remove(&key));
         after.and_then(|key| set.insert(key));
     }
+}
+
+fn volume_keys(service: &Service) -> impl Iterator<Item = (String, ServiceId)> {
+    service.spec.template.container.volume_names().map(|name| (name.to_owned(), service.id))
 }
 
 fn unready_key(task: &Task) -> Option<(ServiceId, TaskId)> {

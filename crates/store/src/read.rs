@@ -70,6 +70,12 @@ impl Store {
         self.service(*self.index.service_names.get(name)?)
     }
 
+    /// The services whose present declaration mounts a named volume, by id.
+    pub fn services_with(&self, volume: &str) -> impl Iterator<Item = &Service> + use<'_> {
+        let [first, last] = [0, u64::MAX].map(|id| (volume.to_owned(), ServiceId(id)));
+        self.index.volumes.range(first..=last).filter_map(|(_, id)| self.service(*id))
+    }
+
     /// All services, by id.
     pub fn services(&self) -> impl Iterator<Item = &Service> {
         self.services.values().map(|service| &**service)

@@ -79,7 +79,7 @@ impl Store {
     /// # Errors
     /// A service or cron mounts it, or a node has its data.
     pub fn may_forget_volume(&self, name: &str) -> Result<(), Rejection> {
-        let services = self.services().map(|service| ("service", &service.spec.name, &service.spec));
+        let services = self.services_with(name).map(|service| ("service", &service.spec.name, &service.spec));
         let crons = self.crons().map(|cron| ("cron", &cron.spec.name, &cron.spec.job));
         let mut users = services.chain(crons).filter(|(.., spec)| spec.template.container.has_volume(name));
         let why = match (users.next(), self.nodes().find(|node| node.facts.volumes.contains(name))) {
