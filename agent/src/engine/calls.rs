@@ -160,7 +160,7 @@ impl Engine {
         files.extend(self.resolver(request).await?);
         files.extend(self.docker_api(request, &held_for(labels_of(request)))?);
         self.is_what_was_signed(request).await?;
-        are_free_for(request, &self.0.refused)?;
+        self.has_free_ports(request).await?;
         self.are_mounted(&request.spec).await?;
         self.has_no_predecessor(request).await?;
         let request = self.with_places(request).await?;
@@ -197,6 +197,17 @@ impl Engine {
         self.connect(&created.id, request.networks.get(1..).unwrap_or_default()).await.map_err(creating)?;
         self.link_docker_api(&created.id, &request.spec).await?;
         Ok(OpOutcome::Created { id: created.id })
+    }
+
+    /// Off the runtime's thread: each port takes milliseconds, and there may be a hundred.
+    async fn has_free_ports(&self, request: &ContainerRequest) -> Result<(), EngineError> {
+        if request.spec.ports.is_empty() {
+            return Ok(());
+        }
+        let (engine, request) = (self.clone(), request.clone());
+        let look = tokio::task::spawn_blocking(move || are_free_for(&request, &engine.0.refused));
+        look.await
+            .map_err(|error| EngineError { kind: EngineErrorKind::Other, message: error.to_string() })?
     }
 
     /// The mount by which a container in networks asks this node for names, unless its service brings its own.
