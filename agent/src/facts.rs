@@ -2,6 +2,8 @@
 
 use std::{
     collections::BTreeMap,
+    fs::File,
+    io::ErrorKind,
     net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, ToSocketAddrs as _, UdpSocket},
     path::{Path, PathBuf},
     sync::{Arc, Mutex, PoisonError},
@@ -10,12 +12,13 @@ use std::{
 
 use agent_core::event::{Event, Part};
 use model::node::{FULL_DISK, Facts};
-use tokio::sync::mpsc;
+use tokio::{sync::mpsc, time::MissedTickBehavior};
 
 use crate::{
     cdi::Devices,
     config::{Config, MESH_PORT},
     engine::Engine,
+    identity,
 };
 
 /// Between two looks at what may change while the agent runs.
@@ -135,12 +138,20 @@ pub async fn watch(
     events: mpsc::Sender<Event>,
 ) {
     let mut told = BTreeMap::<Part, Vec<String>>::new();
+    // The first at once: the managers forget what the agent before has said.
+    let mut looks = tokio::time::interval(LOOK_EVERY);
+    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
+        looks.tick().await;
         let (devices, address, before) = (devices.clone(), address.clone(), facts.mesh.clone());
         let disks = [("agent", Some(state.clone())), ("engine", engine.root().map(PathBuf::from))];
+        if disks[1].1.is_none() {
+            // The engine has not said yet where its disk is.
+            looks.reset_after(LOOK_EVERY / 10);
+        }
         let look = move || {
             let full = disks.iter().filter_map(|(whose, directory)| full_disk(whose, directory.as_ref()?));
+            let full = full.chain(disks[0].1.as_deref().and_then(read_only));
             let (devices, wrong) = devices.as_ref().map(Devices::list).unwrap_or_default();
             let mesh = address.advertised(before);
             let unknown = address.problem(mesh.as_deref()).into_iter().collect();
@@ -176,6 +187,13 @@ fn full_disk(whose: &str, directory: &Path) -> Option<String> {
         return None;
     };
     Some(format!("{FULL_DISK}{whose} {lacks}"))
+}
+
+/// That the file system of the agent's directory takes no writes, as after an error of its disk.
+/// The flags of its mount need not say so. Nothing is written.
+fn read_only(directory: &Path) -> Option<String> {
+    let error = File::options().write(true).open(directory.join(identity::FILE)).err()?;
+    (error.kind() == ErrorKind::ReadOnlyFilesystem).then(|| format!("{FULL_DISK}agent is read-only"))
 }
 
 /// The address that this machine has towards another: connecting a datagram socket sends nothing.

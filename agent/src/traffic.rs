@@ -98,7 +98,10 @@ pub async fn keep(
             // The agent ends.
             Ok(None) => return,
             Err(error) => {
-                tracing::error!(error = %format!("{error:#}"), "the mesh does not start; no traffic is balanced here");
+                let error = format!("{error:#}");
+                tracing::error!(error, "the mesh does not start; no traffic is balanced here");
+                let problems = vec![format!("the mesh process does not start: {error}")];
+                drop(events.send(Event::Problems { of: Part::Mesh, problems }).await);
                 sleep(pause).await;
                 pause = (pause * 2).min(AGAIN_MOST);
                 continue;

@@ -194,6 +194,11 @@ impl Disks {
         }
     }
 
+    /// What another manager said of its disk last, however long ago.
+    pub(crate) fn last_word_of(&self, member: MemberId) -> Option<DiskTrouble> {
+        self.others.get(&member).map(|(trouble, ..)| *trouble)
+    }
+
     /// What another manager lately said of its disk.
     pub(crate) fn trouble_of(&self, member: MemberId, now: Instant) -> Option<(DiskTrouble, Instant)> {
         let known = self.others.get(&member).filter(|(.., last)| now.since(*last) < HEARSAY);

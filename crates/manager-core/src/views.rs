@@ -232,8 +232,10 @@ impl Manager {
                 let since = self.time_before(self.silent_for(id));
                 let is_new = since < joined;
                 let start = if is_new { " It has joined, and may not be started yet." } else { "" };
+                let disk = self.disks.last_word_of(id).map(|it| format!(" It last said that {}.", it.words()));
+                let disk = disk.unwrap_or_default();
                 let why = format!(
-                    "it cannot be reached at {address}.{start} If it is gone for good: orchctl manager rm {id}"
+                    "it cannot be reached at {address}.{start}{disk} If it is gone for good: orchctl manager rm {id}"
                 );
                 Waiting { what: format!("manager {name}"), why, since: since.max(joined) }
             }));

@@ -66,7 +66,7 @@ impl Writer<'_> {
         let nodes: Vec<&str> = self.store.nodes_behind().map(|node| node.facts.hostname.as_str()).collect();
         if !nodes.is_empty() && !leave_behind {
             return Err(Rejection::Conflict(format!(
-                "{} certificates of the former authority still: wait for them, or finish with --leave-behind",
+                "{} certificates of the former authority still: wait for them (orchctl status says if one is down or its disk is full), or cut them off with --leave-behind",
                 have("node", &nodes)
             )));
         }
