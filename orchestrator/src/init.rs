@@ -120,7 +120,13 @@ pub fn init(args: &InitArgs) -> Result<()> {
         certificate: admin_certificate,
         key: admin_key.key_pem(),
     };
-    let context_file = context.write(args.context_out.as_deref())?;
+    let context_file = context.write(args.context_out.as_deref()).with_context(|| {
+        format!(
+            "the cluster is founded, but has no admin: start it, then orchctl --socket {}/manager.sock user \
+             create NAME --role admin. The admin's context was not written",
+            args.dir.display()
+        )
+    })?;
 
     println!("Cluster {cluster} is founded; its authority has the fingerprint {}.", ca.fingerprint());
     println!("The admin's identity is in {} (context \"{}\").\n", context_file.display(), args.name);

@@ -171,8 +171,14 @@ impl Maintenance<'_> {
             return Ok(Report::new(name, Outcome::Unchanged, format!("is the host of {other}")));
         }
         let has_work = self.flags.run.is_some() || self.flags.reboot;
+        let activate = node.map(|node| format!("orchctl node activate {}", node.facts.hostname));
+        // A paused node has replicas, too; one that somebody drained stays so.
+        let takes_tasks = node.filter(|node| node.spec.availability != Availability::Drain);
+        // Also by an earlier run that did not come to its end.
+        let stays = activate.as_ref().filter(|_| takes_tasks.is_none());
+        let stays = stays.map(|it| format!("; it was drained and stays so until: {it}")).unwrap_or_default();
         if !has_work && !needs_reboot(&host).await? {
-            return Ok(Report::new(name, Outcome::Unchanged, "needs no reboot"));
+            return Ok(Report::new(name, Outcome::Unchanged, format!("needs no reboot{stays}")));
         }
         if let Some(manager) = &machine.manager {
             may_restart(self.client, manager.member.id).await?;
@@ -181,15 +187,12 @@ impl Maintenance<'_> {
             has_no_copy(self.client, &node.facts.hostname).await?;
         }
         let well = self.services(true).await?;
-        // A paused node has replicas, too; one that somebody drained stays so.
-        let takes_tasks = node.filter(|node| node.spec.availability != Availability::Drain);
         // Also one that is drained already: its replicas may still be stopping. Not if its engine
         // hangs, which the reboot is to cure.
         let drained = match takes_tasks.or(node.filter(|node| node.facts.engine_ok || !self.flags.reboot)) {
             Some(node) => Some((node.id, self.set(node.id, Availability::Drain).await?)),
             None => None,
         };
-        let activate = node.map(|node| format!("orchctl node activate {}", node.facts.hostname));
         let unfinished = |failure: Failure| match &activate {
             Some(activate) => {
                 Failure::error(format!("{failure}\nit takes no tasks now; once it is well: {activate}"))
@@ -209,10 +212,7 @@ impl Maintenance<'_> {
             (true, false) => "patched; it needs no reboot",
             (false, _) => "rebooted",
         };
-        // Also by an earlier run that did not come to its end.
-        let stays = activate.filter(|_| takes_tasks.is_none());
-        let stays = stays.map(|activate| format!("; it was drained and stays so until: {activate}"));
-        Ok(Report::new(name, Outcome::Maintained, words.to_owned() + &stays.unwrap_or_default()))
+        Ok(Report::new(name, Outcome::Maintained, format!("{words}{stays}")))
     }
 
     /// Patches and reboots a host once it is empty; `drained` is its node and the index of the

@@ -9,12 +9,14 @@ mod programs;
 mod uninstall;
 mod upgrade;
 
+use std::collections::BTreeSet;
 use std::{cell::RefCell, time::Duration};
 
 use futures_util::{StreamExt as _, stream};
 use model::{
     freeze::FreezeView,
     id::MemberId,
+    node::NodeState,
     request::{NodeView, Request},
 };
 use serde::Serialize;
@@ -164,7 +166,13 @@ async fn seen_within<T>(
 }
 
 async fn nodes(client: &Client) -> Result<Vec<NodeView>, Failure> {
-    client.ask(Request::ListNodes).await
+    let mut nodes: Vec<NodeView> = client.ask(Request::ListNodes).await?;
+    // A join that was cut off and repeated leaves a node that no host is.
+    let is_joining = |view: &NodeView| view.node.state == NodeState::Joining;
+    let joined = nodes.iter().filter(|view| !is_joining(view));
+    let joined: BTreeSet<String> = joined.map(|view| view.node.facts.hostname.clone()).collect();
+    nodes.retain(|view| !is_joining(view) || !joined.contains(&view.node.facts.hostname));
+    Ok(nodes)
 }
 
 /// Hands the lead over and makes sure that a majority stays while this manager is away; how far its log has to reach afterwards.

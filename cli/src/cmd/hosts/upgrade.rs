@@ -204,8 +204,11 @@ impl Upgrade<'_> {
         back: impl AsyncFnMut() -> Result<Option<T>, Failure>,
     ) -> Result<(), Failure> {
         let work = async {
-            // An interrupted upgrade left a program that never worked: that is no way back.
-            if facts.version.as_deref() != Some(worked) {
+            // What an interrupted upgrade has left is no way back: a program that never worked, or
+            // the one before that which works.
+            if facts.version.as_deref() == Some(worked) {
+                programs::keep(host, daemon).await?;
+            } else {
                 programs::go_back(host, daemon).await?;
             }
             self.board.say(name, "installing");
