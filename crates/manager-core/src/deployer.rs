@@ -16,6 +16,7 @@ use model::{
     identity::Identity,
     registry::{HUB, ImageName, tells_registry},
     release::Release,
+    release::ReleaseResult,
     request::{ApiError, ErrorCode, Request, ServiceView},
     service::{
         ReleaseNote, Rollout, RolloutStep, Service, ServiceSpec, TaskTemplate, TemplateVersion, UpdatePolicy,
@@ -223,6 +224,17 @@ impl Manager {
         if !token.spec.holds(&image) {
             let why = format!("the release to return to has {image}, which is none of {}", token.spec.image);
             return Err(denied(token, &why));
+        }
+        // A way back has no canaries.
+        let is_undone = to.is_none() && service.rollout.as_ref().is_some_and(Rollout::is_unfinished);
+        let target = release.or(service.previous.as_ref()).filter(|_| !is_undone);
+        let was_done = |target: &Arc<ServiceSpec>| {
+            let mut done = service.releases.iter().filter(|it| it.result == ReleaseResult::Done);
+            done.any(|it| it.spec.template == target.template)
+        };
+        if service.spec.update.canary.is_some() && target.is_some_and(|target| !was_done(target)) {
+            let why = "the release to return to was left, and would come without its canaries: deploy it";
+            return Err(denied(token, why));
         }
         Ok(())
     }

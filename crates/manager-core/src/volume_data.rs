@@ -4,15 +4,15 @@
 use std::collections::BTreeSet;
 
 use model::{
+    access::Scope,
     exec::{Exec, Work},
     id::{NodeId, TaskId},
     identity::Identity,
     item::ItemKind,
     request::{ApiError, ErrorCode, ExecPlace},
     service::Service,
-    share::{Resource, ResourceKind},
     task::{DesiredState, Task, TaskState},
-    volume::{BackupPlan, DataOrder, DataTask, DataWork},
+    volume::{BackupPlan, DataOrder, DataTask, DataWork, VolumeSpec},
 };
 use store::Owner;
 
@@ -226,19 +226,11 @@ impl Manager {
         let owner = self.volume(volume).map_or("", |volume| &volume.spec.service);
         let mut users: Vec<_> = self.users_of(volume).filter(|(_, task)| task.node == Some(on)).collect();
         users.sort_by_key(|(service, _)| (service.spec.name != owner, !writes(service, volume)));
-        let owners = self.store.owners(&Resource::new(ResourceKind::Volume, volume));
-        let is_of_its_teams = |service: &Service| {
-            let mut teams = self.store.teams().filter(|team| owners.iter().any(|owner| owner.is_in(team)));
-            teams.all(|team| Owner::of(&service.spec).is_in(team))
-        };
         let mut refusal = None;
         for (service, task) in users {
             let allowed = match identity {
-                Identity::Manager(_) if service.spec.name == owner && is_of_its_teams(service) => Ok(()),
                 Identity::Manager(_) if service.spec.name == owner => {
-                    return Err(conflict(format!(
-                        "its hook or verification runs in service {owner}, which is another team's now"
-                    )));
+                    self.volume(volume).map_or(Ok(()), |volume| self.has_its_teams(&volume.spec, service))
                 }
                 Identity::Manager(_) => {
                     let user = &service.spec.name;
@@ -260,6 +252,20 @@ impl Manager {
                 "no replica on node \"{node}\" runs with volume \"{volume}\", and a hook or a verification needs one: start it, or copy the files with --files"
             ))
         }))
+    }
+
+    /// # Errors
+    /// A team may declare a volume's hook, and has no part in the service that it would run in.
+    pub(crate) fn has_its_teams(&self, volume: &VolumeSpec, service: &Service) -> Result<(), ApiError> {
+        let owner = Owner { name: &volume.service, labels: &volume.labels };
+        let is_foreign = |team: &&Scope| owner.is_in(team) && !Owner::of(&service.spec).is_in(team);
+        self.store.teams().find(is_foreign).map_or(Ok(()), |team| {
+            Err(conflict(format!(
+                "the volume is of team {team}, and service {}, in which its hook or verification runs, is not: give \
+                 both the same labels",
+                service.spec.name
+            )))
+        })
     }
 
     /// The work with all that its agent needs.

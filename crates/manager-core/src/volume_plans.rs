@@ -84,6 +84,7 @@ impl Manager {
             if hook.is_some() || verify.is_some() {
                 let service = self.store.resolve_service(&spec.service)?;
                 self.may_run_hook(identity, &service.spec)?;
+                self.has_its_teams(spec, service)?;
             }
         }
         Ok(())

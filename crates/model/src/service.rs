@@ -349,14 +349,19 @@ impl Service {
 
     /// The releases whose migrations stay when the service goes back to a release, or (`None`) to its previous declaration.
     pub fn migrations_that_stay(&self, to: Option<TemplateVersion>) -> Vec<TemplateVersion> {
-        let before = TemplateVersion(self.template.0.saturating_sub(1));
-        self.migrations_after(to.or_else(|| self.previous_template()).unwrap_or(before))
+        let earlier = || Some(self.earlier().filter(|_| self.previous.is_none())?.number);
+        self.migrations_after(to.or_else(earlier).unwrap_or_else(|| self.release_before()))
+    }
+
+    fn release_before(&self) -> TemplateVersion {
+        self.previous_template().unwrap_or(TemplateVersion(self.template.0.saturating_sub(1)))
     }
 
     /// Whether only a person may take its newest release back: that came with a migration, and the
     /// service pauses where a release fails.
     pub fn is_held_by_migration(&self) -> bool {
-        self.spec.update.failure_action == FailureAction::Pause && !self.migrations_that_stay(None).is_empty()
+        self.spec.update.failure_action == FailureAction::Pause
+            && !self.migrations_after(self.release_before()).is_empty()
     }
 
     /// Why a rollback needs a release's number: the one before was never done, perhaps for its new

@@ -22,13 +22,15 @@ use crate::Store;
 #[derive(Debug, Clone)]
 pub struct Counted<'a> {
     is_cron: bool,
+    /// Of a cron's job, which is counted under the cron's name.
+    run: Option<ServiceId>,
     spec: Cow<'a, ServiceSpec>,
 }
 
 impl Counted<'_> {
     /// A cron and a service may have one name.
-    fn key(&self) -> (bool, &str) {
-        (self.is_cron, &self.spec.name)
+    fn key(&self) -> (bool, Option<ServiceId>, &str) {
+        (self.is_cron, self.run, &self.spec.name)
     }
 }
 
@@ -248,20 +250,28 @@ impl Store {
             _ => self.declaration(command).map(|(.., new)| new.into_owned()).into_iter().collect(),
         };
         let is_cron = matches!(command, Command::SetCron { .. });
-        specs.into_iter().map(|spec| Counted { is_cron, spec: Cow::Owned(spec) }).collect()
+        specs.into_iter().map(|spec| Counted { is_cron, run: None, spec: Cow::Owned(spec) }).collect()
     }
 
-    /// What quotas count. A cron stands for its jobs for as long as it is there.
+    /// What quotas count. A cron stands for its jobs for as long as it is there and declares no
+    /// less than they have.
     fn counted_by_quotas(&self) -> Vec<Counted<'_>> {
-        let has_cron = |job: &JobStatus| job.cron.is_some_and(|of| self.crons.contains_key(&of.cron));
-        let is_left_out = |service: &Service| {
-            service.removing || service.job.as_ref().is_some_and(|job| job.is_over() || has_cron(job))
-        };
-        let services = self.services().filter(|service| !is_left_out(service));
-        let services =
-            services.map(|service| Counted { is_cron: false, spec: Cow::Borrowed(&*service.spec) });
+        let runs =
+            |service: &&Service| !service.removing && !service.job.as_ref().is_some_and(JobStatus::is_over);
+        let services = self.services().filter(runs).filter_map(|service| {
+            let (run, spec) = match service.job.as_ref().and_then(|job| self.crons.get(&job.cron?.cron)) {
+                Some(cron) if !quota::uses_more(&service.spec, &cron.spec.job, self.nodes.len() as u64) => {
+                    return None;
+                }
+                Some(cron) => (Some(service.id), Cow::Owned(named(&service.spec, &cron.spec.name))),
+                None => (None, Cow::Borrowed(&*service.spec)),
+            };
+            Some(Counted { is_cron: false, run, spec })
+        });
         let crons = self.crons.values().map(|cron| named(&cron.spec.job, &cron.spec.name));
-        services.chain(crons.map(|spec| Counted { is_cron: true, spec: Cow::Owned(spec) })).collect()
+        services
+            .chain(crons.map(|spec| Counted { is_cron: true, run: None, spec: Cow::Owned(spec) }))
+            .collect()
     }
 
     /// The quotas of these policies that what is there exceeds, if any.

@@ -74,7 +74,11 @@ impl Store {
         let alerts = cluster.into_iter().flat_map(|cluster| cluster.alerts.iter());
         let alerts = alerts.filter(move |alert| alert.spec.secret.as_deref() == Some(name));
         let alerts = alerts.map(|alert| format!("alert \"{}\" is sent with it", alert.spec.name));
-        certified.chain(services).chain(crons).chain(repository).chain(alerts)
+        let acme = cluster.into_iter().flat_map(|cluster| cluster.acme.iter());
+        let acme = acme.filter(move |acme| acme.spec.key.as_deref() == Some(name));
+        let acme =
+            acme.map(|acme| format!("it is the key of the account at ACME authority \"{}\"", acme.spec.name));
+        certified.chain(services).chain(crons).chain(repository).chain(alerts).chain(acme)
     }
 
     /// The versions of an item that something mounts, or would after a way back. Linear in the number of kept releases.

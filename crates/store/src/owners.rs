@@ -4,8 +4,8 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use model::{
     access::{Scope, UserRole},
-    cluster::FormerOwner,
     cluster::Ownership,
+    cluster::{Cluster, FormerOwner},
     cron::CronSpec,
     item::{Item, ItemSpec},
     network::NetworkSpec,
@@ -141,19 +141,7 @@ impl Store {
     /// whoever takes it.
     pub fn former_owner(&self, name: &str) -> Option<Owner<'_>> {
         let former = self.cluster()?.former_owners.iter().find(|former| former.name == name)?;
-        self.has_rights(name).then_some(Owner { name: &former.name, labels: &former.labels })
-    }
-
-    /// Whether a grant, a deploy token or a binding is for exactly this name.
-    fn has_rights(&self, name: &str) -> bool {
-        let grants = |Policy { spec, .. }: &Policy| {
-            spec.grants != Grants::default() && spec.services.names.iter().any(|named| named == name)
-        };
-        self.policies().iter().any(grants)
-            || self.cluster().is_some_and(|cluster| {
-                cluster.deploy_tokens.iter().any(|token| token.spec.service == name)
-                    || cluster.bindings.iter().any(|binding| binding.spec.service == name)
-            })
+        Some(Owner { name: &former.name, labels: &former.labels })
     }
 
     /// Whether a team's declaration may name only what is its own, shared or granted.
@@ -182,18 +170,36 @@ impl Store {
     }
 }
 
+/// Whether a grant, a deploy token or a binding is for exactly this name.
+fn has_rights(cluster: &Cluster, name: &str) -> bool {
+    let grants = |Policy { spec, .. }: &Policy| {
+        spec.grants != Grants::default() && spec.services.names.iter().any(|named| named == name)
+    };
+    cluster.policies.iter().flat_map(|all| all.iter()).any(grants)
+        || cluster.deploy_tokens.iter().any(|token| token.spec.service == name)
+        || cluster.bindings.iter().any(|binding| binding.spec.service == name)
+}
+
+/// Frees the names that no right goes by any more. One that comes later is meant for another.
+pub(crate) fn forget_former_owners(cluster: &mut Cluster) {
+    let is_kept = |former: &&FormerOwner| has_rights(cluster, &former.name);
+    if !cluster.former_owners.iter().all(|former| is_kept(&former)) {
+        cluster.former_owners = Arc::new(cluster.former_owners.iter().filter(is_kept).cloned().collect());
+    }
+}
+
 impl Writer<'_> {
     /// Keeps the name of a service or cron that is removed for its team; see [`Store::former_owner`].
     pub(crate) fn note_former_owner(&mut self, Owner { name, labels }: Owner<'_>) {
         let store = &*self.store;
-        let is_kept = store.has_rights(name) && !store.has_old_manager();
-        let Some(mut cluster) = store.cluster().filter(|_| is_kept).cloned() else { return };
+        let is_kept = |cluster: &&Cluster| has_rights(cluster, name) && !store.has_old_manager();
+        let Some(mut cluster) = store.cluster().filter(is_kept).cloned() else { return };
         let is_key =
             |key: &str| store.teams().any(|team| matches!(team, Scope::Label(label) if label.key == key));
         let mut labels = labels.clone();
         labels.retain(|key, _| is_key(key));
         let all = Arc::make_mut(&mut cluster.former_owners);
-        all.retain(|former| former.name != name && store.has_rights(&former.name));
+        all.retain(|former| former.name != name);
         all.push(FormerOwner { name: name.to_owned(), labels });
         self.put_cluster(cluster);
     }

@@ -41,7 +41,8 @@ impl<'a> Writer<'a> {
         Self { store, generation, at, actor, changes: Vec::new(), ordinal: 0 }
     }
 
-    pub fn put_cluster(&mut self, cluster: Cluster) {
+    pub fn put_cluster(&mut self, mut cluster: Cluster) {
+        crate::owners::forget_former_owners(&mut cluster);
         self.account(Table::Cluster, self.store.cluster.clone().as_deref(), Some(&cluster));
         self.store.cluster = Some(Arc::new(cluster));
         self.changed(Change::Cluster);

@@ -173,7 +173,11 @@ impl<'a> Person<'a> {
                     }
                     // There is no way back: whoever is asked says so.
                     None => self.owns(Verb::Rollback.word(), Owner::of(&old.spec)),
-                })
+                })?;
+                // Operators too, as above.
+                let Ok(old) = self.store.resolve_service(service) else { return Ok(()) };
+                let back = declared_by(old, to).filter(|_| to.is_some() || !self.has_made_unfinished(old));
+                back.map_or(Ok(()), |back| self.mounts_nothing_reserved(Some(&old.spec), back))
             }
             Need::Service { verb, service, despite_freeze } => {
                 self.overrides(despite_freeze)?;

@@ -156,6 +156,27 @@ impl Person<'_> {
         if self.operates() {
             return Ok(());
         }
+        if self.store.asks_owners() && new.failover.is_some() {
+            // It moves the volume and replaces its data, which a share gives no right to.
+            let is_kept = |volume: &&str| {
+                old.is_some_and(|old| {
+                    old.failover == new.failover && old.template.container.has_volume(volume)
+                })
+            };
+            let is_foreign = |volume: &&str| {
+                self.store
+                    .owners(&Resource::new(ResourceKind::Volume, volume))
+                    .iter()
+                    .any(|it| !self.has(*it))
+            };
+            if let Some(volume) = new.template.container.volumes().filter(|it| !is_kept(it)).find(is_foreign)
+            {
+                self.refuse(
+                    &format!("declare a failover of another team's volume \"{volume}\""),
+                    "operator",
+                )?;
+            }
+        }
         let had = old.map(names).unwrap_or_default();
         let mut all = names(new);
         let default = self.store.default_network(new, old);
@@ -165,10 +186,7 @@ impl Person<'_> {
             Name::Certificate(name) => self.uses_item("present", ItemKind::Secret, name),
             // It would go before the name server's answer, for all who are in the network.
             Name::Host { network, name }
-                if self.store.asks_owners()
-                    && name.contains('.')
-                    && name != new.name
-                    && self.is_guest(network) =>
+                if self.store.asks_owners() && name.contains('.') && self.is_guest(network) =>
             {
                 self.refuse(
                     &format!("be called \"{name}\" in another team's network \"{network}\""),

@@ -479,7 +479,11 @@ fn canaries_that_the_service_declares_are_not_replaced() {
     let note = ReleaseNote { canary: Some(weaker), ..ReleaseNote::default() };
     let error = world.insist(bearer.clone(), deploy("web", &digest('a'), note)).expect_err("refused");
     assert!(error.message.contains("canaries of its own"), "{error}");
-    world.insist(bearer, deploy("web", &digest('a'), ReleaseNote::default())).expect("accepted");
+    world.insist(bearer.clone(), deploy("web", &digest('a'), ReleaseNote::default())).expect("accepted");
+    let back = || Request::RollbackService("web".into());
+    world.insist(bearer.clone(), back()).expect("it was not done");
+    let error = world.insist(bearer, back()).expect_err("it would reach all replicas");
+    assert!(error.message.contains("without its canaries"), "{error}");
 }
 
 #[test]

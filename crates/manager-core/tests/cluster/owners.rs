@@ -89,6 +89,20 @@ fn a_volume_outlives_its_service_and_stays_its_teams() {
 }
 
 #[test]
+fn a_guest_of_a_volume_declares_no_failover() {
+    let (mut world, [ann, mal]) = world(91);
+    world.insist(ann, Request::CreateService(with_volume("db", "mx").into())).expect("its own");
+    world.admin(Request::put(Object::Share(ShareSpec { name: "volume/data".into(), with: Vec::new() })));
+    let mut guest = with_volume("guest", "mal");
+    guest.template.container.mounts[0].read_only = true;
+    (guest.failover, guest.template.container.lease) =
+        (Some(Default::default()), Some(Duration::from_secs(30)));
+    let refusal =
+        world.insist(mal, Request::CreateService(guest.into())).expect_err("it would move the data");
+    assert!(refusal.message.contains("declare a failover"), "{refusal}");
+}
+
+#[test]
 fn volumes_of_which_nothing_is_left_make_room_for_new_ones() {
     let (mut world, _) = world(399);
     world.admin(Request::CreateService(with_volume("a-db", "a").into()));
@@ -162,6 +176,7 @@ fn a_guest_in_a_network_takes_no_name_that_its_members_find_elsewhere() {
     create(&ann, "db", &["back"], None).expect("its own");
     create(&ann, "web", &["front", "back"], Some("www.example.org")).expect("its own");
     assert_eq!(create(&mal, "guest", &["front"], Some("db")), Err(ErrorCode::Denied));
+    assert_eq!(create(&mal, "ldap.example.org", &["front"], None), Err(ErrorCode::Denied));
     create(&mal, "guest", &["front"], Some("cache")).expect("nobody's");
     assert_eq!(create(&ann, "cache", &[], None), Err(ErrorCode::Denied), "in the default network too");
 }
@@ -263,6 +278,26 @@ fn a_quota_counts_what_is_on_its_way_into_the_log() {
 }
 
 #[test]
+fn a_run_stays_in_the_quota_when_its_cron_shrinks() {
+    let (mut world, [ann, _]) = world(93);
+    let quota = Quota { replicas: 4, ..Quota::default() };
+    world.admin(Request::put(Object::Policy(Box::new(PolicySpec {
+        name: "all".into(),
+        quota,
+        ..PolicySpec::default()
+    }))));
+    let Request::SetCron(small) = set_cron("sync", "mx") else { panic!("a cron") };
+    let job = ServiceSpec { mode: Mode::Replicated(4), ..(*small.job).clone() }.into();
+    let large = Request::SetCron(CronSpec { job, ..(*small).clone() }.into());
+    for request in [large, Request::RunCron("sync".into()), Request::SetCron(small)] {
+        world.insist(ann.clone(), request).expect("within the quota");
+    }
+    let refusal =
+        world.insist(ann, Request::CreateService(of_team("web", "mx").into())).expect_err("it runs");
+    assert!(told(&refusal).contains("quota.replicas"), "{refusal}");
+}
+
+#[test]
 fn a_cron_beyond_a_new_quota_can_be_suspended() {
     let (mut world, _) = world(94);
     world.admin(set_cron("mx-a", "mx"));
@@ -289,7 +324,8 @@ fn a_name_with_a_grant_stays_its_teams_until_the_grant_ends() {
     let mut policy = PolicySpec { name: "backup".into(), ..PolicySpec::default() };
     policy.services.names = vec!["backup".into(), "sync".into()];
     policy.grants.binds = vec!["/etc:ro".into()];
-    world.admin(Request::put(Object::Policy(Box::new(policy))));
+    let grant = Request::put(Object::Policy(Box::new(policy)));
+    world.admin(grant.clone());
     let create = |name, app| Request::CreateService(of_team(name, app).into());
     let remove = || Request::RemoveService("backup".into());
     for request in
@@ -303,20 +339,22 @@ fn a_name_with_a_grant_stays_its_teams_until_the_grant_ends() {
     }
     world.insist(ann, create("backup", "mx")).expect("hers still");
     world.admin(Request::delete(ObjectKind::Policy, "backup"));
-    world.insist(mal, create("sync", "mal")).expect("nothing goes by that name");
+    world.admin(grant);
+    world.insist(mal, create("sync", "mal")).expect("that grant is a new one");
 }
 
 #[test]
 fn hooks_and_snapshots_of_a_volume_reach_no_namesake_of_another_team() {
     let mut world = volume_plans::world(97);
-    let [ann, _] = [user(&mut world, "ann", "team:app=mx"), user(&mut world, "mal", "team:app=mal")];
     volume_plans::done_by_hand(&mut world, &DataTask::Backup);
     let mut hers = volume_plans::volume(&world).spec;
     hers.labels.insert("app".into(), "mx".into());
     hers.backup.as_mut().expect("planned").hook = Some("dump".into());
-    world.admin(Request::put(Object::Volume(hers)));
+    world.admin(Request::put(Object::Volume(hers.clone())));
+    let ann = user(&mut world, "ann", "team:app=mx");
+    assert!(world.insist(admin(), Request::put(Object::Volume(hers))).is_err(), "it is refused from now on");
     world.run_for(Duration::from_secs(11 * 60));
-    assert!(volume_plans::volume(&world).spec.backup_problem.contains("another team's"));
+    assert!(volume_plans::volume(&world).spec.backup_problem.contains("the same labels"));
     world.admin(Request::RemoveService("db".into()));
     let refused =
         world.insist(ann, Request::delete(ObjectKind::Volume, "data")).expect_err("it has snapshots");
@@ -393,6 +431,15 @@ fn secrets_that_the_cluster_itself_uses_are_no_teams() {
         }
         world.admin(request);
     }
+    world.run_for(Duration::from_secs(5));
+    let expected = world.store(ONE).service_by_name("reader").expect("made").generation;
+    world.admin(Request::UpdateService {
+        service: "reader".into(),
+        expected,
+        spec: of_team("reader", "mx").into(),
+    });
+    let refusal = world.insist(operator, Request::RollbackService("reader".into())).expect_err("refused");
+    assert!(refusal.message.contains("opens the snapshots of all volumes"), "{refusal}");
 }
 
 #[test]

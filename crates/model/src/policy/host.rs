@@ -14,7 +14,7 @@ use super::{
     ports::OwnPorts,
 };
 use crate::{
-    container::MountSource,
+    container::{Mount, MountSource},
     deployer::beyond_image,
     service::{Mode, ServiceSpec},
 };
@@ -47,7 +47,14 @@ pub fn judge(verb: Verb, present: Option<&ServiceSpec>, new: &ServiceSpec, site:
         let mode = if is_scaled { old.mode } else { new.mode };
         // A cron's job has no name of its own.
         let new = ServiceSpec { name: old.name.clone(), mode, ..new.clone() };
-        verb == Verb::Rollback || beyond_image(old, &new).is_empty()
+        // What is known is told by its path, whether it is written to or not.
+        let writes_again = |mount: &Mount| {
+            let mut had =
+                old.template.container.mounts.iter().filter(|it| it.source == mount.source).peekable();
+            !mount.read_only && had.peek().is_some() && had.all(|it| it.read_only)
+        };
+        (verb == Verb::Rollback && !new.template.container.mounts.iter().any(writes_again))
+            || beyond_image(old, &new).is_empty()
     };
     if let Some(old) = present.filter(stays) {
         let known = findings(old, site);

@@ -80,6 +80,12 @@ impl Quota {
 /// A declaration that changes: what there is, and what comes in its place.
 pub type Change<'a> = (Option<&'a ServiceSpec>, &'a ServiceSpec);
 
+/// Whether one declaration takes more replicas, memory, devices or connections than another.
+pub fn uses_more(one: &ServiceSpec, other: &ServiceSpec, nodes: u64) -> bool {
+    let [one, other] = [one, other].map(|spec| Quota { state: 0, ..Quota::used_by(spec, nodes) }.fields());
+    one.into_iter().zip(other).any(|((.., one), (.., other))| one > other)
+}
+
 /// What quotas have against changes that come together, beside all other declarations.
 pub fn judge(
     policies: &[Policy],

@@ -111,6 +111,37 @@ fn a_person_returns_only_to_what_is_allowed_today_and_a_failed_release_returns_a
 }
 
 #[test]
+fn a_rollback_does_not_write_again_where_that_takes_a_grant() {
+    use model::policy::{Verb, host};
+    let mut reads = etc();
+    reads.template.container.mounts[0].source = MountSource::Bind("/data/x".into());
+    let mut writes = reads.clone();
+    writes.template.container.mounts[0].read_only = false;
+    let own_ports = model::policy::ports::OwnPorts::new([], []);
+    let site = host::Site { policies: &[], own_ports: &own_ports, is_admin: false, asks_owners: true };
+    let breaches = |from, to| host::judge(Verb::Rollback, Some(from), to, &site).len();
+    assert_eq!([breaches(&reads, &writes), breaches(&writes, &reads), breaches(&writes, &writes)], [1, 0, 0]);
+}
+
+#[test]
+fn a_rollback_after_one_by_the_managers_tells_of_the_migration_that_it_passes() {
+    let mut world = World::new();
+    world.create(spec("web", "web:1", 0));
+    let mut migrating = spec("web", "web:2", 0);
+    migrating.update.pre_deploy.get_or_insert_default().migration = true;
+    world.update(migrating);
+    world.update(spec("web", "web:3", 0));
+    let mut service = world.service().clone();
+    for done in service.releases[..2].iter_mut().map(Arc::make_mut) {
+        (done.result, done.hook_waits, done.unprepared) = (model::release::ReleaseResult::Done, false, false);
+    }
+    // As after a release that failed and went back by itself.
+    Arc::make_mut(&mut service.releases[2]).returns_to = Some(TemplateVersion(2));
+    service.previous = None;
+    assert_eq!(service.migrations_that_stay(None), [TemplateVersion(2)]);
+}
+
+#[test]
 fn a_suspended_cron_takes_the_same_grants_and_an_old_one_is_listed_and_resumed() {
     let mut world = World::new();
     let mut job = spec("", "job:1", 1);
