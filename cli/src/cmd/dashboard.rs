@@ -1,7 +1,11 @@
 //! `dashboard`: a browser gets what a context has, and is logged in by it.
 
+use std::time::Duration;
+
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use pki::{LeafCertificate, PrivateKey};
+use rpc::tls::with_port;
+use tokio::{net::TcpStream, time::timeout};
 
 use super::Session;
 use crate::{
@@ -10,6 +14,9 @@ use crate::{
     exit::{Code, Failure},
     oidc,
 };
+
+/// For a manager to take a connection.
+const PATIENCE: Duration = Duration::from_secs(2);
 
 /// `dashboard`
 ///
@@ -29,7 +36,7 @@ pub async fn run(session: &Session, flags: &Dashboard) -> Result<Code, Failure> 
         LeafCertificate::der_from_pem(&credentials.certificate).map_err(|error| unusable(&error))?;
     let key = PrivateKey::from_pem(&credentials.key).map_err(|error| unusable(&error))?.to_der();
     let [certificate, key] = [&*certificate, &*key].map(|bytes| URL_SAFE_NO_PAD.encode(bytes));
-    let manager = context.managers.first().ok_or_else(|| unusable(&"it names no manager"))?;
+    let manager = reachable(&context.managers).await.ok_or_else(|| unusable(&"it names no manager"))?;
     // What stands behind the # stays in the browser.
     let link = format!("https://{manager}/#login={certificate}.{key}");
     if flags.print {
@@ -38,4 +45,15 @@ pub async fn run(session: &Session, flags: &Dashboard) -> Result<Code, Failure> 
         oidc::lead_to(&link).await?;
     }
     Ok(Code::DONE)
+}
+
+/// The first that takes a connection; the first of all if none does, since a browser may have a
+/// proxy.
+async fn reachable(managers: &[String]) -> Option<&String> {
+    for manager in managers.iter().filter(|_| managers.len() > 1) {
+        if let Ok(Ok(_)) = timeout(PATIENCE, TcpStream::connect(with_port(manager))).await {
+            return Some(manager);
+        }
+    }
+    managers.first()
 }

@@ -48,16 +48,27 @@ function present({ template, spec, rollout }) {
     isBack ? ". That is a way back: the release before it was given up." : ".");
 }
 
+/// Counts the questions, so that one which is late does not come over another page.
+let asked = 0;
+
+/// Takes back the question that is open, or on its way.
+export function dismiss() {
+  asked += 1;
+  document.getElementById("ask").close();
+}
+
 async function confirm(action) {
   const dialog = document.getElementById("ask");
   const close = () => dialog.close();
   // The reader agrees to what is shown here, and not to what a colleague makes of it meanwhile.
   let service;
+  const number = ++asked;
   try {
     if (action.of) ({ service } = await ask("GET", path("services", action.of)));
   } catch (error) {
     return say(error.message);
   }
+  if (number !== asked) return;
   let isSent = false;
   async function go(event) {
     event.preventDefault();
@@ -84,7 +95,8 @@ async function confirm(action) {
         refusal && h("p.refusal", { role: "alert" }, refusal),
         h("p.buttons", {},
           h("button.main", { type: "submit" }, action.label),
-          h("button", { type: "button", onclick: close }, "Cancel"))));
+          // A key that is held down must not agree.
+          h("button", { type: "button", autofocus: true, onclick: close }, "Cancel"))));
   draw();
   dialog.showModal();
 }

@@ -1,6 +1,6 @@
 // Which page is shown, and when it is drawn anew: after each event of the cluster.
 
-import { say } from "./actions.js";
+import { dismiss, say } from "./actions.js";
 import { ask, key, lines, logOut } from "./api.js";
 import { audit } from "./audit.js";
 import { crons } from "./crons.js";
@@ -47,7 +47,13 @@ function decoded(part) {
   }
 }
 
-const load = ({ name, of }) => Promise.all([ask("GET", "/v1/overview"), PAGES[name].load?.(of)]);
+/// A page that is refused leaves the overview, which says whether the manager is cut off.
+const load = ({ name, of }) => Promise.all([ask("GET", "/v1/overview"), PAGES[name].load?.(of).catch(refused)]);
+
+function refused(error) {
+  if (!error.status || error.status === 401) throw error;
+  return { refusal: error.message };
+}
 
 /// The first page's data, asked for before it is known who looks.
 let early = null;
@@ -96,7 +102,7 @@ function draw() {
   const old = seen?.cut_off && "This manager has no contact with the others: what you see may be old.";
   show(document.getElementById("lost"), lost ? ["This manager does not answer since ", age(lost), ". You see what was before."] : old || "");
   if (name === "login") show(document.getElementById("main"), page.draw({ me, arrive: enter }));
-  else if (seen) show(document.getElementById("main"), state.page.refusal ? h("p.refusal", {}, state.page.refusal) : page.draw({ of, seen, me, ...state.page }));
+  else if (seen || state.page.refusal) show(document.getElementById("main"), state.page.refusal ? h("p.refusal", {}, state.page.refusal) : page.draw({ of, seen, me, ...state.page }));
   tend();
 }
 
@@ -119,6 +125,7 @@ const may = (verb) => state.me.rights.some((right) => right.verb === verb && rig
 
 /// Who we are, or how we may become somebody.
 async function arrive() {
+  dismiss();
   state.me = await ask("GET", "/v1/session").catch((error) => {
     if (error.status !== 401) throw error;
     // Such as a user who was disabled: without the key we are nobody.
@@ -185,7 +192,12 @@ async function takeOver() {
   }
 }
 
+// All tabs have one login, and another has changed it.
+addEventListener("storage", () => location.reload());
+
 addEventListener("hashchange", () => {
+  if (location.hash.startsWith("#login=")) return location.reload();
+  dismiss();
   state.page = {};
   say("");
   draw();

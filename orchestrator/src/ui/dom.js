@@ -63,7 +63,10 @@ function patch(old, fresh) {
     if (!fresh.hasAttribute(name) && name !== "open") old.removeAttribute(name);
   }
   for (const { name, value } of fresh.attributes) {
-    if (old.getAttribute(name) !== value && name !== "open") old.setAttribute(name, value);
+    if (old.getAttribute(name) === value || name === "open") continue;
+    old.setAttribute(name, value);
+    // A field that was typed into no longer follows its attribute.
+    if (name === "value" && old !== document.activeElement) old.value = value;
   }
   for (const handler of HANDLERS) old[handler] = fresh[handler];
   // These fill themselves.

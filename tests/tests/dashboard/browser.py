@@ -115,6 +115,7 @@ def tour(link, node, picture):
     page.says("Accepted: orchctl service update elog --force", "#said")
     page.press("Roll back", "main")
     page.says("newest release is 2", "#ask")
+    assert page.browser.switch_to.active_element.text == "Cancel", "a key that is held down would agree"
     api = "import(`${document.querySelector('script[src]').src}/../api.js`)"
     colleague = ".then(({ ask }) => ask('POST', '/v1/services/elog/scale', { replicas: 1 })).then(arguments[0])"
     page.browser.execute_async_script(api + colleague)
@@ -163,11 +164,18 @@ def tour(link, node, picture):
     page.draw_anew()
     assert not page.text("tbody"), "an event shows the records that the filter hides"
 
+    page.browser.get(page.origin + "#/services/removed")
+    page.browser.refresh()
+    page.says("removed", "main .refusal")
+    page.says("managers", "#bar")
+
     page.press("Log out", "#bar")
     page.says("Log in", "main h1")
     page.browser.refresh()
     page.says("Log in", "main h1")
-    page.end()
+    page.browser.get(link)
+    page.says("Log out", "#bar")
+    page.end(["status of 404"])
 
 
 def login(url, name, password, ready):
