@@ -7,6 +7,7 @@ use std::time::Duration;
 use model::{
     cluster::UNKNOWN_HOME,
     id::{NodeId, ServiceId},
+    job::JobStatus,
     node::{NodeClass, NodeState},
     placement::Constraint,
     request::Waiting,
@@ -192,9 +193,12 @@ fn obstacle(store: &Store, service: &Service, volume: &str) -> Option<String> {
     }
     let writes =
         |other: &&Service| other.id != service.id && other.spec.template.container.writes_volume(volume);
-    // A job that has ended, or waits for the lost node, writes nothing.
+    // A job that has ended, or waits for the lost node, writes nothing; but one that the service
+    // needs would have to, before the data is there.
     let runs = |other: &&Service| {
-        other.job.is_none() || store.tasks_of_service(other.id).any(Task::may_have_container)
+        let is_awaited = |job: &JobStatus| !job.is_over() && service.spec.needs.contains(&other.spec.name);
+        other.job.as_ref().is_none_or(is_awaited)
+            || store.tasks_of_service(other.id).any(Task::may_have_container)
     };
     let other = store.services().filter(writes).find(runs)?;
     Some(format!("service {} may still write to volume {volume} there", other.spec.name))

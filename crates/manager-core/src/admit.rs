@@ -20,7 +20,7 @@ use model::{
     reads,
     registry::DefaultRegistry,
     request::{ApiError, ErrorCode, NodeChange, Reply, Request, Response},
-    service::{Mode, ReleaseNote, Service, ServiceSpec},
+    service::{Mode, ReleaseNote, Rollout, Service, ServiceSpec},
     validate::Problem,
 };
 
@@ -365,7 +365,9 @@ impl Manager {
             if service.spec.mode == Mode::Global {
                 wrong("is global: it has one task per node and is not scaled");
             }
-            if service.spec.failover.is_some() && *count > 1 {
+            let may_return = service.rollout.as_ref().is_some_and(Rollout::is_unfinished);
+            let mut specs = service.previous.iter().filter(|_| may_return).chain([&service.spec]);
+            if *count > 1 && specs.any(|spec| spec.failover.is_some()) {
                 wrong(ONE_FAILS_OVER);
             }
             let scaled = ServiceSpec { mode: Mode::Replicated(*count), ..(*service.spec).clone() };

@@ -47,20 +47,26 @@ pub fn judge(verb: Verb, present: Option<&ServiceSpec>, new: &ServiceSpec, site:
         let mode = if is_scaled { old.mode } else { new.mode };
         // A cron's job has no name of its own.
         let new = ServiceSpec { name: old.name.clone(), mode, ..new.clone() };
-        // What is known is told by its path, whether it is written to or not.
-        let writes_again = |mount: &Mount| {
-            let mut had =
-                old.template.container.mounts.iter().filter(|it| it.source == mount.source).peekable();
-            !mount.read_only && had.peek().is_some() && had.all(|it| it.read_only)
-        };
-        (verb == Verb::Rollback && !new.template.container.mounts.iter().any(writes_again))
-            || beyond_image(old, &new).is_empty()
+        verb == Verb::Rollback || beyond_image(old, &new).is_empty()
     };
     if let Some(old) = present.filter(stays) {
+        // A breach reads the same whether its directory is written to or not.
+        let writes_again = |(_, mount): &(usize, &Mount)| {
+            let mut had = old.template.container.mounts.iter().filter(|it| it.source == mount.source);
+            !mount.read_only && had.clone().next().is_some() && had.all(|it| it.read_only)
+        };
+        let again = new.template.container.mounts.iter().enumerate().filter(writes_again);
+        let again: Vec<String> = again.map(|(position, _)| source_path(position)).collect();
         let known = findings(old, site);
-        found.retain(|breach| !known.iter().any(|known| known.message == breach.message));
+        found.retain(|breach| {
+            again.contains(&breach.path) || known.iter().all(|it| it.message != breach.message)
+        });
     }
     found
+}
+
+fn source_path(position: usize) -> String {
+    format!("template.container.mounts[{position}].source")
 }
 
 /// Everything that a declaration names of its nodes and that takes a grant or is not done any more.
@@ -119,7 +125,7 @@ impl Judge<'_> {
                 None if of_site && !(mount.read_only && is_public(&path)) => format!("{path} is the site's"),
                 None => continue,
             };
-            let at = format!("template.container.mounts[{position}].source");
+            let at = source_path(position);
             self.needs_bind(&path, mount.read_only, None, at, format!("{message}; it needs a grant"));
         }
     }
