@@ -69,8 +69,11 @@ pub enum VolumeCommand {
         /// The volume
         name: String,
         /// The node that is to have it
-        #[arg(long, value_name = "NODE")]
-        to: String,
+        #[arg(long, value_name = "NODE", required_unless_present = "cancel")]
+        to: Option<String>,
+        /// Give up the move that is under way: the volume stays where it was, with its services
+        #[arg(long, conflicts_with_all = ["to", "confirm"])]
+        cancel: bool,
         /// The volume's name once more: replace a volume of this name that the node has already
         #[arg(long, value_name = "NAME")]
         confirm: Option<String>,

@@ -107,7 +107,11 @@ pub async fn run(session: &Session, command: VolumeCommand) -> Result<Code, Fail
         VolumeCommand::Snapshots { name, flags } => data::snapshots(session, &client, name, &flags).await?,
         VolumeCommand::Restore(restore) => data::restore(session, &client, restore).await?,
         VolumeCommand::Set(set) => data::set(session, &client, set).await?,
-        VolumeCommand::Move { name, to, confirm } => {
+        VolumeCommand::Move { name, to: None, .. } => {
+            client.change(Request::MoveVolume { volume: name.clone(), to: None, replace: false }).await?;
+            session.print(&serde_json::json!({ "name": name }), || format!("{name} stays where it was"));
+        }
+        VolumeCommand::Move { name, to: Some(to), confirm, .. } => {
             relocate::run(session, &client, relocate::Move { name, to, confirm }).await?;
         }
         VolumeCommand::Repository { secret } => {

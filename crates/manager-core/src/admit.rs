@@ -136,9 +136,26 @@ impl Manager {
     /// Something that ends by itself has to come first; clients ask again.
     fn need_not_wait(&self, work: &Work) -> Result<(), ApiError> {
         let Work::Propose(command) = work else { return Ok(()) };
-        // Settings that replace all others were not made of those.
-        if let Some(subject) = Subject::of(command).filter(|subject| *subject != Subject::Settings) {
+        // Settings that replace all others were not made of those, and an update names what it was
+        // made of.
+        let waits = |subject: &Subject| !matches!(subject, Subject::Settings | Subject::Service(_));
+        if let Some(subject) = Subject::of(command).filter(waits) {
             self.proposals.has_no_change_of(&subject)?;
+        }
+        // These were judged by declarations that would be others by then.
+        let is_settled = |id| self.proposals.has_no_change_of(&Subject::Service(id));
+        match command {
+            Command::ScaleServices(scales) => scales.iter().try_for_each(|(id, _)| is_settled(*id))?,
+            Command::RollbackService { id, to, .. } => {
+                is_settled(*id)?;
+                self.store.way_back(*id, *to).map_or(Ok(()), |spec| self.has_no_writer_coming(&spec))?;
+            }
+            Command::UpdateItem { kind, name, .. } => {
+                let mounts =
+                    |it: &&Service| it.spec.template.container.mounts_item(*kind, name).next().is_some();
+                self.store.services().filter(mounts).try_for_each(|service| is_settled(service.id))?;
+            }
+            _ => {}
         }
         self.execs.is_not_cut_by(&self.store, command)?;
         self.awaits_no_move(command)
@@ -416,7 +433,11 @@ impl Manager {
         if !problems.is_empty() {
             return Err(problems.into());
         }
-        // What is on its way into the log is not among the services yet.
+        self.has_no_writer_coming(new)
+    }
+
+    /// What is on its way into the log is not among the services yet.
+    fn has_no_writer_coming(&self, new: &ServiceSpec) -> Result<(), ApiError> {
         let mounts = &new.template.container.mounts;
         for volume in mounts.iter().filter_map(Mount::exclusive_volume) {
             let writes = |purpose: &Purpose| matches!(purpose, Purpose::Declare { volumes, .. } if volumes.iter().any(|other| other == volume));
@@ -516,6 +537,7 @@ impl Manager {
         }
         for (volume, home) in &settings.volume_homes {
             self.execs.not_restoring_elsewhere(volume, *home)?;
+            self.keeps_home_while_moved(volume, *home)?;
         }
         let repository = self.store.cluster().map(|cluster| &cluster.settings.volume_repository);
         if settings.volume_repository.is_empty() {

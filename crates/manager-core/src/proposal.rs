@@ -9,7 +9,7 @@ use model::{
     audit::Origin,
     backup::SealTo,
     command::{Answer, Command, Entry, Rejection},
-    id::{MemberId, NodeId, UserId},
+    id::{MemberId, NodeId, ServiceId, UserId},
     identity::Identity,
     item::ItemKind,
     request::{ApiError, ErrorCode, Reply, Response},
@@ -108,6 +108,8 @@ pub(crate) enum Subject {
     Node(NodeId),
     Cron(String),
     Item(ItemKind, String),
+    /// Its declaration or its rollout, not its count.
+    Service(ServiceId),
 }
 
 impl Subject {
@@ -118,6 +120,9 @@ impl Subject {
             Command::UpdateNode { id, .. } => Self::Node(*id),
             Command::SetCron { spec, .. } => Self::Cron(spec.name.clone()),
             Command::UpdateItem { kind, name, .. } => Self::Item(*kind, name.clone()),
+            Command::UpdateService { id, .. }
+            | Command::RollbackService { id, .. }
+            | Command::SteerRollout { id, .. } => Self::Service(*id),
             _ => return None,
         })
     }

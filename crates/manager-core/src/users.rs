@@ -3,6 +3,8 @@
 //! A change of a user holds for everything that comes after it in the log. So while one is on its way, what that user asks waits:
 //! it would be decided on the roles of before and lie in the log behind the change.
 
+use std::borrow::Cow;
+
 use model::{
     access::{UserChange, UserSpec, Verb, Whoami},
     command::Command,
@@ -79,8 +81,11 @@ impl Manager {
     /// What a client's change is proposed for: some keep others waiting until they are applied.
     pub(crate) fn purpose_of(&self, handle: u64, command: &Command) -> Purpose {
         let writer = match command {
-            Command::CreateService { spec, .. } | Command::UpdateService { spec, .. } => Some(&**spec),
-            Command::SetCron { spec, .. } => Some(&*spec.job),
+            Command::CreateService { spec, .. } | Command::UpdateService { spec, .. } => {
+                Some(Cow::Borrowed(&**spec))
+            }
+            Command::SetCron { spec, .. } => Some(Cow::Borrowed(&*spec.job)),
+            Command::RollbackService { id, to, .. } => self.store.way_back(*id, *to),
             _ => None,
         };
         let mounts = writer.iter().flat_map(|spec| &spec.template.container.mounts);

@@ -147,6 +147,11 @@ impl Manager {
         let owner = self.store.service_by_name(&known.spec.service);
         let moving = match (to, under_way) {
             (None, None) => return Err(conflict(format!("volume {volume} is not on its way"))),
+            (None, Some(moving)) if moving.failover.is_some() => {
+                return Err(conflict(format!(
+                    "volume {volume} is failing over, which is no move to give up"
+                )));
+            }
             (None, Some(moving)) => {
                 VolumeMove { step: MoveStep::Done, problem: "it was given up".into(), ..moving.clone() }
             }
@@ -276,7 +281,7 @@ impl Manager {
 
     /// # Errors
     /// A move has stopped a service that the command changes: its end would undo a count of 0, and a
-    /// release without replicas is done at once. Clients ask again.
+    /// release without replicas is done at once, and goes back to none. Clients ask again.
     pub(crate) fn awaits_no_move(&self, command: &Command) -> Result<(), ApiError> {
         let stopped = |id: &ServiceId| {
             let service = self.store.service(*id)?;
@@ -286,7 +291,7 @@ impl Manager {
             Command::ScaleServices(scales) => {
                 scales.iter().filter(|(_, count)| *count == 0).find_map(|(id, _)| stopped(id))
             }
-            Command::UpdateService { id, spec, .. } if spec.mode == Mode::Replicated(0) => {
+            Command::UpdateService { id, spec, .. } => {
                 stopped(id).filter(|(old, _)| old.spec.template != spec.template)
             }
             Command::RollbackService { id, .. } => stopped(id),
@@ -298,6 +303,22 @@ impl Manager {
             service.spec.name
         );
         Err(ApiError::new(ErrorCode::Unavailable, message))
+    }
+
+    /// # Errors
+    /// A move or failover is under way, whose end would undo this home and what was written there.
+    pub(crate) fn keeps_home_while_moved(&self, volume: &str, home: NodeId) -> Result<(), ApiError> {
+        let present = self.store.cluster().and_then(|cluster| cluster.settings.volume_homes.get(volume));
+        let is_news = present.is_none_or(|present| ![home, UNKNOWN_HOME].contains(present));
+        let moving = self.volume(volume).and_then(|known| known.spec.moving.as_deref());
+        // One to a secondary cannot be given up, and an admin may have to step in.
+        let moving = moving.filter(|moving| moving.is_under_way() && moving.secondary().is_none());
+        let Some(moving) = moving.filter(|_| is_news) else { return Ok(()) };
+        let node = self.node_name(moving.to);
+        Err(conflict(format!(
+            "volume {volume} is on its way to node {node}: wait for that, or first orchctl volume move {volume} \
+             --cancel, or take the failover from its service"
+        )))
     }
 
     /// Whether a volume's home is unknown, or its node holds back a writer from before a restore,

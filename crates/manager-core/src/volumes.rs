@@ -5,6 +5,7 @@ use std::borrow::Cow;
 use model::{
     cluster::{Object, ObjectKind},
     command::Command,
+    id::Generation,
     node::{self, Node},
     service::{Service, ServiceSpec},
     volume::{MAX_VOLUMES, VolumeSpec},
@@ -40,7 +41,9 @@ impl Manager {
             self.propose_own(Command::delete(ObjectKind::Volume, name), Purpose::Nobody);
         }
         for volume in new {
-            self.propose_own(Command::put(Object::Volume(volume)), Purpose::Nobody);
+            // Somebody's declaration of it may be on its way.
+            let (object, expected) = (Object::Volume(volume), Some(Generation(0)));
+            self.propose_own(Command::Put { object, expected }, Purpose::Nobody);
         }
     }
 

@@ -346,7 +346,7 @@ impl Store {
     }
 
     /// The declaration that a rollback brings.
-    fn way_back(&self, id: ServiceId, to: Option<TemplateVersion>) -> Option<Cow<'_, ServiceSpec>> {
+    pub fn way_back(&self, id: ServiceId, to: Option<TemplateVersion>) -> Option<Cow<'_, ServiceSpec>> {
         let service = self.services.get(&id)?;
         let Some(number) = to else { return service.previous.as_deref().map(Cow::Borrowed) };
         let (mode, ports) = (service.spec.mode, service.ports_of(number).into_owned());

@@ -88,6 +88,7 @@ const CASES: &[Case] = &[
         2,
         &["--search-filter"],
     ),
+    case(&["volume", "move", "nothere", "--cancel"], 1, &["nothere"]),
     case(&["why", "nothere"], 1, &["nothere"]),
     case(&["logs", "nothere"], 1, &["nothere"]),
     case(&["events", "--after", "yesterday"], 2, &["yesterday"]),

@@ -1,14 +1,17 @@
 //! Changes that reach the leader in one moment: each is made, and none undoes another.
 
 use model::{
-    cluster::{ClusterSettings, Ownership, PullBound},
+    cluster::{ClusterSettings, Object, Ownership, PullBound},
+    container::{Mount, MountSource},
     item::{ItemKind, ItemSpec},
     network::NetworkSpec,
     request::{ErrorCode, NodeChange, Request},
     sealed::Clear,
+    service::ServiceSpec,
+    volume::{BackupPlan, VolumeSpec},
 };
 
-use crate::world::{ONE, World, admin};
+use crate::world::{ONE, World, admin, spec};
 
 /// Sends all before any is applied; those that are put off are asked again, as clients do.
 fn at_once<const N: usize>(world: &mut World, requests: [Request; N]) {
@@ -73,4 +76,52 @@ fn secret_gets_a_version_for_each_value() {
     };
     at_once(&mut world, ["second", "third"].map(update));
     assert_eq!(world.store(ONE).item(kind, name).expect("it is there").newest().number, 3);
+}
+
+fn with_volume(name: &str) -> ServiceSpec {
+    let mut spec = spec(name, 1);
+    let source = MountSource::Volume("data".into());
+    spec.template.container.mounts =
+        vec![Mount { source, target: "/data".into(), read_only: false, cache: false, shared: false }];
+    spec
+}
+
+fn update(world: &mut World, spec: ServiceSpec) -> Request {
+    world.run_for(std::time::Duration::from_secs(60));
+    let expected = world.store(ONE).service_by_name(&spec.name).expect("declared").generation;
+    Request::UpdateService { service: spec.name.clone(), expected, spec: spec.into() }
+}
+
+/// Whether the second is put off while the first is not applied yet.
+fn is_put_off(world: &mut World, first: Request, second: Request) -> bool {
+    let handles = [first, second].map(|request| world.ask(ONE, admin(), None, request));
+    world.until("two answers", |world| handles.iter().all(|handle| world.answer(*handle).is_some()));
+    assert!(matches!(world.answer(handles[0]), Some(Ok(_))), "{:?}", world.answer(handles[0]));
+    matches!(world.answer(handles[1]), Some(Err(refusal)) if refusal.code == ErrorCode::Unavailable)
+}
+
+#[test]
+fn what_was_judged_by_a_declaration_waits_while_that_is_changed() {
+    let mut world = world(605);
+    world.join_node();
+    world.admin(Request::CreateService(spec("db", 1).into()));
+    let (gets_volume, scale) =
+        (update(&mut world, with_volume("db")), Request::ScaleServices(vec![("db".into(), 3)]));
+    assert!(is_put_off(&mut world, gets_volume, scale), "three would write to it");
+    let (loses_volume, back) = (update(&mut world, spec("db", 1)), Request::RollbackService("db".into()));
+    assert!(is_put_off(&mut world, loses_volume, back.clone()), "it would lead elsewhere");
+    world.run_for(std::time::Duration::from_secs(60));
+    assert!(is_put_off(&mut world, back, Request::CreateService(with_volume("other").into())));
+}
+
+#[test]
+fn volume_keeps_the_backups_that_are_declared_with_its_first_service() {
+    let mut world = world(606);
+    let backup = Some(BackupPlan { schedule: "0 2 * * *".into(), ..BackupPlan::default() });
+    let volume = VolumeSpec { name: "data".into(), service: "db".into(), backup, ..VolumeSpec::default() };
+    at_once(
+        &mut world,
+        [Request::put(Object::Volume(volume)), Request::CreateService(with_volume("db").into())],
+    );
+    assert!(world.store(ONE).cluster().expect("founded").volumes[0].spec.backup.is_some());
 }

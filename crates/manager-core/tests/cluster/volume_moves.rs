@@ -275,9 +275,13 @@ fn volumes_of_a_node_are_recorded_when_no_manager_is_older_any_more() {
 }
 
 #[test]
-fn volume_is_not_restored_on_its_way() {
+fn volume_is_neither_restored_nor_given_a_home_on_its_way() {
     let (mut world, other) = world(319);
     world.admin(ask(Some(other)));
+    let mut settings = world.store(ONE).cluster().expect("founded").settings.clone();
+    settings.volume_homes.insert("data".into(), other);
+    let refused = world.insist(admin(), Request::SetSettings(settings)).expect_err("its end would undo that");
+    assert!(refused.message.contains("is on its way"), "{refused}");
     let task = DataTask::Restore { snapshot: "latest".into(), replace: true };
     let exec =
         Exec { work: Work::Data(Box::new(DataWork { task, ..DataWork::default() })), ..Exec::default() };
