@@ -9,7 +9,7 @@ use std::{
 
 use model::{
     backup::SealTo,
-    cluster::{ClusterSettings, ObjectKind, Ownership, Token},
+    cluster::{ClusterSettings, Object, ObjectKind, Ownership, Token},
     command::{Command, Rejection},
     container::{Mount, MountSource},
     id::{DeployTokenId, MemberId, NetworkId, ServiceId, TokenId},
@@ -35,8 +35,10 @@ use crate::{
     query::Ask,
 };
 
-/// What older managers could not keep of a node.
+/// Letters of an id that `docker service ls` shows.
+const SHOWN_ID: usize = 12;
 pub(crate) const ONE_FAILS_OVER: &str = "only a service with one replica can fail over";
+/// What older managers could not keep of a node.
 const RESOURCES: &str = "a counted resource of a node";
 
 /// What a change turns into.
@@ -239,6 +241,7 @@ impl Manager {
             Request::Put { object, expected, .. } => {
                 self.same_versions(&format!("a change of {}", object.kind().plural()))?;
                 self.may_plan(identity, &object)?;
+                self.has_one_spelling(&object)?;
                 Command::Put { object: self.sealed(object)?, expected }
             }
             Request::MoveVolume { volume, to, replace } => {
@@ -400,13 +403,35 @@ impl Manager {
     }
 
     /// # Errors
-    /// Whoever writes this name may mean the service that has it as its id.
+    /// Whoever writes this name may mean another service: by its id, as long as Docker shows it, or
+    /// one of its tasks.
     fn is_no_id(&self, name: &str) -> Result<(), ApiError> {
-        let Some(other) = name.parse().ok().and_then(|id: ServiceId| self.store.service(id)) else {
-            return Ok(());
+        let is_id = name.len() >= SHOWN_ID;
+        let by_id = self.store.resolve_service(name).ok().filter(|other| is_id && other.spec.name != name);
+        let task = self.store.resolve_task(name).ok().filter(|_| is_id || name.contains('.'));
+        let (what, other) = match (by_id, task.and_then(|task| self.store.service(task.service))) {
+            (Some(other), _) => ("the id", other),
+            (None, Some(other)) => ("a task", other),
+            (None, None) => return Ok(()),
         };
-        let message = format!("is the id of service \"{}\"; choose another name", other.spec.name);
+        let message = format!("is {what} of service \"{}\"; choose another name", other.spec.name);
         Err(vec![Problem { path: "name".into(), message }].into())
+    }
+
+    /// # Errors
+    /// The same registry is declared in other letters, and images would go on with that one's login.
+    fn has_one_spelling(&self, object: &Object) -> Result<(), ApiError> {
+        let Object::Registry(new) = object else { return Ok(()) };
+        let hosts =
+            || self.store.cluster().into_iter().flat_map(|it| it.registries.iter()).map(|it| &it.spec.host);
+        match hosts().find(|host| host.eq_ignore_ascii_case(&new.host)) {
+            Some(known) if hosts().all(|host| *host != new.host) => Err(vec![Problem {
+                path: "host".into(),
+                message: format!("it is declared as {known}: write that"),
+            }]
+            .into()),
+            _ => Ok(()),
+        }
     }
 
     /// # Errors

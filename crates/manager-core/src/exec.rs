@@ -210,6 +210,12 @@ impl Manager {
             }
             Err(other) => return Err(other.into()),
         };
+        // What is copied there, or typed, would reach somebody else.
+        if let Some(task) = self.store.resolve_task(of).ok().filter(|_| of.contains('.')) {
+            let message =
+                format!("\"{of}\" is service {} and task {} of another: write the id", service.id, task.id);
+            return Err(ApiError::new(ErrorCode::Conflict, message));
+        }
         let wanted = self.store.tasks_of_service(service.id).filter(|task| task.node.is_some());
         // One that may be asked, that is well or was restarted last, and of those the first.
         let unfit = |task: &&Task| {

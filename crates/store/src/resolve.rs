@@ -41,7 +41,9 @@ impl Store {
     /// # Errors
     /// [`Rejection::Missing`], or [`Rejection::Conflict`] when several fit.
     pub fn resolve_network(&self, reference: &str) -> Result<&Network, Rejection> {
-        if let Some(network) = self.network_by_name(reference) {
+        // Clients send the id of what they have looked up, and anybody may choose that as a name.
+        let by_id = reference.parse().ok().and_then(|id| self.network(id));
+        if let Some(network) = by_id.or_else(|| self.network_by_name(reference)) {
             return Ok(network);
         }
         let ids = id_range(reference).into_iter().flat_map(|ids| {
@@ -57,6 +59,10 @@ impl Store {
     /// # Errors
     /// [`Rejection::Missing`], or [`Rejection::Conflict`] when several fit.
     pub fn resolve_node(&self, reference: &str) -> Result<&Node, Rejection> {
+        // A node chooses its own name, which may be another's id.
+        if let Some(node) = reference.parse().ok().and_then(|id| self.node(id)) {
+            return Ok(node);
+        }
         let describe = |node: &&Node| format!("{} ({})", node.facts.hostname, node.id);
         let mut named = self.nodes_by_name(reference).peekable();
         if named.peek().is_some() {

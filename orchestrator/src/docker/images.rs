@@ -87,7 +87,7 @@ pub async fn unused_login(
 
 async fn declared(caller: &Caller, host: &str) -> Result<Option<RegistryView>, ApiError> {
     let all: Vec<RegistryView> = caller.look(Request::List(ObjectKind::Registry)).await?.try_into()?;
-    Ok(all.into_iter().find(|registry| registry.host == host))
+    Ok(all.into_iter().find(|registry| registry.host.eq_ignore_ascii_case(host)))
 }
 
 /// The client's login, if it is meant for the registry that is asked about `image`. With a name that

@@ -177,6 +177,15 @@ impl Person<'_> {
                 )?;
             }
         }
+        // Owners of paths are found by their text, and the proxy resolves these.
+        let is_new = |path: &&str| old.is_none_or(|old| paths(old).all(|had| had != *path));
+        let is_odd = |path: &&str| path.contains(['%', '\\']) || path.contains("//");
+        if let Some(path) = paths(new).filter(is_odd).find(is_new).filter(|_| self.store.asks_owners()) {
+            self.refuse(
+                &format!("publish path \"{path}\", which may be another way to write another team's"),
+                "operator",
+            )?;
+        }
         let had = old.map(names).unwrap_or_default();
         let mut all = names(new);
         let default = self.store.default_network(new, old);
@@ -309,4 +318,8 @@ impl Person<'_> {
     fn is_shared(&self, resource: &Resource) -> bool {
         self.store.share(resource).is_some_and(|share| self.scopes().any(|team| share.is_with(team)))
     }
+}
+
+fn paths(spec: &ServiceSpec) -> impl Iterator<Item = &str> {
+    spec.ports.iter().filter_map(|port| Some(port.http.as_ref()?.path.as_str()))
 }

@@ -13,10 +13,13 @@ use model::{
     item::{FileMount, ItemKind, ItemSpec},
     job::JobPolicy,
     network::NetworkSpec,
+    node::Facts,
     policy::{PolicySpec, Quota},
     request::{ErrorCode, Request, Response},
+    route::{HttpPort, IngressPort},
     sealed::Clear,
     service::{CanaryPolicy, Mode, Promotion, RestartCondition, RolloutStep, ServiceSpec},
+    session::AgentMessage,
     session::{LogOptions, LogSearch},
     share::ShareSpec,
     volume::DataTask,
@@ -86,6 +89,32 @@ fn a_volume_outlives_its_service_and_stays_its_teams() {
     let keeps_the_others = "orchctl share set volume/data --with team:app=em --with team:app=mal";
     assert!(refusal.message.contains(keeps_the_others), "{refusal}");
     world.insist(ann, Request::CreateService(with_volume("db2", "mx").into())).expect("its own still");
+}
+
+#[test]
+fn nobody_takes_what_is_meant_for_another_by_another_spelling() {
+    let (mut world, [ann, mal]) = world(90);
+    let node = world.join_node();
+    world.insist(ann, Request::CreateService(of_team("web", "mx").into())).expect("its own");
+    world.until("a task", |world| world.store(ONE).tasks().next().is_some());
+    let id = world.store(ONE).service_by_name("web").expect("made").id.to_string();
+    let mut odd = of_team("odd", "mal");
+    let http = Some(HttpPort { path: "/%73hop".into(), ..HttpPort::default() });
+    odd.ports = vec![IngressPort { published: 8080, target: 80, proxy_protocol: false, http }];
+    for (spec, why) in [
+        (of_team("web.1", "mal"), "a task of"),
+        (of_team(&id[..12], "mal"), "the id of"),
+        (odd, "another way"),
+    ] {
+        let refusal = world.insist(mal.clone(), Request::CreateService(spec.into())).expect_err(why);
+        assert!(told(&refusal).contains(why), "{refusal}");
+    }
+    let other = world.join_node();
+    let facts =
+        Facts { hostname: node.to_string(), ..world.store(ONE).node(other).expect("joined").facts.clone() };
+    world.say(other, AgentMessage::Facts(facts));
+    world.until("its name", |world| world.store(ONE).nodes_by_name(&node.to_string()).next().is_some());
+    assert_eq!(world.store(ONE).resolve_node(&node.to_string()).expect("known").id, node);
 }
 
 #[test]

@@ -40,8 +40,8 @@ pub struct Known {
 
 impl Known {
     fn network(&self, reference: &str) -> Option<&Network> {
-        let named = self.networks.iter().find(|network| network.spec.name == reference);
-        named.or_else(|| self.networks.iter().find(|network| network.id.to_string() == reference))
+        let by_id = self.networks.iter().find(|network| network.id.to_string() == reference);
+        by_id.or_else(|| self.networks.iter().find(|network| network.spec.name == reference))
     }
 }
 
