@@ -29,8 +29,11 @@ impl Resolvers {
         let written = fs::metadata(&self.path).and_then(|about| about.modified()).ok();
         let mut read = self.read.lock().unwrap_or_else(PoisonError::into_inner);
         if written.is_none() || written != read.0 {
-            let text = fs::read_to_string(&self.path).unwrap_or_default();
-            *read = (written, parse(&text));
+            match fs::read(&self.path) {
+                // Such as for lack of file descriptors: the next question tries again.
+                Err(_) if written.is_some() => {}
+                text => *read = (written, parse(&String::from_utf8_lossy(&text.unwrap_or_default()))),
+            }
         }
         read.1.clone()
     }

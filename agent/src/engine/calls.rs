@@ -165,7 +165,7 @@ impl Engine {
         self.has_no_predecessor(request).await?;
         let request = self.with_places(request).await?;
         let is_alone = request.networks.is_empty() && !request.spec.security.network_host;
-        let isolated = if is_alone { self.isolated(&request.labels).await } else { None };
+        let isolated = if is_alone { self.isolated(&request.labels).await.map_err(creating)? } else { None };
         let mut body = create::body(&request, files, self.cpu_millis(), isolated);
         self.hand_over(&client, &request.devices, &mut body).await?;
         let created = match client.create_container(Some(options), body).await.map_err(creating) {

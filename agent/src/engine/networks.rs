@@ -41,7 +41,7 @@ impl Engine {
     pub async fn make_network(&self, network: &NetworkRoute, ours: Ours) -> Result<(), String> {
         let client = self.client().await.map_err(|error| chain(&error))?;
         let name = engine_name(network);
-        let mut same = named(&client, &name).await?;
+        let mut same = named(&client, &name).await.map_err(|error| chain(&error))?;
         if same.is_empty() {
             match create(&client, request(&name, network, ours)).await {
                 Ok(()) | Err(DockerError::DockerResponseServerError { status_code: 409, .. }) => {}
@@ -49,7 +49,7 @@ impl Engine {
             }
             // Two at once: newer engines refuse the second, Docker 20.10 makes it, and then no
             // container can use either.
-            same = named(&client, &name).await?;
+            same = named(&client, &name).await.map_err(|error| chain(&error))?;
         }
         if same.is_empty() || !same.iter().all(|found| is_right(found, network, ours)) {
             return Err(format!(
@@ -63,10 +63,16 @@ impl Engine {
     }
 
     /// The name of the network for a container that is in none of the cluster's. `None`: this engine makes none, and takes its default.
-    pub(super) async fn isolated(&self, labels: &BTreeMap<String, String>) -> Option<String> {
-        let client = self.client().await.ok()?;
+    ///
+    /// # Errors
+    /// The engine does not say which it has.
+    pub(super) async fn isolated(
+        &self,
+        labels: &BTreeMap<String, String>,
+    ) -> Result<Option<String>, DockerError> {
+        let client = self.client().await?;
         let _one_at_a_time = ISOLATING.lock().await;
-        let mut same = named(&client, ISOLATED).await.ok()?;
+        let mut same = named(&client, ISOLATED).await?;
         if same.is_empty() {
             let ours = labels.iter().filter(|(key, _)| [CLUSTER, NODE].contains(&key.as_str()));
             let request = NetworkCreateRequest {
@@ -79,15 +85,15 @@ impl Engine {
             if let Err(error) = create(&client, request).await {
                 tracing::debug!(error = chain(&error), "no network for containers that are in none");
             }
-            same = named(&client, ISOLATED).await.ok()?;
+            same = named(&client, ISOLATED).await?;
         }
         if same.is_empty() {
             tracing::warn!(
                 "containers without a network are on the engine's default bridge, where they reach each other"
             );
-            return None;
+            return Ok(None);
         }
-        Some(ISOLATED.to_owned())
+        Ok(Some(ISOLATED.to_owned()))
     }
 
     /// The addresses of all networks of the engine, whoever made them, with their names.
@@ -165,10 +171,10 @@ async fn create(client: &Docker, mut request: NetworkCreateRequest) -> Result<()
 }
 
 /// The networks of exactly this name, always in the same order.
-async fn named(client: &Docker, name: &str) -> Result<Vec<Network>, String> {
+async fn named(client: &Docker, name: &str) -> Result<Vec<Network>, DockerError> {
     let filters = HashMap::from([("name".to_owned(), vec![name.to_owned()])]);
     let options = ListNetworksOptionsBuilder::new().filters(&filters).build();
-    let mut found = client.list_networks(Some(options)).await.map_err(|error| chain(&error))?;
+    let mut found = client.list_networks(Some(options)).await?;
     found.retain(|network| network.name.as_deref() == Some(name));
     found.sort_by(|a, b| a.id.cmp(&b.id));
     Ok(found)

@@ -5,7 +5,7 @@ use std::{io::Read as _, path::Path, time::Duration};
 use model::{
     command::Answer,
     item::{ItemKind, ItemSpec, MAX_VALUE},
-    request::{ItemView, KeysView, Request},
+    request::{ErrorCode, ItemView, KeysView, Request},
     sealed::Clear,
     service::{Service, ServiceSpec},
 };
@@ -101,9 +101,7 @@ async fn update(session: &Session, kind: ItemKind, update: ItemUpdate) -> Result
     let mounted = view(&client, kind, name.clone()).await?;
     let mut before = Vec::new();
     for service in mounted.versions.iter().flat_map(|version| &version.mounted_by) {
-        if let Ok((seen, _)) = wait::view(&client, service.clone()).await {
-            before.push(seen.service);
-        }
+        before.extend(if_there(wait::view(&client, service.clone()).await)?.map(|(seen, _)| seen.service));
     }
     let (answer, mut index) =
         client.change(Request::UpdateItem { kind, name, value, same: false, except: Vec::new() }).await?;
@@ -178,6 +176,14 @@ async fn rotate(session: &Session, detach: bool) -> Result<Code, Failure> {
             said = keys.waits;
         }
         tokio::time::sleep(LOOK).await;
+    }
+}
+
+/// `None` of what is not there, such as a cron among services. Other failures must not pass for that.
+pub(super) fn if_there<T>(read: Result<T, Failure>) -> Result<Option<T>, Failure> {
+    match read {
+        Err(failure) if matches!(failure.api, Some(ErrorCode::NotFound | ErrorCode::Denied)) => Ok(None),
+        read => read.map(Some),
     }
 }
 

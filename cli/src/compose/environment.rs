@@ -59,7 +59,7 @@ fn env_entry(
         entry.finish();
     }
     let file = PathBuf::from(file.unwrap_or_default());
-    if !is_needed && !file.exists() {
+    if !is_needed && !super::may_exist(&file) {
         return Vec::new();
     }
     let read = if is_raw { raw(&file, variables) } else { env_file(&file, variables, earlier, notes) };

@@ -106,7 +106,7 @@ fn document(
             of("env_file").iter().filter_map(scalar).map(|path| directory.join(path)).collect();
         if env_files.is_empty() {
             let usual = home.map(|directory| directory.join(".env"));
-            env_files.extend(usual.filter(|path| path.exists()));
+            env_files.extend(usual.filter(|path| super::may_exist(path)));
         }
         // Theirs are only defaults below those of whoever includes them.
         let theirs = super::with_defaults(variables.clone(), &env_files, notes)?;

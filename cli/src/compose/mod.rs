@@ -140,7 +140,7 @@ impl Known {
 
 /// The files that `docker compose` takes in a directory when none is named.
 fn usual_files(directory: &Path) -> Vec<PathBuf> {
-    let first = |names: [&str; 4]| names.iter().map(|name| directory.join(name)).find(|path| path.exists());
+    let first = |names: [&str; 4]| names.iter().map(|name| directory.join(name)).find(|path| may_exist(path));
     let base = first(["compose.yaml", "compose.yml", "docker-compose.yml", "docker-compose.yaml"]);
     let names = [
         "compose.override.yaml",
@@ -206,7 +206,7 @@ pub fn check(options: &Options) -> Result<(Stack, Vec<Problem>), Failure> {
 /// Those of the environment, and below them those of `.env`.
 fn variables(options: &Options, notes: &Notes) -> Result<BTreeMap<String, String>, Failure> {
     let beside = options.files.first().map_or(".env".into(), |file| file.with_file_name(".env"));
-    let beside = Some(beside).filter(|path| path.exists());
+    let beside = Some(beside).filter(|path| may_exist(path));
     let mut variables = options.variables.clone();
     if !options.name.is_empty() {
         variables.insert(PROJECT.to_owned(), options.name.clone());
@@ -216,7 +216,7 @@ fn variables(options: &Options, notes: &Notes) -> Result<BTreeMap<String, String
     // That may have named a file elsewhere, which has its own.
     let named = variables.get("COMPOSE_FILE").and_then(|named| std::env::split_paths(named).next());
     let named = named.filter(|_| options.files.is_empty() && options.env_files.is_empty());
-    let beside = named.map(|file| file.with_file_name(".env")).filter(|path| path.exists());
+    let beside = named.map(|file| file.with_file_name(".env")).filter(|path| may_exist(path));
     with_defaults(variables, beside.as_slice(), notes)
 }
 
@@ -581,4 +581,10 @@ fn in_order(mut specs: Vec<ServiceSpec>) -> Result<Vec<ServiceSpec>, Vec<String>
         }
     }
     Ok(ordered)
+}
+
+/// Also a file that cannot be looked at: reading it says why, and a deployment without it would
+/// change services.
+fn may_exist(path: &Path) -> bool {
+    path.try_exists().unwrap_or_else(|error| error.kind() != std::io::ErrorKind::NotADirectory)
 }

@@ -113,7 +113,11 @@ impl Scene {
         let known = Known { networks: networks::all(caller).await?, ..Known::default() };
         let mut services = BTreeMap::new();
         if let [only] = wanted {
-            if let Ok(view) = services::view(caller, only).await {
+            let view = match services::view(caller, only).await {
+                Err(refusal) if refusal.status.is_server_error() => return Err(refusal),
+                view => view,
+            };
+            if let Ok(view) = view {
                 let down = view.nodes.iter().filter(|node| node.state == NodeState::Down);
                 let down = down.map(|node| node.id).collect();
                 services.insert(view.service.id, (view.service, view.tasks));

@@ -14,7 +14,7 @@ use super::{Kind, Told, declared, delete, escaped, kinds, named, unreadable};
 use crate::{
     args::{Apply, Files},
     client::Client,
-    cmd::Session,
+    cmd::{Session, item::if_there},
     exit::{Code, Failure},
     output::{self, json, progress::Progress},
     spec::documents::{self, Document},
@@ -109,13 +109,15 @@ async fn make_true(
                 };
                 if apply.wait {
                     // Those of the files come by themselves.
-                    let mut others = mounters(&client, kind, &document.name).await;
+                    let mut others = mounters(&client, kind, &document.name).await?;
                     others.retain(|name| {
                         !steps.iter().any(|it| it.kind.kind == "service" && it.document.name == *name)
                             && !awaited.iter().any(|(known, _)| known == name)
                     });
                     for name in others {
-                        let Ok((view, _)) = wait::view(&client, name.clone()).await else { continue };
+                        let Some((view, _)) = if_there(wait::view(&client, name.clone()).await)? else {
+                            continue;
+                        };
                         awaited
                             .push((name, Expected { before: view.service.rollout, ..Expected::default() }));
                     }
@@ -221,14 +223,14 @@ async fn arrival(
 }
 
 /// The services that mount a secret or config; none of any other kind, or of one that is new.
-async fn mounters(client: &Client, kind: &Kind, name: &str) -> BTreeSet<String> {
+async fn mounters(client: &Client, kind: &Kind, name: &str) -> Result<BTreeSet<String>, Failure> {
     let kind = match kind.kind.as_str() {
         "secret" => ItemKind::Secret,
         "config" => ItemKind::Config,
-        _ => return BTreeSet::new(),
+        _ => return Ok(BTreeSet::new()),
     };
     let view = client.ask::<ItemView>(Request::GetItem { kind, name: name.to_owned() }).await;
-    view.into_iter().flat_map(|view| view.versions).flat_map(|version| version.mounted_by).collect()
+    Ok(if_there(view)?.into_iter().flat_map(|view| view.versions).flat_map(|it| it.mounted_by).collect())
 }
 
 /// Shows what `apply` would change; exit code 1 when there is something.

@@ -30,7 +30,7 @@ use super::{
 use crate::{
     args::{Logs, WaitFlags},
     client::{Client, unexpected},
-    cmd::{Session, logs, made, scale},
+    cmd::{Session, item::if_there, logs, made, scale},
     compose::{Stack, StackFile},
     exit::{Code, Failure},
     output::{self, progress::Progress},
@@ -621,7 +621,7 @@ async fn remove_one(client: &Client, stack: &str) -> Result<(), Failure> {
     }
     if !all.crons.is_empty() {
         // Runs that began while the services stopped.
-        let rows = services(client, stack).await.unwrap_or_default().into_iter().map(|row| row.service);
+        let rows = if_there(services(client, stack).await)?.into_iter().flatten().map(|row| row.service);
         let runs = rows.filter(|it| !it.removing && it.job.as_ref().is_some_and(|job| job.cron.is_some()));
         remove_services(client, &runs.map(|run| run.spec.name.clone()).collect::<Vec<_>>()).await?;
     }
