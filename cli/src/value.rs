@@ -60,7 +60,8 @@ pub fn signer_identity(text: &str) -> Result<SignerIdentity, Wrong> {
 pub fn cores(text: &str) -> Result<u64, Wrong> {
     match text.parse::<f64>() {
         Ok(number) if number.is_finite() && (0.0..1e6).contains(&number) => {
-            Ok((number * 1000.0).round() as u64)
+            // 0 would mean no limit.
+            Ok(((number * 1000.0).round() as u64).max(u64::from(number > 0.0)))
         }
         _ => Err(format!("\"{text}\" is no number of cores; write such as 0.5 or 2")),
     }
@@ -552,7 +553,7 @@ mod tests {
         for text in ["", "m", "-1", "1x", "99999999t", "1.2.3m"] {
             assert!(bytes(text).is_err(), "{text}");
         }
-        assert_eq!((cores("0.5"), cores("2")), (Ok(500), Ok(2000)));
+        assert_eq!((cores("0.5"), cores("2"), cores("0.0004")), (Ok(500), Ok(2000), Ok(1)));
         assert!(cores("-1").is_err() && cores("NaN").is_err() && cores("two").is_err());
     }
 

@@ -58,7 +58,7 @@ pub fn spec(update: &Update, current: &ServiceSpec) -> Result<(ServiceSpec, Vec<
     change.placement(&update.lists, &mut spec.template.placement);
     flags::apply(&update.flags, &mut spec, &mut change.problems);
     if update.force {
-        spec.template.force = current.template.force + 1;
+        spec.template.force = current.template.force.wrapping_add(1);
     }
     if spec.template.container.image.is_empty() {
         change.problems.add("--image", "a service needs an image");

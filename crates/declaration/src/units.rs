@@ -96,8 +96,11 @@ pub fn duration(text: &str) -> Result<Duration, Wrong> {
         nanos += number * unit.1 as f64;
         rest = &rest[letters..];
     }
-    if text.is_empty() || nanos > LONGEST_NANOS {
+    if text.is_empty() {
         return Err(wrong());
+    }
+    if nanos > LONGEST_NANOS {
+        return Err(format!("\"{text}\" is longer than the ten years that are allowed"));
     }
     Ok(Duration::from_nanos(nanos as u64))
 }

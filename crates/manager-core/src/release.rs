@@ -73,7 +73,7 @@ impl Manager {
         }
         let mut spec = (*service.spec).clone();
         spec.template.container.image = image;
-        spec.template.force += u64::from(again);
+        spec.template.force = spec.template.force.wrapping_add(u64::from(again));
         let problems = model::validate::validate_service(&spec);
         if !problems.is_empty() {
             return Err(problems.into());

@@ -56,7 +56,10 @@ impl Manager {
                 let mut spec = (*old.spec).clone();
                 // What its tag means by now has signatures of its own.
                 let again = spec.template.container.has_image(image);
-                spec.template.force += u64::from(again && self.is_moved(old, image) == Ok(true));
+                spec.template.force = spec
+                    .template
+                    .force
+                    .wrapping_add(u64::from(again && self.is_moved(old, image) == Ok(true)));
                 spec.template.container.image.clone_from(image);
                 (Arc::new(spec), Some(old))
             }

@@ -182,7 +182,7 @@ fn names_a_version(tag: &str) -> bool {
 /// A deployment of the same tag, which means something else by now, is counted in `force`.
 pub fn beyond_image(old: &ServiceSpec, new: &ServiceSpec) -> Vec<&'static str> {
     let (was, is) = (&old.template, &new.template);
-    let again = was.container.image == is.container.image && is.force == was.force.saturating_add(1);
+    let again = was.container.image == is.container.image && is.force == was.force.wrapping_add(1);
     let mut image = new.template.container.clone();
     image.image.clone_from(&old.template.container.image);
     image.signatures.clone_from(&old.template.container.signatures);

@@ -294,7 +294,7 @@ pub async fn restart((mut caller, Path(name), _, headers): Verb, given: Body) ->
         return Err(ApiError::new(ErrorCode::Conflict, message).into());
     }
     let mut spec = (*view.service.spec).clone();
-    spec.template.force += 1;
+    spec.template.force = spec.template.force.wrapping_add(1);
     let expected = view.service.generation;
     caller.ask(Question::UpdateService { service: name.clone(), expected, spec: spec.into() }).await?;
     accepted(&caller, &name).await

@@ -309,7 +309,7 @@ fn service(
     if is_outdated {
         let (container, image) = (&mut spec.template.container, &wanted.template.container.image);
         (container.image, container.signatures) = (image.clone(), Default::default());
-        spec.template.force += 1;
+        spec.template.force = spec.template.force.wrapping_add(1);
         let (before, after) = (Some("an earlier image".into()), Some("what it is now".into()));
         fields.push(Field { path: format!("tag {image}"), before, after });
     }

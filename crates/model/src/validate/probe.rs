@@ -27,6 +27,7 @@ pub(super) fn probes(problems: &mut Problems, path: &str, probes: &Probes) {
         one(problems, &format!("{path}.{name}"), probe);
     }
     at_most(problems, path, &[("start_deadline", probes.start_deadline, 24 * HOUR)]);
+    at_most(problems, path, &[("restart_after", probes.restart_after.unwrap_or_default(), 365 * 24 * HOUR)]);
     if let Some(declared) = &probes.remedy {
         diagnosis(problems, &format!("{path}.remedy"), declared);
         problems.ensure(probes.readiness.is_some(), format!("{path}.remedy"), || {

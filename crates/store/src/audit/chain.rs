@@ -46,7 +46,7 @@ impl Audit {
     /// The records after a number.
     pub fn after(&self, number: u64) -> impl Iterator<Item = &Record> {
         let first = self.records.front().map_or(1, |record| record.number);
-        let skip = usize::try_from((number + 1).saturating_sub(first)).unwrap_or(usize::MAX);
+        let skip = usize::try_from(number.saturating_add(1).saturating_sub(first)).unwrap_or(usize::MAX);
         let start = skip.min(self.records.len());
         (start..self.records.len()).filter_map(|place| self.records.get(place)).map(|record| &**record)
     }

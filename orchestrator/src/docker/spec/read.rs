@@ -235,7 +235,9 @@ fn container(given: &Fields<'_>, service: &str) -> ContainerSpec {
         ..ContainerSpec::default()
     };
     for limit in given.sections("Ulimits") {
-        let number = |name| limit.get(name).and_then(Value::as_i64).unwrap_or_default();
+        // What is too large is "unlimited", written without a sign.
+        let number =
+            |name| limit.get(name).map_or(0, |it| it.as_i64().unwrap_or(if it.is_u64() { -1 } else { 0 }));
         let name = limit.text("Name").unwrap_or_default();
         container.ulimits.push(Ulimit { name, soft: number("Soft"), hard: number("Hard") });
     }

@@ -214,6 +214,8 @@ fn mount(mount: &Mount) -> Value {
     match &mount.source {
         MountSource::Tmpfs(Tmpfs { size, mode, .. }) => {
             if (*size, *mode) != (0, 0) {
+                // Clients fail on a whole list for one number that their type does not hold.
+                let size = i64::try_from(*size).unwrap_or(i64::MAX);
                 shown["TmpfsOptions"] = json!({ "SizeBytes": size, "Mode": mode });
             }
         }
