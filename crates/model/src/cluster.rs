@@ -20,7 +20,7 @@ use crate::{
     login::LoginMethod,
     network::AddressPool,
     node::Patience,
-    policy::Policy,
+    policy::{Grants, Policy},
     problems::Problems,
     registry::{DefaultRegistry, Registry},
     sealed::{DataKeys, KeyId, Sealed},
@@ -421,6 +421,26 @@ pub struct Cluster {
     /// Whose the removed services and crons were that a grant, deploy token or binding still names.
     #[serde(default, skip_serializing_if = "none_of")]
     pub former_owners: Arc<Vec<FormerOwner>>,
+}
+
+impl Cluster {
+    /// Whether a grant, a deploy token or a binding is for exactly this name of a service.
+    pub fn has_rights_for(&self, name: &str) -> bool {
+        let grants = |Policy { spec, .. }: &Policy| {
+            spec.grants != Grants::default() && spec.services.names.iter().any(|named| named == name)
+        };
+        self.policies.iter().flat_map(|all| all.iter()).any(grants)
+            || self.deploy_tokens.iter().any(|token| token.spec.service == name)
+            || self.bindings.iter().any(|binding| binding.spec.service == name)
+    }
+
+    /// Frees the names that no right goes by any more. One that comes later is meant for another.
+    pub fn forget_former_owners(&mut self) {
+        let is_kept = |former: &&FormerOwner| self.has_rights_for(&former.name);
+        if !self.former_owners.iter().all(|former| is_kept(&former)) {
+            self.former_owners = Arc::new(self.former_owners.iter().filter(is_kept).cloned().collect());
+        }
+    }
 }
 
 /// A service or cron that was removed.

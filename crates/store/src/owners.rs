@@ -1,22 +1,20 @@
 //! Whose is what a declaration names outside its own container: the one lookup for access, advice and lists.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::collections::BTreeMap;
 
 use model::{
     access::{Scope, UserRole},
     cluster::Ownership,
-    cluster::{Cluster, FormerOwner},
     cron::CronSpec,
     item::{Item, ItemSpec},
     network::NetworkSpec,
-    policy::{Grants, Policy},
     route::IngressPort,
     service::{Service, ServiceSpec},
     share::{Resource, ResourceKind, Share, ShareSpec},
     volume::{Volume, VolumeSpec},
 };
 
-use crate::{Store, objects::Rules, write::Writer};
+use crate::{Store, objects::Rules};
 
 /// Whose something is: a [scope](Scope) covers a service, cron, network, secret or config by its name and labels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -167,40 +165,5 @@ impl Store {
             VolumeSpec { name, service, labels, ..VolumeSpec::default() }
         };
         unknown.map(note).collect()
-    }
-}
-
-/// Whether a grant, a deploy token or a binding is for exactly this name.
-fn has_rights(cluster: &Cluster, name: &str) -> bool {
-    let grants = |Policy { spec, .. }: &Policy| {
-        spec.grants != Grants::default() && spec.services.names.iter().any(|named| named == name)
-    };
-    cluster.policies.iter().flat_map(|all| all.iter()).any(grants)
-        || cluster.deploy_tokens.iter().any(|token| token.spec.service == name)
-        || cluster.bindings.iter().any(|binding| binding.spec.service == name)
-}
-
-/// Frees the names that no right goes by any more. One that comes later is meant for another.
-pub(crate) fn forget_former_owners(cluster: &mut Cluster) {
-    let is_kept = |former: &&FormerOwner| has_rights(cluster, &former.name);
-    if !cluster.former_owners.iter().all(|former| is_kept(&former)) {
-        cluster.former_owners = Arc::new(cluster.former_owners.iter().filter(is_kept).cloned().collect());
-    }
-}
-
-impl Writer<'_> {
-    /// Keeps the name of a service or cron that is removed for its team; see [`Store::former_owner`].
-    pub(crate) fn note_former_owner(&mut self, Owner { name, labels }: Owner<'_>) {
-        let store = &*self.store;
-        let is_kept = |cluster: &&Cluster| has_rights(cluster, name) && !store.has_old_manager();
-        let Some(mut cluster) = store.cluster().filter(is_kept).cloned() else { return };
-        let is_key =
-            |key: &str| store.teams().any(|team| matches!(team, Scope::Label(label) if label.key == key));
-        let mut labels = labels.clone();
-        labels.retain(|key, _| is_key(key));
-        let all = Arc::make_mut(&mut cluster.former_owners);
-        all.retain(|former| former.name != name);
-        all.push(FormerOwner { name: name.to_owned(), labels });
-        self.put_cluster(cluster);
     }
 }

@@ -9,6 +9,8 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use model::{
+    access::Scope,
+    cluster::FormerOwner,
     command::{Answer, Rejection},
     event::ObjectChange,
     id::{Generation, ServiceId},
@@ -193,6 +195,22 @@ impl Writer<'_> {
             self.finish(service, "is being removed: its tasks are stopped first".into());
         }
         Ok(self.answer(id))
+    }
+
+    /// Keeps the name of a service or cron that is removed for its team, while rights go by it.
+    pub(super) fn note_former_owner(&mut self, Owner { name, labels }: Owner<'_>) {
+        let store = &*self.store;
+        let cluster =
+            store.cluster().filter(|cluster| cluster.has_rights_for(name) && !store.has_old_manager());
+        let Some(mut cluster) = cluster.cloned() else { return };
+        let is_key =
+            |key: &str| store.teams().any(|team| matches!(team, Scope::Label(label) if label.key == key));
+        let mut labels = labels.clone();
+        labels.retain(|key, _| is_key(key));
+        let all = Arc::make_mut(&mut cluster.former_owners);
+        all.retain(|former| former.name != name);
+        all.push(FormerOwner { name: name.to_owned(), labels });
+        self.put_cluster(cluster);
     }
 
     pub(super) fn pin_image(&mut self, id: ServiceId, template: TemplateVersion, pin: &ImagePin) -> Outcome {
