@@ -109,6 +109,9 @@ impl Pebble {
         command.arg(&self.config).arg("-dnsserver").arg(format!("{}:53", self.address.ip()));
         // Otherwise it waits for up to 15 s before it looks at a host.
         command.env("PEBBLE_VA_NOSLEEP", "1");
+        // It refuses good nonces on purpose. With its own 5 %, three in a row failed an order once in
+        // some hundred runs, and the next try comes later than these short certificates end.
+        command.env("PEBBLE_WFE_NONCEREJECT", "1");
         let process = Process::spawn("pebble", &self.logs, command)?;
         let listens = || {
             let connect = || TcpStream::connect_timeout(&self.address, Duration::from_millis(500)).is_ok();
