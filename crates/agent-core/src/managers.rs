@@ -226,6 +226,10 @@ impl Agent {
                 // It may have stood by.
                 task.drain = Drain::NotBegun;
             }
+            if task.assignment.as_ref().is_some_and(|old| old.pin != assignment.pin) {
+                // It has other names now.
+                task.prepare.candidate = 0;
+            }
             task.assignment = Some(assignment);
             // This direction has no hook; the other's is due again.
             let stands_by = task.stands_by();

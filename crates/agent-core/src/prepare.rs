@@ -34,7 +34,7 @@ pub(crate) struct Prepare {
     /// The image that the attempt before ran, by the engine's id; empty where there was none.
     ran: Arc<str>,
     /// Which of [`candidates`](Self::candidates) to try.
-    candidate: usize,
+    pub candidate: usize,
     /// The image was pulled for this attempt.
     pub pulled: bool,
     /// The image is not there: pull before the next try.
@@ -156,9 +156,11 @@ impl Prepare {
     /// Whether a pull comes before the create.
     pub(crate) fn needs_pull(&self, assignment: &Assignment) -> bool {
         match assignment.container.pull {
+            // Since it was missed, it may have been pinned to a node's image, or lost its registry.
+            _ if Image::of(assignment).pullable().is_none() => false,
             // No registry has anything else under a digest, and this one may be down.
             PullPolicy::Always if Image::of(assignment).has_digest() => self.missing,
-            PullPolicy::Always => !self.pulled && Image::of(assignment).pullable().is_some(),
+            PullPolicy::Always => !self.pulled,
             PullPolicy::Missing => self.missing,
             PullPolicy::Never => false,
         }

@@ -336,7 +336,9 @@ impl Agent {
                 wake.push(track.at);
                 continue;
             }
-            let probe = of_kind(&spec.probes, track.kind).expect("only declared probes have tracks");
+            let probe = of_kind(&spec.probes, track.kind);
+            // An older manager may have sent the task again without it.
+            let Some(probe) = probe else { continue };
             (track.under_way, track.at) = (true, now);
             self.next_probe += 1;
             let asked = Asked { task: id, container: name.clone(), kind: track.kind };
