@@ -56,7 +56,10 @@ pub async fn join(args: Join) -> Result<()> {
         token: token.id(),
         secret: token.secret().to_vec(),
         csr: pair.csr_pem.clone(),
-        facts: facts::read(args.hostname.as_deref(), labels.clone()),
+        facts: facts::read(
+            config_of(&args.dir).hostname.as_deref().or(args.hostname.as_deref()),
+            labels.clone(),
+        ),
         address: String::new(),
         listens: false,
         key: None,
@@ -112,8 +115,11 @@ async fn warn_of_overlaps(pool: &AddressPool, directory: &Path) {
     );
 }
 
-/// The engine that the agent will use, as far as that is configured already.
+/// What the agent will go by, as far as that is written already.
+fn config_of(directory: &Path) -> Config {
+    Config::read(None, &directory.join("agent.toml")).unwrap_or_default()
+}
+
 fn engine_of(directory: &Path) -> Engine {
-    let config = Config::read(None, &directory.join("agent.toml")).unwrap_or_default();
-    Engine::new(config.engine())
+    Engine::new(config_of(directory).engine())
 }

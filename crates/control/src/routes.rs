@@ -8,7 +8,7 @@ use std::{borrow::Cow, collections::BTreeMap};
 use model::{
     id::{NetworkId, NodeId},
     item::ItemKind,
-    network::Network,
+    network::{Network, base_of},
     node::{Node, NodeClass, NodeState},
     route::{Endpoint, IngressPort, NetworkAddress, NetworkRoute, PeerRoute, ServiceRoute},
     service::Service,
@@ -36,7 +36,7 @@ pub fn service_route(store: &Store, service: &Service) -> Option<ServiceRoute> {
             Some(Endpoint {
                 task: task.id,
                 node: task.node?,
-                addresses: task.observed.addresses.clone(),
+                addresses: own_addresses(store, task),
                 targets: match targets.entry(task.template).or_insert_with(|| former_targets(service, task)) {
                     former if former.is_empty() || store.is_current(task) => Vec::new(),
                     former => former.clone(),
@@ -62,6 +62,17 @@ pub fn service_route(store: &Store, service: &Service) -> Option<ServiceRoute> {
         ports: service.spec.ports.iter().map(|port| with_version(store, port)).collect(),
         endpoints,
     })
+}
+
+/// Those that a task's node has reported, as far as they are in its own part of their network:
+/// with others it would get another task's connections.
+fn own_addresses(store: &Store, task: &Task) -> Vec<NetworkAddress> {
+    let number = task.node.and_then(|node| store.node(node)).map(|node| node.number);
+    let is_own = |it: &&NetworkAddress| {
+        store.network(it.network).is_some_and(|network| network.base == base_of(it.address))
+            && Some(it.address.octets()[2]) == number
+    };
+    task.observed.addresses.iter().filter(is_own).copied().collect()
 }
 
 /// Where the published ports lead in a task; empty unless it is of a release that listens

@@ -193,7 +193,7 @@ fn under_way(state: &store::Store, from_backup: bool) -> Vec<(Decision, String)>
 impl Manager {
     /// Whether an agent with this fence has had no session since a recovery.
     fn is_from_before(&self, fence: Option<Fence>) -> bool {
-        fence.is_some_and(|fence| fence.term + TERM_GAP / 2 < self.node.term())
+        fence.is_some_and(|fence| fence.term.saturating_add(TERM_GAP / 2) < self.node.term())
     }
 
     /// Whether the state has a task begun that the node has forgotten since. It counts attempts
@@ -213,7 +213,9 @@ impl Manager {
         }
         self.lead.iter_mut().for_each(|lead| lead.is_recovered = true);
         let store = &self.store;
-        let Some((cluster, known)) = store.cluster().zip(store.node(node)) else { return };
+        // The fence is only the node's word.
+        let cluster = store.cluster().filter(|cluster| cluster.restored.is_some());
+        let Some((cluster, known)) = cluster.zip(store.node(node)) else { return };
         let is_elsewhere = |service: &&Service| {
             matches!(service.spec.mode, Mode::Replicated(0 | 1))
                 && service.job.is_none()

@@ -5,6 +5,7 @@ use model::{
     id::NodeId,
     node::Facts,
     session::{AgentMessage, ManagerMessage, TaskReport},
+    task::Observed,
 };
 
 use crate::{
@@ -12,6 +13,21 @@ use crate::{
     proposal::Purpose,
     session::{Session, State},
 };
+
+/// Bytes of reports in one entry, roughly; the rest follows in the next. An entry that the log does
+/// not take ends the leader.
+const MAX_REPORTS: usize = 512 << 10;
+
+/// About what a report takes in an entry.
+fn bytes_of(observed: &Observed) -> usize {
+    const NUMBERS: usize = 64;
+    let exits = observed.exit.as_deref().into_iter().chain(observed.attempts.iter().map(|it| &it.exit));
+    let texts = [&*observed.container, &observed.image, &observed.message].into_iter();
+    let texts =
+        texts.chain(observed.attempts.iter().map(|it| &*it.container)).chain(exits.map(|it| &*it.message));
+    texts.map(|text| text.len() + NUMBERS).sum::<usize>()
+        + (observed.ports.len() + observed.addresses.len()) * NUMBERS
+}
 
 impl Manager {
     /// A message of a welcome agent.
@@ -65,7 +81,7 @@ impl Manager {
                 continue;
             };
             session.known.insert(id);
-            if task.observed.state.is_terminal() {
+            if task.observed.state.is_terminal() || bytes_of(&observed) > MAX_REPORTS {
                 continue;
             }
             if !task.is_changed_by(&observed) && !session.observing {
@@ -98,6 +114,13 @@ impl Manager {
         self.sessions.withheld.remove(&node);
         let Some(known) = self.store.node(node).map(|node| &node.facts) else { return facts };
         facts.keep_engine_facts_of(known);
+        // It would get what constraints bind to that name, with its secrets.
+        if facts.hostname != known.hostname && self.store.nodes_by_name(&facts.hostname).next().is_some() {
+            let taken = std::mem::replace(&mut facts.hostname, known.hostname.clone());
+            facts.problems.push(format!(
+                "it calls itself {taken}, as another node does; restart its agent once that is removed"
+            ));
+        }
         let lost: Vec<String> =
             known.volumes.iter().filter(|name| facts.lacks_volume(name)).cloned().collect();
         lost.into_iter().for_each(|volume| self.note_loss(node, volume));
@@ -161,8 +184,15 @@ impl Manager {
             let news = reports.filter(|(id, observed)| {
                 self.store.task(*id).is_some_and(|task| task.is_changed_by(observed))
             });
-            let reports: Vec<TaskReport> =
-                news.map(|(task, observed)| TaskReport { task, observed }).collect();
+            let (mut reports, mut bytes) = (Vec::new(), 0);
+            for (task, observed) in news {
+                if bytes > MAX_REPORTS {
+                    session.reports.insert(task, observed);
+                } else {
+                    bytes += bytes_of(&observed);
+                    reports.push(TaskReport { task, observed });
+                }
+            }
             if !reports.is_empty() {
                 session.observing = true;
                 commands.push((Command::Observe { node, incarnation, reports }, Purpose::Observe { node }));

@@ -84,6 +84,8 @@ impl Manager {
             of_task.insert(node, observation);
             judged.extend(is_watched(task, rollout).then_some((task, service, rollout)));
         }
+        judged.sort_by_key(|(task, ..)| task.id);
+        judged.dedup_by_key(|(task, ..)| task.id);
         let judge = |(task, service, rollout)| judge(store, task, service, rollout, sights);
         let faults: Vec<Command> = judged.into_iter().filter_map(judge).collect();
         if self.store.has_old_manager() {

@@ -9,6 +9,7 @@ use model::{
     id::{NodeId, TaskId},
     identity::Identity,
     item::ItemKind,
+    node::NodeClass,
     request::{ApiError, ErrorCode, ExecPlace},
     service::Service,
     task::{DesiredState, Task, TaskState},
@@ -184,7 +185,10 @@ impl Manager {
             |node: &NodeId| self.agent_of(Some(*node)).is_some_and(|(_, open)| open.protocol >= SINCE);
         // Every node reaches the repository.
         if work.task == DataTask::List && !nodes.iter().any(is_ready) {
-            let ready = self.store.nodes().map(|node| node.id).find(is_ready);
+            // It gets the repository's secret: a workstation only if no server can.
+            let ready = self.store.nodes().filter(|node| is_ready(&node.id));
+            let ready =
+                ready.min_by_key(|node| node.spec.class == NodeClass::Workstation).map(|node| node.id);
             let coming =
                 self.store.nodes().map(|node| node.id).find(|node| self.is_reconnecting(Some(*node)));
             let message = "no node is connected that could ask the repository";

@@ -7,7 +7,7 @@ use model::{
     cluster::ClusterSettings,
     id::{NodeId, TaskId},
     identity::Identity,
-    node::{NodeClass, NodeState, Patience},
+    node::{Facts, NodeClass, NodeState, Patience},
     request::{NodeChange, Request, Response},
     service::{Mode, RestartCondition, ServiceSpec},
     session::{AgentMessage, LogOptions, ManagerMessage, TaskReport},
@@ -519,4 +519,27 @@ fn questions_to_several_nodes_wait_a_moment_for_the_last_one_after_an_election()
             assert_eq!(answer.is_ok(), is_answered, "{request:?}: {answer:?}");
         }
     }
+}
+
+#[test]
+fn a_node_takes_no_other_nodes_name_and_fills_no_entry() {
+    let mut world = World::new(23);
+    let node = world.join_node();
+    world.create("web", 1);
+    world.until("it runs", |world| world.agents[&node].running() == 1);
+    let other = world.join_node();
+    let facts = |world: &World, node| world.store(ONE).node(node).expect("joined").facts.clone();
+    let (own, taken) = (facts(&world, node), facts(&world, other).hostname);
+    world.say(node, AgentMessage::Facts(Facts { hostname: taken, ..own.clone() }));
+    world.until("it is told", |world| facts(world, node).problems.concat().contains("as another node does"));
+    assert_eq!(facts(&world, node).hostname, own.hostname);
+
+    let long = "a".repeat(2 << 20);
+    let task = world.store(ONE).tasks().next().expect("a task").clone();
+    let observed = Observed { message: long.clone(), attempt: 2, ..task.observed };
+    world.say(node, AgentMessage::Report(vec![TaskReport { task: task.id, observed }]));
+    world.say(node, AgentMessage::Facts(Facts { volumes: [long].into(), ..own }));
+    world.run_for(Duration::from_secs(1));
+    let log = world.hosts[&ONE].disk.recovered().entries;
+    assert!(log.iter().all(|entry| entry.payload.len() < 1 << 20));
 }

@@ -410,6 +410,13 @@ pub fn validate_facts(facts: &Facts) -> Vec<Problem> {
     facts.mesh.iter().for_each(|address| problems.judge("facts.mesh", text::address(address)));
     problems.at_most(facts.problems.len(), MAX_PROBLEMS, "facts.problems", "problems");
     problems.at_most(facts.devices.len(), MAX_DEVICES, "facts.devices", "devices");
+    // They go into one entry of the log.
+    problems.at_most(
+        facts.volumes.iter().map(|name| name.len() + 8).sum(),
+        1 << 20,
+        "facts.volumes",
+        "bytes",
+    );
     for device in &facts.devices {
         fact(&mut problems, "facts.devices", device);
         let (kind, _) = device.split_once('=').unwrap_or((device, ""));
