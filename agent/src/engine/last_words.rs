@@ -10,7 +10,7 @@ use agent_core::engine::{AttemptId, EngineError, EngineErrorKind, OpOutcome};
 use bollard::{errors::Error as DockerError, query_parameters::KillContainerOptionsBuilder};
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt, TryStreamExt, future::select};
-use model::probe::{Diagnosis, DiagnosisBy};
+use model::probe::{Diagnosis, DiagnosisBy, program_of};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 use tokio::time::timeout;
 
@@ -86,10 +86,9 @@ impl Engine {
                     Ok(Err(error)) => return Err(using(error)),
                     Err(_) => format!("did not end within {:?}", diagnosis.within()),
                 };
-                let command = command.join(" ");
-                self.keep(attempt, What::Diagnosis, report(&command, &end, &printed)).await;
+                self.keep(attempt, What::Diagnosis, report(&command.join(" "), &end, &printed)).await;
                 if !succeeded {
-                    let message = format!("{command} {end}");
+                    let message = format!("{} {end}", program_of(command));
                     return Err(EngineError { kind: EngineErrorKind::Invalid, message });
                 }
             }

@@ -17,6 +17,7 @@ use bollard::{
     query_parameters::{ListContainersOptionsBuilder, ListVolumesOptions, RemoveVolumeOptions},
 };
 use model::{
+    container::concealed_option,
     container::{ContainerSpec, MountSource},
     volume::{VolumeFacts, VolumeOptions, set_aside_of, unfinished_of},
 };
@@ -104,7 +105,11 @@ impl Engine {
         let containers = containers.into_iter().filter_map(name_of);
         let made = VolumeOptions {
             driver: volume.driver.clone(),
-            options: volume.options.clone().into_iter().collect(),
+            options: volume
+                .options
+                .iter()
+                .map(|(name, value)| (name.clone(), concealed_option(name, value)))
+                .collect(),
             mounted: volume.labels.get(MOUNTED).cloned().unwrap_or_default(),
         };
         Ok(Some(VolumeFacts {

@@ -11,6 +11,7 @@ use std::{net::SocketAddrV4, time::Duration};
 use agent_core::{engine::EngineCall, probes::ProbeRequest};
 use futures_util::future::try_join_all;
 use model::probe::Check;
+use model::probe::program_of;
 use tokio::{net::TcpStream, time::timeout};
 
 use crate::engine::{Engine, lacks_containerd};
@@ -75,6 +76,6 @@ fn name(check: &Check) -> String {
         Check::Tcp(port) => format!("TCP :{port}"),
         Check::Grpc(check) if check.service.is_empty() => format!("gRPC :{}", check.port),
         Check::Grpc(check) => format!("gRPC :{} {}", check.port, check.service),
-        Check::Exec(command) => command.join(" "),
+        Check::Exec(command) => program_of(command).to_owned(),
     }
 }

@@ -250,6 +250,12 @@ pub fn ranges(text: &str) -> Result<Vec<(u16, u16)>, String> {
         .collect()
 }
 
+/// What a task's message calls a command. Its arguments may hold a password, and pipelines and
+/// screens on walls show such messages.
+pub fn program_of(command: &[String]) -> &str {
+    command.first().and_then(|first| first.split_whitespace().next()).unwrap_or_default()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
