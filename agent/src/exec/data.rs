@@ -381,6 +381,7 @@ async fn verify(
     let verifying = async {
         let own = engine.make_verifier(&verifier.id, &verifier.like, volume, !made.dump).await?;
         if !made.dump {
+            has_room(&own.directory, made.bytes)?;
             restic.restore(snapshot, own.directory.parent().unwrap_or(&own.directory)).await?;
         }
         engine.start_verifier(&own).await?;
@@ -405,6 +406,21 @@ async fn verify(
             Err(Cut::Over(format!("snapshot {id} was made, but its verification failed: {why}")))
         }
     }
+}
+
+/// Nobody watches a verification, and a full disk would stop every service on it. Holes of files
+/// come back as zeros.
+fn has_room(directory: &Path, bytes: u64) -> Result<(), String> {
+    let Ok(disk) = rustix::fs::statvfs(directory) else { return Ok(()) };
+    let free = disk.f_bavail.saturating_mul(disk.f_frsize);
+    if disk.f_blocks == 0 || bytes < free {
+        return Ok(());
+    }
+    Err(format!(
+        "its files take {} MB, and the engine's disk has {} MB free",
+        bytes / 1_000_000,
+        free / 1_000_000
+    ))
 }
 
 /// A volume's directory as restic is to have it: with its name, so that its own owner and rights

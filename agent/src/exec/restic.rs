@@ -427,9 +427,14 @@ pub fn only_vanished(stderr: &[u8], parent: &Path) -> Option<Vec<String>> {
         // is replaced, and no file has the name that comes of it.
         let is_told =
             [r#""Err":2}"#, r#"no such file or directory"}"#].iter().any(|cause| line.contains(cause));
-        let is_gone = !item.contains(char::REPLACEMENT_CHARACTER)
-            && parent.join(&item).symlink_metadata().is_err_and(|error| error.kind() == ErrorKind::NotFound);
-        (is_told || is_gone).then_some(item)
+        let is_gone = || {
+            !item.contains(char::REPLACEMENT_CHARACTER)
+                && parent
+                    .join(&item)
+                    .symlink_metadata()
+                    .is_err_and(|error| error.kind() == ErrorKind::NotFound)
+        };
+        (is_told || is_gone()).then_some(item)
     };
     let text = String::from_utf8_lossy(stderr);
     let complaints = text.lines().filter(|line| line.contains(r#""message_type":"error""#));

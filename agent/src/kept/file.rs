@@ -110,8 +110,9 @@ impl Position {
         let (file, inode, length) = place.file(&place.current()?)?;
         if inode != self.inode {
             let rest = place.renamed(self.inode).filter(|(_, length)| *length > self.offset);
-            if let Some((file, _)) = rest {
-                return self.take(file);
+            let rest = rest.map_or(Ok(Vec::new()), |(file, _)| self.take(file))?;
+            if !rest.is_empty() {
+                return Ok(rest);
             }
             *self = Self { inode, offset: 0 };
         } else if length < self.offset {
@@ -122,7 +123,13 @@ impl Position {
     }
 
     fn take(&mut self, mut file: File) -> io::Result<Vec<u8>> {
-        file.seek(SeekFrom::Start(self.offset))?;
+        // A file that is emptied under a writer which keeps its offset begins with a hole as long as
+        // it was.
+        match rustix::fs::seek(&file, rustix::fs::SeekFrom::Data(self.offset)) {
+            Ok(data) => self.offset = data,
+            Err(rustix::io::Errno::NXIO) => return Ok(Vec::new()),
+            Err(_) => drop(file.seek(SeekFrom::Start(self.offset))?),
+        }
         let mut bytes = Vec::new();
         self.offset += file.take(PIECE).read_to_end(&mut bytes)? as u64;
         Ok(bytes)
@@ -152,6 +159,23 @@ mod tests {
     fn write(file: &Path, text: &str) {
         let mut file = fs::OpenOptions::new().append(true).create(true).open(file).unwrap();
         file.write_all(text.as_bytes()).unwrap();
+    }
+
+    #[test]
+    fn a_hole_is_not_read() {
+        let (_root, place, file) = world();
+        File::create(&file).unwrap().set_len(1 << 30).unwrap();
+        let mut position = Position::default();
+        assert!(position.read(&place).unwrap().is_empty());
+        write(&file, "one\n");
+        assert_eq!(position.read(&place).unwrap(), b"one\n");
+        File::options().write(true).open(&file).unwrap().set_len(2 << 30).unwrap();
+        fs::rename(&file, file.with_extension("log.1")).unwrap();
+        write(&file, "two\n");
+        assert!(
+            (0..9).any(|_| position.read(&place).unwrap() == b"two\n"),
+            "nor does it hold up the next file"
+        );
     }
 
     #[test]

@@ -116,6 +116,8 @@ impl Reader {
             return;
         }
         let line = self.partial.strip_suffix(b"\n").unwrap_or(&self.partial);
+        // The rest of a hole, up to where the writer went on.
+        let line = &line[line.iter().take_while(|byte| **byte == 0).count()..];
         if self.skip > 0 {
             self.skip -= 1;
         } else {

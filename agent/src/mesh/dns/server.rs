@@ -31,6 +31,8 @@ use crate::resolvers::Resolvers;
 const QUESTIONS: usize = 4096;
 /// Of these from one container: it leaves places to the others.
 const QUESTIONS_OF_ONE: usize = 1024;
+/// The same once most places are taken: the replicas of one service all ask alike.
+const FEW_QUESTIONS: usize = 16;
 /// Bytes of questions that wait to be read; the kernel counts about 1 KiB for each, and gives no
 /// more than twice `net.core.rmem_max`.
 const RECEIVE_BUFFER: usize = 1 << 20;
@@ -107,7 +109,9 @@ async fn receive(server: Arc<Server>, socket: Arc<UdpSocket>) {
             drop(socket.send_to(&answer, asker).await);
             continue;
         }
-        let Some(own) = server.askers.take(&asker.ip(), QUESTIONS_OF_ONE) else { continue };
+        let is_crowded = server.questions.available_permits() <= QUESTIONS_OF_ONE;
+        let most = if is_crowded { FEW_QUESTIONS } else { QUESTIONS_OF_ONE };
+        let Some(own) = server.askers.take(&asker.ip(), most) else { continue };
         let Ok(place) = server.questions.clone().try_acquire_owned() else { continue };
         // The process ends only after the answer: the asker would wait seconds to ask again.
         let under_way = &server.proxy.connections;
