@@ -367,8 +367,12 @@ impl Kind {
     /// # Errors
     /// Something differs that is the same for as long as the object is there.
     fn stay(&self, wanted: &Value, present: &Value, stays: impl Fn(&str) -> bool) -> Result<(), Refusal> {
+        // What is false is left out.
+        let is_off = |(field, value): &(&String, &Value)| **value == true && wanted.get(field).is_none();
+        let turned_off = present.as_object().into_iter().flatten().filter(is_off);
         let fields = wanted.as_object().into_iter().flatten();
-        let other = fields.filter(|(field, value)| stays(field) && present[field.as_str()] != **value);
+        let other = fields.filter(|(field, value)| present[field.as_str()] != **value).chain(turned_off);
+        let other = other.filter(|(field, _)| stays(field));
         let message =
             format!("never changes: delete the {}, and declare it anew", self.word.replace('-', " "));
         let problems: Vec<Problem> =

@@ -391,6 +391,8 @@ fn what_is_shown_of_any_kind_is_declared_again_and_changes_nothing_and_can_be_ch
     }
     let fixed = site.put("/networks/db", &json!({ "internal": true }));
     assert_eq!((fixed.0, &fixed.2["problems"][0]["path"]), (StatusCode::BAD_REQUEST, &json!("internal")));
+    assert_eq!(site.put("/networks/inner", &json!({ "internal": true })).0, 201);
+    assert_eq!(site.put("/networks/inner", &json!({ "internal": false })).0, 400, "nor the other way");
     let empty = site.put("/secrets/other", &json!({}));
     assert_eq!((empty.0, &empty.2["problems"][0]["path"]), (StatusCode::BAD_REQUEST, &json!("value")));
     let wrong = site.put("/policies/mx", &json!({ "caps": { "replicas": "many" } }));

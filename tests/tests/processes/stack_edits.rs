@@ -141,6 +141,33 @@ fn what_is_printed_is_applied_unchanged_and_a_stack_of_crons_is_listed() {
 }
 
 #[test]
+fn second_deployment_knows_what_the_managers_have_added_and_says_what_stays() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let ctl = cluster.ctl();
+    ctl.ok(&["network", "create", "mx", "--label", "app=mx", "--default"]).expect("a network");
+    assert_eq!(ctl.say_to(&["secret", "create", "db", "-"], "one").code, 0);
+    let deploy = |image: &str| {
+        let text = format!(
+            "secrets: {{ db: {{ external: true }} }}\nservices:\n  \
+             web: {{ image: 'app:1', network_mode: bridge, deploy: {{ replicas: 0, labels: {{ app: mx }} }} }}\n  \
+             migrate: {{ image: '{image}', secrets: [db], deploy: {{ mode: replicated-job }} }}\n  \
+             dump: {{ image: 'app:1', x-orch: {{ schedule: '0 3 * * *' }} }}\n"
+        );
+        let file = cluster.dir().join("compose.yaml");
+        std::fs::write(&file, text).expect("written");
+        ctl.say(&["stack", "deploy", "--detach", "-c", file.to_str().expect("text"), "s"])
+    };
+    let web =
+        || ctl.json(&["service", "inspect", "s_web"]).expect("it is there")[0]["service"]["spec"].clone();
+    ends(deploy("app:1"), 0, "");
+    let first = web();
+    assert_eq!(ctl.say_to(&["secret", "update", "db", "-"], "two").code, 0);
+    ctl.ok(&["cron", "suspend", "s-dump"]).expect("suspended");
+    ends(deploy("app:2"), 0, "cron s-dump stays suspended");
+    assert_eq!(web(), first);
+}
+
+#[test]
 fn apply_and_delete_warn_as_the_commands_of_a_service_do() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
     let ctl = cluster.ctl();

@@ -69,6 +69,9 @@ pub(super) async fn run(
     are_newest(stack, &stored, &present)?;
     let mut plan = Plan::new(stack, &present, now);
     plan.note_removals(&present);
+    for cron in present.suspended(stack) {
+        output::warn(format!("cron {cron} stays suspended: orchctl cron resume {cron}"));
+    }
     let mut targets = Vec::new();
     let mut changed = Vec::new();
     no_job_runs_ahead(&client, &plan, &present).await?;

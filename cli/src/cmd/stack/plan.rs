@@ -1,6 +1,9 @@
 //! What a deployment has to change: the files beside what is there. Pure.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use model::{
     cron::CronSpec,
@@ -151,6 +154,12 @@ impl Present {
         self.networks.iter().filter(move |network| is_of(stack, &network.labels)).map(|network| &network.name)
     }
 
+    /// The crons that somebody has suspended, and the files do not.
+    pub fn suspended<'a>(&'a self, stack: &'a Stack) -> impl Iterator<Item = &'a String> {
+        let is_wanted = |own: &&CronSpec| stack.crons.iter().any(|it| it.name == own.name && !it.suspended);
+        self.crons.iter().filter(|own| own.suspended).filter(is_wanted).map(|own| &own.name)
+    }
+
     /// Whether the networks that are there can stay as they are.
     ///
     /// # Errors
@@ -194,8 +203,14 @@ impl Plan {
             present.outdated.contains(&spec.name) || (spec.job.is_some() && outdated.any(has_its_image))
         };
         let services = stack.services.iter().map(|spec| sharing_with_left_out(spec, stack, present));
-        let services =
-            services.map(|spec| service(&spec, present.service(&spec.name), is_outdated(&spec), newest, now));
+        let services = services.map(|spec| {
+            let known = present.service(&spec.name);
+            let whole = in_default_network(&spec, known.map(|known| &*known.spec), present);
+            let mut plan = service(&whole, known, is_outdated(&spec), newest, now);
+            // To name it would take a share.
+            plan.spec.template.container.networks = spec.template.container.networks;
+            plan
+        });
         Self {
             networks: stack.networks.iter().filter(is_new).cloned().collect(),
             files: stack.files.iter().map(|file| (file.clone(), !known(file))).collect(),
@@ -245,6 +260,22 @@ fn sharing_with_left_out(spec: &ServiceSpec, stack: &Stack, present: &Present) -
     for mount in &mut spec.template.container.mounts {
         mount.shared |=
             mount.exclusive_volume().is_some() && theirs.clone().any(|it| it.source == mount.source);
+    }
+    spec
+}
+
+/// With the network that the managers add to a declaration without any, which is no change.
+fn in_default_network(spec: &ServiceSpec, known: Option<&ServiceSpec>, present: &Present) -> ServiceSpec {
+    let (mut spec, known) = (spec.clone(), known.map(|known| &known.template.container.networks));
+    let fits = |network: &&NetworkSpec| {
+        (network.default && !network.labels.is_empty() && known.is_none_or(|had| had.contains(&network.name)))
+            && network.labels.iter().all(|(key, value)| spec.labels.get(key) == Some(value))
+    };
+    let fitting =
+        present.networks.iter().filter(fits).min_by_key(|network| std::cmp::Reverse(network.labels.len()));
+    let container = &mut spec.template.container;
+    if container.networks.is_empty() && !container.security.network_host {
+        container.networks.extend(fitting.map(|network| network.name.clone()));
     }
     spec
 }
@@ -345,6 +376,11 @@ fn service(
         (false, true) => Change::Again,
         (false, false) => Change::Update,
     };
+    if change == Change::Again {
+        // What is new gets the newest values, also of what is external.
+        let mounts = spec.template.container.files_mut();
+        mounts.for_each(|(kind, mount)| mount.version = newest(kind, &mount.name));
+    }
     ServicePlan { spec: stamped(spec), name, change, fields }
 }
 
@@ -354,8 +390,8 @@ fn cron(wanted: &CronSpec, present: &Present) -> Option<(CronSpec, Vec<Field>)> 
         return Some((wanted.clone(), Vec::new()));
     };
     // Whoever suspended it had a reason.
-    let job = on_top(&wanted.job, &known.job).into();
-    let spec = CronSpec { job, suspended: wanted.suspended || known.suspended, ..wanted.clone() };
+    let job = on_top(&in_default_network(&wanted.job, Some(&known.job), present), &known.job).into();
+    let mut spec = CronSpec { job, suspended: wanted.suspended || known.suspended, ..wanted.clone() };
     let mut fields = differences(&known.job, &spec.job);
     let own = |cron: &CronSpec| {
         let mut tree = serde_json::to_value(cron).unwrap_or_default();
@@ -371,6 +407,10 @@ fn cron(wanted: &CronSpec, present: &Present) -> Option<(CronSpec, Vec<Field>)> 
         after: Some(value),
         path,
     }));
+    // The managers look at a signed tag anew.
+    let (container, declared) =
+        (&mut Arc::make_mut(&mut spec.job).template.container, &wanted.job.template.container);
+    (container.image, container.signatures) = (declared.image.clone(), declared.signatures.clone());
     (!fields.is_empty()).then_some((spec, fields))
 }
 
