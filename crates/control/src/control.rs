@@ -157,9 +157,9 @@ impl Control {
             Change::Cron(id) => {
                 self.crons.insert(*id);
             }
-            // Freezes are the cluster's.
-            Change::Cluster => self.cluster = true,
-            Change::Member(_) | Change::Network(_) | Change::Items => {}
+            // Freezes are the cluster's, and some decisions wait for the last old manager.
+            Change::Cluster | Change::Member(_) => self.cluster = true,
+            Change::Network(_) | Change::Items => {}
         }
     }
 
@@ -516,8 +516,13 @@ impl Room {
             Slot::Replica(_) => None,
         };
         let hook = slot == Slot::HOOK;
-        let want = Want { service, version: service.template, only, avoid: &[], hook };
-        pass.batch.concerns(pass.nodes, want, &self.freed)
+        // A paused release leaves slots to an earlier one.
+        let is_used =
+            |version: &&_| **version == service.template || pass.store.template_uses(id, **version) > 0;
+        let versions: Vec<_> = service.templates.keys().filter(is_used).copied().collect();
+        versions.into_iter().any(|version| {
+            pass.batch.concerns(pass.nodes, Want { service, version, only, avoid: &[], hook }, &self.freed)
+        })
     }
 }
 

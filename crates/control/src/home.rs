@@ -393,9 +393,10 @@ pub fn stopped_for_move<'s>(store: &'s Store, service: &'s Service) -> Option<&'
     all.find(|volume| volume.spec.moving.as_deref().is_some_and(stops)).map(|volume| &*volume.spec.name)
 }
 
-/// Whether an administrator said where a volume of this service is.
+/// Whether an administrator said where a volume of this service is, also one that only replicas of
+/// an earlier release have.
 pub(crate) fn is_declared(store: &Store, service: &Service) -> bool {
-    declared(store, &service.spec.template).next().is_some()
+    service.templates.values().any(|template| declared(store, template).next().is_some())
 }
 
 /// Where the slot's newest container was that had one of the template's volumes.

@@ -124,7 +124,11 @@ impl Routes {
                     .filter(|service| service.spec.ports.iter().any(|port| port.tls().is_some()));
                 self.dirty.extend(secured.map(|service| service.id));
             }
-            Change::Task(_) | Change::Cluster | Change::Member(_) | Change::Token(_) | Change::Cron(_) => {}
+            // Perhaps the end of a failover, until which they are out of rotation.
+            Change::Cluster => {
+                self.dirty.extend(store.services().filter(|it| it.spec.failover.is_some()).map(|it| it.id));
+            }
+            Change::Task(_) | Change::Member(_) | Change::Token(_) | Change::Cron(_) => {}
         }
     }
 
