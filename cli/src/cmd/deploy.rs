@@ -315,6 +315,9 @@ fn stopped(client: &Client, service: &Service, why: &str) -> Failure {
     let (name, number) = (&service.spec.name, service.template.0);
     let advice = match client.is_bearer() {
         true => format!("an operator may go on with: orchctl deploy resume {name}; or deploy another image"),
+        false if service.rollout.as_ref().is_some_and(Rollout::is_paused_rollback) => format!(
+            "go on with: orchctl deploy resume {name}, or name another release: orchctl service rollback {name} --to NUMBER"
+        ),
         false => {
             format!("go on with: orchctl deploy resume {name}, or return with: orchctl deploy abort {name}")
         }

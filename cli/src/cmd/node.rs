@@ -200,8 +200,9 @@ async fn remove(session: &Session, client: &Client, nodes: &[String], force: boo
         }
         for volume in volumes {
             output::warn(format!(
-                "volume {volume} was on {name}, whose disk still has it. What mounts it waits for orchctl volume restore, \
-                 or for orchctl volume set-home {volume} NODE"
+                "volume {volume} was on {name}, whose disk still has it. What mounts it waits for orchctl volume set-home \
+                 {volume} NODE, and then starts with what that node has; to bring its files there first: orchctl \
+                 volume restore {volume} --to NODE"
             ));
         }
         if view.tasks.iter().any(Task::may_have_container) && view.node.state == NodeState::Ready {

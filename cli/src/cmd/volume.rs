@@ -221,7 +221,9 @@ fn note(row: &Row) -> String {
     let home = row.declared.then(|| "declared its home".to_owned());
     let home = home.or_else(|| row.old_copy.then(|| "an old copy: another node is its home".to_owned()));
     let unclear = || match (&row.name, &*row.node) {
-        (name, "") => format!("no node has it: orchctl volume set-home {name} NODE, then restore it"),
+        (name, "") => format!(
+            "no node has it: orchctl volume restore {name} --to NODE, then set-home; for a dump set-home first"
+        ),
         (name, node) => {
             format!(
                 "its home is not known; if this is the newest copy: orchctl volume set-home {name} {node}"

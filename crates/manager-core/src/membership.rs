@@ -207,7 +207,7 @@ impl Manager {
         let up = alive.iter().map(|id| self.name_of(*id)).collect::<Vec<_>>().join(", ");
         let message = format!(
             "without \"{name}\" there would be no majority: of the other managers only {up} can be reached. Bring one more back \
-             first, or use `orch-manager recover` when they are lost for good"
+             first, or first remove those that are gone for good"
         );
         ApiError::new(ErrorCode::Conflict, message)
     }

@@ -32,6 +32,13 @@ fn writes(service: &Service, volume: &str) -> bool {
     service.spec.template.container.writes_volume(volume)
 }
 
+/// The only way, and what it costs.
+pub(crate) fn how_to_end_backup(volume: &str) -> String {
+    format!(
+        "to end it: orchctl volume set {volume} --no-backup, and then declare the schedule again, which that removes"
+    )
+}
+
 impl Manager {
     /// Chooses the node that works on a volume's data, and the container that its hook runs in.
     ///
@@ -70,7 +77,8 @@ impl Manager {
         };
         if self.store.node(on).is_none() {
             return Err(conflict(format!(
-                "the home of volume \"{volume}\" was removed or is not known: orchctl volume set-home {volume} NODE"
+                "the home of volume \"{volume}\" was removed or is not known: orchctl volume set-home {volume} NODE. \
+                 A backup of files is restored before that, with --to NODE"
             )));
         }
         let node = self.node_name(on);
@@ -107,7 +115,10 @@ impl Manager {
         // What a lost node took with it is healed in beam time too.
         let heals = is_own && moving.is_some_and(|moving| moving.failover.is_some());
         if exec.despite_freeze.is_none() && !work.task.is_read() && !heals {
-            let hint = "Whoever operates the cluster may say --despite-freeze REASON";
+            let hint = match work.task {
+                DataTask::Create(_) | DataTask::Remove { .. } => "Do it afterwards",
+                _ => "Whoever operates the cluster may say --despite-freeze REASON",
+            };
             self.not_frozen(std::iter::once(on), hint)?;
         }
         let is_verified = work.order.as_ref().is_some_and(|order| order.verify.is_some());
@@ -146,8 +157,7 @@ impl Manager {
             return Err(conflict(format!("volume {volume}: {user}; restore it when that has ended")));
         }
         let is_scheduled = self.lead.as_ref().is_some_and(|lead| lead.volume_plans.is_running(volume));
-        let schedule =
-            format!("its schedule; this ends that within 10 s: orchctl volume set {volume} --no-backup");
+        let schedule = format!("its schedule; {}", how_to_end_backup(volume));
         match self.execs.backing_up(volume).or(is_scheduled.then_some(&*schedule)).filter(|_| replaces) {
             Some(whom) => Err(conflict(format!("volume {volume} is being backed up by {whom}"))),
             None => Ok(()),
@@ -253,7 +263,7 @@ impl Manager {
         Err(refusal.unwrap_or_else(|| {
             let node = self.node_name(on);
             conflict(format!(
-                "no replica on node \"{node}\" runs with volume \"{volume}\", and a hook or a verification needs one: start it, or copy the files with --files"
+                "no replica on node \"{node}\" runs with volume \"{volume}\", and a hook or a verification needs one: start it there. A backup can copy the files instead, with --files"
             ))
         }))
     }

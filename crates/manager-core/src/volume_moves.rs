@@ -315,10 +315,11 @@ impl Manager {
         let moving = moving.filter(|moving| moving.is_under_way() && moving.secondary().is_none());
         let Some(moving) = moving.filter(|_| is_news) else { return Ok(()) };
         let node = self.node_name(moving.to);
-        Err(conflict(format!(
-            "volume {volume} is on its way to node {node}: wait for that, or first orchctl volume move {volume} \
-             --cancel, or take the failover from its service"
-        )))
+        let end = match moving.failover {
+            Some(_) => "take the failover from its service".to_owned(),
+            None => format!("orchctl volume move {volume} --cancel"),
+        };
+        Err(conflict(format!("volume {volume} is on its way to node {node}: wait for that, or first {end}")))
     }
 
     /// Whether a volume's home is unknown, or its node holds back a writer from before a restore,

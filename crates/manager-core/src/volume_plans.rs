@@ -25,7 +25,7 @@ use model::{
     volume::{BackupPlan, DataNote, DataTask, DataWork, Volume, VolumeMove, VolumeSpec},
 };
 
-use crate::{Action, Manager, exec::Opening, proposal::Purpose};
+use crate::{Action, Manager, exec::Opening, proposal::Purpose, volume_data::how_to_end_backup};
 
 /// Schedules have minutes.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
@@ -114,7 +114,7 @@ impl Manager {
             return self.act(Action::EndData { volume });
         }
         if let Some((running, ..)) = &plans.running {
-            let end = format!("to end it: orchctl volume set {running} --no-backup");
+            let end = how_to_end_backup(running);
             let why = |name: &String| match name == running {
                 true => format!("it has not ended yet; {end}"),
                 false => format!("another backup has not ended yet, that of volume {running}; {end}"),

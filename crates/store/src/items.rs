@@ -100,7 +100,7 @@ fn user(service: &Service, kind: ItemKind, name: &str) -> Option<String> {
     match kept {
         Some(release) => Some(format!(
             "service \"{of}\" keeps release {} that mounts it, so that it can be brought back; it is forgotten as further \
-             releases come, or with: orchctl deploy settle {of}",
+             releases come, or with all others to return to by: orchctl deploy settle {of}",
             release.number.0
         )),
         None => {

@@ -81,7 +81,7 @@ pub async fn unused_login(
     };
     let has_login = declared(caller, host).await?.is_some_and(|registry| registry.login.is_some());
     Ok((!has_login).then(|| {
-        format!("the login to {host} has no effect: nodes pull with the cluster's logins and their own; declare it with orchctl registry set {host}")
+        format!("the login to {host} has no effect: nodes pull with the cluster's logins and their own; declare it with orchctl registry set {host} --username NAME --password-stdin")
     }))
 }
 

@@ -230,7 +230,7 @@ impl<'a> Session<'a> {
 
 fn wants_login() -> Refusal {
     Refusal::Denied(
-        "it asks for a login, and none is declared: orchctl registry set HOST --username … --password-stdin"
+        "it asks for a login, and none is declared: orchctl registry set HOST --username … --password-stdin, and its --ca or --plain-http"
             .into(),
     )
 }
