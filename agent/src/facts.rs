@@ -144,14 +144,14 @@ pub async fn watch(
     loop {
         looks.tick().await;
         let (devices, address, before) = (devices.clone(), address.clone(), facts.mesh.clone());
-        let disks = [("agent", Some(state.clone())), ("engine", engine.root().map(PathBuf::from))];
-        if disks[1].1.is_none() {
+        let (state, root) = (state.clone(), engine.root().map(PathBuf::from));
+        if root.is_none() {
             // The engine has not said yet where its disk is.
             looks.reset_after(LOOK_EVERY / 10);
         }
         let look = move || {
-            let full = disks.iter().filter_map(|(whose, directory)| full_disk(whose, directory.as_ref()?));
-            let full = full.chain(disks[0].1.as_deref().and_then(read_only));
+            let of_engine = root.and_then(|root| full_disk("engine", &root));
+            let full = [full_disk("agent", &state), of_engine, read_only(&state)].into_iter().flatten();
             let (devices, wrong) = devices.as_ref().map(Devices::list).unwrap_or_default();
             let mesh = address.advertised(before);
             let unknown = address.problem(mesh.as_deref()).into_iter().collect();

@@ -17,8 +17,7 @@ use bollard::{
     query_parameters::{ListContainersOptionsBuilder, ListVolumesOptions, RemoveVolumeOptions},
 };
 use model::{
-    container::concealed_option,
-    container::{ContainerSpec, MountSource},
+    container::{ContainerSpec, MountSource, concealed_option},
     volume::{VolumeFacts, VolumeOptions, set_aside_of, unfinished_of},
 };
 use rustix::fs::{CWD, RenameFlags, renameat_with};

@@ -10,8 +10,7 @@ use std::{net::SocketAddrV4, time::Duration};
 
 use agent_core::{engine::EngineCall, probes::ProbeRequest};
 use futures_util::future::try_join_all;
-use model::probe::Check;
-use model::probe::program_of;
+use model::probe::{Check, program_of};
 use tokio::{net::TcpStream, time::timeout};
 
 use crate::engine::{Engine, lacks_containerd};

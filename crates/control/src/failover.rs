@@ -189,7 +189,7 @@ pub(crate) fn unprotected(store: &Store, service: &Service) -> Option<Waiting> {
 /// What other data cannot make up for.
 fn obstacle(store: &Store, service: &Service, volume: &str) -> Option<String> {
     if service.spec.mode != Mode::Replicated(1) {
-        return Some("only a service with one replica can fail over".into());
+        return Some(Failover::NEEDS_ONE_REPLICA.into());
     }
     let writes =
         |other: &&Service| other.id != service.id && other.spec.template.container.writes_volume(volume);
@@ -200,7 +200,7 @@ fn obstacle(store: &Store, service: &Service, volume: &str) -> Option<String> {
         other.job.as_ref().is_none_or(is_awaited)
             || store.tasks_of_service(other.id).any(Task::may_have_container)
     };
-    let other = store.services().filter(writes).find(runs)?;
+    let other = store.services_with(volume).filter(writes).find(runs)?;
     Some(format!("service {} may still write to volume {volume} there", other.spec.name))
 }
 

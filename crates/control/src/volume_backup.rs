@@ -70,7 +70,7 @@ pub(crate) fn lost(store: &Store, volume: &Volume) -> Option<Waiting> {
     }
     let since = volume.spec.lost.filter(|since| store.time() < *since + LOSS_IS_TOLD)?;
     let mounts = |service: &&Service| service.spec.template.container.volumes().any(|own| own == name);
-    let service = store.services().filter(mounts).find(|service| service.created < since);
+    let service = store.services_with(name).filter(mounts).find(|service| service.created < since);
     let mut crons = store.crons().filter(|cron| cron.created < since);
     let cron = crons.find(|cron| cron.spec.job.template.container.has_volume(name));
     let user = match service {

@@ -20,7 +20,7 @@ use model::{
     reads,
     registry::DefaultRegistry,
     request::{ApiError, ErrorCode, NodeChange, Reply, Request, Response},
-    service::{Mode, ReleaseNote, Rollout, Service, ServiceSpec},
+    service::{Failover, Mode, ReleaseNote, Rollout, Service, ServiceSpec},
     validate::Problem,
 };
 
@@ -37,7 +37,6 @@ use crate::{
 
 /// Letters of an id that `docker service ls` shows.
 const SHOWN_ID: usize = 12;
-pub(crate) const ONE_FAILS_OVER: &str = "only a service with one replica can fail over";
 /// What older managers could not keep of a node.
 const RESOURCES: &str = "a counted resource of a node";
 
@@ -388,7 +387,7 @@ impl Manager {
             let may_return = service.rollout.as_ref().is_some_and(Rollout::is_unfinished);
             let mut specs = service.previous.iter().filter(|_| may_return).chain([&service.spec]);
             if *count > 1 && specs.any(|spec| spec.failover.is_some()) {
-                wrong(ONE_FAILS_OVER);
+                wrong(Failover::NEEDS_ONE_REPLICA);
             }
             let scaled = ServiceSpec { mode: Mode::Replicated(*count), ..(*service.spec).clone() };
             for problem in control::two_writers(&self.store, Some(service), None, &scaled) {

@@ -15,8 +15,7 @@ use model::{
     id::DeployTokenId,
     identity::Identity,
     registry::{HUB, ImageName, tells_registry},
-    release::Release,
-    release::ReleaseResult,
+    release::{Release, ReleaseResult},
     request::{ApiError, ErrorCode, Request, ServiceView},
     service::{
         ReleaseNote, Rollout, RolloutStep, Service, ServiceSpec, TaskTemplate, TemplateVersion, UpdatePolicy,

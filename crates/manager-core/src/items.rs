@@ -1,8 +1,9 @@
 //! Secrets and configs: sealed before they enter the log, pinned in the declarations that mount them, shown without their values.
 
-use std::sync::Arc;
-
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use model::{
     acme::{authority_for, is_own},
@@ -259,13 +260,13 @@ impl Manager {
     pub(crate) fn item_views(&self, kind: ItemKind) -> Response {
         // The managers' own are nobody's to declare: a copy of all declarations has none of them.
         let items = self.store.items().filter(|item| item.spec.kind == kind && !is_own(&item.spec.name));
-        let users = self.item_users(kind);
+        let users = self.users_of_versions(kind);
         Response::Items(items.map(|item| self.item_view(item, &users)).collect())
     }
 
     pub(crate) fn item_with_value(&self, kind: ItemKind, name: &str) -> Result<Response, ApiError> {
         let item = self.store.item(kind, name).ok_or_else(|| not_found(&kind.to_string(), name))?;
-        let mut view = self.item_view(item, &self.item_users(kind));
+        let mut view = self.item_view(item, &self.users_of_versions(kind));
         // Nobody reads a secret back.
         view.value = match kind {
             ItemKind::Config => self.unseal(item, item.newest().number).ok(),
@@ -275,7 +276,7 @@ impl Manager {
     }
 
     /// Who has each version of the items of a kind. One walk for all: a list has hundreds.
-    fn item_users(&self, kind: ItemKind) -> BTreeMap<(&str, u64), Users> {
+    fn users_of_versions(&self, kind: ItemKind) -> BTreeMap<(&str, u64), Users> {
         let mut all = BTreeMap::<_, Users>::new();
         for service in self.store.services() {
             let own = &service.spec.name;

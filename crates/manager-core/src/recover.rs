@@ -242,9 +242,7 @@ impl Manager {
         let of_crons =
             jobs.flat_map(|job| &job.template.container.mounts).filter_map(Mount::exclusive_volume);
         let is_known = |name: &str| store.nodes().any(|other| other.facts.volumes.contains(name));
-        let has_service = |name: &str| {
-            store.services().any(|it| it.job.is_none() && it.spec.template.container.has_volume(name))
-        };
+        let has_service = |name: &str| store.services_with(name).any(|it| it.job.is_none());
         let moved = moved.chain(of_crons.filter(|name| is_new(name) && is_known(name) && !has_service(name)));
         let moved = moved.filter(|name| cluster.settings.volume_homes.get(*name) != Some(&node));
         let volume_homes: BTreeMap<_, _> = moved.map(|name| (name.to_owned(), UNKNOWN_HOME)).collect();

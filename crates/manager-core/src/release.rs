@@ -12,8 +12,8 @@ use model::{
     request::{ApiError, ErrorCode},
     route::{IngressPort, changed_target},
     service::{
-        Mode, ReleaseNote, Rollout, RolloutState, RolloutStep, Service, ServiceSpec, TemplateVersion,
-        UpdateOrder,
+        Failover, Mode, ReleaseNote, Rollout, RolloutState, RolloutStep, Service, ServiceSpec,
+        TemplateVersion, UpdateOrder,
     },
     stack::NAMESPACE,
 };
@@ -200,7 +200,7 @@ impl Manager {
             })
             .or_else(|| {
                 let has_several = matches!(service.spec.mode, Mode::Replicated(2..));
-                (has_several && spec.failover.is_some()).then(|| crate::admit::ONE_FAILS_OVER.to_owned())
+                (has_several && spec.failover.is_some()).then(|| Failover::NEEDS_ONE_REPLICA.to_owned())
             })
             .or_else(|| control::excludes_home(store, service, &spec))
             .or_else(|| Some(format!("it would wait for itself, by {}", circle?.join(", "))))?;

@@ -179,6 +179,11 @@ pub struct Failover {
     pub hook: String,
 }
 
+impl Failover {
+    /// Why a service with several replicas has none.
+    pub const NEEDS_ONE_REPLICA: &str = "only a service with one replica can fail over";
+}
+
 impl Default for Failover {
     fn default() -> Self {
         Self {

@@ -156,35 +156,9 @@ impl Person<'_> {
         if self.operates() {
             return Ok(());
         }
-        if self.store.asks_owners() && new.failover.is_some() {
-            // It moves the volume and replaces its data, which a share gives no right to.
-            let is_kept = |volume: &&str| {
-                old.is_some_and(|old| {
-                    old.failover == new.failover && old.template.container.has_volume(volume)
-                })
-            };
-            let is_foreign = |volume: &&str| {
-                self.store
-                    .owners(&Resource::new(ResourceKind::Volume, volume))
-                    .iter()
-                    .any(|it| !self.has(*it))
-            };
-            if let Some(volume) = new.template.container.volumes().filter(|it| !is_kept(it)).find(is_foreign)
-            {
-                self.refuse(
-                    &format!("declare a failover of another team's volume \"{volume}\""),
-                    "operator",
-                )?;
-            }
-        }
-        // Owners of paths are found by their text, and the proxy resolves these.
-        let is_new = |path: &&str| old.is_none_or(|old| paths(old).all(|had| had != *path));
-        let is_odd = |path: &&str| path.contains(['%', '\\']) || path.contains("//");
-        if let Some(path) = paths(new).filter(is_odd).find(is_new).filter(|_| self.store.asks_owners()) {
-            self.refuse(
-                &format!("publish path \"{path}\", which may be another way to write another team's"),
-                "operator",
-            )?;
+        if self.store.asks_owners() {
+            self.fails_over_own(old, new)?;
+            self.has_plain_paths(old, new)?;
         }
         let had = old.map(names).unwrap_or_default();
         let mut all = names(new);
@@ -227,6 +201,30 @@ impl Person<'_> {
         };
         let mut added = new.template.container.files().filter(|(kind, mount)| !had(*kind, &mount.name));
         added.try_for_each(|(kind, mount)| self.spares_reserved("mount", kind, &mount.name))
+    }
+
+    /// A failover moves a volume and replaces its data, which a share gives no right to.
+    fn fails_over_own(&self, old: Option<&ServiceSpec>, new: &ServiceSpec) -> Result<(), ApiError> {
+        let kept = old.filter(|old| old.failover == new.failover);
+        let is_new = |volume: &&str| kept.is_none_or(|old| !old.template.container.has_volume(volume));
+        let is_foreign = |volume: &&str| {
+            let owners = self.store.owners(&Resource::new(ResourceKind::Volume, volume));
+            owners.into_iter().any(|owner| !self.has(owner))
+        };
+        let volumes = new.template.container.volumes().filter(|_| new.failover.is_some());
+        volumes.filter(is_new).find(is_foreign).map_or(Ok(()), |volume| {
+            self.refuse(&format!("declare a failover of another team's volume \"{volume}\""), "operator")
+        })
+    }
+
+    /// Owners of paths are found by their text, and the proxy resolves escapes and doubled slashes.
+    fn has_plain_paths(&self, old: Option<&ServiceSpec>, new: &ServiceSpec) -> Result<(), ApiError> {
+        let is_new = |path: &&str| old.is_none_or(|old| paths(old).all(|had| had != *path));
+        let is_odd = |path: &&str| path.contains(['%', '\\']) || path.contains("//");
+        paths(new).filter(is_odd).find(is_new).map_or(Ok(()), |path| {
+            let doing = format!("publish path \"{path}\", which may be another way to write another team's");
+            self.refuse(&doing, "operator")
+        })
     }
 
     /// All that a declaration names and another team has.

@@ -99,7 +99,7 @@ fn failover(problems: &mut Problems, spec: &ServiceSpec, policy: &Failover) {
         )
     });
     let is_one = matches!(spec.mode, Mode::Replicated(0 | 1)) && spec.job.is_none();
-    problems.ensure(is_one, "failover", || "only a service with one replica can fail over".into());
+    problems.ensure(is_one, "failover", || Failover::NEEDS_ONE_REPLICA.into());
     let peer = match (policy.to.of_peer(), &*policy.peer) {
         (None, "") => Ok(()),
         (None, _) => Err("a failover to a backup has no peer".into()),
