@@ -86,6 +86,11 @@ fn reads(name: &[u8], known: &str) -> bool {
     name.len() == known.len() && name.iter().map(read).eq(known.bytes())
 }
 
+/// Whether this is a `Content-Type` of gRPC.
+pub fn is_grpc(kind: &[u8]) -> bool {
+    kind == b"application/grpc" || kind.starts_with(b"application/grpc+")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -253,13 +253,6 @@ impl Table {
         self.resolvers.get(&container).map(Vec::as_slice)
     }
 
-    /// Whether a service on this port believes what this client says of others.
-    pub fn trusts(&self, port: u16, client: IpAddr) -> bool {
-        let Some(Port::Http(routes)) = self.ports.get(&port) else { return false };
-        let mut proxies = routes.routes.iter().flat_map(|route| &route.settings.trusted_proxies);
-        proxies.any(|network| network.contains(&client))
-    }
-
     /// The container of one of this node's tasks, if it takes traffic.
     pub fn local(&self, task: TaskId) -> Option<&LocalTask> {
         self.locals.get(&task).filter(|local| !local.unready)

@@ -15,8 +15,8 @@ use hyper::body::{Body, Frame, Incoming};
 use hyper::client::conn::http2::{SendRequest, handshake};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use mesh::control::MeshConfig;
-use model::id::NodeId;
+use mesh::control::{AgentFrame, MeshConfig};
+use model::id::{NodeId, TaskId};
 use model::route::{Backend, HttpPort, IngressPort};
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpStream};
@@ -114,6 +114,13 @@ static ENDLESS_BLOCKS: AtomicUsize = AtomicUsize::new(0);
 
 async fn answer(task: u64, request: Request<Incoming>) -> Result<Response<Channel>, Infallible> {
     let (sender, body) = channel();
+    let mut response = Response::builder();
+    if let Some(kind) = request.headers().get("content-type") {
+        response = response.header("content-type", kind);
+    }
+    if let Some(length) = request.headers().get("x-length") {
+        response = response.header("content-length", length);
+    }
     if request.uri().path() == "/echo" {
         tokio::spawn(async move {
             let (mut incoming, mut count) = (request.into_body(), 0);
@@ -140,7 +147,7 @@ async fn answer(task: u64, request: Request<Incoming>) -> Result<Response<Channe
         let text = format!("{head} body {body}");
         tokio::spawn(async move { drop(sender.send(Frame::data(text.into())).await) });
     }
-    Ok(Response::new(body))
+    Ok(response.body(body).unwrap())
 }
 
 /// A client that speaks HTTP/2 with a published port.
@@ -163,6 +170,15 @@ async fn soon<T>(work: impl Future<Output = T>) -> T {
 
 fn run<T>(test: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().unwrap().block_on(test)
+}
+
+/// Waits until a replica gets rid of no more blocks.
+fn until_full(blocks: &AtomicUsize) {
+    wait_for("every buffer on the way to be full", || {
+        let before = blocks.load(Ordering::SeqCst);
+        std::thread::sleep(Duration::from_millis(300));
+        before == blocks.load(Ordering::SeqCst)
+    });
 }
 
 /// Whether a message comes back before the next one is sent, and trailers at the end.
@@ -306,11 +322,7 @@ fn clients_that_stop_reading_hold_up_nobody_who_shares_their_connection() {
             stalled.push(client);
             wait_for("the request to arrive", || replica.requests() == number);
         }
-        wait_for("every buffer on the way to be full", || {
-            let before = ENDLESS_BLOCKS.load(Ordering::SeqCst);
-            std::thread::sleep(std::time::Duration::from_millis(300));
-            before == ENDLESS_BLOCKS.load(Ordering::SeqCst)
-        });
+        until_full(&ENDLESS_BLOCKS);
         check_both_ways(port).await;
         assert_eq!(replica.connections.load(Ordering::SeqCst), 1, "all of them shared it");
     });
@@ -470,5 +482,78 @@ fn a_replica_that_dies_costs_no_request_that_may_be_repeated() {
             *request.method_mut() = http::Method::GET;
             assert_eq!(soon(client.send_request(request)).await.unwrap().status(), 200, "{number}");
         }
+    });
+}
+
+/// The replica stands by, and what is still open to it is cut soon.
+fn stand_by(mesh: &mut Mesh, wanted: &MeshConfig) {
+    mesh.serve(&withdrawn(wanted, 1));
+    mesh.send(&AgentFrame::Drain { task: TaskId(1), cut_after: Some(Duration::from_millis(200)) });
+}
+
+#[test]
+fn a_call_ends_as_unavailable_when_its_replica_stands_by() {
+    run(async {
+        let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+        let (_replica, wanted) = (Replica::start(1, target).await, config(h2c(port, target), &[1]));
+        mesh.serve(&wanted);
+        let (_sender, body) = channel();
+        let answer = soon(connect(port).await.send_request(request("/echo", body))).await.unwrap();
+        stand_by(&mut mesh, &wanted);
+        let all = soon(answer.into_body().collect()).await.unwrap();
+        assert_eq!(all.trailers().unwrap()["grpc-status"], "14");
+    });
+}
+
+#[test]
+fn a_client_that_stops_reading_does_not_hold_a_replica_that_stands_by() {
+    run(async {
+        let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+        let (wanted, blocks) = (config(http(port, target), &[1]), Arc::new(AtomicUsize::new(0)));
+        let (sent, head) = (blocks.clone(), "HTTP/1.1 200 OK\r\n\r\n");
+        super::http::answer_early(target, head, move |reader| {
+            while std::io::Write::write_all(&mut reader.get_ref(), &[b'x'; 16 << 10]).is_ok() {
+                sent.fetch_add(1, Ordering::SeqCst);
+            }
+        });
+        mesh.serve(&wanted);
+        let (_, body) = channel();
+        let _unread = soon(connect(port).await.send_request(request("/", body))).await.unwrap();
+        until_full(&blocks);
+        stand_by(&mut mesh, &wanted);
+        assert!(mesh.is_drained(1, LIMIT));
+    });
+}
+
+#[test]
+fn trailers_follow_an_answer_that_states_its_length() {
+    run(async {
+        let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+        let _replica = Replica::start(1, target).await;
+        mesh.serve(&config(h2c(port, target), &[1]));
+        let (sender, body) = channel();
+        let mut call = request("/echo", body);
+        call.headers_mut().insert("x-length", 3.into());
+        sender.send(Frame::data("one".into())).await.unwrap();
+        drop(sender);
+        let answer = soon(connect(port).await.send_request(call)).await.unwrap();
+        let all = soon(answer.into_body().collect()).await.unwrap();
+        assert_eq!(all.trailers().unwrap()["grpc-status"], "1");
+    });
+}
+
+#[test]
+fn a_connection_without_a_request_is_closed_and_one_with_a_quiet_call_is_not() {
+    run(async {
+        let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+        let _replica = Replica::start(1, target).await;
+        mesh.serve(&config(h2c(port, target), &[1]));
+        let (mut busy, (sender, body)) = (connect(port).await, channel());
+        let mut answer = soon(busy.send_request(request("/echo", body))).await.unwrap().into_body();
+        let unused = connect(port).await;
+        wait_for("the unused connection to end", || unused.is_closed());
+        sender.send(Frame::data("one".into())).await.unwrap();
+        assert_eq!(soon(answer.frame()).await.unwrap().unwrap().into_data().unwrap(), "one");
+        assert!(!busy.is_closed());
     });
 }

@@ -316,11 +316,15 @@ fn what_a_trusted_proxy_says_of_the_client_is_passed_on() {
     let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
     let _backend = Backend::start(1, target);
     let mut published = http(port, target);
+    mesh.serve(&config(published.clone(), &[1]));
+    // A proxy keeps its connections, also while an admin declares it.
+    let mut proxy = Client::connect(port).unwrap();
+    proxy.ask("GET", "/", "", "").unwrap();
     let trusted_proxies = vec!["127.0.0.0/8".parse().unwrap()];
     published.http = Some(HttpPort { trusted_proxies, ..HttpPort::default() });
     mesh.serve(&config(published, &[1]));
     let told = "X-Forwarded-For: 6.6.6.6, 192.0.2.7\r\nX-Forwarded-Proto: https\r\n";
-    let head = Client::connect(port).unwrap().ask("GET", "/head", told, "").unwrap().body.to_lowercase();
+    let head = proxy.ask("GET", "/head", told, "").unwrap().body.to_lowercase();
     for expected in ["x-forwarded-for: 192.0.2.7", "x-forwarded-proto: https"] {
         assert!(head.lines().any(|line| line == expected), "{expected}: {head}");
     }
@@ -567,10 +571,11 @@ fn a_request_and_its_answer_go_both_ways_at_once() {
 fn a_connection_changes_its_protocol_and_carries_both_ways() {
     let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
     let _backend = Backend::start(1, target);
-    mesh.serve(&config(http(port, target), &[1]));
+    mesh.serve(&config(sticky(port, target), &[1]));
     let mut client = Client::connect(port).unwrap();
     let answer = client.ask("GET", "/socket", "Connection: Upgrade\r\nUpgrade: websocket\r\n", "").unwrap();
     assert_eq!((answer.status, answer.header("upgrade")), (101, Some("websocket")));
+    assert!(answer.cookie().is_some(), "its next requests are to reach this replica: {answer:?}");
     for message in ["one", "two"] {
         client.send(message.as_bytes()).unwrap();
         assert_eq!(client.read(3).unwrap(), message.as_bytes());

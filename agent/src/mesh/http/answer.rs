@@ -67,7 +67,7 @@ impl Begun {
                     rest = &rest[response.head..]
                 }
                 Reading::Whole(response) if response.status == SWITCHING => {
-                    return Self::switched(&response, &rest[response.head..], terms);
+                    return Self::switched(&response, &rest[response.head..], terms, cookie);
                 }
                 Reading::Whole(response) => {
                     return Self::of(&response, &rest[response.head..], terms, cookie);
@@ -119,10 +119,15 @@ impl Begun {
 
     /// The connection is a WebSocket from here on, and what follows is already said on it. Nothing
     /// is to be said of a protocol that nobody asked for.
-    fn switched(response: &Response<'_, '_>, bytes: &[u8], terms: Terms) -> Reading<Self> {
+    fn switched(
+        response: &Response<'_, '_>,
+        bytes: &[u8],
+        terms: Terms,
+        cookie: Option<&str>,
+    ) -> Reading<Self> {
         let mut out = Vec::new();
         if terms.upgrades && response.upgrades {
-            response.forward(&mut out, Added { connection: Some("upgrade"), ..Added::default() });
+            response.forward(&mut out, Added { cookie, connection: Some("upgrade"), ..Added::default() });
             out.extend_from_slice(bytes);
         }
         Reading::Whole(Self {

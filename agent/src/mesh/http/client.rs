@@ -58,8 +58,6 @@ pub struct Client<'a, S> {
     /// as most do.
     pub read: Vec<u8>,
     address: String,
-    /// A service believes what this client says of others.
-    is_proxy: bool,
     /// For whatever is waited for on this connection.
     pub patience: Patience,
     /// Of the body that is being read.
@@ -119,13 +117,11 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Client<'a, S> {
     /// A connection of which nothing was read so far.
     pub fn new(arrival: &'a Arrival, stream: S) -> Self {
         let address = arrival.client.ip().to_string();
-        let is_proxy = arrival.proxy.table.load().trusts(arrival.port, arrival.client.ip());
         Self {
             arrival,
             stream,
             read: Vec::new(),
             address,
-            is_proxy,
             patience: Patience::default(),
             kept: None,
             upload: None,
@@ -245,7 +241,7 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Client<'a, S> {
     }
 
     fn asked(&self, request: &Request<'_, '_>) -> Asked {
-        let told = if self.is_proxy { self.told(request) } else { None };
+        let told = if request.has_dropped { self.told(request) } else { None };
         let mut client = self.arrival.client;
         let mut from = From { address: &self.address, secure: self.arrival.secure, host: None };
         let address;

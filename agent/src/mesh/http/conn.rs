@@ -91,9 +91,13 @@ impl ReplicaConn {
         }
     }
 
-    /// Waits until its replica has to lose its clients. Shared connections are cut as a whole.
+    /// Waits until its replica has to lose its clients.
     pub fn cut(&self) -> impl Future<Output = ()> + use<> {
-        self.guard.as_ref().map_or(Either::Right(pending()), |guard| Either::Left(guard.cut()))
+        let guard = match &self.transport {
+            Either::Right(exchange) => Some(exchange.guard()),
+            Either::Left(_) => self.guard.as_ref(),
+        };
+        guard.map_or(Either::Right(pending()), |guard| Either::Left(guard.cut()))
     }
 
     /// When it was last used.

@@ -33,6 +33,8 @@ pub struct Request<'h, 'b> {
     pub takes_trailers: bool,
     /// Trailers are announced.
     pub has_trailers: bool,
+    /// It has fields that are not passed on, such as those in which a proxy names its client.
+    pub has_dropped: bool,
     cookies: usize,
     options: Options<'b>,
     fields: &'h [Header<'b>],
@@ -91,10 +93,11 @@ impl<'h, 'b> Request<'h, 'b> {
             .ok_or("the request's target is neither a path nor an address of HTTP\n")?;
         let (mut options, mut host, mut stated, mut is_chunked) = (Options::default(), None, None, false);
         let (mut to_websocket, mut expects, mut takes_trailers) = (false, false, false);
-        let (mut has_trailers, mut cookies) = (false, 0);
+        let (mut has_trailers, mut has_dropped, mut cookies) = (false, false, 0);
         for field in fields {
             match kind(field.name) {
-                Kind::Passed | Kind::Dropped => {}
+                Kind::Passed => {}
+                Kind::Dropped => has_dropped = true,
                 Kind::Cookie => cookies += 1,
                 Kind::Host if host.replace(field.value).is_some() => {
                     return Err("the request names two hosts\n");
@@ -137,6 +140,7 @@ impl<'h, 'b> Request<'h, 'b> {
             expects: expects && !is_old,
             takes_trailers,
             has_trailers,
+            has_dropped,
             cookies,
             options,
             fields,
@@ -236,8 +240,7 @@ impl Forwarded {
     pub fn is_grpc(&self) -> bool {
         let mut space = super::space();
         let Reading::Whole(request) = Request::read(&self.bytes, &mut space) else { return false };
-        let is_grpc = |kind: &[u8]| kind == b"application/grpc" || kind.starts_with(b"application/grpc+");
-        request.values("content-type").any(is_grpc)
+        request.values("content-type").any(fields::is_grpc)
     }
 
     fn text(&self, range: &Range<usize>) -> &str {

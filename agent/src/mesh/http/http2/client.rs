@@ -1,19 +1,23 @@
 //! Clients that speak HTTP/2: each of their requests is a connection of HTTP/1.1 with one request
 //! on it.
 //!
-//! There is no task between them: whoever waits for the answer, or reads it, drives the other side.
+//! Whoever waits for the answer drives the other side. Only a body that does not come with its head
+//! takes a task, since the library does not look at it while the client reads nothing.
 
 use std::{
     io,
     pin::Pin,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
-    task::{Context, Poll},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicU64, Ordering},
+    },
+    task::{Context, Poll, Waker, ready},
     time::Duration,
 };
 
 use bytes::Bytes;
 use http::{
-    HeaderValue, Method, Request, Response, StatusCode,
+    HeaderMap, HeaderValue, Method, Request, Response, StatusCode,
     header::{CONNECTION, CONTENT_LENGTH, COOKIE, EXPECT, HOST, TE},
 };
 use http_body_util::BodyExt;
@@ -30,11 +34,18 @@ use mesh::http1::{
 };
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
-    time::timeout,
+    time::{sleep, timeout},
 };
+use tokio_util::task::{AbortOnDropHandle, TaskTracker};
 
 use super::text::{self, Text};
-use crate::mesh::http::{MAX_HEAD, client::LINGER, engine, pump::ANSWER_IDLE, state::Arrival};
+use crate::mesh::http::{
+    MAX_HEAD,
+    client::LINGER,
+    engine,
+    pump::ANSWER_IDLE,
+    state::{Arrival, HEAD, IDLE},
+};
 
 /// Requests at a time on one connection.
 const MAX_STREAMS: u32 = 200;
@@ -48,8 +59,14 @@ const PING_INTERVAL: Duration = Duration::from_secs(20);
 /// Of an answer, until the client takes it.
 const MOST_WRITTEN: usize = 64 * 1024;
 
-/// What answers a request.
-type Serving = Pin<Box<dyn Future<Output = ()> + Send>>;
+/// A client's connection.
+struct Connection {
+    arrival: Arrival,
+    /// Requests so far.
+    requests: AtomicU64,
+    /// Those that are being answered.
+    open: TaskTracker,
+}
 
 /// A request, as if it came over a connection of its own.
 struct Stream {
@@ -59,23 +76,32 @@ struct Stream {
 
 /// What was written to a [`Stream`] and is not on its way to the client yet.
 #[derive(Debug, Clone, Default)]
-struct Written(Arc<Mutex<Vec<u8>>>);
+struct Written(Arc<Mutex<Buffer>>);
+
+#[derive(Debug, Default)]
+struct Buffer {
+    bytes: Vec<u8>,
+    /// Nothing more is written.
+    is_closed: bool,
+    /// The reader while there is nothing, the writer while there is too much.
+    waiting: Option<Waker>,
+}
 
 /// An answer's body.
 struct Answer {
-    /// `None` when it has ended.
-    serving: Option<Serving>,
+    /// What writes the rest, if there is any; it ends with the client's interest.
+    _serving: Option<AbortOnDropHandle<()>>,
     written: Written,
     /// What came with the head.
     data: Vec<u8>,
     rest: body::Body,
     has_trailers: bool,
+    is_grpc: bool,
 }
 
 /// Serves a connection.
 pub async fn serve(arrival: Arrival, io: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) {
-    let arrival = Arc::new(arrival);
-    let retiring = arrival.proxy.retiring.clone();
+    let client = Arc::new(Connection { arrival, requests: AtomicU64::new(0), open: TaskTracker::new() });
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder
         .timer(TokioTimer::new())
@@ -86,25 +112,52 @@ pub async fn serve(arrival: Arrival, io: impl AsyncRead + AsyncWrite + Unpin + S
         .keep_alive_interval(PING_INTERVAL)
         // A ping waits behind all that a slow client has yet to read.
         .keep_alive_timeout(ANSWER_IDLE);
-    let service = service_fn(move |request| answer(arrival.clone(), request));
+    let service = service_fn(|request| answer(client.clone(), request));
     let mut connection = std::pin::pin!(builder.serve_connection(TokioIo::new(io), service));
     tokio::select! {
         _ended = connection.as_mut() => return,
-        () = retiring.cancelled() => connection.as_mut().graceful_shutdown(),
+        () = client.arrival.proxy.retiring.cancelled() => {}
+        () = client.unused_for(IDLE) => {}
     }
-    drop(connection.await);
+    connection.as_mut().graceful_shutdown();
+    // The library would wait for ever for a client that never begins, or never reads the rest.
+    tokio::select! {
+        _ended = connection => {}
+        () = client.unused_for(ANSWER_IDLE) => {}
+    }
+}
+
+impl Connection {
+    /// Waits until no request was being answered for so long; for [`HEAD`] if there never was one.
+    /// In steps, so that a request sets no timer.
+    async fn unused_for(&self, limit: Duration) {
+        let mut unused = Duration::ZERO;
+        while unused < limit {
+            let before = self.open.is_empty().then(|| self.requests.load(Ordering::Relaxed));
+            sleep(HEAD).await;
+            match self.requests.load(Ordering::Relaxed) {
+                0 => return,
+                now if Some(now) == before => unused += HEAD,
+                _ => unused = Duration::ZERO,
+            }
+        }
+    }
 }
 
 /// Has a request answered, until the answer begins.
-async fn answer(arrival: Arc<Arrival>, request: Request<Incoming>) -> io::Result<Response<Answer>> {
+async fn answer(client: Arc<Connection>, request: Request<Incoming>) -> io::Result<Response<Answer>> {
     let to_head = request.method() == Method::HEAD;
     let written = Written::default();
     let stream = Stream { request: as_text(request), written: written.clone() };
-    let mut serving: Serving = Box::pin(async move { drop(engine::serve(&arrival, stream).await) });
+    client.requests.fetch_add(1, Ordering::Relaxed);
+    let mut serving = Box::pin(async move {
+        let _open = client.open.token();
+        drop(engine::serve(&client.arrival, stream).await);
+    });
     let mut is_over = false;
     let (response, mut rest) = std::future::poll_fn(|cx| {
         is_over = is_over || serving.as_mut().poll(cx).is_ready();
-        match begin(&mut written.lock(), to_head) {
+        match begin(&mut written.lock().bytes, to_head) {
             Ok(None) if !is_over => Poll::Pending,
             begun => {
                 Poll::Ready(begun.and_then(|begun| begun.ok_or(io::ErrorKind::ConnectionAborted.into())))
@@ -113,9 +166,11 @@ async fn answer(arrival: Arc<Arrival>, request: Request<Incoming>) -> io::Result
     })
     .await?;
     // An answer without a body is to be one from the beginning: gRPC demands that of its refusals.
-    let (serving, mut data) = ((!is_over).then_some(serving), Vec::new());
-    rest.take(&std::mem::take(&mut *written.lock()), &mut data).map_err(|_| io::ErrorKind::InvalidData)?;
-    Ok(response.map(|()| Answer { serving, written, data, rest, has_trailers: true }))
+    let (mut data, is_grpc) = (Vec::new(), text::is_grpc(response.headers()));
+    rest.take(&std::mem::take(&mut written.lock().bytes), &mut data)
+        .map_err(|_| io::ErrorKind::InvalidData)?;
+    let _serving = (!is_over).then(|| AbortOnDropHandle::new(tokio::spawn(serving)));
+    Ok(response.map(|()| Answer { _serving, written, data, rest, has_trailers: true, is_grpc }))
 }
 
 fn as_text(request: Request<Incoming>) -> Text {
@@ -156,15 +211,37 @@ fn begin(written: &mut Vec<u8>, to_head: bool) -> io::Result<Option<(Response<()
 
 impl Written {
     /// A panic elsewhere cannot leave it half-changed.
-    fn lock(&self) -> MutexGuard<'_, Vec<u8>> {
+    fn lock(&self) -> MutexGuard<'_, Buffer> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Takes all that is there; nothing at the end.
+    fn poll_take(&self, cx: &Context<'_>) -> Poll<Vec<u8>> {
+        let mut buffer = self.lock();
+        if buffer.bytes.is_empty() && !buffer.is_closed {
+            buffer.waiting = Some(cx.waker().clone());
+            return Poll::Pending;
+        }
+        buffer.wake();
+        Poll::Ready(std::mem::take(&mut buffer.bytes))
+    }
+}
+
+impl Buffer {
+    fn wake(&mut self) {
+        if let Some(waiting) = self.waiting.take() {
+            waiting.wake();
+        }
     }
 }
 
 impl Drop for Stream {
-    /// The library resets a stream whose request is dropped unread, and curl then drops the answer
-    /// too, such as a 413.
     fn drop(&mut self) {
+        let mut written = self.written.lock();
+        written.is_closed = true;
+        written.wake();
+        // The library resets a stream whose request is dropped unread, and curl then drops the
+        // answer too, such as a 413.
         if let Some(mut rest) = self.request.take_rest() {
             tokio::spawn(timeout(LINGER, async move { while let Some(Ok(_)) = rest.frame().await {} }));
         }
@@ -187,13 +264,14 @@ impl AsyncRead for Stream {
 }
 
 impl AsyncWrite for Stream {
-    fn poll_write(self: Pin<&mut Self>, _: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         let mut written = self.written.lock();
-        if written.len() >= MOST_WRITTEN {
-            // Whoever takes it drives this side again.
+        if written.bytes.len() >= MOST_WRITTEN {
+            written.waiting = Some(cx.waker().clone());
             return Poll::Pending;
         }
-        written.extend_from_slice(buf);
+        written.bytes.extend_from_slice(buf);
+        written.wake();
         Poll::Ready(Ok(buf.len()))
     }
 
@@ -213,10 +291,6 @@ impl Body for Answer {
     fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<io::Result<Frame<Bytes>>>> {
         let this = self.get_mut();
         loop {
-            let written = std::mem::take(&mut *this.written.lock());
-            if !written.is_empty() {
-                this.rest.take(&written, &mut this.data).map_err(|_| io::ErrorKind::InvalidData)?;
-            }
             if !this.data.is_empty() {
                 return Poll::Ready(Some(Ok(Frame::data(std::mem::take(&mut this.data).into()))));
             }
@@ -225,18 +299,22 @@ impl Body for Answer {
                 let is_last = std::mem::take(&mut this.has_trailers) && !trailers.is_empty();
                 return Poll::Ready(is_last.then(|| Ok(Frame::trailers(trailers))));
             }
-            let Some(serving) = &mut this.serving else {
-                return Poll::Ready(Some(Err(io::ErrorKind::UnexpectedEof.into())));
-            };
-            if serving.as_mut().poll(cx).is_ready() {
-                this.serving = None;
-            } else if this.written.lock().is_empty() {
-                return Poll::Pending;
+            let written = ready!(this.written.poll_take(cx));
+            if written.is_empty() {
+                // A reset is INTERNAL to gRPC, after which its clients do not call again.
+                let end = std::mem::take(&mut this.is_grpc).then(|| Frame::trailers(unavailable()));
+                return Poll::Ready(Some(end.ok_or(io::ErrorKind::UnexpectedEof.into())));
             }
+            this.rest.take(&written, &mut this.data).map_err(|_| io::ErrorKind::InvalidData)?;
         }
     }
 
     fn is_end_stream(&self) -> bool {
         self.data.is_empty() && self.rest.is_over() && (!self.has_trailers || self.rest.trailers().is_empty())
     }
+}
+
+/// The end of a call of gRPC whose answer broke off.
+fn unavailable() -> HeaderMap {
+    text::headers([("grpc-status", &b"14"[..]), ("grpc-message", b"the replica's answer broke off")])
 }

@@ -41,8 +41,9 @@ const CONNECTION_WINDOW: u32 = 2 * MOST_REQUESTS as u32 * STREAM_WINDOW;
 #[derive(Clone)]
 pub struct Http2Conn {
     sender: SendRequest<Upload>,
-    /// Counts the uses, and holds what the connection rests on.
-    guard: Arc<ConnGuard>,
+    /// What the connection rests on.
+    pub(super) guard: Arc<ConnGuard>,
+    /// Counts the uses.
     users: Arc<()>,
 }
 

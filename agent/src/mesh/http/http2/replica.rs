@@ -10,7 +10,7 @@ use std::{
 use bytes::Bytes;
 use http::{
     HeaderMap, HeaderValue, Method, Request, Response, Uri, Version,
-    header::{CONTENT_LENGTH, HOST, TE},
+    header::{CONTENT_LENGTH, HOST, TE, TRAILER},
     uri::{self, Authority, PathAndQuery, Scheme},
 };
 use hyper::body::{Body, Frame, Incoming};
@@ -32,6 +32,7 @@ use super::{
     conn::Http2Conn,
     text::{self, Text},
 };
+use crate::mesh::dial::ConnGuard;
 
 /// A request and its answer, as if they went over a connection of their own.
 pub struct Http2Exchange {
@@ -83,6 +84,11 @@ impl Http2Exchange {
     /// Whether the connection below takes no request any more.
     pub fn is_over(&self) -> bool {
         self.conn.is_over()
+    }
+
+    /// What the connection below rests on.
+    pub fn guard(&self) -> &ConnGuard {
+        &self.conn.guard
     }
 
     /// Sends a request whose head is there.
@@ -170,7 +176,12 @@ impl AsyncRead for Http2Exchange {
                 // Whoever sends the request reads again.
                 Answer::Unasked => return Poll::Pending,
                 Answer::Awaited(answer) => {
-                    let (head, body) = ready!(answer.as_mut().poll(cx))?.into_parts();
+                    let (mut head, body) = ready!(answer.as_mut().poll(cx))?.into_parts();
+                    // HTTP/2 may have a length and trailers, HTTP/1.1 only one of the two.
+                    let has_trailers = text::is_grpc(&head.headers) || head.headers.contains_key(TRAILER);
+                    if has_trailers && this.takes_trailers && !body.is_end_stream() {
+                        head.headers.remove(CONTENT_LENGTH);
+                    }
                     let line = format!("HTTP/1.1 {} ", head.status.as_str());
                     let is_chunked = !head.headers.contains_key(CONTENT_LENGTH);
                     this.answer = Answer::Begun(Text::new(line, &head.headers, body, is_chunked));

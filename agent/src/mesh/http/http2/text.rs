@@ -7,9 +7,12 @@ use std::{
 };
 
 use bytes::Bytes;
-use http::{HeaderMap, HeaderName, HeaderValue};
+use http::{HeaderMap, HeaderName, HeaderValue, header::CONTENT_TYPE};
 use hyper::body::{Body, Frame, Incoming};
-use mesh::http1::{body::write_chunk, write_field};
+use mesh::{
+    fields,
+    http1::{body::write_chunk, write_field},
+};
 use tokio::io::ReadBuf;
 
 /// A head and the body after it, which goes in chunks where its length is not stated.
@@ -94,4 +97,9 @@ pub fn headers<'a>(fields: impl IntoIterator<Item = (&'a str, &'a [u8])>) -> Hea
         Some((HeaderName::from_bytes(name.as_bytes()).ok()?, HeaderValue::from_bytes(value).ok()?))
     };
     fields.into_iter().filter_map(read).collect()
+}
+
+/// Whether these are the fields of a message of gRPC.
+pub fn is_grpc(headers: &HeaderMap) -> bool {
+    headers.get(CONTENT_TYPE).is_some_and(|kind| fields::is_grpc(kind.as_bytes()))
 }
