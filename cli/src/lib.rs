@@ -62,7 +62,7 @@ async fn run() -> u8 {
             // ends by the signal. It says 130 of that too.
             let is_typed = std::io::stdin().is_terminal() || std::io::stderr().is_terminal();
             if failure.code == exit::Code::INTERRUPTED && is_typed {
-                let _ = signal_hook::low_level::emulate_default_handler(signal_hook::consts::SIGINT);
+                terminal::end_as_interrupted();
             }
             failure.code.0
         }

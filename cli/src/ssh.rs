@@ -14,6 +14,11 @@ use std::{
 use tempfile::TempDir;
 use tokio::{io::AsyncWriteExt as _, process::Command};
 
+/// Runs the script in `$0` and passes on its standard error only at the end. Written to a
+/// connection that is gone, a line would end dpkg in the middle of a package.
+const OUTLAST: &str =
+    r#"exec 3>&1; said=$(sh -c "$0" orchctl "$@" 2>&1 >&3 3>&-); code=$?; printf %s "$said" >&2; exit $code"#;
+
 /// How long a host may take to answer at all, in seconds: one that is off costs no more.
 const CONNECT_S: u32 = 10;
 /// An idle connection ends by itself after so many seconds, should this process be killed.
@@ -173,7 +178,7 @@ impl Host {
     /// What the user's shell there is told.
     fn line(&self, script: &str, arguments: &[&str]) -> String {
         let sudo = if self.sudo { "sudo -n " } else { "" };
-        let mut line = format!("{sudo}sh -c {} orchctl", quoted(script));
+        let mut line = format!("{sudo}sh -c {} {}", quoted(OUTLAST), quoted(script));
         for argument in arguments {
             line.push(' ');
             line.push_str(&quoted(argument));
@@ -237,6 +242,23 @@ mod tests {
         let script = format!("for word in {}; do printf '%s|' \"$word\"; done", line.join(" "));
         let output = std::process::Command::new("sh").args(["-c", &script]).output().expect("sh");
         assert_eq!(String::from_utf8_lossy(&output.stdout), words.map(|word| format!("{word}|")).concat());
+    }
+
+    #[test]
+    fn a_script_outlasts_its_connection() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let done = dir.path().join("done");
+        let sh = |script| {
+            let mut sh = std::process::Command::new("sh");
+            sh.args(["-c", OUTLAST, script]).arg(&done);
+            sh
+        };
+        let output = sh("echo out; echo wrong >&2; exit 4").output().expect("sh");
+        assert_eq!((output.status.code(), &*output.stdout), (Some(4), &b"out\n"[..]));
+        assert_eq!(judge(&output), Err(Error::Failed("wrong".into())));
+        let (_, closed) = std::io::pipe().expect("a pipe");
+        sh(r#"set -e; echo unpacking >&2; touch "$1""#).stderr(closed).status().expect("sh");
+        assert!(done.exists());
     }
 
     #[test]

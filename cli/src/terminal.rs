@@ -1,10 +1,17 @@
 //! What a person types: a line, and a password that the terminal does not show.
 
-use std::io::{self, BufRead as _, IsTerminal as _, Write as _};
+use std::{
+    io::{self, BufRead as _, IsTerminal as _, Write as _},
+    sync::LazyLock,
+};
 
 use model::printable::printable;
 use rustix::process::{Signal, kill_current_process_group};
 use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, tcgetattr, tcsetattr};
+use tokio::{
+    signal::unix::{SignalKind, signal},
+    sync::broadcast,
+};
 use zeroize::Zeroizing;
 
 use crate::exit::{Code, Failure};
@@ -72,4 +79,30 @@ fn ask(prompt: &str) -> Result<(), Failure> {
 
 fn unreadable(error: io::Error) -> Failure {
     Failure::error(format!("cannot ask: {error}"))
+}
+
+/// Waits for Ctrl-C. While nobody waits for it, it ends the process as if nobody ever had: with
+/// tokio's `ctrl_c` alone it would be lost, and a command would go on to remove things.
+pub async fn interrupted() {
+    static HEARD: LazyLock<broadcast::Sender<()>> = LazyLock::new(|| {
+        let heard = broadcast::Sender::new(1);
+        if let Ok(mut signals) = signal(SignalKind::interrupt()) {
+            let heard = heard.clone();
+            tokio::spawn(async move {
+                while signals.recv().await.is_some() {
+                    if heard.send(()).is_err() {
+                        end_as_interrupted();
+                    }
+                }
+            });
+        }
+        heard
+    });
+    // The only error says that it came several times.
+    let _ = HEARD.subscribe().recv().await;
+}
+
+/// Ends the process by the signal of Ctrl-C.
+pub fn end_as_interrupted() {
+    let _ = signal_hook::low_level::emulate_default_handler(signal_hook::consts::SIGINT);
 }

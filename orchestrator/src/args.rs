@@ -245,12 +245,12 @@ impl Place {
 }
 
 fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
-    tokio::runtime::Builder::new_multi_thread()
-        .worker_threads(2)
-        .enable_all()
-        .build()
-        .context("cannot start the runtime")?
-        .block_on(work)
+    let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
+    let runtime = runtime.context("cannot start the runtime")?;
+    let done = runtime.block_on(work);
+    // A thread that waits for the backups' file server, which is away, would keep the process.
+    runtime.shutdown_timeout(std::time::Duration::from_secs(5));
+    done
 }
 
 fn check(root: &std::path::Path) -> Result<()> {

@@ -54,7 +54,7 @@ pub async fn run(session: &Session, forward: PortForward) -> Result<Code, Failur
     }
     tokio::select! {
         outcome = carry(stream, listeners) => outcome,
-        _ = tokio::signal::ctrl_c() => Ok(Code::INTERRUPTED),
+        () = crate::terminal::interrupted() => Ok(Code::INTERRUPTED),
     }
 }
 

@@ -87,7 +87,7 @@ pub async fn bounded_by<T>(
     };
     tokio::select! {
         biased;
-        _ = tokio::signal::ctrl_c() => Err(Failure::new(
+        () = crate::terminal::interrupted() => Err(Failure::new(
             Code::INTERRUPTED,
             format!("no longer waiting; {what} goes on"),
         )),

@@ -46,7 +46,8 @@ const TERMINATED: Code = Code(143);
 /// It was refused, could not be run, or the connection broke.
 pub async fn run(session: &Session, exec: Exec) -> Result<Code, Failure> {
     let is_shell = exec.command.is_empty();
-    let interactive = exec.interactive || is_shell;
+    // Ctrl-C is a key like others to a terminal, so its input has to be passed on.
+    let interactive = exec.interactive || exec.tty || is_shell;
     let size = if exec.tty || is_shell { Some(terminal_size(is_shell)?) } else { None };
     let program = Program {
         command: if is_shell { SHELL.map(str::to_owned).to_vec() } else { exec.command },

@@ -124,7 +124,7 @@ impl Board {
         }));
         let all = all.buffer_unordered(parallel.into()).collect::<Vec<_>>();
         let mut reports = tokio::select! {
-            _ = tokio::signal::ctrl_c() => {
+            () = crate::terminal::interrupted() => {
                 return Err(Failure::new(Code::INTERRUPTED, "interrupted; run it again to complete what was under way"));
             }
             reports = all => reports,

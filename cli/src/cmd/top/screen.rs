@@ -93,6 +93,7 @@ pub async fn show(client: Client, every: Duration) -> Result<Code, Failure> {
     };
     let mut asking = Box::pin(next());
     // The terminal is to be left as it was found.
+    let mut interrupted = std::pin::pin!(crate::terminal::interrupted());
     let mut terminated = signal(SignalKind::terminate()).map_err(broken)?;
     loop {
         draw(&mut view).map_err(broken)?;
@@ -105,7 +106,7 @@ pub async fn show(client: Client, every: Duration) -> Result<Code, Failure> {
                 asking = Box::pin(next());
             }
             _ = terminated.recv() => return Ok(Code::DONE),
-            _ = tokio::signal::ctrl_c() => return Ok(Code::INTERRUPTED),
+            () = &mut interrupted => return Ok(Code::INTERRUPTED),
             event = keys.recv() => match event {
                 Some(Event::Key(key)) => match view.press(key) {
                     Wish::Nothing => {}

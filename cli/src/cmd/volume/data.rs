@@ -241,12 +241,11 @@ pub(super) async fn ask<T: DeserializeOwned>(
     let exec = Exec { work: Work::Data(Box::new(work)), limit: session.global.timeout, despite_freeze };
     let mut stream = client.exec(Request::Exec { of: volume.to_owned(), exec: Box::new(exec) }).await?;
     let mut answer = Vec::new();
-    let mut interrupted = std::pin::pin!(tokio::signal::ctrl_c());
+    let mut interrupted = std::pin::pin!(crate::terminal::interrupted());
     loop {
         let frame = tokio::select! {
             frame = stream.output.next() => frame,
-            // Asked only where there is something to say: the signal would end nothing afterwards.
-            _ = &mut interrupted, if is_restore => {
+            () = &mut interrupted, if is_restore => {
                 return Err(Failure::new(Code::INTERRUPTED, format!("interrupted{doubt}")));
             }
         };

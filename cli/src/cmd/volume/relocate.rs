@@ -41,13 +41,13 @@ pub(super) async fn run(session: &Session, client: &Client, wanted: Move) -> Res
     client.wait_longer();
     let moved = tokio::select! {
         moved = follow(client, &name, host) => moved?,
-        _ = tokio::signal::ctrl_c() => {
+        () = crate::terminal::interrupted() => {
             output::note("the move is being given up; another Ctrl-C ends only this command");
             let message = tokio::select! {
                 ended = client.change(request(None)) => {
                     ended.map(|_| format!("{name} stays where it was, with its services"))?
                 }
-                _ = tokio::signal::ctrl_c() => format!(
+                () = crate::terminal::interrupted() => format!(
                     "no manager has answered, and the move of {name} may go on: `orchctl volume ls` tells"
                 ),
             };
