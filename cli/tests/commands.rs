@@ -36,6 +36,14 @@ fn context_file(dir: &Path, name: &str, managers: &str) -> String {
 }
 
 #[test]
+fn a_check_without_a_home_is_unknown() {
+    let checked =
+        Command::new(env!("CARGO_BIN_EXE_orchctl")).arg("check").env_clear().output().expect("it starts");
+    assert_eq!(checked.status.code(), Some(3));
+    assert!(String::from_utf8_lossy(&checked.stdout).contains("ORCH_CONFIG"), "{checked:?}");
+}
+
+#[test]
 fn output_that_cannot_be_written_is_no_success() {
     let dir = tempfile::tempdir().expect("a directory");
     let code = |out: std::process::Stdio| {

@@ -97,7 +97,8 @@ pub async fn run(session: &Session, check: &Check) -> Result<Code, Failure> {
     Ok(Code(report.state as u8))
 }
 
-/// Says that the command line is wrong. The usual exit code for that would be read as critical.
+/// Says that the command line or the environment is wrong. The usual exit codes would be read as a
+/// verdict on the cluster.
 pub fn refuse(error: &str) -> Code {
     let report = Report::failed(&Failure::invalid(error.lines().next().unwrap_or_default()));
     crate::output::print(report.line());

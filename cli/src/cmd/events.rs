@@ -31,15 +31,17 @@ pub async fn run(session: &Session, events: Events) -> Result<Code, Failure> {
     let nodes = if is_chosen { wait::nodes(&client).await.unwrap_or_default() } else { Nodes::default() };
     // Also before a watch, which tries for ever: silence must not pass for "nothing has happened".
     let present = present(&client).await?;
-    let mut watch = match events.after {
-        Some(_) if !events.follow => client.read_events(events.after, present),
-        _ => client.watch(events.after),
-    };
+    let has_end = events.after.is_some() && !events.follow;
+    let mut watch =
+        if has_end { client.read_events(events.after, present) } else { client.watch(events.after) };
     loop {
         let item = tokio::select! {
             item = watch.next() => item?,
-            _ = tokio::signal::ctrl_c() => return Ok(Code::INTERRUPTED),
-            () = deadline(&client) => return Ok(Code::DONE),
+            () = crate::terminal::interrupted() => return Ok(Code::INTERRUPTED),
+            () = deadline(&client) => {
+                let cut = Failure::new(Code::DEADLINE, "not all events came in time");
+                return if has_end { Err(cut) } else { Ok(Code::DONE) };
+            }
         };
         match item {
             WatchItem::Events(events) if is_chosen => {

@@ -120,7 +120,8 @@ async fn follow(
             output::warn(&status.message);
         }
         output::print(if quiet { id.to_string() } else { format!("{name}: complete ({id})") });
-    } else {
+    }
+    if code != Code::DONE {
         return Err(Failure::new(code, format!("job {name} has failed: {}", status.message)));
     }
     Ok(code)

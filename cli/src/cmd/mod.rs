@@ -270,10 +270,15 @@ async fn carry_out(cli: Cli) -> Result<Code, Failure> {
         _ => {}
     }
     let exchanged = match command {
-        Command::Context(_) | Command::Dev(_) => None,
-        _ => exchange(&global).await?,
+        Command::Context(_) | Command::Dev(_) => Ok(None),
+        _ => exchange(&global).await,
     };
-    let session = Session { global, config: default_path()?, exchanged };
+    let session = match exchanged.and_then(|exchanged| Ok((default_path()?, exchanged))) {
+        Ok((config, exchanged)) => Session { global, config, exchanged },
+        // Plug-ins are run without HOME, and exit 1 would be a warning for ever.
+        Err(failure) if matches!(command, Command::Check(_)) => return Ok(check::refuse(&failure.message)),
+        Err(failure) => return Err(failure),
+    };
     match command {
         Command::Get(get) => object::get(&session, get).await,
         Command::Apply(apply) => object::apply(&session, apply).await,

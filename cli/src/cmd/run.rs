@@ -136,7 +136,7 @@ fn end(session: &Session, view: &ServiceView) -> Result<Code, Failure> {
     let exit = exit(view, status);
     if session.global.json {
         let (id, name) = (view.service.id, &view.service.spec.name);
-        json::print(&serde_json::json!({ "id": id, "name": name, "job": status, "exit": exit.0 }));
+        json::line(&serde_json::json!({ "id": id, "name": name, "job": status, "exit": exit.0 }));
         return Ok(exit);
     }
     if status.state != JobState::Complete {

@@ -87,12 +87,6 @@ pub async fn finish(
         let is_surplus = |slot| matches!(slot, Slot::Replica(number) if view.service.rank(number).is_none());
         wait::warn_of_replicas_out_of_reach(view, |task| task.slot != Slot::HOOK && is_surplus(task.slot));
     }
-    if session.global.json {
-        json::print(&serde_json::json!({
-            "index": index, "state": "converged", "services": views.iter().map(summary).collect::<Vec<_>>(),
-        }));
-        return Ok(Code::DONE);
-    }
     for view in &views {
         let done = view.service.rollout.as_ref().filter(|rollout| {
             rollout.state == RolloutState::Done
@@ -105,7 +99,15 @@ pub async fn finish(
         if awaits_a_person(&view.service) {
             output::note(how_to_promote(&view.service));
         }
-        output::print(if flags.quiet { view.service.id.to_string() } else { sentence(view) });
+        if !session.global.json {
+            output::print(if flags.quiet { view.service.id.to_string() } else { sentence(view) });
+        }
+    }
+    if session.global.json {
+        let waits = views.iter().any(|view| awaits_a_person(&view.service));
+        let state = if waits { "awaiting-promotion" } else { "converged" };
+        let services: Vec<_> = views.iter().map(summary).collect();
+        json::print(&serde_json::json!({ "index": index, "state": state, "services": services }));
     }
     Ok(Code::DONE)
 }

@@ -60,7 +60,7 @@ pub async fn run(session: &Session, stats: Stats) -> Result<Code, Failure> {
     };
     tokio::select! {
         code = showing => code,
-        _ = tokio::signal::ctrl_c() => Ok(Code::INTERRUPTED),
+        () = crate::terminal::interrupted() => Ok(Code::INTERRUPTED),
     }
 }
 
@@ -124,6 +124,9 @@ async fn show(
         }
     }
     if !follow {
+        if is_cut && shown.is_empty() {
+            return Err(Failure::error("no node has answered"));
+        }
         print(session, &shown, false);
     } else if is_cut {
         tokio::time::sleep(EVERY.saturating_sub(opened.elapsed())).await;

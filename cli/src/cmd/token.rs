@@ -1,5 +1,7 @@
 //! `token …`
 
+use std::collections::BTreeMap;
+
 use declaration::Problems;
 use model::{
     cluster::Token,
@@ -85,11 +87,7 @@ async fn revoke(session: &Session, texts: &[String]) -> Result<Code, Failure> {
     let mut problems = Problems::default();
     let tokens =
         problems.all("TOKEN", texts, |text| text.parse::<TokenId>().map_err(|error| error.to_string()));
-    let tokens = problems.finish(tokens)?;
-    let client = session.client()?;
-    for token in &tokens {
-        client.change(Request::RevokeToken(*token)).await?;
-    }
-    session.print(&tokens, || texts.join("\n"));
+    let tokens: BTreeMap<_, _> = texts.iter().map(String::as_str).zip(problems.finish(tokens)?).collect();
+    super::remove(session, &session.client()?, texts, |text| Request::RevokeToken(tokens[&*text])).await?;
     Ok(Code::DONE)
 }

@@ -113,6 +113,7 @@ async fn a_change_that_ends_with_canaries_says_how_the_others_follow() {
     let site = Site::new();
     let manager = site.manager(Vec::new(), standing(move || waits.clone())).await;
     site.run(&manager, "scale ispyb=1").await.check(0, &["orchctl deploy promote ispyb"]);
+    site.run(&manager, "scale ispyb=1 --json").await.check(0, &[r#""state": "awaiting-promotion""#]);
 }
 
 #[tokio::test]
@@ -209,6 +210,48 @@ async fn ctrl_c_exits_130_and_changes_nothing() {
 #[tokio::test]
 async fn ctrl_c_at_a_terminal_ends_by_the_signal_so_that_a_script_ends_too() {
     interrupt(std::fs::File::open("/dev/ptmx").expect("a terminal").into(), None).await;
+}
+
+#[tokio::test]
+async fn ctrl_c_after_a_wait_still_ends_the_command() {
+    let (site, mut running) = (Site::new(), view(TaskState::Running));
+    let node = serde_json::json!({ "id": node().node.id, "name": "ws1", "state": node().node.state, "frozen": false });
+    running.nodes = vec![serde_json::from_value(node).expect("a node")];
+    let is_asked = Arc::new(tokio::sync::Notify::new());
+    let (tell, is_gone) = (is_asked.clone(), AtomicBool::new(false));
+    let script = move |request: &Request, number| match request {
+        Request::GetService(_) if number == 0 => Ok(Response::Service(Box::new(running.clone()))),
+        Request::GetService(_) => {
+            is_gone.store(true, Ordering::SeqCst);
+            Err(ApiError::new(ErrorCode::NotFound, "gone"))
+        }
+        // The question that follows the wait.
+        Request::ListNodes if is_gone.load(Ordering::SeqCst) => {
+            tell.notify_one();
+            Err(ApiError::new(ErrorCode::Unavailable, "there is no quorum"))
+        }
+        Request::RemoveService(_) => Ok(changed()),
+        request => unexpected(request),
+    };
+    let manager = site.manager(Vec::new(), script).await;
+    let orchctl = site.start(&manager, "service rm ispyb");
+    within(is_asked.notified()).await;
+    let pid = rustix::process::Pid::from_raw(orchctl.pid()).expect("it runs");
+    rustix::process::kill_process(pid, rustix::process::Signal::INT).expect("interrupted");
+    assert_eq!(orchctl.end().await.code, None);
+}
+
+#[tokio::test]
+async fn a_token_that_is_gone_does_not_keep_the_next_one_valid() {
+    let site = Site::new();
+    let script = |_: &Request, number| match number {
+        0 => Err(ApiError::new(ErrorCode::NotFound, "used up")),
+        _ => Ok(changed()),
+    };
+    let manager = site.manager(Vec::new(), script).await;
+    let [first, second] = [1, 2].map(model::id::TokenId);
+    site.run(&manager, &format!("token revoke {first} {second}")).await.check(1, &["used up"]);
+    assert_eq!(manager.asked()[1].1, Request::RevokeToken(second));
 }
 
 async fn interrupt(input: Stdio, code: Option<i32>) {
@@ -453,6 +496,9 @@ async fn a_follower_goes_on_at_its_cursor_or_says_that_lines_may_be_missing() {
     let manager = with_streams(&site, 3, vec![broken.clone()]).await;
     let ended = site.run(&manager, "logs --follow ispyb").await;
     assert_eq!(ended.err.matches("interrupted, trying again").count(), 1, "{}", ended.err);
+
+    let manager = with_streams(&site, 1, vec![line("one\n"), broken.clone()]).await;
+    site.run(&manager, "logs ispyb").await.check(1, &["one", "none of the logs was read to its end"]);
 
     let manager = with_streams(&site, 1, vec![line("one\n"), broken]).await;
     let ended = site.run(&manager, "logs --follow ispyb").await;

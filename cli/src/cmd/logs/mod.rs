@@ -87,7 +87,7 @@ pub async fn run(session: &Session, logs: Logs) -> Result<Code, Failure> {
     };
     tokio::select! {
         code = printing => code,
-        _ = tokio::signal::ctrl_c() => Ok(Code::INTERRUPTED),
+        () = crate::terminal::interrupted() => Ok(Code::INTERRUPTED),
         () = over => Ok(Code::DONE),
     }
 }
@@ -138,7 +138,7 @@ async fn once(
 ) -> Result<Code, Failure> {
     printer.add(&stream.plan);
     let mut open: BTreeSet<usize> = (0..stream.plan.len()).collect();
-    let mut is_cut = false;
+    let (mut is_cut, mut is_any_whole) = (false, false);
     let broken = loop {
         let next = match deadline {
             Some(deadline) => tokio::time::timeout_at(deadline.into(), stream.next()).await,
@@ -170,6 +170,8 @@ async fn once(
                 if let Some(why) = why {
                     name_end(source, &why);
                     is_cut = true;
+                } else if source.missing.is_none() {
+                    is_any_whole = true;
                 }
             }
         }
@@ -177,6 +179,7 @@ async fn once(
     stream.plan.iter().for_each(|source| printer.end(source.task));
     match broken {
         None if is_cut && is_followed => Err(Failure::error("no node sends more")),
+        None if is_cut && !is_any_whole => Err(Failure::error("none of the logs was read to its end")),
         None => Ok(Code::DONE),
         Some(why) => Err(Failure::error(format!("the connection broke: {why}"))),
     }

@@ -648,7 +648,8 @@ fn removals(surplus: &Surplus) -> impl Iterator<Item = (String, Request)> {
 pub(super) async fn remove_services(client: &Client, names: &[String]) -> Result<(), Failure> {
     let mut views = Vec::new();
     for name in names {
-        views.push(wait::view(client, name.clone()).await?.0);
+        // Its removal may have been under way.
+        views.extend(if_there(wait::view(client, name.clone()).await)?.map(|(view, _)| view));
     }
     if views.is_empty() {
         return Ok(());

@@ -491,12 +491,14 @@ pub(super) async fn rollback(
             }
             Err(failure) => {
                 output::warn(format!("service {} stays as it is: {failure}", service.spec.name));
-                refused.push(&*service.spec.name);
+                refused.push(service.spec.name.clone());
             }
         }
     }
     for (service, before) in going.iter().filter_map(|it| Some((it, it.previous.as_deref()?))) {
-        regains_ports(&client, service.id, before, &[]).await;
+        if !regains_ports(&client, service.id, before, &[]).await {
+            refused.push(format!("the ports of {}", before.name));
+        }
     }
     for cron in present(&client, stack).await?.crons.iter().filter(|_| !targets.is_empty()) {
         output::warn(format!(
