@@ -41,7 +41,7 @@ pub struct Message {
     /// Causes beyond those.
     more: usize,
     over: Vec<Told>,
-    /// The services among those that are not there any more.
+    /// The services and nodes among those that are not there any more.
     removed: Vec<String>,
 }
 
@@ -97,8 +97,11 @@ impl Message {
                 logs,
             });
         }
-        let is_removed =
-            |told: &&Told| told.kind == "service" && seen.services.iter().all(|row| row.name != told.name);
+        let is_removed = |told: &&Told| match &*told.kind {
+            "service" => seen.services.iter().all(|row| row.name != told.name),
+            "node" => seen.nodes.iter().all(|node| node.name != told.name),
+            _ => false,
+        };
         let removed = news.over.iter().filter(is_removed).map(|told| told.name.clone()).collect();
         Self {
             alert: alert.into(),
@@ -143,7 +146,7 @@ impl Message {
     fn written(mut self, now: ClusterTime) -> Self {
         let over = |told: &Told| {
             let minutes = now.since(told.since).as_secs().div_ceil(60);
-            let is_removed = told.kind == "service" && self.removed.contains(&told.name);
+            let is_removed = matches!(&*told.kind, "service" | "node") && self.removed.contains(&told.name);
             let how = if is_removed { "was removed" } else { "needs nobody any more" };
             format!("{} {how}, after {minutes} min", told.name)
         };

@@ -12,12 +12,11 @@ mod news;
 mod send;
 
 use std::{
-    collections::{BTreeMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
     time::Duration,
 };
 
-use futures_util::future::join_all;
 use manager_core::Event;
 use manager_core::NODES_CONNECT;
 use model::{
@@ -32,6 +31,7 @@ use tokio::{
     sync::oneshot,
     time::{Instant, sleep, timeout},
 };
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::{
     api::control::Control,
@@ -101,13 +101,17 @@ pub async fn run(control: Arc<Control>) {
     }
 }
 
-/// Tells each receiver what it is to hear now. `led`: for how long this manager has led.
+/// Begins to tell each receiver what it is to hear now, in a task that gives its desk back: one
+/// that does not answer holds no other up. `led`: for how long this manager has led.
 async fn look(
-    control: &Control,
+    control: &Arc<Control>,
     caller: &Caller,
-    desks: &mut BTreeMap<String, Desk>,
+    desks: &mut BTreeMap<String, AbortOnDropHandle<Desk>>,
     led: Duration,
 ) -> Result<(), ApiError> {
+    // Before the question: its answer may lack what these are about to note.
+    let busy = desks.iter().filter(|(_, telling)| !telling.is_finished());
+    let busy: BTreeSet<String> = busy.map(|(name, _)| name.clone()).collect();
     let views = alerts(caller).await?;
     desks.retain(|name, _| views.iter().any(|view| view.alert.spec.name == *name));
     if views.is_empty() {
@@ -121,16 +125,19 @@ async fn look(
         // It may have ended while nobody led: the nodes are only connecting.
         problem.frozen |= led < NODES_CONNECT && seen.time.since(problem.since) > led;
     }
-    // Side by side: one that does not answer holds no other up.
-    let tells = views.into_iter().map(|view| {
-        let (name, seen) = (view.alert.spec.name.clone(), &seen);
-        let mut desk = desks.remove(&name).unwrap_or_default();
-        async move {
-            tell(control, caller, view, seen, &mut desk).await;
-            (name, desk)
-        }
-    });
-    *desks = join_all(tells).await.into_iter().collect();
+    let seen = Arc::new(seen);
+    for view in views.into_iter().filter(|view| !busy.contains(&view.alert.spec.name)) {
+        let (name, control, seen) = (view.alert.spec.name.clone(), control.clone(), seen.clone());
+        let mut desk = match desks.remove(&name) {
+            Some(told) => told.await.unwrap_or_default(),
+            None => Desk::default(),
+        };
+        let telling = tokio::spawn(async move {
+            tell(&control, &Caller::manager(control.clone()), view, &seen, &mut desk).await;
+            desk
+        });
+        desks.insert(name, AbortOnDropHandle::new(telling));
+    }
     Ok(())
 }
 
@@ -177,6 +184,7 @@ async fn tell(control: &Control, caller: &Caller, view: AlertView, seen: &Overvi
         }
         Err(why) => {
             desk.failed = Some(message);
+            desk.history.failed(&news);
             let pause = desk.pause.map_or(FIRST_PAUSE, |(last, _)| (last * 2).min(LONGEST_PAUSE));
             desk.pause = Some((pause, Instant::now() + pause));
             tracing::warn!(alert = view.alert.spec.name, why, "an alert cannot be delivered");

@@ -20,6 +20,8 @@ pub struct History {
     has_looked: bool,
     /// By kind, name and level: when it was at least so bad.
     spans: BTreeMap<(String, String, Level), Span>,
+    /// Causes of messages that failed. Those may have arrived all the same, so their end is told.
+    tried: Vec<Told>,
 }
 
 struct Span {
@@ -42,7 +44,7 @@ impl History {
                 self.spans.insert(key, Span { ended: None, ..span });
             }
         }
-        for told in told {
+        for told in told.iter().chain(&self.tried) {
             for key in from(told.level()).map(|level| (told.kind.clone(), told.name.clone(), level)) {
                 let known = before.remove(&key).unwrap_or(Span::since(now));
                 self.spans.entry(key).or_insert(known.end(now));
@@ -54,8 +56,18 @@ impl History {
         self.has_looked = true;
     }
 
+    /// A message has failed.
+    pub fn failed(&mut self, news: &News<'_>) {
+        for told in &news.told {
+            if self.tried.len() < MAX_TOLD && !is_among(told, &self.tried) {
+                self.tried.push(told.clone());
+            }
+        }
+    }
+
     /// A message has arrived.
     pub fn sent(&mut self, news: &News<'_>) {
+        self.tried.retain(|tried| !is_among(tried, &news.told) && !is_among(tried, &news.over));
         for problem in &news.unkept {
             for level in LEVELS.into_iter().filter(|level| *level >= problem.level) {
                 let key = (problem.kind.clone(), problem.name.clone(), level);
@@ -74,6 +86,10 @@ impl History {
     fn span(&self, kind: &str, name: &str, level: Level) -> Option<&Span> {
         self.spans.get(&(kind.to_owned(), name.to_owned(), level))
     }
+}
+
+fn is_among(cause: &Told, all: &[Told]) -> bool {
+    all.iter().any(|other| other.kind == cause.kind && other.name == cause.name)
 }
 
 impl Span {
@@ -133,13 +149,17 @@ pub fn news<'a>(
     let mut new: Vec<&Problem> = untold.into_iter().map(|(problem, _)| problem).collect();
 
     let (mut told, mut back, mut over) = (Vec::new(), Vec::new(), Vec::new());
-    for known in view.told.iter().filter(|told| !new.iter().any(|problem| is(told, problem))) {
-        let still_counts = |level: &Level| {
+    let level_of = |known: &Told| {
+        LEVELS.into_iter().find(|level| {
             let span = history.span(&known.kind, &known.name, *level).filter(|_| *level >= known.level());
             span.is_some_and(|span| span.ended.is_none_or(|ended| now.since(ended) < spec.after))
-        };
-        let level = LEVELS.into_iter().find(still_counts);
-        if level == Some(Level::Waits) && known.level() != Level::Waits {
+        })
+    };
+    let has_ended = |tried: &&Told| !is_among(tried, &view.told) && level_of(tried).is_none();
+    over.extend(history.tried.iter().filter(has_ended).cloned());
+    for known in view.told.iter().filter(|told| !new.iter().any(|problem| is(told, problem))) {
+        let level = level_of(known);
+        if level.is_some_and(|level| level > known.level()) {
             back.extend(problems.iter().find(|problem| is(known, problem)));
         }
         match level {
@@ -165,7 +185,14 @@ pub fn news<'a>(
     let due = new.len();
     new.truncate(MAX_TOLD);
     let is_same = told.len() == view.told.len() && told.iter().all(|told| view.told.contains(told));
-    (!is_same || !new.is_empty()).then_some(News { more: due - new.len(), new, back, over, told, unkept })
+    (!is_same || !new.is_empty() || !over.is_empty()).then_some(News {
+        more: due - new.len(),
+        new,
+        back,
+        over,
+        told,
+        unkept,
+    })
 }
 
 #[cfg(test)]
@@ -262,6 +289,27 @@ mod tests {
             let expected = [(30, "+web"), (70, "+web"), (110, "~web"), (150, "+web")];
             assert_eq!(told, expected.map(|(second, text)| (second, text.into())));
         }
+    }
+
+    #[test]
+    fn an_outage_has_ended_when_some_replicas_serve_again() {
+        let [down, some] = [Level::Down, Level::Degraded].map(Some);
+        assert_eq!(told_of(&[down, down, some, some], |_| 0), [(30, "+web".into()), (70, "~web".into())]);
+        assert_eq!(
+            told_of(&[down, down, some, None, None], |_| 0),
+            [(30, "+web".into()), (90, "-web".into())]
+        );
+    }
+
+    #[test]
+    fn the_end_of_what_may_have_arrived_is_told() {
+        let (mut view, mut history) = (view(&[]), History::default());
+        let web = [problem("web", Level::Down, 0)];
+        let unanswered = news(&view, &web, at(60), &mut history).expect("due");
+        history.failed(&unanswered);
+        assert_eq!(tell(&mut view, &[], 62, &mut history), "");
+        assert_eq!(tell(&mut view, &[], 92, &mut history), "-web");
+        assert_eq!(tell(&mut view, &[], 94, &mut history), "");
     }
 
     #[test]

@@ -144,7 +144,7 @@ fn people_hear_of_each_cause_once_and_of_its_end_whoever_leads() {
     let told = |what: &str| texts().iter().filter(|text| text.contains(what)).count();
     assert_eq!([told("web: 0 of 1"), told("db: 0 of 1")], [1, 1], "{:#?}", texts());
 
-    // What it has missed is over, so that only a test shows that it is back.
+    // A test shows that it is back, and it hears the end of what it has missed.
     chat.stop();
     create("short");
     cluster.ask("somebody to miss the receiver again", PATIENCE, missed).expect("missed");
@@ -152,6 +152,31 @@ fn people_hear_of_each_cause_once_and_of_its_end_whoever_leads() {
     chat.resume().expect("it listens again");
     ctl.ok(&["alert", "test", "it"]).expect("taken");
     assert_eq!(missed(), None);
+    heard("short was removed, after ");
+}
+
+#[test]
+fn a_receiver_that_hangs_holds_no_other_up() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("a manager");
+    let (ctl, (taken, mails)) = (cluster.ctl(), mpsc::channel());
+    let [silent, relay] = [(); 2].map(|()| TcpListener::bind("127.0.0.1:0").expect("a port"));
+    for (name, server) in [("first", &silent), ("second", &relay)] {
+        let url = format!("smtp://{}", server.local_addr().expect("bound"));
+        let mail = ["--mail", &url, "--from", "orch@site.example", "--to", "it@site.example"];
+        ctl.ok(&[&["alert", "set", name, "--about", name, "--after", "1s"], &mail[..]].concat())
+            .expect("declared");
+    }
+    std::thread::spawn(move || greylisting_relay(&relay, &taken));
+    let create = |name| ctl.ok(&["service", "create", "--name", name, "--detach", "registry.example/web:1"]);
+    create("first").expect("a service that waits for a node");
+    let _unanswered = silent.accept().expect("the manager connects");
+    create("second").expect("another");
+    mails.recv_timeout(PATIENCE).expect("a mail");
+    assert_eq!(
+        ctl.json(&["alert", "ls"]).expect("a list")[0]["problem"],
+        "",
+        "the first is still waited for"
+    );
 }
 
 /// A mail server that puts `grey@` off once. Tells the recipients of each mail that it takes.
