@@ -546,6 +546,29 @@ fn changed(task: u64, change: Change) -> impl Fn(&Event) -> Option<()> {
 }
 
 #[test]
+fn a_container_that_the_engine_has_locked_holds_up_no_other() {
+    run("locked", async || {
+        let lab = Lab::start(1).unwrap();
+        let host = lab.host(0).engine();
+        host.load(&image::mimic_archive().unwrap()).unwrap();
+        let engine = Engine::new(&host.url());
+        let [locked, free] = [create(&engine, 75, mimic()).await, create(&engine, 76, mimic()).await];
+        for container in [locked.clone(), free.clone()] {
+            view(&engine, EngineCall::Start { container }).await;
+        }
+        // A copy whose reader stands still.
+        let options = bollard::query_parameters::DownloadFromContainerOptions { path: "/mimic".into() };
+        let mut copy = engine.client().await.unwrap().download_from_container(&locked, Some(options));
+        futures_util::StreamExt::next(&mut copy).await.unwrap().unwrap();
+        let listed = engine.containers(OURS).await.unwrap();
+        let status = |id: &str| listed.iter().find(|view| view.id == id).map(|view| view.status.clone());
+        assert_eq!(status(&locked), Some(ContainerStatus::Unknown));
+        assert!(matches!(status(&free), Some(ContainerStatus::Running { .. })), "{listed:?}");
+        assert!(engine.usage(OURS).await.unwrap().iter().any(|used| used.container == free));
+    });
+}
+
+#[test]
 fn events_follow_the_list_and_both_come_again_after_the_engine_was_killed() {
     run("events", async || {
         // An engine of its own: it is killed here.

@@ -26,6 +26,8 @@ use crate::ours::Ours;
 
 /// Containers that are asked about together.
 const LOOKS: usize = 4;
+/// So long the others wait for one that the engine has locked; well below the limit of a scrape.
+const LOOK: Duration = Duration::from_secs(3);
 
 /// What a replica's container uses, and whose it is.
 #[derive(Debug, Clone)]
@@ -56,7 +58,10 @@ impl Engine {
         let running = client.list_containers(Some(options)).await.map_err(asking)?;
         // The answer about one that is being copied would hold up all.
         let is_free = |it: &ContainerSummary| !it.id.as_ref().is_some_and(|id| self.is_copying(id));
-        let looks = running.into_iter().filter(is_free).map(|container| used_by(&client, container));
+        let looks = running
+            .into_iter()
+            .filter(is_free)
+            .map(async |container| tokio::time::timeout(LOOK, used_by(&client, container)).await.ok()?);
         Ok(stream::iter(looks).buffer_unordered(LOOKS).filter_map(std::future::ready).collect().await)
     }
 }

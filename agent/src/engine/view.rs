@@ -60,13 +60,18 @@ pub(super) fn view(inspected: ContainerInspectResponse, now: OffsetDateTime) -> 
 pub(super) fn of_ended(listed: ContainerSummary) -> Option<ContainerView> {
     listed.state.filter(|state| matches!(state, Listed::EXITED | Listed::CREATED))?;
     // As in "Exited (137) 2 hours ago".
-    let code = listed.status.and_then(|status| status.split(['(', ')']).nth(1)?.parse().ok());
+    let code = listed.status.as_ref().and_then(|status| status.split(['(', ')']).nth(1)?.parse().ok());
     let exit = Exit { code: code.unwrap_or(-1), oom: false, message: String::new() };
+    of_listed(listed, ContainerStatus::Ended { exit, ran: Duration::ZERO })
+}
+
+/// What a list tells of a container of ours, with this status.
+pub(super) fn of_listed(listed: ContainerSummary, status: ContainerStatus) -> Option<ContainerView> {
     Some(ContainerView {
         id: listed.id?,
         // A list names the image by its id once the tag has moved, so no copy can be told.
         labels: labels(&listed.labels?, None)?,
-        status: ContainerStatus::Ended { exit, ran: Duration::ZERO },
+        status,
         image: listed.image_id.unwrap_or_default(),
         ports: Vec::new(),
         addresses: Default::default(),

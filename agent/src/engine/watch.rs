@@ -20,7 +20,7 @@ use agent_core::{
 use bollard::{
     Docker,
     errors::Error as DockerError,
-    models::{EventActor, EventMessage, HealthStatusEnum, SystemInfo, Volume},
+    models::{ContainerSummary, EventActor, EventMessage, HealthStatusEnum, SystemInfo, Volume},
     query_parameters::{EventsOptionsBuilder, ListContainersOptionsBuilder, ListVolumesOptions},
 };
 use futures_util::{FutureExt, StreamExt, TryFutureExt, TryStreamExt, future, stream};
@@ -49,6 +49,8 @@ const SLOW_GREETING: Duration = Duration::from_secs(120);
 const PAST_EVENTS: Duration = Duration::from_secs(5);
 /// Containers looked at together.
 const LOOKS: usize = 4;
+/// So long the others wait for one that the engine has locked.
+const LOOK: Duration = Duration::from_secs(5);
 /// How long an engine may take to clear up after a container, and to show the end of its log, before its end is acted upon.
 const CLEARING: Duration = Duration::from_secs(1);
 /// For how long its log is still waited for then, to tell the cause afterwards.
@@ -232,11 +234,27 @@ impl Engine {
         let options = ListContainersOptionsBuilder::new().all(true).filters(&ours.filters()).build();
         let listed =
             client.list_containers(Some(options)).await.map_err(|error| sorted(Doing::Use, &error))?;
-        let looks = listed.into_iter().filter_map(|summary| summary.id).map(|id| async move {
-            match self.look(&id).await {
+        let views = self.look_at(listed.clone(), LOOK).await?;
+        // Then it is the engine that is slow, or hangs.
+        if views.len() > 1 && views.iter().all(|view| view.status == ContainerStatus::Unknown) {
+            return self.look_at(listed, Duration::MAX).await;
+        }
+        Ok(views)
+    }
+
+    /// Containers of a list; one that takes longer than `limit` is unknown.
+    async fn look_at(
+        &self,
+        listed: Vec<ContainerSummary>,
+        limit: Duration,
+    ) -> Result<Vec<ContainerView>, EngineError> {
+        let looks = listed.into_iter().map(|summary| async move {
+            let Some(id) = &summary.id else { return Ok(None) };
+            match timeout(limit, self.look(id)).await {
                 // Removed between the list and the look.
-                Err(error) if error.kind == EngineErrorKind::NotFound => Ok(None),
-                other => other,
+                Ok(Err(error)) if error.kind == EngineErrorKind::NotFound => Ok(None),
+                Ok(other) => other,
+                Err(_) => Ok(view::of_listed(summary, ContainerStatus::Unknown)),
             }
         });
         stream::iter(looks)

@@ -45,6 +45,8 @@ pub(crate) struct Container {
     pub overtaken: bool,
     /// It must be looked at before anything is concluded about it.
     pub doubted: bool,
+    /// The engine has only listed it so far.
+    pub is_unseen: bool,
     /// It is being stopped because it counts as unhealthy.
     pub unfit: bool,
     /// It was asked what it does, before that.
@@ -95,6 +97,7 @@ impl Container {
             examined: false,
             overtaken: false,
             doubted: false,
+            is_unseen: false,
             unfit: false,
             diagnosed: false,
             remedied: None,

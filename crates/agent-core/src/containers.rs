@@ -31,7 +31,7 @@ impl Agent {
 
     pub(crate) fn engine_listed(&mut self, containers: Vec<ContainerView>, now: Instant) {
         self.engine.listed(now);
-        self.traffic.before = None;
+        self.traffic.is_listed = true;
         self.refresh_facts();
         self.session.engine_known(now);
         self.unknown_containers.clear();

@@ -192,6 +192,9 @@ pub const MAX_CHECK_OUTPUT: usize = 240;
 /// What a container does.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ContainerStatus {
+    /// The engine lists it and does not answer about it, as during a copy of its files or while its
+    /// start waits for a file server. Only in a list.
+    Unknown,
     /// Made, never started.
     Created,
     /// Its process runs (or is paused).

@@ -224,7 +224,13 @@ impl Task {
 
     /// What is observed of it is true, not only remembered: it can be told.
     pub(crate) fn is_known(&self) -> bool {
-        !self.leaving && (self.verified && !self.awaits_probes() || self.observed.state.is_terminal())
+        let is_seen = self.verified && !self.has_unseen();
+        !self.leaving && (is_seen && !self.awaits_probes() || self.observed.state.is_terminal())
+    }
+
+    /// The engine lists a container of it, and has not answered about that so far.
+    pub(crate) fn has_unseen(&self) -> bool {
+        self.containers.values().any(|container| container.is_unseen)
     }
 
     /// The container of the present attempt.
@@ -317,6 +323,11 @@ impl Task {
         }
         let is_new = !self.containers.contains_key(&view.id);
         let container = self.containers.entry(view.id.clone()).or_insert_with(|| Container::new(attempt));
+        if view.status == ContainerStatus::Unknown {
+            (container.doubted, container.is_unseen) = (true, container.is_unseen || is_new);
+            return;
+        }
+        let is_new = is_new || std::mem::take(&mut container.is_unseen);
         if is_new && matches!(view.status, ContainerStatus::Running { .. }) {
             (container.adopted, container.told_standby) = (true, None);
             container.was_ready = self.starting != view.id;
@@ -327,7 +338,7 @@ impl Task {
             container.cause = Some((**cause).clone());
         }
         match &view.status {
-            ContainerStatus::Created => {}
+            ContainerStatus::Unknown | ContainerStatus::Created => {}
             ContainerStatus::Running { health, check, running_for } => {
                 if container.phase != Phase::Ended {
                     container.phase = Phase::Running;

@@ -78,6 +78,8 @@ pub(crate) struct Traffic {
     /// What the mesh knew of this node's containers when the agent began. It holds until the engine
     /// has listed them, or they would lose their clients and names meanwhile.
     pub(crate) before: Option<MeshConfig>,
+    /// From then on that holds only for containers of which the list tells nothing.
+    pub(crate) is_listed: bool,
     /// Other nodes get images from this one, which the mesh process hands on.
     gives_images: bool,
     /// The mesh process listens to us.
@@ -300,10 +302,16 @@ impl Agent {
 
     /// Gives the mesh what changed, once per input.
     pub(crate) fn configure_mesh(&mut self) {
-        let (members, resolvers) = match &self.traffic.before {
-            Some(before) => (before.members.clone(), before.resolvers.clone()),
-            None => (self.members(), self.resolvers()),
-        };
+        if let Some(before) = self.traffic.before.as_mut().filter(|_| self.traffic.is_listed) {
+            before.locals.retain(|local| self.tasks.get(&local.task).is_some_and(Task::has_unseen));
+            before.members.retain(|own| before.locals.iter().any(|local| own.contains(&local.address)));
+            before.resolvers.retain(|(own, _)| before.members.iter().any(|member| member.contains(own)));
+        }
+        let (mut members, mut resolvers) = (self.members(), self.resolvers());
+        if let Some(before) = &self.traffic.before {
+            members.extend_from_slice(&before.members);
+            resolvers.extend_from_slice(&before.resolvers);
+        }
         let locals = self.locals();
         let traffic = &mut self.traffic;
         if !traffic.changed
@@ -364,8 +372,9 @@ impl Agent {
             !task.leaving && !loses_lease && task.assignment.as_ref().is_none_or(runs)
         };
         let reached = |(id, task): (&TaskId, &Task)| {
-            if let Some(before) = &self.traffic.before {
-                return before.locals.iter().find(|local| local.task == *id).cloned();
+            let mut before = self.traffic.before.iter().flat_map(|before| &before.locals);
+            if let Some(local) = before.find(|local| local.task == *id) {
+                return Some(local.clone());
             }
             let (_, container) = task.current().filter(|(_, container)| container.phase == Phase::Running)?;
             let unready = !self.traffic.in_session

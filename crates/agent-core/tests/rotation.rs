@@ -343,7 +343,11 @@ fn a_restarted_agent_leaves_the_mesh_its_containers_until_the_engine_has_listed_
     world.feed(Event::MeshUp);
     let given = configs(&mut world);
     assert!(!given.is_empty() && given.iter().all(|config| *config == before), "{given:?}");
-    world.engine.containers.clear();
+    world.engine.locked = Some("c1".into());
     world.engine_up();
+    let given = configs(&mut world);
+    assert!(given.iter().all(|config| *config == before), "the list tells nothing of it: {given:?}");
+    world.engine.containers.clear();
+    world.run();
     assert!(configs(&mut world).pop().is_some_and(|it| it.locals.is_empty() && it.members.is_empty()));
 }

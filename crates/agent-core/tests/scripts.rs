@@ -139,6 +139,7 @@ fn command(world: &mut World, words: &[&str]) {
         }
         "stored" => world.store_all(),
         "engine" if words[1] == "up" => world.engine_up(),
+        "engine" if words[1] == "locks" => world.engine.locked = words.get(2).map(ToString::to_string),
         "engine" if words[1] == "awakes" => world.engine_awakes(),
         "engine" => world.engine_down(),
         "power-off" => world.engine.power_off(world.now),

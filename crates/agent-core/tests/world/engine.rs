@@ -41,6 +41,8 @@ pub struct Engine {
     pub containers: BTreeMap<String, Container>,
     /// Images that are not there until they are pulled.
     pub missing: Vec<String>,
+    /// The container of which a list tells nothing.
+    pub locked: Option<String>,
     pub events: Vec<ContainerChange>,
     /// Names of all containers that were ever started, in order.
     pub started: Vec<String>,
@@ -49,7 +51,11 @@ pub struct Engine {
 
 impl Engine {
     pub fn list(&self, now: Instant) -> Vec<ContainerView> {
-        self.containers.values().map(|container| view(container, now)).collect()
+        let mut views: Vec<_> = self.containers.values().map(|container| view(container, now)).collect();
+        for view in views.iter_mut().filter(|view| self.locked.as_ref() == Some(&view.id)) {
+            view.status = ContainerStatus::Unknown;
+        }
+        views
     }
 
     pub fn call(&mut self, call: &EngineCall, now: Instant) -> Result<OpOutcome, EngineError> {
