@@ -98,11 +98,13 @@ impl Renewal {
         self.tls.trust(bundle)?;
         self.server.trust(bundle)?;
         self.credentials.swap(credentials);
-        self.pems = pems;
+        let before = CaCertificate::all_from_pem(&std::mem::replace(&mut self.pems, pems).authority)?;
         let trusted = CaCertificate::all_from_pem(bundle)?;
+        // Browsers show their certificate with each request, not to the connection.
+        let is_finished = trusted.len() < before.len();
         let is_foreign =
             |certificate: &PeerCertificate| !trusted.iter().any(|of| of.issued(&certificate.der));
-        let cut = self.connections.disconnect(|peer| peer.certificate().is_some_and(is_foreign));
+        let cut = self.connections.disconnect(|peer| peer.certificate().map_or(is_finished, is_foreign));
         tracing::info!(trusted = trusted.len(), cut, "the cluster's authority changed");
         Ok(())
     }

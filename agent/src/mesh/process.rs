@@ -15,7 +15,7 @@ use tokio::{
     signal::unix::{SignalKind, signal},
     sync::watch,
     task::spawn_blocking,
-    time::{MissedTickBehavior, interval, sleep, timeout},
+    time::{sleep, timeout},
 };
 
 use super::{
@@ -96,7 +96,8 @@ pub async fn serve(
             newcomer = hand_over(&applier, newcomers) => {
                 tokio::spawn(successor::obey(newcomer, applier.clone(), is_current.clone()));
             }
-            () = try_again(&applier, &mut paper) => {}
+            () = try_again(&applier) => {}
+            () = follow_identity(&applier, &mut paper) => {}
         }
         anyhow::Ok(())
     };
@@ -109,6 +110,7 @@ pub async fn serve(
         tokio::select! {
             () = outdated_for(grace, is_current.subscribe()) => {}
             () = left(&applier.storage) => {}
+            () = follow_identity(&applier, &mut paper) => {}
             () = async {
                 terminate.recv().await;
                 proxy.predecessor.dismiss();
@@ -198,17 +200,23 @@ async fn give(applier: &ConfigApplier, newcomer: UnixStream) -> Result<UnixStrea
     Ok(UnixStream::from_std(newcomer)?)
 }
 
-/// What is done again and again: listeners that could not be opened, idle connections, our own certificate.
-async fn try_again(applier: &ConfigApplier, paper: &mut Paper) {
-    let mut tick = interval(TRY_AGAIN);
-    tick.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    // The first one is at once, and nothing is served yet.
-    tick.tick().await;
+/// What is done again and again: listeners that could not be opened, idle connections.
+async fn try_again(applier: &ConfigApplier) {
     loop {
-        tick.tick().await;
+        sleep(TRY_AGAIN).await;
         applier.reconcile();
         applier.http.pools.sweep();
+    }
+}
+
+/// Takes up certificates and authorities that the agent writes, also after a handover.
+async fn follow_identity(applier: &ConfigApplier, paper: &mut Paper) {
+    loop {
+        sleep(TRY_AGAIN).await;
         if paper.refresh() {
+            if let Ok(authorities) = pki::CaCertificate::all_from_pem(paper.authority()) {
+                applier.proxy.peers.trust_only(authorities);
+            }
             let mut authority = applier.authority.lock().unwrap_or_else(PoisonError::into_inner);
             paper.authority().clone_into(&mut authority);
         }

@@ -20,6 +20,7 @@ use model::{
     service::{
         ReleaseNote, Rollout, RolloutStep, Service, ServiceSpec, TaskTemplate, TemplateVersion, UpdatePolicy,
     },
+    time::ClusterTime,
 };
 use planted::Bug;
 
@@ -147,6 +148,10 @@ impl Manager {
             // Only a planted bug comes here: a token that is not there is not welcome.
             return Ok(());
         };
+        if self.end_by_rotation(token).is_some() {
+            let message = format!("deploy token \"{}\" has ended with the former authority", token.spec.name);
+            return Err(ApiError::new(ErrorCode::Unauthenticated, message));
+        }
         let refuse = |why: String| Err(denied(token, &why));
         match need(request) {
             Need::Deploy { service, image, note } => {
@@ -287,13 +292,17 @@ impl Manager {
         Some(self.store.deploy_token(*id).map_or_else(String::new, |token| token.spec.service.clone()))
     }
 
+    /// When the authority of a token's time was replaced, if that counts no more. The fingerprint in
+    /// a token's text is no proof of its age: its bearer can write another.
+    fn end_by_rotation(&self, token: &DeployToken) -> Option<ClusterTime> {
+        let former = self.store.cluster()?.authority.former.iter().find(|former| !former.trusted)?;
+        Some(former.replaced).filter(|replaced| token.created <= *replaced)
+    }
+
     pub(crate) fn deploy_token_views(&self) -> Vec<DeployTokenView> {
         let now = if self.lead.is_some() { self.stamps.peek(self.now) } else { self.store.time() };
-        // A token pins the authority of its time.
-        let mut former = self.store.cluster().into_iter().flat_map(|cluster| &cluster.authority.former);
-        let ended = former.find(|former| !former.trusted).map(|former| former.replaced);
         let view = |token: &DeployToken| {
-            let ended = ended.filter(|ended| token.created <= *ended);
+            let ended = self.end_by_rotation(token);
             let expires = ended.map_or(token.expires, |ended| ended.min(token.expires));
             DeployTokenView {
                 id: token.id,

@@ -39,6 +39,11 @@ impl Authority {
         self.0.pem()
     }
 
+    /// Gives a running mesh a certificate of this authority, which alone it trusts from then on.
+    pub fn take_over(&self, mesh: &Mesh) {
+        self.0.enrol(mesh.dir.path(), mesh.node).unwrap();
+    }
+
     /// A certificate for the host `orch-manager`, and its key.
     pub fn host(&self, serial: u64) -> (String, String) {
         self.0.host(serial).unwrap()

@@ -147,3 +147,23 @@ fn an_earlier_process_ends_the_connections_of_a_removed_node() {
     assert!(client.is_closed(LIMIT));
     assert!(!old[0].log_text().contains("connections are cut"), "only its time was over");
 }
+
+#[test]
+fn a_node_of_a_former_authority_opens_nothing_new_and_what_is_open_goes_on() {
+    let authority = Authority::found();
+    let (mut here, mut there) = (Mesh::start(&authority, 1), Mesh::start(&authority, 2));
+    let (port, target, address) = (free_port(), free_port(), format!("127.0.0.1:{}", free_port()));
+    let (_backend, wanted) = (Backend::start(1, target), config(tcp(port, target), &[1]));
+    there.serve(&MeshConfig { listen: Some(address.clone()), ..at_home(wanted.clone(), None) });
+    here.serve(&from_afar(wanted, Some(address)));
+    wait_until_served(port);
+    let mut client = Client::connect(port).unwrap();
+    client.ask("GET", "/", "", "").unwrap();
+    let next = Authority::found();
+    next.take_over(&there);
+    super::stage::wait_for("a refusal", || Client::connect(port).unwrap().ask("GET", "/", "", "").is_err());
+    client.ask("GET", "/", "", "").unwrap();
+    next.take_over(&here);
+    wait_until_served(port);
+    client.ask("GET", "/", "", "").unwrap();
+}

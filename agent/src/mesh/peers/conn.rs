@@ -20,6 +20,7 @@ use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
     sync::{mpsc, oneshot},
+    time::{sleep, timeout},
 };
 use tokio_rustls::TlsStream;
 use tokio_util::{
@@ -44,6 +45,8 @@ const QUEUE: usize = 64;
 const KEEPALIVE: Duration = Duration::from_secs(2);
 /// A node that has sent nothing or taken nothing for so long is unreachable.
 pub(super) const UNREACHABLE: Duration = Duration::from_secs(4);
+/// In this time a retired connection has a successor.
+const REPLACED: Duration = Duration::from_secs(3);
 
 type Socket = Compat<TlsStream<TcpStream>>;
 type Order = oneshot::Sender<Stream>;
@@ -55,6 +58,10 @@ pub struct PeerConn {
     pub node: NodeId,
     /// We made it.
     pub dialled: bool,
+    /// The other end's certificate, DER.
+    pub(super) certificate: Vec<u8>,
+    /// Its authority counts no more: it takes no new streams.
+    distrusted: AtomicBool,
     pub(super) streams: Streams,
     orders: mpsc::Sender<Order>,
     opened: Arc<AtomicUsize>,
@@ -65,10 +72,28 @@ pub struct PeerConn {
 
 impl PeerConn {
     /// A connection after its handshake, and what it is asked to open.
-    pub(super) fn new(node: NodeId, dialled: bool) -> (Arc<Self>, mpsc::Receiver<Order>) {
+    pub(super) fn new(
+        node: NodeId,
+        dialled: bool,
+        certificate: Vec<u8>,
+    ) -> (Arc<Self>, mpsc::Receiver<Order>) {
         let (orders, queue) = mpsc::channel(QUEUE);
-        let (streams, opened, retired, unreachable, cut) = Default::default();
-        (Arc::new(Self { node, dialled, streams, orders, opened, retired, unreachable, cut }), queue)
+        let (distrusted, streams, opened, retired, unreachable, cut) = Default::default();
+        (
+            Arc::new(Self {
+                node,
+                dialled,
+                certificate,
+                distrusted,
+                streams,
+                orders,
+                opened,
+                retired,
+                unreachable,
+                cut,
+            }),
+            queue,
+        )
     }
 
     /// Moves the connection's bytes, opens what is asked for and hands `serve` what the other end
@@ -129,7 +154,24 @@ impl PeerConn {
 
     /// Whether a stream can be opened.
     pub fn takes_streams(&self) -> bool {
-        self.opened() < MAX_STREAMS && !self.is_unreachable()
+        self.opened() < MAX_STREAMS && !self.is_unreachable() && !self.is_distrusted()
+    }
+
+    /// Whether the other end has no right to it any more.
+    pub(super) fn is_distrusted(&self) -> bool {
+        self.distrusted.load(Ordering::Relaxed)
+    }
+
+    /// Ends it once both ends have had time to make another, and its streams are over: those of
+    /// honest nodes are connections to databases, which a planned rotation must not cut.
+    pub(super) async fn distrust(self: Arc<Self>) {
+        drop(timeout(REPLACED, self.open(Header::Retire)).await);
+        sleep(REPLACED).await;
+        self.distrusted.store(true, Ordering::Relaxed);
+        while !self.streams.is_empty() {
+            sleep(REPLACED).await;
+        }
+        self.cut();
     }
 
     /// Whether it is time to dial another one. The other end's streams count: it may be unable to.

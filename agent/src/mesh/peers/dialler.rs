@@ -174,7 +174,7 @@ mod tests {
 
     #[tokio::test]
     async fn a_connection_that_carries_only_the_other_nodes_streams_is_needed() {
-        let (peers, (conn, _orders)) = (Peers::default(), PeerConn::new(NodeId(2), true));
+        let (peers, (conn, _orders)) = (Peers::default(), PeerConn::new(NodeId(2), true, Vec::new()));
         peers.add(conn.clone());
         let mut yamux = Connection::new(tokio::io::duplex(64).0.compat(), Config::default(), Mode::Client);
         let theirs = PeerStream::new(poll_fn(|cx| yamux.poll_new_outbound(cx)).await.unwrap(), conn, None);

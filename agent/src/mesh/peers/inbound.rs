@@ -35,7 +35,8 @@ const SILENT: &str = "no answer";
 
 /// Uses a connection after its handshake, until it ends.
 pub async fn run(proxy: Arc<ProxyState>, stream: TlsStream<TcpStream>, node: NodeId, dialled: bool) {
-    let (conn, queue) = PeerConn::new(node, dialled);
+    let certificate = stream.get_ref().1.peer_certificates().and_then(<[_]>::first);
+    let (conn, queue) = PeerConn::new(node, dialled, certificate.map(|it| it.to_vec()).unwrap_or_default());
     proxy.peers.add(conn.clone());
     // Whichever comes first, the connection or the news, the other one sees it.
     if proxy.table.load().removed.contains(&node) {
@@ -61,7 +62,7 @@ async fn serve(proxy: Arc<ProxyState>, conn: Arc<PeerConn>, stream: Stream) {
     let mut bytes = [0; HEADER];
     let Ok(Ok(_)) = timeout(HEAD, stream.read_exact(&mut bytes)).await else { return };
     match Header::decode(&bytes) {
-        Some(Header::Open { task, port, client }) => {
+        Some(Header::Open { task, port, client }) if !conn.is_distrusted() => {
             tracing::trace!(%task, port, %client, node = %conn.node, "a stream");
             carry(&proxy, task, port, &mut stream).await;
         }
@@ -74,8 +75,8 @@ async fn serve(proxy: Arc<ProxyState>, conn: Arc<PeerConn>, stream: Stream) {
             conn.streams.reset(which);
             drop(answer(&mut stream, Answer::Open).await);
         }
-        // Of a newer mesh: it will try another way.
-        None => drop(answer(&mut stream, Answer::Unreachable).await),
+        // Or of a newer mesh: it will try another way.
+        Some(Header::Open { .. }) | None => drop(answer(&mut stream, Answer::Unreachable).await),
     }
 }
 

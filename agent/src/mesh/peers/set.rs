@@ -13,6 +13,7 @@ use model::{
     id::{NodeId, TaskId},
     route::PeerRoute,
 };
+use pki::CaCertificate;
 use tokio::{sync::Notify, time::timeout};
 
 use super::{CONNS, MOST_CONNS, conn::PeerConn, stream::PeerStream};
@@ -45,6 +46,8 @@ pub struct Peers {
     /// Since when there is no connection with each node that has replicas for this one.
     missing: Mutex<BTreeMap<NodeId, Instant>>,
     stalls: Mutex<BTreeMap<NodeId, Stalls>>,
+    /// Those that count, once they have changed.
+    authorities: Mutex<Option<Vec<CaCertificate>>>,
 }
 
 /// The last times, oldest first, at which a connection with a node fell silent while another one
@@ -170,6 +173,22 @@ impl Peers {
             .for_each(|conn| conn.cut());
     }
 
+    /// Replaces the connections whose certificate is of none of these authorities.
+    pub fn trust_only(&self, authorities: Vec<CaCertificate>) {
+        *self.authorities.lock().unwrap_or_else(PoisonError::into_inner) = Some(authorities);
+        let conns: Vec<Arc<PeerConn>> = self.lock().values().flatten().cloned().collect();
+        conns.into_iter().for_each(|conn| self.check_authority(conn));
+    }
+
+    fn check_authority(&self, conn: Arc<PeerConn>) {
+        let authorities = self.authorities.lock().unwrap_or_else(PoisonError::into_inner);
+        if authorities.as_ref().is_some_and(|all| !all.iter().any(|of| of.issued(&conn.certificate))) {
+            conn.set_retired();
+            tokio::spawn(conn.distrust());
+            self.look_again();
+        }
+    }
+
     /// Asks every other node to open its streams elsewhere from now on.
     pub async fn retire(&self) {
         let conns: Vec<Arc<PeerConn>> = self.lock().values().flatten().cloned().collect();
@@ -184,7 +203,9 @@ impl Peers {
 
     /// Whether a node is connected, and answers.
     pub fn is_reachable(&self, node: NodeId) -> bool {
-        self.lock().get(&node).is_some_and(|conns| conns.iter().any(|conn| !conn.is_unreachable()))
+        self.lock()
+            .get(&node)
+            .is_some_and(|conns| conns.iter().any(|conn| !conn.is_unreachable() && !conn.is_distrusted()))
     }
 
     fn least_loaded(&self, node: NodeId) -> Option<Arc<PeerConn>> {
@@ -206,7 +227,9 @@ impl Peers {
     }
 
     pub(super) fn add(&self, conn: Arc<PeerConn>) {
-        self.lock().entry(conn.node).or_default().push(conn);
+        self.lock().entry(conn.node).or_default().push(conn.clone());
+        // They may have changed during its handshake.
+        self.check_authority(conn);
         self.linked.notify_waiters();
     }
 

@@ -17,7 +17,7 @@ fn certificate(text: &str) -> String {
 }
 
 /// What the shell of a leader makes of the request.
-fn rotate(world: &mut World, to: &str) -> Result<Response, ApiError> {
+pub fn rotate(world: &mut World, to: &str) -> Result<Response, ApiError> {
     let (current, to) = (view(world).certificate, certificate(to));
     let (bridge, key) = (format!("bridge to {to}"), Clear::new(KEY));
     let successor = Some(Box::new(Successor { certificate: to, bridge, key }));
@@ -25,7 +25,7 @@ fn rotate(world: &mut World, to: &str) -> Result<Response, ApiError> {
     world.insist(admin(), Request::RotateAuthority { current, successor })
 }
 
-fn finish(world: &mut World, leave_behind: bool) -> Result<Response, ApiError> {
+pub fn finish(world: &mut World, leave_behind: bool) -> Result<Response, ApiError> {
     let current = view(world).certificate;
     world.insist(admin(), Request::FinishRotation { current, leave_behind })
 }
@@ -37,7 +37,7 @@ fn view(world: &mut World) -> AuthorityView {
     }
 }
 
-fn renew(world: &mut World, identity: Identity) {
+pub fn renew(world: &mut World, identity: Identity) {
     let request = Request::RenewCertificate { csr: CSR.into(), key: Some("print".into()) };
     world.insist(identity, request).expect("renewed");
 }

@@ -392,6 +392,20 @@ fn streams_of_a_token_that_is_removed_or_expires_end_within_a_second() {
 }
 
 #[test]
+fn a_token_ends_with_the_authority_of_its_time() {
+    let mut world = with_services(World::new(57));
+    let before = token(&mut world, TTL);
+    crate::authority::rotate(&mut world, "second").expect("replaced");
+    let later = token_of(&mut world, DeployTokenSpec { name: "new".into(), ..grant(&DeployVerb::ALL) }, TTL);
+    let streams = [before, later].map(|bearer| world.ask(ONE, bearer, None, watch()));
+    world.until("they began", |world| streams.iter().all(|handle| world.answer(*handle).is_some()));
+    crate::authority::renew(&mut world, Identity::Manager(ONE));
+    crate::authority::finish(&mut world, true).expect("finished");
+    world.run_for(Duration::from_secs(1));
+    assert_eq!(streams.map(|handle| end(&world, handle)), [Some(ErrorCode::Unauthenticated), None]);
+}
+
+#[test]
 fn change_that_is_on_its_way_when_its_token_is_removed_is_not_applied() {
     let mut world = with_services(World::new(56));
     let bearer = token(&mut world, TTL);
