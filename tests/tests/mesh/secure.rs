@@ -4,6 +4,7 @@ use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use model::route::{HttpPort, IngressPort, PortTls};
 use rustls::crypto::ring::default_provider;
@@ -112,6 +113,20 @@ fn a_port_speaks_tls_with_the_certificate_of_the_moment() {
     write(elsewhere.path(), &third);
     mesh.serve(&config(renamed, &[1]));
     assert_eq!(ask(&authority, port, &[]).unwrap().certificate, der(&third.0));
+}
+
+#[test]
+fn a_connection_from_before_a_port_had_tls_carries_no_more_requests() {
+    let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+    let _backend = Backend::start(1, target);
+    mesh.serve(&config(http(port, target), &[1]));
+    let mut kept = super::client::Client::connect(port).unwrap();
+    assert_eq!(kept.ask("GET", "/", "", "").unwrap().status, 200);
+    let tls = Some(write(mesh.dir.path(), &Authority::found().host(1)));
+    let settings = HttpPort { tls, ..HttpPort::default() };
+    mesh.serve(&config(IngressPort { http: Some(settings), ..http(port, target) }, &[1]));
+    assert_eq!(kept.ask("GET", "/", "", "").unwrap().status, 400);
+    assert!(kept.is_closed(Duration::from_secs(30)));
 }
 
 #[test]

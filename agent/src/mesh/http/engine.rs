@@ -88,7 +88,7 @@ where
     if let Some(answer) = table.challenge(asked.request.path()) {
         return client.refuse(found(answer), Some(asked)).await;
     }
-    let (service, mut note) = match find(&table, arrival.port, asked) {
+    let (service, mut note) = match find(&table, arrival, asked) {
         Ok(route) => {
             let (service, mut note) = (route.service.id, note(arrival, route, asked));
             if let Some(port) = route.settings.redirect_https.filter(|_| !asked.secure) {
@@ -101,12 +101,14 @@ where
             }
             (service, note)
         }
+        // Without a request the connection ends: a proxy would go on to send cookies in clear.
+        Err(why @ Unrouted::Plain) => return client.refuse(why.refusal(), None).await,
         Err(why) => return client.refuse(why.refusal(), Some(asked)).await,
     };
     proxy.balancer().budget(service).deposit();
     let mut failed = Failure::Unreachable;
     // Tries the replicas of a table; when none of them takes the request, those of the next one.
-    while let Ok(route) = find(&table, arrival.port, asked) {
+    while let Ok(route) = find(&table, arrival, asked) {
         let deadline = asked.began + route.settings.timeout;
         if !route.service.endpoints.is_empty() {
             let exchange = Exchange { arrival, table: &table, route, asked, deadline };
@@ -163,8 +165,11 @@ where
     client.refuse(refusal, Some(asked)).await
 }
 
-fn find<'a>(table: &'a Table, port: u16, asked: &Asked) -> Result<&'a HttpRoute, Unrouted> {
-    let Some(Port::Http(routes)) = table.ports.get(&port) else { return Err(Unrouted::Port) };
+fn find<'a>(table: &'a Table, arrival: &Arrival, asked: &Asked) -> Result<&'a HttpRoute, Unrouted> {
+    let Some(Port::Http(routes)) = table.ports.get(&arrival.port) else { return Err(Unrouted::Port) };
+    if !arrival.secure && !routes.certificates.is_empty() {
+        return Err(Unrouted::Plain);
+    }
     let host = rules::without_port(asked.request.host());
     routes.find(host, asked.request.path()).ok_or(Unrouted::Request)
 }
