@@ -55,6 +55,10 @@ const CACHE: &str = "CACHE_DIRECTORY";
 const CLUSTER: &str = "cluster:";
 /// Restic tries a server that refuses a lock for minutes.
 const LOCKS_WITHIN: Duration = Duration::from_secs(20);
+/// Restic waits for ever on a connection that has fallen silent, and other backups wait for this
+/// one. For the locks, and for all snapshots of a large repository.
+const UNLOCKS_WITHIN: Duration = Duration::from_secs(60);
+const LISTS_WITHIN: Duration = Duration::from_secs(300);
 /// How long a change of tags waits for the backups and restores of others, and how often it tries.
 const OTHERS_END_WITHIN: Duration = Duration::from_secs(3600);
 const AGAIN: Duration = Duration::from_secs(5);
@@ -183,11 +187,11 @@ impl Restic {
     async fn found(&self) -> Result<(Vec<Found>, Option<String>), String> {
         // A list harms nobody, and one that is given up would leave its lock.
         let args = ["snapshots", "--no-lock", "--json", "--tag", &self.tag];
-        let mut said = self.ask(&args).await?;
+        let mut said = self.ask_within(LISTS_WITHIN, &args).await?;
         // Somebody may have removed one meanwhile, or only its copy in the cache is damaged.
         if is_unreadable(&said.stderr) {
             forget_damaged(&said.stderr);
-            said = self.ask(&args).await?;
+            said = self.ask_within(LISTS_WITHIN, &args).await?;
         }
         // An empty repository is `null` to some versions.
         let found: Option<Vec<Found>> =
@@ -298,7 +302,7 @@ impl Restic {
     /// # Errors
     /// The repository cannot be written.
     pub async fn unlock(&self) -> Result<(), String> {
-        self.ask(&["unlock"]).await.map(drop)
+        self.ask_within(UNLOCKS_WITHIN, &["unlock"]).await.map(drop)
     }
 
     /// Asks for what needs the repository to itself, and waits until others are done with it.
@@ -311,6 +315,11 @@ impl Restic {
             }
             self.unlock().await?;
         }
+    }
+
+    async fn ask_within(&self, limit: Duration, args: &[&str]) -> Result<Output, String> {
+        let late = |_| format!("restic: the repository did not answer within {} s", limit.as_secs());
+        timeout(limit, self.ask(args)).await.map_err(late)?
     }
 
     async fn ask(&self, args: &[&str]) -> Result<Output, String> {

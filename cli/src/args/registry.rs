@@ -18,7 +18,7 @@ pub enum RegistryCommand {
         /// Its host, as images name it
         host: String,
     },
-    /// Show, or set, how many pulls the nodes of the cluster make at once
+    /// Show, or set, how many pulls the nodes make at once from each registry
     Pulls {
         /// The new bound
         bound: Option<u32>,

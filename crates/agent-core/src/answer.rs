@@ -234,19 +234,19 @@ pub(crate) fn begun(task: &mut Task, call: &Call, now: Instant) {
     }
 }
 
-const WAITS_FOR_PULL: &str = "waits for its turn to pull: other nodes pull first";
+const WAITS_FOR_PULL: &str = "waits for its turn to pull: ";
 
-/// Shows that others pull first.
-pub(crate) fn waits_for_pull(task: &mut Task) {
+/// Shows who pulls first.
+pub(crate) fn waits_for_pull(task: &mut Task, others: &str) {
     task.observed.attempt = task.attempt;
     task.observed.state = TaskState::Preparing;
-    WAITS_FOR_PULL.clone_into(&mut task.observed.message);
+    task.observed.message = format!("{WAITS_FOR_PULL}{others}");
 }
 
 /// A further try keeps the message: it says why there had to be one.
 fn show(task: &mut Task, state: TaskState, message: &str) {
     task.observed.attempt = task.attempt;
-    if task.observed.state != state || task.observed.message == WAITS_FOR_PULL {
+    if task.observed.state != state || task.observed.message.starts_with(WAITS_FOR_PULL) {
         task.observed.state = state;
         message.clone_into(&mut task.observed.message);
     }

@@ -34,6 +34,11 @@ impl FairQueue {
         self.holders.contains_key(&task)
     }
 
+    /// Whether all slots are held.
+    pub(crate) fn is_full(&self) -> bool {
+        self.holders.len() >= self.limit
+    }
+
     /// Whether a task that does not fail holds a slot.
     pub(crate) fn is_busy(&self) -> bool {
         self.holders.values().any(|(failing, _)| !failing)
@@ -58,7 +63,7 @@ impl FairQueue {
 
     /// Gives the next free slot away.
     pub(crate) fn grant(&mut self) -> Option<TaskId> {
-        if self.holders.len() >= self.limit {
+        if self.is_full() {
             return None;
         }
         self.grant_to(self.turn(false).or_else(|| self.turn_of_failing())?)

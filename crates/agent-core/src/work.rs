@@ -137,7 +137,16 @@ impl Agent {
             Step::Do(call) => {
                 if let Err(at) = self.must_wait(id, &call, now) {
                     self.timers.extend(at.map(|at| (at, id)));
-                } else if self.may(id, &call) && self.has_leave(id, &call, now) {
+                } else if !self.may(id, &call) {
+                    // The reason why the last try failed says more.
+                    let is_held_up = call == Call::Pull && self.pulls.is_full();
+                    if let Some(task) =
+                        self.tasks.get_mut(&id).filter(|it| is_held_up && it.observed.message.is_empty())
+                    {
+                        answer::waits_for_pull(task, "this node pulls other images first");
+                        self.note_wait(id, now);
+                    }
+                } else if self.has_leave(id, &call, now) {
                     self.call(id, call, now);
                 }
             }
@@ -322,7 +331,7 @@ impl Agent {
             PullDecision::Wait(until, queued) => {
                 self.timers.insert((until, id));
                 if let Some(task) = self.tasks.get_mut(&id).filter(|_| queued) {
-                    answer::waits_for_pull(task);
+                    answer::waits_for_pull(task, "other nodes pull first");
                     self.reports.note(id, &task.observed, now);
                 }
                 false

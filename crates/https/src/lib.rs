@@ -155,6 +155,7 @@ fn why(error: &reqwest::Error) -> Error {
         Some(rustls::Error::InvalidMessage(_)) => Error::NoTls("it may speak plain HTTP".into()),
         Some(other) => Error::NoTls(other.to_string()),
         None if error.is_connect() => Error::Connect(words),
+        None if error.is_timeout() => Error::Connect("it does not answer in time".into()),
         None => Error::Http(words),
     }
 }

@@ -18,7 +18,7 @@ use rand_chacha::rand_core::Rng as _;
 
 use crate::{Action, Manager, proposal::Purpose};
 
-/// Orders under way at a time.
+/// Orders under way at a time at one authority: one that hangs holds up no other.
 const AT_ONCE: usize = 8;
 /// Nodes have a challenge within this time, or the authority is told all the same: one of them may hang.
 const TOLD: Duration = Duration::from_secs(10);
@@ -80,10 +80,13 @@ impl Manager {
         let over = self.store.certificates().iter().filter(is_over).map(|known| known.secret.clone());
         let over: Vec<String> =
             over.filter(|secret| self.store.certified_by(secret).next().is_none()).collect();
-        let mut orders = Vec::new();
+        let mut orders: Vec<(Certificate, _)> = Vec::new();
         for due in wanted {
             let is_ordered = under_way.orders.values().any(|order| order.certificate.secret == due.secret);
-            if is_ordered || (due.at <= time && under_way.orders.len() + orders.len() >= AT_ONCE) {
+            let begun = under_way.orders.values().map(|order| &order.certificate);
+            let all = begun.chain(orders.iter().map(|(certificate, _)| certificate));
+            let is_busy = all.filter(|other| other.authority == due.authority.spec.name).count() >= AT_ONCE;
+            if is_ordered || (due.at <= time && is_busy) {
                 // What ends one of them is a reason to look again.
                 continue;
             }

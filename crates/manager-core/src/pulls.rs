@@ -1,4 +1,4 @@
-//! Who may pull: a bounded number of nodes at once, each with the login for the image of a task that it has, and for no other
+//! Who may pull: a bounded number of nodes at once from each registry, each with the login for the image of a task that it has, and for no other
 //! (invariant I20).
 //!
 //! Of the nodes of one site (those with the same value of the label [`SITE`]) one downloads an
@@ -85,6 +85,15 @@ impl Pulls {
         granted + self.waiting.iter().filter(|((of, _), _)| *of == node).count()
     }
 
+    /// Pulls that are granted, by registry: one that is slow must not hold up the others.
+    fn by_registry(&self) -> BTreeMap<String, usize> {
+        let mut counts = BTreeMap::new();
+        self.granted
+            .values()
+            .for_each(|grant| *counts.entry(registry(&grant.image).to_owned()).or_default() += 1);
+        counts
+    }
+
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
         let ends = self.granted.values().flat_map(|grant| grant.awaited.into_iter().chain([grant.until]));
         ends.min().filter(|_| !self.waiting.is_empty())
@@ -103,6 +112,10 @@ impl Pulls {
         }
         self.holders.entry(image).or_default().insert(node);
     }
+}
+
+fn registry(image: &str) -> &str {
+    ImageName::parse(image).map_or("", |name| name.host)
 }
 
 impl Manager {
@@ -125,7 +138,8 @@ impl Manager {
         if !granted && lead.pulls.of_node(node) >= MAX_PER_NODE {
             return;
         }
-        if (granted || lead.pulls.granted.len() < bound) && self.grant_pull(key, &image) {
+        let is_free = lead.pulls.by_registry().get(registry(&image)).is_none_or(|count| *count < bound);
+        if (granted || is_free) && self.grant_pull(key, &image) {
             return;
         }
         let Some(lead) = &mut self.lead else { return };
@@ -152,10 +166,12 @@ impl Manager {
             return;
         }
         lead.pulls.expire(now);
+        let mut counts = lead.pulls.by_registry();
         for (key, image) in std::mem::take(&mut lead.pulls.waiting) {
-            let is_free = self.lead.as_ref().is_some_and(|lead| lead.pulls.granted.len() < bound);
-            let granted = is_free && self.grant_pull(key, &image);
-            if let Some(lead) = self.lead.as_mut().filter(|_| !granted) {
+            let is_free = counts.get(registry(&image)).is_none_or(|count| *count < bound);
+            if is_free && self.grant_pull(key, &image) {
+                *counts.entry(registry(&image).to_owned()).or_default() += 1;
+            } else if let Some(lead) = &mut self.lead {
                 lead.pulls.waiting.push_back((key, image));
             }
         }

@@ -186,6 +186,20 @@ impl Manager {
         if matches!(ask.request, Request::LogIn(_)) {
             return self.log_in(ask);
         }
+        // A client gives one try less time than signatures may take: its next one gets the answer.
+        let open = self.lead.iter_mut().flat_map(|lead| lead.registries.open.values_mut());
+        let mut waiting = open.filter_map(|open| match &mut open.waiter {
+            Waiter::Change(ask) => Some(ask),
+            Waiter::Pin => None,
+        });
+        let is_same = |it: &Ask| {
+            ask.request_id.is_some()
+                && (it.request_id, &it.identity, &it.request) == (ask.request_id, &ask.identity, &ask.request)
+        };
+        if let Some(former) = waiting.find(|it| is_same(it) && !self.queries.is_open(it.handle)) {
+            **former = ask;
+            return;
+        }
         let (topic, node) = (self.to_be_asked(&ask.request), self.node_to_be_asked(&ask.request));
         if self.lead.as_ref().is_none_or(|lead| lead.registries.open.len() >= MAX_OPEN) {
             return self.carry_on(ask);

@@ -111,7 +111,7 @@ pub enum Ownership {
     On,
 }
 
-/// How many pulls a cluster bears at once.
+/// How many pulls each registry gets at once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(transparent)]

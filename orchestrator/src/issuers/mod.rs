@@ -27,6 +27,8 @@ pub use self::{
 
 /// How old an ID token may be, whatever it says: jobs that run longer ask at their beginning.
 const MAX_AGE: Duration = Duration::from_secs(6 * 3600);
+/// Less than a client waits for one try, or it would take the manager for silent.
+const PATIENCE: Duration = Duration::from_secs(3);
 
 /// Verifies a job's ID token, and puts what it proves in its place.
 ///
@@ -47,7 +49,11 @@ pub async fn judge(
         ApiError::new(ErrorCode::Unauthenticated, message)
     })?;
     let spec = &issuer.spec;
-    let keys = keys.of(&spec.url, spec.authority.as_deref(), token.key_id()).await.map_err(|why| {
+    // The fetch goes on for the caller's next try.
+    let (keys, of, key) = (keys.clone(), spec.clone(), token.key_id().to_owned());
+    let fetch = tokio::spawn(async move { keys.of(&of.url, of.authority.as_deref(), &key).await });
+    let fetched = tokio::time::timeout(PATIENCE, fetch).await.ok().and_then(Result::ok);
+    let keys = fetched.unwrap_or_else(|| Err("it has not answered yet".into())).map_err(|why| {
         let message = format!("the keys of issuer \"{}\" cannot be fetched: {why}", spec.name);
         ApiError::new(ErrorCode::Unavailable, message)
     })?;

@@ -181,6 +181,21 @@ fn node_gets_leave_for_pulls_of_its_own_tasks_and_for_no_more_than_it_begins() {
     assert_eq!(wish(&mut world, node, &tasks[5..]), tasks[5..6]);
 }
 
+#[test]
+fn a_slow_registry_does_not_use_up_the_pulls_of_another() {
+    let mut world = with_service(knows_everything);
+    let settings = world.store(ONE).cluster().expect("a cluster").settings.clone();
+    world.admin(Request::SetSettings(ClusterSettings { pulls: PullBound(1), ..settings }));
+    world.admin(Request::ScaleServices(vec![("web".into(), 3)]));
+    world.until("all run", |world| world.agents.values().all(|agent| agent.running() == 3));
+    let node = *world.agents.keys().next().expect("a node");
+    let tasks: Vec<TaskId> = world.agents[&node].held.keys().copied().collect();
+    assert_eq!(wish(&mut world, node, &tasks[..2]), tasks[..1]);
+    world.say(node, AgentMessage::PullWish { pull: tasks[2], image: "other.example/fix:1".into() });
+    world.run_for(Duration::from_millis(100));
+    assert_eq!(world.agents[&node].granted.last(), Some(&tasks[2]));
+}
+
 /// Five nodes with tasks; all but the last are of one site.
 fn with_site() -> (World, Vec<NodeId>) {
     let mut world = with_service(knows_everything);

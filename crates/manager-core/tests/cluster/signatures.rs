@@ -224,6 +224,22 @@ fn what_is_not_signed_as_the_policy_says_is_refused_with_the_reason_and_whom_to_
 }
 
 #[test]
+fn a_second_try_hears_that_the_registry_is_silent() {
+    let mut world = site(good);
+    world.registry = None;
+    let before = world.asked.len();
+    let request = Request::CreateService(of(TAG).into());
+    let first = world.ask(ONE, admin(), Some(77), request.clone());
+    world.run_for(Duration::from_secs(4));
+    world.feed(ONE, manager_core::Event::Cancel { handle: first });
+    let second = world.ask(ONE, admin(), Some(77), request);
+    world.run_for(Duration::from_secs(3));
+    let said = format!("{:?}", world.answer(second));
+    assert!(said.contains("did not answer within"), "{said}");
+    assert_eq!(world.asked.len(), before + 1);
+}
+
+#[test]
 fn signatures_that_come_with_a_request_count_as_much_as_they_prove() {
     let mut world = site(good);
     create(&mut world, TAG).expect("signed");
