@@ -24,7 +24,7 @@ use model::{
 };
 use pki::{ClusterCa, DeployToken, Subject};
 use tokio::{
-    net::TcpStream,
+    net::lookup_host,
     sync::{Mutex, mpsc, watch},
     time::timeout,
 };
@@ -615,10 +615,14 @@ impl CoreLoop {
     fn connect(&self, address: String) {
         let own = self.own.clone();
         self.sockets.spawn(async move {
-            let outcome = match timeout(CONNECT, TcpStream::connect(&address)).await {
-                Ok(connected) => connected.map(drop).map_err(|error| error.to_string()),
-                Err(_elapsed) => Err(format!("no answer within {CONNECT:?}")),
+            let connecting = async {
+                // By the resolver's own limits: its second server is asked after 5 s.
+                let found: Vec<_> = lookup_host(&address).await.map_err(|error| error.to_string())?.collect();
+                let connected = timeout(CONNECT, rpc::tls::connect_to_any(&found)).await;
+                let connected = connected.map_err(|_| format!("no answer within {CONNECT:?}"))?;
+                connected.map(drop).map_err(|error| error.to_string())
             };
+            let outcome = connecting.await;
             let _ = own.send(Input::Core(Event::Connected { address, outcome })).await;
         });
     }

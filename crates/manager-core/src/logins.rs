@@ -241,6 +241,7 @@ impl Manager {
         let same = |open: &&mut Open| ask.request_id.is_some() && open.asks.iter().any(is_same);
         // Another attempt of the same login: who judges it is asked once.
         if let Some(open) = lead.logins.open.values_mut().find(same) {
+            open.asks.retain(|other| self.queries.is_open(other.handle));
             if open.asks.len() >= MAX_ATTEMPTS {
                 return Err(ApiError::new(ErrorCode::Exhausted, "this login is under way already"));
             }

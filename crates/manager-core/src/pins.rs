@@ -213,7 +213,12 @@ impl Manager {
             let asked_node = known.is_none() && self.ask_for_pin(key, &image, connection);
             let knobs = &self.config.knobs;
             // A registry that does not answer is given up first, and a node asked instead.
-            let patience = if asked_node { knobs.pin_patience } else { knobs.registry_patience * 2 };
+            let patience = match (asked_node, failures) {
+                (false, _) => knobs.registry_patience * 2,
+                (true, 0) => knobs.pin_patience,
+                // No task waits any more, and a node gives a slow registry half a minute.
+                (true, _) => knobs.pin_patience * 12,
+            };
             let (until, connection) = (self.now.mono + patience, asked_node.then_some(connection));
             if let Some(lead) = &mut self.lead {
                 lead.pins.asked.insert(key, Ask::Waiting { connection, until, failures });
@@ -313,7 +318,12 @@ impl Manager {
     /// Neither a registry nor a node could say what the tag of these templates means.
     fn nobody_knows(&mut self, image: &str, why: &str, mut keys: Vec<Key>) {
         keys.retain(|&(service, template)| {
-            let Some(pin) = last_digest(&self.store, (service, template)) else { return true };
+            // After a first failure tasks have begun with the tag, which may mean something newer.
+            let asked = self.lead.as_ref().and_then(|lead| lead.pins.asked.get(&(service, template)));
+            let is_first = asked.is_none_or(|ask| ask.failures() == 0);
+            let Some(pin) = last_digest(&self.store, (service, template)).filter(|_| is_first) else {
+                return true;
+            };
             self.propose_own(Command::PinImage { service, template, pin }, Purpose::Nobody);
             false
         });

@@ -104,7 +104,8 @@ impl Manager {
 
     pub(crate) fn ask_node(&mut self, connection: u64, image: String, ask: Ask) {
         let job = self.next_id();
-        let until = self.now.mono + self.config.knobs.pin_patience;
+        // The node asks a registry in turn; less than any client waits.
+        let until = self.now.mono + self.config.knobs.pin_patience * 2;
         let registry = self.store.default_registry();
         // An image that was only built or loaded on the nodes needs no answer of a registry.
         let current = self.deployed_again(&ask.request).is_some_and(|(service, _)| {

@@ -52,6 +52,9 @@ const DEFAULT_DEADLINE: Duration = Duration::from_secs(30);
 const MAX_DEADLINE: Duration = Duration::from_secs(600);
 /// Between two attempts while the leadership is in motion; a change of it ends the pause at once.
 const PAUSE: Duration = Duration::from_millis(100);
+/// A caller that tries again by itself is told after so long why it waits: `orchctl` gives one try
+/// 4 s, and would take the manager for silent.
+const TELLS_WHY: Duration = Duration::from_millis(2_500);
 /// Without a leader for longer, a majority is away, and the next moment is unlikely to bring one.
 const LONGEST_ELECTION: Duration = Duration::from_secs(10);
 /// Answers that wait for a slow reader of a watch; one that is behind by more is cut and resumes from its revision.
@@ -90,6 +93,8 @@ struct Call {
     token: Option<Arc<DeployToken>>,
     request: ApiRequest,
     deadline: Instant,
+    /// Until then it is tried again while the leader calls it unavailable.
+    retried_until: Instant,
     /// The manager that speaks for the caller and shows no certificate of the caller's.
     unshown: Option<MemberId>,
     /// Among the caller's calls under way; a call that was handed on has its own where it came in.
@@ -252,7 +257,9 @@ impl Control {
             stale: consistency == Consistency::Stale,
             ..CallRequest::default()
         };
-        self.admit(who.peer.clone(), who.token.clone(), raw).await.map_err(error_of)
+        let call = self.admit(who.peer.clone(), who.token.clone(), raw).await.map_err(error_of)?;
+        // Who brings no key, such as the docker CLI, does not try again.
+        Ok(if who.request_id.is_none() { Call { retried_until: call.deadline, ..call } } else { call })
     }
 }
 
@@ -417,7 +424,10 @@ impl Control {
         };
         let origin = Origin::new(Some(source), Some(raw.job.clone()));
         let deadline = Instant::now() + wanted;
-        let call = Call { raw, identity, token, request, deadline, unshown, place, peer, origin };
+        let is_one_try = Duration::from_millis(raw.deadline_ms) < 2 * TELLS_WHY;
+        let retried_until = if is_one_try { Instant::now() + TELLS_WHY } else { deadline };
+        let call =
+            Call { raw, identity, token, request, deadline, retried_until, unshown, place, peer, origin };
         if call.is_unproven() {
             self.context.turn(from).await?;
         }
@@ -538,6 +548,7 @@ impl Control {
             ErrorCode::NotLeader => true,
             // An issuer that is away stays so for a while: its callers, whom nobody knows, wait at their own cost.
             ErrorCode::Unavailable if matches!(call.request, ApiRequest::Exchange(_)) => false,
+            ErrorCode::Unavailable if Instant::now() >= call.retried_until => false,
             ErrorCode::Unavailable => call.request.is_read() || call.raw.request_id != 0,
             _ => false,
         };

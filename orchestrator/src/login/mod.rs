@@ -17,8 +17,8 @@ use model::login::{Proof, Provider};
 
 use crate::issuers::Keys;
 
-/// A proof as a whole. The core goes on without an answer later.
-const LIMIT: Duration = Duration::from_secs(10);
+/// A proof as a whole. The core goes on without an answer later, and the dashboard after 10 s.
+const LIMIT: Duration = Duration::from_secs(8);
 
 /// Judges.
 pub async fn judge(question: LoginQuestion, keys: Keys) -> LoginAnswer {
