@@ -183,6 +183,9 @@ impl Seen {
         let of_slots =
             reasons.iter().filter(|reason| level != Level::Waits && reason.what.contains(" slot "));
         let began = of_slots.map(|reason| reason.since).min();
+        // The end of a freeze mends neither.
+        let is_given_up = reasons.iter().any(|reason| reason.why.starts_with(Waiting::GIVEN_UP));
+        let may_be_frozen = certificates.is_empty() && !is_given_up;
         Some(Problem {
             level,
             kind: kind.to_owned(),
@@ -192,7 +195,7 @@ impl Seen {
             restarts: restarts.unwrap_or_default(),
             logs: slot.map(|slot| format!("{own}.{slot}")),
             reasons: reasons.iter().copied().cloned().collect(),
-            frozen: self.is_frozen(own_kind, own),
+            frozen: may_be_frozen && self.is_frozen(own_kind, own),
         })
     }
 

@@ -347,6 +347,9 @@ fn task_waits(store: &Store, service: &Service, task: &Task) -> Option<String> {
         (TaskState::Running, Health::Starting) if !task.observed.message.is_empty() => {
             Some(format!("has not started yet{}", with_cause(task)))
         }
+        (TaskState::Running, _) if failover::is_filling(store, service) => {
+            Some("reads its backup, and gets no requests until then".into())
+        }
         _ => enforce::must_leave(store, service, task)
             .map(|why| format!("{why}; waits for its turn to move"))
             .or_else(|| Some(format!("runs{}", failed_hook()?))),
@@ -361,7 +364,7 @@ fn fails(store: &Store, service: &Service, task: &Task, serves: bool) -> Option<
     }
     if task.observed.state == TaskState::Failed {
         return is_given_up(store, service, task)
-            .then(|| format!("has failed and is not restarted{}", with_cause(task)));
+            .then(|| format!("{}{}", Waiting::GIVEN_UP, with_cause(task)));
     }
     let has_ended = task.observed.restarts > 0 || task.observed.state == TaskState::Restarting;
     let cause = last_end(task).map_or_else(|| with_cause(task), |end| format!(": {end}"));

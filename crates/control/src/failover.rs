@@ -171,10 +171,21 @@ fn healthy_peer<'s>(store: &'s Store, of: &Service) -> Result<Peer<'s>, String> 
     }
 }
 
-/// That a primary runs without a secondary that could take over.
+/// That a service runs whose failover would be refused, or a primary without a secondary that could
+/// take over.
 pub(crate) fn unprotected(store: &Store, service: &Service) -> Option<Waiting> {
-    service.spec.failover.as_ref().filter(|failover| failover.to == FailoverTo::Secondary)?;
+    let to = service.spec.failover.as_ref().map(|it| it.to).filter(|to| *to != FailoverTo::Primary)?;
     let own = store.replicas_of_service(service.id).find(|task| out_of_rotation(store, task).is_none())?;
+    let what = format!("service {}", service.spec.name);
+    let data = service.spec.template.container.volumes().next()?;
+    // Jobs pass.
+    if let Some(other) = other_writers(store, service, data).find(|other| other.job.is_none()) {
+        let why = format!("it could not fail over: service {} writes to volume {data} too", other.spec.name);
+        return Some(Waiting { what, why, since: other.updated });
+    }
+    if to != FailoverTo::Secondary {
+        return None;
+    }
     let why = match healthy_peer(store, service) {
         Ok(Peer { node, volume, .. }) if own.node == Some(node) => {
             format!("{}: orchctl volume move {volume} --to NODE", Waiting::SAME_NODE)
@@ -183,7 +194,17 @@ pub(crate) fn unprotected(store: &Store, service: &Service) -> Option<Waiting> {
     };
     let since = peer(store, service).map_or(service.updated, |peer| peer.task.since);
     let why = format!("its secondary could not take over now: {why}");
-    Some(Waiting { what: format!("service {}", service.spec.name), why, since })
+    Some(Waiting { what, why, since })
+}
+
+fn other_writers<'s>(
+    store: &'s Store,
+    service: &'s Service,
+    volume: &'s str,
+) -> impl Iterator<Item = &'s Service> {
+    let writes =
+        move |other: &&Service| other.id != service.id && other.spec.template.container.writes_volume(volume);
+    store.services_with(volume).filter(writes)
 }
 
 /// What other data cannot make up for.
@@ -191,8 +212,6 @@ fn obstacle(store: &Store, service: &Service, volume: &str) -> Option<String> {
     if service.spec.mode != Mode::Replicated(1) {
         return Some(Failover::NEEDS_ONE_REPLICA.into());
     }
-    let writes =
-        |other: &&Service| other.id != service.id && other.spec.template.container.writes_volume(volume);
     // A job that has ended, or waits for the lost node, writes nothing; but one that the service
     // needs would have to, before the data is there.
     let runs = |other: &&Service| {
@@ -200,7 +219,7 @@ fn obstacle(store: &Store, service: &Service, volume: &str) -> Option<String> {
         other.job.as_ref().is_none_or(is_awaited)
             || store.tasks_of_service(other.id).any(Task::may_have_container)
     };
-    let other = store.services_with(volume).filter(writes).find(runs)?;
+    let other = other_writers(store, service, volume).find(runs)?;
     Some(format!("service {} may still write to volume {volume} there", other.spec.name))
 }
 
@@ -282,7 +301,7 @@ pub fn is_outdated(store: &Store, service: &Service) -> bool {
 }
 
 /// Whether the service has no data yet, since its backup is being read.
-pub(crate) fn is_filling(store: &Store, service: &Service) -> bool {
+pub fn is_filling(store: &Store, service: &Service) -> bool {
     let is_filled = |volume: &str| moving(store, volume).is_some_and(|moving| moving.step == MoveStep::Fill);
     service.spec.failover.is_some() && service.spec.template.container.volumes().any(is_filled)
 }

@@ -177,6 +177,9 @@ impl Listing {
             let counts = || service.job.is_some() || control::keeps_slot(&self.store, service, task);
             completed += u32::from(task.observed.state == TaskState::Completed && counts());
         }
+        if control::failover::is_filling(&self.store, service) {
+            healthy = 0;
+        }
         // Of the others only active tasks are wanted anyway.
         let done = if service.job.is_none() && service.spec.mode != Mode::Global { completed } else { 0 };
         ServiceRow {

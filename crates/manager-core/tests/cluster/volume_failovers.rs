@@ -136,6 +136,17 @@ fn job_that_has_no_container_holds_up_no_failover_and_waits_for_its_end() {
 }
 
 #[test]
+fn a_second_writer_is_told_before_it_stands_in_the_way_of_a_failover() {
+    let (mut world, ..) = world(322, None);
+    let mut side = (*world.store(ONE).service_by_name("db").expect("declared").spec).clone();
+    (side.name, side.failover, side.template.container.lease) = ("side".into(), None, None);
+    side.template.container.mounts[0].shared = true;
+    assert!(!why(&mut world).contains("could not fail over"));
+    world.admin(Request::CreateService(side.into()));
+    assert!(why(&mut world).contains("could not fail over: service side writes"));
+}
+
+#[test]
 fn node_that_came_back_while_no_manager_led_keeps_its_service() {
     let (mut world, own, _) = world(331, None);
     lose(&mut world, own);
@@ -162,7 +173,20 @@ fn dump_is_read_by_the_service_before_it_gets_requests() {
     assert!(control::routes::out_of_rotation(store, task).is_some_and(|why| why.contains("from a backup")));
     let id = task.id;
     assert!(why(&mut world).contains("its service reads a backup"));
+    let model::request::Response::Services(rows) = world.admin(Request::ListServices) else {
+        panic!("no list")
+    };
+    assert_eq!((rows[0].running, rows[0].healthy), (1, 0));
+    let mut app = crate::world::spec("app", 1);
+    app.needs = vec!["db".into()];
+    world.admin(Request::CreateService(app.into()));
+    world.run_for(Duration::from_secs(5));
+    let placed = |world: &World| {
+        world.store(ONE).tasks().filter(|task| task.is_active() && task.node.is_some()).count()
+    };
+    assert_eq!(placed(&world), 1, "it would not reach its database");
     work(&mut world, "restore", true);
+    world.until("the application starts", |world| placed(world) == 2);
     world.until("it is done", |world| !moving(world).is_under_way());
     let store = world.store(ONE);
     assert_eq!(control::routes::out_of_rotation(store, store.task(id).expect("it runs")), None);

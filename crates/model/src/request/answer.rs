@@ -71,6 +71,8 @@ impl Waiting {
     pub const HAS_COPY: &str = "has a copy of its identity";
     /// Stands in `why` of a service whose certificate has ended, or is not for its host.
     pub const IS_REFUSED: &str = "clients refuse it";
+    /// Begins what is said of a replica that was given up.
+    pub const GIVEN_UP: &str = "has failed and is not restarted";
     /// Stands in `why` of a primary that shares a node with its secondary.
     pub const SAME_NODE: &str = "it is on the same node";
 }
