@@ -259,7 +259,9 @@ impl Manager {
             Request::RunCron(name) => self.run_cron(&name)?,
             Request::Rebalance => {
                 self.same_versions("a rebalance")?;
-                Command::MoveTasks(control::moves(&self.store).into_iter().map(|moved| moved.task).collect())
+                Command::MoveTasks(
+                    control::moves(&self.present()).into_iter().map(|moved| moved.task).collect(),
+                )
             }
             Request::CreateToken { role, ttl, uses, node_spec } => {
                 if !node_spec.resources.is_empty() {
@@ -437,7 +439,7 @@ impl Manager {
     /// A port would be a container's on some nodes and another service's on all, or is kept for a
     /// way back.
     fn host_ports_are_free(&self, old: Option<&Service>, new: &ServiceSpec) -> Result<(), ApiError> {
-        let problems = control::host_port_clashes(&self.store, old, new);
+        let problems = control::host_port_clashes(&self.present(), old, new);
         if !problems.is_empty() {
             return Err(problems.into());
         }
@@ -490,7 +492,7 @@ impl Manager {
             self.not_frozen(std::iter::once(node.id), "--despite-freeze REASON drains it all the same")?;
         }
         if change.despite_freeze.is_none()
-            && let Some(why) = control::disturbed(&self.store, node, &spec)
+            && let Some(why) = control::disturbed(&self.present(), node, &spec)
         {
             let hint = format!("{why}; --despite-freeze REASON changes it all the same");
             self.not_frozen(std::iter::once(node.id), &format!("The change is refused: {hint}"))?;

@@ -8,10 +8,11 @@ use std::time::Duration;
 use model::{
     binding::{Exchange, ExchangeRequest, MAX_SESSION, choose},
     command::Command,
-    id::DeployTokenId,
+    id::{DeployTokenId, NodeId},
     request::{ApiError, ErrorCode},
     time::ClusterTime,
 };
+use store::Store;
 
 use crate::Manager;
 
@@ -19,6 +20,17 @@ impl Manager {
     /// The time that the next entry would get: never before that of an entry, whichever manager's clock it was.
     pub fn cluster_time(&self) -> ClusterTime {
         self.stamps.peek(self.now)
+    }
+
+    /// The state as of now. The store's own time is that of its last entry, which in a quiet cluster
+    /// may be from before a freeze began or ended.
+    pub(crate) fn present(&self) -> Store {
+        self.store.seen_at(self.cluster_time())
+    }
+
+    /// Whether a window of a freeze is open for a node now.
+    pub(crate) fn is_frozen(&self, node: NodeId) -> bool {
+        self.store.freeze_of(node, self.cluster_time()).is_some()
     }
 
     /// What the cluster's time was so long ago.

@@ -219,7 +219,7 @@ impl Manager {
         let wanted = self.store.tasks_of_service(service.id).filter(|task| task.node.is_some());
         // One that may be asked, that is well or was restarted last, and of those the first.
         let unfit = |task: &&Task| {
-            let frozen = task.node.is_some_and(|node| control::frozen_sentence(&self.store, node).is_some());
+            let frozen = task.node.is_some_and(|node| self.is_frozen(node));
             let changed = work.is_in_previous().then_some(task.since);
             (
                 self.can_run_in(task, work).is_err(),

@@ -16,7 +16,6 @@ use model::{
     },
     service::{Mode, Service},
     task::{DesiredState, Task, TaskState},
-    time::ClusterTime,
 };
 use store::Store;
 
@@ -36,7 +35,6 @@ pub struct Listing {
     pub patience: Duration,
     question: Question,
     store: Store,
-    time: ClusterTime,
     index: u64,
     stale: bool,
 }
@@ -79,9 +77,9 @@ impl Manager {
         question: Question,
         stale: bool,
     ) {
-        let (store, time, index) = (self.store.clone(), self.cluster_time(), self.node.applied());
+        let (store, index) = (self.present(), self.node.applied());
         let patience = self.queries.deadline(handle).map_or(Duration::ZERO, |at| at.since(self.now.mono));
-        let listing = Listing { handle, identity, patience, question, store, time, index, stale };
+        let listing = Listing { handle, identity, patience, question, store, index, stale };
         if self.store.task_count() < MANY_TASKS {
             self.reply(handle, listing.answer());
         } else if self.queries.close(handle) {
@@ -112,11 +110,11 @@ impl Listing {
                 let rows = self.service_rows();
                 status.tasks_running =
                     rows.fold((0, 0), |sum, row| (sum.0 + row.running, sum.1 + row.wanted));
-                status.waiting.splice(..0, control::waiting(&store.seen_at(self.time)));
+                status.waiting.splice(..0, control::waiting(store));
                 Response::Status(status)
             }
             Question::Explain { reference, failed, stalled } => {
-                let mut sentences = control::explain(&store.seen_at(self.time), reference);
+                let mut sentences = control::explain(store, reference);
                 if !sentences.is_empty() {
                     sentences.splice(..0, stalled.clone());
                     let is_it =

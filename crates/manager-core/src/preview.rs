@@ -96,7 +96,7 @@ impl Manager {
             from: name(moved.from),
             to: name(moved.to),
         };
-        let moved: Vec<PreviewedMove> = control::moves(&self.store).into_iter().map(told).collect();
+        let moved: Vec<PreviewedMove> = control::moves(&self.present()).into_iter().map(told).collect();
         Preview { changes: Some(!moved.is_empty()), moved, ..Preview::default() }
     }
 

@@ -232,7 +232,7 @@ impl Manager {
             *other != node
                 && self.site_of(*other) == Some(site)
                 && self.agent_of(Some(*other)).is_some()
-                && control::frozen_sentence(&self.store, *other).is_none()
+                && !self.is_frozen(*other)
         });
         let least_busy = able
             .filter_map(|other| Some((takers(other), self.source(other)?)))

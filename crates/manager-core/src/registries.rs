@@ -433,7 +433,7 @@ impl Manager {
 
     /// A list of objects; of registries with what each said to this leader.
     pub(crate) fn list(&self, kind: ObjectKind) -> Response {
-        let mut list = self.store.list(kind);
+        let mut list = self.present().list(kind);
         if let (Response::Registries(views), Some(lead)) = (&mut list, &self.lead) {
             views.iter_mut().for_each(|view| view.said = lead.registries.said.get(&view.host).cloned());
         }

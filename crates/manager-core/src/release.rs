@@ -54,10 +54,7 @@ impl Manager {
             return Ok(Command::UpdateService { id, expected, spec, note });
         }
         if service.is_rolling() && !overtakes {
-            return Err(ApiError::new(
-                ErrorCode::Conflict,
-                busy(&self.store.seen_at(self.cluster_time()), service),
-            ));
+            return Err(ApiError::new(ErrorCode::Conflict, busy(&self.present(), service)));
         }
         if note.canary.is_some() {
             self.same_versions("canaries")?;
@@ -93,8 +90,7 @@ impl Manager {
 
     /// Whether a freeze keeps a replica from the rollout that is under way.
     fn waits_for_freeze(&self, service: &Service) -> bool {
-        service.is_rolling()
-            && control::frozen_behind(&self.store.seen_at(self.cluster_time()), service).is_some()
+        service.is_rolling() && control::frozen_behind(&self.present(), service).is_some()
     }
 
     /// What comes with a declaration. If it has an image that is on trial, the trial goes on: the
@@ -228,7 +224,8 @@ impl Manager {
         mut nodes: impl Iterator<Item = NodeId>,
         hint: &str,
     ) -> Result<(), ApiError> {
-        match nodes.find_map(|node| control::frozen_sentence(&self.store, node)) {
+        let frozen = nodes.find(|node| self.is_frozen(*node));
+        match frozen.and_then(|node| control::frozen_sentence(&self.present(), node)) {
             Some(why) => Err(ApiError::new(ErrorCode::Frozen, format!("it would disturb {why}. {hint}"))),
             None => Ok(()),
         }

@@ -514,6 +514,33 @@ fn a_node_whose_replicas_have_no_other_place_is_drained_on_request_only() {
 }
 
 #[test]
+fn a_freeze_begins_and_ends_also_while_nothing_is_written() {
+    use model::freeze::{FreezeSpec, FreezeView, Window};
+    let mut world = World::new(48);
+    let node = world.join_node();
+    world.connect(node, None);
+    world.run_for(Duration::from_secs(30));
+    let after = |world: &World, seconds| world.store(ONE).time() + Duration::from_secs(seconds);
+    let windows = vec![Window { from: after(&world, 60), until: after(&world, 120) }];
+    let freeze = FreezeSpec { name: "beam".into(), windows, ..FreezeSpec::default() };
+    world.admin(Request::put(model::cluster::Object::Freeze(freeze)));
+    let is_open = |world: &mut World| {
+        let listed = world.admin(Request::List(model::cluster::ObjectKind::Freeze));
+        Vec::<FreezeView>::try_from(listed).expect("freezes")[0].open_until.is_some()
+    };
+    let written = world.store(ONE).applied();
+    world.run_for(Duration::from_secs(65));
+    assert_eq!(world.store(ONE).applied(), written);
+    assert!(is_open(&mut world));
+    let change = NodeChange { availability: Some(Availability::Drain), ..NodeChange::default() };
+    let drain = Request::UpdateNode { node: node.to_string(), change };
+    assert_eq!(world.insist(admin(), drain.clone()).expect_err("refused").code, ErrorCode::Frozen);
+    world.run_for(Duration::from_secs(65));
+    assert!(!is_open(&mut world));
+    world.admin(drain);
+}
+
+#[test]
 fn label_that_a_replica_needs_is_taken_on_request_only_unless_another_node_has_it() {
     let mut world = World::new(93);
     let nodes = [world.join_node(), world.join_node()];
