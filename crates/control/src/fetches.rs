@@ -8,7 +8,7 @@ use std::{
 use model::{
     id::{NodeId, ServiceId},
     service::{Service, TaskTemplate, TemplateVersion},
-    task::{Task, TaskState},
+    task::Task,
     time::ClusterTime,
 };
 use store::Store;
@@ -33,8 +33,9 @@ pub struct Fetch {
 }
 
 impl Fetch {
-    /// The paths that its node must have before a replica is stopped: those that none mounts there
-    /// yet. None where the successor goes elsewhere, or a pre-deploy hook may still create them.
+    /// The paths that its node must have before a replica is stopped; one that a replica mounts may
+    /// hang by now. None where the successor goes elsewhere, or a pre-deploy hook may still create
+    /// them.
     pub fn binds<'a>(&self, store: &'a Store) -> BTreeSet<&'a str> {
         let (Some(service), Some(node)) = (store.service(self.service), store.node(self.node)) else {
             return BTreeSet::new();
@@ -42,20 +43,7 @@ impl Fetch {
         let stays = |template: &TaskTemplate| template.placement.admits(node);
         let template =
             service.template_of(self.template).filter(|_| service.spec.update.pre_deploy.is_none());
-        let mut binds: BTreeSet<&str> =
-            template.filter(|new| stays(new)).into_iter().flat_map(|new| new.container.binds()).collect();
-        if !binds.is_empty() {
-            let runs =
-                |task: &&Task| task.service == self.service && task.observed.state == TaskState::Running;
-            let running = store
-                .tasks_on_node(self.node)
-                .filter(runs)
-                .filter_map(|task| service.template_of(task.template));
-            for mounted in running.flat_map(|old| old.container.binds()) {
-                binds.remove(mounted);
-            }
-        }
-        binds
+        template.filter(|new| stays(new)).into_iter().flat_map(|new| new.container.binds()).collect()
     }
 }
 

@@ -121,7 +121,12 @@ fn wanted(pass: &Pass<'_>, service: &Service, standing: &Standing<'_>) -> Option
         (name, service.pins.get(&template))
     };
     let fetch = Fetch { service: service.id, template: rollout.target, begun: rollout.begun(), node };
-    let is_new = || image(old.template) != image(rollout.target) || !fetch.binds(pass.store).is_empty();
+    let is_mounted = |path: &str| {
+        service.template_of(old.template).is_some_and(|old| old.container.binds().any(|known| known == path))
+    };
+    let is_new = || {
+        image(old.template) != image(rollout.target) || !fetch.binds(pass.store).into_iter().all(is_mounted)
+    };
     ((!service.spec.order().start_first || standing.needs_its_room) && is_new()).then_some(fetch)
 }
 

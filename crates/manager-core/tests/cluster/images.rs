@@ -449,9 +449,15 @@ fn new_path_is_looked_for_only_where_the_replica_is_to_stay() {
     spec.template.placement.constraints = vec![format!("node.id=={other}").parse().expect("a constraint")];
     update(&mut world, spec);
     settled(&mut world);
-    // What a replica mounts already is not asked for again.
-    deploy(&mut world, "reg.example/app:2").expect("accepted");
+    // What a replica mounts already is asked for only with a new image.
+    let mut spec = (*web(&world).spec).clone();
+    spec.template.force += 1;
+    update(&mut world, spec);
     settled(&mut world);
+    deploy(&mut world, "reg.example/app:2").expect("accepted");
+    world.until("the release fails", |world| {
+        web(world).rollout.as_ref().is_some_and(|rollout| rollout.message.contains("constrain the service"))
+    });
 }
 
 #[test]
