@@ -135,12 +135,11 @@ impl Logs {
         let tasks: BTreeSet<String> = tasks.iter().map(ToString::to_string).collect();
         let mut is_first = true;
         let end = loop {
-            let used = match self.engine.usage(self.ours).await {
+            let used = match self.engine.usage(self.ours, Some(&tasks)).await {
                 Ok(used) => used,
                 Err(error) => break Some(error.message),
             };
-            let own = used.into_iter().filter(|used| tasks.contains(&used.task));
-            let all: Vec<Usage> = own.map(|used| used.usage).collect();
+            let all: Vec<Usage> = used.into_iter().map(|used| used.usage).collect();
             let bytes = serde_json::to_vec(&all).unwrap_or_default().into();
             if frames.send(LogFrame::Data { stderr: false, bytes, cursor: None }).await.is_err() {
                 return;

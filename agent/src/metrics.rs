@@ -173,7 +173,8 @@ async fn text(sources: &Sources) -> Result<String, fmt::Error> {
     let (done, counted) = oneshot::channel();
     // Without a traffic process nobody answers.
     drop(sources.traffic.send(TrafficRequest::Count(done)));
-    let (used, counted) = tokio::join!(timeout(PATIENCE, engine.usage(*ours)), timeout(PATIENCE, counted));
+    let (used, counted) =
+        tokio::join!(timeout(PATIENCE, engine.usage(*ours, None)), timeout(PATIENCE, counted));
     containers(&mut registry, used.ok().and_then(Result::ok), &sources.probes);
     requests(&mut registry, counted.ok().and_then(Result::ok).unwrap_or_default());
     metrics::text(&registry)

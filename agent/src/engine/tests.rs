@@ -564,7 +564,7 @@ fn a_container_that_the_engine_has_locked_holds_up_no_other() {
         let status = |id: &str| listed.iter().find(|view| view.id == id).map(|view| view.status.clone());
         assert_eq!(status(&locked), Some(ContainerStatus::Unknown));
         assert!(matches!(status(&free), Some(ContainerStatus::Running { .. })), "{listed:?}");
-        assert!(engine.usage(OURS).await.unwrap().iter().any(|used| used.container == free));
+        assert!(engine.usage(OURS, None).await.unwrap().iter().any(|used| used.container == free));
     });
 }
 

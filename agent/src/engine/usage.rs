@@ -1,7 +1,7 @@
 //! What containers use, as the engine counts it.
 
 use std::{
-    collections::HashMap,
+    collections::{BTreeSet, HashMap},
     time::{Duration, SystemTime},
 };
 
@@ -47,19 +47,28 @@ pub struct Used {
 }
 
 impl Engine {
-    /// What each running container of this node uses, in no order.
+    /// What the running containers of these tasks use, or of all on this node; in no order.
     ///
     /// # Errors
     /// The engine cannot be asked.
-    pub async fn usage(&self, ours: Ours) -> Result<Vec<Used>, EngineError> {
+    pub async fn usage(
+        &self,
+        ours: Ours,
+        tasks: Option<&BTreeSet<String>>,
+    ) -> Result<Vec<Used>, EngineError> {
         let asking = |error| sorted(Doing::Use, &error);
         let client = self.client().await.map_err(asking)?;
         let options = ListContainersOptionsBuilder::new().filters(&ours.filters()).build();
         let running = client.list_containers(Some(options)).await.map_err(asking)?;
         // The answer about one that is being copied would hold up all.
         let is_free = |it: &ContainerSummary| !it.id.as_ref().is_some_and(|id| self.is_copying(id));
+        let is_wanted = |it: &ContainerSummary| {
+            let task = it.labels.as_ref().and_then(|labels| labels.get(TASK));
+            tasks.zip(task).is_none_or(|(tasks, task)| tasks.contains(task))
+        };
         let looks = running
             .into_iter()
+            .filter(is_wanted)
             .filter(is_free)
             .map(async |container| tokio::time::timeout(LOOK, used_by(&client, container)).await.ok()?);
         Ok(stream::iter(looks).buffer_unordered(LOOKS).filter_map(std::future::ready).collect().await)

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use model::{
     session::Assignment,
-    task::{HOOK_FAILED, PULLING, TaskState},
+    task::{DOES_NOT_END, HOOK_FAILED, PULLING, TaskState},
     time::Instant,
 };
 
@@ -115,16 +115,13 @@ fn failed(task: &mut Task, call: Call, error: &EngineError, alone: bool, context
         {
             task.gone(container, context);
         }
-        Call::Stop { container } => {
+        Call::Stop { container } | Call::Remove { container } => {
             if let Some(container) = task.containers.get_mut(container) {
                 container.stop_failures += u32::from(error.kind != EngineErrorKind::Unavailable);
             }
-            doubt(task, &call);
-            task.pause_until = Some(context.now + PAUSE);
-        }
-        Call::Remove { container } => {
-            if let Some(container) = task.containers.get_mut(container) {
-                container.stop_failures += u32::from(error.kind != EngineErrorKind::Unavailable);
+            if task.observed.state == TaskState::Stopping && error.kind != EngineErrorKind::Unavailable {
+                let why = if error.kind == EngineErrorKind::Timeout { LOCKED } else { &error.message };
+                task.observed.message = format!("{DOES_NOT_END}: {why}");
             }
             doubt(task, &call);
             task.pause_until = Some(context.now + PAUSE);
@@ -234,6 +231,7 @@ pub(crate) fn begun(task: &mut Task, call: &Call, now: Instant) {
     }
 }
 
+const LOCKED: &str = "the engine does not answer about it; does a docker cp or a file system hang?";
 const WAITS_FOR_PULL: &str = "waits for its turn to pull: ";
 
 /// Shows who pulls first.

@@ -389,7 +389,7 @@ impl Agent {
 
     /// The engine answered a call.
     pub(crate) fn engine_done(&mut self, op: u64, outcome: Result<OpOutcome, EngineError>, now: Instant) {
-        self.note_answer(&outcome, now);
+        self.note_answer(op, &outcome, now);
         let outcome = outcome.map_err(bounded);
         match self.ops.remove(&op) {
             Some(Owner::Task(id)) => {
@@ -416,8 +416,10 @@ impl Agent {
         }
     }
 
-    fn note_answer(&mut self, outcome: &Result<OpOutcome, EngineError>, now: Instant) {
+    fn note_answer(&mut self, op: u64, outcome: &Result<OpOutcome, EngineError>, now: Instant) {
         let news = match outcome.as_ref().map_err(|error| error.kind) {
+            // One container may be locked, or one registry slow: pings tell of the engine.
+            Err(EngineErrorKind::Timeout) if !matches!(self.ops.get(&op), Some(Owner::Ping)) => false,
             Err(EngineErrorKind::Unavailable | EngineErrorKind::Timeout) => self.engine.silent(),
             Ok(_) | Err(_) => self.engine.heard(now),
         };

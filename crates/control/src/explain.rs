@@ -13,7 +13,7 @@ use model::{
     node::{Availability, HIDDEN_CONTAINERS, MAX_VOLUMES, Node, NodeClass, NodeState},
     request::Waiting,
     service::{Mode, Promotion, RolloutState, Service, Slot},
-    task::{DesiredState, HOOK_FAILED, Health, PULLING, Task, TaskState},
+    task::{DOES_NOT_END, DesiredState, HOOK_FAILED, Health, PULLING, Task, TaskState},
     time::ClusterTime,
     volume::Volume,
 };
@@ -638,6 +638,14 @@ fn holds_rollout(store: &Store, service: &Service) -> String {
     }
     if let Some(needed) = needs::missing(store, service) {
         return format!("; waits for {needed}");
+    }
+    let is_stuck = |task: &&Task| {
+        task.observed.state == TaskState::Stopping && task.observed.message.starts_with(DOES_NOT_END)
+    };
+    if let Some(task) =
+        store.tasks_of_service(service.id).filter(is_stuck).find(|task| !is_on_lost_node(store, task))
+    {
+        return format!("; waits for slot {} to stop{}", slot_name(store, task.slot), with_cause(task));
     }
     let unfit = store
         .tasks_of_service(service.id)

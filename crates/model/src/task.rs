@@ -35,6 +35,8 @@ impl DesiredState {
 
 /// What agents say of a task whose image is being pulled, as long as nothing has gone wrong.
 pub const PULLING: &str = "pulling the image";
+/// Begins the message of a task whose stop has failed, and is tried again.
+pub const DOES_NOT_END: &str = "its container does not end";
 /// Part of what they say of a task whose `on-standby` or `on-resume` command has failed.
 pub const HOOK_FAILED: &str = "hook failed";
 /// Begins the message of a task that [`Task::is_held_since_restore`].
