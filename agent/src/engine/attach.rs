@@ -19,8 +19,8 @@ use bollard::{
     query_parameters::ResizeExecOptionsBuilder,
 };
 use bytes::Bytes;
-use http::{Request, StatusCode, header};
-use http_body_util::{BodyExt as _, Full, Limited};
+use http::{Request, header};
+use http_body_util::Full;
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use model::exec::{MAX_DATA, Program, TerminalSize};
@@ -29,8 +29,7 @@ use rustix::{
     process::{Pid, Signal, kill_process},
 };
 use tokio::{
-    io::{AsyncRead, AsyncReadExt as _, AsyncWrite, BufReader, ReadHalf, WriteHalf, split},
-    net::{TcpStream, UnixStream},
+    io::{AsyncReadExt as _, BufReader, ReadHalf, WriteHalf, split},
     sync::{OwnedSemaphorePermit, Semaphore, mpsc},
     time::{MissedTickBehavior, interval, timeout},
 };
@@ -38,12 +37,9 @@ use tokio::{
 use super::{
     Engine, chain,
     error::{Doing, sorted},
+    raw::HEADER,
 };
 
-/// An engine's refusal is a sentence.
-const MAX_REFUSAL: usize = 64 << 10;
-/// Before each piece of output without a terminal: which stream it is of, three zeros, and its length.
-const HEADER: usize = 8;
 /// Between two questions whether a program has ended that has closed its output. Nearly all end with it, so that one question does; the
 /// engine's events would take a subscription for each program.
 const LOOK_EVERY: Duration = Duration::from_millis(100);
@@ -172,17 +168,12 @@ impl Engine {
         let body =
             serde_json::json!({ "Detach": false, "Tty": is_terminal, "ConsoleSize": size }).to_string();
         let request = Request::post(format!("/v{}/exec/{id}/start", client.client_version()))
-            .header(header::HOST, "engine")
             .header(header::CONNECTION, "Upgrade")
             .header(header::UPGRADE, "tcp")
             .header(header::CONTENT_TYPE, "application/json")
             .body(Full::new(Bytes::from(body)))
             .map_err(|error| error.to_string())?;
-        let address = &self.0.address;
-        let stream = match address.strip_prefix("unix://") {
-            Some(path) => upgrade(UnixStream::connect(path).await, request).await,
-            None => upgrade(TcpStream::connect(address.trim_start_matches("http://")).await, request).await,
-        };
+        let stream = hyper::upgrade::on(self.send(request).await?).await.map_err(|error| chain(&error));
         let (read, input) = split(TokioIo::new(stream?));
         let stream = BufReader::new(read);
         let pieces = Pieces { stream, is_terminal, piece: (false, 0), buffer: vec![0; MAX_DATA] };
@@ -257,31 +248,6 @@ impl Engine {
 /// Whether a program has yet to get its process. The engine answers before, and says that it runs before, too.
 fn is_to_begin(state: &ExecInspectResponse) -> bool {
     state.exit_code.is_none() && state.pid.is_none_or(|pid| pid < 1)
-}
-
-/// Asks for a stream in place of an answer.
-async fn upgrade<S: AsyncRead + AsyncWrite + Unpin + Send + 'static>(
-    stream: io::Result<S>,
-    request: Request<Full<Bytes>>,
-) -> Result<Upgraded, String> {
-    let stream = stream.map_err(|error| format!("the engine cannot be reached: {error}"))?;
-    let failed = |error: hyper::Error| chain(&error);
-    let (mut engine, connection) =
-        hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(failed)?;
-    let asking = async move {
-        let answer = engine.send_request(request).await.map_err(failed)?;
-        // Engines of before 1.41 say 200 and mean the same.
-        if matches!(answer.status(), StatusCode::SWITCHING_PROTOCOLS | StatusCode::OK) {
-            return hyper::upgrade::on(answer).await.map_err(failed);
-        }
-        let said = Limited::new(answer.into_body(), MAX_REFUSAL).collect().await;
-        let said = said.map_err(|error| error.to_string())?.to_bytes();
-        let said = serde_json::from_slice::<serde_json::Value>(&said).ok();
-        let message = said.as_ref().and_then(|said| said["message"].as_str());
-        Err(message.unwrap_or("the engine does not run it").to_owned())
-    };
-    let (asked, _connection) = tokio::join!(asking, connection.with_upgrades());
-    asked
 }
 
 /// Ends the processes of a container's session: asks them as the end of a terminal does, and kills what is left a little later. Returns

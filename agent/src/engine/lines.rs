@@ -1,17 +1,15 @@
 //! Whole lines out of the pieces in which an engine sends a log.
 //!
-//! Docker cuts a line every 16 KiB and puts the line's stamp before each part. With a terminal its
-//! stream has no frames, so these stamps stand in the middle of what arrives as one piece.
+//! Docker cuts a line every 16 KiB and puts the line's stamp before each part.
 
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt as _, stream};
 use logs::MAX_LINE;
-use memchr::memmem;
 
 use super::logs::split_stamp;
 
 /// The length at which Docker cuts a line.
-const PART: usize = 16 << 10;
+pub const PART: usize = 16 << 10;
 
 /// Text behind its stamp, and whether it is of standard error; or what went wrong.
 pub type Stamped = Result<(bool, Bytes), String>;
@@ -43,14 +41,10 @@ fn join(line: &mut Vec<u8>, piece: Bytes, is_end: bool) -> Option<Bytes> {
     if line.is_empty() && has_end && piece.len() <= PART {
         return Some(piece);
     }
-    let mut text = split_stamp(&piece).1;
+    let text = split_stamp(&piece).1;
     let stamp = &piece[..piece.len() - text.len()];
     if line.is_empty() {
         line.extend_from_slice(stamp);
-    }
-    while let Some(at) = memmem::find(text, stamp).filter(|_| !stamp.is_empty() && piece.len() > PART) {
-        line.extend_from_slice(&text[..at]);
-        text = &text[at + stamp.len()..];
     }
     line.extend_from_slice(text);
     let is_complete = has_end || is_end || line.len() >= MAX_LINE;
@@ -82,7 +76,6 @@ mod tests {
     async fn a_line_that_the_engine_cut_is_one_again() {
         let mixed = [(false, "@#"), (true, "@wrong\n"), (false, "@end\n")];
         assert_eq!(joined(&mixed).await, ["@wrong\n", "@#end\n"]);
-        assert_eq!(joined(&[(false, "@#@#@end\r\n")]).await, ["@##end\r\n"], "with a terminal");
         assert_eq!(joined(&[(false, "@#"); 5]).await, ["@####", "@#"], "too long, and without an end");
         assert_eq!(joined(&[(true, "@#"), (true, "!")]).await, ["!"]);
         let short = [(false, "2026-01-01T00:00:01Z a"), (false, "2026-01-01T00:00:01Z b\n")];

@@ -7,9 +7,9 @@ use agent_core::{
     labels::{LOG_FILES, SERVICE_NAME, SLOT},
 };
 use bollard::models::ContainerInspectResponse;
-use bollard::query_parameters::LogsOptionsBuilder;
-use bollard::{container::LogOutput, query_parameters::LogsOptions};
-use futures_util::{Stream, StreamExt, TryStreamExt as _};
+use futures_util::{Stream, StreamExt, TryFutureExt as _};
+use http::Request;
+use http_body_util::Full;
 use logs::{Source, Stamp};
 use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
@@ -19,7 +19,7 @@ use super::{
     follower::{self, Query},
     layers::Layers,
     lines::{Stamped, lines},
-    view,
+    raw, view,
 };
 use crate::kept::file::Place;
 
@@ -120,9 +120,15 @@ impl Engine {
             let file = client.inspect_container(&container, None).await.ok().and_then(|found| found.log_path);
             rotated = file.filter(|file| !file.is_empty()).map(|file| format!("{file}.1").into());
         }
+        let (engine, path) =
+            (self.clone(), format!("/v{}/containers/{container}/logs", client.client_version()));
         let open = move |query| {
-            let pieces = client.logs(&container, Some(options(query))).map_err(failed);
-            pieces.map_ok(|piece| (matches!(piece, LogOutput::StdErr { .. }), piece.into_bytes())).boxed()
+            let (engine, request) = (engine.clone(), Request::get(format!("{path}?{}", options(query))));
+            let asking = async move {
+                let request = request.body(Full::default()).map_err(|error| error.to_string())?;
+                Ok(raw::pieces(engine.send(request).await?.into_body()))
+            };
+            asking.try_flatten_stream().boxed()
         };
         Ok(lines(follower::pieces(open, Query { follow, tail, since }, rotated)))
     }
@@ -154,9 +160,8 @@ pub(crate) fn split_stamp(piece: &[u8]) -> (Option<Stamp>, &[u8]) {
     (at.map(Stamp::from), text)
 }
 
-fn options(Query { follow, tail, since }: Query) -> LogsOptions {
+fn options(Query { follow, tail, since }: Query) -> String {
     let tail = tail.map_or("all".to_owned(), |lines| lines.to_string());
     let since = since.map_or(0, |since| since.unix_seconds().max(0));
-    let query = LogsOptionsBuilder::new().stdout(true).stderr(true).timestamps(true);
-    query.follow(follow).tail(&tail).since(i32::try_from(since).unwrap_or(i32::MAX)).build()
+    format!("stdout=true&stderr=true&timestamps=true&follow={follow}&tail={tail}&since={since}")
 }

@@ -35,6 +35,7 @@ mod networks;
 mod places;
 mod predecessor;
 mod product;
+mod raw;
 mod share;
 mod unnoticed;
 mod usage;
