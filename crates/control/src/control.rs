@@ -175,6 +175,8 @@ impl Control {
     /// [`mark_all`](Self::mark_all) first). `now` is the stamp that the batch will carry at the earliest. Returns at most
     /// [`MAX_DECISIONS`](crate::MAX_DECISIONS); what is left stays noted, so call again after the batch was applied.
     pub fn decide(&mut self, store: &Store, now: ClusterTime, ids: &mut dyn IdSource) -> Plan {
+        // The last entry may be from within a freeze whose end this pass is for.
+        let store = &store.seen_at(now);
         if self.all || self.nodes.is_sparse() {
             self.rebuild(store);
         }

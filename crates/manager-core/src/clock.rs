@@ -24,8 +24,7 @@ impl Stamps {
             return self;
         }
         // `newest` was not heard when it was given out: the time since `at` is in it already.
-        let own = if self.heard { self.peek(now) } else { ClusterTime(now.wall.0) };
-        Self { last: newest.max(own), at: now.mono, heard: true }
+        Self { last: newest.max(self.peek(now)), at: now.mono, heard: true }
     }
 
     /// Another leader's stamp, just given out.
@@ -37,7 +36,7 @@ impl Stamps {
 
     /// The stamp that an entry would get now: later than every one before.
     pub(crate) fn peek(&self, now: Now) -> ClusterTime {
-        if planted::is(Bug::WallClockInStamps) {
+        if !self.heard || planted::is(Bug::WallClockInStamps) {
             return ClusterTime(now.wall.0.max(self.last.0 + 1));
         }
         let passed = now.mono.since(self.at);
@@ -111,6 +110,7 @@ mod tests {
     #[test]
     fn a_new_leader_with_a_wrong_wall_clock_goes_on_from_what_it_heard() {
         let mut stamps = Stamps::default();
+        assert_eq!(stamps.peek(now(9, 900_000)), ClusterTime(900_000_000_000), "it has nothing better");
         stamps.hear(ClusterTime(1_000_000_000), now(10, 900_000));
         let mut stamps = stamps.begin(ClusterTime(1_000_000_000), now(20, 900_010));
         assert_eq!(stamps.take(now(20, 900_010)), ClusterTime(1_011_000_000));
