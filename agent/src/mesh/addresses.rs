@@ -108,7 +108,8 @@ async fn serve(proxy: Arc<ProxyState>, socket: TcpStream, asker: SocketAddr) {
         return;
     }
     let find = |table: &Table| Some((table.at_address(*meant.ip(), source)?, Target::fixed(meant.port())));
-    tcp::carry(&proxy, find, socket, asker, &[]).await;
+    let Some((backend, _ticket)) = tcp::reach(&proxy, find, asker, false).await else { return };
+    tcp::join(socket, backend, &[]).await;
 }
 
 /// Where a connection was going before it was redirected.

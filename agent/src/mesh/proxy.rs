@@ -5,6 +5,7 @@ use std::{
     net::SocketAddr,
     path::PathBuf,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
 };
 
 use arc_swap::ArcSwap;
@@ -32,6 +33,10 @@ use super::{
     workers::Workers,
 };
 use crate::clock::Clock;
+
+/// What no replica takes waits so long for newer routes: less than anybody notices, more
+/// than a route needs.
+pub const NEWER: Duration = Duration::from_millis(500);
 
 /// Shared by everything that runs here.
 #[derive(Debug)]
@@ -214,9 +219,9 @@ impl Ticket {
         self.task
     }
 
-    /// The replica does its work.
-    pub fn succeed(&self) {
-        self.proxy.balancer().succeed(self.task);
+    /// The replica has taken a connection.
+    pub fn connected(&self) {
+        self.proxy.balancer().connect(self.task);
     }
 
     /// The replica answered a request with this status.

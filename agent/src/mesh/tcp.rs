@@ -4,7 +4,7 @@ use std::{net::SocketAddr, sync::Arc};
 
 use mesh::{
     Table,
-    balance::HANGS_SURELY,
+    balance::{Failure, HANGS_SURELY},
     proxy_protocol,
     retry::MAX_TRIES,
     table::{Port, Service, Target},
@@ -14,7 +14,7 @@ use tokio::{io::AsyncWriteExt, net::TcpStream, time::Instant};
 use super::{
     dial::Backend,
     duplex,
-    proxy::{ProxyState, Ticket},
+    proxy::{NEWER, ProxyState, Ticket},
 };
 
 /// Carries a connection to a published port. Without a replica that takes it, it is closed at once.
@@ -33,19 +33,8 @@ pub async fn serve(
         Port::Tcp(route) => Some((route.service.clone(), route.target.clone())),
         Port::Http(_) => None,
     };
-    carry(proxy, find, socket, client, &head).await;
-}
-
-/// Carries a connection to a replica of the service, at the port, that `find` names.
-pub async fn carry(
-    proxy: &Arc<ProxyState>,
-    find: impl Fn(&Table) -> Option<(Arc<Service>, Target)>,
-    socket: TcpStream,
-    client: SocketAddr,
-    head: &[u8],
-) {
-    let Some((backend, _ticket)) = reach(proxy, find, client).await else { return };
-    join(socket, backend, head).await;
+    let Some((backend, _ticket)) = reach(proxy, find, client, true).await else { return };
+    join(socket, backend, &head).await;
 }
 
 /// Carries a connection to a backend, which gets `head` first.
@@ -59,31 +48,50 @@ pub async fn join(mut socket: TcpStream, mut backend: Backend, head: &[u8]) {
     }
 }
 
+/// Connects to a replica of the service, at the port, that `find` names. Unless that port
+/// `is_declared`, a refusal counts against a replica only where another one may listen there.
+///
 /// Each try goes by the table of its moment: the replicas of an older one may all have left. The
 /// last replica is waited for: a pool that fills itself overruns a server's queue for a moment.
-async fn reach(
+pub async fn reach(
     proxy: &Arc<ProxyState>,
     find: impl Fn(&Table) -> Option<(Arc<Service>, Target)>,
     client: SocketAddr,
+    is_declared: bool,
 ) -> Option<(Backend, Ticket)> {
-    let (mut tried, until) = (Vec::new(), Instant::now() + HANGS_SURELY);
+    let (mut tried, mut doubted, began) = (Vec::new(), Vec::<Ticket>::new(), Instant::now());
+    let (mut table, mut is_outdated) = (proxy.table.load_full(), false);
     while tried.len() < MAX_TRIES {
-        let table = proxy.table.load_full();
         let (service, target) = find(&table)?;
-        let (replica, ticket) = proxy.choose(&service, &tried, None, None)?;
+        let Some((replica, ticket)) = proxy.choose(&service, &tried, None, None) else {
+            // A replica's own node hears of an exchange before this one.
+            is_outdated.then_some(())?;
+            table = proxy.newer(&table, began + NEWER).await?;
+            continue;
+        };
         let is_last = proxy.is_last_resort(&service, replica, tried.len() + 1, tried.len());
-        let port = target.of(replica.task);
+        let (port, until) = (target.of(replica.task), began + HANGS_SURELY);
         match proxy.open_until(is_last.then_some(until), &table, replica, port, client).await {
             Ok(backend) => {
-                ticket.succeed();
+                doubted.iter().for_each(|other| other.fail(Failure::Unreachable));
+                ticket.connected();
                 return Some((backend, ticket));
             }
             Err(failure) => {
-                ticket.fail(failure);
                 tracing::debug!(service = service.name, task = %replica.task, ?failure, "not connected");
                 tried.push(replica.task);
+                is_outdated |= failure == Failure::Withdrawn;
+                match failure {
+                    Failure::Unreachable if !is_declared => doubted.push(ticket),
+                    failure => ticket.fail(failure),
+                }
             }
         }
+        table = proxy.table.load_full();
+    }
+    // Those that are tried first must not keep every connection from the others.
+    if find(&table).is_some_and(|(service, _)| service.endpoints.len() > tried.len()) {
+        doubted.iter().for_each(|ticket| ticket.fail(Failure::Unreachable));
     }
     None
 }

@@ -225,11 +225,17 @@ impl Balancer {
         health.probing |= health.until.is_some_and(|until| until <= now);
     }
 
-    /// The replica does its work: it answered, or took the connection.
-    pub fn succeed(&mut self, task: TaskId) {
+    /// The replica has taken a connection, which the kernel does also for one that hangs.
+    pub fn connect(&mut self, task: TaskId) {
         let health = self.replicas.entry(task).or_default();
         (health.strikes, health.ejections, health.until, health.probing) = (0, 0, None, false);
-        (health.asked, health.unreachable) = (None, None);
+        health.unreachable = None;
+    }
+
+    /// The replica has answered.
+    pub fn succeed(&mut self, task: TaskId) {
+        self.connect(task);
+        self.replicas.entry(task).or_default().asked = None;
     }
 
     /// A request has waited long for the replica's answer: it is to be asked whether it answers at all, unless it is already.

@@ -164,6 +164,18 @@ fn a_stream_of_events_ends_when_its_replica_stands_by() {
 }
 
 #[test]
+fn an_upload_ends_when_its_replica_stands_by() {
+    let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+    let backend = Backend::start(1, target);
+    mesh.serve(&config(http(port, target), &[1]));
+    let mut client = Client::connect(port).unwrap();
+    client.send(b"POST / HTTP/1.1\r\nHost: a\r\nTransfer-Encoding: chunked\r\n\r\n1\r\na\r\n").unwrap();
+    super::stage::wait_for("the connection", || backend.connections() == 1);
+    mesh.send(&AgentFrame::Drain { task: TaskId(1), cut_after: Some(Duration::from_millis(200)) });
+    assert_eq!(client.receive().unwrap().status, 502);
+}
+
+#[test]
 fn the_answer_to_a_long_upload_has_the_ports_timeout() {
     let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
     let _backend = Backend::start(1, target);

@@ -64,6 +64,19 @@ fn learns_of_close(mut end: TcpStream) {
 }
 
 #[test]
+fn a_request_that_is_given_up_does_not_stay_on_the_node_of_a_replica_that_hangs() {
+    let (port, target) = (free_port(), free_port());
+    let backend = Backend::start(1, target);
+    let [_here, mut there] = between_nodes(http(port, target));
+    let (mut client, before) = (Client::connect(port).unwrap(), backend.requests());
+    client.send(b"POST /never HTTP/1.1\r\nHost: a\r\n\r\n").unwrap();
+    wait::until_true("the request", LIMIT, || backend.requests() > before).unwrap();
+    drop(client);
+    there.drain(1);
+    assert!(there.is_drained(1, LIMIT));
+}
+
+#[test]
 fn a_client_that_only_writes_learns_that_a_task_on_another_node_has_closed() {
     let (port, target) = (free_port(), free_port());
     let _backend = Backend::start(1, target);

@@ -198,3 +198,20 @@ fn the_only_replica_is_exchanged_under_load_and_nothing_fails() {
         assert!(failed.is_empty(), "{} of {done}: {failed:?}", failed.len());
     }
 }
+
+#[test]
+fn a_connection_waits_for_the_routes_that_follow_a_drain() {
+    let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+    let _backends = [1, 2].map(|task| Backend::start(task, target));
+    // The wait is short, and a busy machine may miss it.
+    let is_served = (0..5).any(|_| {
+        mesh.serve(&config(tcp(port, target), &[1]));
+        mesh.drain(1);
+        assert!(mesh.is_drained(1, LIMIT));
+        let mut client = Client::connect(port).unwrap();
+        let is_kept = !client.is_closed(Duration::from_millis(100));
+        mesh.serve(&config(tcp(port, target), &[2]));
+        is_kept && client.ask("GET", "/", "", "").is_ok_and(|answer| answer.body == "task 2")
+    });
+    assert!(is_served);
+}

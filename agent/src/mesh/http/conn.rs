@@ -169,6 +169,8 @@ impl ReplicaConn {
         if let Some(upload) = &mut client.upload {
             upload.offer(wait.timeout());
         }
+        // A stream of messages would feed a release that stands by for as long as that lasts.
+        let mut cut = client.is_uploading().then(|| Box::pin(self.cut()));
         let mut begun: Begun = poll_fn(|cx| {
             match self.poll_send(cx, bytes, &mut sending) {
                 Err(error) if error.kind() == io::ErrorKind::InvalidInput => {
@@ -192,6 +194,9 @@ impl ReplicaConn {
                 return Poll::Ready(answered.map_err(|failure| failed(failure, client.is_unfinished())));
             }
             if client.is_uploading() {
+                if cut.as_mut().is_some_and(|cut| cut.as_mut().poll(cx).is_ready()) {
+                    return Poll::Ready(Err(failed(Failure::Broken, true)));
+                }
                 return match ready!(client.poll_late(cx)) {
                     Turn::Client => refused(StatusCode::REQUEST_TIMEOUT, BODY_LATE),
                     Turn::Replica => Poll::Ready(Err(Unanswered::Failed(Failure::Late))),

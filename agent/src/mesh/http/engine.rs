@@ -5,7 +5,7 @@
 //! side, and a short body is sent with it. That takes less than half of what a library for all
 //! purposes needs.
 
-use std::{cell::RefCell, sync::atomic::Ordering, time::Duration};
+use std::{cell::RefCell, sync::atomic::Ordering};
 
 use mesh::{
     Table,
@@ -35,14 +35,11 @@ use super::{
 };
 use crate::mesh::{
     access::{self, Note},
-    proxy::Ticket,
+    proxy::{NEWER, Ticket},
 };
 
 /// A thread's buffer: a head fits, and so does a page.
 pub const SCRATCH: usize = 64 * 1024;
-/// A request that no replica takes waits so long for newer routes: less than anybody notices, more
-/// than a route needs.
-const NEWER: Duration = Duration::from_millis(500);
 
 thread_local! {
     pub static BUFFER: RefCell<Box<[u8]>> = RefCell::new(vec![0; SCRATCH].into_boxed_slice());

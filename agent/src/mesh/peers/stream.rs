@@ -169,6 +169,12 @@ impl AsyncRead for PeerStream {
         let room = buf.remaining();
         ready!(Pin::new(&mut self.stream).poll_read(cx, buf))?;
         self.read_end |= room > 0 && buf.remaining() == room;
+        // Its client has gone. Taken for a half that ends, it would stay for as long as a replica
+        // hangs, and yamux ends a connection that has too many.
+        if self.read_end && self.is_broken() && matches!(self.shared.purpose.get(), Some(Purpose::Inbound(_)))
+        {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionReset.into()));
+        }
         Poll::Ready(Ok(()))
     }
 }
