@@ -33,7 +33,7 @@ use crate::{
     output::{self, age, event, json, progress::Progress, rows},
     wait::{
         self, Target,
-        converge::{Expected, is_current, moved},
+        converge::{Expected, moved},
     },
 };
 
@@ -141,7 +141,7 @@ async fn release(session: &Session, args: &DeployRelease) -> Result<Code, Failur
 
 /// Whether a freeze holds some of its replicas back.
 async fn is_held(client: &Client, view: &ServiceView) -> Result<bool, Failure> {
-    let behind = |task: &&Task| task.is_active() && !is_current(task, &view.service);
+    let behind = |task: &&Task| task.is_active() && !view.service.is_current(task.template);
     let mut behind = view.tasks.iter().filter(behind).filter_map(|task| task.node);
     if view.wanted.is_some() {
         let frozen = |id| view.nodes.iter().any(|node| node.id == id && node.frozen);

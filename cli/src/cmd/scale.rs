@@ -17,7 +17,7 @@ use crate::{
     value,
     wait::{
         self, Target,
-        converge::{Expected, awaits_a_person, how_to_promote, is_current, is_unheard},
+        converge::{Expected, awaits_a_person, how_to_promote, is_unheard},
     },
 };
 
@@ -92,7 +92,8 @@ pub async fn finish(
             rollout.state == RolloutState::Done
                 || (rollout.state == RolloutState::RolledBack && rollout.message.contains(" skipped "))
         });
-        let is_behind = view.tasks.iter().any(|task| task.is_active() && !is_current(task, &view.service));
+        let is_behind =
+            view.tasks.iter().any(|task| task.is_active() && !view.service.is_current(task.template));
         if let Some(rollout) = done.filter(|rollout| is_behind && !rollout.message.is_empty()) {
             output::warn(format!("{}: {}", view.service.spec.name, rollout.message));
         }

@@ -61,12 +61,12 @@ impl Expected {
         if made.is_none() { Self::again(before) } else { Self { before, made, ..Self::default() } }
     }
 
-    /// Of a template that a service has already. A rollout of it that is paused has still not
-    /// arrived.
+    /// Of a template that a service has already. A rollout of it that is paused, or has left
+    /// old replicas behind its failures, has still not arrived.
     pub fn again(before: Option<Rollout>) -> Self {
         // What is declared during a way back is where that leads.
         let rollback = before.as_ref().is_some_and(|rollout| rollout.state == RolloutState::RollingBack);
-        let before = before.filter(|rollout| rollout.state != RolloutState::Paused);
+        let before = before.filter(|it| it.state != RolloutState::Paused && !it.has_gone_past_failures());
         Self { before, rollback, ..Self::default() }
     }
 }
@@ -146,7 +146,8 @@ pub fn judge(view: &ServiceView, expected: &Expected, nodes: &Nodes) -> Judgemen
     let wanted = wanted_slots(view, expected);
     let mains: Vec<Option<&Task>> = wanted.iter().map(|slot| main_task(view, (*slot)?)).collect();
     let is_lost = |task: &Task| task.is_active() && is_away(task, nodes);
-    let is_missed = |task: &Task| task.is_active() && is_current(task, service) && is_unheard(view, task);
+    let is_missed =
+        |task: &Task| task.is_active() && service.is_current(task.template) && is_unheard(view, task);
     let off = || {
         view.nodes.iter().filter(|node| (node.class, node.state) == (NodeClass::Workstation, NodeState::Down))
     };
@@ -157,7 +158,7 @@ pub fn judge(view: &ServiceView, expected: &Expected, nodes: &Nodes) -> Judgemen
     for (slot, task) in wanted.into_iter().zip(mains) {
         main_tasks.extend(task.map(|task| task.id));
         let standing = match task {
-            Some(task) if service.spec.mode == Mode::Global && is_lost(task) => Standing::Done,
+            Some(task) if service.spec.mode == Mode::Global && is_away(task, nodes) => Standing::Done,
             Some(task) if !serves_nowhere => standing(task, service, old),
             _ => Standing::Working,
         };
@@ -166,7 +167,7 @@ pub fn judge(view: &ServiceView, expected: &Expected, nodes: &Nodes) -> Judgemen
         if task.is_some_and(|task| is_unheard(view, task) && !is_lost(task)) {
             line.text.push_str("; the engine of its node does not answer");
         }
-        let behind = task.filter(|task| !is_current(task, service) && !service.overrides_freezes());
+        let behind = task.filter(|task| !service.is_current(task.template) && !service.overrides_freezes());
         if behind.is_some_and(|task| view.nodes.iter().any(|node| node.frozen && task.node == Some(node.id)))
         {
             line.text.push_str("; it follows when the freeze of its node ends (orchctl freeze ls)");
@@ -248,7 +249,8 @@ fn verdict(
     // Only a person ends these waits.
     let is_held = |task: &&Task| {
         let lacks_home = task.pending.as_ref().is_some_and(|reason| reason.message.contains(BEFORE_RESTORE));
-        (task.is_held_since_restore() || (lacks_home && task.is_active())) && is_current(task, &view.service)
+        (task.is_held_since_restore() || (lacks_home && task.is_active()))
+            && view.service.is_current(task.template)
     };
     if let Some(held) = view.tasks.iter().find(is_held).filter(|_| !view.service.is_rolling()) {
         let name = event::task_name(&view.service.spec.name, held.slot);
@@ -348,7 +350,7 @@ fn main_task(view: &ServiceView, slot: Slot) -> Option<&Task> {
 
 /// `old`: that of a task with an older template; `None`: as any other's.
 fn standing(task: &Task, service: &Service, old: Option<Standing>) -> Standing {
-    if let Some(standing) = old.filter(|_| !is_current(task, service)) {
+    if let Some(standing) = old.filter(|_| !service.is_current(task.template)) {
         return standing;
     }
     match task.observed.state {
@@ -361,21 +363,6 @@ fn standing(task: &Task, service: &Service, old: Option<Standing>) -> Standing {
     }
 }
 
-/// Whether a task runs what is declared now: a rollback leaves tasks alone that carry an older template of the same contents
-/// and the same image, under its old number. So does a change of the placement those that run where
-/// it allows them, which are all that are left when its rollout is over.
-pub fn is_current(task: &Task, service: &Service) -> bool {
-    let (theirs, newest) = (task.template, service.template);
-    let is_over = matches!(state_of(service), None | Some(RolloutState::Done | RolloutState::RolledBack));
-    let same_contents = || {
-        service.template_of(theirs).zip(service.template_of(newest)).is_some_and(|(own, wanted)| {
-            own.differs_in_placement_at_most(wanted) && (is_over || own.placement == wanted.placement)
-        })
-    };
-    let same_image = || service.pins.get(&theirs) == service.pins.get(&newest);
-    theirs == newest || (same_contents() && same_image())
-}
-
 /// Whether what a task has reported last says nothing: its node is down, or without its engine.
 pub fn is_unheard(view: &ServiceView, task: &Task) -> bool {
     let node = view.nodes.iter().find(|node| Some(node.id) == task.node);
@@ -385,7 +372,7 @@ pub fn is_unheard(view: &ServiceView, task: &Task) -> bool {
 /// How many replicas run what is declared now, and how many of them are healthy.
 pub fn moved(view: &ServiceView) -> (usize, usize) {
     let replicas = view.tasks.iter().filter(|task| task.slot != Slot::HOOK && task.is_active());
-    let moved = replicas.filter(|task| task.node.is_some() && is_current(task, &view.service));
+    let moved = replicas.filter(|task| task.node.is_some() && view.service.is_current(task.template));
     let is_good = |task: &Task| task.observed.is_healthy() && !is_unheard(view, task);
     moved.fold((0, 0), |(there, good), task| (there + 1, good + usize::from(is_good(task))))
 }
@@ -405,7 +392,7 @@ fn slot_line(
         Some(Slot::Node(node)) => format!("{name}@{}", node_name(node, nodes)),
     };
     let mut text = task.map_or("waiting for a task".into(), |task| task_text(task, nodes));
-    if task.is_some_and(|task| !is_current(task, service)) {
+    if task.is_some_and(|task| !service.is_current(task.template)) {
         text.push_str(" (old)");
     }
     Line { label, text, done: standing == Standing::Done }

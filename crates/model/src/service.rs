@@ -307,6 +307,24 @@ impl Service {
         self.templates.get(&version)
     }
 
+    /// Whether a task of this template runs what is declared now, as far as a client can tell. A
+    /// rollback leaves tasks alone whose older template has the same contents and image. So does a
+    /// change of the placement those that run where it allows them, which are all that are left when
+    /// its rollout is over.
+    pub fn is_current(&self, version: TemplateVersion) -> bool {
+        let is_over = self
+            .rollout
+            .as_ref()
+            .is_none_or(|it| matches!(it.state, RolloutState::Done | RolloutState::RolledBack));
+        let same_contents = || {
+            self.template_of(version).zip(self.template_of(self.template)).is_some_and(|(own, wanted)| {
+                own.differs_in_placement_at_most(wanted) && (is_over || own.placement == wanted.placement)
+            })
+        };
+        version == self.template
+            || (same_contents() && self.pins.get(&version) == self.pins.get(&self.template))
+    }
+
     /// Its declaration with that template, as a task of it runs; with the present one if that is gone.
     pub fn spec_with(&self, version: TemplateVersion) -> ServiceSpec {
         let template = self.template_of(version).map_or(&self.spec.template, |template| template);

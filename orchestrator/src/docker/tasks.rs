@@ -87,16 +87,12 @@ fn is_of(service: &Service, reference: &str) -> bool {
 fn is_asked_for(task: &Task, service: &Service, filters: &Filters) -> bool {
     let node = task.node.map(|node| node.to_string()).unwrap_or_default();
     let name = format!("{}.{}", service.spec.name, task.slot);
-    // After a rollback also those that were never replaced: the same contents have another number then.
-    let contents = |version| (service.template_of(version), service.pins.get(&version));
-    let is_newest =
-        task.template == service.template || contents(task.template) == contents(service.template);
     // The pre-deploy hook is no replica.
     task.slot != Slot::HOOK
         && filters.begins("node", &node)
         && filters.begins("name", &name)
         && filters.is("runtime", "container")
-        && filters.admits("_up-to-date", |wanted| (wanted == "true") == is_newest)
+        && filters.admits("_up-to-date", |wanted| (wanted == "true") == service.is_current(task.template))
 }
 
 /// Services with their tasks.

@@ -109,7 +109,8 @@ async fn drain(client: &Client, flags: &NodeUninstall, id: &str) -> Result<bool,
         Err(failure) => return Err(failure),
     };
     let node = id.parse().map_err(|_| Failure::error(format!("\"{id}\" is no node's id")))?;
-    wait::bounded(client, "the drain", wait::drained(client, node, (index, false), &mut Progress::new(true)))
+    // Nobody reports the end of tasks whose agent is down; their containers are removed next.
+    wait::bounded(client, "the drain", wait::drained(client, node, (index, true), &mut Progress::new(true)))
         .await?;
     Ok(true)
 }

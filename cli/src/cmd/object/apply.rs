@@ -92,7 +92,9 @@ async fn make_true(
                     let lacks =
                         view.service.job.is_none() && view.wanted.is_some_and(|all| healthy < all as usize);
                     let before = view.service.rollout;
-                    if lacks || before.as_ref().is_some_and(|rollout| rollout.state.is_open()) {
+                    if lacks
+                        || before.as_ref().is_some_and(|it| it.state.is_open() || it.has_gone_past_failures())
+                    {
                         awaited.push((document.name.clone(), Expected::again(before)));
                     }
                 }

@@ -171,7 +171,7 @@ async fn present(client: &Client, stack: &str) -> Result<Present, Failure> {
 fn is_settled(row: &ServiceRow) -> bool {
     match (&row.service.job, &row.service.rollout) {
         (Some(job), _) => job.is_over(),
-        (None, Some(rollout)) if rollout.state.is_open() => false,
+        (None, Some(rollout)) if rollout.state.is_open() || rollout.has_gone_past_failures() => false,
         (None, _) => row.healthy >= row.wanted,
     }
 }

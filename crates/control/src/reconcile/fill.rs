@@ -2,11 +2,11 @@
 
 use model::{
     service::{Mode, RolloutState, Service, Slot},
-    task::Task,
+    task::{Task, TaskState},
 };
 
 use super::{
-    lost, replicated,
+    global, lost, replicated,
     slot::{SlotTasks, has_engine, is_on_lost_node, node_of},
 };
 use crate::{
@@ -64,11 +64,17 @@ fn clear(pass: &mut Pass<'_>, service: &Service, slot: Slot, tasks: &SlotTasks<'
         };
         pass.stop(task, reason);
     }
+    let is_left_over = |task: &Task| {
+        let is_wanted = |node| global::wants(&service.spec.template, node, true);
+        task.observed.state == TaskState::Failed && !node_of(pass.store, task).is_some_and(is_wanted)
+    };
     let kept = match (service.spec.mode, slot) {
         (_, Slot::HOOK) => 1,
         // The next replica with this number begins anew, and does not count as ended already.
         (Mode::Replicated(_), _) if tasks.occupant().is_some() => 0,
         (Mode::Replicated(replicas), Slot::Replica(number)) => replicated::kept_of_surplus(replicas, number),
+        // Clients would take it for a slot that is wanted and has failed, at each later change.
+        (Mode::Global, Slot::Node(_)) if tasks.occupant().is_some_and(is_left_over) => 0,
         (_, Slot::Node(node)) => usize::from(pass.store.node(node).is_some()),
         (Mode::Global, Slot::Replica(_)) => 0,
     };

@@ -49,12 +49,16 @@ EXAMPLES = r"""
 
 RETURN = r""" # """
 
+ENDED = ("completed", "failed", "rejected", "stopped", "lost")
+
 
 def wait_until_empty(module, manager):
     """Whoever drains a node stops it next."""
     deadline = time.monotonic() + module.params["wait"]
     while True:
         tasks = manager.ask("GET", "/v1/tasks?node=" + quote(module.params["name"], safe=""))["items"]
+        # Hooks that are complete, and replicas that were given up, stay on record.
+        tasks = [row for row in tasks if row["task"]["observed"]["state"] not in ENDED]
         if not tasks:
             return
         if time.monotonic() > deadline:

@@ -1,6 +1,7 @@
 #!/usr/bin/python
 """A service."""
 
+import re
 import time
 from urllib.parse import quote
 
@@ -55,6 +56,10 @@ replaced:
 """
 
 
+def serves(task):
+    return task["desired"] == "running" and task["healthy_since"]
+
+
 def wait_until_healthy(module, manager, name, earlier):
     """Follows the release to its end. `earlier`: the service's rollout before this task."""
     deadline = time.monotonic() + module.params["wait"]
@@ -66,22 +71,30 @@ def wait_until_healthy(module, manager, name, earlier):
         if rollout["state"] == "rolled-back" and is_earlier:
             # An earlier release failed, and what it went back to is what is declared now.
             rollout["state"] = "done"
-        if rollout["state"] in ("paused", "rolled-back"):
+        is_behind = any(serves(task) and task["template"] != service["template"] for task in view["tasks"])
+        has_failed = is_behind and rollout["state"] == "done" and re.match(r"\d+ failed", rollout.get("message", ""))
+        if rollout["state"] in ("paused", "rolled-back") or has_failed:
             module.fail_json(msg="the release is %s: %s" % (rollout["state"], rollout.get("message", "")))
         job = service.get("job") or {}
         if job.get("state") == "failed":
             module.fail_json(msg="the job has failed: " + job.get("message", ""))
-        healthy = [task for task in view["tasks"] if task["desired"] == "running" and task["healthy_since"]]
+        down = [node["id"] for node in view.get("nodes", []) if node["state"] == "down"]
+        healthy = [task for task in view["tasks"] if serves(task) and task["node"] not in down]
         # A release that goes back to the same containers keeps them, with their older number.
         if rollout["state"] != "done" or rollout.get("target") != service["template"]:
             healthy = [task for task in healthy if task["template"] == service["template"]]
-        is_over = rollout["state"] in ("done", "awaiting-promotion")
-        is_whole = is_over and len(healthy) >= view["wanted"] or rollout["state"] == "awaiting-promotion"
+        wanted = view["wanted"]
+        if service["spec"].get("mode") == "global":
+            # People switch workstations off.
+            wanted -= len({task["node"] for task in view["tasks"] if task["desired"] == "running"} & set(down))
+        is_whole = rollout["state"] == "done" and len(healthy) >= wanted
+        if rollout["state"] == "awaiting-promotion":
+            is_whole = rollout["canary"]["policy"].get("promotion") == "manual"
         if job["state"] == "complete" if job else is_whole:
             return
         if time.monotonic() > deadline:
             why = manager.ask("GET", "/v1/services/%s/why" % name)
-            counted = "%s of %s replicas are healthy" % (len(healthy), view["wanted"])
+            counted = "%s of %s replicas are healthy" % (len(healthy), wanted)
             module.fail_json(msg="the job has not ended" if job else counted, why=why)
         time.sleep(1)
 
