@@ -3,6 +3,8 @@
 use std::time::Duration;
 
 use model::{
+    freeze::Window,
+    id::NodeId,
     request::Waiting,
     service::Service,
     time::ClusterTime,
@@ -14,6 +16,8 @@ use crate::schedule::Schedule;
 
 /// For how long the loss of a volume is told. It may have been meant.
 const LOSS_IS_TOLD: Duration = Duration::from_secs(24 * 3600);
+/// After a freeze, the backups that it has put off run one after the other.
+const CATCHES_UP: Duration = Duration::from_secs(3600);
 
 /// The first two times at which a volume should be backed up, after its last good backup or its declaration.
 fn times(volume: &Volume) -> Option<(ClusterTime, ClusterTime)> {
@@ -32,9 +36,35 @@ pub fn backup_is_due(volume: &Volume, now: ClusterTime) -> bool {
     times(volume).is_some_and(|(first, _)| first <= now)
 }
 
-/// Whether it has missed two of its times in a row.
-pub fn backup_is_late(volume: &Volume, now: ClusterTime) -> bool {
+fn has_missed_two(volume: &Volume, now: ClusterTime) -> bool {
     times(volume).is_some_and(|(_, second)| second <= now)
+}
+
+/// Whether it has missed two of its times in a row, and not only for a freeze that is open or has
+/// just ended.
+pub fn backup_is_late(store: &Store, volume: &Volume, now: ClusterTime) -> bool {
+    let is_recent = |window: &Window| window.from <= now && now < window.until + CATCHES_UP;
+    let is_put_off = || {
+        let home = home(store, volume).and_then(|home| store.node(home));
+        let mut freezes =
+            store.freezes().iter().filter(|freeze| home.is_some_and(|home| freeze.covers(home)));
+        volume.spec.backup_problem.is_empty()
+            && freezes.any(|freeze| freeze.spec.windows.iter().any(is_recent))
+    };
+    has_missed_two(volume, now) && !is_put_off()
+}
+
+/// Whether its home is frozen, so that its backups are made up for afterwards.
+pub fn backup_waits_for_freeze(store: &Store, volume: &Volume, now: ClusterTime) -> bool {
+    home(store, volume).is_some_and(|home| store.freeze_of(home, now).is_some())
+}
+
+fn home(store: &Store, volume: &Volume) -> Option<NodeId> {
+    let name = &volume.spec.name;
+    let declared = store.cluster()?.settings.volume_homes.get(name).copied();
+    let mut tasks = store.services_with(name).flat_map(|service| store.replicas_of_service(service.id));
+    let holder = || Some(store.nodes().find(|node| node.facts.volumes.contains(name))?.id);
+    declared.or_else(|| tasks.find(|task| task.is_active())?.node).or_else(holder)
 }
 
 /// A volume whose schedule is suspended, or that missed two backups in a row.
@@ -46,7 +76,7 @@ pub(crate) fn late(store: &Store, volume: &Volume) -> Option<Waiting> {
     if let Some(why) = volume.spec.why_suspended() {
         return Some(Waiting { what: format!("volume {name}"), why, since: since(volume) });
     }
-    if !backup_is_late(volume, store.time()) {
+    if !backup_is_late(store, volume, store.time()) {
         return None;
     }
     let last = if volume.spec.backed_up.is_some() {

@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use control::{NODES_CONNECT, backup_is_due, backup_is_late, schedule::Schedule};
+use control::{NODES_CONNECT, backup_is_due, backup_is_late, backup_waits_for_freeze, schedule::Schedule};
 use model::{
     audit::{MAX_TEXT, cut},
     cluster::Object,
@@ -119,8 +119,9 @@ impl Manager {
                 true => format!("it has not ended yet; {end}"),
                 false => format!("another backup has not ended yet, that of volume {running}; {end}"),
             };
-            let waits =
-                |volume: &&Volume| volume.spec.backup_problem.is_empty() && backup_is_late(volume, time);
+            let waits = |volume: &&Volume| {
+                volume.spec.backup_problem.is_empty() && backup_is_late(&self.store, volume, time)
+            };
             let names = planned().filter(waits).map(|volume| &volume.spec.name);
             let waiting: Vec<_> = names.map(|name| (name.clone(), why(name))).collect();
             return waiting.iter().for_each(|(name, why)| self.note_volume_backup(name, why));
@@ -137,6 +138,7 @@ impl Manager {
                 // Half of a migration would count as the newest backup, and push a good one out.
                 (backup_is_due(volume, time) && self.execs.not_restoring(&volume.spec.name).is_ok())
                     && control::migrates(&self.store, &volume.spec.name).is_none()
+                    && !backup_waits_for_freeze(&self.store, volume, time)
             })
             .min_by_key(|volume| volume.spec.backed_up);
         let Some(name) = due.map(|volume| volume.spec.name.clone()) else { return };

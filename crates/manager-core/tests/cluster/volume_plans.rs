@@ -79,6 +79,25 @@ fn backup_is_begun_when_it_is_due_and_the_next_one_at_its_time() {
 }
 
 #[test]
+fn backup_in_a_freeze_has_not_failed_and_is_made_up_for_at_its_end() {
+    use model::freeze::{FreezeSpec, Window};
+    let mut world = world(301);
+    let from = world.store(ONE).time();
+    let windows = vec![Window { from, until: from + 35 * MINUTE }];
+    world.admin(Request::put(Object::Freeze(FreezeSpec {
+        name: "beam".into(),
+        windows,
+        ..FreezeSpec::default()
+    })));
+    world.run_for(34 * MINUTE);
+    assert_eq!((world.volume_backups.len(), &*volume(&world).spec.backup_problem), (0, ""));
+    assert_eq!(waiting(&mut world), "");
+    world.run_for(2 * MINUTE);
+    assert_eq!(world.volume_backups, ["data"]);
+    assert_eq!(waiting(&mut world) + &volume(&world).spec.backup_problem, "", "it has only just begun");
+}
+
+#[test]
 fn backups_that_are_due_together_follow_each_other_without_a_pause() {
     let mut world = world(302);
     let mut other = (*world.store(ONE).service_by_name("db").expect("known").spec).clone();
