@@ -30,10 +30,15 @@ impl World {
             self.checks.emptied.extend(emptied.map(|emptied| ((task.service, task.slot), emptied)));
         }
         let is_placed = |task: &Task| task.is_active() && task.node.is_some();
+        let has_waited = |task: &Task| before.task(task.id).is_some_and(|old| old.pending.is_some());
         self.checks.emptied.retain(|(service, slot), (target, node, spec)| {
+            // As many replicas run as before where one of its own that had no room takes the place.
+            let succeeds =
+                |task: &Task| task.node == Some(*node) && task.template == *target && has_waited(task);
             store.service(*service).is_some_and(|service| service.template == *target)
                 && store.node(*node).is_some_and(|node| node.spec == *spec)
                 && !store.tasks_of_slot(*service, *slot).any(is_placed)
+                && !store.tasks_of_service(*service).any(succeeds)
         });
         let stranded = self.checks.emptied.keys().find_map(|(service, slot)| {
             let tasks = || store.tasks_of_slot(*service, *slot);
