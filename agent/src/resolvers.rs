@@ -28,7 +28,8 @@ impl Resolvers {
     pub fn list(&self) -> Vec<IpAddr> {
         let written = fs::metadata(&self.path).and_then(|about| about.modified()).ok();
         let mut read = self.read.lock().unwrap_or_else(PoisonError::into_inner);
-        if written.is_none() || written != read.0 {
+        // One that is being written in place is empty at first, and may keep its time.
+        if written.is_none() || written != read.0 || read.1.is_empty() {
             match fs::read(&self.path) {
                 // Such as for lack of file descriptors: the next question tries again.
                 Err(_) if written.is_some() => {}

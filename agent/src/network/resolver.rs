@@ -44,24 +44,28 @@ pub fn file(agent: &Path, networks: &[NetworkRoute], runtime: &Runtime) -> io::R
 
 /// Search domains and options are the host's, as with the engine's own file, unless the service brings some.
 fn text(gateways: &[String], host: &str, runtime: &Runtime) -> String {
-    let is_kept = |line: &&str| match word(line) {
-        "search" | "domain" => runtime.dns_search.is_empty(),
-        "options" => runtime.dns_options.is_empty(),
-        _ => false,
-    };
+    let of_host =
+        |keys: &'static [&str]| host.lines().map(str::trim).filter(|line| keys.contains(&word(line)));
+    let kept = of_host(&["search", "domain"]).filter(|_| runtime.dns_search.is_empty()).map(str::to_owned);
     // A lone dot means none.
     let search: Vec<&str> =
         runtime.dns_search.iter().map(String::as_str).filter(|name| *name != ".").collect();
-    let own = [("search", search.join(" ")), ("options", runtime.dns_options.join(" "))];
-    let own = own.into_iter().filter(|(_, words)| !words.is_empty());
-    let kept = host.lines().map(str::trim).filter(is_kept).map(str::to_owned);
-    let kept = kept.chain(own.map(|(key, words)| format!("{key} {words}")));
+    let search = (!search.is_empty()).then(|| format!("search {}", search.join(" ")));
+    let is_ndots = |option: &&str| option.starts_with("ndots:");
+    let mut options: Vec<&str> = runtime.dns_options.iter().map(String::as_str).collect();
+    if options.is_empty() {
+        let all = of_host(&["options"]).flat_map(|line| line.split_whitespace().skip(1));
+        options.extend(all.filter(|option| !is_ndots(option)));
+    }
+    if !options.iter().any(is_ndots) {
+        options.push("ndots:0");
+    }
     // The first one knows the names of all. musl asks every server at once, and of a name that two
     // networks have would take whichever answer comes first.
     let servers = gateways.iter().take(1).map(|gateway| format!("nameserver {gateway}"));
-    let has_ndots = runtime.dns_options.iter().any(|option| option.starts_with("ndots:"));
-    let ndots = (!has_ndots).then(|| "options ndots:0".to_owned());
-    let lines: Vec<String> = servers.chain(kept).chain(ndots).collect();
+    // In one line: Netty reads only the first.
+    let options = format!("options {}", options.join(" "));
+    let lines: Vec<String> = servers.chain(kept).chain(search).chain([options]).collect();
     lines.join("\n") + "\n"
 }
 
@@ -83,16 +87,15 @@ mod tests {
 
     #[test]
     fn names_are_asked_for_at_the_gateways_in_the_hosts_domains() {
-        let host =
-            "# by NetworkManager\nsearch site.example lab.example\nnameserver 192.0.2.1\noptions edns0\n";
+        let host = "# by NetworkManager\nsearch site.example lab.example\nnameserver 192.0.2.1\noptions edns0 ndots:2\n";
         assert_eq!(
             text(&["10.128.3.1".to_owned()], host, &Runtime::default()),
-            "nameserver 10.128.3.1\nsearch site.example lab.example\noptions edns0\noptions ndots:0\n"
+            "nameserver 10.128.3.1\nsearch site.example lab.example\noptions edns0 ndots:0\n"
         );
         let own = Runtime { dns_search: vec!["app.example".into()], ..Runtime::default() };
         assert_eq!(
             text(&["10.128.3.1".to_owned()], host, &own),
-            "nameserver 10.128.3.1\noptions edns0\nsearch app.example\noptions ndots:0\n"
+            "nameserver 10.128.3.1\nsearch app.example\noptions edns0 ndots:0\n"
         );
         let own = Runtime { dns_options: vec!["ndots:1".into()], ..Runtime::default() };
         assert_eq!(text(&[], "", &own), "options ndots:1\n");

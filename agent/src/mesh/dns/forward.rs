@@ -28,6 +28,9 @@ const MISSES: u8 = 3;
 const MAX_SILENT: usize = 64;
 /// All of them together: shorter than the asker's own patience.
 const ALL: Duration = Duration::from_secs(4);
+/// A datagram is sent again after so long. The asker would not do that: glibc takes our failure for
+/// one kind of address as final once it has the answer for the other.
+const AGAIN: Duration = Duration::from_millis(1_200);
 /// Response codes that say something of the resolver, not of the name: SERVFAIL, NOTIMP, REFUSED.
 const FAILURES: [u8; 3] = [2, 4, 5];
 /// The header's first two bytes.
@@ -129,13 +132,15 @@ async fn by_datagram(resolver: SocketAddr, question: &[u8]) -> io::Result<Vec<u8
     // A port of its own for each question, and connected: nobody else's datagram gets in.
     let socket = UdpSocket::bind((any, 0)).await?;
     socket.connect(resolver).await?;
-    socket.send(question).await?;
     let mut bytes = vec![0; LONGEST_DATAGRAM];
     loop {
-        let length = socket.recv(&mut bytes).await?;
-        if is_answer(&bytes[..length], question) {
-            bytes.truncate(length);
-            return Ok(bytes);
+        socket.send(question).await?;
+        let again = Instant::now() + AGAIN;
+        while let Ok(received) = timeout_at(again, socket.recv(&mut bytes)).await {
+            let answer = &bytes[..received?];
+            if is_answer(answer, question) {
+                return Ok(answer.to_vec());
+            }
         }
     }
 }
@@ -184,6 +189,20 @@ mod tests {
             let answer = Forwarder::default().ask_in_turn(resolvers.into_iter(), &[0; HEADER], false).await;
             assert_eq!(answer.map(|answer| answer[3]), Some(code));
         }
+    }
+
+    #[tokio::test]
+    async fn a_question_that_was_lost_is_sent_again() {
+        let socket = UdpSocket::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+        let address = socket.local_addr().unwrap();
+        tokio::spawn(async move {
+            let mut bytes = [0; HEADER];
+            socket.recv_from(&mut bytes).await.unwrap();
+            let (_, asker) = socket.recv_from(&mut bytes).await.unwrap();
+            bytes[2] = IS_ANSWER;
+            socket.send_to(&bytes, asker).await.unwrap();
+        });
+        assert!(Forwarder::default().ask_in_turn([address].into_iter(), &[0; HEADER], false).await.is_some());
     }
 
     #[tokio::test]

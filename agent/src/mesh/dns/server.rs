@@ -42,6 +42,8 @@ const STREAMS: usize = 64;
 const IDLE: Duration = Duration::from_secs(10);
 /// How long the agent may take to tell of a container that has started.
 const NEW_CONTAINER: Duration = Duration::from_secs(1);
+/// A container that no agent tells of waits so seldom.
+const NEXT_CONTAINER: Duration = Duration::from_secs(30);
 const LONGEST_QUESTION: usize = 4096;
 /// When the process is out of descriptors, accepting again at once would only burn a core.
 const PAUSE: Duration = Duration::from_millis(100);
@@ -184,7 +186,12 @@ impl Server {
             return None;
         }
         let now = Instant::now();
-        Some(*unknown.entry(asker).or_insert(now + NEW_CONTAINER)).filter(|until| *until > now)
+        let until = unknown.entry(asker).or_insert(now + NEW_CONTAINER);
+        // The engine may have given the address to another container by now.
+        if *until + NEXT_CONTAINER < now {
+            *until = now + NEW_CONTAINER;
+        }
+        Some(*until).filter(|until| *until > now)
     }
 
     /// `None`: the question is for a resolver.
