@@ -17,6 +17,8 @@ stages: [build, deploy, rollback, review]
 variables:
   ORCH_STACK: ""
   ORCH_COMPOSE: -c compose.yaml
+  # For all of a deployment, with its migrations.
+  ORCH_TIMEOUT: 30m
 
 .orch-stack:
   image: $ORCH_ORCHCTL
@@ -44,6 +46,6 @@ orch:stack:deploy:
   environment:
     name: production
   script:
-    - orchctl stack deploy --prune $ORCH_COMPOSE "$ORCH_STACK"
+    - orchctl stack deploy --prune --timeout "$ORCH_TIMEOUT" $ORCH_COMPOSE "$ORCH_STACK"
   rules:
     - if: $CI_COMMIT_BRANCH == $CI_DEFAULT_BRANCH

@@ -94,7 +94,7 @@ groups:
         for: 1h
         labels: { severity: warning }
         annotations:
-          summary: Backups of volume {{ $labels.volume }} fail, or their verification does.
+          summary: Backups of volume {{ $labels.volume }} fail, are suspended, or fail their verification.
           runbook: docs/monitoring.md#orchvolumebackupfailed
       - alert: OrchCronFailed
         expr: max by (cron) (orch_cron_failed) > 0

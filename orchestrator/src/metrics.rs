@@ -253,13 +253,14 @@ fn crons(registry: &mut Registry, crons: &[Cron]) {
 fn backups(registry: &mut Registry, volumes: &[Volume]) {
     let help = "When the last good backup of a volume ended, of those with a schedule; 0: there was none";
     let ended = gauge(registry, "volume_backup_timestamp_seconds", help, None);
-    let help = "1 when the last scheduled backup of a volume failed";
+    let help = "1 when the last scheduled backup of a volume failed, or its schedule is suspended";
     let failed = gauge(registry, "volume_backup_failed", help, None);
     for volume in volumes.iter().filter(|volume| volume.spec.scheduled().is_some()) {
         let of = OfVolume { volume: volume.spec.name.clone() };
         let at = volume.spec.backed_up.unwrap_or_default().0 / 1_000_000;
         ended.get_or_create(&of).set(number(at));
-        failed.get_or_create(&of).set((!volume.spec.backup_problem.is_empty()).into());
+        let is_suspended = volume.spec.backup_suspended && volume.spec.removed.is_none();
+        failed.get_or_create(&of).set((!volume.spec.backup_problem.is_empty() || is_suspended).into());
     }
 }
 

@@ -61,7 +61,7 @@
         wait: "{{ item }}"
       loop: [0, 1]
       register: down
-      failed_when: ('not as declared' in down.msg | default('')) != (item == 1)
+      failed_when: (down.rc | default(0) == 7) != (item == 1)
     - name: a service with what a check has not made
       when: ansible_check_mode
       orch.cluster.orch_service:

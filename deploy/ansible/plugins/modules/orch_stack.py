@@ -2,7 +2,6 @@
 """An application from its Compose files."""
 
 import json
-import time
 
 from ansible.module_utils.basic import AnsibleModule
 
@@ -53,38 +52,6 @@ EXAMPLES = r"""
 RETURN = r""" # """
 
 
-def is_on_its_way(row, rows):
-    service = row["service"]
-    if service.get("job"):
-        # As a deployment, only for one that others need.
-        needs = [name for other in rows for name in other["service"]["spec"].get("needs", [])]
-        return service["job"]["state"] == "running" and service["spec"]["name"] in needs
-    rollout = service["rollout"] or {"state": "done"}
-    if rollout["state"] == "awaiting-promotion":
-        return rollout["canary"]["policy"].get("promotion") != "manual"
-    return rollout["state"] in ("updating", "rolling-back") or row["healthy"] < row["wanted"]
-
-
-def wait_until_healthy(module, services):
-    """A deployment that is repeated has arrived no more than the first. `services` lists them by name."""
-    deadline, earlier = time.monotonic() + module.params["wait"], None
-    while True:
-        rows = services()
-        now = {name: row["service"].get("job") or row["service"]["rollout"] or {} for name, row in rows.items()}
-        earlier = earlier or now
-        for name, progress in now.items():
-            state = progress.get("state")
-            is_new = earlier.get(name, {}).get("state") not in ("failed", "rolling-back", "rolled-back")
-            if state == "paused" or (is_new and state in ("failed", "rolled-back")):
-                module.fail_json(msg="%s is %s: %s" % (name, state, progress.get("message", "")))
-        behind = [name for name, row in rows.items() if is_on_its_way(row, rows.values())]
-        if not behind:
-            return
-        if time.monotonic() > deadline:
-            module.fail_json(msg="not as declared: %s; see orchctl why" % ", ".join(behind))
-        time.sleep(1)
-
-
 def main():
     module = AnsibleModule(
         argument_spec={
@@ -117,21 +84,16 @@ def main():
     files = [word for file in asked["files"] for word in ("-c", file)]
     plan = json.loads(stack(["diff", "--json"] + files + [asked["name"]]))
 
-    def declared():
-        names = [service["name"] for service in plan["services"]]
-        rows = json.loads(stack(["services", "--json", asked["name"]]))
-        return {row["service"]["spec"]["name"]: row for row in rows if row["service"]["spec"]["name"] in names}
-
     # Secrets, configs and networks may have to stay for a rollback; they go with a later deployment.
     has_surplus = bool(plan["surplus"]["services"] or plan["surplus"]["crons"])
     result = {"changed": plan["changes"] or (asked["prune"] and has_surplus)}
     if module._diff:
         result["diff"] = {"prepared": stack(["diff"] + files + [asked["name"]])}
-    if result["changed"] and not module.check_mode:
+    # A deployment that is repeated changes nothing, and waits for what has not arrived.
+    if (result["changed"] or asked["wait"]) and not module.check_mode:
         waits = ["--timeout", "%ds" % asked["wait"]] if asked["wait"] else ["--detach"]
-        stack(["deploy", "--quiet"] + waits + ["--prune"] * asked["prune"] + files + [asked["name"]])
-    elif asked["wait"] and not module.check_mode:
-        wait_until_healthy(module, declared)
+        prunes = ["--prune"] if asked["prune"] and result["changed"] else []
+        stack(["deploy", "--quiet"] + waits + prunes + files + [asked["name"]])
     module.exit_json(**result)
 
 

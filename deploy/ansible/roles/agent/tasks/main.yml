@@ -12,12 +12,25 @@
   ansible.builtin.copy: { src: "{{ orch_package }}", dest: "/var/cache/{{ orch_package | basename }}", mode: "0644" }
   register: orch_copied
 
+- name: See whether its version is installed
+  when: orch_package | length > 0 and not (ansible_check_mode and orch_copied is changed)
+  check_mode: false
+  ansible.builtin.shell: |
+    case $PACKAGE in
+      *.deb) [ "$(dpkg-deb -f "$PACKAGE" Version) installed" = "$(dpkg-query -W -f '${Version} ${db:Status-Status}' orch-agent)" ] ;;
+      *) rpm -q "$(rpm -qp "$PACKAGE")" ;;
+    esac
+  environment: { PACKAGE: "/var/cache/{{ orch_package | basename }}" }
+  register: orch_installed
+  changed_when: orch_installed.rc != 0
+  failed_when: false
+
 - name: Install the package
-  when: orch_copied is changed and not ansible_check_mode
+  when: not ansible_check_mode and (orch_copied is changed or orch_installed is changed)
   block:
     - name: Run the package manager
       ansible.builtin.command:
-        argv: "{{ (['dpkg', '--install'] if orch_package is search('deb$') else ['rpm', '--upgrade']) + [orch_copied.dest] }}"
+        argv: "{{ (['dpkg', '--install'] if orch_package is search('deb$') else ['rpm', '--upgrade', '--replacepkgs', '--oldpackage']) + [orch_copied.dest] }}"
       notify: Restart the agent
   rescue:
     - name: Forget the copy, so that the next run tries again
