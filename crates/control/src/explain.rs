@@ -565,7 +565,9 @@ fn rollout_sentence(store: &Store, service: &Service) -> Option<String> {
             let state = task.map_or_else(
                 || match frozen_behind(store, service)
                     .or_else(|| frozen_sentence(store, hook::node(store, service)?))
-                {
+                    .or_else(|| {
+                        Some(format!("the restore of volume {}", loads::replaced_under(store, service)?))
+                    }) {
                     Some(why) => format!("waits for {why}"),
                     None if store.tasks_of_slot(service.id, Slot::HOOK).any(Task::is_active) => {
                         "waits for the migration of an earlier release, which `orchctl deploy abort` stops"

@@ -42,6 +42,15 @@ pub(crate) fn awaited<'s>(store: &'s Store, service: &Service) -> Option<(&'s st
     by(store, service).or_else(|| needed.find_map(|needed| by_needed(store, service, needed)))
 }
 
+/// A volume whose files are being restored, and that a service or one which it needs writes to.
+pub(crate) fn replaced_under<'s>(store: &'s Store, service: &Service) -> Option<&'s str> {
+    let needed = || service.spec.needs.iter().filter_map(|name| store.service_by_name(name));
+    let is_written =
+        |name| needed().chain([service]).any(|it| it.spec.template.container.writes_volume(name));
+    let mut volumes = store.cluster()?.volumes.iter().map(|volume| &volume.spec);
+    Some(&volumes.find(|it| it.restoring && is_written(&it.name))?.name)
+}
+
 /// A volume that a container would find half filled, or lose when its files are replaced.
 pub(crate) fn under<'s>(store: &'s Store, container: &ContainerSpec) -> Option<&'s str> {
     let mut volumes = store.cluster()?.volumes.iter().map(|volume| &volume.spec);

@@ -13,7 +13,7 @@ use model::{
     request::{ApiError, ErrorCode, ExecPlace},
     service::Service,
     task::{DesiredState, Task, TaskState},
-    volume::{BackupPlan, DataOrder, DataTask, DataWork, VolumeSpec},
+    volume::{BackupPlan, DataOrder, DataTask, DataWork, MoveStep, VolumeSpec},
 };
 use store::Owner;
 
@@ -112,10 +112,13 @@ impl Manager {
         if !is_own {
             self.has_volume_to_itself(volume, &work.task, on)?;
         }
-        // What a lost node took with it is healed in beam time too.
-        let heals = is_own && moving.is_some_and(|moving| moving.failover.is_some());
-        if exec.despite_freeze.is_none() && !work.task.is_read() && !heals {
+        // What a lost node took with it is healed in beam time too, and services that a move has
+        // stopped are not left waiting.
+        let is_urgent =
+            is_own && moving.is_some_and(|it| it.failover.is_some() || it.step == MoveStep::CopyRest);
+        if exec.despite_freeze.is_none() && !work.task.is_read() && !is_urgent {
             let hint = match work.task {
+                _ if is_own && moving.is_some() => "Move it afterwards",
                 DataTask::Create(_) | DataTask::Remove { .. } => "Do it afterwards",
                 _ => "Whoever operates the cluster may say --despite-freeze REASON",
             };

@@ -621,7 +621,9 @@ impl Manager {
                 let why = self
                     .runs_once(volume, moving.from)
                     .or_else(|| self.hinders(&users, moving.from, moving.to));
-                why.or_else(|| self.add_users(volume, &mut moving).err())
+                let thawed = self.not_frozen([moving.from, moving.to].into_iter(), "Move it afterwards");
+                why.or(thawed.err().map(|frozen| frozen.message))
+                    .or_else(|| self.add_users(volume, &mut moving).err())
             }
             MoveStep::Promote => self.add_users(volume, &mut moving).err(),
             _ => None,

@@ -6,6 +6,7 @@
 use std::{
     cell::{Cell, RefCell},
     collections::{BTreeMap, BTreeSet},
+    ops::ControlFlow,
 };
 
 use model::{
@@ -199,7 +200,7 @@ impl Maintenance<'_> {
             }
             None => failure,
         };
-        let rebooted = self.treat(name, &host, &machine, drained).await.map_err(unfinished)?;
+        let treated = self.treat(name, &host, &machine, drained).await.map_err(unfinished)?;
         if let Some(node) = takes_tasks {
             self.set(node.id, node.spec.availability).await.map_err(unfinished)?;
         }
@@ -207,6 +208,10 @@ impl Maintenance<'_> {
             Ok(self.services(false).await?.is_disjoint(&well).then_some(()))
         })
         .await?;
+        let rebooted = match treated {
+            ControlFlow::Continue(rebooted) => rebooted,
+            ControlFlow::Break(report) => return Ok(Report { host: name.to_owned(), ..report }),
+        };
         let words = match (self.flags.run.is_some(), rebooted) {
             (true, true) => "patched and rebooted",
             (true, false) => "patched; it needs no reboot",
@@ -216,14 +221,18 @@ impl Maintenance<'_> {
     }
 
     /// Patches and reboots a host once it is empty; `drained` is its node and the index of the
-    /// change that empties it. Returns whether it was rebooted.
+    /// change that empties it. Returns whether it was rebooted, or that a freeze has opened meanwhile.
     async fn treat(
         &self,
         name: &str,
         host: &Host,
         machine: &Machine,
         drained: Option<(NodeId, u64)>,
-    ) -> Result<bool, Failure> {
+    ) -> Result<ControlFlow<Report, bool>, Failure> {
+        let left_alone = async || {
+            let freezes = freeze::views(self.client).await?;
+            Ok::<_, Failure>(machine.node.as_ref().and_then(|view| frozen(&freezes, view)))
+        };
         if let Some((node, index)) = drained {
             self.board.say(name, "waiting until it is empty");
             let mut silent = Progress::new(true);
@@ -231,6 +240,9 @@ impl Maintenance<'_> {
             wait::bounded_by(self.client, Some(self.flags.patience), "the drain", emptied).await?;
         }
         if let Some(command) = &self.flags.run {
+            if let Some(report) = left_alone().await? {
+                return Ok(ControlFlow::Break(report));
+            }
             self.board.say(name, format!("running {command}"));
             // Of a failure the last lines are shown, whichever way they came.
             host.run(&format!("exec >&2\n{command}"), &[]).await?;
@@ -239,6 +251,10 @@ impl Maintenance<'_> {
         let mut reached = 0;
         if reboots {
             // Again: the drain and the patch may have taken long.
+            if let Some(report) = left_alone().await? {
+                let message = format!("{}; its reboot is still due", report.message);
+                return Ok(ControlFlow::Break(Report { message, ..report }));
+            }
             if let Some(manager) = &machine.manager {
                 reached = may_restart(self.client, manager.member.id).await?;
             }
@@ -278,7 +294,7 @@ impl Maintenance<'_> {
             Ok(manager::members(self.client).await?.iter().any(is_back).then_some(()))
         })
         .await?;
-        Ok(reboots)
+        Ok(ControlFlow::Continue(reboots))
     }
 
     /// Returns the index of the change.

@@ -167,7 +167,9 @@ impl Upgrade<'_> {
             self.board.say(name, "connecting");
             let host = match Host::connect(&destination(self.user, name)).await {
                 Ok(host) => host,
-                Err(Error::Off(_)) if view.node.state != NodeState::Ready => {
+                Err(Error::Off(_))
+                    if get_node(self.client, id.clone()).await?.node.state != NodeState::Ready =>
+                {
                     let message = "is off: run orchctl upgrade again when it is on";
                     return Ok(Some(Report::new(name, Outcome::Off, message)));
                 }

@@ -74,7 +74,7 @@ pub(super) async fn run(
     }
     let mut targets = Vec::new();
     let mut changed = Vec::new();
-    no_job_runs_ahead(&client, &plan, &present).await?;
+    no_job_runs_ahead(&client, &plan, &present, None).await?;
     // Crons come last, where nothing is taken back for them.
     for (cron, _) in &plan.crons {
         let _: Preview =
@@ -150,7 +150,12 @@ pub(super) async fn run(
             // A migration must not run on what a release that fails leaves behind.
             let is_needed = |other: &Target| is_awaited && service.spec.needs.contains(&other.name);
             first.retain(|other| is_needed(other) || gives_volume(&other.name, service, &plan, &present));
-            if let Err(failure) = await_services(session, &client, first, index, flags).await {
+            let is_due = async {
+                await_services(session, &client, first, index, flags).await?;
+                // A freeze may have opened during the waits so far.
+                no_job_runs_ahead(&client, &plan, &present, Some(&service.name)).await
+            };
+            if let Err(failure) = is_due.await {
                 let failure = go_back(session, &client, stack, &changed, flags, failure).await;
                 return Err(with_what_is_left(failure, &plan, prune));
             }

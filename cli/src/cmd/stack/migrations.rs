@@ -13,13 +13,19 @@ use crate::{client::Client, exit::Failure, output, wait};
 /// A migration must not run days before the service that needs it gets its release.
 ///
 /// # Errors
-/// Exit 6 when a freeze would hold that release back.
+/// Exit 6 when a freeze would hold that release back. `next`: only this job is asked about, whose
+/// turn has come.
 pub(super) async fn no_job_runs_ahead(
     client: &Client,
     plan: &Plan,
     present: &Present,
+    next: Option<&str>,
 ) -> Result<(), Failure> {
-    let runs = |job: &&ServicePlan| job.spec.job.is_some() && job.change != Change::Same;
+    let runs = |job: &&ServicePlan| {
+        job.spec.job.is_some() && job.change != Change::Same && next.is_none_or(|next| job.name == next)
+    };
+    let state =
+        next.map_or("No service was changed", |_| "What comes before it is deployed; deploy again then");
     for service in plan.services.iter().filter(|service| service.spec.job.is_none()) {
         let known =
             present.service(&service.name).filter(|known| known.spec.template != service.spec.template);
@@ -30,7 +36,7 @@ pub(super) async fn no_job_runs_ahead(
         if view.nodes.iter().any(|node| node.frozen && has_replica(node.id)) {
             let message = format!(
                 "job {} would run now, and service {}, which needs it, has a replica on a frozen node and would follow \
-                 only when the freeze ends (orchctl freeze ls). No service was changed",
+                 only when the freeze ends (orchctl freeze ls). {state}",
                 job.name, service.name
             );
             return Err(ApiError::new(ErrorCode::Frozen, message).into());

@@ -5,6 +5,7 @@
 //! its time runs out and the rollout fails without a replica having changed. A person who resumes the rollout starts it anew.
 
 use model::{
+    exec::MAX_LIFE,
     id::NodeId,
     service::{Rollout, RolloutState, Service, Slot},
     task::{Task, TaskState},
@@ -19,7 +20,7 @@ use super::{
 };
 use crate::{
     home::{self, Home},
-    order,
+    loads, order,
     pass::{Fill, Key, Pass},
     reconcile::slot::{is_healthy, is_on_lost_node},
     slots, stack,
@@ -109,11 +110,17 @@ pub(super) fn next(pass: &mut Pass<'_>, service: &Service, slots: usize) -> Opti
             ..rollout.clone()
         }));
     }
-    if live.is_none()
-        && let Some(until) = frozen(pass, service, rollout)
-    {
+    let has_not_begun = live.is_none_or(|task| task.node.is_none());
+    if has_not_begun && let Some(until) = frozen(pass, service, rollout) {
         let noted = noted_as_waiting(store, service, rollout);
         return noted.or_else(|| Some(cursor::thaw(service, rollout, slots, until)));
+    }
+    // What it did would go with the files that are about to be replaced.
+    if has_not_begun && loads::replaced_under(store, service).is_some() {
+        // A restore ends within this time, and the release has all of its own after that.
+        let until = Some(rollout.begun() + MAX_LIFE).filter(|until| *until > pass.now);
+        let waits = until.map_or(Next::Wait(None), |until| cursor::thaw(service, rollout, slots, until));
+        return noted_as_waiting(store, service, rollout).or(Some(waits));
     }
     // No replica would be stopped for its successor there, and the data would be changed by then.
     let home = node(store, service).and_then(|node| store.node(node)).filter(|_| live.is_none());

@@ -239,6 +239,11 @@ fn finish_pairs(pass: &mut Pass<'_>, service: &Service, standings: &[Standing<'_
             pass.cancel_move(old, why);
             continue;
         }
+        let is_frozen = || old.node.is_some_and(|node| pass.store.freeze_of(node, pass.now).is_some());
+        if old.moves && standing.stays.is_none() && is_frozen() {
+            pass.cancel_move(old, "its node is frozen by now");
+            continue;
+        }
         // A completed successor is as good as a healthy one; it is no active task any more.
         let succeeded = standing.good && (standing.stays.is_some() || standing.completed);
         let leaves = enforce::must_leave(pass.store, service, old);

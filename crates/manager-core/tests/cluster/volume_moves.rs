@@ -83,6 +83,28 @@ fn services_stop_for_the_rest_of_the_data_and_start_where_it_is() {
 }
 
 #[test]
+fn freeze_that_opens_during_a_move_stops_no_service_and_leaves_none_stopped() {
+    use model::freeze::{FreezeSpec, Window};
+    for is_stopped in [false, true] {
+        let (mut world, other) = world(311);
+        world.admin(ask(Some(other)));
+        work(&mut world, "copy", true);
+        world.until("it catches up", |world| !world.volume_work.is_empty());
+        if is_stopped {
+            work(&mut world, "copy", true);
+        }
+        let from = world.store(ONE).time();
+        let windows = vec![Window { from, until: from + std::time::Duration::from_secs(3600) }];
+        let freeze = FreezeSpec { name: "beam".into(), windows, ..FreezeSpec::default() };
+        world.admin(Request::put(Object::Freeze(freeze)));
+        work(&mut world, "copy", true);
+        world.until("it is over", |world| !moving(world).is_under_way());
+        let VolumeMove { problem, services, .. } = moving(&world);
+        assert_eq!((problem.is_empty(), !services.is_empty()), (is_stopped, is_stopped), "{problem}");
+    }
+}
+
+#[test]
 fn next_leader_goes_on_and_services_start_again_when_something_fails() {
     let (mut world, other) = world(312);
     world.admin(ask(Some(other)));
