@@ -234,7 +234,12 @@ impl Agent {
             // This direction has no hook; the other's is due again.
             let stands_by = task.stands_by();
             if task.on_switch(stands_by).is_none() {
-                task.containers.values_mut().for_each(|container| container.told_standby = Some(stands_by));
+                for container in task.containers.values_mut() {
+                    let has_turned = container.told_standby.replace(stands_by) != Some(stands_by);
+                    if has_turned && *std::mem::take(&mut container.hook_failure) == task.observed.message {
+                        task.observed.message.clear();
+                    }
+                }
             }
             task.leaving = false;
             task.gate = gate;

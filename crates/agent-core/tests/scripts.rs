@@ -276,6 +276,7 @@ fn want(world: &mut World, task: u64, options: &[&str]) {
                 };
                 (spec.on_standby, spec.on_resume) = (Some(told("pause")), Some(told("resume")));
                 spec.on_standby.take_if(|_| only == "resume");
+                spec.on_resume.take_if(|_| only == "standby");
             }
             ("warm-up", count) => {
                 let probe = Probe { successes: count.parse().unwrap(), ..probe("warm-up").unwrap() };

@@ -116,7 +116,10 @@ pub fn waiting_cron(cron: &Cron) -> Option<Waiting> {
         let mut complete = cron.runs.iter().filter(|run| run.state == RunState::Complete);
         complete.any(|run| run.due >= bad.due && end(run) >= end(bad))
     };
-    let last = cron.runs.iter().filter(is_bad).filter(|run| !is_mended(run)).max_by_key(|run| end(run));
+    // Whoever has suspended it knows, and no later run would come.
+    let is_known = |run: &CronRun| cron.spec.suspended && end(run) <= cron.updated;
+    let bad = cron.runs.iter().filter(is_bad).filter(|run| !is_mended(run) && !is_known(run));
+    let last = bad.max_by_key(|run| end(run));
     let (why, since) = last.map(|run| (run_sentence(cron, run), end(run))).or_else(|| hangs(cron))?;
     Some(Waiting { what: format!("cron {}", cron.spec.name), why, since })
 }

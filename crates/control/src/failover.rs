@@ -282,7 +282,11 @@ pub(crate) fn waits(store: &Store, service: &Service) -> Option<String> {
         };
         return Some(format!("in {} s another node takes over with {with}", left.as_secs()));
     }
-    let failed = moving.filter(|moving| moving.failover.is_some() && !moving.problem.is_empty());
+    // That of an earlier outage would hide what is in the way now.
+    let is_down = store.node(lost.node).is_some_and(|node| node.state == NodeState::Down);
+    let is_of_now =
+        |it: &VolumeMove| it.failover.as_ref().is_some_and(|it| !is_down || it.lost >= lost.since);
+    let failed = moving.filter(|moving| is_of_now(moving) && !moving.problem.is_empty());
     if let Some(VolumeMove { to, problem, .. }) = failed {
         return Some(format!("node {} could not take over: {problem}", node_name(store, *to)));
     }

@@ -309,7 +309,12 @@ impl Manager {
             Ok(_) | Err(RegistryRefusal::Missing(_)) => None,
             Err(refusal) => Some(refusal.to_string()),
         };
-        lead.registries.said.insert(host.clone(), RegistrySaid { at, problem });
+        // A login that is refused says nothing of one that is declared.
+        let is_declared =
+            self.store.cluster().is_some_and(|it| it.registries.iter().any(|it| it.spec.host == host));
+        if image.is_some() || problem.is_none() || !is_declared {
+            lead.registries.said.insert(host.clone(), RegistrySaid { at, problem });
+        }
         lead.registries.forget_old(now);
         if let Some(image) = image.as_ref().filter(|_| signatures) {
             let finding = match &answer {

@@ -56,7 +56,7 @@ impl Rules for VolumeSpec {
         let known = old.map(|old| old.spec.clone()).unwrap_or_default();
         Cow::Owned(Self {
             backed_up: known.backed_up,
-            backup_problem: known.backup_problem,
+            backup_problem: self.scheduled().map(|_| known.backup_problem).unwrap_or_default(),
             backup_suspended: known.backup_suspended,
             lost: known.lost,
             removed: known.removed,
@@ -185,6 +185,7 @@ impl Writer<'_> {
             spec.backup_suspended |= spec.backed_up.take().is_some();
             spec.moving.take_if(|moving| !moving.is_under_way());
             spec.removed = Some(since);
+            spec.backup_problem.clear();
             // Its team stays, for the snapshots.
             end_share(&mut cluster, &Resource::new(ResourceKind::Volume, volume));
             // The next of this name may be made anywhere. An old copy must not be taken for it.
@@ -349,6 +350,9 @@ impl Writer<'_> {
         if !lost.is_empty() {
             let mut cluster = old.clone();
             cluster.settings.volume_homes.retain(|name, _| !lost.contains(&name.as_str()));
+            // Only a move from that home would end it.
+            let volumes = Arc::make_mut(&mut cluster.volumes).iter_mut();
+            volumes.for_each(|it| it.spec.outdated &= !lost.contains(&it.spec.name.as_str()));
             self.put_cluster(cluster);
         }
     }
@@ -484,7 +488,8 @@ mod tests {
         world.done(Command::put(Object::Volume(spec.clone())));
         world.done(note(""));
         world.done(note("no space"));
-        let planned = VolumeSpec { backup: Some(BackupPlan::default()), ..spec };
+        let plan = BackupPlan { schedule: "0 2 * * *".into(), ..BackupPlan::default() };
+        let planned = VolumeSpec { backup: Some(plan), ..spec.clone() };
         world.done(Command::put(Object::Volume(planned.clone())));
         let kept = || VolumeSpec::named("db", &world.store).expect("declared").spec.clone();
         assert!(kept().backed_up.is_some() && kept().backup == planned.backup);
@@ -492,5 +497,9 @@ mod tests {
         world.done(note(""));
         let kept = VolumeSpec::named("db", &world.store).expect("declared").spec.clone();
         assert_eq!((kept.backup, &*kept.backup_problem), (planned.backup, ""));
+        world.done(note("no space"));
+        world.done(Command::put(Object::Volume(spec)));
+        let unscheduled = VolumeSpec::named("db", &world.store).expect("declared");
+        assert_eq!(unscheduled.spec.backup_problem, "", "no backup would end it");
     }
 }
