@@ -358,7 +358,10 @@ impl Control {
             Some(node) if self.nodes.upsert(node) => {}
             Some(_) => return,
         }
-        self.room.nodes_differ = true;
+        // Whether a release passes over a slot depends on what other nodes could take.
+        if !std::mem::replace(&mut self.room.nodes_differ, true) {
+            self.services.extend(self.soft.moving.iter().map(|service| (*service, 0)));
+        }
         self.slots.extend(store.tasks_on_node(id).map(|task| (task.service, task.slot)));
         self.slots.extend(self.soft.global.iter().map(|service| (*service, Slot::Node(id))));
     }
