@@ -157,8 +157,14 @@ pub fn judge(view: &ServiceView, expected: &Expected, nodes: &Nodes) -> Judgemen
         && !mains.iter().flatten().all(|task| off().any(|node| Some(node.id) == task.node));
     for (slot, task) in wanted.into_iter().zip(mains) {
         main_tasks.extend(task.map(|task| task.id));
+        // With start-first, the old replica stays beside a successor that has failed.
+        let is_kept =
+            |it: &&Task| Some(it.slot) == slot && it.is_active() && !service.is_current(it.template);
+        let kept = (old == Some(Standing::Failed)).then(|| view.tasks.iter().find(is_kept)).flatten();
+        main_tasks.extend(kept.map(|task| task.id));
         let standing = match task {
             Some(task) if service.spec.mode == Mode::Global && is_away(task, nodes) => Standing::Done,
+            Some(_) if kept.is_some() => Standing::Failed,
             Some(task) if !serves_nowhere => standing(task, service, old),
             _ => Standing::Working,
         };

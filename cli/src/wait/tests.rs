@@ -297,8 +297,13 @@ fn replica_that_a_finished_rollout_has_skipped_is_not_waited_for() {
 fn crash_loop_that_a_finished_rollout_has_counted_is_not_waited_for() {
     let done = Rollout { message: "1 failed".into(), ..rollout(RolloutState::Done) };
     let service = Service { rollout: Some(done), ..service(1) };
-    let judgement = judged(service, vec![task(1, 1, 2, TaskState::CrashLoop)], &Expected::default());
-    assert!(matches!(judgement.verdict, Verdict::Failed(_)), "{judgement:?}");
+    let again = Expected::again(service.rollout.clone());
+    let alone = vec![task(1, 1, 2, TaskState::CrashLoop)];
+    let beside_the_old = vec![task(1, 1, 1, TaskState::Running), task(2, 1, 2, TaskState::Restarting)];
+    for (tasks, expected) in [(alone, Expected::default()), (beside_the_old, again)] {
+        let judgement = judged(service.clone(), tasks, &expected);
+        assert!(matches!(judgement.verdict, Verdict::Failed(_)), "{judgement:?}");
+    }
 }
 
 #[test]
