@@ -1,5 +1,6 @@
 //! Valgrind's callgrind: runs a program instruction by instruction and counts them, on a busy machine as on an idle one.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -74,14 +75,19 @@ fn read(profile: &str, function: &str) -> Option<Cost> {
     let (instructions, system_calls) = (column("Ir")?, column("sysCount")?);
     // Zeros at the end of a line are left out.
     let cost_in = |line: &str, column| line.split(' ').nth(column).map_or(Some(0), |text| text.parse().ok());
-    let mut cost = Cost::default();
+    // A function is sometimes written in two parts, of which only one begins where it does.
+    let (mut cost, mut syncs) = (Cost::default(), BTreeMap::new());
     while let Some(line) = lines.next() {
         if let Some(name) = line.strip_prefix("fn=") {
             let is_counted = |names: &[&str]| names.contains(&name);
             if is_counted(&ALLOCATES) {
                 cost.allocations += cost_in(lines.next()?, instructions)?;
             } else if is_counted(&SYNCS) {
-                cost.syncs += cost_in(lines.next()?, instructions)?;
+                let first = lines.next()?;
+                let address = first.split(' ').next()?.strip_prefix("0x");
+                let address = address.and_then(|hex| u64::from_str_radix(hex, 16).ok()).unwrap_or(u64::MAX);
+                let part = (address, cost_in(first, instructions)?);
+                syncs.entry(name).and_modify(|known| *known = part.min(*known)).or_insert(part);
             }
         } else if line.strip_prefix("cfn=") == Some(function) {
             let _calls = lines.next()?;
@@ -90,7 +96,7 @@ fn read(profile: &str, function: &str) -> Option<Cost> {
             cost.system_calls += cost_in(whole, system_calls)?;
         }
     }
-    Some(cost)
+    Some(Cost { syncs: syncs.values().map(|(_, calls)| calls).sum(), ..cost })
 }
 
 #[cfg(test)]
@@ -122,6 +128,9 @@ fn=write
 fn=fdatasync
 0xfecd0 28 3
 0xfecde 28 0 3 19
+
+fn=fdatasync
+0xfece0 28 3
 
 fn=main
 cfn=write
