@@ -23,7 +23,8 @@ use super::{
 
 /// An engine's refusal is a sentence.
 const MAX_REFUSAL: usize = 64 << 10;
-/// Before each piece of output without a terminal: which stream it is of, three zeros, and its length.
+/// Before each piece of output without a terminal: which stream it is of, three zeros, and its
+/// length.
 pub(super) const HEADER: usize = 8;
 /// More than a part of a line can be, in which the engine has replaced each byte by three.
 const MAX_PIECE: usize = 4 * PART;

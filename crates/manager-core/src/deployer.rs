@@ -292,8 +292,8 @@ impl Manager {
         Some(self.store.deploy_token(*id).map_or_else(String::new, |token| token.spec.service.clone()))
     }
 
-    /// When the authority of a token's time was replaced, if that counts no more. The fingerprint in
-    /// a token's text is no proof of its age: its bearer can write another.
+    /// When the authority of a token's time was replaced, if that counts no more. The fingerprint
+    /// in a token's text is no proof of its age: its bearer can write another.
     fn end_by_rotation(&self, token: &DeployToken) -> Option<ClusterTime> {
         let former = self.store.cluster()?.authority.former.iter().find(|former| !former.trusted)?;
         Some(former.replaced).filter(|replaced| token.created <= *replaced)

@@ -22,8 +22,8 @@ impl Manager {
         self.stamps.peek(self.now)
     }
 
-    /// The state as of now. The store's own time is that of its last entry, which in a quiet cluster
-    /// may be from before a freeze began or ended.
+    /// The state as of now. The store's own time is that of its last entry, which in a quiet
+    /// cluster may be from before a freeze began or ended.
     pub(crate) fn present(&self) -> Store {
         self.store.seen_at(self.cluster_time())
     }

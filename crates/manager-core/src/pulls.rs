@@ -1,5 +1,5 @@
-//! Who may pull: a bounded number of nodes at once from each registry, each with the login for the image of a task that it has, and for no other
-//! (invariant I20).
+//! Who may pull: a bounded number of nodes at once from each registry, each with the login for the
+//! image of a task that it has, and for no other (invariant I20).
 //!
 //! Of the nodes of one site (those with the same value of the label [`SITE`]) one downloads an
 //! image, and the others wait and get it from those that have it. Only images with a digest:

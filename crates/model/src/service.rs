@@ -309,8 +309,8 @@ impl Service {
 
     /// Whether a task of this template runs what is declared now, as far as a client can tell. A
     /// rollback leaves tasks alone whose older template has the same contents and image. So does a
-    /// change of the placement those that run where it allows them, which are all that are left when
-    /// its rollout is over.
+    /// change of the placement those that run where it allows them, which are all that are left
+    /// when its rollout is over.
     pub fn is_current(&self, version: TemplateVersion) -> bool {
         let is_over = self
             .rollout

@@ -221,7 +221,8 @@ impl Maintenance<'_> {
     }
 
     /// Patches and reboots a host once it is empty; `drained` is its node and the index of the
-    /// change that empties it. Returns whether it was rebooted, or that a freeze has opened meanwhile.
+    /// change that empties it. Returns whether it was rebooted, or that a freeze has opened
+    /// meanwhile.
     async fn treat(
         &self,
         name: &str,
