@@ -8,9 +8,9 @@
 //! `exec` runs programs in them, `attach` those that people talk to, `archive` copies files, `load`
 //! loads images, `share` gives images to other nodes and takes theirs, `volumes` knows where those
 //! of volumes lie, `predecessor` who else still writes to them, `verifier` makes containers in
-//! which backups are verified, `docker_api` gives them a socket of the managers. Everything goes
-//! through bollard, whose traps are: it sends its own API version unless asked to negotiate, its
-//! timeout is per client, and its streams end with the engine.
+//! which backups are verified, `docker_api` gives them a socket of the managers. But for the streams
+//! that `raw` reads, everything goes through bollard, whose traps are: it sends its own API version
+//! unless asked to negotiate, its timeout is per client, and its streams end with the engine.
 
 mod archive;
 mod attach;

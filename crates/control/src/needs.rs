@@ -12,7 +12,7 @@ use model::{
 };
 use store::Store;
 
-use crate::{loads, reconcile::slot::is_healthy};
+use crate::{failover, loads, reconcile::slot::is_healthy};
 
 /// What of it is not there, in words; `None` when a task may start.
 pub fn missing(store: &Store, service: &Service) -> Option<String> {
@@ -33,7 +33,7 @@ pub fn missing(store: &Store, service: &Service) -> Option<String> {
             }
             Some(needed) if since(store, needed, healthy_since).is_none() => "of which no replica is healthy",
             Some(needed) if loads::by_needed(store, service, needed).is_some() => "which is being restored",
-            Some(needed) if crate::failover::is_filling(store, needed) => "which reads its backup",
+            Some(needed) if failover::is_filling(store, needed) => "which reads its backup",
             Some(_) => return None,
         };
         Some(format!("service {name}, {why}"))

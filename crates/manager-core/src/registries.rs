@@ -310,8 +310,7 @@ impl Manager {
             Err(refusal) => Some(refusal.to_string()),
         };
         // A login that is refused says nothing of one that is declared.
-        let is_declared =
-            self.store.cluster().is_some_and(|it| it.registries.iter().any(|it| it.spec.host == host));
+        let is_declared = self.store.registries().iter().any(|it| it.spec.host == host);
         if image.is_some() || problem.is_none() || !is_declared {
             lead.registries.said.insert(host.clone(), RegistrySaid { at, problem });
         }
