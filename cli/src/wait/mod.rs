@@ -329,8 +329,12 @@ pub async fn drained(
         let successor = |task: &Task| {
             let mut slot =
                 others.iter().filter(|row| (row.task.service, row.task.slot) == (task.service, task.slot));
-            let why = slot.find_map(|row| row.task.pending.as_deref().filter(|_| row.task.is_active()));
-            why.map(|why| format!("; its successor waits: {}", why.message)).unwrap_or_default()
+            let is_alone = task.is_active() && slot.clone().filter(|row| row.task.is_active()).count() == 1;
+            match slot.find_map(|row| row.task.pending.as_deref().filter(|_| row.task.is_active())) {
+                Some(why) => format!("; its successor waits: {}", why.message),
+                None if is_alone => format!("; it waits: orchctl why {}", view.node.facts.hostname),
+                None => String::new(),
+            }
         };
         let waits = match (view.node.state, view.node.facts.engine_ok) {
             (NodeState::Down, _) => "; its node is down",

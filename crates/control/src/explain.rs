@@ -273,7 +273,17 @@ fn waiting_node(store: &Store, node: &Node) -> Option<Waiting> {
 
 fn drain_sentence(store: &Store, node: &Node) -> Option<String> {
     let left = store.tasks_on_node(node.id).filter(|task| !task.observed.state.is_terminal()).count();
-    (left > 0).then(|| format!("is being drained: {left} tasks are still on it"))
+    let sentence = (left > 0).then(|| format!("is being drained: {left} tasks are still on it"))?;
+    let stuck = node.spec.drains_if_room.then(|| crate::room::stuck(store, node.id, &node.spec));
+    Some(match stuck.iter().flatten().next() {
+        Some(crate::room::Stuck { replica, why }) => {
+            let name = &node.facts.hostname;
+            format!(
+                "{sentence}; {replica} has no other place ({why}); orchctl node drain --force {name} stops it"
+            )
+        }
+        None => sentence,
+    })
 }
 
 /// Why an active task is not (or may not stay) where it should be, or which hook has failed in a task.

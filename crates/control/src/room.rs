@@ -4,7 +4,7 @@
 use model::{
     id::{NodeId, ServiceId, TaskId},
     node::{Availability, Node, NodeSpec, NodeState},
-    service::{Service, Slot, TaskTemplate},
+    service::{Service, Slot, TaskTemplate, TemplateVersion},
     task::Task,
 };
 use store::Store;
@@ -13,6 +13,7 @@ use crate::{
     enforce,
     home::{self, Home},
     needs,
+    reconcile::slot::node_of,
     restart::runs_once,
     scheduler::{
         Batch, Want, fits, lack,
@@ -56,7 +57,14 @@ pub fn stuck(store: &Store, id: NodeId, spec: &NodeSpec) -> Vec<Stuck> {
         store.nodes().filter(|other| other.id != id && other.spec.availability == Availability::Drain);
     let leaving =
         others.flat_map(|other| store.tasks_on_node(other.id)).filter(|task| needs_room(store, task));
-    let own = store.tasks_on_node(id).filter(|task| task.is_active()).filter(leaves);
+    let has_successor = |task: &Task| {
+        let mut slot = store.tasks_of_slot(task.service, task.slot);
+        slot.any(|other| other.created > task.created && is_successor(other, task))
+    };
+    let is_under_way = node.spec.availability == Availability::Drain;
+    let own =
+        store.tasks_on_node(id).filter(|task| task.is_active() && !(is_under_way && has_successor(task)));
+    let own = own.filter(leaves);
     let mut tasks: Vec<_> = leaving.chain(own).filter(counts).collect();
     tasks.sort_unstable_by_key(|task| (task.node == Some(id), task.service, task.slot, task.id));
     let mut batch = Batch::default();
@@ -100,9 +108,12 @@ fn needs_room(store: &Store, task: &Task) -> bool {
         matches!(task.slot, Slot::Replica(number) if service.rank(number).is_some())
             && service.job.as_ref().is_none_or(|job| !job.is_over())
     };
-    let is_successor = |other: &Task| other.is_active() && other.node.is_some() && other.node != task.node;
     (task.may_have_container() && !task.stands_by() && store.service(task.service).is_some_and(is_wanted))
-        && !store.tasks_of_slot(task.service, task.slot).any(is_successor)
+        && !store.tasks_of_slot(task.service, task.slot).any(|other| is_successor(other, task))
+}
+
+fn is_successor(other: &Task, task: &Task) -> bool {
+    other.is_active() && other.node.is_some() && other.node != task.node
 }
 
 /// Whether a replica of the newest template would fit on a node if those were gone from it whose
@@ -124,8 +135,28 @@ pub(crate) fn fits_in_their_place(store: &Store, service: &Service, node: &Node)
 
 /// Whether some node would take a replica of the newest template in this slot now.
 pub(crate) fn has_place(store: &Store, nodes: &mut Nodes, service: &Service, slot: Slot) -> bool {
-    let want = Want { service, version: service.template, only: None, avoid: &[], hook: false };
-    match home::of(store, service, &service.spec.template, slot) {
+    has_place_for(store, nodes, service, (service.template, &service.spec.template), slot)
+}
+
+/// Whether a replica has to stay on a node whose drain was not forced: no other one would take its
+/// successor.
+pub(crate) fn stays_for_room(store: &Store, nodes: &mut Nodes, service: &Service, task: &Task) -> bool {
+    let version = enforce::template(store, service, task);
+    let is_unforced = node_of(store, task).is_some_and(|node| node.spec.drains_if_room);
+    let Some(template) = service.template_of(version).filter(|_| is_unforced) else { return false };
+    (matches!(task.slot, Slot::Replica(_)) && home::moved(store, service, task).is_none())
+        && !has_place_for(store, nodes, service, (version, template), task.slot)
+}
+
+fn has_place_for(
+    store: &Store,
+    nodes: &mut Nodes,
+    service: &Service,
+    (version, template): (TemplateVersion, &TaskTemplate),
+    slot: Slot,
+) -> bool {
+    let want = Want { service, version, only: None, avoid: &[], hook: false };
+    match home::of(store, service, template, slot) {
         Home::At { node, .. } => store.node(node).is_some() && lack(nodes, want, node).is_none(),
         Home::Open { .. } => fits(nodes, want),
         Home::Unclear { .. } | Home::Apart { .. } => false,

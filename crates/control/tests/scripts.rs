@@ -107,6 +107,9 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
         ["down", name] => world.down(node(world, name)),
         ["up", name] => world.up(node(world, name)),
         ["drain", name] => availability(world, name, Availability::Drain),
+        ["drain", name, "if-room"] => world.change_node(node(world, name), |spec| {
+            (spec.availability, spec.drains_if_room) = (Availability::Drain, true);
+        }),
         ["pause", name] => availability(world, name, Availability::Pause),
         ["activate", name] => availability(world, name, Availability::Active),
         ["label", name, label] => {
@@ -573,7 +576,9 @@ fn duration(text: &str, at: &str) -> Duration {
 }
 
 fn availability(world: &mut World, name: &str, availability: Availability) {
-    world.change_node(node(world, name), |spec| spec.availability = availability);
+    world.change_node(node(world, name), |spec| {
+        (spec.availability, spec.drains_if_room) = (availability, false)
+    });
 }
 
 fn node(world: &World, name: &str) -> NodeId {

@@ -478,7 +478,8 @@ impl Manager {
 
     fn update_node(&self, reference: &str, change: &NodeChange) -> Result<Command, ApiError> {
         let node = self.store.resolve_node(reference)?;
-        let spec = changed_spec(node, change);
+        let mut spec = changed_spec(node, change);
+        spec.drains_if_room &= !self.store.has_old_manager();
         if !change.resources.is_empty() {
             self.same_versions(RESOURCES)?;
             let problems = model::validate::validate_node_spec(&spec);
@@ -678,7 +679,13 @@ pub(crate) fn keeps_options(old: &ServiceSpec, new: &ServiceSpec) -> Result<(), 
 
 fn changed_spec(node: &Node, change: &NodeChange) -> NodeSpec {
     let mut spec = node.spec.clone();
-    spec.availability = change.availability.unwrap_or(spec.availability);
+    if let Some(availability) = change.availability {
+        // Nobody was promised room by a drain that was forced, or that of a node that was down.
+        let is_checked = spec.availability != Availability::Drain && node.state == NodeState::Ready;
+        spec.drains_if_room =
+            availability == Availability::Drain && change.if_room && (is_checked || spec.drains_if_room);
+        spec.availability = availability;
+    }
     spec.class = change.class.unwrap_or(spec.class);
     for key in &change.remove_labels {
         spec.labels.remove(key);

@@ -51,6 +51,10 @@ display_as_stored!(NodeClass);
 pub struct NodeSpec {
     /// Whether it takes tasks.
     pub availability: Availability,
+    /// Its drain was not forced: a healthy replica stays while no other node has room for it.
+    /// The managers set it; in a declaration it has no effect.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub drains_if_room: bool,
     /// How patient the managers are.
     pub class: NodeClass,
     /// Labels for constraints.

@@ -229,7 +229,11 @@ impl Kind {
                     }
                 }
             }
-            Is::Node => tree["name"] = self.name(item).into(),
+            Is::Node => {
+                tree["name"] = self.name(item).into();
+                // It tells how a drain was asked for; nobody declares it.
+                tree.as_object_mut().map(|fields| fields.remove("drains_if_room"));
+            }
             Is::Object(ObjectKind::Volume) => tree = json!(read_back::<VolumeSpec>(&tree)?.as_declared()),
             _ => self.take_shown(&mut tree),
         }

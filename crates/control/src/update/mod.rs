@@ -82,6 +82,7 @@ pub(crate) fn advance(pass: &mut Pass<'_>, service: &Service) {
     fetch::judge(pass, service, &mut standings);
     keep_on_old_agents(pass, service, &mut standings);
     keep_on_paused_nodes(pass, service, &mut standings);
+    keep_without_room(pass, service, &mut standings);
     keep_with_data(pass, service, &mut standings);
     tolerate(service, &mut standings);
     for at in standings.iter().flat_map(|standing| [standing.next_look, standing.frozen]).flatten() {
@@ -178,6 +179,18 @@ fn keep_on_paused_nodes(pass: &mut Pass<'_>, service: &Service, standings: &mut 
     }
 }
 
+/// A drain that was not forced had room when it began. If that has gone since, as with a node that
+/// is lost, healthy replicas stay and are passed over like those of a paused node.
+fn keep_without_room(pass: &mut Pass<'_>, service: &Service, standings: &mut [Standing<'_>]) {
+    for standing in standings.iter_mut().filter(|it| it.leaves && it.healthy && !it.acted) {
+        let old = standing.goes.filter(|_| standing.stays.is_none_or(|new| new.node.is_none()));
+        if old.is_some_and(|old| room::stays_for_room(pass.store, pass.nodes, service, old)) {
+            (standing.awaits_room, standing.awaits_node, standing.excluded) = (true, true, true);
+            pass.wait(service.id, standing.slot);
+        }
+    }
+}
+
 /// A replica stays with its volume when its node loses a label that it needs, or has a full disk.
 /// Its successor could start nowhere, so the release fails while it still runs. For the releases
 /// that [`home::excluded`] has not refused when they were declared.
@@ -224,7 +237,7 @@ fn wake_at_deadline(pass: &mut Pass<'_>, service: &Service) {
 }
 
 /// Ends start-first replacements whose new task is good. A task that must leave its node while no other has room for it goes
-/// at once, as with stop-first: waiting would keep the node full, and makes no room.
+/// at once, as with stop-first, unless its drain was not forced: waiting would keep the node full, and makes no room.
 fn finish_pairs(pass: &mut Pass<'_>, service: &Service, standings: &[Standing<'_>]) {
     let mut serving = standings.iter().filter(|standing| standing.healthy).count();
     // A successor that fits nowhere may need the room of the last replica too.
@@ -235,6 +248,9 @@ fn finish_pairs(pass: &mut Pass<'_>, service: &Service, standings: &[Standing<'_
     let mut is_coming = standings.iter().any(|standing| standing.acted || is_tried(standing));
     for standing in standings {
         let Some(old) = standing.goes.filter(|_| !standing.acted && !pass.is_full()) else { continue };
+        if standing.awaits_room {
+            continue;
+        }
         if let Some(why) = standing.useless_move() {
             pass.cancel_move(old, why);
             continue;

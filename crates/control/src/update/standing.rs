@@ -134,6 +134,8 @@ pub(super) struct Standing<'a> {
     /// Its node cannot run its successor yet: it is paused, its agent is too old, it lacks a label,
     /// or it lacks the new image and no waiting rollout holds the slot.
     pub(super) awaits_node: bool,
+    /// Its drain was not forced, and no other node has room for it.
+    pub(super) awaits_room: bool,
     /// Not counted because its new template did not become healthy here.
     given_up: bool,
     /// The successor has had its time.
@@ -199,6 +201,7 @@ impl<'a> Standing<'a> {
             frozen: frozen(pass, service, slot),
             needs_its_room: goes.zip(stays).is_some_and(|pair| needs_its_room(pass, service, pair)),
             awaits_node: false,
+            awaits_room: false,
             given_up: false,
             overdue: false,
             failure: None,

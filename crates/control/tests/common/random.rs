@@ -110,6 +110,7 @@ fn line() -> impl Strategy<Value = String> {
     prop_oneof![
         5 => phrase(&["down", "up", "up"], NODES, &[""]),
         3 => phrase(&["drain", "pause", "activate", "activate"], NODES, &[""]),
+        1 => phrase(&["drain"], NODES, &["if-room"]),
         1 => phrase(&["label"], NODES, &[" on=no", " on=yes"]),
         1 => phrase(&["engine"], NODES, &[" on", " on", " off", " lost"]),
         1 => phrase(&["disk"], NODES, &[" full", " free"]),
@@ -331,7 +332,7 @@ impl Run {
         for _ in 0..20 {
             let store = &self.world.store;
             let drained = store.nodes().filter(|node| {
-                node.spec.availability == Availability::Drain
+                (node.spec.availability == Availability::Drain && !node.spec.drains_if_room)
                     && node.state == NodeState::Ready
                     && node.facts.engine_ok
             });

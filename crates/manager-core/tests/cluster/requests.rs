@@ -511,6 +511,20 @@ fn a_node_whose_replicas_have_no_other_place_is_drained_on_request_only() {
     // What clients of before ask for is done.
     world.insist(admin(), drain(false)).expect("drained");
     assert_eq!(availability(&world), Availability::Drain);
+
+    // A drain stays one that waits for room until it is forced, and stays forced.
+    let empty = world.join_node();
+    world.connect(empty, None);
+    world.until("it is ready", |world| {
+        world.store(ONE).node(empty).is_some_and(|it| it.state == model::node::NodeState::Ready)
+    });
+    world.admin(Request::RemoveService("web".into()));
+    let waits = [true, true, false, true].map(|if_room| {
+        let change = NodeChange { availability: Some(Availability::Drain), if_room, ..NodeChange::default() };
+        world.insist(admin(), Request::UpdateNode { node: empty.to_string(), change }).expect("drained");
+        world.store(ONE).node(empty).expect("there").spec.drains_if_room
+    });
+    assert_eq!(waits, [true, true, false, false]);
 }
 
 #[test]
