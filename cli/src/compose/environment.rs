@@ -69,6 +69,10 @@ fn env_entry(
 /// Variables as `docker run --env-file` reads them: quotes and dollars are part of the value.
 fn raw(file: &Path, variables: &BTreeMap<String, String>) -> Result<Vec<(String, String)>, Failure> {
     let text = std::fs::read_to_string(file).map_err(|error| Failure::file("read", file, &error))?;
-    let lines = text.lines().map(str::trim_start).filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let lines = text
+        .trim_start_matches('\u{feff}')
+        .lines()
+        .map(str::trim_start)
+        .filter(|line| !line.is_empty() && !line.starts_with('#'));
     Ok(lines.map(pair).filter_map(|pair| passed_on(pair, variables)).collect())
 }

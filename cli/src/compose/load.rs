@@ -232,7 +232,8 @@ pub fn fill(text: &str, variables: &BTreeMap<String, String>, notes: &Notes) -> 
     if !text.contains('$') {
         return Ok(text.to_owned());
     }
-    note_unset(text, variables, notes);
+    // Here a # begins no comment.
+    note_unset(&text.replace('#', " "), variables, notes);
     // A text of JSON is one of YAML, so that one reader puts all variables in.
     let quoted = Value::String(text.to_owned()).to_string();
     serde_saphyr::from_str_with_options(&quoted, yaml(variables)).map_err(|error| error.to_string())
@@ -481,7 +482,7 @@ fn merge(key: &str, base: Value, over: Value) -> Value {
 fn by_name(key: &str, value: Value) -> Value {
     let Value::Array(names) = value else { return value };
     let about = match key {
-        "depends_on" => serde_json::json!({ "condition": "service_started", "required": true }),
+        "depends_on" => serde_json::json!({ "condition": "service_started" }),
         _ => Value::Null,
     };
     Value::Object(names.iter().filter_map(scalar).map(|name| (name, about.clone())).collect())
@@ -498,8 +499,8 @@ fn merge_lists(key: &str, base: Vec<Value>, over: Vec<Value>) -> Vec<Value> {
     for value in base.into_iter().chain(over) {
         let known = list.iter().position(|known| place(key, known) == place(key, &value));
         match known {
-            // Their order says whose variables count.
-            Some(known) if key == "env_file" => list[known] = value,
+            // Their order says whose variables count, and who is asked first.
+            Some(known) if matches!(key, "env_file" | "dns" | "dns_search") => list[known] = value,
             _ => {
                 if let Some(known) = known {
                     list.remove(known);
@@ -519,6 +520,12 @@ fn place(key: &str, value: &Value) -> String {
     match (key, text) {
         ("volumes", Some(text)) => directory(text.split(':').nth(1).unwrap_or(&text)),
         ("volumes", None) => directory(&of("target").unwrap_or_default()),
+        ("devices", Some(text)) => {
+            let mut fields = text.split(':');
+            let source = fields.next().unwrap_or_default();
+            fields.next().filter(|target| target.starts_with('/')).unwrap_or(source).to_owned()
+        }
+        ("devices", None) => of("target").or(of("source")).unwrap_or_else(|| value.to_string()),
         ("env_file", None) => of("path").unwrap_or_default(),
         ("tmpfs", Some(text)) => directory(text.split(':').next().unwrap_or_default()),
         ("secrets" | "configs", text) => {

@@ -199,6 +199,14 @@ pub fn check(options: &Options) -> Result<(Stack, Vec<Problem>), Failure> {
     let included = load::included_variables(&mut tree);
     let known = Known { stack: name, left_out, complete, variables, included, ..Known::default() };
     let stack = convert(Section::new("", Value::Object(tree), &notes), known);
+    // Not renamed: a stack that runs under this name would get a twin.
+    let of_compose = project_name(&stack.name);
+    if of_compose != stack.name && options.name.is_empty() {
+        let how = format!(
+            "Compose makes {of_compose} of it; a stack finds that project's volumes only under that name"
+        );
+        notes.remark("name", Verdict::Mapped(how));
+    }
     let (remarks, problems) = notes.into_parts();
     Ok((Stack { remarks, ..stack }, problems))
 }
@@ -206,17 +214,25 @@ pub fn check(options: &Options) -> Result<(Stack, Vec<Problem>), Failure> {
 /// Those of the environment, and below them those of `.env`.
 fn variables(options: &Options, notes: &Notes) -> Result<BTreeMap<String, String>, Failure> {
     let beside = options.files.first().map_or(".env".into(), |file| file.with_file_name(".env"));
-    let beside = Some(beside).filter(|path| may_exist(path));
+    let told = |name: &str| options.variables.get(name).filter(|value| !value.is_empty());
+    let is_off =
+        told("COMPOSE_DISABLE_ENV_FILE").is_some_and(|it| ["1", "t", "true"].contains(&&*it.to_lowercase()));
+    let given: Vec<PathBuf> = match told("COMPOSE_ENV_FILES") {
+        Some(named) if options.env_files.is_empty() => named.split(',').map(PathBuf::from).collect(),
+        _ => options.env_files.clone(),
+    };
+    let is_usual = |path: &PathBuf| given.is_empty() && !is_off && may_exist(path);
+    let beside = Some(beside).filter(is_usual);
     let mut variables = options.variables.clone();
     if !options.name.is_empty() {
         variables.insert(PROJECT.to_owned(), options.name.clone());
     }
-    let files = if options.env_files.is_empty() { beside.as_slice() } else { &options.env_files };
+    let files = if given.is_empty() { beside.as_slice() } else { &given };
     variables = with_defaults(variables, files, notes)?;
     // That may have named a file elsewhere, which has its own.
     let named = variables.get("COMPOSE_FILE").and_then(|named| std::env::split_paths(named).next());
-    let named = named.filter(|_| options.files.is_empty() && options.env_files.is_empty());
-    let beside = named.map(|file| file.with_file_name(".env")).filter(|path| may_exist(path));
+    let named = named.filter(|_| options.files.is_empty());
+    let beside = named.map(|file| file.with_file_name(".env")).filter(is_usual);
     with_defaults(variables, beside.as_slice(), notes)
 }
 
@@ -257,8 +273,13 @@ fn env_file(
 
 fn directory_name(file: &Path) -> Option<String> {
     let directory = load::resolved(".", file.parent()?);
-    let name = Path::new(&directory).file_name()?.to_string_lossy().to_lowercase();
-    Some(name.chars().filter(|letter| letter.is_ascii_alphanumeric() || "-_".contains(*letter)).collect())
+    Some(project_name(&Path::new(&directory).file_name()?.to_string_lossy()))
+}
+
+/// What Compose makes of a name.
+fn project_name(name: &str) -> String {
+    let is_kept = |letter: &char| letter.is_ascii_alphanumeric() || "-_".contains(*letter);
+    name.to_lowercase().chars().filter(is_kept).skip_while(|letter| "-_".contains(*letter)).collect()
 }
 
 /// The services that others depend on with `service_completed_successfully`.

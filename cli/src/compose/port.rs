@@ -79,14 +79,17 @@ fn short(text: &str) -> Result<Port, String> {
 
 impl Port {
     fn all(&self) -> Result<Vec<Published>, String> {
-        let protocol = match self.protocol.as_str() {
+        let protocol = match self.protocol.to_lowercase().as_str() {
             "" | "tcp" => Protocol::Tcp,
             "udp" => Protocol::Udp,
             other => return Err(format!("\"{other}\" is no protocol; write tcp or udp")),
         };
         let mut targets = range(&self.target)?;
-        let published =
-            if self.published.is_empty() { vec![0; targets.len()] } else { range(&self.published)? };
+        let published = if matches!(&*self.published, "" | "0") {
+            vec![0; targets.len()]
+        } else {
+            range(&self.published)?
+        };
         if let [target] = targets[..] {
             // Each of them leads there, as in Swarm.
             targets = vec![target; published.len()];

@@ -68,9 +68,12 @@ pub(super) fn convert(name: &str, mut section: Section<'_>, known: &Known, said:
     mounts(&mut section, &mut spec, known);
     for (position, entry) in section.list("ports").into_iter().enumerate() {
         for port in port::entry(entry, &section, position) {
+            // Such as for IPv4 and for IPv6, or in a range and by itself.
+            let own = &mut spec.template.container.ports;
             match port {
-                Published::Host(port) => spec.template.container.ports.push(port),
-                Published::Ingress(port) => spec.ports.push(*port),
+                Published::Host(port) if port.published == 0 || !own.contains(&port) => own.push(port),
+                Published::Ingress(port) if !spec.ports.contains(&port) => spec.ports.push(*port),
+                Published::Host(_) | Published::Ingress(_) => {}
             }
         }
     }
@@ -135,7 +138,7 @@ const IGNORED: [(&str, &str); 31] = [
 ];
 
 fn restart(section: &mut Section<'_>, restart: &mut RestartPolicy) {
-    let Some(text) = section.text("restart") else { return };
+    let Some(text) = section.text("restart").filter(|text| !text.is_empty()) else { return };
     let (name, count) = text.split_once(':').unwrap_or((&text, ""));
     restart.condition = match name {
         "no" | "false" => RestartCondition::None,
@@ -231,6 +234,10 @@ fn deploy(mut section: Section<'_>, spec: &mut ServiceSpec) {
         restart.max_delay = restart.max_delay.max(restart.delay);
         restart.max_attempts = policy.count("max_attempts").filter(|count| *count > 0);
         restart.window = policy.duration("window").unwrap_or_default();
+        if spec.job.is_some() && restart.condition != RestartCondition::None {
+            let RestartPolicy { condition, max_attempts, .. } = restart_of_job(restart);
+            (restart.condition, restart.max_attempts) = (condition, max_attempts);
+        }
         policy.finish();
     }
     if let Some(update) = section.section("update_config") {
@@ -400,6 +407,9 @@ fn start(section: &mut Section<'_>, container: &mut ContainerSpec) {
     let is_given = section.has("entrypoint");
     container.command = command(section, "entrypoint");
     container.args = command(section, "command");
+    if container.command == [""] {
+        container.command.clear();
+    }
     if is_given && container.command.is_empty() {
         container.command = std::mem::take(&mut container.args);
         if container.command.is_empty() {
@@ -454,11 +464,17 @@ fn ulimits(limits: Value) -> Result<Vec<Ulimit>, String> {
 
 fn healthcheck(mut section: Section<'_>) -> Healthcheck {
     let is_off = section.flag("disable").unwrap_or_default();
-    let test = match section.take("test") {
+    let mut test = match section.take("test") {
         Some(Value::String(line)) => vec!["CMD-SHELL".to_owned(), line],
         Some(Value::Array(words)) => section.all_texts("test", &words),
         _ => Vec::new(),
     };
+    if test.len() > 2 && test[0] == "CMD-SHELL" {
+        // As the engine runs it.
+        test.splice(..1, ["CMD", "/bin/sh", "-c"].map(str::to_owned));
+        let how = "the shell runs only the word after CMD-SHELL, as with Compose; write one line to pass the others";
+        section.notes.remark(&section.at("test"), Verdict::Mapped(how.into()));
+    }
     let check = Healthcheck {
         test: if is_off { vec!["NONE".to_owned()] } else { test },
         interval: section.duration("interval").unwrap_or_default(),
@@ -555,9 +571,12 @@ fn networks(name: &str, section: &mut Section<'_>, spec: &mut ServiceSpec, known
         }
     }
     match section.text("network_mode").as_deref() {
-        None => {}
+        None | Some("") => {}
         Some("host") => container.security.network_host = true,
-        Some("bridge") => return,
+        Some("bridge") => {
+            let how = "it is in no network of the stack, so it finds no service by name, links or not";
+            return notes.remark(&section.at("network_mode"), Verdict::Mapped(how.into()));
+        }
         Some(other) => notes.problem(
             &section.at("network_mode"),
             format!("\"{other}\": write host, or networks: with one that both services are in"),
@@ -591,7 +610,7 @@ fn networks(name: &str, section: &mut Section<'_>, spec: &mut ServiceSpec, known
 fn runtime(section: &mut Section<'_>, runtime: &mut Runtime) {
     let notes = section.notes;
     let path = section.at("dns");
-    let servers = section.texts("dns").into_iter();
+    let servers = section.texts("dns").into_iter().filter(|text| !text.is_empty());
     let address = |text: String| text.parse().map_err(|_| format!("\"{text}\" is no address"));
     runtime.dns = servers.filter_map(|text| notes.check(&path, address(text))).collect();
     runtime.dns_search = section.texts("dns_search");

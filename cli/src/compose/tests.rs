@@ -750,3 +750,79 @@ fn a_migration_stays_a_job_when_a_profile_leaves_out_what_waits_for_it() {
     let stack = stack_of(text).unwrap();
     assert!(matches!(&stack.services[..], [migrate] if migrate.job.is_some()), "{:?}", stack.services);
 }
+
+#[test]
+fn what_compose_takes_for_the_same_or_for_nothing_is_not_refused() {
+    let base = r#"
+services:
+  web:
+    image: web:1
+    entrypoint: [""]
+    command: [serve]
+    ports: ["0.0.0.0:80:80", "[::]:80:80", "80-81:80-81", "53:53/UDP", "[::]:53:53/udp", "0:90"]
+    healthcheck: { test: [CMD-SHELL, pg_isready, -d, shop] }
+    devices: ["/dev/a:/dev/x", "/dev/c:r"]
+  load:
+    image: web:1
+    network_mode: bridge
+    deploy: { mode: replicated-job, restart_policy: { condition: any, delay: 5s } }
+"#;
+    let over = "services: { web: { devices: [{ source: /dev/b, target: /dev/x }, '/dev/c:/dev/c:rw'] } }";
+    let stack = stack(&["a.yaml", "b.yaml"], &[("a.yaml", base), ("b.yaml", over)]).unwrap();
+    let (web, load) = (service(&stack, "lab_web"), &service(&stack, "lab_load").template.restart);
+    let container = &web.template.container;
+    assert_eq!(container.command, ["serve"]);
+    assert_eq!(web.ports.iter().map(|port| port.published).collect::<Vec<_>>(), [80, 81]);
+    assert_eq!(container.ports.iter().map(|port| port.published).collect::<Vec<_>>(), [53, 0]);
+    assert_eq!(container.healthcheck.as_ref().unwrap().test.join(" "), "CMD /bin/sh -c pg_isready -d shop");
+    let devices = format!("{:?}", container.security.devices);
+    assert!(container.security.devices.len() == 2 && !devices.contains("/dev/a"), "{devices}");
+    assert_eq!((load.max_attempts, load.delay), (Some(3), Duration::from_secs(5)));
+    for path in ["services.web.healthcheck.test", "services.load.network_mode"] {
+        assert_ne!(verdict(&stack, path), &Verdict::Honoured, "{path}");
+    }
+}
+
+#[test]
+fn variables_choose_the_files_of_variables_and_a_name_that_compose_changes_is_told() {
+    let directory = tempfile::tempdir().unwrap();
+    let at = |name: &str| directory.path().join(name);
+    let text = "name: MyApp\nservices: { web: { image: 'web:${TAG:-none}' } }\n";
+    for (name, text) in [("c.yaml", text), (".env", "TAG=dev\n"), ("prod.env", "TAG=prod\n")] {
+        std::fs::write(at(name), text).unwrap();
+    }
+    let with = |name: &str, value: &str| {
+        let variables = [(name.to_owned(), value.to_owned())].into();
+        let stack = read(&Options { files: vec![at("c.yaml")], variables, ..Options::default() }).unwrap();
+        assert!(matches!(verdict(&stack, "name"), Verdict::Mapped(how) if how.contains("myapp")));
+        stack.services[0].template.container.image.clone()
+    };
+    assert_eq!(with("COMPOSE_ENV_FILES", at("prod.env").to_str().unwrap()), "web:prod");
+    assert_eq!(with("COMPOSE_DISABLE_ENV_FILE", "true"), "web:none");
+    assert_eq!(with("COMPOSE_DISABLE_ENV_FILE", "0"), "web:dev");
+    assert_eq!(project_name("_My.App"), "myapp");
+}
+
+#[test]
+fn what_is_left_empty_is_unset_and_resolvers_keep_their_order() {
+    let base = r#"
+services:
+  web:
+    image: web:${NEXT:-latest}
+    restart: ${RESTART:-}
+    network_mode: ${MODE:-}
+    mem_limit: 512 MB
+    dns: [192.0.2.1, 192.0.2.2, "${DNS:-}"]
+    depends_on: [db]
+    volumes: [{ type: volume, source: "", target: /d, volume: { subpath: "" } }]
+  db: { image: "db:1" }
+"#;
+    let over = "services: { web: { dns: [192.0.2.3, 192.0.2.1], depends_on: { db: { condition: service_healthy } } } }";
+    let files = [("a.yaml", base), ("b.yaml", over), (".env", "export\t NEXT=2\nPASSWORD=#a$CUT\n")];
+    let stack = stack(&["a.yaml", "b.yaml"], &files).unwrap();
+    let container = &service(&stack, "lab_web").template.container;
+    assert_eq!((&*container.image, container.resources.memory_limit), ("web:2", 512 << 20));
+    assert_eq!(format!("{:?}", container.runtime.dns), "[192.0.2.1, 192.0.2.2, 192.0.2.3]");
+    assert_ne!(verdict(&stack, "${CUT}"), &Verdict::Honoured);
+    assert!(stack.remarks.iter().all(|remark| !remark.path.ends_with("required")));
+}

@@ -38,7 +38,7 @@ pub(super) fn entry(value: Value, service: &Section<'_>, position: usize, known:
     }
     let mut section = Section::new(&path, value, notes);
     let kind = section.text("type").unwrap_or_else(|| "volume".into());
-    let source = section.text("source");
+    let source = section.text("source").filter(|text| !text.is_empty());
     let target = section.text("target").unwrap_or_default();
     let read_only = section.flag("read_only").unwrap_or_default();
     let (mut size, mut mode) = (0, 0);
@@ -60,7 +60,7 @@ pub(super) fn entry(value: Value, service: &Section<'_>, position: usize, known:
         bind.finish();
     }
     if let Some(mut volume) = section.section("volume") {
-        if volume.take("subpath").is_some() {
+        if volume.take("subpath").is_some_and(|path| path != "") {
             // The whole volume in place of a part of it would be other data.
             notes.problem(&volume.at("subpath"), "mount the whole volume, and use the directory in it");
         }

@@ -69,7 +69,10 @@ pub fn env_file(path: &Path, problems: &mut Problems, fill: Option<Fill<'_>>) ->
         }
         if !line.is_empty() && !line.starts_with('#') {
             let place = format!("{}:{}", path.display(), number + 1);
-            let line = line.strip_prefix("export ").unwrap_or(&line);
+            let line = line
+                .strip_prefix("export")
+                .filter(|rest| rest.starts_with([' ', '\t']))
+                .map_or(&*line, str::trim_start);
             let (key, value) =
                 line.split_once(SEPARATORS).map_or((line, None), |(key, value)| (key, Some(value)));
             let key = key.trim_end();

@@ -126,7 +126,7 @@ pub fn bytes(text: &str) -> Result<u64, Wrong> {
     let wrong = || format!("\"{text}\" is no size; write such as 512m, 1.5g or a number of bytes");
     let lower = text.to_ascii_lowercase();
     let digits = lower.find(|c: char| !c.is_ascii_digit() && c != '.').unwrap_or(lower.len());
-    let unit = match lower[digits..].trim_end_matches("ib").trim_end_matches('b') {
+    let unit = match lower[digits..].trim_start().trim_end_matches("ib").trim_end_matches('b') {
         "" => 1u64,
         "k" => 1 << 10,
         "m" => 1 << 20,
