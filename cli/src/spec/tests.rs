@@ -338,6 +338,10 @@ fn force_counts_up_and_a_file_that_does_not_mention_it_leaves_it() {
     std::fs::write(&path, file::to_toml(&spec)).unwrap();
     let path = path.to_str().unwrap();
     assert_eq!(updated(&forced, &["--file", path]).unwrap().0, forced);
+    // Nor does an export go back to the count of its day.
+    let (again, _) = updated(&forced, &["--force"]).unwrap();
+    std::fs::write(path, file::to_toml(&forced)).unwrap();
+    assert_eq!(updated(&again, &["--file", path]).unwrap().0, again);
     std::fs::write(path, file::to_toml(&spec).replace("ispyb", "other")).unwrap();
     assert_eq!(paths(updated(&forced, &["--file", path]).unwrap_err()), ["name"]);
 }

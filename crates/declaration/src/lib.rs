@@ -76,8 +76,6 @@ pub const SIZES: &[&str] = &[
 pub struct Loaded {
     /// The declaration.
     pub spec: ServiceSpec,
-    /// Whether it mentions `template.force`.
-    pub says_force: bool,
 }
 
 impl Loaded {
@@ -86,9 +84,8 @@ impl Loaded {
     /// Those that `newest` names, as in `secret/db`, are left open.
     pub fn over(&self, present: &ServiceSpec, newest: &[&str]) -> ServiceSpec {
         let mut spec = self.spec.clone();
-        if !self.says_force {
-            spec.template.force = present.template.force;
-        }
+        // An export has the count of its day; going back to that would replace all replicas.
+        spec.template.force = spec.template.force.max(present.template.force);
         for (kind, mount) in spec.template.container.files_mut() {
             let mounted = present.template.container.mounts_item(kind, &mount.name).next();
             let is_open = newest.contains(&&*format!("{kind}/{}", mount.name));
@@ -108,10 +105,9 @@ pub fn read(mut tree: Value) -> Result<Loaded, Vec<Problem>> {
     let default = tree_of(&ServiceSpec::default());
     check_fields(&tree, &default, &default, &mut Vec::new(), &mut problems);
     problems.finish(())?;
-    let says_force = tree.pointer("/template/force").is_some();
     let spec = serde_json::from_value(tree)
         .map_err(|error| vec![Problem { path: String::new(), message: error.to_string() }])?;
-    Ok(Loaded { spec, says_force })
+    Ok(Loaded { spec })
 }
 
 /// The declaration as a tree in this file's words: without what equals the default.

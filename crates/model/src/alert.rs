@@ -8,6 +8,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    container::HIDDEN,
     declared::{Declaration, Declared, Unit},
     problems::{MAX_AUTHORITY, Problems},
     text,
@@ -111,6 +112,9 @@ impl Declaration for AlertSpec {
                 "it is no receiver: write https://…, smtps://HOST:PORT or smtp://HOST:PORT, without a login in it".into()
             }),
         }
+        problems.ensure(!self.url.ends_with(HIDDEN), "url", || {
+            format!("{HIDDEN} stands for a part that its reader may not see; write the whole address")
+        });
         if let Some(secret) = &self.secret {
             problems.judge("secret", text::item_name(secret));
         }
@@ -261,9 +265,15 @@ mod tests {
         for url in ["https://chat.example/hooks/x", "https://[::1]:8443?a=b"] {
             assert_eq!(wrong(&spec(url)), [""; 0], "{url}");
         }
-        for url in
-            ["http://chat.example", "https://", "https://me:pw@chat.example", "https://a b", "ftp://a", ""]
-        {
+        for url in [
+            "http://chat.example",
+            "https://",
+            "https://me:pw@chat.example",
+            "https://a b",
+            "ftp://a",
+            "",
+            "https://a/(hidden)",
+        ] {
             assert_eq!(wrong(&spec(url)), ["url"], "{url}");
         }
         let hidden = AlertSpec { secret: Some("hook".into()), ..spec("") };

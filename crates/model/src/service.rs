@@ -97,7 +97,8 @@ pub struct TaskTemplate {
     pub placement: Placement,
     /// What happens when it ends.
     pub restart: RestartPolicy,
-    /// Raised by `--force`: replaces the tasks although nothing else changed.
+    /// Raised by `--force`: replaces the tasks although nothing else changed. In a declaration
+    /// that is applied, only a higher number than the present one counts.
     pub force: u64,
 }
 
