@@ -46,11 +46,16 @@ fn merged(present: Value, base: &Value, theirs: Value) -> Value {
 /// another source is a new one, wherever it stands.
 fn origin(base: &[Value], theirs: &[Value], at: usize) -> Option<usize> {
     let new = &theirs[at];
+    // Its size and mode are part of its source.
+    let is_same_tmpfs = |old: &Value| {
+        [old, new].iter().all(|mount| mount.pointer("/source/tmpfs").is_some())
+            && old["target"] == new["target"]
+    };
     let changed = || match ["source", "name"].into_iter().find(|key| new.get(key).is_some()) {
         Some(key) => base.iter().position(|old| old.get(key) == new.get(key) && !theirs.contains(old)),
         None => (base.len() == theirs.len()).then_some(at),
     };
-    base.iter().position(|old| old == new).or_else(changed)
+    base.iter().position(|old| old == new).or_else(|| base.iter().position(is_same_tmpfs)).or_else(changed)
 }
 
 fn merged_objects(

@@ -21,7 +21,7 @@ use model::{
     network::Network,
     request::{ApiError, ErrorCode},
     route::IngressPort,
-    service::{ServiceSpec, Share},
+    service::{ServiceSpec, Share, UpdateOrder},
 };
 use serde_json::Value;
 
@@ -95,6 +95,22 @@ pub fn change(
         spec.ports = ports(&present.ports, &theirs.ports);
     }
     keep_one_writer(&present.template.container.mounts, &mut spec.template.container.mounts);
+    let (had, has) = (&present.template.container.ports, &mut spec.template.container.ports);
+    // The docker CLI sorts all ports when it adds one, and another order would be a release.
+    if had.len() == has.len() && had.iter().all(|port| has.contains(port)) {
+        has.clone_from(had);
+    }
+    // `auto` is shown as what it meant, so nobody knows whether the client insists on that.
+    if theirs.update.order == UpdateOrder::StopFirst && spec.order().start_first {
+        spec.update.order = UpdateOrder::StopFirst;
+    }
+    if let (UpdateOrder::Auto, Some(Value::Object(update))) =
+        (spec.update.order, given.get_mut("UpdateConfig"))
+    {
+        update.remove("Order");
+    }
+    // Docker has no word for the longest delay.
+    spec.template.restart.max_delay = present.template.restart.max_delay.max(spec.template.restart.delay);
     // A count of failures is shown as a part of the replicas, which is no wording of the client's.
     if let (Share::Count(_), Some(Value::Object(update))) =
         (spec.update.max_failures, given.get_mut("UpdateConfig"))

@@ -416,3 +416,47 @@ fn scaling_changes_nothing_else_whatever_failures_are_allowed() {
         assert_eq!(scaled, ServiceSpec { mode: Mode::Replicated(3), ..present });
     }
 }
+
+#[test]
+fn a_change_leaves_what_docker_shows_in_part_or_in_another_order() {
+    use model::container::{PortSpec, Protocol, Tmpfs};
+    let (mut present, known) = (ours(), known());
+    present.update = UpdatePolicy::default();
+    present.template.restart.max_delay = Duration::from_secs(600);
+    let container = &mut present.template.container;
+    let tmpfs = |size| MountSource::Tmpfs(Tmpfs { size, exec: true, uid: Some(1_000), ..Tmpfs::default() });
+    container.mounts[0].cache = false;
+    container.mounts.push(Mount { source: tmpfs(0), target: "/tmp".into(), ..container.mounts[0].clone() });
+    container.ports =
+        [9_000, 8_000].map(|port| PortSpec { target: port, published: port, protocol: Protocol::Udp }).into();
+    let changed = |present: &ServiceSpec, edit: &dyn Fn(&mut Value)| {
+        let mut given = shown(present, &known);
+        edit(&mut given);
+        change(present, &given, &known).expect("valid").0
+    };
+    let spec = changed(&present, &|given| {
+        given["EndpointSpec"]["Ports"].as_array_mut().expect("ports").reverse();
+        given["TaskTemplate"]["RestartPolicy"]["Delay"] = json!(120_000_000_000_u64);
+        given["TaskTemplate"]["ContainerSpec"]["Mounts"][1]["TmpfsOptions"] = json!({ "SizeBytes": 4_096 });
+    });
+    assert_eq!(spec.template.container.ports, present.template.container.ports);
+    assert_eq!(spec.template.container.mounts[1].source, tmpfs(4_096));
+    assert_eq!(spec.template.restart.max_delay, Duration::from_secs(600));
+
+    // Stop-first was shown, and the client may insist on it.
+    present.template.container.ports.clear();
+    assert!(!present.order().start_first);
+    let spec = changed(&present, &|given| given["TaskTemplate"]["ContainerSpec"]["Mounts"] = json!([]));
+    assert!(!spec.order().start_first);
+
+    // That `auto` comes to mean something else is no wording of the client's.
+    let container = json!({ "Image": "web:1" });
+    let given = json!({
+        "Name": "web", "TaskTemplate": { "ContainerSpec": container }, "RollbackConfig": { "Parallelism": 2 },
+    });
+    let spec = changed(&create(&given, &known).expect("valid").0, &|given| {
+        let mounts = json!([{ "Type": "volume", "Source": "data", "Target": "/data" }]);
+        given["TaskTemplate"]["ContainerSpec"]["Mounts"] = mounts;
+    });
+    assert_eq!(shown(&spec, &known)["RollbackConfig"]["Parallelism"], 2);
+}
