@@ -27,6 +27,10 @@ class Module(AnsibleModule):
         pass
 
 
+class Changed(Exception):
+    """Somebody has changed an object since it was read."""
+
+
 class Manager:
     def __init__(self, module):
         self.module = module
@@ -44,19 +48,25 @@ class Manager:
             }
         else:
             module.fail_json(msg="manager and certificates are needed, or socket")
+        self.etag = None
 
-    def ask(self, method, path, body=None, missing_ok=False):
-        """The answer; None for what is not there, where that is fine."""
+    def ask(self, method, path, body=None, missing_ok=False, expected=None):
+        """The answer, whose ETag is kept; None for what is not there, where that is fine. Raises
+        Changed unless the object still has the ETag that is expected."""
+        headers = {"If-Match": expected} if expected else {}
         data = None if body is None else json.dumps(body)
         why = ""
         for attempt in range(ATTEMPTS):
             address = self.addresses[attempt % len(self.addresses)]
             try:
-                answer = open_url(address + path, data=data, method=method, timeout=30, **self.how)
+                answer = open_url(address + path, data=data, method=method, headers=headers, timeout=30, **self.how)
+                self.etag = answer.headers.get("ETag")
                 return json.loads(answer.read() or "{}")
             except HTTPError as error:
                 if error.code == 404 and missing_ok:
                     return None
+                if error.code == 412:
+                    raise Changed() from error
                 problem = read_problem(error)
                 why = problem["detail"]
                 if self.module.check_mode and names_what_is_missing(problem):
@@ -70,7 +80,17 @@ class Manager:
             time.sleep(0.5)
         self.module.fail_json(msg="no manager answers: " + why)
 
-    def declare(self, kind, name, declaration, present=True):
+    def amend(self, kind, name, fields):
+        """Declares these fields, and leaves the others as they are, whoever changes them meanwhile."""
+        for _ in range(ATTEMPTS):
+            present = self.ask("GET", "/v1/%s/%s?spec=true" % (kind, quote(name, safe="")))
+            try:
+                return self.declare(kind, name, {**present, **fields}, expected=self.etag)
+            except Changed:
+                time.sleep(0.5)
+        self.module.fail_json(msg="%s is changed by somebody else again and again" % name)
+
+    def declare(self, kind, name, declaration, present=True, expected=None):
         """Makes a declaration true, or removes what it declared. Says what that changed, as modules return it."""
         path = "/v1/%s/%s" % (kind, quote(name, safe=""))
         if not present:
@@ -78,10 +98,10 @@ class Manager:
                 return {"changed": False}
             foreseen = self.ask("DELETE", path + "?dry-run=true")
         else:
-            foreseen = self.ask("PUT", path + "?dry-run=true", declaration)
+            foreseen = self.ask("PUT", path + "?dry-run=true", declaration, expected=expected)
         changed = foreseen["change"] != "unchanged"
         if changed and not self.module.check_mode:
-            self.ask("PUT" if present else "DELETE", path, declaration if present else None)
+            self.ask("PUT" if present else "DELETE", path, declaration if present else None, expected=expected)
         result = {"changed": changed, "replaced": foreseen["replaced"]}
         if self.module._diff:
             before, after = foreseen["before"], foreseen["after"]

@@ -81,12 +81,12 @@ def main():
         supports_check_mode=True,
     )
     manager, asked = Manager(module), module.params
-    is_present, declaration = asked["state"] == "present", {}
-    if is_present:
-        declaration = manager.ask("GET", "/v1/nodes/%s?spec=true" % quote(asked["name"], safe=""))
+    if asked["state"] == "present":
         given = {"labels": asked["labels"], "availability": asked["availability"], "class": asked["node_class"]}
-        declaration.update({field: value for field, value in given.items() if value is not None})
-    result = manager.declare("nodes", asked["name"], declaration, is_present)
+        given = {field: value for field, value in given.items() if value is not None}
+        result = manager.amend("nodes", asked["name"], given)
+    else:
+        result = manager.declare("nodes", asked["name"], {}, present=False)
     if asked["availability"] == "drain" and asked["wait"] and not module.check_mode:
         wait_until_empty(module, manager)
     module.exit_json(**result)
