@@ -305,6 +305,8 @@ fn line(row: &ServiceRow, mut tasks: Vec<&TaskRow>, nodes: &[NodeView], rights: 
             node: row.node.clone(),
             state: if row.node_down { TaskState::Lost } else { observed.state },
             health: observed.health,
+            standby: row.task.stands_by(),
+            engine_down: row.engine_down && !row.node_down,
             since: row.task.healthy_since.unwrap_or(row.task.since),
             restarts: observed.restarts,
             message: row.task.pending.as_ref().map_or(&observed.message, |pending| &pending.message).clone(),

@@ -142,6 +142,12 @@ pub struct Replica {
     pub state: TaskState,
     /// What its probes say.
     pub health: Health,
+    /// It belongs to a release before, runs for a way back, and gets no requests.
+    #[serde(default)]
+    pub standby: bool,
+    /// The engine of its node does not answer: state and health are what was known before.
+    #[serde(default)]
+    pub engine_down: bool,
     /// Since when it is so.
     pub since: ClusterTime,
     /// How often it was started again.

@@ -248,11 +248,9 @@ pub async fn roll_back(verb: Verb, given: Body) -> Answered {
         if !keep_migration {
             passes_no_migration(service, release, KEEP_MIGRATION)?;
         }
-        let service = service.spec.name.clone();
-        Ok(match release {
-            None => Question::RollbackService(service),
-            release => Question::ReturnTo { service, release, note: Box::default() },
-        })
+        // What was checked here holds for this release, not for one that comes in between.
+        let note = Box::new(ReleaseNote { after: Some(service.template), ..ReleaseNote::default() });
+        Ok(Question::ReturnTo { service: service.spec.name.clone(), release, note })
     })
     .await
 }
@@ -269,7 +267,7 @@ pub async fn abort(verb: Verb, given: Body) -> Answered {
 }
 
 fn steer(service: &Service, step: RolloutStep) -> Question {
-    Question::SteerRollout { service: service.spec.name.clone(), release: None, step }
+    Question::SteerRollout { service: service.spec.name.clone(), release: Some(service.template), step }
 }
 
 /// `POST /v1/services/{name}/restart`: all replicas are replaced as by an update, although nothing

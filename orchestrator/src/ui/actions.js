@@ -33,7 +33,7 @@ export const activate = (name) =>
 
 /// A button that shows what it stands for.
 export function button(action, look = "") {
-  return h("button", { type: "button", class: look, title: action.line, onclick: () => confirm(action) }, action.label);
+  return h("button", { key: action.line, type: "button", class: look, title: action.line, onclick: () => confirm(action) }, action.label);
 }
 
 /// Says something that is read out, until there is something else to say or another page.
@@ -70,17 +70,23 @@ async function confirm(action) {
   }
   if (number !== asked) return;
   let isSent = false;
+  let once = crypto.randomUUID();
+  // The dialog may be closed, or ask something else, by the time of the answer.
+  const isOpen = () => number === asked && dialog.open;
   async function go(event) {
     event.preventDefault();
     if (isSent) return;
     isSent = true;
     try {
-      await ask(action.method, action.where, typeof action.body === "function" ? await action.body() : action.body, service?.updated);
-      close();
+      await ask(action.method, action.where, typeof action.body === "function" ? await action.body() : action.body, service?.updated, once);
+      if (isOpen()) close();
       // Replicas change afterwards, and a freeze may hold that back for days.
       say(`Accepted: ${action.line}`);
     } catch (error) {
       isSent = false;
+      // Without an answer it may have been done, and pressing again must not do it twice.
+      if (error.status < 500) once = crypto.randomUUID();
+      if (!isOpen()) return say(`${action.line}: ${error.message}`);
       draw(error.status === 412 ? `${action.of} was changed while this was open, and nothing was done. Cancel, and look again.` : error.message);
     }
   }

@@ -20,13 +20,13 @@ export class Refusal extends Error {
 /// The page is about to be loaded anew, and would be refused whatever it still asked for.
 let isLoggedOut = false;
 
-async function send(method, path, { body, signal, expected } = {}) {
+async function send(method, path, { body, signal, expected, once = crypto.randomUUID() } = {}) {
   if (isLoggedOut) return new Promise(() => {});
   const headers = {};
   if (key.get()) headers["orch-key"] = key.get();
   if (expected) headers["if-match"] = `"${expected}"`;
   // It happens once, although a browser may send it again.
-  if (method === "POST") headers["idempotency-key"] = crypto.randomUUID();
+  if (method === "POST") headers["idempotency-key"] = once;
   const answer = await fetch(path, { method, headers, signal, cache: "no-store", body: body && JSON.stringify(body) }).catch((error) => {
     if (error.name === "AbortError") throw error;
     const why = error.name === "TimeoutError" ? "does not answer; what you asked for may still happen" : "cannot be reached";
@@ -38,9 +38,21 @@ async function send(method, path, { body, signal, expected } = {}) {
 
 /// The answer's JSON. Given up after ten seconds, for a manager that is frozen never answers.
 /// `expected`: it is refused unless the object is still at this generation.
-export async function ask(method, path, body, expected) {
-  const answer = await send(method, path, { body, expected, signal: AbortSignal.timeout(10_000) });
+/// `once`: a POST that is sent again with the same text is not done again.
+export async function ask(method, path, body, expected, once) {
+  const answer = await send(method, path, { body, expected, once, signal: AbortSignal.timeout(10_000) });
   return answer.status === 204 || !answer.headers.get("content-type") ? null : answer.json();
+}
+
+/// The items of all pages of a list.
+export async function all(path) {
+  const items = [];
+  for (let after = ""; ; ) {
+    const page = await ask("GET", path + after);
+    items.push(...page.items);
+    if (!page.next) return items;
+    after = `?after=${encodeURIComponent(page.next)}`;
+  }
 }
 
 /// Ends the login. This page sends nothing afterwards.

@@ -134,6 +134,7 @@ async function arrive() {
     return ask("GET", "/v1/session");
   });
   if (!state.me.identity) key.forget();
+  if (!state.me.identity && !state.me.overview) state.overview = null;
 }
 
 /// Somebody has just logged in.
@@ -170,8 +171,9 @@ async function listen() {
         if (line.startsWith("id: ")) state.newest = Number(line.slice(4).split(".")[0]);
         if (line.startsWith("data:")) look();
       }
-    } catch {
-      // The next look says whether the manager answers.
+    } catch (error) {
+      // The next look says whether the manager answers, but an open overview needs no login.
+      if (error.status === 401) await arrive().catch(() => null);
     }
     clearTimeout(alarm);
     if (end.signal.aborted) return;

@@ -17,7 +17,8 @@ function run({ due, job: [, name] = [], state, message }) {
     message && ` (${message})`);
 }
 
-function draw({ all = [] }) {
+function draw({ all }) {
+  if (!all) return h("h1", {}, "Crons");
   const rows = all.map(({ spec, next, runs = [] }) =>
     h("tr", { key: spec.name },
       h("th", { scope: "row" }, spec.name),

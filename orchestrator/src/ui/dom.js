@@ -30,7 +30,12 @@ export function show(place, ...children) {
 
 function patchChildren(place, fresh) {
   const known = new Map();
-  for (const child of place.children) if (child.dataset.key) known.set(child.dataset.key, child);
+  const wanted = new Set([...fresh.children].map((child) => child.dataset.key));
+  // What goes is removed first: an element that is moved past it loses its focus and its scrolling.
+  for (const child of [...place.children].filter((child) => child.dataset.key)) {
+    if (wanted.has(child.dataset.key)) known.set(child.dataset.key, child);
+    else child.remove();
+  }
   let next = place.firstChild;
   for (const child of [...fresh.childNodes]) {
     const same = child.dataset?.key ? known.get(child.dataset.key) : next;

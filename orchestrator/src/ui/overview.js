@@ -57,7 +57,7 @@ function remedy(service, node, releases, problems) {
   if (release?.state === "awaiting-promotion" && service.may.includes("deploy")) buttons.push(button(promote(service.name), "main"));
   if (release?.result === "paused" && service.may.includes("deploy")) buttons.push(button(resume(service.name)));
   const hasBadNode = (replica) => replica.state === "lost" || problems.some(({ kind, name }) => kind === "node" && name === replica.node);
-  const fails = (replica) => !["lost", "pending"].includes(replica.state) && condition(replica).look !== "good";
+  const fails = (replica) => !["lost", "pending"].includes(replica.state) && !replica.standby && !replica.engine_down && condition(replica).look !== "good";
   const isOfNode = release?.result === "done" && service.replicas.some(hasBadNode) && !service.replicas.some(fails);
   // What came with a release goes with it.
   if (release?.number > 1 && !isOfNode && !["rolled-back", "rolling-back"].includes(release.state) && service.may.includes("rollback")) buttons.push(button(rollBack(service.name), buttons.length ? "" : "main"));

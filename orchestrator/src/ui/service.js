@@ -30,11 +30,12 @@ function draw({ of, seen, me, view, why, traffic }) {
   const may = row?.may ?? me.rights.map(({ verb }) => verb).filter((verb) => verb === "logs");
   const state = service.rollout?.state;
   const [first, ...others] = why;
+  const running = row?.replicas.filter(({ state }) => state === "running").map(({ slot, since }) => `${slot}@${since}`);
   return [
     h("h1", {}, name, " ", image(service.spec.template.container.image)),
     h("p.lead", {}, first),
-    row?.stack && h("p", {}, "Part of the stack ", h("a", { href: `#/stacks/${encodeURIComponent(row.stack)}` }, row.stack)),
-    others.length > 0 && h("ul.why", {}, others.map((line) => h("li", {}, line))),
+    row?.stack && h("p", { key: "stack" }, "Part of the stack ", h("a", { href: `#/stacks/${encodeURIComponent(row.stack)}` }, row.stack)),
+    others.length > 0 && h("ul.why", { key: "why" }, others.map((line) => h("li", {}, line))),
     h("p.buttons", {},
       state === "awaiting-promotion" && may.includes("deploy") && button(promote(name), "main"),
       state === "paused" && may.includes("deploy") && button(resume(name), "main"),
@@ -45,7 +46,7 @@ function draw({ of, seen, me, view, why, traffic }) {
     row && replicas(name, row.replicas),
     !service.job && requestsOf(name, traffic, service.releases ?? [], span === "day"),
     releases(name, service, may),
-    may.includes("logs") && h("section", { "aria-labelledby": "logs" }, h("h2", { id: "logs" }, "Logs"), logs("services", name, TAIL, `Logs of ${name}`)),
+    may.includes("logs") && h("section", { "aria-labelledby": "logs" }, h("h2", { id: "logs" }, "Logs"), logs("services", name, TAIL, `Logs of ${name}`, running)),
   ];
 }
 
@@ -69,7 +70,7 @@ function replicas(name, replicas) {
       h("td.number", {}, String(replica.restarts)),
       h("td.text", {}, replica.message));
   });
-  return h("section", { "aria-labelledby": "replicas" },
+  return h("section", { key: "replicas", "aria-labelledby": "replicas" },
     h("h2", { id: "replicas" }, "Replicas"),
     table(["Slot", "Node", "State", "For", "Restarts", "Last word"], rows));
 }

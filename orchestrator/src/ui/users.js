@@ -1,12 +1,12 @@
 // Who may do what, and who is let in no more.
 
 import { act, button } from "./actions.js";
-import { ask, path } from "./api.js";
+import { all, ask, path } from "./api.js";
 import { h } from "./dom.js";
 import { table } from "./service.js";
 import { age } from "./words.js";
 
-export const users = { title: "Users", load: async () => ({ people: (await ask("GET", "/v1/users")).items }), draw };
+export const users = { title: "Users", load: async () => ({ people: await all("/v1/users") }), draw };
 
 /// The user as it is when the reader agrees: its roles may have changed since the page was drawn.
 async function declared(name, disabled) {
@@ -18,7 +18,8 @@ const letIn = ({ name }, disabled) =>
   act(disabled ? "Disable" : "Enable", `orchctl user update ${name} --${disabled ? "disable" : "enable"}`,
     disabled ? `Every request of ${name} is refused at once.` : `${name} may do again what the roles say.`, "PUT", path("users", name), () => declared(name, disabled));
 
-function draw({ people = [], me }) {
+function draw({ people, me }) {
+  if (!people) return h("h1", {}, "Users");
   const mayChange = me.rights.some(({ verb, extent }) => verb === "users" && extent === "all");
   const rows = people.map(({ spec, disabled, created, origin }) =>
     h("tr", { key: spec.name, class: disabled ? "refused" : "" },

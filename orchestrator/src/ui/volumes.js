@@ -1,19 +1,20 @@
 // Named volumes: on which node each has its data, and whose it is.
 
-import { ask } from "./api.js";
+import { all } from "./api.js";
 import { h } from "./dom.js";
 import { table } from "./service.js";
 
 export const volumes = { title: "Volumes", load, draw };
 
 async function load() {
-  const [nodes, owners, crons] = await Promise.all(["nodes", "volumes", "crons"].map((kind) => ask("GET", `/v1/${kind}`)));
-  const owner = new Map(owners.items.map(({ spec }) => [spec.name, spec.service]));
-  const places = nodes.items.flatMap(({ node }) => (node.facts.volumes ?? []).map((name) => ({ name, node: node.facts.hostname, state: node.state, owner: owner.get(name) })));
-  return { crons: crons.items.map(({ spec }) => spec.name), places: places.toSorted((one, other) => one.name.localeCompare(other.name) || one.node.localeCompare(other.node)) };
+  const [nodes, owners, crons] = await Promise.all(["nodes", "volumes", "crons"].map((kind) => all(`/v1/${kind}`)));
+  const owner = new Map(owners.map(({ spec }) => [spec.name, spec.service]));
+  const places = nodes.flatMap(({ node }) => (node.facts.volumes ?? []).map((name) => ({ name, node: node.facts.hostname, state: node.state, owner: owner.get(name) })));
+  return { crons: crons.map(({ spec }) => spec.name), places: places.toSorted((one, other) => one.name.localeCompare(other.name) || one.node.localeCompare(other.node)) };
 }
 
-function draw({ seen, crons, places = [] }) {
+function draw({ seen, crons, places }) {
+  if (!places) return h("h1", {}, "Volumes");
   const link = (kind, name) => h("a", { href: `#/${kind}/${encodeURIComponent(name)}` }, name);
   const whose = (name) => {
     if (seen.services.some((row) => row.name === name)) return link("services", name);

@@ -43,7 +43,9 @@ export function image(name) {
 }
 
 /// What a replica does, in a word, and how that looks: good, busy, bad, off.
-export function condition({ state, health }) {
+export function condition({ state, health, standby, engine_down }) {
+  if (engine_down) return { look: "bad", word: "unknown: its engine does not answer" };
+  if (standby && state === "running") return { look: "off", word: "stands by" };
   if (state === "running") {
     const looks = { unhealthy: "bad", unready: "bad", starting: "busy" };
     const words = { unhealthy: "unhealthy", unready: "not ready", starting: "starting" };

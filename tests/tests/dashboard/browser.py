@@ -109,6 +109,7 @@ def tour(link, node, picture):
     field.send_keys("2")
     page.do("Scale", "orchctl scale elog=2")
     page.wait("two replicas", lambda: len(page.browser.find_elements(By.CSS_SELECTOR, "[aria-labelledby=replicas] tbody tr")) == 2)
+    page.says("elog.2", ".logs")
     page.press("Restart", "main")
     page.says("newest release is 1", "#ask")
     page.browser.execute_script("const go = document.querySelector('#ask .main'); go.click(); go.click()")
@@ -123,7 +124,26 @@ def tour(link, node, picture):
     page.says("was changed while this was open", "#ask .refusal")
     assert sum("status of 412" in text for text in page.complaints()) == 1, "a double click is sent twice"
     page.press("Cancel", "#ask")
-    page.do("Roll back", "orchctl service rollback elog")
+    # An answer is lost, and the reader presses again.
+    page.press("Roll back", "main")
+    page.says("newest release is 2", "#ask")
+    page.browser.execute_script("const real = fetch; fetch = (to, how) => how.method !== 'POST' ? real(to, how)"
+                                " : real(to, how).then(() => { fetch = real; throw new TypeError(); })")
+    page.press("Roll back", "#ask")
+    page.says("cannot be reached", "#ask .refusal")
+    page.press("Roll back", "#ask")
+    page.says("Accepted: orchctl service rollback elog", "#said")
+    dom = api.replace("api.js", "dom.js")
+    typing = """.then(({ h, show }) => {
+      const place = document.body.appendChild(h("div"));
+      show(place, h("ul", { key: "why" }), h("p", {}, h("input")));
+      place.querySelector("input").focus();
+      show(place, h("p", {}, h("input")));
+      const isKept = place.contains(document.activeElement);
+      place.remove();
+      return isKept;
+    }).then(arguments[0])"""
+    assert page.browser.execute_async_script(dom + typing), "a field loses its focus when something above it goes"
 
     page.go("#/services/ispyb", "ispyb")
     assert not page.text("#said"), "what was accepted for another service is still said"
