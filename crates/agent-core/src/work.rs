@@ -6,6 +6,7 @@ use model::{
     container::{ContainerSpec, Mount, MountSource},
     id::{ClusterId, NodeId, TaskId},
     printable::on_one_line,
+    service::Slot,
     task::{REPLACED_BEFORE_RESTORE, TaskState},
     time::Instant,
 };
@@ -197,6 +198,7 @@ impl Agent {
 
     /// After a restore the managers may want a writer again that was replaced since the backup. It
     /// would go on with an old copy, or with the files of a newer release, so a person decides.
+    /// A hook may have run, and newer ones after it.
     fn is_not_replaced(&mut self, id: TaskId, now: Instant) -> Result<(), Option<Instant>> {
         let Some(task) = self.tasks.get_mut(&id).filter(|task| task.observed.container.is_empty()) else {
             return Ok(());
@@ -204,6 +206,12 @@ impl Agent {
         let Some(wanted) = task.assignment.as_ref().filter(|wanted| wanted.is_restored) else {
             return Ok(());
         };
+        if wanted.slot == Slot::HOOK {
+            task.reject("the managers were restored or recovered, and it may have run since".to_owned());
+            self.starts.release(id);
+            self.note_wait(id, now);
+            return Err(None);
+        }
         let Some(volume) = wanted.container.mounts.iter().find_map(Mount::exclusive_volume) else {
             return Ok(());
         };

@@ -257,6 +257,7 @@ fn want(world: &mut World, task: u64, options: &[&str]) {
                 spec.mounts.push(Mount { source, target, read_only: false, cache: false, shared: false });
             }
             ("replica", _) => wanted.is_replica = true,
+            ("hook", _) => wanted.slot = model::service::Slot::HOOK,
             ("restored", _) => wanted.is_restored = true,
             ("stopped", _) => wanted.desired = DesiredState::Stopped,
             ("pull", "never") => spec.pull = PullPolicy::Never,

@@ -114,20 +114,21 @@ impl Manager {
         self.act(Action::Authority { bundle: bundle.clone(), renew });
         if before.is_none_or(|(known, _)| known != bundle) {
             let connections: Vec<u64> = self.sessions.by_connection.keys().copied().collect();
-            connections.into_iter().for_each(|connection| self.tell_agent_of_authority(connection));
+            connections.into_iter().for_each(|connection| self.tell_agent_of_authority(connection, false));
         }
     }
 
     /// Tells an agent whose session is open what the authority is, unless it has been the only one ever.
-    pub(crate) fn tell_agent_of_authority(&mut self, connection: u64) {
+    /// `is_stale`: the state may have an older key of the node, which then has to get a new one.
+    pub(crate) fn tell_agent_of_authority(&mut self, connection: u64, is_stale: bool) {
         let Some(cluster) = self.store.cluster() else { return };
         let Some(session) = self.sessions.by_connection.get(&connection) else { return };
         let State::Open(open) = &session.state else { return };
-        if open.protocol < HEARS || cluster.authority.former.is_empty() {
+        if open.protocol < HEARS || (cluster.authority.former.is_empty() && !is_stale) {
             return;
         }
         let behind = |node: &Node| cluster.authority.is_behind(node.certificate, node.joined);
-        let renew = self.store.node(session.node).is_some_and(behind);
+        let renew = is_stale || self.store.node(session.node).is_some_and(behind);
         let message = ManagerMessage::Authority { bundle: cluster.authority.bundle(), renew };
         self.act(Action::SendAgent { connection, message });
     }

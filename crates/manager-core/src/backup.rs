@@ -49,6 +49,11 @@ impl Manager {
             let message = "backups are recorded, and the audit begins when all managers have been upgraded";
             return Err(ApiError::new(ErrorCode::Conflict, message));
         }
+        // Its files have the names of the real cluster's, and would displace them in a shared directory.
+        if self.store.is_rehearsal() {
+            let message = "this is a rehearsal, and a backup of it could not restore the real cluster";
+            return Err(ApiError::new(ErrorCode::Conflict, message));
+        }
         if self.lacks_keys() {
             let message =
                 "the leader has not got all data keys yet, and without them a backup opens no secret";

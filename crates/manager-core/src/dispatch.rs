@@ -250,7 +250,10 @@ impl Manager {
             container,
             restart,
             is_replica,
-            is_restored: is_replica && restored.is_some_and(is_restored),
+            is_restored: restored.is_some_and(|at| match task.slot {
+                Slot::HOOK => task.created < at,
+                _ => is_replica && is_restored(at),
+            }),
             pin,
             previous_image,
             ids: Vec::new(),

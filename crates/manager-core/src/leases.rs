@@ -53,7 +53,7 @@ impl Leases {
 impl Manager {
     /// Asks the others who leads, for all agents that wait.
     pub(crate) fn confirm_leases(&mut self) {
-        if self.leases.round.is_some() || self.leases.next.is_empty() || self.withholds_leases() {
+        if self.leases.round.is_some() || self.leases.next.is_empty() || self.awaits_nodes_after_restore() {
             return;
         }
         let number = self.queries.next_round();

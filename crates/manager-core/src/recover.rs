@@ -29,9 +29,6 @@ use crate::{Manager, RecoverError, Recovered, proposal::Purpose, records, sessio
 
 /// Terms are raised by so many: the lost majority may have held elections that the survivor did not see.
 const TERM_GAP: u64 = 1_000;
-/// After a backup the log goes on so much further: clients and agents have seen what came after it, under numbers that must not
-/// come again with other contents. A busy cluster needs months for as many entries.
-const INDEX_GAP: u64 = 1_000_000_000;
 /// Managers that joined after the backup are strangers as well.
 const MEMBER_GAP: u64 = 1_000;
 
@@ -96,7 +93,7 @@ pub fn restore(
     // restore, of this or another backup, from the first.
     let age = state.cluster().map(|cluster| state.time().next(wall).since(cluster.created));
     let term = term.max(u64::try_from(age.unwrap_or_default().as_millis()).unwrap_or_default());
-    let last = (state.applied() + INDEX_GAP, term);
+    let last = (state.applied(), term);
     alone(state, last, Source::Backup { rehearsal }, address, wall)
 }
 
@@ -109,6 +106,7 @@ fn alone(
     wall: WallTime,
 ) -> Result<Recovery, RecoverError> {
     let Some(cluster) = state.cluster() else { return Err(RecoverError::Nothing) };
+    let index = index + store::INDEX_GAP;
     let (from_backup, rehearsal) = match source {
         Source::Disk => (false, false),
         Source::Backup { rehearsal } => (true, rehearsal),
@@ -192,7 +190,7 @@ fn under_way(state: &store::Store, from_backup: bool) -> Vec<(Decision, String)>
 /// What the first word of each node after a recovery means: it has gone on, and the state has not.
 impl Manager {
     /// Whether an agent with this fence has had no session since a recovery.
-    fn is_from_before(&self, fence: Option<Fence>) -> bool {
+    pub(crate) fn is_from_before(&self, fence: Option<Fence>) -> bool {
         fence.is_some_and(|fence| fence.term.saturating_add(TERM_GAP / 2) < self.node.term())
     }
 
@@ -252,9 +250,9 @@ impl Manager {
         }
     }
 
-    /// Whether leases wait until all nodes had time to connect. A node that was lost before a
+    /// Whether leases and backups wait until all nodes had time to connect. A node that was lost before a
     /// failover still has its replica, and would start it on the old copy.
-    pub(crate) fn withholds_leases(&self) -> bool {
+    pub(crate) fn awaits_nodes_after_restore(&self) -> bool {
         self.lead.as_ref().is_some_and(|lead| lead.is_recovered && self.now.mono < lead.began + ALL_CONNECT)
     }
 }

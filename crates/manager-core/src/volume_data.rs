@@ -63,6 +63,13 @@ impl Manager {
                 "this cluster is a rehearsal: its snapshots would be taken for those of the real one".into(),
             ));
         }
+        if work.task == DataTask::Backup && work.node.is_none() && self.is_in_doubt(volume) {
+            return Err(conflict(format!(
+                "volume {volume} may have moved before the managers' restore or recovery, and an old copy would become \
+                 its newest snapshot; first name the node that has it (orchctl volume set-home {volume} NODE) and start \
+                 its service"
+            )));
+        }
         if let Some(plan) = self.plan(volume).filter(|_| work.task == DataTask::Backup && work.hook.is_none())
         {
             work.hook.clone_from(&plan.hook);

@@ -324,7 +324,7 @@ impl Manager {
 
     /// Whether a volume's home is unknown, or its node holds back a writer from before a restore,
     /// which it has found replaced.
-    fn is_in_doubt(&self, volume: &str) -> bool {
+    pub(crate) fn is_in_doubt(&self, volume: &str) -> bool {
         let Some(cluster) = self.store.cluster() else { return false };
         let owner = self.volume(volume).and_then(|known| self.store.service_by_name(&known.spec.service));
         let mut tasks = owner.into_iter().flat_map(|owner| self.store.tasks_of_service(owner.id));

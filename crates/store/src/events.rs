@@ -16,6 +16,11 @@ use crate::hash::{Table, object_hash};
 /// that is 40 s, far beyond a reconnect.
 pub const MAX_EVENTS: usize = 4096;
 
+/// After a restore or recovery the log goes on so much further: clients and agents have seen what
+/// was lost, under numbers that must not come again with other contents. A busy cluster needs
+/// months for as many entries.
+pub const INDEX_GAP: u64 = 1_000_000_000;
+
 /// The events between the wanted revision and now are not all kept: read the objects again, then watch from `at`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("the events after that revision are no longer kept; the stream stands at {at}")]
@@ -65,6 +70,15 @@ impl EventRing {
             }
             Some(seen) => match self.ring.binary_search_by(|event| event.revision.cmp(&seen)) {
                 Ok(found) => found + 1,
+                // It has seen what a restore or recovery has lost.
+                Err(next)
+                    if self
+                        .ring
+                        .get(next)
+                        .is_some_and(|it| it.revision.index - seen.index > INDEX_GAP / 2) =>
+                {
+                    return Err(Resync { at: self.newest() });
+                }
                 Err(next) => next,
             },
         };

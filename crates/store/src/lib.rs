@@ -34,7 +34,7 @@ pub use admit::Counted;
 pub use apply::Applied;
 pub use audit::chain::MAX_AUDIT_BYTES;
 pub use check::Inconsistency;
-pub use events::{MAX_EVENTS, Resync};
+pub use events::{INDEX_GAP, MAX_EVENTS, Resync};
 pub use objects::Access;
 pub use owners::Owner;
 pub use requests::MAX_REQUESTS;

@@ -64,6 +64,7 @@ fn a_backup_becomes_the_same_cluster_and_agents_take_its_word_although_they_saw_
     world.until("its task", |world| world.agents[&node].held.len() == 2);
     let late = world.join_member();
     let first = world.leader().expect("a leader");
+    let seen = world.store(first).events_after(None).expect("kept").last().expect("some").revision;
     world.crash(first);
     world.until("another leader", |world| world.leader().is_some_and(|leader| leader != first));
 
@@ -74,6 +75,11 @@ fn a_backup_becomes_the_same_cluster_and_agents_take_its_word_although_they_saw_
         world.agents[&node].held.keys().copied().eq(before.iter().copied())
     });
     assert!(world.store(member).service_by_name("late").is_none());
+    assert!(world.store(member).events_after(Some(seen)).is_err(), "a watcher keeps what is lost");
+    assert!(
+        world.agents[&node].authority.as_ref().is_some_and(|(_, renew)| *renew),
+        "it may have a newer key"
+    );
     world.create("more", 1);
     world.until("its task", |world| world.agents[&node].held.len() == 2);
     for (task, wanted) in &world.agents[&node].held {
@@ -275,4 +281,31 @@ fn a_cron_that_lost_managers_may_have_run_is_not_run_again_by_a_survivor() {
     let runs = &recovery.state.cron_by_name("sync").expect("known").runs;
     assert_eq!(runs.last().map(|run| run.state), Some(RunState::Skipped), "{runs:?}");
     assert!(recovery.held.concat().contains("cron sync"), "{:?}", recovery.held);
+}
+
+#[test]
+fn a_hook_of_the_backup_is_marked_for_its_node_and_a_rehearsal_is_not_backed_up() {
+    let mut world = World::new(98);
+    let node = world.join_node();
+    world.create("db", 1);
+    let mut second = spec("db", 1);
+    second.template.container.image = "app:2".into();
+    second.update.pre_deploy =
+        Some(model::hook::Hook { command: vec!["migrate".into()], ..Default::default() });
+    let expected = world.store(ONE).service_by_name("db").expect("known").generation;
+    world.admin(Request::UpdateService { service: "db".into(), expected, spec: second.into() });
+    let hook = |world: &World| {
+        world.agents[&node]
+            .held
+            .values()
+            .find(|it| it.slot == model::service::Slot::HOOK)
+            .map(|it| it.is_restored)
+    };
+    world.until("the hook", |world| hook(world) == Some(false));
+    let made = make(&mut world);
+    world.admin(Request::RemoveService("db".into()));
+    world.until("its node has forgotten it", |world| hook(world).is_none());
+    bring_back_as(&mut world, &made, true);
+    world.until("it is marked", |world| hook(world) == Some(true));
+    assert!(world.insist(admin(), backup()).is_err_and(|refusal| refusal.message.contains("rehearsal")));
 }

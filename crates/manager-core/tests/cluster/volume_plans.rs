@@ -396,3 +396,20 @@ fn restore_of_files_is_on_record_for_as_long_as_it_takes() {
     let spec = volume(&world).spec;
     assert!(spec.load.is_none() && !spec.backup_suspended, "it has changed nothing");
 }
+
+#[test]
+fn copy_whose_writer_is_held_back_after_a_restore_is_not_backed_up() {
+    let mut world = world(312);
+    let made = crate::backup::make(&mut world);
+    let writer = world.store(ONE).tasks().find(|task| task.is_active()).expect("a writer");
+    let (task, node) = (writer.id, writer.node.expect("placed"));
+    crate::backup::bring_back_as(&mut world, &made, false);
+    world.run_for(Duration::from_secs(5));
+    let message = model::task::REPLACED_BEFORE_RESTORE.into();
+    let observed =
+        model::task::Observed { state: TaskState::Preparing, attempt: 2, message, ..Default::default() };
+    world.say(node, AgentMessage::Report(vec![model::session::TaskReport { task, observed }]));
+    world.run_for(31 * MINUTE);
+    assert_eq!(world.volume_backups, [""; 0]);
+    assert!(waiting(&mut world).contains("an old copy"), "nobody is told why");
+}
