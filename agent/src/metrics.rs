@@ -184,6 +184,7 @@ fn containers(registry: &mut Registry, used: Option<Vec<Used>>, probes: &Probes)
     single(registry, "engine_up", "Whether the container engine answers", used.is_some().into());
     let cpu = Family::<OfReplica, Counter<f64, AtomicU64>>::default();
     let throttled = Family::<OfReplica, Counter<f64, AtomicU64>>::default();
+    let [throttled_periods, all_periods] = [(); 2].map(|()| Family::<OfReplica, Counter>::default());
     let (received, sent) = (Family::<OfReplica, Counter>::default(), Family::<OfReplica, Counter>::default());
     let memory = gauge(registry, "task_memory", "Memory in use", Some(Unit::Bytes));
     let limit = gauge(registry, "task_memory_limit", "Memory that it may use", Some(Unit::Bytes));
@@ -191,10 +192,12 @@ fn containers(registry: &mut Registry, used: Option<Vec<Used>>, probes: &Probes)
     let used = used.unwrap_or_default();
     let mut probes = probes.all();
     probes.retain(|container, _| used.iter().any(|used| used.container == *container));
-    for Used { container, service, slot, task, throttled: waited, usage } in used {
+    for Used { container, service, slot, task, throttled: waited, periods, usage } in used {
         let labels = OfReplica { service, slot, task };
         cpu.get_or_create(&labels).inc_by(Duration::from_nanos(usage.cpu_ns).as_secs_f64());
         throttled.get_or_create(&labels).inc_by(waited.as_secs_f64());
+        throttled_periods.get_or_create(&labels).inc_by(periods.0);
+        all_periods.get_or_create(&labels).inc_by(periods.1);
         received.get_or_create(&labels).inc_by(usage.received);
         sent.get_or_create(&labels).inc_by(usage.sent);
         memory.get_or_create(&labels).set(number(usage.memory));
@@ -205,8 +208,10 @@ fn containers(registry: &mut Registry, used: Option<Vec<Used>>, probes: &Probes)
     }
     let seconds = || Unit::Seconds;
     registry.register_with_unit("task_cpu", "Time on all cores together", seconds(), cpu);
-    let help = "Time for which its limit kept it from running";
+    let help = "Time for which its limit kept it from running, on all cores together";
     registry.register_with_unit("task_cpu_throttled", help, seconds(), throttled);
+    registry.register("task_cpu_periods", "Periods of its limit in which it ran", all_periods);
+    registry.register("task_cpu_throttled_periods", "Those in which it reached the limit", throttled_periods);
     registry.register_with_unit("task_probe_duration", "What its newest probe took", seconds(), probe);
     registry.register_with_unit("task_network_received", "By its networks", Unit::Bytes, received);
     registry.register_with_unit("task_network_sent", "By its networks", Unit::Bytes, sent);
@@ -218,7 +223,9 @@ fn requests(registry: &mut Registry, counts: Counts) {
     let connections = gauge(registry, "task_connections", "Connections and requests under way", None);
     for (service, stats) in &counts.tasks {
         let task = stats.task.to_string();
-        for (class, count) in stats.answers.iter().enumerate().filter(|(_, count)| **count > 0) {
+        // Prometheus sees no rise in the first value of a series, and errors come in bursts.
+        let is_told = |(class, count): &(usize, &u64)| **count > 0 || *class == 4;
+        for (class, count) in stats.answers.iter().enumerate().filter(is_told) {
             let code = format!("{}xx", class + 1);
             let labels = OfAnswer { service: service.clone(), task: task.clone(), code };
             answers.get_or_create(&labels).inc_by(*count);
@@ -228,7 +235,8 @@ fn requests(registry: &mut Registry, counts: Counts) {
         connections.get_or_create(&labels).set(stats.in_flight.into());
     }
     for (service, stats) in &counts.services {
-        for (status, count) in &stats.refused {
+        let usual = [502, 503, 504].iter().map(|status| (status, &0));
+        for (status, count) in usual.chain(&stats.refused) {
             let code = status.to_string();
             let labels = OfAnswer { service: service.clone(), task: String::new(), code };
             answers.get_or_create(&labels).inc_by(*count);

@@ -136,11 +136,12 @@ groups:
           summary: Replica {{ $labels.service }}.{{ $labels.slot }} uses more than 95 % of its memory limit.
           runbook: docs/monitoring.md#orchmemorynearlimit
       - alert: OrchThrottled
-        expr: max by (service, slot) (rate(orch_task_cpu_throttled_seconds_total[10m])) > 0.25
+        # Not by seconds, which each core counts by itself.
+        expr: max by (service, slot) (rate(orch_task_cpu_throttled_periods_total[10m]) / rate(orch_task_cpu_periods_total[10m])) > 0.25
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: Replica {{ $labels.service }}.{{ $labels.slot }} waits for its CPU limit a quarter of the time.
+          summary: Replica {{ $labels.service }}.{{ $labels.slot }} reaches its CPU limit in a quarter of the periods in which it runs.
           runbook: docs/monitoring.md#orchthrottled
       - alert: OrchNodeCertificateExpires
         expr: orch_certificate_expiry_timestamp_seconds - time() < 3 * 86400

@@ -45,6 +45,8 @@ struct OfTask {
     service: String,
     slot: String,
     node: String,
+    /// During a release a slot has two.
+    task: String,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -226,8 +228,12 @@ fn tasks(registry: &mut Registry, rows: &[TaskRow]) {
         None,
     );
     for row in rows.iter().filter(|row| row.task.is_active()) {
-        let labels =
-            OfTask { service: row.service.clone(), slot: row.task.slot.to_string(), node: row.node.clone() };
+        let labels = OfTask {
+            service: row.service.clone(),
+            slot: row.task.slot.to_string(),
+            node: row.node.clone(),
+            task: row.task.id.to_string(),
+        };
         let observed = &row.task.observed;
         restarts.get_or_create(&labels).inc_by(observed.restarts.into());
         looping.get_or_create(&labels).set((observed.state == TaskState::CrashLoop).into());

@@ -24,8 +24,9 @@ use super::{
 };
 use crate::ours::Ours;
 
-/// Containers that are asked about together.
-const LOOKS: usize = 4;
+/// Containers that are asked about together: Docker 20.10 answers once a second
+/// (`findings/docker-one-shot-stats-wait-for-a-tick.sh`).
+const LOOKS: usize = 64;
 /// So long the others wait for one that the engine has locked; well below the limit of a scrape.
 const LOOK: Duration = Duration::from_secs(3);
 
@@ -40,8 +41,10 @@ pub struct Used {
     pub slot: String,
     /// The task's id.
     pub task: String,
-    /// Time that it was kept from running by its own limit.
+    /// Time that it was kept from running by its own limit, on all cores together.
     pub throttled: Duration,
+    /// Periods of its limit in which it was throttled, and all in which it ran.
+    pub periods: (u64, u64),
     /// All else.
     pub usage: Usage,
 }
@@ -95,6 +98,9 @@ async fn used_by(client: &Docker, container: ContainerSummary) -> Option<Used> {
         container: id,
         task: label(TASK),
         throttled: Duration::from_nanos(throttled),
+        periods: throttling
+            .map(|data| (data.throttled_periods.unwrap_or_default(), data.periods.unwrap_or_default()))
+            .unwrap_or_default(),
         usage: Usage { label: format!("{service}.{slot}"), ..read(stats) },
         service,
         slot,

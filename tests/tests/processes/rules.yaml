@@ -36,6 +36,18 @@ tests:
       - expr: count by (service) (ALERTS{alertname="OrchRequestsFail",alertstate="firing"})
         eval_time: 15m
         exp_samples: [{ labels: '{service="web"}', value: 1 }]
+  - name: many threads that are seldom throttled are no fault
+    interval: 1m
+    input_series:
+      - { series: 'orch_task_cpu_periods_total{service="jvm",slot="1"}', values: 0+600x30 }
+      - { series: 'orch_task_cpu_throttled_periods_total{service="jvm",slot="1"}', values: 0+12x30 }
+      - { series: 'orch_task_cpu_throttled_seconds_total{service="jvm",slot="1"}', values: 0+19x30 }
+      - { series: 'orch_task_cpu_periods_total{service="web",slot="1"}', values: 0+600x30 }
+      - { series: 'orch_task_cpu_throttled_periods_total{service="web",slot="1"}', values: 0+300x30 }
+    promql_expr_test:
+      - expr: count by (service) (ALERTS{alertname="OrchThrottled",alertstate="firing"})
+        eval_time: 25m
+        exp_samples: [{ labels: '{service="web"}', value: 1 }]
   - name: one kill for memory is told, and not for ever
     interval: 1m
     input_series:

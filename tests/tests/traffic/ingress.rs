@@ -63,7 +63,8 @@ fn node_tells_prometheus_what_its_replicas_use_and_how_requests_were_answered() 
     // The value of the first line that begins so.
     let value = |start: &str| -> Option<f64> {
         let text = site.host(0).get(metrics, "/metrics").ok()?.body;
-        text.lines().find(|line| line.starts_with(start))?.rsplit(' ').next()?.parse().ok()
+        let values = text.lines().filter(|line| line.starts_with(start)).map(|line| line.rsplit(' ').next());
+        values.filter_map(|value| value?.parse().ok()).reduce(f64::max)
     };
     let is_told = |start: &str| {
         let told = wait::until_true(start, PATIENCE, || value(start).is_some_and(|value| value > 0.0));
@@ -82,6 +83,8 @@ fn node_tells_prometheus_what_its_replicas_use_and_how_requests_were_answered() 
     ] {
         is_told(start);
     }
+    let never = value("orch_requests_total{service=\"web\",task=\"\",code=\"504\"}");
+    assert_eq!(never, Some(0.0), "the first errors would be no rise");
     let text = site.host(0).get(metrics, "/metrics").expect("metrics").body;
     let rules = std::fs::read_to_string(workspace().join("deploy/prometheus/orch.rules.yaml"));
     let rules = rules.expect("rules");
