@@ -1,6 +1,6 @@
 //! One call of the agent, carried out. Each has a time limit that says when its outcome counts as unknown.
 
-use std::{collections::HashMap, future::Future, path::Path, time::Duration};
+use std::{collections::HashMap, path::Path, time::Duration};
 
 use agent_core::{
     engine::{
@@ -28,7 +28,7 @@ use time::OffsetDateTime;
 use super::{
     Engine, cause, create,
     credentials::{self, Login},
-    error::{Doing, sorted},
+    error::{Doing, sorted, within},
     hold::Holds,
     images::repository,
     places, view,
@@ -529,18 +529,6 @@ pub(super) fn held_for(labels: Option<Labels>) -> String {
 
 fn using(error: DockerError) -> EngineError {
     sorted(Doing::Use, &error)
-}
-
-async fn within<T>(
-    limit: Duration,
-    work: impl Future<Output = Result<T, EngineError>>,
-) -> Result<T, EngineError> {
-    tokio::time::timeout(limit, work).await.unwrap_or_else(|_elapsed| {
-        Err(EngineError {
-            kind: EngineErrorKind::Timeout,
-            message: format!("the engine did not answer within {} s", limit.as_secs()),
-        })
-    })
 }
 
 /// Without a tag the engine would fetch every tag there is.

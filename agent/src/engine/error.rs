@@ -5,6 +5,8 @@
 //! them fits is [`EngineErrorKind::Other`], which the agent tries again a few times and never reads
 //! as "gone".
 
+use std::time::Duration;
+
 use agent_core::engine::{EngineError, EngineErrorKind as Kind};
 use bollard::errors::Error as DockerError;
 use model::container::without_passwords;
@@ -155,6 +157,22 @@ pub fn chain(error: &(dyn std::error::Error + 'static)) -> String {
         source = cause.source();
     }
     text
+}
+
+/// What a person waits for ends before `orchctl` gives up.
+pub(super) const PATIENCE: Duration = Duration::from_secs(10);
+
+/// Gives up a call after `limit`; the engine may finish it all the same.
+pub(super) async fn within<T>(
+    limit: Duration,
+    work: impl Future<Output = Result<T, EngineError>>,
+) -> Result<T, EngineError> {
+    tokio::time::timeout(limit, work).await.unwrap_or_else(|_elapsed| {
+        Err(EngineError {
+            kind: Kind::Timeout,
+            message: format!("the engine did not answer within {} s", limit.as_secs()),
+        })
+    })
 }
 
 #[cfg(test)]

@@ -15,7 +15,7 @@ use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use super::{
     Engine,
-    error::{Doing, sorted},
+    error::{Doing, PATIENCE, sorted, within},
     follower::{self, Query},
     layers::Layers,
     lines::{Stamped, lines},
@@ -131,6 +131,18 @@ impl Engine {
             asking.try_flatten_stream().boxed()
         };
         Ok(lines(follower::pieces(open, Query { follow, tail, since }, rotated)))
+    }
+
+    /// For whoever waits at a terminal: a container that the engine has locked, or an engine that
+    /// hangs, would keep a log from beginning for ever.
+    ///
+    /// # Errors
+    /// It says nothing about the container in time; in words.
+    pub async fn answers_about(&self, container: &str) -> Result<(), String> {
+        within(PATIENCE, async { Ok(self.process_of(container).await) })
+            .await
+            .map(drop)
+            .map_err(|it| it.message)
     }
 }
 

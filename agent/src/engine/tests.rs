@@ -564,7 +564,13 @@ fn a_container_that_the_engine_has_locked_holds_up_no_other() {
         let status = |id: &str| listed.iter().find(|view| view.id == id).map(|view| view.status.clone());
         assert_eq!(status(&locked), Some(ContainerStatus::Unknown));
         assert!(matches!(status(&free), Some(ContainerStatus::Running { .. })), "{listed:?}");
-        assert!(engine.usage(OURS, None).await.unwrap().iter().any(|used| used.container == free));
+        let (used, of_locked, of_free) = tokio::join!(
+            engine.usage(OURS, None),
+            engine.answers_about(&locked),
+            engine.answers_about(&free)
+        );
+        assert!(used.unwrap().iter().any(|used| used.container == free));
+        assert!(of_locked.is_err_and(|why| why.contains("did not answer")) && of_free.is_ok());
     });
 }
 

@@ -19,7 +19,7 @@ use model::session::Usage;
 
 use super::{
     Engine,
-    error::{Doing, sorted},
+    error::{Doing, PATIENCE, sorted, within},
     view,
 };
 use crate::ours::Ours;
@@ -60,9 +60,12 @@ impl Engine {
         tasks: Option<&BTreeSet<String>>,
     ) -> Result<Vec<Used>, EngineError> {
         let asking = |error| sorted(Doing::Use, &error);
-        let client = self.client().await.map_err(asking)?;
-        let options = ListContainersOptionsBuilder::new().filters(&ours.filters()).build();
-        let running = client.list_containers(Some(options)).await.map_err(asking)?;
+        let listing = async {
+            let client = self.client().await.map_err(asking)?;
+            let options = ListContainersOptionsBuilder::new().filters(&ours.filters()).build();
+            Ok((client.list_containers(Some(options)).await.map_err(asking)?, client))
+        };
+        let (running, client) = within(PATIENCE, listing).await?;
         // The answer about one that is being copied would hold up all.
         let is_free = |it: &ContainerSummary| !it.id.as_ref().is_some_and(|id| self.is_copying(id));
         let is_wanted = |it: &ContainerSummary| {

@@ -80,6 +80,7 @@ impl<'a> Output<'a> {
     /// # Errors
     /// It cannot be read; in words.
     pub async fn container(&mut self, engine: &Engine, id: &str, is_last: bool) -> Result<(), String> {
+        engine.answers_about(id).await?;
         let since = self.skipped.last().or(self.since);
         let pieces = engine.log(id, self.options.follow && is_last, self.options.tail, since).await?;
         self.pour(pieces).await
