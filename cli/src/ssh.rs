@@ -208,7 +208,7 @@ fn judge(output: &Output) -> Result<String, Error> {
     let said = String::from_utf8_lossy(&output.stderr);
     let lines: Vec<&str> = said.lines().map(str::trim_end).filter(|line| !line.is_empty()).collect();
     let last = lines[lines.len().saturating_sub(LINES_SHOWN)..].join("\n");
-    if output.status.code() != Some(NOT_DELIVERED) {
+    if output.status.code() != Some(NOT_DELIVERED) || last.is_empty() {
         return Err(Error::Failed(if last.is_empty() { output.status.to_string() } else { last }));
     }
     if SILENCE.iter().any(|words| last.contains(words)) {
@@ -270,6 +270,7 @@ mod tests {
             panic!("it is on")
         };
         assert!(why.contains("ssh-copy-id"), "{why}");
+        assert!(matches!(ended(255, ""), Err(Error::Failed(why)) if why.contains("255")));
         // A command may say the same of a host that it asks itself.
         assert!(matches!(ended(1, "curl: No route to host"), Err(Error::Failed(_))));
     }

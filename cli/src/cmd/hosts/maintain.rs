@@ -60,9 +60,20 @@ struct Machine {
 pub async fn maintain(session: &Session, client: &Client, flags: &Maintain) -> Result<Code, Failure> {
     client.wait_longer();
     let hosts = chosen(machines(client).await?, flags)?;
-    let (stopped, done) = Default::default();
-    let all = Maintenance { client, flags, board: Board::new(session), stopped, done };
-    let reports = all.board.each(&hosts, 1, async |host| all.host(host).await).await?;
+    let (stopped, done, drained) = Default::default();
+    let all = Maintenance { client, flags, board: Board::new(session), stopped, done, drained };
+    let reports = all.board.each(&hosts, 1, async |host| all.host(host).await).await;
+    // Another run would take the drain for somebody's decision, and leave it.
+    let reports = reports.map_err(|failure| match all.drained.take() {
+        Some(name) => {
+            let message = format!(
+                "interrupted; the drain of {name} goes on, and so does a command that has begun there. Once it is well: \
+                 orchctl node activate {name}, then run this again"
+            );
+            Failure { message, ..failure }
+        }
+        None => failure,
+    })?;
     Ok(all.board.conclude(session, &reports, &[Outcome::Failed, Outcome::NotBegun]))
 }
 
@@ -128,6 +139,8 @@ struct Maintenance<'a> {
     stopped: Cell<bool>,
     /// Nodes that had their turn, and under which name.
     done: RefCell<BTreeMap<NodeId, String>>,
+    /// The node that this run has drained and not yet given back.
+    drained: Cell<Option<String>>,
 }
 
 impl Maintenance<'_> {
@@ -194,6 +207,7 @@ impl Maintenance<'_> {
             Some(node) => Some((node.id, self.set(node.id, Availability::Drain).await?)),
             None => None,
         };
+        self.drained.set(takes_tasks.map(|node| node.facts.hostname.clone()));
         let unfinished = |failure: Failure| match &activate {
             Some(activate) => {
                 Failure::error(format!("{failure}\nit takes no tasks now; once it is well: {activate}"))
@@ -204,10 +218,12 @@ impl Maintenance<'_> {
         if let Some(node) = takes_tasks {
             self.set(node.id, node.spec.availability).await.map_err(unfinished)?;
         }
+        self.drained.set(None);
         self.until(name, "every service is as well as before", async || {
             Ok(self.services(false).await?.is_disjoint(&well).then_some(()))
         })
-        .await?;
+        .await
+        .map_err(|failure| Failure::error(format!("{failure}{stays}")))?;
         let rebooted = match treated {
             ControlFlow::Continue(rebooted) => rebooted,
             ControlFlow::Break(report) => return Ok(Report { host: name.to_owned(), ..report }),
@@ -235,7 +251,7 @@ impl Maintenance<'_> {
             Ok::<_, Failure>(machine.node.as_ref().and_then(|view| frozen(&freezes, view)))
         };
         if let Some((node, index)) = drained {
-            self.board.say(name, "waiting until it is empty");
+            self.board.say(name, format!("waiting until it is empty (orchctl why {name})"));
             let mut silent = Progress::new(true);
             let emptied = wait::drained(self.client, node, (index, false), &mut silent);
             wait::bounded_by(self.client, Some(self.flags.patience), "the drain", emptied).await?;
@@ -246,7 +262,8 @@ impl Maintenance<'_> {
             }
             self.board.say(name, format!("running {command}"));
             // Of a failure the last lines are shown, whichever way they came.
-            host.run(&format!("exec >&2\n{command}"), &[]).await?;
+            let ran = host.run(&format!("exec >&2\n{command}"), &[]).await;
+            ran.map_err(|error| Failure::error(format!("the command has failed: {error}")))?;
         }
         let reboots = self.flags.reboot || needs_reboot(host).await?;
         let mut reached = 0;
