@@ -155,7 +155,16 @@ impl Manager {
         if let Some(why) = two_writers.or_else(|| self.outdated_since(service, to)).filter(|_| !goes_on) {
             return Err(ApiError::new(ErrorCode::Conflict, why));
         }
-        Ok(Command::RollbackService { id, to, note: ReleaseNote { skips_unfinished: false, ..note } })
+        let paused = service
+            .rollout
+            .as_ref()
+            .filter(|it| it.state == RolloutState::Paused && !self.store.has_old_manager());
+        let paused_for = paused.map(|rollout| rollout.message.clone()).unwrap_or_default();
+        Ok(Command::RollbackService {
+            id,
+            to,
+            note: ReleaseNote { skips_unfinished: false, paused_for, ..note },
+        })
     }
 
     /// Why an earlier declaration would be refused as an update, by what has changed around it. The

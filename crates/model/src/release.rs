@@ -120,6 +120,10 @@ pub struct ReleaseNote {
     /// know it, as above.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub keeps_targets: bool,
+    /// Why the release that a rollback leaves was paused, for its history. The leader says so, as
+    /// above.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub paused_for: String,
 }
 
 impl ReleaseNote {

@@ -101,6 +101,8 @@ fn change_beside_a_paused_release_does_not_pass_for_its_arrival() {
     id(&cluster, "s_old");
     let update = ["service", "update", "--update-progress-deadline", "60s", "--timeout", "30s", "s_web"];
     ends(ctl.say(&update), 3, "orchctl deploy resume s_web");
+    ctl.ok(&["service", "rollback", "--detach", "s_web"]).expect("taken back");
+    ends(ctl.say(&["service", "history", "s_web"]), 0, "it was paused: paused by");
 }
 
 #[test]

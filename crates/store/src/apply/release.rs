@@ -125,7 +125,11 @@ impl Writer<'_> {
         service.spec = way.spec;
         service.previous = way.previous;
         service.updated = self.at;
-        self.settle(&mut service, old.template, way.left, message);
+        let left = match &*note.paused_for {
+            "" => message,
+            why => &format!("{message}; it was paused: {why}"),
+        };
+        self.settle(&mut service, old.template, way.left, left);
         self.begin_rollout(&mut service, RolloutState::RollingBack, note, way.of, message);
         // Only managers that know former ports have noted any.
         if old.releases.iter().any(|release| !release.former_ports.is_empty()) {
