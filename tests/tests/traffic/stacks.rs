@@ -182,6 +182,16 @@ fn a_migration_that_fails_stops_no_replica_and_no_deployment_loses_its_job() {
     site.ok(&["job", "wait", "app_migrate"]);
     site.whole("app_web", 1);
     assert!(ends(2, &[("INTERNAL", "true")]).contains("cannot change to internal"));
+
+    // What had failed for good before does not cut the next deployment short.
+    let seeded = r#"services:
+      seed: { image: '${IMAGE}', command: [work, '10', '4'], restart: 'no', healthcheck: { test: [CMD, /none] } }
+      nightly: { image: '${IMAGE}', x-orch: { schedule: '0 3 * * *' } }"#;
+    std::fs::write(&compose, seeded).expect("a file");
+    let said = ends(1, &[]);
+    assert!(said.contains("Deploy again to change cron app-nightly"), "{said}");
+    assert!(ends(1, &[]).contains("all else is deployed"));
+    site.ok(&["cron", "inspect", "app-nightly"]);
 }
 
 #[test]

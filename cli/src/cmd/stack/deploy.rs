@@ -18,6 +18,7 @@ use model::{
     service::{
         Mode, Rollout, RolloutState, RolloutStep, Service, ServiceSpec, TaskTemplate, TemplateVersion,
     },
+    task::{DesiredState, Task, TaskState},
 };
 
 use super::{
@@ -73,7 +74,7 @@ pub(super) async fn run(
         output::warn(format!("cron {cron} stays suspended: orchctl cron resume {cron}"));
     }
     let mut targets = Vec::new();
-    let mut changed = Vec::new();
+    let (mut changed, mut given_up) = (Vec::new(), Vec::new());
     no_job_runs_ahead(&client, &plan, &present, None).await?;
     // Crons come last, where nothing is taken back for them.
     for (cron, _) in &plan.crons {
@@ -133,6 +134,12 @@ pub(super) async fn run(
         if service.change == Change::Same {
             // A deployment that is repeated has arrived no more than the first.
             let Some(known) = known.filter(|_| present.unsettled.contains(&service.name)) else { continue };
+            // Its old failure must not end the wait for the others, whose releases would go on.
+            let is_needed = stack.services.iter().any(|other| other.needs.contains(&service.name));
+            if !is_needed && !flags.detach && has_failed_for_good(&client, known).await? {
+                given_up.push(service.name.clone());
+                continue;
+            }
             let mut before = known.rollout.clone();
             if goes_on(&known) {
                 (before, index) = (None, index.max(resume(&client, known).await?));
@@ -250,6 +257,15 @@ pub(super) async fn run(
         let surplus = plan.surplus.names();
         surplus.for_each(|what| output::note(format!("{what} is not declared any more; --prune removes it")));
     }
+    if !given_up.is_empty() {
+        let line = |name: &String| {
+            format!(
+                "service {name} had ended with a failure before: orchctl service update --force {name} runs it again"
+            )
+        };
+        let lines: Vec<String> = given_up.iter().map(line).collect();
+        return Err(Failure::error(format!("{}\nall else is deployed", lines.join("\n"))));
+    }
     if is_same {
         let crons: Vec<&str> = plan.crons.iter().map(|(cron, _)| cron.name.as_str()).collect();
         session.print(&serde_json::json!({ "stack": stack.name, "changed": crons }), || {
@@ -258,6 +274,17 @@ pub(super) async fn run(
         });
     }
     Ok(Code::DONE)
+}
+
+/// Whether no replica of a service runs or will, and one has ended with a failure.
+async fn has_failed_for_good(client: &Client, known: &Service) -> Result<bool, Failure> {
+    if known.job.is_some() || known.rollout.as_ref().is_some_and(|it| it.state.is_open()) {
+        return Ok(false);
+    }
+    let tasks = wait::view(client, known.id.to_string()).await?.0.tasks;
+    let has_failed =
+        |task: &Task| task.desired == DesiredState::Running && task.observed.state == TaskState::Failed;
+    Ok(tasks.iter().any(has_failed) && !tasks.iter().any(Task::is_active))
 }
 
 /// Lets the paused release of a service go on; returns the log index.
@@ -359,7 +386,7 @@ fn with_what_is_left(mut failure: Failure, plan: &Plan, prune: bool) -> Failure 
     let mut left: Vec<String> =
         plan.crons.iter().map(|(cron, _)| format!("change cron {}", cron.name)).collect();
     left.extend(plan.surplus.names().filter(|_| prune).map(|what| format!("remove {what}")));
-    if !left.is_empty() && [Code::DEADLINE, Code::INTERRUPTED].contains(&failure.code) {
+    if !left.is_empty() && [Code::DEADLINE, Code::INTERRUPTED, Code::ERROR].contains(&failure.code) {
         failure.message = format!("{}. Deploy again to {}", failure.message, left.join(", "));
     }
     failure
