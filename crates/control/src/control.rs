@@ -194,6 +194,7 @@ impl Control {
             began: self.began,
             canaries: Default::default(),
             awaits_needed: Default::default(),
+            stuck: Default::default(),
             failed,
             after_outage: self.after_outage,
             first_reports: self.first_reports.as_mut(),

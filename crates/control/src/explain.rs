@@ -276,7 +276,7 @@ fn drain_sentence(store: &Store, node: &Node) -> Option<String> {
     let sentence = (left > 0).then(|| format!("is being drained: {left} tasks are still on it"))?;
     let stuck = node.spec.drains_if_room.then(|| crate::room::stuck(store, node.id, &node.spec));
     Some(match stuck.iter().flatten().next() {
-        Some(crate::room::Stuck { replica, why }) => {
+        Some(crate::room::Stuck { replica, why, .. }) => {
             let name = &node.facts.hostname;
             format!(
                 "{sentence}; {replica} has no other place ({why}); orchctl node drain --force {name} stops it"
@@ -361,7 +361,13 @@ fn task_waits(store: &Store, service: &Service, task: &Task) -> Option<String> {
             Some("reads its backup, and gets no requests until then".into())
         }
         _ => enforce::must_leave(store, service, task)
-            .map(|why| format!("{why}; waits for its turn to move"))
+            .map(|why| match node_of(store, task).filter(|node| node.spec.drains_if_room) {
+                Some(node) => format!(
+                    "{why}; waits for its turn to move, or for room: orchctl why {}",
+                    node.facts.hostname
+                ),
+                None => format!("{why}; waits for its turn to move"),
+            })
             .or_else(|| Some(format!("runs{}", failed_hook()?))),
     }
 }

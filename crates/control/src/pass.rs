@@ -116,6 +116,8 @@ pub(crate) struct Pass<'a> {
     pub(crate) canaries: RefCell<FxHashMap<ServiceId, BTreeSet<Slot>>>,
     /// Whether a service's release waits for that of another one: each slot asks as well.
     pub(crate) awaits_needed: RefCell<FxHashMap<ServiceId, bool>>,
+    /// The replicas of each drained node for which no room is left when all others have moved.
+    pub(crate) stuck: FxHashMap<NodeId, BTreeSet<TaskId>>,
     pub(crate) failed: stack::Failed<'a>,
 }
 

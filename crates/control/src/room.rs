@@ -2,6 +2,7 @@
 //! volume is moved, or a replica is stopped for its successor.
 
 use model::{
+    container::ContainerSpec,
     id::{NodeId, ServiceId, TaskId},
     node::{Availability, Node, NodeSpec, NodeState},
     service::{Service, Slot, TaskTemplate, TemplateVersion},
@@ -13,6 +14,7 @@ use crate::{
     enforce,
     home::{self, Home},
     needs,
+    pass::Pass,
     reconcile::slot::node_of,
     restart::runs_once,
     scheduler::{
@@ -30,6 +32,8 @@ const NAMED_NODES: usize = 8;
 /// A replica that no other node can take.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stuck {
+    /// Its task.
+    pub task: TaskId,
     /// Its service and slot, such as `ispyb.2`.
     pub replica: String,
     /// What is missing, and where.
@@ -62,11 +66,15 @@ pub fn stuck(store: &Store, id: NodeId, spec: &NodeSpec) -> Vec<Stuck> {
         slot.any(|other| other.created > task.created && is_successor(other, task))
     };
     let is_under_way = node.spec.availability == Availability::Drain;
-    let own =
-        store.tasks_on_node(id).filter(|task| task.is_active() && !(is_under_way && has_successor(task)));
-    let own = own.filter(leaves);
+    let is_to_move = |task: &&Task| match task.is_active() {
+        true => !(is_under_way && has_successor(task)),
+        false => is_under_way && needs_room(store, task),
+    };
+    let own = store.tasks_on_node(id).filter(is_to_move).filter(leaves);
     let mut tasks: Vec<_> = leaving.chain(own).filter(counts).collect();
-    tasks.sort_unstable_by_key(|task| (task.node == Some(id), task.service, task.slot, task.id));
+    tasks.sort_unstable_by_key(|task| {
+        (task.node == Some(id), task.node == Some(id) && task.is_active(), task.service, task.slot, task.id)
+    });
     let mut batch = Batch::default();
     let mut stuck = Vec::new();
     for task in tasks {
@@ -92,8 +100,9 @@ pub fn stuck(store: &Store, id: NodeId, spec: &NodeSpec) -> Vec<Stuck> {
                 Err(reason) => missing(store, &mut nodes, want, id).unwrap_or(reason.message),
             },
         };
-        if task.node == Some(id) {
+        if task.node == Some(id) && task.is_active() {
             stuck.push(Stuck {
+                task: task.id,
                 replica: format!("{}.{}", service.spec.name, slot_name(store, task.slot)),
                 why,
             });
@@ -138,14 +147,34 @@ pub(crate) fn has_place(store: &Store, nodes: &mut Nodes, service: &Service, slo
     has_place_for(store, nodes, service, (service.template, &service.spec.template), slot)
 }
 
-/// Whether a replica has to stay on a node whose drain was not forced: no other one would take its
-/// successor.
-pub(crate) fn stays_for_room(store: &Store, nodes: &mut Nodes, service: &Service, task: &Task) -> bool {
-    let version = enforce::template(store, service, task);
-    let is_unforced = node_of(store, task).is_some_and(|node| node.spec.drains_if_room);
-    let Some(template) = service.template_of(version).filter(|_| is_unforced) else { return false };
-    (matches!(task.slot, Slot::Replica(_)) && home::moved(store, service, task).is_none())
-        && !has_place_for(store, nodes, service, (version, template), task.slot)
+/// Whether a replica has to stay on a node whose drain was not forced: its successor, which is of
+/// this version, could not start on another one.
+pub(crate) fn stays_for_room(
+    pass: &mut Pass<'_>,
+    service: &Service,
+    task: &Task,
+    version: TemplateVersion,
+) -> bool {
+    let store = pass.store;
+    let node = node_of(store, task).filter(|node| node.spec.drains_if_room);
+    let Some((node, template)) = node.zip(service.template_of(version)) else { return false };
+    if !matches!(task.slot, Slot::Replica(_)) || home::moved(store, service, task).is_some() {
+        return false;
+    }
+    if needs::missing(store, service).is_some()
+        || !has_place_for(store, pass.nodes, service, (version, template), task.slot)
+    {
+        return true;
+    }
+    // A place is taken only when the old replica has stopped, so others may count on the same one.
+    let ContainerSpec { resources, counted, ports, .. } = &template.container;
+    let takes_room = resources.memory_reserve > 0
+        || resources.cpu_reserve_millis > 0
+        || template.placement.max_per_node > 0
+        || !(counted.is_empty() && ports.is_empty());
+    let all = || stuck(store, node.id, &node.spec).into_iter().map(|stuck| stuck.task).collect();
+    (takes_room && version == enforce::template(store, service, task))
+        && pass.stuck.entry(node.id).or_insert_with(all).contains(&task.id)
 }
 
 fn has_place_for(

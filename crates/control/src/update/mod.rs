@@ -41,6 +41,8 @@ mod fetch;
 pub(crate) mod hook;
 mod standing;
 
+use std::time::Duration;
+
 use model::{
     command::Decision,
     compat,
@@ -67,6 +69,8 @@ use crate::{
 use cursor::Next;
 pub(crate) use fetch::parts as message_parts;
 use standing::Standing;
+
+const LOOK_FOR_ROOM: Duration = Duration::from_secs(30);
 
 /// Takes the next step of a service: at most one change of the cursor, or as many replacements as the budget allows.
 pub(crate) fn advance(pass: &mut Pass<'_>, service: &Service) {
@@ -183,10 +187,15 @@ fn keep_on_paused_nodes(pass: &mut Pass<'_>, service: &Service, standings: &mut 
 /// is lost, healthy replicas stay and are passed over like those of a paused node.
 fn keep_without_room(pass: &mut Pass<'_>, service: &Service, standings: &mut [Standing<'_>]) {
     for standing in standings.iter_mut().filter(|it| it.leaves && it.healthy && !it.acted) {
-        let old = standing.goes.filter(|_| standing.stays.is_none_or(|new| new.node.is_none()));
-        if old.is_some_and(|old| room::stays_for_room(pass.store, pass.nodes, service, old)) {
+        let Some(old) = standing.goes.filter(|_| standing.stays.is_none_or(|new| new.node.is_none())) else {
+            continue;
+        };
+        let version = slots::version_for(pass, service, standing.slot, Some(old));
+        if room::stays_for_room(pass, service, old, version) {
             (standing.awaits_room, standing.awaits_node, standing.excluded) = (true, true, true);
             pass.wait(service.id, standing.slot);
+            // No room is freed when another replica that counted on it needs it no more.
+            pass.wake(pass.now + LOOK_FOR_ROOM, Key::Service(service.id));
         }
     }
 }
