@@ -149,7 +149,9 @@ pub(crate) fn restart(pass: &mut Pass<'_>, service: &Service) -> bool {
     let first_ready = healthy.iter().filter_map(|task| task.healthy_since).min().unwrap_or_default();
     let back = needs::reachable_since(pass.store, service).filter(|back| since(chosen) < *back);
     let patience = if is_promising(container, chosen, &unready, &healthy) { SOON } else { after };
-    let due = back.map_or(since(chosen) + patience, |back| back + SOON.min(after)).max(first_ready + SOON);
+    let has_own_way = container.probes.restart_after.is_some() || container.probes.remedy.is_some();
+    let after_return = if has_own_way { after } else { SOON };
+    let due = back.map_or(since(chosen) + patience, |back| back + after_return).max(first_ready + SOON);
     if due > pass.now {
         pass.wake(due, Key::Service(service.id));
     } else {

@@ -498,6 +498,7 @@ fn set(spec: &mut ServiceSpec, option: &str, at: &str) {
             probes.startup = Some(model::probe::Probe::of(model::probe::Check::Tcp(80)));
             probes.start_deadline = duration(value, at);
         }
+        "restart-after" => spec.template.container.probes.restart_after = Some(duration(value, at)),
         "grace" => spec.template.container.stop_grace = Some(duration(value, at)),
         "anywhere" => spec.template.placement.constraints.clear(),
         "constraint" => spec.template.placement.constraints.push(value.parse().expect(at)),
