@@ -38,6 +38,9 @@ const MOST_EXTENSIONS: u32 = 4;
 /// An answer that came so much later than twice its time is no answer.
 const STANDSTILL: Duration = Duration::from_secs(1);
 
+/// A question that is so much overdue was due while the machine slept.
+const ASLEEP: Duration = Duration::from_secs(30);
+
 /// One question to a container.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ProbeRequest {
@@ -339,6 +342,10 @@ impl Agent {
             let probe = of_kind(&spec.probes, track.kind);
             // An older manager may have sent the task again without it.
             let Some(probe) = probe else { continue };
+            // A machine that has slept has not spent that time on the start.
+            if track.kind == Kind::Startup && now.since(track.at) > ASLEEP {
+                probing.deadline = probing.deadline + now.since(track.at);
+            }
             (track.under_way, track.at) = (true, now);
             self.next_probe += 1;
             let asked = Asked { task: id, container: name.clone(), kind: track.kind };

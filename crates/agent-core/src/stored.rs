@@ -40,8 +40,8 @@ pub struct TaskRecord {
     /// How long before this record was written each counted restart was, oldest first. The time that the agent itself
     /// was down does not count.
     pub restarts: Vec<Duration>,
-    /// The engine's id of a container with data that has not been ready yet; empty when there is
-    /// none. It may be recovering, and the next agent must not take it for one that has failed.
+    /// The engine's id of a container with probes that has not been ready yet; empty when there is
+    /// none. It may take long, and the next agent must not take it for one that has failed.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub starting: String,
     /// The engine's id of the container whose start-up probe has succeeded; empty when there is

@@ -670,14 +670,12 @@ impl Task {
         (observed.ports, observed.addresses) = (ports, addresses);
     }
 
-    /// Stores when a container with data begins to start, and when that is over.
+    /// Notes when a container with probes begins to start, and when that is over.
     fn note_start(&mut self, container: &str, health: Health) {
-        let has_data = || self.spec().is_some_and(|spec| !spec.probes.is_empty() && spec.writes_data());
+        let has_probes = || self.spec().is_some_and(|spec| !spec.probes.is_empty());
         let is_first = self.containers.get(container).is_some_and(|container| !container.was_ready);
-        let starting = if health == Health::Starting && is_first && has_data() { container } else { "" };
-        if self.starting != starting {
-            (self.starting, self.unsaved) = (starting.to_owned(), true);
-        }
+        let starting = if health == Health::Starting && is_first && has_probes() { container } else { "" };
+        starting.clone_into(&mut self.starting);
     }
 
     /// What its log named before has been survived.

@@ -78,8 +78,13 @@ impl Agent {
         }
         let Some(task) = self.tasks.get_mut(&id) else { return };
         if free {
+            let starting = task.starting.clone();
             task.settle(&self.traffic);
             task.refuse_unsigned();
+            if task.starting != starting && !task.leaving {
+                // Neither probes nor reports wait for this write.
+                self.pending.records.insert(id);
+            }
         }
         if !task.leaving && task.unsaved {
             task.unsaved = false;

@@ -152,6 +152,8 @@ fn command(world: &mut World, words: &[&str]) {
         "lose-answer" => world.fail_one(kind(words[1]), &words[2..].join(" "), true),
         "run" => world.run(),
         "advance" => world.advance(Duration::from_millis(number(1))),
+        // No timer is served meanwhile.
+        "sleep" => world.now = world.now + Duration::from_millis(number(1)),
         "restart" if words.get(1) == Some(&"while-hung") => world.restart_while_hung(),
         "restart" => world.restart(),
         "lose-ledger" => world.ledger = agent_core::stored::Stored::default(),
