@@ -182,6 +182,9 @@ async fn shown(caller: &Caller, item: ItemView) -> Result<Value, ApiError> {
         "UpdatedAt": time(item.updated),
         "Spec": { "Name": name, "Labels": spec::labels(&item.spec.labels) },
     });
+    if item.spec.template {
+        shown["Spec"]["Templating"] = json!({ "Name": "golang" });
+    }
     if kind == ItemKind::Config
         && let Response::Item(whole) = caller.look(Request::GetItem { kind, name }).await?
     {

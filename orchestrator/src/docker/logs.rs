@@ -29,9 +29,9 @@ pub async fn of_service(caller: Caller, Path(id): Path<String>, params: Params) 
 
 /// `GET /tasks/{id}/logs`
 pub async fn of_task(caller: Caller, Path(id): Path<String>, params: Params) -> Result<Response, Refusal> {
-    let (task, service) = tasks::find(&caller, &id).await?;
-    let view = services::view(&caller, &service).await?;
-    read(&caller, task, &view, &params).await
+    let (_, service, task) = tasks::find(&caller, &id).await?;
+    let view = services::view(&caller, &service.to_string()).await?;
+    read(&caller, task.to_string(), &view, &params).await
 }
 
 async fn read(caller: &Caller, of: String, view: &ServiceView, params: &Params) -> Result<Response, Refusal> {

@@ -16,7 +16,7 @@ use model::{
     id::{NodeId, ServiceId, TaskId},
     node::NodeState,
     request::{Request, ServiceRow, TaskFilter, TaskRow},
-    service::{Service, Slot},
+    service::{Mode, Service, Slot},
     task::{Attempt, DesiredState, Exit, Health, Task, TaskState},
     time::ClusterTime,
 };
@@ -45,8 +45,11 @@ pub async fn list(caller: Caller, params: Params) -> Answered {
         {
             continue;
         }
-        for task in tasks.iter().filter(|task| is_asked_for(task, service, &filters)) {
+        for task in tasks.iter().filter(|task| is_asked_for(task, service, &filters, &scene)) {
             shown.extend(rows(service, task, &scene));
+        }
+        if filters.of("_up-to-date") == ["true"] {
+            shown.extend(to_come(service, tasks, &scene));
         }
     }
     shown.retain(|task| {
@@ -58,22 +61,20 @@ pub async fn list(caller: Caller, params: Params) -> Answered {
 
 /// `GET /tasks/{id}`
 pub async fn inspect(caller: Caller, Path(id): Path<String>) -> Answered {
-    Ok(Json(only(&caller, &id).await?))
+    Ok(Json(find(&caller, &id).await?.0))
 }
 
-/// The whole ids of a task and of its service.
-pub async fn find(caller: &Caller, reference: &str) -> Result<(String, String), Refusal> {
-    let task = only(caller, reference).await?;
-    let text = |name: &str| task[name].as_str().unwrap_or_default().to_owned();
-    Ok((text("ID"), text("ServiceID")))
-}
-
-async fn only(caller: &Caller, reference: &str) -> Result<Value, Refusal> {
+/// A task as it is shown, and the ids of its service and of the task of ours whose container it is.
+pub async fn find(caller: &Caller, reference: &str) -> Result<(Value, ServiceId, TaskId), Refusal> {
     let scene = Scene::of(caller, &[]).await?;
-    let all = scene.services.values();
-    let all = all.flat_map(|(service, tasks)| tasks.iter().flat_map(|task| rows(service, task, &scene)));
-    let is_meant = |task: &Value| task["ID"].as_str().is_some_and(|id| id.starts_with(reference));
-    let mut found: Vec<Value> = all.filter(is_meant).collect();
+    let mut found = Vec::new();
+    for (service, tasks) in scene.services.values() {
+        for task in tasks {
+            let is_meant = |row: &Value| row["ID"].as_str().is_some_and(|id| id.starts_with(reference));
+            let meant = rows(service, task, &scene).into_iter().filter(is_meant);
+            found.extend(meant.map(|row| (row, service.id, task.id)));
+        }
+    }
     match found.len() {
         1 => Ok(found.remove(0)),
         _ => Err(Refusal::missing("task", reference)),
@@ -84,7 +85,7 @@ fn is_of(service: &Service, reference: &str) -> bool {
     service.spec.name == reference || service.id.to_string().starts_with(reference)
 }
 
-fn is_asked_for(task: &Task, service: &Service, filters: &Filters) -> bool {
+fn is_asked_for(task: &Task, service: &Service, filters: &Filters, scene: &Scene) -> bool {
     let node = task.node.map(|node| node.to_string()).unwrap_or_default();
     let name = format!("{}.{}", service.spec.name, task.slot);
     // The pre-deploy hook is no replica.
@@ -92,7 +93,36 @@ fn is_asked_for(task: &Task, service: &Service, filters: &Filters) -> bool {
         && filters.begins("node", &node)
         && filters.begins("name", &name)
         && filters.is("runtime", "container")
-        && filters.admits("_up-to-date", |wanted| (wanted == "true") == service.is_current(task.template))
+        && filters.admits("_up-to-date", |wanted| (wanted == "true") == is_up_to_date(service, task, scene))
+}
+
+/// The docker CLI waits for a global service on every node that has such a task, so also on one
+/// that the service has left, or that is down.
+fn is_up_to_date(service: &Service, task: &Task, scene: &Scene) -> bool {
+    let is_awaited = task.desired == DesiredState::Running && !scene.is_down(task);
+    service.is_current(task.template) && (service.spec.mode != Mode::Global || is_awaited)
+}
+
+/// A pending task for each node that the release of a global service has yet to reach. The docker
+/// CLI would take the release for done after the first one.
+fn to_come(service: &Service, tasks: &[Task], scene: &Scene) -> Vec<Value> {
+    if service.spec.mode != Mode::Global || !service.is_rolling() {
+        return Vec::new();
+    }
+    let reached: BTreeSet<Slot> =
+        tasks.iter().filter(|task| is_up_to_date(service, task, scene)).map(|task| task.slot).collect();
+    let is_behind =
+        |task: &&Task| task.slot != Slot::HOOK && task.may_have_container() && !reached.contains(&task.slot);
+    let successor = |old: &Task| {
+        let (id, template, desired) = (id_of(old.id, u32::MAX), service.template, DesiredState::Running);
+        row(
+            service,
+            &Task { id, template, desired, observed: Default::default(), ..old.clone() },
+            &scene.known,
+            service.updated,
+        )
+    };
+    tasks.iter().filter(is_behind).filter(|task| !scene.is_down(task)).map(successor).collect()
 }
 
 /// Services with their tasks.
@@ -104,6 +134,10 @@ struct Scene {
 }
 
 impl Scene {
+    fn is_down(&self, task: &Task) -> bool {
+        task.node.is_some_and(|node| self.down.contains(&node))
+    }
+
     /// Of one service, if that is all that is asked for, as those do who wait for it; else of all.
     async fn of(caller: &Caller, wanted: &[String]) -> Result<Self, Refusal> {
         let known = Known { networks: networks::all(caller).await?, ..Known::default() };
@@ -154,8 +188,9 @@ fn rows(service: &Service, task: &Task, scene: &Scene) -> Vec<Value> {
     // Only how long they ran is known: each ended before the next one began.
     let mut began = if ended.is_empty() { task.created } else { task.since };
     let mut present = row(service, task, known, began);
-    if !observed.state.is_terminal() && task.node.is_some_and(|node| scene.down.contains(&node)) {
-        // Swarm leaves the state as it was reported, too.
+    if !observed.state.is_terminal() && scene.is_down(task) {
+        // Swarm leaves the state as it was reported, too. Traefik routes to all that is to run.
+        present["DesiredState"] = json!("shutdown");
         present["Status"]["Err"] = json!("its node is down");
     }
     shown.push(present);
@@ -265,7 +300,8 @@ fn state(task: &Task) -> &'static str {
         TaskState::Assigned => "assigned",
         TaskState::Preparing => "preparing",
         TaskState::Starting => "starting",
-        TaskState::Running if task.observed.health == Health::Starting => "starting",
+        // Swarm has no word for one that is not ready, and routers send requests to what runs.
+        TaskState::Running if !task.observed.is_healthy() => "starting",
         TaskState::Running | TaskState::Stopping => "running",
         TaskState::Restarting | TaskState::CrashLoop => "ready",
         TaskState::Completed => "complete",
@@ -285,6 +321,9 @@ fn error(task: &Task) -> String {
             observed.exit.as_ref().map_or_else(|| observed.message.clone(), |exit| reason(exit))
         }
         (_, TaskState::Running) if task.desired == DesiredState::Standby => "stands by for a rollback".into(),
+        (_, TaskState::Running) if matches!(observed.health, Health::Unready | Health::Unhealthy) => {
+            observed.message.clone()
+        }
         (_, TaskState::Completed | TaskState::Stopped | TaskState::Stopping | TaskState::Running) => {
             String::new()
         }

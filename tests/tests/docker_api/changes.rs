@@ -220,6 +220,8 @@ fn replica_on_a_node_that_is_down_is_not_passed_over_in_silence() {
     let is_down =
         || site.docker(0, &["node", "ls", "--format", "{{.Status}}"]).contains("Down").then_some(());
     site.cluster.ask("the node to be down", PATIENCE, is_down).expect("down");
+    let routed = site.docker(0, &["service", "ps", "--quiet", "--filter", "desired-state=running", "web"]);
+    assert_eq!(routed.trim(), "", "Traefik would send it requests");
     let logs = site.say(0, &["service", "logs", "web"]);
     assert!(logs.code != 0 && logs.err.contains("is not connected"), "{logs:?}");
     let removed = ctl.say(&["service", "rm", "web"]);

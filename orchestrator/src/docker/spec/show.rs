@@ -180,7 +180,7 @@ fn container(container: &ContainerSpec) -> Value {
     let limit = |limit: &model::container::Ulimit| json!({ "Name": limit.name, "Soft": limit.soft, "Hard": limit.hard });
     shown["Ulimits"] = container.ulimits.iter().map(limit).collect();
     if let Some(check) = &container.healthcheck {
-        shown["Healthcheck"] = json!({
+        let mut fields = json!({
             "Test": check.test,
             "Interval": nanos(check.interval),
             "Timeout": nanos(check.timeout),
@@ -188,6 +188,9 @@ fn container(container: &ContainerSpec) -> Value {
             "StartInterval": nanos(check.start_interval),
             "Retries": check.retries,
         });
+        // As Swarm does: Ansible compares the whole of it with what it was given.
+        fields.as_object_mut().into_iter().for_each(|fields| fields.retain(|_, value| *value != 0));
+        shown["Healthcheck"] = fields;
     }
     let Security { seccomp_unconfined, apparmor_unconfined, .. } = container.security;
     if seccomp_unconfined || apparmor_unconfined {

@@ -460,3 +460,11 @@ fn a_change_leaves_what_docker_shows_in_part_or_in_another_order() {
     });
     assert_eq!(shown(&spec, &known)["RollbackConfig"]["Parallelism"], 2);
 }
+
+#[test]
+fn a_health_check_is_shown_without_what_was_not_given() {
+    let check = json!({ "Test": ["CMD", "true"], "Retries": 2 });
+    let given = json!({ "Name": "web", "TaskTemplate": { "ContainerSpec": { "Image": "web:1", "Healthcheck": check } } });
+    let (spec, _) = create(&given, &known()).expect("valid");
+    assert_eq!(shown(&spec, &known())["TaskTemplate"]["ContainerSpec"]["Healthcheck"], check);
+}
