@@ -144,13 +144,16 @@ pub async fn watch(
     loop {
         looks.tick().await;
         let (devices, address, before) = (devices.clone(), address.clone(), facts.mesh.clone());
-        let (state, root) = (state.clone(), engine.root().map(PathBuf::from));
-        if root.is_none() {
+        let (state, engine) = (state.clone(), engine.clone());
+        if engine.root().is_none() {
             // The engine has not said yet where its disk is.
             looks.reset_after(LOOK_EVERY / 10);
         }
         let look = move || {
-            let of_engine = root.and_then(|root| full_disk("engine", &root));
+            let of_engine = [engine.root(), engine.image_root()]
+                .iter()
+                .flatten()
+                .find_map(|root| full_disk("engine", root.as_ref()));
             let full = [full_disk("agent", &state), of_engine, read_only(&state)].into_iter().flatten();
             let (devices, wrong) = devices.as_ref().map(Devices::list).unwrap_or_default();
             let mesh = address.advertised(before);

@@ -9,7 +9,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fs, io,
     path::{Path, PathBuf},
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::Ordering},
     time::{SystemTime, UNIX_EPOCH},
 };
 
@@ -22,6 +22,7 @@ use bollard::{
 
 use super::Engine;
 
+const CONTAINERD_CONFIG: &str = "/etc/containerd/config.toml";
 /// How full the engine's disk may be, in percent, unless the admin says otherwise: kubelet's figure.
 pub const MAX_USED: u8 = 85;
 /// Images are removed until the disk is less full by so many percent.
@@ -112,10 +113,17 @@ impl Images {
 }
 
 impl Engine {
+    /// A directory on the disk that has the images, once the engine has said where its own is.
+    pub fn image_root(&self) -> Option<String> {
+        let root = self.root()?;
+        let is_apart = self.0.has_snapshotter.load(Ordering::Relaxed);
+        Some(is_apart.then(|| containerd_root(&root, CONTAINERD_CONFIG)).flatten().unwrap_or(root))
+    }
+
     /// Removes images that no service needs, if the disk is too full. What cannot be done is logged: the
     /// pull that follows says what is wrong.
     pub(super) async fn make_room(&self) {
-        let (Some(images), Some(root)) = (self.0.images.as_ref(), self.root()) else { return };
+        let (Some(images), Some(root)) = (self.0.images.as_ref(), self.image_root()) else { return };
         if !is_above(&root, images.max_used) {
             return;
         }
@@ -176,6 +184,17 @@ impl Engine {
     }
 }
 
+/// Where the machine's containerd keeps its data, which `data-root` does not move. `None`: the
+/// engine runs one of its own, or it is not to be found.
+fn containerd_root(engine_root: &str, config: &str) -> Option<String> {
+    if Path::new(engine_root).join("containerd/daemon").exists() {
+        return None;
+    }
+    let config = fs::read_to_string(config).ok().and_then(|text| text.parse::<toml::Table>().ok());
+    let named = config.as_ref().and_then(|config| config.get("root")?.as_str());
+    Some(named.unwrap_or("/var/lib/containerd").to_owned()).filter(|root| Path::new(root).exists())
+}
+
 /// The images that the services' rollbacks go to, as the newest container of each says.
 fn for_rollbacks(containers: &[ContainerSummary]) -> BTreeSet<String> {
     let mut oldest_first: Vec<&ContainerSummary> = containers.iter().collect();
@@ -230,6 +249,18 @@ pub fn repository(image: &str) -> &str {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn images_of_containerds_store_lie_where_that_says_unless_the_engine_runs_its_own() {
+        let dir = tempfile::tempdir().unwrap();
+        let [engine, data, config] =
+            ["docker", "data", "config.toml"].map(|name| format!("{}/{name}", dir.path().display()));
+        fs::create_dir(&data).unwrap();
+        fs::write(&config, format!("version = 2\nroot = \"{data}\"\n")).unwrap();
+        assert_eq!(containerd_root(&engine, &config), Some(data));
+        fs::create_dir_all(format!("{engine}/containerd/daemon")).unwrap();
+        assert_eq!(containerd_root(&engine, &config), None);
+    }
 
     #[test]
     fn the_last_two_of_a_repository_and_what_containers_have_stay() {

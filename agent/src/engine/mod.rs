@@ -105,6 +105,8 @@ struct Inner {
     /// Where the engine keeps what is its, once it has said so.
     root: Mutex<Option<String>>,
     remaps_users: AtomicBool,
+    /// Its images and the containers' own files are containerd's.
+    has_snapshotter: AtomicBool,
     refused: Refused,
     images: Option<Images>,
     /// Containers from or to which files are being copied, once for each copy.
@@ -157,6 +159,7 @@ impl Engine {
             devices,
             root: Mutex::new(None),
             remaps_users: AtomicBool::new(false),
+            has_snapshotter: AtomicBool::new(false),
             refused: Refused::default(),
             images,
         }))

@@ -161,10 +161,11 @@ impl Engine {
 }
 
 /// The engine gives the `mtu` of its configuration to its default bridge alone. Where a site had to
-/// lower it, larger packets to other machines are lost.
+/// lower it, larger packets to other machines are lost. The usual one is not passed on: it would go
+/// before that of `default-network-opts`.
 async fn create(client: &Docker, mut request: NetworkCreateRequest) -> Result<(), DockerError> {
     let default = named(client, "bridge").await.unwrap_or_default().pop();
-    if let Some(mtu) = default.and_then(|default| default.options?.remove(MTU)) {
+    if let Some(mtu) = default.and_then(|default| default.options?.remove(MTU)).filter(|mtu| mtu != "1500") {
         request.options.get_or_insert_default().insert(MTU.to_owned(), mtu);
     }
     client.create_network(request).await.map(drop)

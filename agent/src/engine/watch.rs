@@ -184,6 +184,8 @@ impl Engine {
         let facts = EngineFacts { volumes: named(listed.volumes), ..facts(&client, &info) };
         self.0.cpu_millis.store(facts.cpu_millis, Ordering::Relaxed);
         self.knows_root(info.docker_root_dir.as_deref());
+        let mut store = info.driver_status.iter().flatten().flatten();
+        self.0.has_snapshotter.store(store.any(|it| it == "io.containerd.snapshotter.v1"), Ordering::Relaxed);
         let remaps_users = info.security_options.iter().flatten().any(|option| option == "name=userns");
         self.0.remaps_users.store(remaps_users, Ordering::Relaxed);
         let mut changes = subscribe(&client, &info, ("container", &ACTIONS), ours.filters());

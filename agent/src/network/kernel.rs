@@ -7,7 +7,9 @@ use model::{network::AddressPool, route::NetworkRoute};
 use rtnetlink::{
     Error, Handle, LinkBridge, LinkUnspec, RouteMessageBuilder, new_connection,
     packet_route::link::LinkAttribute,
-    packet_route::route::{RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteScope, RouteType},
+    packet_route::route::{
+        RouteAddress, RouteAttribute, RouteHeader, RouteMessage, RouteProtocol, RouteScope, RouteType,
+    },
 };
 use rustix::{
     io::Errno,
@@ -113,9 +115,10 @@ impl Kernel {
         let mut routes = self.handle.route().get(all).execute();
         let mut found = Vec::new();
         while let Some(route) = routes.try_next().await.map_err(|error| format!("routes: {error}"))? {
-            found.extend(foreign(&route, NO_LINK).filter(|(base, length)| {
-                lies_in(pool, *base, *length, route.header.scope == RouteScope::Link)
-            }));
+            found.extend(
+                foreign(&route, NO_LINK)
+                    .filter(|(base, length)| lies_in(pool, *base, *length, is_connected(&route))),
+            );
         }
         Ok(found)
     }
@@ -132,7 +135,7 @@ impl Kernel {
         let mut routes = self.handle.route().get(all).execute();
         while let Some(route) = routes.try_next().await.map_err(|error| format!("routes: {error}"))? {
             if let Some((base, length)) = foreign(&route, bridge.unwrap_or(NO_LINK))
-                && clashes(network.base, base, length, route.header.scope == RouteScope::Link)
+                && clashes(network.base, base, length, is_connected(&route))
             {
                 let leads_to = |name: &String| {
                     index(name)
@@ -199,6 +202,12 @@ fn foreign(route: &RouteMessage, bridge: u32) -> Option<(Ipv4Addr, u8)> {
     base.filter(|_| counts).map(|base| (base, route.header.destination_prefix_length))
 }
 
+/// Whether it is the subnet of an address of this machine. A VPN's routes have no gateway either.
+fn is_connected(route: &RouteMessage) -> bool {
+    route.header.scope == RouteScope::Link
+        && matches!(route.header.protocol, RouteProtocol::Kernel | RouteProtocol::Dhcp)
+}
+
 /// A wide route by a gateway, such as a company's 10.0.0.0/8, is no clash: a more special one goes before it.
 fn clashes(network: Ipv4Addr, base: Ipv4Addr, length: u8, connected: bool) -> bool {
     let shared = length.min(16);
@@ -214,6 +223,16 @@ fn is(error: &Error, number: Errno) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_route_into_a_tunnel_is_no_subnet_of_this_machine() {
+        let made_by = |protocol| {
+            RouteMessageBuilder::<Ipv4Addr>::new().scope(RouteScope::Link).protocol(protocol).build()
+        };
+        assert!(
+            is_connected(&made_by(RouteProtocol::Kernel)) && !is_connected(&made_by(RouteProtocol::Boot))
+        );
+    }
 
     #[test]
     fn a_route_clashes_when_it_is_as_special_as_the_network_or_a_wire_of_this_machine() {
