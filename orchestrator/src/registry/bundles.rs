@@ -23,6 +23,8 @@ const FIRST: usize = 4;
 /// Bytes of a bundle: payload, certificate and entry, packed, with a proof that is not read.
 const MAX_BUNDLE: usize = 256 << 10;
 const BUNDLE: &str = "application/vnd.dev.sigstore.bundle";
+/// What cosign 3.0 calls a bundle in the index that it keeps under a tag.
+const EMPTY: &str = "application/vnd.oci.empty.v1+json";
 /// What a bundle's statement says, as its manifest has it: attestations say something else.
 const KIND: &str = "dev.sigstore.bundle.predicateType";
 
@@ -50,6 +52,19 @@ struct Descriptor {
     digest: String,
     /// Of what a manifest is; some registries leave it out.
     artifact_type: Option<String>,
+    /// Those of the manifest, where a registry makes the list.
+    #[serde(default)]
+    annotations: BTreeMap<String, String>,
+}
+
+impl Descriptor {
+    fn may_be_signature(&self) -> bool {
+        let is_bundle =
+            self.artifact_type.as_deref().is_none_or(|kind| kind.starts_with(BUNDLE) || kind == EMPTY);
+        is_digest(&self.digest)
+            && is_bundle
+            && self.annotations.get(KIND).is_none_or(|kind| kind == PREDICATE)
+    }
 }
 
 #[derive(Deserialize)]
@@ -124,11 +139,7 @@ impl Session<'_> {
         digest: &str,
     ) -> Result<Vec<FoundSignature>, Refusal> {
         let index = self.referrers(repository, digest).await?;
-        let is_bundle = |one: &&Descriptor| {
-            let kind = one.artifact_type.as_deref();
-            is_digest(&one.digest) && kind.is_none_or(|kind| kind.starts_with(BUNDLE))
-        };
-        let bundles: Vec<&Descriptor> = index.manifests.iter().filter(is_bundle).collect();
+        let bundles: Vec<&Descriptor> = index.manifests.iter().filter(|one| one.may_be_signature()).collect();
         let (first, last) = bundles.split_at(bundles.len().saturating_sub(LAST));
         let mut found = Vec::new();
         for referrer in last.iter().rev().chain(first.iter().take(FIRST)) {
@@ -204,4 +215,22 @@ impl Entry {
 /// Numbers of 64 bits are texts in the JSON form of protocol buffers, and may be numbers.
 fn number(value: &Value) -> Option<u64> {
     value.as_u64().or_else(|| value.as_str()?.parse().ok())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_list_is_read_for_what_may_be_a_signature() {
+        let is_read = |kind: &str, says: Value| {
+            let entry = json!({ "digest": format!("sha256:{}", "a".repeat(64)), "artifactType": kind, "annotations": says });
+            serde_json::from_value::<Descriptor>(entry).expect("an entry").may_be_signature()
+        };
+        assert!(is_read(EMPTY, json!({})) && is_read(BUNDLE, json!({ KIND: PREDICATE })));
+        assert!(
+            !is_read(BUNDLE, json!({ KIND: "https://spdx.dev/Document" }))
+                && !is_read("text/plain", json!({}))
+        );
+    }
 }
