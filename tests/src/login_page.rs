@@ -67,12 +67,11 @@ impl LoginPage {
         if asked.get("client_id").map(String::as_str) != Some(field("client_id")) {
             return Reply::Refusal("invalid_client");
         }
-        if by_browser {
-            let digest = ring::digest::digest(&ring::digest::SHA256, field("code_verifier").as_bytes());
-            let same = asked.get("redirect_uri").map(String::as_str) == Some(field("redirect_uri"));
-            if asked.get("code_challenge") != Some(&URL_SAFE_NO_PAD.encode(digest)) || !same {
-                return Reply::Refusal("invalid_grant");
-            }
+        // In both flows, as Keycloak does for a client that is set to PKCE.
+        let digest = ring::digest::digest(&ring::digest::SHA256, field("code_verifier").as_bytes());
+        let same = asked.get("redirect_uri") == form.get("redirect_uri");
+        if asked.get("code_challenge") != Some(&URL_SAFE_NO_PAD.encode(digest)) || !same {
+            return Reply::Refusal("invalid_grant");
         }
         if state.denied {
             return Reply::Refusal("access_denied");

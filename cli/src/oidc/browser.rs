@@ -3,7 +3,6 @@
 
 use std::{collections::BTreeMap, process::Stdio, time::Duration};
 
-use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
     net::{TcpListener, TcpStream},
@@ -14,7 +13,7 @@ use tokio::{
 use super::{
     Asking, Refusal, Tokens,
     client::{read, refusal},
-    refused, secret,
+    proof_key, refused, secret,
 };
 use crate::{exit::Failure, output};
 
@@ -31,8 +30,7 @@ pub(super) async fn ask(asking: &Asking<'_>) -> Result<Tokens, Failure> {
         |error: std::io::Error| Failure::error(format!("no port for the browser to come back to: {error}"));
     let listener = TcpListener::bind("127.0.0.1:0").await.map_err(broken)?;
     let redirect = format!("http://127.0.0.1:{}{PATH}", listener.local_addr().map_err(broken)?.port());
-    let (state, verifier) = (secret()?, secret()?);
-    let challenge = URL_SAFE_NO_PAD.encode(ring::digest::digest(&ring::digest::SHA256, verifier.as_bytes()));
+    let (state, (verifier, challenge)) = (secret()?, proof_key()?);
     let scope = asking.scope();
     let query = https::form(&[
         ("response_type", "code"),

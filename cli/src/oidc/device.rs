@@ -8,7 +8,7 @@ use tokio::time::{Instant, sleep};
 use super::{
     Asking, Refusal, Tokens,
     client::{read, refusal},
-    refused,
+    proof_key, refused,
 };
 use crate::{exit::Failure, output};
 
@@ -33,7 +33,15 @@ pub(super) async fn ask(asking: &Asking<'_>) -> Result<Tokens, Failure> {
         Failure::error(format!("{} knows no codes for other machines: --browser", asking.issuer.url))
     })?;
     let (client, scope) = (asking.issuer.client.as_str(), asking.scope());
-    let form: [(&str, &str); 3] = [("client_id", client), ("scope", &scope), ("nonce", &asking.nonce)];
+    // No part of this flow, but Keycloak insists on it where a client is set to use it.
+    let (verifier, challenge) = proof_key()?;
+    let form: [(&str, &str); 5] = [
+        ("client_id", client),
+        ("scope", &scope),
+        ("nonce", &asking.nonce),
+        ("code_challenge", &challenge),
+        ("code_challenge_method", "S256"),
+    ];
     let answer = asking.client.post(at, &form).await?;
     if let Some(refusal) = refusal(&answer) {
         return Err(refused(&refusal));
@@ -46,10 +54,10 @@ pub(super) async fn ask(asking: &Asking<'_>) -> Result<Tokens, Failure> {
         printable(&device.user_code),
         printable(link)
     ));
-    wait(asking, &device).await
+    wait(asking, &device, &verifier).await
 }
 
-async fn wait(asking: &Asking<'_>, device: &Device) -> Result<Tokens, Failure> {
+async fn wait(asking: &Asking<'_>, device: &Device, verifier: &str) -> Result<Tokens, Failure> {
     let until = Instant::now() + Duration::from_secs(device.expires_in.min(LONGEST.1));
     let mut interval = device.interval.unwrap_or(INTERVAL).clamp(1, LONGEST.0);
     let at = &asking.discovery.token_endpoint;
@@ -57,6 +65,7 @@ async fn wait(asking: &Asking<'_>, device: &Device) -> Result<Tokens, Failure> {
         ("grant_type", GRANT),
         ("device_code", device.device_code.as_str()),
         ("client_id", asking.issuer.client.as_str()),
+        ("code_verifier", verifier),
     ];
     while Instant::now() < until {
         sleep(Duration::from_secs(interval)).await;

@@ -91,6 +91,13 @@ fn secret() -> Result<String, Failure> {
     random::secret().map(|bytes| URL_SAFE_NO_PAD.encode(bytes))
 }
 
+/// A verifier and its challenge (PKCE, RFC 7636).
+fn proof_key() -> Result<(String, String), Failure> {
+    let verifier = secret()?;
+    let challenge = URL_SAFE_NO_PAD.encode(ring::digest::digest(&ring::digest::SHA256, verifier.as_bytes()));
+    Ok((verifier, challenge))
+}
+
 fn refused(refusal: &Refusal) -> Failure {
     let words: String =
         refusal.error_description.chars().filter(|letter| !letter.is_control()).take(200).collect();
