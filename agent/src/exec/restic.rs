@@ -15,6 +15,7 @@ use model::{
 use serde::Deserialize;
 use time::{OffsetDateTime, UtcOffset, format_description::well_known::Rfc3339};
 use tokio::{
+    io::AsyncReadExt as _,
     process::{Child, Command},
     time::{Instant, sleep, timeout},
 };
@@ -318,8 +319,25 @@ impl Restic {
     }
 
     async fn ask_within(&self, limit: Duration, args: &[&str]) -> Result<Output, String> {
-        let late = |_| format!("restic: the repository did not answer within {} s", limit.as_secs());
-        timeout(limit, self.ask(args)).await.map_err(late)?
+        let mut process = self.command(args).stdout(Stdio::piped()).spawn().map_err(missing)?;
+        let (said, mut stderr) = (process.stderr.take(), Vec::new());
+        let hearing = async {
+            let Some(mut said) = said else { return };
+            while said.read_buf(&mut stderr).await.is_ok_and(|read| read > 0) {}
+        };
+        match timeout(limit, async { tokio::join!(process.wait_with_output(), hearing).0 }).await {
+            Ok(Ok(output)) if output.status.success() => Ok(Output { stderr, ..output }),
+            Ok(ended) => Err(ended.map_or_else(missing, |_| self.failure(&stderr))),
+            Err(_) => Err(self.late(limit, &stderr)),
+        }
+    }
+
+    /// With what restic said last: since 0.18 it tries for long what it is refused
+    /// (`findings/restic-retries-a-refused-connection.sh`).
+    fn late(&self, limit: Duration, stderr: &[u8]) -> String {
+        let late = format!("the repository did not answer within {} s", limit.as_secs());
+        let last = stderr.trim_ascii().rsplit(|byte| *byte == b'\n').next().filter(|line| !line.is_empty());
+        last.map_or_else(|| format!("restic: {late}"), |line| format!("{}; {late}", self.why(line)))
     }
 
     async fn ask(&self, args: &[&str]) -> Result<Output, String> {
@@ -354,7 +372,16 @@ impl Restic {
 
     /// What restic said last, without what is secret.
     fn why(&self, stderr: &[u8]) -> String {
-        let text = String::from_utf8_lossy(stderr);
+        // Asked for JSON, newer versions say that in JSON too.
+        let plain = |line: &str| {
+            let said = serde_json::from_str::<serde_json::Value>(line).unwrap_or_default();
+            said["message"]
+                .as_str()
+                .filter(|_| said["message_type"] == "exit_error")
+                .unwrap_or(line)
+                .to_owned()
+        };
+        let text = String::from_utf8_lossy(stderr).lines().map(plain).collect::<Vec<_>>().join("\n");
         // It would quote the address in part or with escapes, which nothing below finds.
         if text.contains("parsing repository location failed") {
             return "restic: RESTIC_REPOSITORY is no valid address; percent-encode a password in it"
@@ -504,6 +531,19 @@ mod tests {
         }
         assert!(of(&format!("{right}d29yZA==\n")).is_err_and(|why| !why.contains("d29y")));
         assert!(of("RESTIC_REPOSITORY=/mnt/nas").is_err_and(|why| why.contains("RESTIC_PASSWORD")));
+    }
+
+    #[test]
+    fn the_cause_is_told_also_in_json_and_when_restic_goes_on_trying() {
+        let restic = of("RESTIC_REPOSITORY=/mnt/nas\nRESTIC_PASSWORD=swordfish\n")
+            .unwrap_or_else(|why| panic!("{why}"));
+        let fatal =
+            br#"{"message_type":"exit_error","code":10,"message":"no config\nIs there a repository at"}"#;
+        assert!(restic.why(fatal).starts_with("restic: no config; is the repository there"));
+        assert_eq!(
+            restic.late(Duration::from_secs(60), b"retrying: refused\nretrying: /mnt/nas refused\n"),
+            "restic: retrying: the repository refused; the repository did not answer within 60 s"
+        );
     }
 
     #[test]
