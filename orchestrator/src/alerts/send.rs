@@ -120,9 +120,15 @@ async fn connect(
         tls = tls
             .add_root_certificate(Certificate::from_pem(authority.as_bytes()).map_err(|error| why(&error))?);
     }
-    let tls = tls.build().map_err(|error| why(&error))?;
+    // Such mail would also go without TLS, and a relay's certificate is often its own.
+    let is_optional = !is_tls && password.is_none() && spec.authority.is_none();
+    let tls = tls
+        .dangerous_accept_invalid_certs(is_optional)
+        .dangerous_accept_invalid_hostnames(is_optional)
+        .build()
+        .map_err(|error| why(&error))?;
     let connecting = async {
-        let (name, at_once) = (ClientId::default(), is_tls.then(|| tls.clone()));
+        let (name, at_once) = (ClientId::Domain(own_name(&spec.from)), is_tls.then(|| tls.clone()));
         let mut server =
             AsyncSmtpConnection::connect_tokio1((host, port), Some(CONNECT_LIMIT), &name, at_once, None)
                 .await?;
@@ -137,6 +143,13 @@ async fn connect(
         Ok::<_, SmtpError>(server)
     };
     connecting.await.map_err(|error| why(&error))
+}
+
+/// The name to greet with. Some servers hang up on an address, or on a name without a domain.
+fn own_name(from: &str) -> String {
+    let host = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let domain = from.parse::<Mailbox>().ok().map(|from| from.email.domain().to_owned());
+    domain.filter(|domain| !host.contains('.') && domain.is_ascii()).unwrap_or(host)
 }
 
 /// One transaction for all recipients. The library's own ends at the first one that is refused.

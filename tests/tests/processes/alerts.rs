@@ -221,3 +221,41 @@ fn recipient_that_is_greylisted_gets_the_mail_later_and_the_others_once() {
     }
     assert!(!ctl.ok(&["status"]).expect("a status").contains("alert it"));
 }
+
+#[test]
+fn relay_with_a_certificate_of_its_own_gets_mail_but_no_password() -> anyhow::Result<()> {
+    let made = rcgen::generate_simple_self_signed(vec!["another-name".to_owned()])?;
+    let key = rustls_pki_types::PrivatePkcs8KeyDer::from(made.signing_key.serialize_der());
+    let tls = rustls::ServerConfig::builder_with_provider(rustls::crypto::ring::default_provider().into())
+        .with_safe_default_protocol_versions()?
+        .with_no_client_auth()
+        .with_single_cert(vec![made.cert.der().clone()], key.into())?;
+    let (listener, (told, heard)) = (TcpListener::bind("127.0.0.1:0")?, mpsc::channel());
+    let url = format!("smtp://{}", listener.local_addr()?);
+    // Tells the first line that it gets by TLS, if any, and hangs up.
+    let converse = move |mut plain: std::net::TcpStream| {
+        for answer in ["220 relay\r\n", "250-relay\r\n250 STARTTLS\r\n"] {
+            plain.write_all(answer.as_bytes())?;
+            BufReader::new(&plain).read_line(&mut String::new())?;
+        }
+        plain.write_all(b"220 go on\r\n")?;
+        let secured = rustls::StreamOwned::new(rustls::ServerConnection::new(tls.clone().into())?, plain);
+        anyhow::Ok(told.send(BufReader::new(secured).lines().next().and_then(Result::ok))?)
+    };
+    std::thread::spawn(move || listener.incoming().flatten().try_for_each(converse));
+    let cluster = Cluster::start(Plan::loopback(1))?;
+    let (ctl, password) = (cluster.ctl(), cluster.dir().join("password"));
+    std::fs::write(&password, "harmless")?;
+    ctl.ok(&["secret", "create", "mail", &password.display().to_string()])?;
+    let greeting = |more: &[&str]| {
+        let set =
+            ["alert", "set", "it", "--mail", &url, "--from", "orch@site.example", "--to", "it@site.example"];
+        ctl.ok(&[&set, more].concat())?;
+        ctl.say(&["alert", "test", "it"]);
+        anyhow::Ok(heard.recv_timeout(PATIENCE)?)
+    };
+    let line = greeting(&[])?.unwrap_or_default();
+    assert!(line.starts_with("EHLO ") && line.contains('.') && !line.contains('['), "{line}");
+    assert_eq!(greeting(&["--secret", "mail"])?, None);
+    Ok(())
+}
