@@ -24,13 +24,16 @@ use tokio::{
 use crate::inputs::Input;
 
 /// All of an order. Authorities look several times, some with long pauses.
-const LIMIT: Duration = Duration::from_secs(300);
-/// One question.
-const ANSWER: Duration = Duration::from_secs(30);
+const LIMIT: Duration = Duration::from_secs(900);
+/// One question. Commercial authorities issue while the last one waits.
+const ANSWER: Duration = Duration::from_secs(90);
 /// Authorities answer with chains of a few KiB.
 const MAX_ANSWER: usize = 256 * 1024;
 /// How long it is asked whether it has looked, or has issued.
-const PATIENCE: RetryPolicy = RetryPolicy::new().timeout(Duration::from_secs(120)).backoff(1.5);
+const PATIENCE: RetryPolicy = RetryPolicy::new().timeout(Duration::from_secs(300)).backoff(1.5);
+
+/// Ours among the fields of an account: the binding with which it was opened.
+const KEY_ID: &str = "eab_key_id";
 
 /// Orders that wait until the nodes answer what the authority looks for.
 #[derive(Default)]
@@ -92,7 +95,7 @@ async fn place(order: &Order, asking: Asking) -> Ordered {
 async fn issue(order: &Order, fresh: &mut Option<Clear>, asking: Asking) -> Result<Issued, Error> {
     let hosts: Vec<Identifier> = order.hosts.iter().cloned().map(Identifier::Dns).collect();
     let wanted = NewOrder::new(&hosts);
-    let mut placed = match known(order).await? {
+    let mut placed = match known(order, fresh).await? {
         Some(account) => match account.new_order(&wanted).await {
             // It has forgotten everything, as one that was set up anew; or it has revoked the account.
             Err(Error::Api(problem))
@@ -138,19 +141,25 @@ async fn issue(order: &Order, fresh: &mut Option<Clear>, asking: Asking) -> Resu
 }
 
 /// The account that an earlier order opened, if it is one of this directory.
-async fn known(order: &Order) -> Result<Option<Account>, Error> {
-    let kept = order.account.as_ref().map(Clear::reveal);
-    let read = |kept| {
-        let about: serde_json::Value = serde_json::from_slice(kept).ok()?;
-        let is_same = about["directory"].as_str() == Some(&order.authority.directory);
-        is_same.then(|| serde_json::from_slice::<AccountCredentials>(kept).ok())?
-    };
-    match kept.and_then(read) {
-        Some(credentials) => {
-            Ok(Some(Account::builder_with_http(client(order)?).from_credentials(credentials).await?))
-        }
-        None => Ok(None),
+async fn known(order: &Order, fresh: &mut Option<Clear>) -> Result<Option<Account>, Error> {
+    let (directory, key_id) = (&order.authority.directory, order.authority.key_id.as_deref());
+    let kept = order.account.as_ref().and_then(|kept| serde_json::from_slice(kept.reveal()).ok());
+    let Some(mut kept) = kept.filter(|kept| is_account_at(kept, directory, key_id)) else { return Ok(None) };
+    if kept[KEY_ID].is_null() && key_id.is_some() {
+        kept[KEY_ID] = key_id.into();
+        *fresh = Some(Clear::new(serde_json::to_vec(&kept)?));
     }
+    let Ok(credentials) = serde_json::from_slice::<AccountCredentials>(&serde_json::to_vec(&kept)?) else {
+        return Ok(None);
+    };
+    Ok(Some(Account::builder_with_http(client(order)?).from_credentials(credentials).await?))
+}
+
+/// One directory may serve many customers, each by a binding of its own. An account that does not
+/// say its binding is taken for that of the present one: some authorities take a key only once.
+fn is_account_at(account: &serde_json::Value, directory: &str, key_id: Option<&str>) -> bool {
+    let is_other = account[KEY_ID].as_str().zip(key_id).is_some_and(|(had, has)| had != has);
+    account["directory"] == directory && !is_other
 }
 
 async fn open(order: &Order, fresh: &mut Option<Clear>) -> Result<Account, Error> {
@@ -172,7 +181,9 @@ async fn open(order: &Order, fresh: &mut Option<Clear>) -> Result<Account, Error
     let builder = Account::builder_with_http(client(order)?);
     let (account, credentials) =
         builder.create(&account, authority.directory.clone(), binding.as_ref()).await?;
-    *fresh = Some(Clear::new(serde_json::to_vec(&credentials)?));
+    let mut kept = serde_json::to_value(&credentials)?;
+    kept[KEY_ID] = authority.key_id.clone().into();
+    *fresh = Some(Clear::new(serde_json::to_vec(&kept)?));
     Ok(account)
 }
 
@@ -227,5 +238,19 @@ impl HttpClient for Http {
             (*response.status_mut(), *response.headers_mut()) = (answer.status, answer.headers);
             Ok(response.into())
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn another_binding_opens_another_account() {
+        let is_kept = |had: Option<&str>, has| {
+            is_account_at(&serde_json::json!({ "directory": "https://ca", KEY_ID: had }), "https://ca", has)
+        };
+        assert!(is_kept(Some("a"), Some("a")) && is_kept(None, Some("b")) && is_kept(Some("a"), None));
+        assert!(!is_kept(Some("a"), Some("b")));
     }
 }
