@@ -6,7 +6,7 @@ use model::{
     id::{NodeId, ServiceId, TaskId},
     node::{Availability, Node, NodeSpec, NodeState},
     service::{Service, Slot, TaskTemplate, TemplateVersion},
-    task::Task,
+    task::{DesiredState, Task},
 };
 use store::Store;
 
@@ -56,25 +56,15 @@ pub fn stuck(store: &Store, id: NodeId, spec: &NodeSpec) -> Vec<Stuck> {
         Slot::Replica(_) => true,
         Slot::Node(_) => store.service(task.service).is_some_and(runs_once),
     };
-    // What is leaving other nodes takes its room first.
-    let others =
-        store.nodes().filter(|other| other.id != id && other.spec.availability == Availability::Drain);
+    // What is leaving other nodes takes its room first. Drains that are under way have one order
+    // between them, or each would leave a place to the other.
+    let is_new = |task: &Task| task.node == Some(id) && node.spec.availability != Availability::Drain;
+    let drained = store.nodes().filter(|other| other.spec.availability == Availability::Drain);
     let leaving =
-        others.flat_map(|other| store.tasks_on_node(other.id)).filter(|task| needs_room(store, task));
-    let has_successor = |task: &Task| {
-        let mut slot = store.tasks_of_slot(task.service, task.slot);
-        slot.any(|other| other.created > task.created && is_successor(other, task))
-    };
-    let is_under_way = node.spec.availability == Availability::Drain;
-    let is_to_move = |task: &&Task| match task.is_active() {
-        true => !(is_under_way && has_successor(task)),
-        false => is_under_way && needs_room(store, task),
-    };
-    let own = store.tasks_on_node(id).filter(is_to_move).filter(leaves);
+        drained.flat_map(|other| store.tasks_on_node(other.id)).filter(|task| needs_room(store, task));
+    let own = store.tasks_on_node(id).filter(|task| task.is_active() && is_new(task)).filter(leaves);
     let mut tasks: Vec<_> = leaving.chain(own).filter(counts).collect();
-    tasks.sort_unstable_by_key(|task| {
-        (task.node == Some(id), task.node == Some(id) && task.is_active(), task.service, task.slot, task.id)
-    });
+    tasks.sort_unstable_by_key(|task| (is_new(task), task.is_active(), task.service, task.slot, task.id));
     let mut batch = Batch::default();
     let mut stuck = Vec::new();
     for task in tasks {
@@ -92,7 +82,9 @@ pub fn stuck(store: &Store, id: NodeId, spec: &NodeSpec) -> Vec<Stuck> {
             Home::At { node, volume } if node == id => {
                 format!("its volume {volume} is on this node (orchctl volume move {volume} --to NODE)")
             }
-            _ if let Some(needed) = needs::missing(store, service).filter(|_| task.observed.is_healthy()) => {
+            _ if let Some(needed) = needs::missing(store, service)
+                .filter(|_| task.observed.is_healthy() || !task.may_have_container()) =>
+            {
                 format!("its successor would wait for {needed}")
             }
             _ => match batch.place(&mut nodes, want, || task.id) {
@@ -117,12 +109,15 @@ fn needs_room(store: &Store, task: &Task) -> bool {
         matches!(task.slot, Slot::Replica(number) if service.rank(number).is_some())
             && service.job.as_ref().is_none_or(|job| !job.is_over())
     };
-    (task.may_have_container() && !task.stands_by() && store.service(task.service).is_some_and(is_wanted))
-        && !store.tasks_of_slot(task.service, task.slot).any(|other| is_successor(other, task))
-}
-
-fn is_successor(other: &Task, task: &Task) -> bool {
-    other.is_active() && other.node.is_some() && other.node != task.node
+    let slot = || store.tasks_of_slot(task.service, task.slot).filter(|other| other.node.is_some());
+    let is_successor = |other: &Task| other.is_active() && other.node != task.node;
+    let is_past =
+        |other: &Task| other.id == task.id || (other.created <= task.created && !other.may_have_container());
+    // Its successor is placed in the pass that finds it ended, but maybe after others have asked.
+    let was_last = task.desired == DesiredState::Stopped && slot().all(is_past);
+    ((task.may_have_container() || was_last) && !task.stands_by())
+        && store.service(task.service).is_some_and(is_wanted)
+        && !slot().any(is_successor)
 }
 
 /// Whether a replica of the newest template would fit on a node if those were gone from it whose
