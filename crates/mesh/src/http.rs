@@ -98,9 +98,10 @@ pub fn without_port(authority: &str) -> &str {
     authority.rsplit_once(':').map_or(authority, |(host, _)| host)
 }
 
-/// A cookie's value in a Cookie header.
+/// A cookie's value in a Cookie header. Of several the last, whose path is the shortest: earlier
+/// versions set it for a route's path, and that one is not renewed.
 pub fn cookie<'a>(header: &'a str, name: &str) -> Option<&'a str> {
-    header.split(';').find_map(|pair| {
+    header.rsplit(';').find_map(|pair| {
         let (key, value) = pair.trim().split_once('=')?;
         (key == name).then_some(value)
     })
@@ -109,10 +110,11 @@ pub fn cookie<'a>(header: &'a str, name: &str) -> Option<&'a str> {
 /// The Set-Cookie that keeps a client with its replica until it closes its browser.
 ///
 /// It proves nothing, and has to come with the POST by which a single sign-on returns from another
-/// site. Browsers take `SameSite=None` only with `Secure`.
-pub fn set_cookie(name: &str, value: &str, path: &str, secure: bool) -> String {
+/// site. Browsers take `SameSite=None` only with `Secure`. It is for all paths: a service may have
+/// several, and one session on them.
+pub fn set_cookie(name: &str, value: &str, secure: bool) -> String {
     let secure = if secure { "; Secure; SameSite=None" } else { "" };
-    format!("{name}={value}; Path={path}; HttpOnly{secure}")
+    format!("{name}={value}; Path=/; HttpOnly{secure}")
 }
 
 #[cfg(test)]

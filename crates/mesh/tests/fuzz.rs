@@ -94,9 +94,10 @@ fn fuzz_requests() {
             Framing::Close => panic!("no request ends so"),
         }
         let Reading::Whole(again) = Request::read(&sent.bytes, &mut second) else { panic!("not read again") };
+        let host = if request.host.is_empty() { "localhost" } else { request.host };
         assert_eq!(
             (again.method, again.target, again.host, again.framing, again.head),
-            (request.method, request.target, request.host, request.framing, sent.bytes.len())
+            (request.method, request.target, host, request.framing, sent.bytes.len())
         );
         assert_eq!(
             (sent.host(), sent.path()),

@@ -24,11 +24,11 @@ struct Found {
 }
 
 fn ask(authority: &Authority, port: u16, offered: &[&str]) -> anyhow::Result<Found> {
-    ask_in(rustls::DEFAULT_VERSIONS, authority, port, offered)
+    ask_in((rustls::DEFAULT_VERSIONS, true), authority, port, offered)
 }
 
 fn ask_in(
-    versions: &[&'static SupportedProtocolVersion],
+    (versions, names_host): (&[&'static SupportedProtocolVersion], bool),
     authority: &Authority,
     port: u16,
     offered: &[&str],
@@ -39,6 +39,7 @@ fn ask_in(
         .with_protocol_versions(versions)?
         .with_root_certificates(roots)
         .with_no_client_auth();
+    config.enable_sni = names_host;
     config.alpn_protocols = offered.iter().map(|name| name.as_bytes().to_vec()).collect();
     let connection = ClientConnection::new(Arc::new(config), ServerName::try_from("orch-manager")?)?;
     let socket = TcpStream::connect(("127.0.0.1", port))?;
@@ -85,7 +86,7 @@ fn a_port_speaks_tls_with_the_certificate_of_the_moment() {
     assert_eq!(found.certificate, der(&first.0));
     let modern = ask(&authority, port, &["h2", "http/1.1"]).unwrap();
     assert_eq!(modern.protocol.as_deref(), Some(b"h2".as_slice()));
-    let old = ask_in(&[&rustls::version::TLS12], &authority, port, &[]).unwrap();
+    let old = ask_in((&[&rustls::version::TLS12], true), &authority, port, &[]).unwrap();
     assert!(old.answer.starts_with("HTTP/1.1 200"), "{}", old.answer);
 
     // What cannot be read changes nothing but what is said.
@@ -157,6 +158,14 @@ fn of_the_certificates_of_a_hosts_routes_the_one_for_that_host_is_shown() {
         both.table.services[0].ports.push(route(order[1]));
         mesh.configure(&both);
         assert_eq!(ask(&authority, port, &[]).unwrap().certificate, der(&own.0), "{order:?}");
+
+        // A client that names no host is for the route that has none.
+        for (place, route) in order.into_iter().zip(&mut both.table.services[0].ports) {
+            route.http.as_mut().unwrap().hosts = Vec::from_iter((place == 1).then(|| "other.example".into()));
+        }
+        mesh.configure(&both);
+        let nameless = ask_in((rustls::DEFAULT_VERSIONS, false), &authority, port, &[]);
+        assert_eq!(nameless.unwrap().certificate, der(&own.0), "{order:?}");
     }
 }
 

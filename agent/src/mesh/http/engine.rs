@@ -313,7 +313,7 @@ impl Exchange<'_> {
         let settings = &self.route.settings;
         (settings.sticky && cookie != Some(&replica.opaque)).then(|| {
             let name = &self.route.service.cookie;
-            rules::set_cookie(name, &replica.opaque, &settings.path, self.asked.secure)
+            rules::set_cookie(name, &replica.opaque, self.asked.secure)
         })
     }
 

@@ -90,16 +90,17 @@ impl Certificates {
             let own = known.loaded.get(files).and_then(|loaded| loaded.certified.as_ref());
             own.or_else(|| known.presented.get(&(port, hosts.clone()))).cloned()
         };
-        let named = name.and_then(|name| {
-            let ranked = routes.certificates.iter().filter_map(|(hosts, files)| {
-                Some((rules::host_match(name, hosts)?, certified(hosts, files)?))
-            });
-            // Routes of one host may name several certificates, and one may be for another host.
-            let best = ranked.max_by(|(rank, one), (other_rank, other)| {
-                rank.cmp(other_rank).then_with(|| is_for(one, name).cmp(&is_for(other, name)))
-            });
-            best.map(|(_, certified)| certified)
+        // Who comes by an address names no host, and is for the route that has none.
+        let name = name.unwrap_or_default();
+        let ranked = routes
+            .certificates
+            .iter()
+            .filter_map(|(hosts, files)| Some((rules::host_match(name, hosts)?, certified(hosts, files)?)));
+        // Routes of one host may name several certificates, and one may be for another host.
+        let best = ranked.max_by(|(rank, one), (other_rank, other)| {
+            rank.cmp(other_rank).then_with(|| is_for(one, name).cmp(&is_for(other, name)))
         });
+        let named = best.map(|(_, certified)| certified);
         named.or_else(|| routes.certificates.iter().find_map(|(hosts, files)| certified(hosts, files)))
     }
 

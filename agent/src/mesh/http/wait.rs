@@ -107,11 +107,14 @@ struct Question {
 
 impl Question {
     fn of(route: &HttpRoute, replica: &Replica) -> Self {
+        // Applications complain of a host that they do not know.
+        let host =
+            route.settings.hosts.iter().find(|host| !host.starts_with('*')).unwrap_or(&route.service.name);
         let bytes = match route.settings.backend {
             Backend::H2c => HTTP2_OPENING.to_vec(),
             Backend::Http1 => format!(
                 "HEAD {} HTTP/1.1\r\nhost: {}\r\nuser-agent: orch-agent (does it answer)\r\nconnection: close\r\n\r\n",
-                route.settings.path, route.service.name
+                route.settings.path, host
             )
             .into_bytes(),
         };

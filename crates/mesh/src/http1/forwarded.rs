@@ -47,7 +47,8 @@ impl<'b> Told<'b> {
         let scheme = request.values("x-forwarded-proto").flat_map(tokens).last();
         Self {
             address: client,
-            secure: scheme.map(|scheme| scheme.eq_ignore_ascii_case(b"https")),
+            // The latter is Traefik's word for a WebSocket.
+            secure: scheme.map(|it| it.eq_ignore_ascii_case(b"https") || it.eq_ignore_ascii_case(b"wss")),
             host: request.values("x-forwarded-host").flat_map(tokens).last().map(String::from_utf8_lossy),
         }
     }
@@ -84,6 +85,7 @@ mod tests {
         assert_eq!(told(fields), ("192.0.2.7".into(), Some(true), Some("ispyb.example.org".into())));
         let hosts = "X-Forwarded-Host: first.example\r\nX-Forwarded-Host: far.example, near.example\r\n";
         assert_eq!(told(hosts).2.as_deref(), Some("near.example"));
+        assert_eq!(told("X-Forwarded-Proto: wss\r\n").1, Some(true));
         assert_eq!(told(""), ("10.1.0.5".into(), None, None));
         for (written, read) in [
             ("192.0.2.7:4711", "192.0.2.7"),

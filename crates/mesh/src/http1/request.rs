@@ -155,7 +155,10 @@ impl<'h, 'b> Request<'h, 'b> {
         out.push(b' ');
         sent.target = written(out, self.target.as_bytes());
         out.extend_from_slice(b" HTTP/1.1\r\nhost: ");
-        sent.host = written(out, self.host.as_bytes());
+        // HTTP/1.0 needs none, as in HAProxy's checks. Servers refuse an empty one.
+        let host = if self.host.is_empty() { "localhost" } else { self.host };
+        let at = written(out, host.as_bytes()).start;
+        sent.host = at..at + self.host.len();
         out.extend_from_slice(b"\r\n");
         let mut has_length = false;
         for field in self.fields {
@@ -192,7 +195,13 @@ impl<'h, 'b> Request<'h, 'b> {
         }
         write_field(out, "x-forwarded-for", client.address.as_bytes());
         write_field(out, "x-forwarded-proto", if client.secure { b"https" } else { b"http" });
-        write_field(out, "x-forwarded-host", client.host.unwrap_or(self.host).as_bytes());
+        let host = client.host.unwrap_or(host).as_bytes();
+        write_field(out, "x-forwarded-host", host);
+        // Tomcat drops the port of that one, and takes the scheme's unless it is told.
+        let digits = host.iter().rev().take_while(|byte| byte.is_ascii_digit()).count();
+        if let ([.., b':'], port @ [_, ..]) = host.split_at(host.len() - digits) {
+            write_field(out, "x-forwarded-port", port);
+        }
         out.extend_from_slice(b"\r\n");
         sent
     }

@@ -43,7 +43,8 @@ fn a_request_goes_on_with_what_we_say_of_its_client() {
     assert_eq!(
         sent.unwrap(),
         "GET /a?b=1 HTTP/1.1\r\nhost: ispyb.example:81\r\nAccept: */*\r\ncookie: a=b; c=d\r\n\
-         x-forwarded-for: 10.0.0.9\r\nx-forwarded-proto: http\r\nx-forwarded-host: ispyb.example:81\r\n\r\n"
+         x-forwarded-for: 10.0.0.9\r\nx-forwarded-proto: http\r\nx-forwarded-host: ispyb.example:81\r\n\
+         x-forwarded-port: 81\r\n\r\n"
     );
 }
 
@@ -116,8 +117,8 @@ fn what_is_for_one_connection_goes_no_further() {
 fn targets_versions_and_hosts_are_read_as_one_host_and_one_path() {
     for (line, sent) in [
         ("get / HTTP/1.1\r\nHost: h", Some("get / HTTP/1.1\r\nhost: h\r\n")),
-        ("GET / HTTP/1.0", Some("GET / HTTP/1.1\r\nhost: \r\n")),
-        ("GET / HTTP/1.1\r\nHost:", Some("GET / HTTP/1.1\r\nhost: \r\n")),
+        ("GET / HTTP/1.0", Some("GET / HTTP/1.1\r\nhost: localhost\r\n")),
+        ("GET / HTTP/1.1\r\nHost:", Some("GET / HTTP/1.1\r\nhost: localhost\r\n")),
         ("OPTIONS * HTTP/1.1\r\nHost: h", Some("OPTIONS * HTTP/1.1\r\nhost: h\r\n")),
         ("GET /a\\b|\u{e9} HTTP/1.1\r\nHost: h", Some("GET /a\\b|\u{e9} HTTP/1.1\r\nhost: h\r\n")),
         ("GET HTTP://o:1/a HTTP/1.1\r\nHost: h", Some("GET /a HTTP/1.1\r\nhost: o:1\r\n")),

@@ -116,7 +116,7 @@ impl Http2Exchange {
     }
 }
 
-/// The request's address; without a host that can be named, the service's.
+/// The request's address; with the service's name for a host that the library does not take.
 fn uri(head: &request::Request<'_, '_>, service: &str) -> io::Result<Uri> {
     // What the library wants escaped, and HTTP/1.1 passes on as it came.
     let escapes = [("\"", "%22"), ("<", "%3C"), (">", "%3E"), ("`", "%60")];
