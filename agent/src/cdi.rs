@@ -141,8 +141,12 @@ impl Devices {
         let (specifications, problems) = self.specifications();
         for specification in specifications {
             let devices = specification.devices.into_iter().filter(|device| device.name != ALL);
-            let devices = devices.map(|device| (device.name, device.container_edits));
-            kinds.entry(specification.kind).or_default().extend(devices);
+            let known = kinds.entry(specification.kind).or_default();
+            for device in devices {
+                // The later one counts. Two versions of a tool describe one GPU differently.
+                known.retain(|(name, _)| *name != device.name);
+                known.push((device.name, device.container_edits));
+            }
         }
         // Other tools describe a vendor's devices again, under a longer kind of their own.
         let mut kinds: Vec<_> = kinds.into_iter().collect();
@@ -295,6 +299,7 @@ devices:
         let (_directory, devices) = devices(&[
             ("nvidia.yaml", GPUS),
             ("k8s.yaml", &again),
+            ("a-former-version.yaml", &GPUS.replace("nvidia0 }", "nvidia0, permissions: rw }")),
             ("camera.json", camera),
             ("README", "no"),
         ]);
