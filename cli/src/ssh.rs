@@ -15,9 +15,12 @@ use tempfile::TempDir;
 use tokio::{io::AsyncWriteExt as _, process::Command};
 
 /// Runs the script in `$0` and passes on its standard error only at the end. Written to a
-/// connection that is gone, a line would end dpkg in the middle of a package.
-const OUTLAST: &str =
-    r#"exec 3>&1; said=$(sh -c "$0" orchctl "$@" 2>&1 >&3 3>&-); code=$?; printf %s "$said" >&2; exit $code"#;
+/// connection that is gone, a line would end dpkg in the middle of a package. The script
+/// is [in one line](one_line), and its output follows [`BEGINS`].
+const OUTLAST: &str = r#"echo orchctl-begins; exec 3>&1; said=$(sh -c "$(printf %b "$0")" orchctl "$@" 2>&1 >&3 3>&-); code=$?; printf %s "$said" >&2; exit $code"#;
+
+/// What comes before this is of the user's shell, whose profile may print.
+const BEGINS: &str = "orchctl-begins\n";
 
 /// How long a host may take to answer at all, in seconds: one that is off costs no more.
 const CONNECT_S: u32 = 10;
@@ -178,7 +181,7 @@ impl Host {
     /// What the user's shell there is told.
     fn line(&self, script: &str, arguments: &[&str]) -> String {
         let sudo = if self.sudo { "sudo -n " } else { "" };
-        let mut line = format!("{sudo}sh -c {} {}", quoted(OUTLAST), quoted(script));
+        let mut line = format!("{sudo}sh -c {} {}", quoted(OUTLAST), quoted(&one_line(script)));
         for argument in arguments {
             line.push(' ');
             line.push_str(&quoted(argument));
@@ -196,14 +199,20 @@ impl Drop for Host {
     }
 }
 
-/// One word for a shell, whatever is in it.
+/// One word for a shell, whatever is in it. tcsh looks for `!` within quotes too.
 fn quoted(text: &str) -> String {
-    format!("'{}'", text.replace('\'', r"'\''"))
+    format!("'{}'", text.replace('\'', r"'\''").replace('!', r"'\!'"))
+}
+
+/// For `printf %b`: tcsh takes no line's end within quotes, and fish reads two backslashes as one.
+fn one_line(script: &str) -> String {
+    script.replace('\\', r"\0134").replace('\n', r"\n")
 }
 
 fn judge(output: &Output) -> Result<String, Error> {
     if output.status.success() {
-        return Ok(String::from_utf8_lossy(&output.stdout).into_owned());
+        let printed = String::from_utf8_lossy(&output.stdout);
+        return Ok(printed.split_once(BEGINS).map_or(&*printed, |(_, own)| own).to_owned());
     }
     let said = String::from_utf8_lossy(&output.stderr);
     let lines: Vec<&str> = said.lines().map(str::trim_end).filter(|line| !line.is_empty()).collect();
@@ -245,6 +254,16 @@ mod tests {
     }
 
     #[test]
+    fn a_script_is_one_line_for_the_users_shell_whose_own_output_is_left_out() {
+        let script = "if ! false; then\n  printf '%s\\n' \"$1\" \\\n 'a\\nb'\nfi";
+        let line = format!("sh -c {} {} {}", quoted(OUTLAST), quoted(&one_line(script)), quoted("it's!"));
+        assert!(!line.contains('\n') && line.matches('!').count() == line.matches("\\!").count(), "{line}");
+        let output =
+            std::process::Command::new("sh").args(["-c", &format!("printf Welcome; {line}")]).output();
+        assert_eq!(judge(&output.expect("sh")), Ok("it's!\na\\nb\n".into()));
+    }
+
+    #[test]
     fn a_script_outlasts_its_connection() {
         let dir = tempfile::tempdir().expect("a directory");
         let done = dir.path().join("done");
@@ -254,10 +273,14 @@ mod tests {
             sh
         };
         let output = sh("echo out; echo wrong >&2; exit 4").output().expect("sh");
-        assert_eq!((output.status.code(), &*output.stdout), (Some(4), &b"out\n"[..]));
+        assert_eq!((output.status.code(), &*output.stdout), (Some(4), &b"orchctl-begins\nout\n"[..]));
         assert_eq!(judge(&output), Err(Error::Failed("wrong".into())));
         let (_, closed) = std::io::pipe().expect("a pipe");
-        sh(r#"set -e; echo unpacking >&2; touch "$1""#).stderr(closed).status().expect("sh");
+        sh(r#"set -e; echo unpacking >&2; touch "$1""#)
+            .stdout(Stdio::null())
+            .stderr(closed)
+            .status()
+            .expect("sh");
         assert!(done.exists());
     }
 

@@ -29,7 +29,7 @@ set -eu
 exec >&2
 if command -v apt-get >/dev/null; then
   export DEBIAN_FRONTEND=noninteractive
-  apt-get -qq update && apt-get -qq -y install docker.io
+  apt-get -qq update && apt-get -qq -y -o DPkg::Lock::Timeout=300 install docker.io
 elif command -v dnf >/dev/null; then dnf -q -y install moby-engine
 elif command -v zypper >/dev/null; then zypper -q -n install docker
 else echo "its distribution is none that orchctl knows: install Docker's engine by hand"; exit 1

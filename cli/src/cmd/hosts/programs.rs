@@ -88,7 +88,15 @@ if [ -n "$package" ]; then
   # The package has a unit of its own, which this one would hide.
   rm -f "$own"
   case $package in
-    *.deb) DEBIAN_FRONTEND=noninteractive dpkg --force-confold --install "$package" >&2 ;;
+    *.deb)
+      # dpkg does not wait for unattended-upgrades.
+      tries=0
+      until said=$(LC_ALL=C DEBIAN_FRONTEND=noninteractive dpkg --force-confold --install "$package" 2>&1); do
+        tries=$((tries + 1))
+        case $said in *"locked by another process"*) [ $tries -gt 150 ] || { sleep 2; continue; } ;; esac
+        printf '%s\n' "$said" >&2
+        exit 1
+      done ;;
     *) rpm --upgrade --replacepkgs "$package" >&2 ;;
   esac
   rm -f "$package"
