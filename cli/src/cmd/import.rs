@@ -286,8 +286,12 @@ impl Import {
     async fn labels(&self) -> Result<Vec<Step>, Failure> {
         let nodes: Vec<NodeView> = self.client.ask(Request::ListNodes).await?;
         let mut steps = Vec::new();
-        for theirs in &self.swarm.nodes {
-            let name = text(theirs, "/Description/Hostname");
+        // A machine that has left and joined again is listed twice, once with the labels of before.
+        let mut records: Vec<_> = self.swarm.nodes.iter().collect();
+        records.sort_by_key(|it| (it["Status"]["State"] == "ready", text(it, "/CreatedAt")));
+        let machines: BTreeMap<_, _> =
+            records.into_iter().map(|it| (text(it, "/Description/Hostname"), it)).collect();
+        for (name, theirs) in machines {
             let labels: BTreeMap<String, String> =
                 serde_json::from_value(theirs["Spec"]["Labels"].clone()).unwrap_or_default();
             let Some(ours) = nodes.iter().find(|view| view.node.facts.hostname == name) else {
@@ -303,6 +307,18 @@ impl Import {
                     "it takes tasks here, and none in the Swarm: orchctl node update --availability {availability} {name}"
                 );
                 steps.push(Step { kind: "node", name: name.clone(), what: "skipped", remarks: vec![remark] });
+            }
+            let of_engine: BTreeMap<String, String> =
+                serde_json::from_value(theirs["Description"]["Engine"]["Labels"].clone()).unwrap_or_default();
+            let lacking =
+                of_engine.iter().filter(|(key, value)| ours.node.facts.labels.get(*key) != Some(value));
+            let remarks: Vec<String> = lacking
+                .map(|(key, value)| {
+                    format!("its engine's label {key}={value} counts only among the labels in its agent.toml")
+                })
+                .collect();
+            if !remarks.is_empty() {
+                steps.push(Step { kind: "node", name: name.clone(), what: "skipped", remarks });
             }
             let known = &ours.node.spec.labels;
             let set_labels: Vec<(String, String)> =

@@ -35,7 +35,13 @@ fn list(path: &str) -> Value {
             service("shop_db", json!({ "ContainerSpec": { "Image": "db:1", "Secrets": [secret] } })),
         ]),
         "/networks" => json!([{ "Id": "n1", "Name": "proxy", "Driver": "overlay", "Labels": {} }]),
-        "/nodes" => json!([{ "Description": { "Hostname": "h1" }, "Spec": { "Availability": "drain" } }]),
+        "/nodes" => json!([
+            {
+                "Description": { "Hostname": "h1", "Engine": { "Labels": { "disk": "ssd" } } },
+                "Spec": { "Availability": "drain" }, "Status": { "State": "ready" },
+            },
+            { "Description": { "Hostname": "h1" }, "Spec": { "Labels": { "stale": "yes" } } },
+        ]),
         "/secrets" => json!([{ "ID": "s1", "Spec": { "Name": "pw" } }]),
         _ => json!([]),
     }
@@ -63,9 +69,10 @@ fn a_stack_comes_with_what_it_uses_and_is_told_how_to_start() {
     let first = import("shop");
     assert!(first.code == 1 && first.out.contains("orchctl secret create pw"), "{first:?}");
     assert!(first.err.ends_with("orchctl scale shop_web=2 shop_probe=2"), "{first:?}");
-    for remark in ["is a job", "node.role is dropped", "--availability drain h1"] {
+    for remark in ["is a job", "node.role is dropped", "--availability drain h1", "label disk=ssd"] {
         assert!(first.out.contains(remark), "{first:?}");
     }
+    assert!(!first.out.contains("stale"), "{first:?}");
     let web = cluster.service("shop_web").expect("imported").to_string();
     assert!(web.contains("30007") && web.contains("node.hostname!=h1"), "{web}");
     std::fs::write(&value, "x").expect("written");
