@@ -306,13 +306,13 @@ pub enum Command {
     /// Run a program in a running task, or a shell
     #[command(
         after_help = "Examples:\n  orchctl exec ispyb                      # a shell in one of its tasks\n  \
-                      orchctl exec ispyb.2 -- jcmd 1 Thread.print\n  \
+                      orchctl exec ispyb.2 -- jcmd 0 Thread.print\n  \
                       orchctl exec -i db -- psql ispyb < fix.sql\n\n\
                       In a terminal, ~. at the beginning of a line leaves when the other end hangs."
     )]
     Exec(Box<Exec>),
     /// Copy files from a task, or to one
-    #[command(after_help = "Examples:\n  orchctl cp ispyb.1:/opt/jboss/standalone/log .\n  \
+    #[command(after_help = "Examples:\n  orchctl cp ispyb.1:/opt/jboss/wildfly/standalone/log .\n  \
                       orchctl cp fix.xml ispyb.1:/tmp/\n  \
                       orchctl cp ispyb.1:/data - | tar -t")]
     Cp(Cp),

@@ -166,7 +166,7 @@ pub struct CreateLists {
     /// A limit such as nofile=1024:4096
     #[arg(long)]
     pub ulimit: Vec<String>,
-    /// A file in the container whose lines `orchctl logs` finds like what it prints, such as /opt/jboss/standalone/log/server.log
+    /// A file in the container whose lines `orchctl logs` finds like what it prints, such as /opt/jboss/wildfly/standalone/log/server.log
     /// or '/usr/local/tomcat/logs/localhost.*.log', where the newest one is read
     #[arg(long, value_name = "PATH")]
     pub log_file: Vec<String>,

@@ -46,7 +46,7 @@ pub enum VolumeCommand {
     },
     /// Make a snapshot of a volume's data in the repository
     #[command(after_help = "Examples:\n  orchctl volume backup uploads\n  \
-                      orchctl volume backup ispyb-db --hook 'exec mariadb-dump --single-transaction -A -R -E --flush-privileges'")]
+                      orchctl volume backup ispyb-db --hook 'exec mariadb-dump --single-transaction -A -R -E --flush-privileges -p\"$(cat /run/secrets/db-password)\"'")]
     Backup(VolumeBackup),
     /// List the snapshots of a volume
     Snapshots {
@@ -58,11 +58,11 @@ pub enum VolumeCommand {
     },
     /// Bring a volume's data back from a snapshot, on the node that has it or on another one
     #[command(after_help = "Examples:\n  orchctl volume restore uploads --to n2\n  \
-                      orchctl volume restore ispyb-db --hook 'exec mariadb' --confirm ispyb-db")]
+                      orchctl volume restore ispyb-db --hook 'exec mariadb -p\"$(cat /run/secrets/db-password)\"' --confirm ispyb-db")]
     Restore(VolumeRestore),
     /// Say when a volume is backed up, and how
     #[command(after_help = "Examples:\n  orchctl volume set uploads --backup '0 2 * * *' --keep 14\n  \
-                      orchctl volume set ispyb-db --hook 'exec mariadb-dump --single-transaction -A -R -E --flush-privileges'")]
+                      orchctl volume set ispyb-db --hook 'exec mariadb-dump --single-transaction -A -R -E --flush-privileges -p\"$(cat /run/secrets/db-password)\"'")]
     Set(VolumeSet),
     /// Move a volume's data to another node, with the services that use it: they stop meanwhile
     Move {

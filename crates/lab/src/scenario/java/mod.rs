@@ -117,7 +117,7 @@ fn type_in(cluster: &Cluster, options: &Options, words: &str) -> Result<Said> {
     let beginning = format!("orchctl {words}");
     let line = PAGE.lines().find(|line| line.starts_with(&beginning));
     let line = line.with_context(|| format!("the page has no {beginning:?}"))?;
-    let line = line.replace("deadline=5m", "deadline=1m");
+    let line = line.replace("deadline=5m", "deadline=1m").replace("/opt/jboss/wildfly", "/opt/wildfly");
     let line = line.replace("--replicas 3", &format!("--replicas {}", options.replicas()));
     shell(cluster, &line)
 }
