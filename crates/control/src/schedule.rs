@@ -41,6 +41,16 @@ impl Schedule {
     /// What is wrong with the one or the other, in words, behind its name.
     pub fn parse(schedule: &str, zone: &str) -> Result<Self, (&'static str, String)> {
         let wrong = |message: String| ("schedule", message);
+        let schedule = match schedule.trim() {
+            "@hourly" => "0 * * * *",
+            "@daily" | "@midnight" => "0 0 * * *",
+            "@weekly" => "0 0 * * 0",
+            "@monthly" => "0 0 1 * *",
+            "@yearly" | "@annually" => "0 0 1 1 *",
+            other => other,
+        };
+        // The library has Sunday at the beginning of the week only.
+        let schedule = schedule.replace("SUN-SUN", "SUN").replace("-SUN", "-7");
         let fields: Vec<&str> = schedule.split_whitespace().collect();
         let [minute, hour, day, month, weekday] = fields[..] else {
             let count = fields.len();
@@ -177,6 +187,9 @@ mod tests {
         check("12 4 * * *", "UTC", "2026-10-22T04:11:59.999999Z", &["2026-10-22T04:12:00Z"]);
         let weekdays = ["2026-11-20T17:45:00Z", "2026-11-23T07:00:00Z", "2026-11-23T07:15:00Z"];
         check("*/15 8-18 * * MON-FRI", "Europe/Paris", "2026-11-20T17:30:00Z", &weekdays);
+        check("@daily", "UTC", "2026-11-20T17:30:00Z", &["2026-11-21T00:00:00Z"]);
+        let weekend = ["2026-11-21T06:00:00Z", "2026-11-22T06:00:00Z", "2026-11-28T06:00:00Z"];
+        check("0 6 * * SAT-SUN", "UTC", "2026-11-20T17:30:00Z", &weekend);
     }
 
     #[test]
@@ -250,7 +263,8 @@ mod tests {
     #[test]
     fn what_means_no_time_is_refused_with_a_reason() {
         let wrong = |schedule: &str, zone: &str| Schedule::parse(schedule, zone).err().expect("refused");
-        for schedule in ["", "@daily", "12 4 * *", "12 4 * * * UTC", "61 4 * * *", "x * * * *", "H * * * *"] {
+        for schedule in ["", "@reboot", "12 4 * *", "12 4 * * * UTC", "61 4 * * *", "x * * * *", "H * * * *"]
+        {
             assert_eq!(wrong(schedule, "UTC").0, "schedule", "{schedule}");
         }
         assert_eq!(wrong("12 4 * * *", "Europe/Grenoble").0, "zone");
