@@ -110,10 +110,21 @@ pub fn client_through(
         .retry(reqwest::retry::never())
         .no_proxy();
     if let Some(proxy) = proxy {
-        client =
-            client.proxy(Proxy::https(proxy).map_err(|error| why(&error))?.no_proxy(NoProxy::from_env()));
+        let except = std::env::var("NO_PROXY").or_else(|_| std::env::var("no_proxy")).unwrap_or_default();
+        let except = NoProxy::from_string(&plain_hosts(&except));
+        client = client.proxy(Proxy::https(proxy).map_err(|error| why(&error))?.no_proxy(except));
     }
     client.build().map_err(|error| why(&error))
+}
+
+/// `NO_PROXY` without the `*.` and the ports that dockerd takes, and the library would look for in
+/// names. A host is then exempt on all ports.
+fn plain_hosts(list: &str) -> String {
+    let plain = list.split(',').map(str::trim).map(|entry| {
+        let entry = entry.strip_prefix('*').filter(|rest| rest.starts_with('.')).unwrap_or(entry);
+        entry.split_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).map_or(entry, |(host, _)| host)
+    });
+    plain.collect::<Vec<_>>().join(",")
 }
 
 /// Asks, and reads an answer of so many bytes at most.
@@ -181,5 +192,14 @@ fn of_tls<'a>(error: &'a (dyn std::error::Error + 'static)) -> Option<&'a rustls
     match error.downcast_ref::<std::io::Error>().and_then(std::io::Error::get_ref) {
         Some(held) => of_tls(held),
         None => error.downcast_ref().or_else(|| of_tls(error.source()?)),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn hosts_are_exempt_from_a_proxy_as_for_dockerd() {
+        let plain = super::plain_hosts("*.site.example, registry:5000,*,::1,10.0.0.0/8");
+        assert_eq!(plain, ".site.example,registry,*,::1,10.0.0.0/8");
     }
 }
