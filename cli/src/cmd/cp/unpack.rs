@@ -32,7 +32,8 @@ pub fn unpack(archive: impl Read, path: &str, to: &Path) -> Result<(), Failure> 
     // Beside the target, so that it gets its name in one step, and only when it is whole.
     let beside = Beside::new(parent).map_err(|error| failed(&error))?;
     all(archive, &beside.0).map_err(|error| failed(&error))?;
-    let unpacked = if path.ends_with("/.") || path == "/" {
+    let path = path.trim_end_matches('/');
+    let unpacked = if path.ends_with("/.") || path.is_empty() {
         beside.0.clone()
     } else {
         let only = fs::read_dir(&beside.0).and_then(|mut all| all.next().transpose());
@@ -161,6 +162,16 @@ mod tests {
             assert_eq!(fs::metadata(&found).unwrap().permissions().mode() & 0o777, 0o555);
         }
         assert_eq!(fs::read_dir(here.path()).unwrap().count(), 2, "nothing else is left");
+    }
+
+    #[test]
+    fn all_that_is_in_a_directory_comes_however_it_is_named() {
+        let both = archive(&[(EntryType::Regular, "a", ""), (EntryType::Regular, "b", "")]);
+        for path in ["/log/.", "/log/./", "/"] {
+            let here = tempfile::tempdir().unwrap();
+            unpack(&both[..], path, &here.path().join("new")).unwrap();
+            assert_eq!(fs::read_dir(here.path().join("new")).unwrap().count(), 2, "{path}");
+        }
     }
 
     #[test]
