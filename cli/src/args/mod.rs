@@ -74,7 +74,7 @@ pub use volume::{VolumeBackup, VolumeCommand, VolumeCreate, VolumeRestore, Volum
 
 /// Talks to an Orch cluster.
 #[derive(Debug, Parser)]
-#[command(name = "orchctl", version, propagate_version = true, max_term_width = 110)]
+#[command(name = "orchctl", version, max_term_width = 110)]
 #[command(
     after_help = "Exit codes: 0 done, 1 error, 2 invalid, 3 rolled back or paused, 4 denied, 5 busy or conflict, \
                         6 frozen, 7 deadline, 130 interrupted, 141 nobody reads the output."
@@ -98,6 +98,11 @@ impl Cli {
         let matches = <Self as clap::CommandFactory>::command().try_get_matches()?;
         let is_typed = |flag| matches.value_source(flag) == Some(clap::parser::ValueSource::CommandLine);
         let mut cli = <Self as clap::FromArgMatches>::from_arg_matches(&matches)?;
+        if let Some(flag) = flag_after_image(&matches) {
+            crate::output::warn(format!(
+                "--{flag} stands after the image and is taken as orchctl's own; write -- before what is for the container"
+            ));
+        }
         cli.global.is_context_typed = is_typed("context");
         if is_typed("context") && !is_typed("socket") {
             cli.global.socket = None;
@@ -110,6 +115,23 @@ impl Cli {
         let matches = <Self as clap::CommandFactory>::command().ignore_errors(true).try_get_matches();
         matches.is_ok_and(|matches| matches.subcommand_name() == Some(name))
     }
+}
+
+/// A setting of the service that follows the image, where Docker would hand it to the container.
+/// Scripts may rely on its being ours.
+pub(crate) fn flag_after_image(matches: &clap::ArgMatches) -> Option<String> {
+    let own = std::iter::successors(Some(matches), |it| Some(it.subcommand()?.1)).last()?;
+    let typed = |id: &str| {
+        let is_typed = own.ids().any(|it| it == id)
+            && own.value_source(id) == Some(clap::parser::ValueSource::CommandLine);
+        is_typed.then(|| own.indices_of(id)?.next_back())?
+    };
+    let image = typed(service::IMAGE)?;
+    let settings =
+        <CreateLists as Args>::augment_args(<SpecFlags as Args>::augment_args(clap::Command::new("")));
+    let mut late =
+        settings.get_arguments().filter(|flag| typed(flag.get_id().as_str()).is_some_and(|at| at > image));
+    late.next()?.get_long().map(str::to_owned)
 }
 
 /// Flags of every command.
@@ -429,11 +451,11 @@ pub struct Logs {
     /// Only the last so many lines of each container; a task that was restarted has had several
     #[arg(long, short = 'n', value_name = "LINES")]
     pub tail: Option<u32>,
-    /// Only lines of the last so long, such as 3d; also of containers that are gone
-    #[arg(long, value_name = "DURATION", value_parser = crate::value::duration)]
+    /// Only lines of the last so long, such as 3d, or since two seconds before a time; also of containers that are gone
+    #[arg(long, value_name = "DURATION|TIME", value_parser = |text: &str| crate::value::window::age(text, 2))]
     pub since: Option<Duration>,
-    /// Only lines that are older than so long
-    #[arg(long, value_name = "DURATION", value_parser = crate::value::duration)]
+    /// Only lines that are older than so long, or than a time
+    #[arg(long, value_name = "DURATION|TIME", value_parser = |text: &str| crate::value::window::age(text, -1))]
     pub until: Option<Duration>,
     /// Only lines that this regular expression matches; (?i) at its beginning ignores case
     #[arg(long, value_name = "REGEX")]

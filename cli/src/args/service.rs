@@ -114,11 +114,15 @@ pub struct Create {
     #[command(flatten)]
     pub wait: WaitFlags,
     /// The image
+    #[arg(id = IMAGE)]
     pub image: Option<String>,
-    /// Arguments that replace the image's
+    /// Arguments that replace the image's; after -- if they begin with a flag that orchctl has too
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     pub args: Vec<String>,
 }
+
+/// Tells the image that is an argument from flags of that name.
+pub(super) const IMAGE: &str = "IMAGE";
 
 /// The lists of `service create`.
 #[derive(Debug, Clone, Default, Args)]

@@ -150,5 +150,5 @@ fn spread(text: &str) -> Result<model::placement::Attribute, String> {
 
 /// Reads a constraint.
 fn constraint(text: &str) -> Result<model::placement::Constraint, String> {
-    text.parse().map_err(|error: model::placement::ParsePlacementError| error.to_string())
+    model::placement::Constraint::of_swarm(text).map_err(|error| error.to_string())
 }

@@ -43,6 +43,34 @@ pub fn apply(flags: &RuntimeFlags, runtime: &mut Runtime, problems: &mut Problem
     }
 }
 
+/// A warning for each list that has lost entries by getting others: Docker's `--dns-add` and its
+/// like keep them.
+pub fn dropped(flags: &RuntimeFlags, before: &Runtime, after: &Runtime) -> Vec<String> {
+    let entries = |of: &Runtime| -> [Vec<String>; 6] {
+        let (dns, hosts) =
+            (of.dns.iter().map(ToString::to_string).collect(), of.hosts.keys().cloned().collect());
+        let sysctls = of.sysctls.keys().cloned().collect();
+        [dns, of.dns_search.clone(), of.dns_options.clone(), of.groups.clone(), hosts, sysctls]
+    };
+    let RuntimeFlags { dns, dns_search, dns_option, group, host, sysctl, .. } = flags;
+    let given = [
+        ("dns", dns),
+        ("dns-search", dns_search),
+        ("dns-option", dns_option),
+        ("group", group),
+        ("host", host),
+        ("sysctl", sysctl),
+    ];
+    let mut warnings = Vec::new();
+    for (((flag, texts), mut had), has) in given.into_iter().zip(entries(before)).zip(entries(after)) {
+        had.retain(|entry| !has.contains(entry));
+        if !had.is_empty() && texts.iter().any(|text| !text.is_empty()) {
+            warnings.push(format!("--{flag} gives the whole list, so this is gone: {}", had.join(", ")));
+        }
+    }
+    warnings
+}
+
 fn list<T>(
     field: &mut Vec<T>,
     flag: &str,

@@ -595,3 +595,29 @@ fn empty_entry_point_takes_the_place_of_the_images() {
     let container = spec.template.container;
     assert_eq!((container.command, container.args.len()), (vec!["echo".into(), "mine".into()], 0));
 }
+
+#[test]
+fn what_is_typed_as_for_docker_is_understood_or_warned_of() {
+    let line =
+        "--name ispyb --constraint node.platform.arch!=amd64 -p 80:8080 -p 53:53/udp --host a:192.0.2.1 app";
+    let spec = created(&line.split(' ').collect::<Vec<_>>()).unwrap();
+    assert_eq!(spec.template.placement.constraints[0].value, "x86_64");
+    let line = ["--publish-rm", "published=80,target=8080", "--host", "b:192.0.2.2"];
+    let (changed, warnings) = updated(&spec, &line).unwrap();
+    assert_eq!((changed.ports.len(), changed.template.container.ports.len()), (0, 1));
+    assert_eq!(warnings, ["--host gives the whole list, so this is gone: a"]);
+    let [a, b] = ["a", "b"].map(|host| format!("published=81,target=8080,http,host={host}.example"));
+    let (routed, _) = updated(&changed, &["--publish-add", &a, "--publish-add", &b]).unwrap();
+    assert_eq!(updated(&routed, &["--publish-rm", &a]).unwrap().0.ports, routed.ports[1..]);
+
+    let late = |line: &str| {
+        let matches = <Cli as clap::CommandFactory>::command().try_get_matches_from(line.split(' '));
+        crate::args::flag_after_image(&matches.unwrap())
+    };
+    assert_eq!(late("orchctl run curl -u name:word").as_deref(), Some("user"));
+    for line in ["orchctl run -u app curl --json", "orchctl run curl -- -u x", "orchctl run curl --version"] {
+        assert_eq!(late(line), None, "{line}");
+    }
+    assert_eq!(late("orchctl service update web --image app:2 -u app"), None);
+    assert!(crate::value::window::age("2020-01-01T00:00:00Z", 0).unwrap().as_secs() > 86_400);
+}

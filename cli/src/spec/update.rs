@@ -56,7 +56,13 @@ pub fn spec(update: &Update, current: &ServiceSpec) -> Result<(ServiceSpec, Vec<
     change.ports(&update.lists, &mut spec);
     change.map("--label", &mut spec.labels, &update.lists.label_rm, &update.lists.label_add, value::pair);
     change.placement(&update.lists, &mut spec.template.placement);
+    let before = spec.template.container.runtime.clone();
     flags::apply(&update.flags, &mut spec, &mut change.problems);
+    change.warnings.extend(super::runtime::dropped(
+        &update.flags.runtime,
+        &before,
+        &spec.template.container.runtime,
+    ));
     if update.force {
         spec.template.force = current.template.force.wrapping_add(1);
     }
@@ -132,7 +138,9 @@ impl Change {
         for text in &lists.publish_rm {
             let before = own.len() + spec.ports.len();
             own.retain(|port| !is_port((port.published, port.target), port.protocol, text));
-            spec.ports.retain(|port| !is_port((port.published, port.target), Protocol::Tcp, text));
+            spec.ports.retain(|port| {
+                !(is_port((port.published, port.target), Protocol::Tcp, text) && is_route(port, text))
+            });
             match before - own.len() - spec.ports.len() {
                 0 => self.found_nothing("--publish-rm", text),
                 1 => {}
@@ -173,7 +181,9 @@ impl Change {
 
     fn placement(&mut self, lists: &UpdateLists, placement: &mut Placement) {
         self.remove("--constraint-rm", &mut placement.constraints, &lists.constraint_rm, |have, text| {
+            // One of before may be stored as it was typed.
             constraint(text).is_ok_and(|wanted| wanted == *have)
+                || text.parse().is_ok_and(|typed| *have == typed)
         });
         for added in self.problems.all("--constraint-add", &lists.constraint_add, constraint) {
             put(&mut placement.constraints, added, |a, b| a == b);
@@ -224,11 +234,25 @@ fn takes_place(other: &PortSpec, added: &PortSpec) -> bool {
     other.protocol == added.protocol && (same_number || chosen)
 }
 
-/// Whether `[PUBLISHED:]TARGET[/PROTOCOL]` means this port.
+/// Whether `[PUBLISHED:]TARGET[/PROTOCOL]`, or the long form of `--publish`, means this port.
 fn is_port((published, target): (u16, u16), protocol: Protocol, text: &str) -> bool {
+    if text.contains('=') {
+        let meant = value::port(text).map(|port| match port {
+            Published::Host(port) => (port.published, port.target, port.protocol),
+            Published::Ingress(port) => (port.published, port.target, Protocol::Tcp),
+        });
+        return meant.is_ok_and(|it| (it.0 == published || it.0 == 0) && (it.1, it.2) == (target, protocol));
+    }
     let (numbers, name) = text.split_once('/').unwrap_or((text, protocol_name(protocol)));
     let is_it = numbers == target.to_string() || numbers == format!("{published}:{target}");
     is_it && name == protocol_name(protocol)
+}
+
+/// Whether a port has the hosts and the path that a text names; all have, if it names no HTTP.
+fn is_route(port: &IngressPort, text: &str) -> bool {
+    let Ok(Published::Ingress(meant)) = value::port(text) else { return true };
+    let route = |port: &IngressPort| port.http.as_ref().map(|http| (http.hosts.clone(), http.path.clone()));
+    meant.http.is_none() || route(&meant) == route(port)
 }
 
 fn protocol_name(protocol: Protocol) -> &'static str {

@@ -35,6 +35,20 @@ pub fn time(text: &str, zone: &TimeZone) -> Result<Timestamp, Wrong> {
     Ok(time.to_zoned(zone.clone()).map_err(|_| wrong())?.timestamp())
 }
 
+/// A duration, or how long ago a time is by this machine's clock and zone, and `margin` seconds
+/// more: a node counts back from its own present, a moment later.
+///
+/// # Errors
+/// It is neither.
+pub fn age(text: &str, margin: i64) -> Result<Duration, Wrong> {
+    let ago = |at: Timestamp| Timestamp::now().duration_since(at) + jiff::SignedDuration::from_secs(margin);
+    let wrong =
+        |_| format!("\"{text}\" is no duration and no time; write such as 2h, 3d or 2026-11-23T08:00");
+    let of_time =
+        || Ok(Duration::try_from(ago(time(text, &TimeZone::system()).map_err(wrong)?)).unwrap_or_default());
+    super::duration(text).or_else(|_| of_time())
+}
+
 /// One window. `until` and `span` say its end, one of them.
 ///
 /// # Errors
