@@ -194,7 +194,9 @@ fn in_a_freeze(before: &Store, store: &Store, service: &Service) -> Option<Strin
         let begun = old().any(|task| task.template == rollout.target);
         // A way back does not wait with what is down, and changes nothing for what never left.
         let is_free = |task: &&Task| {
-            let is_down = !task.observed.is_healthy() || task.faulted.is_some();
+            let was_down =
+                task.observed.restarts > 0 && task.healthy_since.is_some_and(|since| since >= lately);
+            let is_down = !task.observed.is_healthy() || task.faulted.is_some() || was_down;
             rollout.state == RolloutState::RollingBack && (is_down || before.is_current(task))
         };
         let there = old().filter(|task| !begun && task.is_active() && !is_free(task));
