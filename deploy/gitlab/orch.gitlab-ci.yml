@@ -15,7 +15,8 @@
 #
 # docs/ci.md says what a token allows, docs/releases.md what each line does.
 
-stages: [build, deploy, rollback, review]
+# A project that lists stages of its own has to keep these.
+stages: [build, test, deploy, rollback, review]
 
 variables:
   ORCH_SERVICE: ""
@@ -33,6 +34,7 @@ variables:
     GIT_STRATEGY: none
 
 # One image per commit. What is deployed is its digest, so that nobody can put another image under the name.
+# Its runner has to be privileged and to share the volume /certs/client with services, as GitLab's guide to Docker-in-Docker says.
 orch:build:
   stage: build
   image: docker:27
@@ -51,7 +53,8 @@ orch:build:
 orch:deploy:
   extends: .orch
   stage: deploy
-  needs: [orch:build]
+  # Not `needs`, which would not wait for the project's tests.
+  dependencies: [orch:build]
   # Without on_stop: "Stop environment" is a click in GitLab, and must not change what runs.
   environment:
     name: production

@@ -12,7 +12,8 @@
 # of a user who may only look. That one is not told of new values of variables, configs and secrets, nor which replicas
 # would be replaced. Other files than compose.yaml are named by ORCH_COMPOSE: "-c compose.yaml -c prod.yaml".
 
-stages: [build, deploy, rollback, review]
+# A project that lists stages of its own has to keep these.
+stages: [build, test, deploy, rollback, review]
 
 variables:
   ORCH_STACK: ""

@@ -160,6 +160,10 @@ fn production_is_changed_from_the_protected_default_branch_only_and_taken_back_w
             assert!(!holds(condition, &MAIN[..2]), "{name} runs for an unprotected branch");
         }
     }
+    for name in ["orch:deploy", "orch:canary"] {
+        assert!(job(&config, name)["needs"].is_null(), "{name} would not wait for the project's tests");
+    }
+    assert_eq!(config["stages"][1], "test", "the stage of jobs that name none");
     let rollback = job(&config, "orch:rollback");
     assert_eq!(
         rollback["needs"],
