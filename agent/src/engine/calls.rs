@@ -50,6 +50,8 @@ const STOP_MARGIN: Duration = Duration::from_secs(30);
 const DEFAULT_GRACE: Duration = Duration::from_secs(10);
 /// A large image over a slow line.
 const PULL: Duration = Duration::from_secs(3_600);
+/// An engine says nothing while layers wait for those of other pulls, or a large one is unpacked.
+const STALLED: Duration = Duration::from_secs(900);
 /// A registry that does not answer must not hold up a service whose image is here.
 const RESOLVE: Duration = Duration::from_secs(15);
 
@@ -116,7 +118,13 @@ impl Engine {
         }
         let options = CreateImageOptionsBuilder::new().from_image(&with_tag(image)).build();
         let mut progress = client.create_image(Some(options), None, login.credentials.clone());
-        while let Some(step) = progress.try_next().await.map_err(pulling)? {
+        let stalled = |_| EngineError {
+            kind: EngineErrorKind::Timeout,
+            message: format!("the pull has made no progress for {} s", STALLED.as_secs()),
+        };
+        while let Some(step) =
+            tokio::time::timeout(STALLED, progress.try_next()).await.map_err(stalled)?.map_err(pulling)?
+        {
             if let Some(message) = step.error_detail.and_then(|detail| detail.message) {
                 return Err(pulling(DockerError::DockerStreamError { error: message }));
             }
