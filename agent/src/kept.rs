@@ -41,6 +41,10 @@ const GATHER: Duration = Duration::from_millis(200);
 const LINES: usize = 256;
 /// An engine that has sent nothing for so long has no more lines of a container.
 const CAUGHT_UP: Duration = Duration::from_secs(1);
+/// From the end of a container's log until its engine says that it has ended.
+const ENDS_WITHIN: Duration = Duration::from_secs(2);
+/// Asked for after a log has broken off.
+const LAST_LINES: u32 = 100;
 /// Until a full disk is tried again.
 const RETRY: Duration = Duration::from_secs(10);
 
@@ -106,7 +110,7 @@ async fn follow(engine: &Engine, store: Store, container: &str) -> Result<(), St
         places.into_iter().map(|place| files::keep(store.clone(), source.clone(), place, ended.clone()));
     let output = async {
         let read = if has_output {
-            follow_output(engine, store.clone(), source.clone(), container).await
+            follow_while_running(engine, &store, &source, container).await
         } else {
             engine.until_ended(container).await;
             Ok(())
@@ -119,13 +123,42 @@ async fn follow(engine: &Engine, store: Store, container: &str) -> Result<(), St
     read
 }
 
-async fn follow_output(engine: &Engine, store: Store, source: Source, container: &str) -> Result<(), String> {
+/// An engine that cannot read on in its own file, as after a full disk, ends the log as if the
+/// container had stopped. It is asked once more, since the container may have been restarted,
+/// and from then on for its last lines, which sooner or later lie behind the damage.
+async fn follow_while_running(
+    engine: &Engine,
+    store: &Store,
+    source: &Source,
+    container: &str,
+) -> Result<(), String> {
+    for round in 1..=u32::MAX {
+        let tail = (round > 2).then_some(LAST_LINES);
+        follow_output(engine, store.clone(), source.clone(), container, tail).await?;
+        // It may say a moment later that the container has ended.
+        if timeout(RETRY.min(ENDS_WITHIN * round), engine.until_ended(container)).await.is_ok() {
+            break;
+        }
+        if round == 2 {
+            tracing::warn!(container, "the engine ends the log of a container that runs");
+        }
+    }
+    Ok(())
+}
+
+async fn follow_output(
+    engine: &Engine,
+    store: Store,
+    source: Source,
+    container: &str,
+    tail: Option<u32>,
+) -> Result<(), String> {
     let backlog = store.backlog(source.clone());
     let resumed = blocking(move || Writer::resume(store, source)).await;
     let (mut writer, last) = resumed.map_err(|error| error.to_string())?;
     let mut lines = Unwritten { resumed: Resumed::after(last), ..Unwritten::default() };
     backlog.set(lines.resumed.since());
-    let pieces = engine.log(container, true, None, lines.resumed.since()).await?;
+    let pieces = engine.log(container, true, tail, lines.resumed.since()).await?;
     // The engine hands over piece by piece even where many are waiting, so only time can gather
     // them.
     let mut chunks = pin!(tokio_stream::StreamExt::chunks_timeout(pieces, LINES, GATHER).peekable());
