@@ -10,7 +10,7 @@ use mesh::http1::{
     space,
 };
 
-const CLIENT: Client<'_> = Client { address: "10.0.0.9", secure: true, host: None };
+const CLIENT: Client<'_> = Client { address: "10.0.0.9", secure: true, host: None, port: None };
 
 const REQUESTS: [&str; 5] = [
     "GET /a/b?c=d HTTP/1.1\r\nHost: h.example:80\r\nAccept: */*\r\nCookie: a=b; c=d\r\n\r\n",

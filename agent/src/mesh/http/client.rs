@@ -243,13 +243,13 @@ impl<'a, S: AsyncRead + AsyncWrite + Unpin> Client<'a, S> {
     fn asked(&self, request: &Request<'_, '_>) -> Asked {
         let told = if request.has_dropped { self.told(request) } else { None };
         let mut client = self.arrival.client;
-        let mut from = From { address: &self.address, secure: self.arrival.secure, host: None };
+        let mut from = From { address: &self.address, secure: self.arrival.secure, host: None, port: None };
         let address;
         if let Some(told) = &told {
             client.set_ip(told.address);
             address = told.address.to_string();
             let secure = told.secure.unwrap_or(from.secure);
-            from = From { address: &address, secure, host: told.host.as_deref() };
+            from = From { address: &address, secure, host: told.host.as_deref(), port: told.port };
         }
         Asked {
             request: request.forward(from),

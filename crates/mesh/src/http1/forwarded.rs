@@ -16,6 +16,8 @@ pub struct Client<'a> {
     pub secure: bool,
     /// The host that it asked for, where that is another one than the request's.
     pub host: Option<&'a str>,
+    /// The port that it asked, where a trusted proxy says so.
+    pub port: Option<u16>,
 }
 
 /// A client as a trusted proxy tells of it.
@@ -27,6 +29,8 @@ pub struct Told<'b> {
     pub secure: Option<bool>,
     /// The host that it asked for.
     pub host: Option<Cow<'b, str>>,
+    /// The port that it asked.
+    pub port: Option<u16>,
 }
 
 impl<'b> Told<'b> {
@@ -45,8 +49,10 @@ impl<'b> Told<'b> {
             }
         }
         let scheme = request.values("x-forwarded-proto").flat_map(tokens).last();
+        let port = request.values("x-forwarded-port").flat_map(tokens).last();
         Self {
             address: client,
+            port: port.and_then(|port| str::from_utf8(port).ok()?.parse().ok()),
             // The latter is Traefik's word for a WebSocket.
             secure: scheme.map(|it| it.eq_ignore_ascii_case(b"https") || it.eq_ignore_ascii_case(b"wss")),
             host: request.values("x-forwarded-host").flat_map(tokens).last().map(String::from_utf8_lossy),
@@ -67,6 +73,16 @@ fn address_of(text: &[u8]) -> Option<IpAddr> {
 mod tests {
     use super::*;
     use crate::http1::{Reading, space};
+
+    #[test]
+    fn the_port_that_a_proxy_tells_goes_before_that_of_the_host() {
+        let (head, mut space) =
+            (b"GET / HTTP/1.1\r\nHost: inner:8081\r\nX-Forwarded-Port: 443\r\n\r\n", space());
+        let Reading::Whole(request) = Request::read(head, &mut space) else { panic!("a request") };
+        let port = Told::by(&request, [10, 1, 0, 5].into(), |_| true).port;
+        let sent = request.forward(Client { address: "10.1.0.5", secure: true, host: None, port });
+        assert!(sent.bytes.ends_with(b"inner:8081\r\nx-forwarded-port: 443\r\n\r\n"));
+    }
 
     #[test]
     fn only_trusted_proxies_are_believed() {

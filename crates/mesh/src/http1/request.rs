@@ -199,7 +199,9 @@ impl<'h, 'b> Request<'h, 'b> {
         write_field(out, "x-forwarded-host", host);
         // Tomcat drops the port of that one, and takes the scheme's unless it is told.
         let digits = host.iter().rev().take_while(|byte| byte.is_ascii_digit()).count();
-        if let ([.., b':'], port @ [_, ..]) = host.split_at(host.len() - digits) {
+        if let Some(port) = client.port {
+            write_field(out, "x-forwarded-port", port.to_string().as_bytes());
+        } else if let ([.., b':'], port @ [_, ..]) = host.split_at(host.len() - digits) {
             write_field(out, "x-forwarded-port", port);
         }
         out.extend_from_slice(b"\r\n");

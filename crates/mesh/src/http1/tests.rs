@@ -8,7 +8,7 @@ use super::{
     space,
 };
 
-const CLIENT: Client<'_> = Client { address: "10.0.0.9", secure: false, host: None };
+const CLIENT: Client<'_> = Client { address: "10.0.0.9", secure: false, host: None, port: None };
 
 fn text(bytes: &[u8]) -> String {
     String::from_utf8_lossy(bytes).into_owned()
