@@ -451,7 +451,8 @@ pub struct Logs {
     /// Only the last so many lines of each container; a task that was restarted has had several
     #[arg(long, short = 'n', value_name = "LINES")]
     pub tail: Option<u32>,
-    /// Only lines of the last so long, such as 3d, or since two seconds before a time; also of containers that are gone
+    /// Only lines of the last so long, such as 3d, or since two seconds before a time;
+    /// also of containers that are gone
     #[arg(long, value_name = "DURATION|TIME", value_parser = |text: &str| crate::value::window::age(text, 2))]
     pub since: Option<Duration>,
     /// Only lines that are older than so long, or than a time

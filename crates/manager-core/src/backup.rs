@@ -49,7 +49,7 @@ impl Manager {
             let message = "backups are recorded, and the audit begins when all managers have been upgraded";
             return Err(ApiError::new(ErrorCode::Conflict, message));
         }
-        // Its files have the names of the real cluster's, and would displace them in a shared directory.
+        // In a shared directory its files would displace the real cluster's.
         if self.store.is_rehearsal() {
             let message = "this is a rehearsal, and a backup of it could not restore the real cluster";
             return Err(ApiError::new(ErrorCode::Conflict, message));

@@ -250,8 +250,8 @@ impl Manager {
         }
     }
 
-    /// Whether leases and backups wait until all nodes had time to connect. A node that was lost before a
-    /// failover still has its replica, and would start it on the old copy.
+    /// Whether leases and backups wait until all nodes had time to connect. A node that was lost
+    /// before a failover still has its replica, and would start it on the old copy.
     pub(crate) fn awaits_nodes_after_restore(&self) -> bool {
         self.lead.as_ref().is_some_and(|lead| lead.is_recovered && self.now.mono < lead.began + ALL_CONNECT)
     }

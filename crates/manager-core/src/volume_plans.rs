@@ -140,7 +140,7 @@ impl Manager {
                     && control::migrates(&self.store, &volume.spec.name).is_none()
                     && !backup_waits_for_freeze(&self.store, volume, time)
             })
-            // Only they can tell whether a home has an old copy.
+            // Only its nodes can tell whether a home has an old copy.
             .filter(|_| !self.awaits_nodes_after_restore())
             .min_by_key(|volume| volume.spec.backed_up);
         let Some(name) = due.map(|volume| volume.spec.name.clone()) else { return };

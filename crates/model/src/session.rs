@@ -74,7 +74,8 @@ pub struct Assignment {
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_replica: bool,
     /// The managers know this replica from a backup. If the node does not have it, it was replaced
-    /// since, and its volumes may be old copies or of a newer release: it is not started. Nor is a hook.
+    /// since, and its volumes may be old copies or of a newer release: it is not started.
+    /// Nor is a hook.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_restored: bool,
     /// What the image's tag means.

@@ -246,7 +246,8 @@ fn wake_at_deadline(pass: &mut Pass<'_>, service: &Service) {
 }
 
 /// Ends start-first replacements whose new task is good. A task that must leave its node while no other has room for it goes
-/// at once, as with stop-first, unless its drain was not forced: waiting would keep the node full, and makes no room.
+/// at once, as with stop-first: waiting would keep the node full, and makes no room. Not so in a
+/// drain that [waits for room](keep_without_room).
 fn finish_pairs(pass: &mut Pass<'_>, service: &Service, standings: &[Standing<'_>]) {
     let mut serving = standings.iter().filter(|standing| standing.healthy).count();
     // A successor that fits nowhere may need the room of the last replica too.
