@@ -13,6 +13,7 @@
 
 mod device;
 mod environment;
+mod flags;
 mod load;
 mod port;
 mod section;

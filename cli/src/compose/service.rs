@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use clap::Args;
 use model::{
     container::{ContainerSpec, Healthcheck, Mount, MountSource, PullPolicy, Ulimit},
     cron::CronSpec,
@@ -18,15 +17,13 @@ use model::{
 use serde_json::Value;
 
 use super::{
-    Known, NAMESPACE, device, env_file, environment, port,
+    Known, NAMESPACE, device, env_file, environment,
+    flags::{own_flags, scheduled},
+    port,
     section::{Section, Verdict, scalar},
     short, volume,
 };
-use crate::{
-    args::{Create, CronSet},
-    spec, value,
-    value::Published,
-};
+use crate::{spec, value, value::Published};
 
 /// The section for what Compose cannot say.
 const OWN: &str = "x-orch";
@@ -753,52 +750,4 @@ fn needs(section: &mut Section<'_>, spec: &mut ServiceSpec, known: &Known, said:
             spec.needs.push(in_cluster);
         }
     }
-}
-
-/// `x-orch` has the flags of `service create`, which go on top of what the file says otherwise.
-fn own_flags(flags: Value, spec: &ServiceSpec) -> Result<ServiceSpec, String> {
-    let create: Create = parsed(flags)?;
-    let (changed, problems) =
-        spec::create::draft(&create, spec.clone()).map_err(|failure| failure.to_string())?;
-    problems.finish(changed).map_err(|problems| crate::exit::Failure::from(problems).to_string())
-}
-
-/// With a schedule it has the flags of `cron set`.
-fn scheduled(flags: Value, spec: &ServiceSpec) -> Result<CronSpec, String> {
-    let set: CronSet = parsed(flags)?;
-    let mut base = ServiceSpec { ports: Vec::new(), ..spec.clone() };
-    base.template.restart = RestartPolicy::retries(0);
-    let cron = spec::job::cron(&set, base).map_err(|failure| failure.to_string())?;
-    Ok(CronSpec { name: super::cron_name(&spec.name), ..cron })
-}
-
-fn parsed<T: Args>(flags: Value) -> Result<T, String> {
-    let Value::Object(flags) = flags else { return Err("flags of service create are expected here".into()) };
-    let command = T::augment_args(clap::Command::new("x-orch").no_binary_name(true));
-    let mut words = Vec::new();
-    for (name, value) in &flags {
-        let is_plain = command
-            .get_arguments()
-            .find(|argument| argument.get_long() == Some(name))
-            .is_some_and(|argument| !argument.get_action().takes_values());
-        let values = match value {
-            Value::Array(values) => &values[..],
-            value => std::slice::from_ref(value),
-        };
-        for value in values.iter().filter(|value| !value.is_null()) {
-            let text =
-                scalar(value).ok_or(format!("{name}: write the text that --{name} takes, no mapping"))?;
-            if !is_plain {
-                words.push(format!("--{name}={text}"));
-            } else if super::section::truth(&text).map_err(|why| format!("{name}: {why}"))? {
-                words.push(format!("--{name}"));
-            }
-        }
-    }
-    let one_line = |error: clap::Error| {
-        let text = error.to_string();
-        text.lines().next().unwrap_or_default().trim_start_matches("error: ").to_owned()
-    };
-    let matches = command.try_get_matches_from(words).map_err(one_line)?;
-    T::from_arg_matches(&matches).map_err(one_line)
 }
