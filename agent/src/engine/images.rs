@@ -22,6 +22,7 @@ use bollard::{
 
 use super::Engine;
 
+/// Where containerd reads it unless its unit says otherwise.
 const CONTAINERD_CONFIG: &str = "/etc/containerd/config.toml";
 /// How full the engine's disk may be, in percent, unless the admin says otherwise: kubelet's figure.
 pub const MAX_USED: u8 = 85;

@@ -161,9 +161,6 @@ impl Change {
                     let IngressPort { published, target, .. } = *port;
                     let as_own = PortSpec { target, published, protocol: Protocol::Tcp };
                     own.retain(|other| !takes_place(other, &as_own));
-                    let hosts_and_path = |port: &IngressPort| {
-                        port.http.as_ref().map(|http| (http.hosts.clone(), http.path.clone()))
-                    };
                     let replaced = spec.ports.iter().filter(|other| other.clashes(&port));
                     for (hosts, path) in replaced.filter_map(hosts_and_path) {
                         let route = format!("{}{path}", hosts.join(","));
@@ -251,8 +248,11 @@ fn is_port((published, target): (u16, u16), protocol: Protocol, text: &str) -> b
 /// Whether a port has the hosts and the path that a text names; all have, if it names no HTTP.
 fn is_route(port: &IngressPort, text: &str) -> bool {
     let Ok(Published::Ingress(meant)) = value::port(text) else { return true };
-    let route = |port: &IngressPort| port.http.as_ref().map(|http| (http.hosts.clone(), http.path.clone()));
-    meant.http.is_none() || route(&meant) == route(port)
+    meant.http.is_none() || hosts_and_path(&meant) == hosts_and_path(port)
+}
+
+fn hosts_and_path(port: &IngressPort) -> Option<(Vec<String>, String)> {
+    port.http.as_ref().map(|http| (http.hosts.clone(), http.path.clone()))
 }
 
 fn protocol_name(protocol: Protocol) -> &'static str {

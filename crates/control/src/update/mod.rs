@@ -70,6 +70,7 @@ use cursor::Next;
 pub(crate) use fetch::parts as message_parts;
 use standing::Standing;
 
+/// Between two looks at a replica that waits for room on a drained node.
 const LOOK_FOR_ROOM: Duration = Duration::from_secs(30);
 
 /// Takes the next step of a service: at most one change of the cursor, or as many replacements as the budget allows.
