@@ -5,7 +5,10 @@
 //!   The answer to a heartbeat vouches for nothing and leaves at once: a slow disk must not look like a dead member.
 //! - A leader's own messages leave at once, so that followers write while it writes, except while its term or vote is
 //!   not durable: a sole voter that crashed there would lead the same term twice.
-//! - A commit index alone is never written: it is found again from the leader, and travels with the next write.
+//! - A commit index alone is not written: it is found again from the leader, and travels with the
+//!   next write. That of a change of the membership is, or a restart would wait for former voters.
+//! - A leader without a vote steps down. The library lets it lead on, and where one voter is left it
+//!   confirms reads without asking that one, who can be elected meanwhile.
 //! - No campaign while a write is under way: the disk is slow, and a candidate that cannot write
 //!   helps nobody. One that hesitates leaves the others some time to campaign first, and does not
 //!   take the lead when it is handed over.
@@ -459,7 +462,10 @@ impl Node {
         let leading = self.role() == Role::Leader;
         let hard_state = self.hard_state();
         let new_term = (hard_state.term, hard_state.vote) != (self.written.term, self.written.vote);
-        if ready.must_sync() {
+        let is_change = |entry: &eraftpb::Entry| entry.get_entry_type() != eraftpb::EntryType::EntryNormal;
+        if ready.must_sync()
+            || (hard_state != self.written && ready.committed_entries().iter().any(is_change))
+        {
             output.write = Some(self.write_ready(&ready, hard_state, output));
         }
         if new_term && output.write.is_some() {
@@ -532,6 +538,9 @@ impl Node {
         }
         self.applied = last;
         self.raw.advance_apply_to(last);
+        if !self.raw.raft.promotable() {
+            self.step_down();
+        }
     }
 
     fn step_raft(&mut self, from: MemberId, message: &RaftMessage) -> Result<(), Refused> {

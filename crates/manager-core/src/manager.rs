@@ -371,7 +371,7 @@ impl Manager {
         self.tell_peers();
         self.tell_authority();
         self.tend_keyring();
-        self.tell_leader_about_me();
+        self.tell_about_me();
     }
 
     fn carry_out(&mut self, output: Output) {

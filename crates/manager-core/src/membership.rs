@@ -126,7 +126,23 @@ impl Manager {
     fn kept_places(&self, ready: &BTreeSet<MemberId>) -> BTreeSet<MemberId> {
         let voters = &self.node.membership().voters;
         let waiting = self.store.members().filter(|m| !ready.contains(&m.id) && !voters.contains(&m.id));
-        waiting.filter_map(|member| member.replaces).filter(|old| voters.contains(old)).collect()
+        let (mut kept, mut unknown) = (BTreeSet::new(), 0);
+        for (member, old) in waiting.filter_map(|member| Some((member, member.replaces?))) {
+            if voters.contains(&old) {
+                kept.insert(old);
+            } else if member.key.is_none() {
+                // The successor of a successor does not say whose place it takes. One that has a
+                // key had caught up once, and is just a learner.
+                unknown += 1;
+            }
+        }
+        if unknown > 0 && ready.is_subset(voters) {
+            let alive = self.alive();
+            let is_open = |id: &MemberId| self.store.member(*id).is_none() && !alive.contains(id);
+            let open: Vec<MemberId> = (voters - &kept).into_iter().filter(is_open).take(unknown).collect();
+            kept.extend(open);
+        }
+        kept
     }
 
     /// Whether a manager that lost its log gets a new id: `Some` when it has got it already and was not heard under it.

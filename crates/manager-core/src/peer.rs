@@ -16,7 +16,7 @@ pub(crate) enum PeerMessage {
     /// Raft's.
     Raft(Box<consensus::Message>),
     /// A follower's address or version is not what the state says, and the leader records it; or
-    /// its disk does not do its work.
+    /// its disk does not do its work. Also from a leader to those that do not answer it.
     About {
         /// Where the sender is reached.
         address: String,
@@ -70,6 +70,7 @@ impl Manager {
             PeerMessage::Raft(message) => self.on_raft(from, *message),
             PeerMessage::About { address, version, key, disk } => {
                 self.disks.hear(from, disk, self.now.mono);
+                self.note_address(from, &address);
                 self.on_about(from, address, version, key);
             }
             PeerMessage::Hash { index, hash, version } => self.on_hash(from, index, Report { hash, version }),

@@ -1,12 +1,15 @@
 //! What others are told when it changes: the shell of the leader, the peers and the revoked; the leader of this member.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use model::{id::MemberId, identity::Identity, time::Instant};
 
 use crate::{Action, Manager, peer::PeerMessage};
 
-/// A follower repeats what the leader should record about it so often until the state says it.
+/// A member repeats where it is and what it runs so often, while somebody may not know it.
 const ABOUT_AGAIN: Duration = Duration::from_secs(1);
 
 /// What the shell was told last, so that it is told only changes.
@@ -14,7 +17,11 @@ const ABOUT_AGAIN: Duration = Duration::from_secs(1);
 pub(crate) struct LastNotified {
     leader: Option<(bool, u64, Option<MemberId>)>,
     peers: Option<Vec<(MemberId, String)>>,
+    /// Where members said they are, against the state; with the address that the state had then.
+    announced: BTreeMap<MemberId, (String, Option<String>)>,
     about_at: Option<Instant>,
+    /// This member has led its own removal, and ends when another one says that it is over.
+    is_leaving: bool,
     revoked: BTreeSet<MemberId>,
     /// What the authority is, and whether this member needs another certificate.
     pub(crate) authority: Option<(String, bool)>,
@@ -41,8 +48,26 @@ impl Manager {
         lately.map(|(id, _)| *id).chain([self.config.member]).collect()
     }
 
+    /// A member says where it is reached. The state cannot be waited for: it comes to say so only
+    /// through an election or a leader that this member has to answer first.
+    pub(crate) fn note_address(&mut self, member: MemberId, address: &str) {
+        let recorded = self.store.member(member).map(|known| known.address.clone());
+        if recorded.as_deref() == Some(address) {
+            self.notified.announced.remove(&member);
+        } else {
+            self.notified.announced.insert(member, (address.to_owned(), recorded));
+        }
+    }
+
     /// Tells the shell whom it should be connected to.
     pub(crate) fn tell_peers(&mut self) {
+        if !self.notified.announced.is_empty() {
+            let mut announced = std::mem::take(&mut self.notified.announced);
+            announced.retain(|id, (_, recorded)| {
+                !self.is_gone(*id) && self.store.member(*id).map(|known| &known.address) == recorded.as_ref()
+            });
+            self.notified.announced = announced;
+        }
         let told = self.notified.peers.as_ref();
         if told.is_some_and(|told| told.iter().map(|(id, address)| (*id, address)).eq(self.peers())) {
             return;
@@ -63,7 +88,10 @@ impl Manager {
         let leaving = told.filter(|(id, _)| store.member(*id).is_none() && raft.contains(*id));
         let members = store.members().map(|member| (member.id, &member.address));
         let others = members.chain(leaving.chain(seeds).map(|(id, address)| (*id, address)));
-        others.filter(|(id, _)| *id != self.config.member)
+        let announced = &self.notified.announced;
+        let others = others.filter(|(id, _)| !announced.contains_key(id));
+        let all = others.chain(announced.iter().map(|(id, (address, _))| (*id, address)));
+        all.filter(|(id, _)| *id != self.config.member)
     }
 
     /// Without a leader it is said as well: one that was removed and has not seen it yet, a learner above all, asks for no
@@ -71,25 +99,32 @@ impl Manager {
     fn about_is_due(&self) -> bool {
         let leader = self.node.leader();
         if leader == Some(self.config.member) {
-            return false;
+            return self.notified.peers.as_ref().is_some_and(|peers| !peers.is_empty());
         }
         let me = self.store.member(self.config.member);
         let outdated = me.is_some_and(|me| {
             (&me.address, &me.version) != (&self.config.address, &self.config.version)
                 || self.held_key() > me.key
         });
-        leader.is_none() || outdated || self.own_disk_trouble().is_some()
+        leader.is_none() || outdated || self.notified.is_leaving || self.own_disk_trouble().is_some()
     }
 
-    pub(crate) fn tell_leader_about_me(&mut self) {
+    pub(crate) fn tell_about_me(&mut self) {
         if self.about_deadline().is_none_or(|at| at > self.now.mono) {
             return;
         }
         self.notified.about_at = Some(self.now.mono);
-        // A leader that looks for this member at its old address is not heard here, so whoever may lead is told.
-        let others = || self.notified.peers.iter().flatten().map(|(id, _)| *id);
-        let told: Vec<MemberId> =
-            self.node.leader().map_or_else(|| others().collect(), |leader| vec![leader]);
+        let others = self.notified.peers.iter().flatten().map(|(id, _)| *id);
+        let told: Vec<MemberId> = match self.node.leader() {
+            // One that was away while this member joined or moved does not know where to answer.
+            Some(leader) if leader == self.config.member => {
+                let alive = self.alive();
+                others.filter(|id| !alive.contains(id)).collect()
+            }
+            Some(leader) => vec![leader],
+            // A leader that looks for this member at its old address is not heard here.
+            None => others.collect(),
+        };
         for member in told {
             let (address, version) = (self.config.address.clone(), self.config.version.clone());
             let (key, disk) = (self.held_key(), self.own_disk_trouble());
@@ -97,7 +132,7 @@ impl Manager {
         }
     }
 
-    /// When the leader is to be told again; `None` when it knows.
+    /// When others are to be told again; `None` when they know.
     pub(crate) fn about_deadline(&self) -> Option<Instant> {
         let due = self.about_is_due();
         due.then(|| self.notified.about_at.map_or(self.now.mono, |at| at + ABOUT_AGAIN))
@@ -114,7 +149,14 @@ impl Manager {
     /// the voters changed.
     pub(crate) fn part_with_removed(&mut self) {
         if self.is_gone(self.config.member) {
-            return self.retire("it has seen its own removal");
+            // Of what it has committed as leader the others may not know, and need its vote still.
+            // At a start it is not known whether it led.
+            let led = self.notified.leader.is_none_or(|(.., leader)| leader == Some(self.config.member));
+            self.notified.is_leaving |= led;
+            if !self.notified.is_leaving {
+                self.retire("it has seen its own removal");
+            }
+            return;
         }
         self.tell_revoked_members();
     }

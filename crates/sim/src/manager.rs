@@ -42,6 +42,8 @@ pub(crate) struct Process {
     pub(crate) next_handle: u64,
     /// Whom it refuses.
     pub(crate) revoked: BTreeSet<Identity>,
+    /// Whom it is connected to: what it sends to others is dropped.
+    pub(crate) peers: BTreeSet<MemberId>,
     /// Changes asked for since it was told that its disk is full: none of them may be made.
     pub(crate) while_full: BTreeSet<u64>,
     /// It looks again and again whether there is room.
@@ -129,6 +131,7 @@ impl ManagerHost {
             armed: None,
             callers: BTreeMap::new(),
             revoked: BTreeSet::new(),
+            peers: BTreeSet::new(),
             next_handle: 0,
             while_full: BTreeSet::new(),
             looks_for_room: false,

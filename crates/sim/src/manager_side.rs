@@ -153,7 +153,10 @@ impl World {
             Action::Revoked(identities) => {
                 self.managers[manager].process.as_mut().expect("it just acted").revoked.extend(identities);
             }
-            Action::Peers(_) => {}
+            Action::Peers(peers) => {
+                let process = self.managers[manager].process.as_mut().expect("it just acted");
+                process.peers = peers.into_iter().map(|(id, _)| id).collect();
+            }
             Action::Authority { bundle, renew } => self.manager_follows(manager, &bundle, renew),
             Action::Reply { handle, result, more } => self.reply(manager, handle, result, more),
             Action::List(listing) => self.reply(manager, listing.handle, listing.answer(), false),
@@ -261,7 +264,8 @@ impl World {
     fn send_peer(&mut self, manager: usize, to: MemberId, bytes: bytes::Bytes) {
         let Some(target) = self.managers.iter().position(|host| host.member == to) else { return };
         let from = self.managers[manager].member;
-        if self.refuses_manager(target, manager) {
+        let is_linked = self.managers[manager].process.as_ref().is_some_and(|own| own.peers.contains(&to));
+        if !is_linked || self.refuses_manager(target, manager) {
             return;
         }
         let copies = self.network.datagram(manager, target);

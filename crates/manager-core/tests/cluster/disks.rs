@@ -157,6 +157,8 @@ fn disk_that_is_slow_for_a_moment_changes_nothing_and_one_that_stays_slow_leads_
 #[test]
 fn leader_whose_disk_hangs_hands_over_to_a_slow_one() {
     let mut world = World::of_three(6);
+    // Writes that overlap return at short intervals here, which is not slow.
+    world.run_for(SECOND);
     let old = leader(&world);
     for other in others(&world, old) {
         world.slow.insert(other, Duration::from_millis(400));

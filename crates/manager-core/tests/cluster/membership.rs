@@ -23,6 +23,13 @@ fn waiting(world: &mut World) -> Vec<String> {
     }
 }
 
+/// The leader of three, and the others.
+fn roles(world: &World) -> (MemberId, [MemberId; 2]) {
+    let leader = world.leader().expect("a leader");
+    let others: Vec<MemberId> = world.hosts.keys().copied().filter(|id| *id != leader).collect();
+    (leader, others.try_into().expect("three managers"))
+}
+
 #[test]
 fn a_second_manager_stays_a_learner_until_a_third_has_caught_up() {
     let mut world = World::new(1);
@@ -56,9 +63,7 @@ fn a_dead_manager_can_be_removed_and_its_successor_takes_its_vote() {
 fn a_removed_manager_votes_until_the_voters_have_changed_without_it() {
     for seed in 20..40 {
         let mut world = World::of_three(seed);
-        let leader = world.leader().expect("a leader");
-        let others: Vec<MemberId> = world.hosts.keys().copied().filter(|id| *id != leader).collect();
-        let [removed, failing] = others[..] else { panic!("three managers: {others:?}") };
+        let (leader, [removed, failing]) = roles(&world);
         let handle = world.ask(leader, admin(), Some(seed), Request::RemoveMember(removed));
         world.crash(failing);
         world.until("the removal is answered", |world| world.answer(handle).is_some());
@@ -69,12 +74,96 @@ fn a_removed_manager_votes_until_the_voters_have_changed_without_it() {
 }
 
 #[test]
+fn a_removed_manager_still_votes_for_a_leader_that_was_restarted_meanwhile() {
+    for seed in 20..30 {
+        let mut world = World::of_three(seed);
+        let (leader, [removed, failing]) = roles(&world);
+        let handle = world.ask(leader, admin(), Some(seed), Request::RemoveMember(removed));
+        world.crash(failing);
+        world.until("the removal is answered", |world| world.answer(handle).is_some());
+        world.cut.insert(removed);
+        world.run_for(Duration::from_millis(20));
+        world.crash(leader);
+        world.restart(leader);
+        world.cut.clear();
+        world.create("web", 0);
+        world.until("the removed one has ended", |world| world.hosts[&removed].halted.is_some());
+        world.create("db", 0);
+    }
+}
+
+#[test]
+fn a_leader_that_becomes_a_learner_stops_leading() {
+    for seed in 40..50 {
+        let mut world = World::of_three(seed);
+        let (leader, [removed, other]) = roles(&world);
+        world.run_for(Duration::from_secs(1));
+        let last =
+            |world: &World| world.hosts[&other].disk.recovered().entries.last().map_or(0, |it| it.index);
+        let before = last(&world);
+        world.ask(leader, admin(), Some(seed), Request::RemoveMember(removed));
+        world.until("the other one has the removal and the change of the voters", |world| {
+            last(world) == before + 2
+        });
+        world.crash(leader);
+        world.until("the change has begun", |world| world.manager(other).status().membership.is_joint());
+        world.restart(leader);
+        world.until("the removed one has ended", |world| world.hosts[&removed].halted.is_some());
+        world.until("a voter leads", |world| {
+            world.leader().is_some_and(|id| world.manager(id).status().membership.votes_now(id))
+        });
+    }
+}
+
+#[test]
+fn a_manager_that_was_away_follows_a_leader_that_joined_meanwhile() {
+    let mut world = World::of_three(61);
+    let (leader, [away, _]) = roles(&world);
+    world.crash(away);
+    let new = world.join_member();
+    world.join_member();
+    world.until("five vote", |world| {
+        world.voters(leader) == 5 && !world.manager(leader).status().membership.is_joint()
+    });
+    world.admin(Request::TransferLeader { to: Some(new) });
+    world.create("web", 0);
+    world.restart(away);
+    world.until("it has caught up", |world| world.store(away).service_by_name("web").is_some());
+}
+
+#[test]
+fn a_change_of_the_voters_outlasts_a_power_cut_without_another_entry() {
+    let mut world = World::of_three(62);
+    let (leader, [removed, failing]) = roles(&world);
+    let new = world.join_member();
+    world.run_for(Duration::from_secs(2));
+    world.admin(Request::RemoveMember(removed));
+    world.until("the removed one has ended", |world| world.hosts[&removed].halted.is_some());
+    world.run_for(Duration::from_secs(1));
+    [leader, failing, new].into_iter().for_each(|id| world.crash(id));
+    [leader, new].into_iter().for_each(|id| world.restart(id));
+    world.until("two of three elect", |world| world.leader().is_some());
+}
+
+#[test]
+fn a_moved_manager_is_found_where_its_vote_is_needed() {
+    let mut world = World::of_three(63);
+    let (_, [moved, dead]) = roles(&world);
+    world.crash(dead);
+    world.crash(moved);
+    world.until("no leader", |world| world.leader().is_none());
+    let host = &world.hosts[&moved];
+    world.boot(Config { address: "elsewhere:1".into(), ..host.config.clone() }, host.disk.recovered());
+    world.until("the state has its address", |world| {
+        world.store(moved).member(moved).is_some_and(|member| member.address == "elsewhere:1")
+    });
+}
+
+#[test]
 fn a_removed_manager_that_comes_to_lead_hands_the_lead_over() {
     for seed in 40..60 {
         let mut world = World::of_three(seed);
-        let leader = world.leader().expect("a leader");
-        let others: Vec<MemberId> = world.hosts.keys().copied().filter(|id| *id != leader).collect();
-        let [removed, other] = others[..] else { panic!("three managers: {others:?}") };
+        let (leader, [removed, other]) = roles(&world);
         let handle = world.ask(leader, admin(), Some(seed), Request::RemoveMember(removed));
         world.until("the removal is answered", |world| world.answer(handle).is_some());
         world.crash(leader);

@@ -22,7 +22,7 @@ fn ask(world: &mut World, old: MemberId, id: u64) -> Result<MemberId, ApiError> 
 
 /// Starts with an empty log under the new id.
 fn start(world: &mut World, member: MemberId) {
-    let seeds = world.hosts.keys().map(|id| (*id, format!("manager-{id}:7443"))).collect();
+    let seeds = world.hosts.iter().map(|(id, host)| (*id, host.config.address.clone())).collect();
     let config = Config { seeds, ..world.config(member) };
     world.boot(config, Recovered::default());
 }
@@ -54,6 +54,22 @@ fn it_learns_first_and_its_old_id_keeps_its_place_until_it_votes() {
     });
     assert!(world.store(new).service_by_name("web").is_some());
     assert_eq!(world.voters(leader), 3);
+}
+
+#[test]
+fn old_id_keeps_its_place_when_the_new_one_loses_its_log_too() {
+    let mut world = World::of_three(16);
+    let (leader, lost) = one_that_follows(&world);
+    world.crash(lost);
+    world.run_for(Duration::from_secs(1));
+    let second = ask(&mut world, lost, 1).expect("admitted");
+    let third = ask(&mut world, second, 2).expect("admitted again");
+    world.run_for(Duration::from_secs(2));
+    assert_eq!(world.voters(leader), 3, "what is acknowledged is on two disks at any time");
+    world.hosts.remove(&lost);
+    start(&mut world, third);
+    world.until("it votes", |world| world.manager(leader).status().membership.votes_now(third));
+    assert!(!world.manager(leader).status().membership.contains(lost));
 }
 
 #[test]

@@ -39,6 +39,8 @@ pub struct Host {
     pub halted: Option<String>,
     /// Whom it refuses.
     revoked: BTreeSet<Identity>,
+    /// Whom it is connected to, and where it looks for them.
+    peers: Vec<(MemberId, String)>,
     /// What it was last told of the authority, and whether it is to have another certificate.
     pub authority: Option<(String, bool)>,
     /// Raised at every start, so that nothing reaches a later life.
@@ -251,6 +253,7 @@ impl World {
             config,
             halted: None,
             revoked: BTreeSet::new(),
+            peers: Vec::new(),
             authority: None,
             life,
         };
@@ -352,7 +355,12 @@ impl World {
             }
             Action::SendPeer { to, bytes } => {
                 self.wire.push(bytes.clone());
-                let lost = self.roll(100) < self.loss || self.cut.contains(&member) || self.cut.contains(&to);
+                let is_linked =
+                    |host: &Host| self.hosts[&member].peers.contains(&(to, host.config.address.clone()));
+                let is_cut = !self.hosts.get(&to).is_some_and(is_linked)
+                    || self.cut.contains(&member)
+                    || self.cut.contains(&to);
+                let lost = self.roll(100) < self.loss || is_cut;
                 let refused = |host: &Host| host.revoked.contains(&Identity::Manager(member));
                 if !lost && self.hosts.get(&to).is_some_and(refused) {
                     self.send(Duration::from_millis(1), later(Event::Disowned { by: to }));
@@ -442,7 +450,8 @@ impl World {
                 self.replies.entry(listing.handle).or_default().push(listing.answer());
             }
             Action::Backup(backup) => self.backups.push(*backup),
-            Action::Leader { .. } | Action::Peers(_) => {}
+            Action::Peers(peers) => self.hosts.get_mut(&member).expect("a host").peers = peers,
+            Action::Leader { .. } => {}
         }
     }
 
