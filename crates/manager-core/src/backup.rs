@@ -54,7 +54,7 @@ impl Manager {
             let message = "this is a rehearsal, and a backup of it could not restore the real cluster";
             return Err(ApiError::new(ErrorCode::Conflict, message));
         }
-        if self.lacks_keys() {
+        if self.missing_key_in_use().is_some() {
             let message =
                 "the leader has not got all data keys yet, and without them a backup opens no secret";
             return Err(ApiError::new(ErrorCode::Unavailable, message));

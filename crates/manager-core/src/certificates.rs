@@ -55,6 +55,10 @@ impl Default for Certificates {
 }
 
 impl Certificates {
+    pub(crate) fn is_ordering(&self) -> bool {
+        !self.orders.is_empty()
+    }
+
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
         self.orders.values().filter_map(|order| order.told_by).chain(self.at).min()
     }
@@ -64,13 +68,17 @@ impl Manager {
     /// Orders what is due.
     pub(crate) fn order_certificates(&mut self) {
         let (now, time) = (self.now.mono, self.cluster_time());
-        let Some(lead) = &mut self.lead else { return };
-        let under_way = &mut lead.certificates;
-        if !under_way.stale && under_way.at.is_none_or(|at| at > now) {
+        let is_due = |under_way: &Certificates| under_way.stale || under_way.at.is_some_and(|at| at <= now);
+        if !self.lead.as_ref().is_some_and(|lead| is_due(&lead.certificates)) {
             return;
         }
+        // What an authority issues counts against its limits, also where it cannot be kept.
+        let cannot_seal = self.is_sealing_unsure();
+        let Some(lead) = &mut self.lead else { return };
+        let under_way = &mut lead.certificates;
         // Before what was noted last is applied, the state would have the same ordered again.
-        under_way.stale = self.proposals.any(|purpose| matches!(purpose, Purpose::Certificate));
+        under_way.stale =
+            cannot_seal || self.proposals.any(|purpose| matches!(purpose, Purpose::Certificate));
         under_way.at = None;
         if under_way.stale {
             return;

@@ -99,16 +99,35 @@ impl Manager {
         active == KeyId(0) || self.store.member(id).is_some_and(|member| member.key >= Some(active))
     }
 
-    pub(crate) fn lacks_keys(&self) -> bool {
-        let has = |id, fingerprint| self.keys.prints.get(&id) == Some(&fingerprint);
-        self.store
-            .data_keys()
-            .is_some_and(|keys| keys.known.iter().any(|record| !has(record.id, record.fingerprint)))
+    /// The oldest key of the state that this member's keyring lacks.
+    fn missing_key(&self) -> Option<KeyId> {
+        let mut known = self.store.data_keys()?.known.iter();
+        known
+            .find(|record| self.keys.prints.get(&record.id) != Some(&record.fingerprint))
+            .map(|record| record.id)
+    }
+
+    /// The same among those that seal something: the next one does not yet.
+    pub(crate) fn missing_key_in_use(&self) -> Option<KeyId> {
+        self.missing_key().filter(|id| self.store.data_keys().is_some_and(|keys| *id <= keys.active))
+    }
+
+    /// Whether a value that is sealed some time from now may be refused, or cannot be sealed.
+    pub(crate) fn is_sealing_unsure(&self) -> bool {
+        let next = self.store.data_keys().and_then(DataKeys::next);
+        let changes = next.is_some_and(|next| self.store.members().all(|member| member.key >= Some(next.id)));
+        changes || self.missing_key_in_use().is_some() || self.active_key().is_err()
+    }
+
+    /// What this member lacks of the keys in use, for people.
+    pub(crate) fn lost_key_words(&self) -> Option<String> {
+        let (name, id) = (&self.config.name, self.missing_key_in_use()?);
+        Some(format!("manager {name} has lost data key {id}, and no other one that has it answers"))
     }
 
     /// Brings the keyring in line with the state: asks for what is missing, forgets what is gone.
     pub(crate) fn tend_keyring(&mut self) {
-        if self.lacks_keys() && self.keys_deadline().is_some_and(|at| at <= self.now.mono) {
+        if self.keys_deadline().is_some_and(|at| at <= self.now.mono) {
             self.keys.asked_at = Some(self.now.mono);
             let me = self.config.member;
             let others: Vec<MemberId> =
@@ -134,7 +153,7 @@ impl Manager {
     /// When a missing key is asked for again.
     pub(crate) fn keys_deadline(&self) -> Option<Instant> {
         let due = self.keys.asked_at.map_or(self.now.mono, |at| at + ASK_AGAIN);
-        self.lacks_keys().then_some(due)
+        self.missing_key().map(|_| due)
     }
 
     pub(crate) fn on_want_keys(&mut self, from: MemberId) {
@@ -251,6 +270,17 @@ impl Manager {
             }
             return;
         }
+        if let Some(next) = keys.next() {
+            // It was lost with its maker.
+            let is_kept = self.store.members().any(|member| member.key >= Some(next.id));
+            if !is_kept && self.missing_key() == Some(next.id) && self.all_can_read() {
+                return self.make_key(None);
+            }
+            // A certificate that came before the step is applied would be sealed with the old key.
+            if lead.certificates.is_ordering() {
+                return;
+            }
+        }
         let sealed = !self.store.is_in_clear() || !self.all_can_read();
         let settled = keys.known.len() == 1 && keys.next().is_none() && sealed;
         let Some(command) = (!settled).then(|| self.next_key_step()).flatten() else { return };
@@ -326,7 +356,7 @@ impl Manager {
         let lacks = self.store.members().filter(|member| wanted > KeyId(0) && member.key < Some(wanted));
         let names: Vec<&str> = lacks.map(|member| member.name.as_str()).collect();
         if names.is_empty() {
-            return None;
+            return self.lost_key_words();
         }
         Some(format!("data key {wanted} has not reached manager {} yet", names.join(", ")))
     }

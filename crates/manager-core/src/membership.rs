@@ -191,6 +191,10 @@ impl Manager {
             return Err(ApiError::new(ErrorCode::Conflict, message));
         }
         let mut alive = self.alive();
+        if let Some(lost) = self.lost_key_words().filter(|_| member.key.is_some() && !alive.contains(&id)) {
+            let message = format!("{lost}; \"{name}\" may have the last copy. Start it, or restore a backup");
+            return Err(ApiError::new(ErrorCode::Conflict, message));
+        }
         alive.remove(&id);
         if id == self.config.member {
             // The lead stays where the next leader would refuse.

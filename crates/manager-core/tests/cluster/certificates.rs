@@ -13,8 +13,9 @@ use model::{
     service::ServiceSpec,
     time::ClusterTime,
 };
+use seal::Keyring;
 
-use crate::world::{World, admin, spec};
+use crate::world::{ONE, World, admin, spec};
 
 const HOST: &str = "web.site.example";
 const SECRET: &str = "acme:web.site.example";
@@ -97,12 +98,7 @@ fn authority_that_refuses_is_asked_again_after_growing_pauses_and_when_it_is_dec
     let said = why(&mut world);
     assert!(said.contains("site has issued no certificate for web.site.example: no such host"), "{said}");
     world.run_for(Duration::from_secs(900));
-    assert_eq!(
-        world.orders.len(),
-        4,
-        "after 2, 4 and 8 minutes: {:?}",
-        world.store(crate::world::ONE).certificates()
-    );
+    assert_eq!(world.orders.len(), 4, "after 2, 4 and 8 minutes: {:?}", world.store(ONE).certificates());
     authority(&mut world, "ops@site.example");
     world.until("another order", |world| world.orders.len() == 5);
 }
@@ -127,6 +123,43 @@ fn leader_that_dies_during_an_order_leaves_it_to_the_next_one_after_a_pause() {
 }
 
 #[test]
+fn leader_without_the_data_key_orders_nothing_that_it_could_not_keep() {
+    let mut world = World::new(97);
+    let node = world.join_node();
+    world.issue = Some(issues);
+    authority(&mut world, "it@site.example");
+    world.insist(admin(), web()).expect("declared");
+    world.until("the certificate", |world| presented(world, node) == Some(1));
+    let swap_keys = |world: &mut World, ring| {
+        world.crash(ONE);
+        let ring = std::mem::replace(&mut world.hosts.get_mut(&ONE).expect("a host").config.keyring, ring);
+        world.restart(ONE);
+        ring
+    };
+    let ring = swap_keys(&mut world, Keyring::default());
+    world.run_for(LIFE * 3 / 4);
+    assert_eq!(world.orders.len(), 1);
+    swap_keys(&mut world, ring);
+    world.until("the next one", |world| presented(world, node) == Some(2));
+}
+
+#[test]
+fn certificate_that_comes_during_a_rotation_of_the_data_key_is_kept() {
+    for after in (0..120).step_by(10) {
+        let mut world = World::new(98);
+        let node = world.join_node();
+        authority(&mut world, "it@site.example");
+        world.issue = Some(issues);
+        world.slow.insert(ONE, Duration::from_millis(30));
+        world.ask(ONE, admin(), Some(98), Request::RotateKey);
+        world.run_for(Duration::from_millis(after));
+        world.ask(ONE, admin(), Some(99), web());
+        world.until("the certificate", |world| presented(world, node) == Some(1));
+        assert_eq!(world.orders.len(), 1);
+    }
+}
+
+#[test]
 fn port_that_loses_its_first_host_presents_its_certificate_until_the_next_one_is_there() {
     let mut world = World::new(94);
     let node = world.join_node();
@@ -141,7 +174,7 @@ fn port_that_loses_its_first_host_presents_its_certificate_until_the_next_one_is
     world.admin(Request::CreateService(with(&[HOST, "www.site.example"])));
     world.until("the certificate", |world| presented(world, node) == Some(1));
     world.issue = Some(refuses);
-    let expected = world.store(crate::world::ONE).resolve_service("web").expect("declared").generation;
+    let expected = world.store(ONE).resolve_service("web").expect("declared").generation;
     world.admin(Request::UpdateService {
         service: "web".into(),
         expected,

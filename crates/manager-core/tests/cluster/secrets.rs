@@ -255,6 +255,41 @@ fn a_rotation_survives_a_crash_of_its_leader_at_any_moment() {
 }
 
 #[test]
+fn a_key_that_was_lost_with_its_maker_stops_no_backup_and_is_made_again() {
+    let mut world = World::of_three(109);
+    create(&mut world, "db", VALUE);
+    let leader = world.leader().expect("a leader");
+    world.ask(leader, admin(), Some(77), Request::RotateKey);
+    world.until("the key's number is committed", |world| {
+        world.store(leader).data_keys().is_some_and(|keys| keys.next().is_some())
+    });
+    world.crash(leader);
+    world.until("another leader", |world| world.leader().is_some());
+    crate::backup::make(&mut world);
+    world.admin(Request::RemoveMember(leader));
+    world.until("another key everywhere", |world| settled(world, 3));
+}
+
+#[test]
+fn the_last_manager_that_may_have_the_key_is_not_removed() {
+    let mut world = World::new(108);
+    create(&mut world, "db", VALUE);
+    world.join_member();
+    world.until("it keeps the key", |world| world.store(ONE).member(TWO).is_some_and(|it| it.key.is_some()));
+    world.crash(TWO);
+    world.crash(ONE);
+    std::mem::take(&mut world.hosts.get_mut(&ONE).expect("a host").config.keyring);
+    world.restart(ONE);
+    let waits = keys(&mut world).waits;
+    assert!(waits.contains("has lost data key 1"), "{waits}");
+    let refused = world.insist(admin(), Request::RemoveMember(TWO)).expect_err("it has the only copy");
+    assert!(refused.message.contains("has lost data key 1"), "{refused}");
+    world.restart(TWO);
+    world.until("the key is back", |world| settled(world, 1));
+    world.admin(Request::RemoveMember(TWO));
+}
+
+#[test]
 fn a_rotation_waits_for_a_manager_that_is_away_and_says_so() {
     let mut world = World::of_three(110);
     create(&mut world, "db", VALUE);
