@@ -250,6 +250,12 @@ impl Manager {
         }
     }
 
+    /// Its entry does not come into the log.
+    pub(crate) fn on_issue_refused(&mut self, handle: u64, error: ApiError) {
+        self.issuing.proposed = false;
+        self.reply(handle, Err(error));
+    }
+
     pub(crate) fn on_issue_applied(&mut self, issue: Issue, applied: Applied) {
         self.issuing.proposed = false;
         let handle = issue.handle;

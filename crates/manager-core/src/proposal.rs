@@ -292,7 +292,7 @@ impl Manager {
             | Purpose::Backup { handle, .. } => {
                 self.reply(handle, Err(error));
             }
-            Purpose::Issue(issue) => self.reply(issue.handle, Err(error)),
+            Purpose::Issue(issue) => self.on_issue_refused(issue.handle, error),
             Purpose::Note(refused) => self.noting_lost(refused, &error),
             Purpose::Decide
             | Purpose::Register { .. }

@@ -76,3 +76,14 @@ fn who_does_not_ask_again_waits_no_more_and_without_the_setting_nobody_does() {
     approval(&mut world, false);
     world.join_member();
 }
+
+#[test]
+fn join_that_is_too_large_for_the_log_holds_up_no_other() {
+    let mut world = World::new(29);
+    let (joiner, mut request) = world.join_request(JoinRole::Agent, "n", "");
+    let Request::Join(join) = &mut request else { panic!("{request:?}") };
+    join.facts.volumes.insert("v".repeat((1 << 20) - 8));
+    let refused = world.insist(joiner, request).expect_err("too large");
+    assert!(refused.message.contains("the change has"), "{refused}");
+    world.join_node();
+}
