@@ -429,8 +429,14 @@ impl Manager {
         }
         let applied = self.store.apply(index, &entry);
         self.note_changes(&applied.changes);
-        if matches!(entry.command, Command::AddKey { .. }) {
-            self.on_key_added();
+        match &entry.command {
+            Command::AddKey { .. } => self.on_key_added(),
+            Command::MoveVolume { volume, moving }
+                if applied.outcome.is_ok() && !applied.replay && !moving.is_under_way() =>
+            {
+                self.on_move_ended(volume);
+            }
+            _ => {}
         }
         self.complete(index, term, &entry, applied);
     }

@@ -403,6 +403,14 @@ impl Manager {
         under_way.into_iter().for_each(|(volume, moving)| self.take_step(&volume, moving));
     }
 
+    /// At once: the next move of the volume would take this one's step for its own.
+    pub(crate) fn on_move_ended(&mut self, volume: &str) {
+        let step = self.lead.as_mut().and_then(|lead| lead.volume_moves.steps.remove(volume));
+        if step.is_some_and(|step| step.begun.is_some()) {
+            self.act(Action::EndData { volume: volume.to_owned() });
+        }
+    }
+
     fn take_step(&mut self, volume: &str, moving: VolumeMove) {
         let Some(lead) = &mut self.lead else { return };
         let new = Step::new(moving.step, self.now.mono);

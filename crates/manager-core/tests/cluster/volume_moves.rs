@@ -138,6 +138,17 @@ fn move_that_is_given_up_starts_the_services_where_they_were() {
 }
 
 #[test]
+fn move_that_follows_one_that_was_given_up_does_its_own_copy() {
+    let (mut world, other) = world(313);
+    world.admin(ask(Some(other)));
+    world.until("a copy", |world| !world.volume_work.is_empty());
+    let first = world.volume_work[0].stream;
+    world.admin(ask(None));
+    world.admin(ask(Some(other)));
+    world.until("another copy", |world| matches!(&world.volume_work[..], [work] if work.stream != first));
+}
+
+#[test]
 fn services_start_again_when_the_other_node_falls_silent_during_the_last_copy() {
     let (mut world, other) = world(314);
     world.admin(ask(Some(other)));
