@@ -702,9 +702,13 @@ struct CancelOnDrop {
 
 impl Drop for CancelOnDrop {
     fn drop(&mut self) {
-        // A full queue only means that an answer will find nobody.
-        if let Some(inputs) = &self.inputs {
-            let _ = inputs.try_send(Input::Core(Event::Cancel { handle: self.handle }));
+        // It must arrive: nothing else ends a command, a backup or a restore in the core.
+        let cancel = Input::Core(Event::Cancel { handle: self.handle });
+        if let Some(inputs) = self.inputs.take()
+            && let Err(mpsc::error::TrySendError::Full(cancel)) = inputs.try_send(cancel)
+            && let Ok(runtime) = tokio::runtime::Handle::try_current()
+        {
+            runtime.spawn(async move { inputs.send(cancel).await.is_ok() });
         }
     }
 }
