@@ -58,7 +58,7 @@ use crate::{
 const VERSIONS: std::ops::RangeInclusive<u32> = 24..=51;
 
 /// Docker frees the name of a service, and what it used, as soon as it is removed; here its tasks stop first. Whoever needs the name waits
-/// for so long: the longest usual grace of a container, and some.
+/// for their drain and grace, and so much longer.
 const REMOVAL: Duration = Duration::from_secs(90);
 /// Between two looks at what is being removed.
 const LOOK: Duration = Duration::from_millis(200);
@@ -212,11 +212,12 @@ async fn change(caller: &Caller, question: Question) -> Result<model::command::A
 
 /// Waits until services that are being removed are out of the way.
 async fn wait_out(caller: &Caller, is_in_the_way: impl Fn(&Service) -> bool) -> Result<(), ApiError> {
-    let deadline = Instant::now() + REMOVAL;
+    let began = Instant::now();
     loop {
         let rows: Vec<ServiceRow> = caller.look(Question::ListServices).await?.try_into()?;
-        let waits = rows.iter().any(|row| row.service.removing && is_in_the_way(&row.service));
-        if !waits || Instant::now() > deadline {
+        let leaving = rows.iter().map(|row| &row.service).filter(|it| it.removing && is_in_the_way(it));
+        let stops = leaving.map(|it| &it.spec.template.container).map(|it| it.drain() + it.stop_grace());
+        if stops.max().is_none_or(|longest| began.elapsed() > longest + REMOVAL) {
             return Ok(());
         }
         tokio::time::sleep(LOOK).await;
