@@ -40,6 +40,8 @@ pub(crate) struct End {
     pub ran: Duration,
     /// It ended while the engine or the machine was away: the service is not to blame.
     pub blameless: bool,
+    /// It was stopped from outside, by hand or with its engine.
+    pub stopped: bool,
 }
 
 /// What follows from an end.
@@ -75,18 +77,23 @@ pub(crate) fn judge(
         RestartCondition::OnFailure if !end.failed => return Verdict::Completed,
         RestartCondition::OnFailure | RestartCondition::Any => {}
     }
-    if end.ran >= policy.stable_after.max(MIN_STABLE) {
+    let was_stable = end.ran >= policy.stable_after.max(MIN_STABLE);
+    let is_periodic = !end.failed && !end.stopped && !end.blameless && policy.is_periodic();
+    if was_stable || is_periodic {
         history.failures = 0;
     }
-    if end.blameless {
+    if end.blameless || (end.stopped && was_stable) {
         return Verdict::Restart { after: Duration::ZERO, crash_loop: false };
     }
     if let Some(reason) = exhausted(policy, history, now) {
         return Verdict::Failed { reason: Some(reason) };
     }
-    let after = pause(policy, history.failures, rng);
-    history.failures = history.failures.saturating_add(1);
-    history.restarts.push_back(now + after);
+    let after = if is_periodic { policy.delay } else { pause(policy, history.failures, rng) };
+    history.failures = history.failures.saturating_add(u32::from(!is_periodic));
+    match policy.max_attempts {
+        Some(_) => history.restarts.push_back(now + after),
+        None => history.restarts.clear(),
+    }
     Verdict::Restart { after, crash_loop: history.failures >= CRASH_LOOP_AFTER }
 }
 
@@ -139,7 +146,7 @@ mod tests {
 
     use super::*;
 
-    const CRASH: End = End { failed: true, ran: Duration::from_millis(10), blameless: false };
+    const CRASH: End = End { failed: true, ran: Duration::from_millis(10), blameless: false, stopped: false };
 
     fn pauses(policy: &RestartPolicy, ends: &[End]) -> Vec<Verdict> {
         let mut history = History::default();
@@ -200,6 +207,29 @@ mod tests {
             RestartPolicy { delay: Duration::ZERO, stable_after: Duration::ZERO, ..Default::default() };
         let verdicts = pauses(&policy, &[CRASH; 8]);
         assert!(after(&verdicts[7]) >= Duration::from_secs(4));
+    }
+
+    #[test]
+    fn a_long_delay_is_kept_between_runs_that_end_well() {
+        let delay = Duration::from_secs(3_600);
+        let long = End { failed: false, ran: Duration::from_secs(120), ..CRASH };
+        let short = End { failed: false, ..CRASH };
+        let verdicts = pauses(&RestartPolicy { delay, ..Default::default() }, &[long, short].repeat(5));
+        assert_eq!(verdicts, vec![Verdict::Restart { after: delay, crash_loop: false }; 10]);
+        assert_eq!(after(&pauses(&RestartPolicy::default(), &[long])[0]), Duration::ZERO);
+    }
+
+    #[test]
+    fn without_a_limit_no_restart_is_remembered() {
+        let mut history = History { failures: 0, restarts: [Instant::ZERO].into() };
+        judge(
+            &RestartPolicy::default(),
+            &mut history,
+            CRASH,
+            Instant::ZERO,
+            &mut ChaCha8Rng::seed_from_u64(1),
+        );
+        assert_eq!(history.restarts, []);
     }
 
     #[test]

@@ -516,7 +516,8 @@ impl Task {
         let exit = Exit { message, ..exit };
         self.remember(Attempt { number: attempt, container: id.to_owned(), ran, exit });
         if self.is_wanted() {
-            let end = End { failed: failed || unleased, ran: stable, blameless: away || unleased };
+            let (blameless, stopped) = (away || unleased, was_stopped && is_replica && !unfit);
+            let end = End { failed: failed || unleased, ran: stable, blameless, stopped };
             self.follow(end, context);
         }
         self.unsaved = true;

@@ -532,6 +532,7 @@ fn set(spec: &mut ServiceSpec, option: &str, at: &str) {
         "needs" => spec.needs = value.split(',').map(Into::into).collect(),
         "standby" => spec.update.standby = duration(value, at),
         "monitor" => spec.update.monitor = duration(value, at),
+        "restart-delay" => spec.template.restart.delay = duration(value, at),
         "deadline" => spec.update.progress_deadline = duration(value, at),
         "on-failure" => {
             spec.update.failure_action = match value {

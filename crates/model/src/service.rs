@@ -61,7 +61,7 @@ pub struct RestartPolicy {
     /// When to restart at all.
     pub condition: RestartCondition,
     /// The pause before the second attempt in a row; the first restart after a stable period is immediate. Doubles
-    /// with every further failure.
+    /// with every further failure. One of 30 s or more is also kept after each run that ends well.
     pub delay: Duration,
     /// The cap of the doubling.
     pub max_delay: Duration,
@@ -71,6 +71,13 @@ pub struct RestartPolicy {
     pub window: Duration,
     /// After running so long the failures count as past and the backoff starts anew.
     pub stable_after: Duration,
+}
+
+impl RestartPolicy {
+    /// Whether the delay is kept between runs that end well: Swarm's users repeat work that way.
+    pub fn is_periodic(&self) -> bool {
+        self.delay >= Duration::from_secs(30)
+    }
 }
 
 impl Default for RestartPolicy {

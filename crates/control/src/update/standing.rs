@@ -247,7 +247,7 @@ impl<'a> Standing<'a> {
             }
             return;
         };
-        if self.completed {
+        if self.completed || (is_same(self.stays, task) && is_between_runs(service, task)) {
             self.good = true;
             return;
         }
@@ -586,6 +586,17 @@ fn needs_its_room(pass: &Pass<'_>, service: &Service, (old, new): (&Task, &Task)
 fn is_proven(rollout: &Rollout, task: &Task) -> bool {
     rollout.state == RolloutState::AwaitingPromotion
         || rollout.canary.as_ref().is_some_and(|it| it.promoted && task.created < rollout.since)
+}
+
+/// Whether it has ended well, and waits out its declared delay.
+fn is_between_runs(service: &Service, task: &Task) -> bool {
+    task.observed.state == TaskState::Restarting
+        && task
+            .observed
+            .attempts
+            .last()
+            .is_some_and(|it| it.exit.code == 0 && !it.exit.oom && !it.exit.is_from_outside())
+        && service.template_of(task.template).is_some_and(|template| template.restart.is_periodic())
 }
 
 fn continues(service: &Service) -> bool {

@@ -261,8 +261,8 @@ impl World {
             (next.state, next.health, next.message) = match image.split(':').next().unwrap_or_default() {
                 "crashes" => (TaskState::CrashLoop, Health::None, "exit code 1".into()),
                 "refused" => (TaskState::Rejected, Health::None, "no such image".into()),
-                "ends" => {
-                    let exit = Exit { code: 3, ..Exit::default() };
+                name @ ("ends" | "rests") => {
+                    let exit = Exit { code: if name == "ends" { 3 } else { 0 }, ..Exit::default() };
                     next.attempts =
                         vec![Attempt { ran: Duration::from_millis(200), exit, ..Attempt::default() }];
                     next.restarts = 1;

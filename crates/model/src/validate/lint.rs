@@ -17,6 +17,7 @@ pub fn lint_service(spec: &ServiceSpec) -> Vec<Problem> {
     }
     java(&mut problems, container);
     stops(&mut problems, container);
+    rabbitmq(&mut problems, container);
     if spec.update.order == UpdateOrder::StartFirst {
         for (position, port) in container.ports.iter().enumerate().filter(|(_, port)| port.published != 0) {
             let message = format!(
@@ -43,6 +44,19 @@ fn stops(problems: &mut Problems, container: &ContainerSpec) {
         problems.add(
             "template.container.stop_grace",
             format!("{grace:?} is shorter than the drain of {drain:?}: a request that outlasts the drain is cut sooner than it waited"),
+        );
+    }
+}
+
+/// It keeps its data in a directory that is named after the host.
+fn rabbitmq(problems: &mut Problems, container: &ContainerSpec) {
+    let repository = container.image.rsplit('/').next().and_then(|last| last.split([':', '@']).next());
+    let is_named =
+        container.hostname.is_some() || container.env.keys().any(|key| key.starts_with("RABBITMQ_NODE"));
+    if repository == Some("rabbitmq") && container.has_exclusive_volume() && !is_named {
+        problems.add(
+            "template.container.hostname",
+            "none: each restart has another one, and RabbitMQ then begins without its queues and users",
         );
     }
 }
