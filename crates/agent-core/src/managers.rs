@@ -86,7 +86,11 @@ impl Agent {
                 self.welcome(fence, (protocol, heartbeat), now);
             }
             ManagerMessage::Redirect { leader, managers } => {
-                self.learn(managers);
+                // One that does not lead may have been off for long, and know none of today's.
+                let known = self.session.managers();
+                self.learn(
+                    known.iter().chain(managers.iter().filter(|it| !known.contains(it))).cloned().collect(),
+                );
                 self.session.follow(leader.map(|leader| leader.address), now, &mut self.actions);
                 self.session_ended(now);
             }

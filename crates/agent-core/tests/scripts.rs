@@ -117,7 +117,10 @@ fn command(world: &mut World, words: &[&str]) {
         "hang-up" => world.close_session(),
         "redirect" => world.say(ManagerMessage::Redirect {
             leader: Some(ManagerAddress { id: model::id::MemberId(2), address: words[1].into() }),
-            managers: vec![],
+            managers: (words[2..]
+                .iter()
+                .map(|it| ManagerAddress { id: model::id::MemberId(3), address: (*it).into() }))
+            .collect(),
         }),
         "older-session" => {
             world.fence.session -= 2;
