@@ -115,6 +115,11 @@ fn status(state: ContainerState, now: OffsetDateTime) -> ContainerStatus {
             ContainerStatus::Running { health, check, running_for }
         }
         Status::CREATED => ContainerStatus::Created,
+        // Its code is 0, by which a job would have completed.
+        Status::DEAD | Status::REMOVING if started.is_none() => {
+            let message = "its container was removed before it started".to_owned();
+            ContainerStatus::Ended { exit: Exit { code: -1, oom: false, message }, ran: Duration::ZERO }
+        }
         Status::EXITED | Status::DEAD | Status::REMOVING | Status::STOPPING | Status::EMPTY => {
             ContainerStatus::Ended {
                 exit: Exit {
@@ -222,6 +227,14 @@ mod tests {
         let mounts =
             vec![mount(Some("db".into()), "/db"), mount(Some("0a".repeat(32)), "/own"), mount(None, "/bind")];
         assert_eq!(&*anonymous_volumes(mounts), "/own");
+    }
+
+    #[test]
+    fn one_that_is_removed_before_it_ran_has_failed() {
+        let state =
+            serde_json::json!({ "Status": "removing", "ExitCode": 0, "StartedAt": "0001-01-01T00:00:00Z" });
+        let found = status(serde_json::from_value(state).unwrap(), OffsetDateTime::UNIX_EPOCH);
+        assert!(matches!(found, ContainerStatus::Ended { exit: Exit { code: -1, .. }, .. }), "{found:?}");
     }
 
     #[test]

@@ -14,11 +14,15 @@ use crate::{
     container::{Container, Phase},
     engine::{EngineError, EngineErrorKind, OpOutcome},
     prepare::Failure,
+    reconcile::may_come_back,
     task::{Call, Context, Task},
 };
 
 /// A look, stop or removal that failed is tried again after this.
 const PAUSE: Duration = Duration::from_secs(1);
+
+/// The removal of an ended container that the engine has locked is tried again after this.
+const PAUSE_LOCKED: Duration = Duration::from_secs(600);
 
 /// Without managers, a container that cannot be made or started is tried again after this.
 const PAUSE_ALONE: Duration = Duration::from_secs(5);
@@ -49,13 +53,17 @@ fn succeeded(task: &mut Task, call: Call, outcome: OpOutcome, context: &mut Cont
             let attempt = task.attempt;
             task.containers.entry(id).or_insert_with(|| Container::new(attempt));
         }
-        (Call::Start { .. } | Call::Stop { .. }, OpOutcome::Container(view)) => {
-            task.seen(&view, false, context)
-        }
-        (Call::Look { container }, OpOutcome::Container(view)) => {
-            task.looked(&view, context);
-            if task.containers.get(&container).is_some_and(|container| container.overtaken) {
-                task.doubt(&container);
+        (Call::Stop { .. }, OpOutcome::Container(view)) => task.seen(&view, false, context),
+        (
+            ref call @ (Call::Start { ref container } | Call::Look { ref container }),
+            OpOutcome::Container(view),
+        ) => {
+            match call {
+                Call::Start { .. } => task.seen(&view, false, context),
+                _ => task.looked(&view, context),
+            }
+            if task.containers.get(container).is_some_and(|container| container.overtaken) {
+                task.doubt(container);
             }
         }
         (Call::LookByName, OpOutcome::Container(view)) => {
@@ -115,6 +123,14 @@ fn failed(task: &mut Task, call: Call, error: &EngineError, alone: bool, context
         {
             task.gone(container, context);
         }
+        // A look at it would hang too, and the task's running container would wait behind each.
+        Call::Remove { container }
+            if error.kind == EngineErrorKind::Timeout && is_leftover(task, container) =>
+        {
+            if let Some(container) = task.containers.get_mut(container) {
+                container.remove_at = context.now + PAUSE_LOCKED;
+            }
+        }
         Call::Stop { container } | Call::Remove { container } => {
             if let Some(container) = task.containers.get_mut(container) {
                 container.stop_failures += u32::from(error.kind != EngineErrorKind::Unavailable);
@@ -145,6 +161,12 @@ fn failed(task: &mut Task, call: Call, error: &EngineError, alone: bool, context
         // It stays unexplained.
         Call::Examine { .. } => {}
     }
+}
+
+/// Whether it has ended, and the task goes on without waiting for its removal.
+fn is_leftover(task: &Task, container: &str) -> bool {
+    let has_ended = task.containers.get(container).is_some_and(|it| it.phase == Phase::Ended);
+    has_ended && task.is_wanted() && may_come_back(task).is_none_or(|id| id != container)
 }
 
 fn doubt_if_uncertain(task: &mut Task, call: &Call, error: &EngineError) {

@@ -67,6 +67,8 @@ pub(crate) struct Container {
     pub probing: Option<Probing>,
     /// Stops that failed.
     pub stop_failures: u32,
+    /// While its task is wanted it is not tidied away before this.
+    pub remove_at: Instant,
     pub image: String,
     pub ports: Vec<BoundPort>,
     /// By the engine's names of its networks.
@@ -108,6 +110,7 @@ impl Container {
             was_ready: false,
             probing: None,
             stop_failures: 0,
+            remove_at: Instant::ZERO,
             image: String::new(),
             ports: Vec::new(),
             addresses: Vec::new(),

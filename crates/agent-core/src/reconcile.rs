@@ -118,7 +118,7 @@ fn run(task: &Task, now: Instant) -> Step {
 
 /// A writer of a volume that somebody else has stopped. That may be `docker restart`, which starts
 /// it again beside the next attempt; unless it is gone by then.
-fn may_come_back(task: &Task) -> Option<&String> {
+pub(crate) fn may_come_back(task: &Task) -> Option<&String> {
     let is_writer = task.spec()?.has_exclusive_volume();
     let waits = task.current().is_none_or(|(_, container)| container.phase == Phase::Created);
     let was_stopped = |c: &Container| c.phase == Phase::Ended && c.signalled.is_some() && !c.unfit;
@@ -185,7 +185,9 @@ fn tidy(task: &Task, now: Instant) -> Step {
     let ended = useless().filter(|(_, c)| c.phase == Phase::Ended);
     let kept = ended.max_by_key(|(_, c)| c.attempt).filter(|_| task.is_kept()).map(|(id, _)| id);
     // The engine holds the removal of one that is read, and the next start would wait behind that.
-    match useless().find(|(id, c)| Some(*id) != kept && c.readers == 0) {
+    let removable = useless().filter(|(id, c)| Some(*id) != kept && c.readers == 0);
+    match removable.min_by_key(|(_, c)| c.remove_at) {
+        Some((_, c)) if task.is_wanted() && c.remove_at > now => Step::Wait(c.remove_at),
         Some((id, _)) => paused(task, Call::Remove { container: id.clone() }, now),
         None => Step::Idle,
     }
