@@ -300,6 +300,30 @@ fn a_replica_that_hangs_loses_what_may_be_asked_twice_and_gets_nothing_new() {
 }
 
 #[test]
+fn a_replica_that_hung_and_left_meanwhile_is_used_again_when_it_is_back() {
+    let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+    let backends = two(target);
+    mesh.serve(&config(http(port, target), &[1]));
+    backends[0].freeze();
+    let mut client = Client::connect(port).unwrap();
+    client.send(b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n").unwrap();
+    wait::until_true("the first question", LIMIT, || backends[0].asked() > 0).unwrap();
+    // The next question about the other one comes after the one that is now left out.
+    mesh.serve(&config(http(port, target), &[2]));
+    backends[1].freeze();
+    let mut other = Client::connect(port).unwrap();
+    other.send(b"POST / HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n").unwrap();
+    wait::until_true("time to pass", LIMIT, || backends[1].asked() > 1).unwrap();
+    drop(client);
+    wait::until_true("the request's end", LIMIT, || mesh.stats(1).is_some_and(|it| it.in_flight == 0))
+        .unwrap();
+    backends.iter().for_each(Backend::release);
+    assert_eq!(other.receive().unwrap().status, 200);
+    mesh.serve(&config(http(port, target), &[1, 2]));
+    wait::until_true("it to be used again", LIMIT, || get(port, "/").body == "task 1").unwrap();
+}
+
+#[test]
 fn a_session_outlasts_a_pause_of_its_replica() {
     let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
     let backends = two(target);

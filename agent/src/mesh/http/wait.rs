@@ -122,11 +122,14 @@ impl Question {
     }
 }
 
-/// Asks a replica until it answers anything at all, or takes no requests any more.
+/// Asks a replica until it answers anything at all, or is forgotten. While it takes no requests it
+/// is not asked, but may come back: nothing else would end the suspicion then.
 async fn ask(proxy: Arc<ProxyState>, replica: Replica, question: Question) {
-    while proxy.balancer().is_asked(replica.task) && proxy.welcomes(replica.task) {
+    while proxy.balancer().is_asked(replica.task) && !proxy.retiring.is_cancelled() {
         let until = Instant::now() + AGAIN;
-        if let Ok(Some(())) = timeout_at(until, answers(&proxy, &replica, &question)).await {
+        if proxy.welcomes(replica.task)
+            && let Ok(Some(())) = timeout_at(until, answers(&proxy, &replica, &question)).await
+        {
             proxy.balancer().succeed(replica.task);
             return;
         }
