@@ -12,10 +12,13 @@ use mesh::{
 use tokio::{io::AsyncWriteExt, net::TcpStream, time::Instant};
 
 use super::{
-    dial::Backend,
+    dial::{Backend, CONNECT},
     duplex,
     proxy::{NEWER, ProxyState, Ticket},
 };
+
+/// Replicas that are tried for one connection, where each refuses it at once.
+const MAX_REFUSALS: usize = 16;
 
 /// Carries a connection to a published port. Without a replica that takes it, it is closed at once.
 pub async fn serve(
@@ -49,7 +52,7 @@ pub async fn join(mut socket: TcpStream, mut backend: Backend, head: &[u8]) {
 }
 
 /// Connects to a replica of the service, at the port, that `find` names. Unless that port
-/// `is_declared`, a refusal counts against a replica only where another one may listen there.
+/// `is_declared`, only silence counts against a replica: nobody may be meant to listen there.
 ///
 /// Each try goes by the table of its moment: the replicas of an older one may all have left. The
 /// last replica is waited for: a pool that fills itself overruns a server's queue for a moment.
@@ -59,9 +62,9 @@ pub async fn reach(
     client: SocketAddr,
     is_declared: bool,
 ) -> Option<(Backend, Ticket)> {
-    let (mut tried, mut doubted, began) = (Vec::new(), Vec::<Ticket>::new(), Instant::now());
+    let (mut tried, mut failed, began) = (Vec::new(), 0, Instant::now());
     let (mut table, mut is_outdated) = (proxy.table.load_full(), false);
-    while tried.len() < MAX_TRIES {
+    while failed < MAX_TRIES && tried.len() < MAX_REFUSALS {
         let (service, target) = find(&table)?;
         let Some((replica, ticket)) = proxy.choose(&service, &tried, None, None) else {
             // A replica's own node hears of an exchange before this one.
@@ -69,11 +72,10 @@ pub async fn reach(
             table = proxy.newer(&table, began + NEWER).await?;
             continue;
         };
-        let is_last = proxy.is_last_resort(&service, replica, tried.len() + 1, tried.len());
-        let (port, until) = (target.of(replica.task), began + HANGS_SURELY);
+        let is_last = proxy.is_last_resort(&service, replica, failed + 1, tried.len());
+        let (port, until, dialled) = (target.of(replica.task), began + HANGS_SURELY, Instant::now());
         match proxy.open_until(is_last.then_some(until), &table, replica, port, client).await {
             Ok(backend) => {
-                doubted.iter().for_each(|other| other.fail(Failure::Unreachable));
                 ticket.connected();
                 return Some((backend, ticket));
             }
@@ -81,17 +83,13 @@ pub async fn reach(
                 tracing::debug!(service = service.name, task = %replica.task, ?failure, "not connected");
                 tried.push(replica.task);
                 is_outdated |= failure == Failure::Withdrawn;
-                match failure {
-                    Failure::Unreachable if !is_declared => doubted.push(ticket),
-                    failure => ticket.fail(failure),
+                if is_declared || failure != Failure::Unreachable || dialled.elapsed() >= CONNECT {
+                    failed += 1;
+                    ticket.fail(failure);
                 }
             }
         }
         table = proxy.table.load_full();
-    }
-    // Those that are tried first must not keep every connection from the others.
-    if find(&table).is_some_and(|(service, _)| service.endpoints.len() > tried.len()) {
-        doubted.iter().for_each(|ticket| ticket.fail(Failure::Unreachable));
     }
     None
 }

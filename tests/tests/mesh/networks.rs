@@ -204,6 +204,14 @@ fn a_service_is_reached_by_its_own_address_from_its_network_only() {
     assert_eq!(said(Ipv4Addr::new(10, 21, 1, 9), (SERVICE, 9_000)), "", "another network");
     assert_eq!(said(HERE, (GATEWAY.parse().unwrap(), 7_422)), "", "the listener itself");
 
+    // A closed port says nothing of the others, however many replicas there are.
+    let mut many = networked(9_000);
+    let four = config(tcp(8_000, 9_000), &[1, 2, 3, 4]);
+    many.table.services[0].endpoints.extend_from_slice(&four.table.services[0].endpoints[2..]);
+    mesh.serve(&MeshConfig { locals: four.locals, ..many });
+    assert_eq!(said(HERE, (SERVICE, 9_001)), "");
+    assert!((1..=4).all(|task| mesh.stats(task).is_none_or(|stats| !stats.ejected)));
+
     // While no replica takes traffic, one that calls its service reaches itself, and nobody else
     // does.
     let mut starting = networked(9_000);
