@@ -378,6 +378,34 @@ fn a_request_that_a_closing_connection_does_not_take_goes_over_another() {
 }
 
 #[test]
+fn a_request_that_a_replica_refuses_is_sent_again_whatever_its_method() {
+    run(async {
+        let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+        let listener = TcpListener::bind((address_of(1), target)).await.unwrap();
+        tokio::spawn(async move {
+            loop {
+                let mut conn = h2::server::handshake(listener.accept().await.unwrap().0).await.unwrap();
+                tokio::spawn(async move {
+                    // Each connection takes one request.
+                    let mut is_first = true;
+                    while let Some(Ok((_, mut answer))) = conn.accept().await {
+                        match std::mem::take(&mut is_first) {
+                            true => drop(answer.send_response(Response::new(()), true)),
+                            false => answer.send_reset(h2::Reason::REFUSED_STREAM),
+                        }
+                    }
+                });
+            }
+        });
+        mesh.serve(&config(h2c(port, target), &[1]));
+        for _ in 0..5 {
+            assert_eq!(Client::connect(port).unwrap().ask("POST", "/", "", "").unwrap().status, 200);
+        }
+        assert!(!mesh.stats(1).unwrap().ejected);
+    });
+}
+
+#[test]
 fn clients_of_http2_reach_a_replica_that_speaks_http1() {
     run(async {
         let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());

@@ -488,6 +488,11 @@ fn a_client_that_asks_first_is_told_to_send_its_body_if_anybody_wants_it() {
         client.send(body.as_bytes()).unwrap();
         assert_eq!(client.receive().unwrap().body, "5", "{length}");
     }
+    // One that does not wait is not told so after its answer.
+    let head =
+        "PUT /length HTTP/1.1\r\nHost: h\r\nExpect: 100-continue\r\nTransfer-Encoding: chunked\r\n\r\n";
+    client.send(format!("{head}5\r\nhello\r\n0\r\n\r\n").as_bytes()).unwrap();
+    assert_eq!(client.receive().unwrap().body, "5");
     let head = "PUT /other HTTP/1.1\r\nHost: h\r\nExpect: 100-continue\r\nContent-Length: 100000\r\n\r\n";
     client.send(head.as_bytes()).unwrap();
     let refused = client.receive().unwrap();

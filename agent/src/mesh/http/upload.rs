@@ -171,7 +171,8 @@ impl Upload {
         S: AsyncRead + AsyncWrite + Unpin,
     {
         BUFFER.with_borrow_mut(|buffer| {
-            if std::mem::take(&mut self.expects) {
+            // With the whole body here nothing is read, and the word would follow the answer.
+            if client.read.is_empty() && std::mem::take(&mut self.expects) {
                 client.tell_to_continue();
             }
             let read = std::mem::take(&mut client.read);

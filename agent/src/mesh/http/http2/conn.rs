@@ -7,8 +7,12 @@
 
 use std::{
     collections::BTreeMap,
+    error::Error,
     fmt, io,
-    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    sync::{
+        Arc, Mutex, MutexGuard, PoisonError,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use http::{Request, Response};
@@ -43,8 +47,8 @@ pub struct Http2Conn {
     sender: SendRequest<Upload>,
     /// What the connection rests on.
     pub(super) guard: Arc<ConnGuard>,
-    /// Counts the uses.
-    users: Arc<()>,
+    /// Counts the uses, and says whether the replica has refused a request here.
+    users: Arc<AtomicBool>,
 }
 
 /// Connections that take requests.
@@ -86,28 +90,42 @@ impl Http2Conn {
     ///
     /// # Errors
     /// The connection or this request broke first; [`io::ErrorKind::NotConnected`] when nothing of
-    /// it was sent.
+    /// it was sent, or the replica says that it has not begun with it (RFC 9113, 8.7).
     pub fn ask(
         &mut self,
         request: Request<Upload>,
     ) -> impl Future<Output = io::Result<Response<Incoming>>> + Send + use<> {
         let answered = self.sender.try_send_request(request);
+        // Weak: this is no further use.
+        let users = Arc::downgrade(&self.users);
         async move {
             answered.await.map_err(|mut error| {
                 let is_unsent = error.take_message().is_some();
-                if is_unsent {
-                    io::ErrorKind::NotConnected.into()
-                } else {
-                    io::Error::other(error.into_error())
+                let error = error.into_error();
+                if !is_unsent && !is_refusal(&error) {
+                    return io::Error::other(error);
                 }
+                if let Some(has_refused) = users.upgrade() {
+                    has_refused.store(true, Ordering::Relaxed);
+                }
+                io::ErrorKind::NotConnected.into()
             })
         }
     }
 
     /// Whether it takes no request any more.
     pub fn is_over(&self) -> bool {
-        self.sender.is_closed() || self.guard.is_retired()
+        self.sender.is_closed() || self.guard.is_retired() || self.users.load(Ordering::Relaxed)
     }
+}
+
+/// The library gives a `GOAWAY` only to the requests beyond the last one that it names.
+fn is_refusal(error: &hyper::Error) -> bool {
+    let cause = error.source().and_then(|cause| cause.downcast_ref::<h2::Error>());
+    cause.filter(|cause| cause.is_remote()).is_some_and(|cause| {
+        let reason = if cause.is_go_away() { h2::Reason::NO_ERROR } else { h2::Reason::REFUSED_STREAM };
+        cause.reason() == Some(reason)
+    })
 }
 
 impl Http2Conns {
