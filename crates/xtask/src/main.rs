@@ -37,7 +37,9 @@ fn main() -> ExitCode {
             prepare(&build::DEMO, &if needs_docker { FOR_DEMO.concat() } else { Vec::new() })
         }
         Some("test" | "ci") if !asks_for_help => {
-            println!("The whole test suite; `cargo xtask test --list` shows its parts.");
+            let is_quick = arguments.iter().any(|argument| argument == "--quick");
+            let what = if is_quick { "The quick part of the" } else { "The whole" };
+            println!("{what} test suite; `cargo xtask test --list` shows its parts.");
             prepare(&build::PROGRAMS, &FOR_TESTS.concat())
         }
         Some("bench") if !asks_for_help => prepare(&build::BENCH, &[]),

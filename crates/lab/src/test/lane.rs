@@ -43,6 +43,29 @@ const COUNTS: [&str; 1] = ["counts"];
 /// Tests of a node that an engine of another version could fail.
 const OF_ENGINES: [&str; 5] = ["images::", "cases::", "failures::", "engine::", "declared_file"];
 
+/// Packages that `--quick` tests beside the others, so that both tracks end together.
+const OF_MANAGERS: [&str; 4] = ["manager-core", "orchestrator", "store", "wal"];
+/// Tests that `--quick` leaves to the whole suite, by a part of their names: they need an engine,
+/// try many cases, or simulate hours.
+const SLOW: [&str; 16] = [
+    "engine::tests::",
+    "whatever_",
+    "shrink::",
+    "fleet::",
+    "volume_plans::",
+    "disks::",
+    "faults::",
+    "_of_its_life_",
+    "_nothing_is_left_",
+    "every_zone_and_every_hour",
+    "a_rollout_leaves_the_replicas_spread",
+    "_at_any_byte_",
+    "no_flipped_bit",
+    "_altered_anywhere_",
+    "used_id_tokens_",
+    "a_follower_goes_on_at_its_cursor",
+];
+
 /// One part of the suite.
 pub struct Lane {
     pub name: &'static str,
@@ -78,6 +101,10 @@ pub enum Track {
 enum Step {
     /// The tests inside all sources, and the test files of all packages but the laboratory.
     Units,
+    /// Those of them whose package is one [`OF_MANAGERS`], or is not; without the [`SLOW`] ones.
+    QuickUnits {
+        of_managers: bool,
+    },
     /// These test files of the laboratory.
     Files(&'static [&'static str]),
     /// A node's tests on an engine of this version.
@@ -126,9 +153,28 @@ pub struct Timing {
 
 /// Every lane. Those of one [`Kind`] run in this order: cheap and likely to fail first.
 pub fn all(quick: bool) -> Vec<Lane> {
-    let fast =
-        |name, shows, steps| Lane { name, shows, quick: true, kind: Kind::Computes, needs: &[], steps };
-    let computes = |name, shows, step| Lane { quick: false, ..fast(name, shows, vec![step]) };
+    // Nothing with a deadline runs beside the quick ones, so both tracks take them.
+    let kind = if quick { Kind::Patient } else { Kind::Computes };
+    let fast = |name, shows, steps| Lane { name, shows, quick: true, kind, needs: &[], steps };
+    let computes =
+        |name, shows, step| Lane { quick: false, kind: Kind::Computes, ..fast(name, shows, vec![step]) };
+    let unit = match quick {
+        true => fast(
+            "unit",
+            "the packages' own tests and scripts, except the slow ones",
+            vec![Step::QuickUnits { of_managers: false }],
+        ),
+        false => fast(
+            "unit",
+            "every package's own tests and scripts",
+            vec![
+                Step::Units,
+                Step::Files(&["gitlab"]),
+                Step::Cargo("test --workspace --doc --quiet"),
+                Step::Cargo("test --workspace --quiet --features declaration/schema --test openapi"),
+            ],
+        ),
+    };
     let timed = |name, shows, step| Lane { kind: Kind::Timed, ..computes(name, shows, step) };
     let lab = |name, shows, step| Lane { needs: &LAB, ..timed(name, shows, step) };
     let patient = |name, shows, step| Lane { kind: Kind::Patient, ..lab(name, shows, step) };
@@ -144,16 +190,7 @@ pub fn all(quick: bool) -> Vec<Lane> {
             "no import that the picture does not show, no claim about security without a test",
             vec![Step::Files(&["architecture", "circles", "claims"])],
         ),
-        fast(
-            "unit",
-            "every package's own tests and scripts",
-            vec![
-                Step::Units,
-                Step::Files(&["gitlab"]),
-                Step::Cargo("test --workspace --doc --quiet"),
-                Step::Cargo("test --workspace --quiet --features declaration/schema --test openapi"),
-            ],
-        ),
+        unit,
         fast(
             "clippy",
             "no lint fires; the pure crates call no clock",
@@ -233,9 +270,17 @@ pub fn all(quick: bool) -> Vec<Lane> {
             Step::Lab(&YEAR),
         ),
     ];
+    if quick {
+        let steps = vec![Step::QuickUnits { of_managers: true }];
+        lanes.push(fast("managers", "the tests of the managers' packages, except the slow ones", steps));
+    }
     // The other lanes have that one.
     lanes.extend(versions::ALL.into_iter().filter(|version| !version.is_machines_own()).map(engine));
     lanes
+}
+
+fn is_unit(test: &TestProgram) -> bool {
+    test.unit || test.package != LABORATORY
 }
 
 fn is_of_lab(test: &TestProgram, names: &[&str]) -> bool {
@@ -245,7 +290,9 @@ fn is_of_lab(test: &TestProgram, names: &[&str]) -> bool {
 impl Lane {
     /// Whether it runs programs that [`super::targets::build`] makes.
     pub fn has_tests(&self) -> bool {
-        self.steps.iter().any(|step| matches!(step, Step::Units | Step::Files(_) | Step::Engine(_)))
+        self.steps.iter().any(|step| {
+            matches!(step, Step::Units | Step::QuickUnits { .. } | Step::Files(_) | Step::Engine(_))
+        })
     }
 
     /// Runs the steps until one fails; what they print goes into `log`, or to this process's own output without one.
@@ -301,7 +348,20 @@ impl Step {
 
     fn commands(&self, ground: &Ground) -> Result<Vec<Command>> {
         Ok(match self {
-            Step::Units => programs(ground, |test| test.unit || test.package != LABORATORY)?,
+            Step::Units => programs(ground, is_unit)?,
+            Step::QuickUnits { of_managers } => {
+                // Each test of the agent's daemon needs an engine.
+                let fits = |test: &TestProgram| {
+                    is_unit(test)
+                        && test.name != "daemon"
+                        && OF_MANAGERS.contains(&test.package.as_str()) == *of_managers
+                };
+                let mut commands = programs(ground, fits)?;
+                for command in &mut commands {
+                    command.args(SLOW.map(|part| format!("--skip={part}")));
+                }
+                commands
+            }
             Step::Files(names) => programs(ground, |test| is_of_lab(test, names))?,
             Step::Engine(version) => {
                 let mut commands = programs(ground, |test| is_of_lab(test, &["nodes"]))?;
