@@ -164,7 +164,10 @@ impl Manager {
             let message = format!("{identity} cannot re-enrol: that is for nodes");
             return Err(ApiError::new(ErrorCode::Denied, message));
         };
-        self.same_versions("a re-enrolment")?;
+        // Later ones know the entry, and an upgrade may wait long for a manager that is off.
+        if self.store.has_old_manager() {
+            self.same_versions("a re-enrolment")?;
+        }
         let ReenrolRequest { csr, serial, key, own, .. } = request;
         let node = self.store.node(id).ok_or_else(|| not_found("node", &id.to_string()))?;
         let proven = match &node.key {

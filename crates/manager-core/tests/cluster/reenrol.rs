@@ -109,3 +109,14 @@ fn while_an_older_manager_is_there_it_waits() {
     let refused = reenrol(&mut world, node, "print").expect_err("not yet");
     assert!(refused.message.contains("until all managers are upgraded"), "{refused}");
 }
+
+#[test]
+fn between_later_versions_it_does_not_wait() {
+    let mut world = World::of_three(26);
+    let node = world.join_node();
+    world.restart_as(crate::world::TWO, "2");
+    world.until("it has said so", |world| {
+        world.leader().is_some_and(|id| world.store(id).members().any(|member| member.version == "2"))
+    });
+    reenrol(&mut world, node, "print").expect("admitted");
+}
