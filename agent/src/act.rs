@@ -77,6 +77,8 @@ pub struct Executor {
     tls: ClientTls,
     events: mpsc::Sender<Event>,
     addresses: Addresses,
+    /// Those of the start, the configured ones among them: the cluster's own may not be reachable.
+    first_addresses: Vec<String>,
     news: News,
     connection: Option<Connection>,
     errors: ConnectionErrors,
@@ -98,6 +100,7 @@ impl Executor {
     ) -> Self {
         let Local { engine, memory, logs, kept, execs, files, probes, clock } = local;
         let watchdog = Watchdog::new(files.clone());
+        let first_addresses = addresses.lock().unwrap_or_else(PoisonError::into_inner).clone();
         Self {
             engine,
             memory,
@@ -112,6 +115,7 @@ impl Executor {
             tls,
             events,
             addresses,
+            first_addresses,
             news,
             connection: None,
             errors: ConnectionErrors::default(),
@@ -160,8 +164,13 @@ impl Executor {
             }
             Action::Store { sequence, write } => {
                 if let Some(managers) = &write.managers {
-                    let known: Vec<_> = managers.iter().map(|manager| manager.address.clone()).collect();
+                    let mut known: Vec<_> = managers.iter().map(|manager| manager.address.clone()).collect();
                     known.iter().for_each(|address| self.tls.learn(address));
+                    for address in &self.first_addresses {
+                        if !known.contains(address) {
+                            known.push(address.clone());
+                        }
+                    }
                     *self.addresses.lock().unwrap_or_else(PoisonError::into_inner) = known;
                 }
                 for (task, record) in &write.records {
