@@ -157,7 +157,7 @@ fn advice(root: &Path, damage: &anyhow::Error) -> String {
          This manager does not start on it, and no majority of the others admitted it again. What was acknowledged is safe \
          as long as a majority of the managers has it.\n  \
          What is damaged:                        orch-manager check --dir {dir}\n  \
-         When the others run: start this one again, it comes back by itself. Or, by hand:\n                                          \
+         When the others run: start this one again, it comes back by itself unless its certificate has ended. Or, by hand:\n                                          \
          orchctl manager remove NAME; orchctl token create --role manager;\n                                          \
          orch-manager join --dir EMPTY-DIR --manager OTHER --token-file -\n  \
          When no majority can run any more, on the one whose check finds most:\n                                          \
