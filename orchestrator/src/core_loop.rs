@@ -16,9 +16,9 @@ use model::{
     audit::About,
     binding::ExchangeRequest,
     command::Answer,
-    id::MemberId,
+    id::{MemberId, RequestId},
     identity::Identity,
-    request::{ApiError, ErrorCode, ReenrolRequest, Reply, Request, Response, Successor},
+    request::{ApiError, ErrorCode, ExecEnd, ReenrolRequest, Reply, Request, Response, Successor},
     sealed::Clear,
     session::ManagerMessage,
 };
@@ -268,6 +268,7 @@ impl CoreLoop {
                 self.judge_job(*exchange, move |judged| match judged {
                     Ok(proven) => {
                         let request = Request::Exchange(Box::new(proven));
+                        let request_id = request_id.map(|id| edge::bound_request_id(&identity, &request, id));
                         Event::Request {
                             handle,
                             identity,
@@ -291,13 +292,29 @@ impl CoreLoop {
         };
         self.replies.insert(handle, sink);
         match verified {
-            Ok((identity, request)) => {
+            Ok((identity, mut request)) => {
+                let request_id = self.bound(&identity, &request, request_id);
+                if let Request::NoteExec(end) = &request {
+                    // As in the record of its start.
+                    let id = self.bound(&end.who, &request, end.request);
+                    request = Request::NoteExec(Box::new(ExecEnd { request: id, ..(**end).clone() }));
+                }
                 let asked =
                     Event::Request { handle, identity, request_id, consistency, deadline, request, origin };
                 self.ask_back(asked, about)
             }
             Err(error) => Some(Event::Refused { handle, identity, request_id, origin, about, error }),
         }
+    }
+
+    /// A manager of 0.2 logs ids as they come, and a retry must find what it has done.
+    fn bound(&self, caller: &Identity, request: &Request, id: Option<RequestId>) -> Option<RequestId> {
+        let id = id?;
+        Some(if self.manager.store().has_old_manager() {
+            id
+        } else {
+            edge::bound_request_id(caller, request, id)
+        })
     }
 
     /// Sees whether a manager that joins is reached where it says; `None`: the answer comes as an

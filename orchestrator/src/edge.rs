@@ -2,8 +2,9 @@
 
 use manager_core::Manager;
 use model::{
+    id::RequestId,
     identity::Identity,
-    request::{ApiError, ErrorCode, JoinRequest, ReenrolRequest},
+    request::{ApiError, ErrorCode, JoinRequest, ReenrolRequest, Request},
 };
 use pki::{CaCertificate, CertificateError, ClusterCa, DeployToken, Holder};
 
@@ -23,6 +24,16 @@ pub fn verify_join(authority: &ClusterCa, join: JoinRequest) -> Result<(Identity
     }
     let key = key_of(&join.csr);
     Ok((Identity::Joiner(join.token), JoinRequest { secret: Vec::new(), key, ..join }))
+}
+
+/// The id under which the log remembers a request. Callers choose theirs, and the log answers a
+/// known one from memory: so it is bound to the verified caller, and a join's to its key.
+pub fn bound_request_id(caller: &Identity, request: &Request, chosen: RequestId) -> RequestId {
+    let key = if let Request::Join(join) = request { join.key.as_deref() } else { None };
+    let mut hash = ring::digest::Context::new(&ring::digest::SHA256);
+    hash.update(&chosen.0.to_le_bytes());
+    hash.update(&serde_json::to_vec(&(caller, key)).expect("plain values"));
+    RequestId(hash.finish().as_ref().first_chunk().copied().map_or(0, u64::from_le_bytes))
 }
 
 /// The key of a certificate request, by which the state knows it; `None` when it proves none, and then it is not signed either.

@@ -12,7 +12,7 @@ use model::{
     cluster::{ClusterSettings, Object, ObjectKind, Ownership, Token},
     command::{Command, Rejection},
     container::{Mount, MountSource},
-    id::{DeployTokenId, MemberId, NetworkId, ServiceId, TokenId},
+    id::{DeployTokenId, MemberId, NetworkId, RequestId, ServiceId, TokenId},
     identity::{Identity, JoinRole},
     item::ItemKind,
     network::{NetworkSpec, base_of},
@@ -118,8 +118,7 @@ impl Manager {
                 self.reply(handle, Ok(Reply { response, index: self.node.applied(), stale: false }));
                 Ok(())
             }
-            Err(error) => match request_id.filter(|_| error.code == ErrorCode::NotFound) {
-                // A retry of a removal finds nothing, although the removal was done: ask the log.
+            Err(error) => match request_id.filter(|id| self.may_be_done(*id, &error)) {
                 Some(_) => {
                     let command = self.probe(&asked, &error);
                     let purpose = Purpose::Probe { handle, refusal: Box::new(error) };
@@ -131,6 +130,14 @@ impl Manager {
         if let Err(error) = outcome {
             self.refuse(&asked, error);
         }
+    }
+
+    /// Whether a request may be refused just because it was done: a removal finds nothing, a service
+    /// finds its own volume taken. Then the log is asked.
+    fn may_be_done(&self, id: RequestId, error: &ApiError) -> bool {
+        let is_of_state =
+            matches!(error.code, ErrorCode::Invalid | ErrorCode::Conflict | ErrorCode::AlreadyExists);
+        error.code == ErrorCode::NotFound || (is_of_state && self.store.remembers(id))
     }
 
     /// # Errors

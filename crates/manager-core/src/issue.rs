@@ -11,7 +11,7 @@ use model::{
     command::{Answer, Command},
     id::{MemberId, NodeId, RequestId, TokenId, UserId},
     identity::{Identity, JoinRole},
-    node::Facts,
+    node::{Facts, Node},
     request::{ApiError, ErrorCode, JoinRequest, ReenrolRequest, Reply, Response},
 };
 use store::Applied;
@@ -267,8 +267,18 @@ impl Manager {
             Err(rejection) => return self.reply(handle, Err(rejection.into())),
         };
         let identity = match (&issue.subject, answer) {
-            (_, Answer::Node { id, .. }) => Identity::Node(id),
-            (_, Answer::Member { id }) => Identity::Manager(id),
+            // A remembered answer may be that of any request: it names nobody by itself.
+            (Subject::NewNode { .. }, Answer::Node { id, .. })
+                if !applied.replay || self.has_key(id, &issue) =>
+            {
+                Identity::Node(id)
+            }
+            (
+                Subject::NewMember { address, .. } | Subject::Replacement { address, .. },
+                Answer::Member { id },
+            ) if self.store.member(id).is_some_and(|it| it.is_unheard() && it.address == *address) => {
+                Identity::Manager(id)
+            }
             (Subject::Known(identity), _) => identity.clone(),
             (Subject::Returned { node, .. }, _) => Identity::Node(*node),
             // Under another login's request id it would be that login's user.
@@ -302,6 +312,13 @@ impl Manager {
             _ => None,
         };
         self.act(Action::Sign { job, csr: issue.csr, identity, serial, life });
+    }
+
+    /// Beside a manager of 0.2 a node joins without its key being noted.
+    fn has_key(&self, node: NodeId, issue: &Issue) -> bool {
+        let is_same =
+            |node: &Node| node.key == issue.key || (node.key.is_none() && self.store.has_old_manager());
+        self.store.node(node).is_some_and(is_same)
     }
 
     fn is_of(&self, id: UserId, admitted: &Admitted) -> bool {

@@ -213,7 +213,9 @@ impl Manager {
             return Err(ApiError::new(ErrorCode::Exhausted, message));
         }
         let Asked { identity, request_id, origin, .. } = asked;
-        let (request, origin) = (*request_id, origin.clone());
+        // These begin anew at each request, so each has a record; its note has the id.
+        let begins_anew = matches!(purpose, Purpose::Exec { .. } | Purpose::Backup { .. });
+        let (request, origin) = (request_id.filter(|_| !begins_anew), origin.clone());
         // Notes name who asked themselves, and may be of somebody who is not welcome.
         let actor = match command {
             Command::Audit(_) => Identity::Manager(self.config.member),

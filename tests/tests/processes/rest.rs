@@ -131,6 +131,23 @@ fn a_declaration_leaves_versions_and_labels_of_secrets_to_the_cluster() {
 }
 
 #[test]
+fn a_key_that_another_caller_has_used_is_free() {
+    let site = Site::start();
+    let path = |name: &str| site.cluster.dir().join(name).display().to_string();
+    let ctl = site.cluster.ctl();
+    ctl.ok(&["user", "create", "ann", "--role", "operator", "--out", &path("ann.toml")]).expect("a user");
+    let ann = ctl.with_config(path("ann.toml").into());
+    ann.ok(&["context", "docker", "--dir", &path("ann")]).expect("her certificate");
+    site.put("/services/web", &web("registry.example/web:1"));
+    for client in [&site.client, &client(Path::new(&path("ann")), true)] {
+        site.ask(Method::POST, "/services/web/scale", &[], &json!({ "replicas": 0 }));
+        let key = [("idempotency-key", "pipeline-7")];
+        site.say(client, (Method::POST, "/services/web/scale"), &key, &json!({ "replicas": 3 }));
+        assert_eq!(site.get("/services/web")["service"]["spec"]["mode"], json!({ "replicated": 3 }));
+    }
+}
+
+#[test]
 fn a_plain_rollback_does_not_choose_between_an_old_secret_and_one_that_never_worked() {
     let site = Site::start();
     let post = |path, body| site.ask(Method::POST, path, &[], &body).0;

@@ -242,6 +242,12 @@ fn a_backup_is_on_record_before_it_is_made_and_a_followers_client_is_sent_to_the
     let made = make(&mut world);
     let notes: Vec<_> = made.state.audit_after(0).filter(|record| record.verb == "back up").collect();
     assert_eq!(notes.len(), 1);
+    let again = make(&mut world).state;
+    assert_eq!(
+        again.audit_after(0).filter(|record| record.verb == "back up").count(),
+        2,
+        "under the same id"
+    );
     let leader = world.leader().expect("a leader");
     let follower = world.running().map(|(id, _)| id).find(|id| *id != leader).expect("a follower");
     let handle = world.ask(follower, admin(), Some(4712), backup());

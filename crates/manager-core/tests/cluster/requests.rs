@@ -48,6 +48,36 @@ fn a_retry_with_the_same_request_id_is_applied_once_and_answered_the_same() {
 }
 
 #[test]
+fn a_retry_is_not_refused_for_what_its_first_attempt_has_done() {
+    let mut world = World::new(2);
+    world.join_node();
+    let mut db = spec("db", 1);
+    let (source, target) = (MountSource::Volume("data".into()), "/data".into());
+    db.template.container.mounts =
+        vec![Mount { source, target, read_only: false, cache: false, shared: false }];
+    for _ in 0..2 {
+        world.insist_as(admin(), 42, Request::CreateService(db.clone().into())).expect("accepted");
+    }
+}
+
+#[test]
+fn the_id_of_another_request_gets_nobody_a_certificate_of_a_node() {
+    let mut world = World::new(9);
+    let node = world.join_node();
+    let touch = Request::UpdateNode { node: node.to_string(), change: NodeChange::default() };
+    world.insist_as(admin(), 42, touch).expect("accepted");
+    let renewed = world.insist_as(admin(), 42, Request::RenewCertificate { csr: CSR.into(), key: None });
+    assert!(matches!(renewed, Ok(Response::Joined { node: None, member: None, .. })), "{renewed:?}");
+    let (joiner, mut request) = world.join_request(JoinRole::Agent, "other", "");
+    let Request::Join(join) = &mut request else { panic!("{request:?}") };
+    join.key = Some("another print".into());
+    assert_eq!(
+        world.insist_as(joiner, 42, request).expect_err("it is not that node").code,
+        ErrorCode::Conflict
+    );
+}
+
+#[test]
 fn a_retried_removal_is_acknowledged_although_there_is_nothing_left() {
     let mut world = World::new(3);
     world.create("web", 0);

@@ -26,7 +26,7 @@ mod user;
 
 use model::{
     command::{Answer, Command, Entry, Rejection},
-    id::Generation,
+    id::{Generation, RequestId},
     sealed::LoginAt,
 };
 
@@ -61,6 +61,11 @@ impl Applied {
 }
 
 impl Store {
+    /// Whether an entry with this id would be answered from memory.
+    pub fn remembers(&self, request: RequestId) -> bool {
+        self.requests.get(request).is_some()
+    }
+
     /// Applies the entry at a log index. Deterministic, total, and once per [request id](Entry::request): a retry gets the
     /// recorded answer. A rejected command changes no object; it is remembered and recorded like an accepted one. An index that is not
     /// beyond [`applied`](Self::applied) changes nothing at all.
