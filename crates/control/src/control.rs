@@ -195,6 +195,7 @@ impl Control {
             canaries: Default::default(),
             awaits_needed: Default::default(),
             stuck: Default::default(),
+            longest_ready: Default::default(),
             failed,
             after_outage: self.after_outage,
             first_reports: self.first_reports.as_mut(),

@@ -118,6 +118,9 @@ pub(crate) struct Pass<'a> {
     pub(crate) awaits_needed: RefCell<FxHashMap<ServiceId, bool>>,
     /// The replicas of each drained node for which no room is left when all others have moved.
     pub(crate) stuck: FxHashMap<NodeId, BTreeSet<TaskId>>,
+    /// Of the nodes that take a service, since when the first is ready and when it joined: each
+    /// lost replica asks.
+    pub(crate) longest_ready: FxHashMap<ServiceId, Option<(ClusterTime, ClusterTime)>>,
     pub(crate) failed: stack::Failed<'a>,
 }
 

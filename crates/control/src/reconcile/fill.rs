@@ -1,8 +1,10 @@
 //! What cannot wait in one slot: an empty one is filled, a task on a lost node is replaced, a surplus slot is cleared.
 
 use model::{
+    node::Node,
     service::{Mode, RolloutState, Service, Slot},
     task::{Task, TaskState},
+    time::ClusterTime,
 };
 
 use super::{
@@ -11,7 +13,7 @@ use super::{
 };
 use crate::{
     enforce,
-    pass::{Fill, Pass},
+    pass::{Fill, Key, Pass},
     reap,
     slots::{self, is_outdated, read, version_for, wants, wants_to_move},
     standby,
@@ -135,9 +137,21 @@ pub(super) fn keep(pass: &mut Pass<'_>, service: &Service, tasks: &SlotTasks<'_>
         pass.stop(task, reason);
     } else if tasks.active.len() == 1 && !tasks.stopping.is_some_and(|old| has_engine(pass.store, old)) {
         // An engine that does not answer holds an old container for as long as it likes: nobody waits for it.
+        if is_lost && let Some(at) = others_return_by(pass, service, node).filter(|at| *at > pass.now) {
+            return pass.wake(at, Key::Slot(service.id, task.slot));
+        }
         let version = version_for(pass, service, task.slot, Some(task));
         let alongside = lost::stays(pass, service, tasks, task).then_some(task.id);
         let fill = Fill { service, slot: task.slot, version, previous: None, alongside };
         pass.replace_if_possible(task, fill, reason);
     }
+}
+
+/// When a lost node would be back, if it was cut off together with every node that could take its
+/// task. They do not all connect at once, and the first one would get the replicas of all.
+fn others_return_by(pass: &mut Pass<'_>, service: &Service, lost: &Node) -> Option<ClusterTime> {
+    let takes = |node: &&Node| node.facts.engine_ok && global::wants(&service.spec.template, node, false);
+    let longest = || pass.store.nodes().filter(takes).map(|node| (node.since, node.joined)).min();
+    let (since, joined) = (*pass.longest_ready.entry(service.id).or_insert_with(longest))?;
+    (joined < lost.since && lost.since < since).then(|| since + slots::CONFIRMED_AFTER)
 }
