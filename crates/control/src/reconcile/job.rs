@@ -13,7 +13,7 @@ use std::time::Duration;
 use model::{
     command::Decision,
     job::{JobPolicy, JobState, JobStatus, OnLost},
-    node::Node,
+    node::{Node, NodeState},
     service::{Mode, Service, Slot},
     task::{DesiredState, Task, TaskState},
     time::ClusterTime,
@@ -22,7 +22,7 @@ use planted::Bug;
 use store::Store;
 
 use super::{
-    fill,
+    fill, global,
     slot::{SlotTasks, is_on_lost_node, node_of},
 };
 use crate::{
@@ -104,7 +104,8 @@ pub(crate) fn job(pass: &mut Pass<'_>, service: &Service, policy: &JobPolicy, st
 fn slots<'a>(pass: &Pass<'a>, service: &Service) -> Vec<(Slot, SlotTasks<'a>)> {
     let mut slots = wanted(pass, service, 0);
     // A node that left, or takes no task any more, has done what it did.
-    let has_ended = |task: &Task| is_done(task) || has_failed(task);
+    let is_lost = |task: &Task| runs_once(service) && task.observed.state == TaskState::Lost;
+    let has_ended = |task: &Task| is_done(task) || has_failed(task) || is_lost(task);
     let tasks = pass.store.tasks_of_service(service.id);
     slots.extend(tasks.filter(|task| has_ended(task) || is_begun_once(service, task)).map(|task| task.slot));
     slots.sort_unstable();
@@ -237,6 +238,17 @@ fn runs(tasks: &SlotTasks<'_>) -> bool {
 /// A task that is wanted: it is placed, replaced when its node is lost, and stopped when it may not stay where it is; its slot is then
 /// filled anew.
 fn keep(pass: &mut Pass<'_>, service: &Service, tasks: &SlotTasks<'_>, task: &Task) {
+    // One that waits has no node yet, only its slot has.
+    if let (None, Slot::Node(id)) = (task.node, task.slot)
+        && let Some(node) =
+            pass.store.node(id).filter(|node| !global::wants(&service.spec.template, node, false))
+    {
+        let at = node.since + SILENCE;
+        if node.state == NodeState::Ready || at <= pass.now {
+            return pass.stop(task, "its node takes no task, and is left out");
+        }
+        pass.wake(at, Key::Service(service.id));
+    }
     match (enforce::must_leave(pass.store, service, task), given_up_at(pass.store, task, pass.now)) {
         (Some(reason), _) => pass.stop(task, reason),
         (None, Some(at)) => pass.wake(at, Key::Service(service.id)),
