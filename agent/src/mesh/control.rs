@@ -184,13 +184,22 @@ pub struct ControlSocket {
 }
 
 impl ControlSocket {
-    /// Opens it, for its owner only; one that another process left is replaced.
+    /// Opens it, for its owner only. Nobody finds it before it is [published](Self::publish).
     ///
     /// # Errors
     /// The directory cannot be used.
     pub fn bind(path: PathBuf) -> Result<Self> {
         let socket = bind(&path).with_context(|| format!("{}", path.display()))?;
         Ok(Self { path, socket })
+    }
+
+    /// Puts it in the place of that of another process.
+    ///
+    /// # Errors
+    /// The directory cannot be used.
+    pub fn publish(&self) -> Result<()> {
+        std::fs::rename(unpublished(&self.path), &self.path)
+            .with_context(|| format!("{}", self.path.display()))
     }
 
     /// The next connection. If the file is removed meanwhile it is made again: else the next agent
@@ -202,6 +211,7 @@ impl ControlSocket {
             }
             if matches!(self.path.try_exists(), Ok(false))
                 && let Ok(socket) = bind(&self.path)
+                && self.publish().is_ok()
             {
                 tracing::warn!(path = %self.path.display(), "this socket was removed, and is made again");
                 self.socket = socket;
@@ -210,8 +220,13 @@ impl ControlSocket {
     }
 }
 
+/// No longer than its final name: the path of a socket has 107 bytes at most.
+fn unpublished(path: &Path) -> PathBuf {
+    path.with_file_name("next").with_extension(path.extension().unwrap_or_default())
+}
+
 fn bind(path: &Path) -> io::Result<UnixListener> {
-    let fresh = path.with_extension("fresh");
+    let fresh = unpublished(path);
     match std::fs::remove_file(&fresh) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
         _ => {}
@@ -219,17 +234,16 @@ fn bind(path: &Path) -> io::Result<UnixListener> {
     // Bound under another name, so that nobody finds it before it is closed to others.
     let listener = UnixListener::bind(&fresh)?;
     rustix::fs::chmod(&fresh, Mode::RUSR | Mode::WUSR)?;
-    std::fs::rename(&fresh, path)?;
     Ok(listener)
 }
 
-/// Talks with agents for as long as it is polled.
-pub async fn serve(applier: Arc<ConfigApplier>, mut listener: ControlSocket) {
+/// Accepts agents for as long as it is polled, and talks with the last one until `handed_over`.
+pub async fn serve(applier: Arc<ConfigApplier>, mut listener: ControlSocket, handed_over: CancellationToken) {
     let mut current = CancellationToken::new();
     loop {
         let stream = listener.accept().await;
         current.cancel();
-        current = CancellationToken::new();
+        current = handed_over.child_token();
         let (applier, replaced) = (applier.clone(), current.clone());
         tokio::spawn(async move {
             match replaced.run_until_cancelled(converse(applier, stream)).await {
@@ -237,7 +251,7 @@ pub async fn serve(applier: Arc<ConfigApplier>, mut listener: ControlSocket) {
                     tracing::info!(error = %format!("{error:#}"), "the agent's connection ended");
                 }
                 Some(Ok(())) => tracing::info!("the agent went away; its last configuration stays"),
-                None => tracing::info!("another agent connected"),
+                None => tracing::info!("another agent connected, or another process serves it"),
             }
         });
     }

@@ -17,6 +17,7 @@ use tokio::{
     task::spawn_blocking,
     time::{sleep, timeout},
 };
+use tokio_util::sync::CancellationToken;
 
 use super::{
     access::AccessLog,
@@ -85,15 +86,22 @@ pub async fn serve(
         let succession = take_over(&applier, former).await?;
         let agents = ControlSocket::bind(directory.join("mesh.sock"))?;
         let newcomers = ControlSocket::bind(directory.join(handover::SOCKET))?;
-        if let Some(succession) = succession {
-            let old = spawn_blocking(|| succession.ready()).await?.context("the mesh that served before")?;
+        let old = spawn_blocking(|| succession.map(Succession::ready).transpose()).await?;
+        // Not before: one that has given this process up goes on, and has to be found.
+        let old = old.context("the mesh that served before")?;
+        agents.publish()?;
+        newcomers.publish()?;
+        if let Some(old) = old {
             proxy.predecessor.follow(old)?;
             proxy.predecessor.saved();
         }
         tracing::info!(%node, "the mesh serves");
+        let handed_over = CancellationToken::new();
         tokio::select! {
-            () = control::serve(applier.clone(), agents) => {}
+            () = control::serve(applier.clone(), agents, handed_over.clone()) => {}
             newcomer = hand_over(&applier, newcomers) => {
+                // An agent that stayed would configure a process that has no ports.
+                handed_over.cancel();
                 tokio::spawn(successor::obey(newcomer, applier.clone(), is_current.clone()));
             }
             () = try_again(&applier) => {}

@@ -91,7 +91,19 @@ impl Mesh {
 
     /// The same, with more arguments.
     pub fn start_again_with(&mut self, arguments: &[&str]) -> Process {
-        let old = std::mem::replace(&mut self.process, spawn(&self.dir, "next", arguments));
+        let next = self.start_beside(arguments);
+        let old = std::mem::replace(&mut self.process, next);
+        self.connect_again();
+        old
+    }
+
+    /// Starts the program once more, unknown to the agent.
+    pub fn start_beside(&self, arguments: &[&str]) -> Process {
+        spawn(&self.dir, "next", arguments)
+    }
+
+    /// Connects until its own process answers.
+    pub fn connect_again(&mut self) {
         let pid = u32::try_from(self.process.pid()).unwrap();
         wait::until_true("the new process to answer", LIMIT, || {
             self.agent = connect(&self.dir, self.node);
@@ -99,7 +111,6 @@ impl Mesh {
             matches!(self.try_receive(), Some(MeshFrame::Hello { pid: answered, .. }) if answered == pid)
         })
         .unwrap();
-        old
     }
 
     pub fn send(&mut self, frame: &AgentFrame) {

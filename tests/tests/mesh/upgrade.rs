@@ -1,5 +1,8 @@
 //! Connections that live long, in a process that another has taken over from.
 
+use std::io::Write;
+use std::net::Shutdown;
+use std::os::unix::net::UnixListener;
 use std::process::Command;
 use std::time::Duration;
 
@@ -53,6 +56,30 @@ fn a_process_whose_sockets_were_removed_is_found_again() {
     mesh.serve(&wanted);
     drop(client);
     assert!(earlier.wait_exit(LIMIT).unwrap().success());
+}
+
+#[test]
+fn a_newcomer_that_was_given_up_leaves_the_sockets_to_the_process_that_serves() {
+    let mut mesh = Mesh::alone();
+    // In place of that process: it has no sockets to give, and does not listen any more.
+    let directory = mesh.dir.path().join("traffic");
+    let listener = UnixListener::bind(directory.join("other")).unwrap();
+    wait_for("its socket", || directory.join("mesh.handover").exists());
+    std::fs::rename(directory.join("other"), directory.join("mesh.handover")).unwrap();
+    let newcomer = mesh.start_beside(&[]);
+    let (mut stream, _) = listener.accept().unwrap();
+    stream.shutdown(Shutdown::Read).unwrap();
+    stream.write_all(&[0, 0, 0, 1, 0x90]).unwrap();
+    assert!(!newcomer.wait_exit(LIMIT).unwrap().success());
+    mesh.connect_again();
+}
+
+#[test]
+fn an_agent_does_not_stay_with_a_process_that_has_handed_over() {
+    let (mesh, mut client, _, _backend) = connected(GRACE);
+    let _newcomer = mesh.start_beside(&[GRACE]);
+    mesh.process.wait_for_line("another process serves it", LIMIT).unwrap();
+    client.ask("GET", "/", "", "").unwrap();
 }
 
 #[test]
