@@ -540,6 +540,15 @@ async fn feed(
     let Attached { id, output, input } = program;
     let pipes = process.stdout.take().zip(process.stderr.take());
     let (mut stdout, mut stderr) = pipes.ok_or("restic writes nothing")?;
+    // Restic stands still when nobody reads what it says of its retries.
+    let said = tokio::spawn(async move {
+        let (mut said, mut piece) = (Vec::new(), [0; 4096]);
+        while let Ok(length @ 1..) = stderr.read(&mut piece).await {
+            said.extend_from_slice(&piece[..length]);
+            said.drain(..said.len().saturating_sub(64 * MAX_SAID));
+        }
+        said
+    });
     let writing = async {
         if tokio::io::copy(&mut stdout, input).await.is_err() {
             // It has ended, and its exit code says how.
@@ -547,8 +556,7 @@ async fn feed(
         }
         let status = process.wait().await.map_err(|error| error.to_string())?;
         if !status.success() {
-            let mut said = Vec::new();
-            let _ = stderr.read_to_end(&mut said).await;
+            let said = said.await.unwrap_or_default();
             return Err(format!("it has read a part only: {}", restic.failure(&said)));
         }
         let _ = input.shutdown().await;
