@@ -21,6 +21,7 @@ use model::{
     registry::DefaultRegistry,
     request::{ApiError, ErrorCode, NodeChange, Reply, Request, Response},
     service::{Failover, Mode, ReleaseNote, Rollout, Service, ServiceSpec},
+    share::{Resource, ResourceKind},
     validate::Problem,
 };
 
@@ -146,7 +147,9 @@ impl Manager {
         let Work::Propose(command) = work else { return Ok(()) };
         // Settings that replace all others were not made of those, and an update names what it was
         // made of.
-        let waits = |subject: &Subject| !matches!(subject, Subject::Settings | Subject::Service(_));
+        let waits = |subject: &Subject| {
+            !matches!(subject, Subject::Settings | Subject::Service(_) | Subject::Removal)
+        };
         if let Some(subject) = Subject::of(command).filter(waits) {
             self.proposals.has_no_change_of(&subject)?;
         }
@@ -157,6 +160,24 @@ impl Manager {
             Command::RollbackService { id, to, .. } => {
                 is_settled(*id)?;
                 self.store.way_back(*id, *to).map_or(Ok(()), |spec| self.has_no_writer_coming(&spec))?;
+            }
+            // One that names a state to come would land behind the change that makes it.
+            Command::UpdateService { id, expected, .. }
+                if self.store.service(*id).is_some_and(|it| it.generation < *expected) =>
+            {
+                is_settled(*id)?
+            }
+            Command::SteerRollout { id, release, .. }
+                if self.store.service(*id).is_some_and(|it| it.template != *release) =>
+            {
+                is_settled(*id)?
+            }
+            // What outlived a removal would reach whoever has that name next.
+            Command::Put { object: Object::Share(_), .. } => {
+                self.proposals.has_no_change_of(&Subject::Removal)?
+            }
+            Command::RemoveNetwork { .. } => {
+                self.proposals.has_no_change(|it| matches!(it, Subject::Cron(_)))?
             }
             Command::UpdateItem { kind, name, .. } => {
                 let mounts =
@@ -248,6 +269,7 @@ impl Manager {
                 self.same_versions(&format!("a change of {}", object.kind().plural()))?;
                 self.may_plan(identity, &object)?;
                 self.has_one_spelling(&object)?;
+                self.shares_what_stays(&object)?;
                 Command::Put { object: self.sealed(object)?, expected }
             }
             Request::MoveVolume { volume, to, replace } => {
@@ -646,6 +668,19 @@ impl Manager {
             return Err(ApiError::new(ErrorCode::Conflict, message));
         }
         Ok(Command::RemoveNetwork { id: network.id })
+    }
+
+    /// The share of a service ends when its removal begins, and a later one would not.
+    fn shares_what_stays(&self, object: &Object) -> Result<(), ApiError> {
+        let Object::Share(share) = object else { return Ok(()) };
+        let resource = share.name.parse::<Resource>().ok().filter(|it| it.kind == ResourceKind::Service);
+        match resource.and_then(|it| self.store.service_by_name(&it.name)).filter(|it| it.removing) {
+            Some(service) => Err(ApiError::new(
+                ErrorCode::Conflict,
+                format!("service \"{}\" is being removed", service.spec.name),
+            )),
+            None => Ok(()),
+        }
     }
 
     fn token(&mut self, role: JoinRole, ttl: Duration, uses: u32, node_spec: NodeSpec) -> Command {

@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use model::{
     audit::Origin,
     backup::SealTo,
+    cluster::ObjectKind,
     command::{Answer, Command, Entry, Rejection},
     id::{MemberId, NodeId, ServiceId, UserId},
     identity::Identity,
@@ -110,6 +111,8 @@ pub(crate) enum Subject {
     Item(ItemKind, String),
     /// Its declaration or its rollout, not its count.
     Service(ServiceId),
+    /// The end of something that may be shared.
+    Removal,
 }
 
 impl Subject {
@@ -123,6 +126,10 @@ impl Subject {
             Command::UpdateService { id, .. }
             | Command::RollbackService { id, .. }
             | Command::SteerRollout { id, .. } => Self::Service(*id),
+            Command::RemoveService { .. }
+            | Command::RemoveNetwork { .. }
+            | Command::RemoveItem { .. }
+            | Command::Delete { kind: ObjectKind::Volume, .. } => Self::Removal,
             _ => return None,
         })
     }
@@ -166,8 +173,13 @@ impl Proposals {
     /// # Errors
     /// A change of it is not applied yet; clients ask again.
     pub(crate) fn has_no_change_of(&self, wanted: &Subject) -> Result<(), ApiError> {
-        if !self.any(|purpose| matches!(purpose, Purpose::Declare { subject: Some(it), .. } if it == wanted))
-        {
+        self.has_no_change(|subject| subject == wanted)
+    }
+
+    /// # Errors
+    /// A change of any subject that fits is not applied yet; clients ask again.
+    pub(crate) fn has_no_change(&self, fits: impl Fn(&Subject) -> bool) -> Result<(), ApiError> {
+        if !self.any(|purpose| matches!(purpose, Purpose::Declare { subject: Some(it), .. } if fits(it))) {
             return Ok(());
         }
         Err(ApiError::new(

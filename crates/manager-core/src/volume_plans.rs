@@ -25,7 +25,13 @@ use model::{
     volume::{BackupPlan, DataNote, DataTask, DataWork, Volume, VolumeMove, VolumeSpec},
 };
 
-use crate::{Action, Manager, exec::Opening, proposal::Purpose, volume_data::how_to_end_backup};
+use crate::{
+    Action, Manager,
+    access::{Person, roles},
+    exec::Opening,
+    proposal::Purpose,
+    volume_data::how_to_end_backup,
+};
 
 /// Schedules have minutes.
 const LOOK_EVERY: Duration = Duration::from_secs(10);
@@ -85,6 +91,13 @@ impl Manager {
                 let service = self.store.resolve_service(&spec.service)?;
                 self.may_run_hook(identity, &service.spec)?;
                 self.has_its_teams(spec, service)?;
+                // In no team, its hook would run in whichever service has that name next.
+                if matches!(identity, Identity::User { .. }) {
+                    let person =
+                        Person { store: &self.store, identity, roles: &roles(&self.store, identity)? };
+                    let owner = store::Owner { name: &spec.service, labels: &spec.labels };
+                    person.owns("leave a hook in a volume with these labels, for service", owner)?;
+                }
             }
         }
         Ok(())

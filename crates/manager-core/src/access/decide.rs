@@ -327,7 +327,7 @@ impl<'a> Person<'a> {
     }
 
     /// A service (job, cron) that stays what it is.
-    fn owns(&self, doing: &str, subject: Owner<'_>) -> Result<(), ApiError> {
+    pub(crate) fn owns(&self, doing: &str, subject: Owner<'_>) -> Result<(), ApiError> {
         let allowed = self.operates() || self.has(subject);
         self.must(allowed, || format!("{doing} \"{}\"", subject.name), &wanted(subject))
     }

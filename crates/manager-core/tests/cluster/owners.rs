@@ -520,3 +520,68 @@ fn where_alerts_go_is_for_admins_only() {
     let shown = format!("{:?}", world.insist(operator, list).expect("listed"));
     assert!(shown.contains("https://pager.example/(hidden)") && !shown.contains("abc"), "{shown}");
 }
+
+/// Sends both at once; whether the second is accepted.
+fn is_accepted_behind(world: &mut World, first: (Identity, Request), second: (Identity, Request)) -> bool {
+    let asked = [first, second].map(|(who, request)| world.ask(ONE, who, None, request));
+    world.until("both are answered", |world| asked.iter().all(|handle| world.answer(*handle).is_some()));
+    world.answer(asked[0]).expect("answered").as_ref().expect("the first is accepted");
+    world.answer(asked[1]).expect("answered").is_ok()
+}
+
+#[test]
+fn nothing_of_a_team_outlives_what_it_names() {
+    let (mut world, [_, mal]) = world(401);
+    world.join_node();
+    let share = |name: &str| Request::put(Object::Share(ShareSpec { name: name.into(), with: Vec::new() }));
+    let labels = of_team("", "mal").labels;
+    let spec =
+        ItemSpec { kind: ItemKind::Secret, name: "db".into(), labels: labels.clone(), template: false };
+    world.insist(mal.clone(), Request::CreateItem { spec, value: Clear::new("x") }).expect("its own");
+    let remove = Request::RemoveItem { kind: ItemKind::Secret, name: "db".into() };
+    assert!(!is_accepted_behind(&mut world, (mal.clone(), remove), (mal.clone(), share("secret/db"))));
+
+    world.insist(mal.clone(), Request::CreateService(of_team("portal", "mal").into())).expect("its own");
+    world.until("a task", |world| world.store(ONE).tasks().count() == 1);
+    world.insist(mal.clone(), Request::RemoveService("portal".into())).expect("removed");
+    let refused = world.insist(mal.clone(), share("service/portal")).expect_err("it goes");
+    assert!(refused.message.contains("is being removed"), "{refused}");
+
+    let network = NetworkSpec { name: "back".into(), labels, internal: false, default: false };
+    world.insist(mal.clone(), Request::CreateNetwork(network)).expect("its own");
+    let Request::SetCron(cron) = set_cron("sync", "mal") else { panic!("a cron") };
+    let mut job = (*cron.job).clone();
+    job.template.container.networks = vec!["back".into()];
+    let set = Request::SetCron(CronSpec { job: job.into(), ..(*cron).clone() }.into());
+    assert!(!is_accepted_behind(
+        &mut world,
+        (mal.clone(), set),
+        (mal, Request::RemoveNetwork("back".into()))
+    ));
+}
+
+#[test]
+fn a_request_for_a_release_to_come_does_not_land_behind_it() {
+    let (mut world, [_, mal]) = world(402);
+    world.insist(mal.clone(), Request::CreateService(of_team("web", "mal").into())).expect("its own");
+    let old = world.store(ONE).resolve_service("web").expect("there").clone();
+    let mut next = of_team("web", "mal");
+    next.template.force = 1;
+    let update =
+        Request::UpdateService { service: "web".into(), expected: old.generation, spec: next.into() };
+    let release = Some(model::service::TemplateVersion(old.template.0 + 1));
+    let abort = Request::SteerRollout { service: "web".into(), release, step: RolloutStep::Abort };
+    assert!(!is_accepted_behind(&mut world, (admin(), update), (mal, abort)));
+}
+
+#[test]
+fn a_team_leaves_no_hook_in_a_volume_that_it_gives_away() {
+    let (mut world, [_, mal]) = world(403);
+    world.insist(mal.clone(), Request::CreateService(with_volume("db", "mal").into())).expect("its own");
+    let mut spec = volume_plans::volume(&world).spec;
+    spec.backup = Some(model::volume::BackupPlan { hook: Some("dump".into()), ..Default::default() });
+    world.insist(mal.clone(), Request::put(Object::Volume(spec.clone()))).expect("its own");
+    spec.labels.clear();
+    let refused = world.insist(mal, Request::put(Object::Volume(spec))).expect_err("in no team");
+    assert!(refused.message.contains("leave a hook"), "{refused}");
+}
