@@ -20,7 +20,7 @@ use model::{
     reads,
     registry::DefaultRegistry,
     request::{ApiError, ErrorCode, NodeChange, Reply, Request, Response},
-    service::{Failover, Mode, ReleaseNote, Rollout, Service, ServiceSpec},
+    service::{Failover, Mode, ReleaseNote, Rollout, RolloutStep, Service, ServiceSpec},
     share::{Resource, ResourceKind},
     validate::Problem,
 };
@@ -147,9 +147,7 @@ impl Manager {
         let Work::Propose(command) = work else { return Ok(()) };
         // Settings that replace all others were not made of those, and an update names what it was
         // made of.
-        let waits = |subject: &Subject| {
-            !matches!(subject, Subject::Settings | Subject::Service(_) | Subject::Removal)
-        };
+        let waits = |subject: &Subject| !matches!(subject, Subject::Settings | Subject::Service(_));
         if let Some(subject) = Subject::of(command).filter(waits) {
             self.proposals.has_no_change_of(&subject)?;
         }
@@ -167,17 +165,18 @@ impl Manager {
             {
                 is_settled(*id)?
             }
-            Command::SteerRollout { id, release, .. }
-                if self.store.service(*id).is_some_and(|it| it.template != *release) =>
+            Command::SteerRollout { id, release, step }
+                if *step == RolloutStep::Abort
+                    || self.store.service(*id).is_some_and(|it| it.template != *release) =>
             {
                 is_settled(*id)?
             }
             // What outlived a removal would reach whoever has that name next.
-            Command::Put { object: Object::Share(_), .. } => {
-                self.proposals.has_no_change_of(&Subject::Removal)?
+            Command::Put { object: Object::Share(share), .. } => {
+                share.name.parse().map_or(Ok(()), |it| self.proposals.has_no_holder_of(&it))?
             }
             Command::RemoveNetwork { .. } => {
-                self.proposals.has_no_change(|it| matches!(it, Subject::Cron(_)))?
+                self.held_by(command).iter().try_for_each(|it| self.proposals.has_no_holder_of(it))?
             }
             Command::UpdateItem { kind, name, .. } => {
                 let mounts =
@@ -670,16 +669,21 @@ impl Manager {
         Ok(Command::RemoveNetwork { id: network.id })
     }
 
-    /// The share of a service ends when its removal begins, and a later one would not.
+    /// The share of a service ends when its removal begins, and a later one would not. That of a
+    /// job may begin at any moment, unasked.
     fn shares_what_stays(&self, object: &Object) -> Result<(), ApiError> {
         let Object::Share(share) = object else { return Ok(()) };
         let resource = share.name.parse::<Resource>().ok().filter(|it| it.kind == ResourceKind::Service);
-        match resource.and_then(|it| self.store.service_by_name(&it.name)).filter(|it| it.removing) {
-            Some(service) => Err(ApiError::new(
-                ErrorCode::Conflict,
-                format!("service \"{}\" is being removed", service.spec.name),
-            )),
-            None => Ok(()),
+        match resource.and_then(|it| self.store.service_by_name(&it.name)) {
+            Some(service) if service.removing || service.spec.job.is_some() => {
+                let why = if service.removing {
+                    "is being removed"
+                } else {
+                    "is a job, which has no routes to share"
+                };
+                Err(ApiError::new(ErrorCode::Conflict, format!("service \"{}\" {why}", service.spec.name)))
+            }
+            _ => Ok(()),
         }
     }
 

@@ -8,12 +8,12 @@ use std::collections::{BTreeMap, VecDeque};
 use model::{
     audit::Origin,
     backup::SealTo,
-    cluster::ObjectKind,
     command::{Answer, Command, Entry, Rejection},
     id::{MemberId, NodeId, ServiceId, UserId},
     identity::Identity,
     item::ItemKind,
     request::{ApiError, ErrorCode, Reply, Response},
+    share::Resource,
     time::ClusterTime,
 };
 use proto::codec::Message as _;
@@ -48,9 +48,15 @@ pub(crate) enum Purpose {
     Issue(Box<Issue>),
     /// A client that changes a user: until it is applied, what that user asks waits.
     ChangeUser { handle: u64, user: UserId },
-    /// A client whose declaration writes to these volumes, counts towards quotas or changes this
-    /// subject: until it is applied, the state shows none of that.
-    Declare { handle: u64, volumes: Vec<String>, counted: Vec<Counted<'static>>, subject: Option<Subject> },
+    /// A client whose declaration writes to these volumes, counts towards quotas, changes this
+    /// subject or holds these resources: until it is applied, the state shows none of that.
+    Declare {
+        handle: u64,
+        volumes: Vec<String>,
+        counted: Vec<Counted<'static>>,
+        subject: Option<Subject>,
+        holds: Vec<Resource>,
+    },
     /// The control loop.
     Decide,
     /// An agent's registration.
@@ -111,8 +117,6 @@ pub(crate) enum Subject {
     Item(ItemKind, String),
     /// Its declaration or its rollout, not its count.
     Service(ServiceId),
-    /// The end of something that may be shared.
-    Removal,
 }
 
 impl Subject {
@@ -126,10 +130,6 @@ impl Subject {
             Command::UpdateService { id, .. }
             | Command::RollbackService { id, .. }
             | Command::SteerRollout { id, .. } => Self::Service(*id),
-            Command::RemoveService { .. }
-            | Command::RemoveNetwork { .. }
-            | Command::RemoveItem { .. }
-            | Command::Delete { kind: ObjectKind::Volume, .. } => Self::Removal,
             _ => return None,
         })
     }
@@ -173,13 +173,17 @@ impl Proposals {
     /// # Errors
     /// A change of it is not applied yet; clients ask again.
     pub(crate) fn has_no_change_of(&self, wanted: &Subject) -> Result<(), ApiError> {
-        self.has_no_change(|subject| subject == wanted)
+        self.has_none(|purpose| matches!(purpose, Purpose::Declare { subject: Some(it), .. } if it == wanted))
     }
 
     /// # Errors
-    /// A change of any subject that fits is not applied yet; clients ask again.
-    pub(crate) fn has_no_change(&self, fits: impl Fn(&Subject) -> bool) -> Result<(), ApiError> {
-        if !self.any(|purpose| matches!(purpose, Purpose::Declare { subject: Some(it), .. } if fits(it))) {
+    /// Its removal, or a cron that names it, is not applied yet; clients ask again.
+    pub(crate) fn has_no_holder_of(&self, wanted: &Resource) -> Result<(), ApiError> {
+        self.has_none(|purpose| matches!(purpose, Purpose::Declare { holds, .. } if holds.contains(wanted)))
+    }
+
+    fn has_none(&self, is: impl Fn(&Purpose) -> bool) -> Result<(), ApiError> {
+        if !self.any(is) {
             return Ok(());
         }
         Err(ApiError::new(

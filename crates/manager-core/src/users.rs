@@ -7,11 +7,13 @@ use std::borrow::Cow;
 
 use model::{
     access::{UserChange, UserSpec, Verb, Whoami},
+    cluster::ObjectKind,
     command::Command,
     id::UserId,
     identity::Identity,
     login::{Provider, SEPARATOR, user_name},
     request::{ApiError, ErrorCode, Request, Response},
+    share::{Resource, ResourceKind},
 };
 
 use crate::{
@@ -93,8 +95,9 @@ impl Manager {
             mounts.filter_map(|mount| Some(mount.exclusive_volume()?.to_owned())).collect();
         let counted = self.store.counted_of(command);
         let subject = Subject::of(command);
-        if !volumes.is_empty() || !counted.is_empty() || subject.is_some() {
-            return Purpose::Declare { handle, volumes, counted, subject };
+        let holds = self.held_by(command);
+        if !volumes.is_empty() || !counted.is_empty() || subject.is_some() || !holds.is_empty() {
+            return Purpose::Declare { handle, volumes, counted, subject, holds };
         }
         match command {
             Command::UpdateUser { id, .. } | Command::RemoveUser { id } => {
@@ -102,6 +105,25 @@ impl Manager {
             }
             _ => Purpose::Client { handle },
         }
+    }
+
+    /// What a command removes, or names without the state checking that when it is removed.
+    pub(crate) fn held_by(&self, command: &Command) -> Vec<Resource> {
+        let (kind, names): (_, Vec<&String>) = match command {
+            Command::RemoveService { id } => {
+                (ResourceKind::Service, self.store.service(*id).map(|it| &it.spec.name).into_iter().collect())
+            }
+            Command::RemoveNetwork { id } => {
+                (ResourceKind::Network, self.store.network(*id).map(|it| &it.spec.name).into_iter().collect())
+            }
+            Command::RemoveItem { kind, name } => ((*kind).into(), vec![name]),
+            Command::Delete { kind: ObjectKind::Volume, name } => (ResourceKind::Volume, vec![name]),
+            Command::SetCron { spec, .. } => {
+                (ResourceKind::Network, spec.job.template.container.networks.iter().collect())
+            }
+            _ => return Vec::new(),
+        };
+        names.into_iter().map(|name| Resource::new(kind, name)).collect()
     }
 
     /// # Errors

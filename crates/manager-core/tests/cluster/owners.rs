@@ -547,6 +547,14 @@ fn nothing_of_a_team_outlives_what_it_names() {
     let refused = world.insist(mal.clone(), share("service/portal")).expect_err("it goes");
     assert!(refused.message.contains("is being removed"), "{refused}");
 
+    let Request::SetCron(cron) = set_cron("once", "mal") else { panic!("a cron") };
+    let job = ServiceSpec { name: "once".into(), ..(*cron.job).clone() };
+    world.insist(mal.clone(), Request::CreateService(job.into())).expect("its own");
+    assert_eq!(
+        world.insist(mal.clone(), share("service/once")).expect_err("a job").code,
+        ErrorCode::Conflict
+    );
+
     let network = NetworkSpec { name: "back".into(), labels, internal: false, default: false };
     world.insist(mal.clone(), Request::CreateNetwork(network)).expect("its own");
     let Request::SetCron(cron) = set_cron("sync", "mal") else { panic!("a cron") };
