@@ -369,7 +369,8 @@ pub struct SpecFlags {
     /// When to restart
     #[arg(long, value_enum, help_heading = "Restart")]
     pub restart_condition: Option<ConditionArg>,
-    /// The first pause between restarts in a row; it doubles with every failure. From 30s on, also the pause after each run that ends well
+    /// The first pause between restarts in a row; it doubles with every failure. From 30s on,
+    /// also the pause after each run that ends well
     #[arg(long, value_name = "DURATION", help_heading = "Restart")]
     pub restart_delay: Option<String>,
     /// The longest pause between restarts

@@ -7,8 +7,8 @@
 //!   not durable: a sole voter that crashed there would lead the same term twice.
 //! - A commit index alone is not written: it is found again from the leader, and travels with the
 //!   next write. That of a change of the membership is, or a restart would wait for former voters.
-//! - A leader without a vote steps down. The library lets it lead on, and where one voter is left it
-//!   confirms reads without asking that one, who can be elected meanwhile.
+//! - A leader without a vote steps down. The library lets it lead on, and where one voter is left
+//!   it confirms reads without asking that one, who can be elected meanwhile.
 //! - No campaign while a write is under way: the disk is slow, and a candidate that cannot write
 //!   helps nobody. One that hesitates leaves the others some time to campaign first, and does not
 //!   take the lead when it is handed over.

@@ -133,8 +133,8 @@ impl Manager {
         }
     }
 
-    /// Whether a request may be refused just because it was done: a removal finds nothing, a service
-    /// finds its own volume taken. Then the log is asked.
+    /// Whether a request may be refused just because it was done: a removal finds nothing, a
+    /// service finds its own volume taken. Then the log is asked.
     fn may_be_done(&self, id: RequestId, error: &ApiError) -> bool {
         let is_of_state =
             matches!(error.code, ErrorCode::Invalid | ErrorCode::Conflict | ErrorCode::AlreadyExists);

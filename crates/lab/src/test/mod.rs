@@ -28,7 +28,8 @@ const SHOWN: usize = 250;
 /// Options of `test`.
 #[derive(Args, Debug, Default)]
 pub struct Options {
-    /// Only what needs neither engine nor root, without the slow tests and with few simulator seeds: under two minutes once compiled
+    /// Only what needs neither engine nor root, without the slow tests and with few simulator
+    /// seeds: about two minutes once compiled
     #[arg(long)]
     quick: bool,
     /// Only this lane; may be given several times
