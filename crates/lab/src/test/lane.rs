@@ -35,8 +35,8 @@ const DATA: [&str; 4] = ["scenario", "data", "--debug", "--short"];
 const YEAR: [&str; 4] = ["scenario", "year", "--debug", "--short"];
 /// Worlds at full speed: those that once found something, and fixed ones.
 const WORLDS: [&str; 5] = ["sim", "--kept", "--all", "--seeds", "1000"];
-/// Some of them, with one that is lived through twice.
-const FEW_WORLDS: [&str; 7] = ["sim", "--kept", "--all", "--from", "81", "--seeds", "20"];
+/// Some of the fixed ones, with one that is lived through twice.
+const FEW_WORLDS: [&str; 6] = ["sim", "--all", "--from", "81", "--seeds", "20"];
 /// Most bugs are found within far fewer seeds; those on record are tried first.
 const PLANTED: [&str; 3] = ["planted-bugs", "--bound", "5000"];
 const COUNTS: [&str; 1] = ["counts"];
@@ -46,8 +46,13 @@ const OF_ENGINES: [&str; 5] = ["images::", "cases::", "failures::", "engine::", 
 /// Packages that `--quick` tests beside the others, so that both tracks end together.
 const OF_MANAGERS: [&str; 4] = ["manager-core", "orchestrator", "store", "wal"];
 /// Tests that `--quick` leaves to the whole suite, by a part of their names: they need an engine,
-/// try many cases, or simulate hours.
-const SLOW: [&str; 16] = [
+/// try many cases, wait for seconds, or simulate hours.
+const SLOW: [&str; 21] = [
+    "sbom::tests::",
+    "a_young_certificate_",
+    "silence_ends_an_answer",
+    "a_resolver_that_was_silent",
+    "a_download_that_fails",
     "engine::tests::",
     "whatever_",
     "shrink::",
