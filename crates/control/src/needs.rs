@@ -12,7 +12,10 @@ use model::{
 };
 use store::Store;
 
-use crate::{failover, loads, reconcile::slot::is_healthy};
+use crate::{
+    failover, loads,
+    reconcile::slot::{is_between_runs, is_healthy, is_on_lost_node, is_repeated},
+};
 
 /// What of it is not there, in words; `None` when a task may start.
 pub fn missing(store: &Store, service: &Service) -> Option<String> {
@@ -64,15 +67,19 @@ fn all_since(store: &Store, service: &Service, of: impl Fn(&Task) -> ClusterTime
     service.spec.needs.iter().map(there).collect::<Option<Vec<_>>>()?.into_iter().max()
 }
 
-/// Since when a service does its work: some replica is healthy or has completed, or the job has.
+/// Since when a service does its work: some replica is healthy or has completed a run, or the job
+/// has completed.
 fn since(store: &Store, needed: &Service, of: impl Fn(&Task) -> ClusterTime) -> Option<ClusterTime> {
     if let Some(job) = &needed.job {
         return job.ended.filter(|_| job.state == JobState::Complete);
     }
     let is_done = |task: &Task| task.observed.state == TaskState::Completed && store.is_current(task);
-    let healthy = |task: &&Task| (task.is_active() && is_healthy(store, task)) || is_done(task);
+    let rests = |task: &Task| is_between_runs(needed, task) && !is_on_lost_node(store, task);
+    let works = |task: &Task| is_healthy(store, task) || rests(task);
+    let healthy = |task: &&Task| (task.is_active() && works(task)) || is_done(task);
     let tasks = store.replicas_of_service(needed.id).filter(healthy);
-    tasks.map(of).min()
+    // A new run of repeated work is no return after an outage.
+    tasks.map(|task| if is_repeated(needed, task) { task.created } else { of(task) }).min()
 }
 
 /// Services that would wait for each other for ever if this declaration came, in their order.

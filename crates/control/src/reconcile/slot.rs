@@ -4,7 +4,7 @@ use model::{
     id::ServiceId,
     node::{Availability, Node, NodeState},
     release::ReleaseResult,
-    service::Slot,
+    service::{Service, Slot},
     task::{DesiredState, Health, Task, TaskState},
 };
 use planted::Bug;
@@ -114,6 +114,22 @@ pub(crate) fn has_engine(store: &Store, task: &Task) -> bool {
 pub(crate) fn is_healthy(store: &Store, task: &Task) -> bool {
     let known = task.observed.is_healthy() && !is_on_lost_node(store, task);
     known || planted::is(Bug::UnknownIsHealthy)
+}
+
+/// Whether a task is work that has ended well, and is repeated after its restart delay. What has
+/// ports or checks is a server, which is not meant to end.
+pub(crate) fn is_repeated(service: &Service, task: &Task) -> bool {
+    let last = task.observed.attempts.last().map(|attempt| &attempt.exit);
+    last.is_some_and(|exit| exit.code == 0 && !exit.oom && !exit.is_from_outside())
+        && service.template_of(task.template).is_some_and(|template| {
+            let has_ports = !template.container.ports.is_empty() || !service.spec.ports.is_empty();
+            template.restart.is_periodic() && !has_ports && !template.container.is_checked()
+        })
+}
+
+/// Whether repeated work waits out its delay.
+pub(crate) fn is_between_runs(service: &Service, task: &Task) -> bool {
+    task.observed.state == TaskState::Restarting && is_repeated(service, task)
 }
 
 /// Whether a task is starting again after its engine or machine went down, which says nothing

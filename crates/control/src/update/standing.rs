@@ -16,7 +16,7 @@ use super::{is_same, takes_new};
 use crate::{
     enforce, order,
     pass::Pass,
-    reconcile::slot::{SlotTasks, fits_nowhere, is_healthy, is_on_lost_node, node_of},
+    reconcile::slot::{SlotTasks, fits_nowhere, is_between_runs, is_healthy, is_on_lost_node, node_of},
     restart, room,
     slots::{self, frozen, is_outdated, is_under_way, keeps_its_own, wants_to_move},
     unready::has_proved_itself,
@@ -586,17 +586,6 @@ fn needs_its_room(pass: &Pass<'_>, service: &Service, (old, new): (&Task, &Task)
 fn is_proven(rollout: &Rollout, task: &Task) -> bool {
     rollout.state == RolloutState::AwaitingPromotion
         || rollout.canary.as_ref().is_some_and(|it| it.promoted && task.created < rollout.since)
-}
-
-/// Whether it has ended well, and waits out its declared delay.
-fn is_between_runs(service: &Service, task: &Task) -> bool {
-    task.observed.state == TaskState::Restarting
-        && task
-            .observed
-            .attempts
-            .last()
-            .is_some_and(|it| it.exit.code == 0 && !it.exit.oom && !it.exit.is_from_outside())
-        && service.template_of(task.template).is_some_and(|template| template.restart.is_periodic())
 }
 
 fn continues(service: &Service) -> bool {
