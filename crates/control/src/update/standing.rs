@@ -155,9 +155,10 @@ impl<'a> Standing<'a> {
         let tasks = slots::read(pass, service, slot);
         let (goes, stays): (Vec<&Task>, Vec<&Task>) =
             tasks.active.iter().copied().partition(|task| wants_to_move(pass, service, task));
-        let (stays, mut surplus) = best(pass, stays);
+        let (mut stays, mut surplus) = best(pass, stays);
         let (goes, more) = best(pass, goes);
         surplus.extend(more);
+        surplus.extend(stays.take_if(|new| goes.is_some_and(|old| is_of_paused(pass, service, (old, new)))));
         let occupant = tasks.occupant();
         let current = |task: &&Task| !is_outdated(pass, service, task);
         let arrived = stays.or_else(|| {
@@ -253,7 +254,7 @@ impl<'a> Standing<'a> {
         }
         if is_healthy(pass.store, task) && is_same(self.stays, task) {
             // One that was there before is none that the rollout has brought.
-            let brought = service.rollout.as_ref().filter(|rollout| task.created >= rollout.started);
+            let brought = service.rollout.as_ref().filter(|rollout| is_brought(pass.store, rollout, task));
             // One that follows late has no way back but the old replica beside it.
             let is_late = !self.leaves && self.goes.is_some_and(|old| !pass.store.is_current(old));
             let monitored = match brought.filter(|_| is_under_way(service) || is_late) {
@@ -298,7 +299,7 @@ impl<'a> Standing<'a> {
         // may have given a node to one that waited.
         let waits = self.needs_its_room || (self.acted && task.node.is_none());
         self.failure = self.failure_of(pass, service, task).filter(|_| !waits);
-        self.old_failure = self.held || rollout.is_some_and(|rollout| task.created < rollout.started);
+        self.old_failure = self.held || rollout.is_some_and(|rollout| !is_brought(pass.store, rollout, task));
     }
 
     /// A container that nothing checks, and that ended by itself while its replica was watched: how
@@ -572,6 +573,24 @@ fn room_since(pass: &Pass<'_>, service: &Service, tasks: &SlotTasks<'_>, task: &
         .map(gone)
         .max()
         .unwrap_or_default()
+}
+
+/// Whether a healthy replica that leaves its node has a successor that is not well, of a
+/// release that was paused since. It gets one of its own release instead.
+fn is_of_paused(pass: &Pass<'_>, service: &Service, (old, new): (&Task, &Task)) -> bool {
+    let is_well = is_healthy(pass.store, new) && new.faulted.is_none() && new.observed.restarts == 0;
+    service.rollout.as_ref().is_some_and(|rollout| rollout.state == RolloutState::Paused)
+        && (is_healthy(pass.store, old) && !is_well)
+        && (pass.store.is_current(new) && !pass.store.is_current(old))
+        && new.template != slots::version_for(pass, service, old.slot, Some(old))
+}
+
+/// Whether a rollout judges a task: it has made it, or has taken it over from a release that it
+/// superseded with the same contents.
+fn is_brought(store: &Store, rollout: &Rollout, task: &Task) -> bool {
+    let is_forward = matches!(rollout.state, RolloutState::Updating | RolloutState::AwaitingPromotion);
+    task.created >= rollout.started
+        || (is_forward && rollout.from.is_some_and(|from| task.template > from) && store.is_current(task))
 }
 
 fn needs_its_room(pass: &Pass<'_>, service: &Service, (old, new): (&Task, &Task)) -> bool {
