@@ -109,7 +109,8 @@ fn is_replaced(pass: &Pass<'_>, service: &Service, tasks: &SlotTasks<'_>, old: &
     is_unconfirmed
         && service.spec.order().start_first
         && !is_on_lost_node(pass.store, new)
-        && [old, new].iter().all(|task| pass.store.is_current(task) && !wants_to_move(pass, service, task))
+        && (old.template == new.template || [old, new].iter().all(|task| pass.store.is_current(task)))
+        && [old, new].iter().all(|task| !wants_to_move(pass, service, task))
 }
 
 /// When a replacement is given up for the replica on a node that is back. Where one was given up a

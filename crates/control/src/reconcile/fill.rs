@@ -129,6 +129,9 @@ pub(super) fn keep(pass: &mut Pass<'_>, service: &Service, tasks: &SlotTasks<'_>
     if service.spec.mode == Mode::Global || !(is_lost || lost::has_lost_engine(pass, service, tasks, node)) {
         return;
     }
+    if lost::awaits_successor(pass, service, tasks, task) {
+        return;
+    }
     let reason = lost::reason(node);
     // Of two on lost nodes the older one is kept, to go on or to be replaced as soon as it is alone.
     let is_first = tasks.active.first().is_some_and(|first| first.id == task.id);

@@ -22,7 +22,7 @@ use model::{
 use super::slot::{SlotTasks, is_healthy, is_on_lost_node, node_of};
 use crate::{
     pass::{Key, Pass},
-    slots::confirmed,
+    slots::{confirmed, is_outdated, wants_to_move},
 };
 
 /// Between two replacements of a task on a lost engine, when the first has failed.
@@ -60,8 +60,23 @@ pub(super) fn stays(pass: &Pass<'_>, service: &Service, tasks: &SlotTasks<'_>, t
         |failed: &Task| node_of(pass.store, task).is_none_or(|node| failed.since >= node.since);
     let needs_pause =
         failed_successor(tasks, task).is_some_and(is_since_loss) && is_on_lost_node(pass.store, task);
-    let is_wanted = task.observed.is_healthy() && !task.moves && pass.store.is_current(task);
-    is_wanted && service.spec.order().start_first && !needs_pause
+    let is_wanted = task.observed.is_healthy() && !task.moves && !is_outdated(pass, service, task);
+    // One of a release before gets a replacement like itself, which may have a lease.
+    let may_double = pass.store.is_current(task) || service.spec_with(task.template).order().start_first;
+    is_wanted && service.spec.order().start_first && may_double && !needs_pause
+}
+
+/// Whether a task on a lost node stays wanted beside the successor that a release has given it.
+pub(super) fn awaits_successor(
+    pass: &Pass<'_>,
+    service: &Service,
+    tasks: &SlotTasks<'_>,
+    task: &Task,
+) -> bool {
+    let [old, new] = tasks.active[..] else { return false };
+    (old.id == task.id && old.observed.is_healthy() && is_outdated(pass, service, old))
+        && (new.node.is_some() && !new.observed.is_healthy() && !is_on_lost_node(pass.store, new))
+        && !wants_to_move(pass, service, new)
 }
 
 /// Ends the replaced task of a slot when it is of no use any more.
