@@ -141,7 +141,20 @@ pub(super) fn renewed(pass: &Pass<'_>, service: &Service, slots: usize) -> Optio
     let rollout = service.rollout.as_ref().filter(|_| super::is_under_way(service))?;
     let known = rollout.deadline.filter(|known| pass.after_outage || *known < pass.began)?;
     let deadline = pass.began + bound::whole(service, rollout, slots);
-    (rollout.begun() < pass.began && known < deadline && !waits_for_a_person(rollout))
+    (rollout.begun() < pass.began).then(|| prolonged(rollout, known, deadline)).flatten()
+}
+
+/// More replicas, or a policy that was changed since the rollout began, may give it more time.
+pub(super) fn after_change(service: &Service, slots: usize) -> Option<Next> {
+    let rollout = service.rollout.as_ref().filter(|_| super::is_under_way(service))?;
+    // The wait for a promotion does not count.
+    let begun = Some(rollout.begun().max(rollout.since)).filter(|begun| service.updated > *begun)?;
+    prolonged(rollout, rollout.deadline?, begun + bound::whole(service, rollout, slots))
+}
+
+fn prolonged(rollout: &Rollout, known: ClusterTime, deadline: ClusterTime) -> Option<Next> {
+    let has_no_limit = rollout.state == RolloutState::AwaitingPromotion && waits_for_a_person(rollout);
+    (known < deadline && !has_no_limit)
         .then(|| Next::Change(Rollout { deadline: Some(deadline), ..rollout.clone() }))
 }
 
@@ -198,7 +211,11 @@ fn give_back(
         return stop(rollout, why, now);
     }
     let mut left = standings.iter().filter_map(|standing| standing.goes).peekable();
-    if left.peek().is_some() && !left.any(|task| task.observed.is_healthy() || is_coming_back(task)) {
+    let has_reserve = standings.iter().any(|standing| standing.held && standing.healthy);
+    if !has_reserve
+        && left.peek().is_some()
+        && !left.any(|task| task.observed.is_healthy() || is_coming_back(task))
+    {
         let why = format!("{why}; it does not return to the release before, of which no replica is healthy");
         return stop(rollout, &why, now);
     }

@@ -101,7 +101,9 @@ pub(crate) fn advance(pass: &mut Pass<'_>, service: &Service) {
         }
         pass.stop_beside(surplus, standing.stays.or(standing.goes), "its slot keeps the healthier task");
     }
-    let renewed = cursor::renewed(pass, service, standings.len()).or_else(|| cursor::nowhere(pass, service));
+    let renewed = cursor::renewed(pass, service, standings.len())
+        .or_else(|| cursor::after_change(service, standings.len()))
+        .or_else(|| cursor::nowhere(pass, service));
     let first = cursor::after_load(pass, service, standings.len())
         .or(renewed)
         .or_else(|| hook::after_needed(pass, service, standings.len()))
