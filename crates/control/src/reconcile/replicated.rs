@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use model::{
     command::Decision,
     id::NodeId,
-    service::{Mode, Service, Slot},
+    service::{Mode, RolloutState, Service, Slot},
     task::Task,
 };
 use store::Store;
@@ -36,7 +36,8 @@ pub(crate) fn choose(store: &Store, service: &Service) -> Option<Decision> {
     if keeps_data || !has_surplus || store.has_old_manager() {
         return None;
     }
-    let mut kept: BTreeSet<u32> = best_first(store, service).into_iter().take(replicas as usize).collect();
+    let mut kept: BTreeSet<u32> =
+        best_first(store, service, replicas).into_iter().take(replicas as usize).collect();
     let free: Vec<u32> =
         (1..).filter(|number| !kept.contains(number)).take(replicas as usize - kept.len()).collect();
     kept.extend(free);
@@ -57,6 +58,8 @@ pub(crate) fn is_surplus(service: &Service, slot: Slot) -> bool {
 struct Place {
     has_no_node: bool,
     unfit: bool,
+    /// It has a release that is held, and is beyond the share of the canaries.
+    is_ahead: bool,
     /// Its replica is the third one, say, of this service on its node.
     count: usize,
     /// Tasks of other services on its node.
@@ -64,8 +67,26 @@ struct Place {
     number: u32,
 }
 
+/// The slots with a release that is paused or not promoted, except for the canaries that `wanted`
+/// replicas would have. To keep them in place of the others would promote it.
+fn ahead(store: &Store, service: &Service, wanted: u32) -> BTreeSet<Slot> {
+    let Some(rollout) = service.rollout.as_ref().filter(|it| it.state.is_open()) else {
+        return BTreeSet::new();
+    };
+    let canaries = match rollout.holding() {
+        _ if rollout.state == RolloutState::Paused && !rollout.is_paused_rollback() => 0,
+        Some(policy) => policy.replicas.some_of(wanted),
+        None => return BTreeSet::new(),
+    };
+    let has_it = |task: &&Task| task.is_active() && store.is_current(task) && is_healthy(store, task);
+    let slots: BTreeSet<Slot> =
+        store.replicas_of_service(service.id).filter(has_it).map(|task| task.slot).collect();
+    slots.into_iter().skip(canaries as usize).collect()
+}
+
 /// The slots that have a replica, the one that is given up last first.
-fn best_first(store: &Store, service: &Service) -> Vec<u32> {
+fn best_first(store: &Store, service: &Service, wanted: u32) -> Vec<u32> {
+    let ahead = ahead(store, service, wanted);
     let mut replicas: BTreeMap<u32, (bool, Option<NodeId>)> = BTreeMap::new();
     for task in store.replicas_of_service(service.id).filter(|task| task.is_active()) {
         let Slot::Replica(number) = task.slot else { continue };
@@ -73,18 +94,19 @@ fn best_first(store: &Store, service: &Service) -> Vec<u32> {
         let replica = replicas.entry(number).or_default();
         *replica = (is_healthy(store, task), task.node).max(*replica);
     }
-    let mut by_node: BTreeMap<Option<NodeId>, Vec<(bool, u32)>> = BTreeMap::new();
+    let mut by_node: BTreeMap<Option<NodeId>, Vec<(bool, bool, u32)>> = BTreeMap::new();
     for (number, (healthy, node)) in replicas {
-        by_node.entry(node).or_default().push((!healthy, number));
+        by_node.entry(node).or_default().push((!healthy, ahead.contains(&Slot::Replica(number)), number));
     }
     let mut places = Vec::new();
     for (node, mut replicas) in by_node {
         replicas.sort_unstable();
         let tasks = node.map_or(0, |node| store.tasks_on_node(node).filter(|task| task.is_active()).count());
         let others = tasks.saturating_sub(replicas.len());
-        places.extend(replicas.into_iter().zip(1..).map(|((unfit, number), count)| Place {
+        places.extend(replicas.into_iter().zip(1..).map(|((unfit, is_ahead, number), count)| Place {
             has_no_node: node.is_none(),
             unfit,
+            is_ahead,
             count: if node.is_none() { 0 } else { count },
             others,
             number,
