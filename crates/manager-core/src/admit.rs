@@ -236,7 +236,7 @@ impl Manager {
                 if old.spec.template.container.image == spec.template.container.image
                     && let Some(lead) = &mut self.lead
                 {
-                    lead.registries.fresh.remove(&spec.template.container.image);
+                    lead.registries.forget(&spec.template.container.image);
                 }
                 Command::UpdateService { id, expected, spec, note }
             }

@@ -269,9 +269,9 @@ impl Manager {
         let there = self.store.service_by_name(service).or_else(|| self.store.resolve_service(service).ok());
         let present = there.is_some_and(|service| service.spec.template.container.has_image(image));
         let pinned = ImageName::parse(image).is_some_and(|name| name.is_digest());
-        let fresh =
-            || self.lead.as_ref().is_some_and(|lead| lead.registries.fresh(image, self.now.mono).is_some());
-        if present || pinned || fresh() {
+        let service = there.map(|service| service.id);
+        let fresh = self.lead.as_ref().and_then(|lead| lead.registries.fresh(image, service, self.now.mono));
+        if present || pinned || fresh.is_some() {
             return Ok(());
         }
         let (code, why) = match self.store.registry_of(image) {

@@ -191,7 +191,7 @@ impl Manager {
         let Some(lead) = &mut self.lead else { return };
         for id in std::mem::take(&mut lead.pins.changed) {
             let Some(service) = self.store.service(id) else { continue };
-            if self.just_said(&service.spec.template.container.image).is_some() {
+            if self.just_said(id, &service.spec.template.container.image).is_some() {
                 // With an answer at hand no node is asked.
                 self.pin_of((id, service.template), 0, true);
             }
@@ -209,7 +209,7 @@ impl Manager {
         let Some(lead) = &mut self.lead else { return PinState::Known(None) };
         let ask = lead.pins.asked.get(&key).copied().unwrap_or(Ask::Due { failures: 0 });
         if let Ask::Due { failures } = ask {
-            let known = pin_kept(service, key.1).or_else(|| self.just_said(&image));
+            let known = pin_kept(service, key.1).or_else(|| self.just_said(key.0, &image));
             let asked_node = known.is_none() && self.ask_for_pin(key, &image, connection);
             let knobs = &self.config.knobs;
             // A registry that does not answer is given up first, and a node asked instead.
@@ -257,9 +257,9 @@ impl Manager {
         true
     }
 
-    /// What a registry has said of a tag within the last moments.
-    pub(crate) fn just_said(&self, image: &str) -> Option<ImagePin> {
-        self.lead.as_ref()?.registries.fresh(image, self.now.mono).cloned()
+    /// What was said of a service's tag within the last moments.
+    pub(crate) fn just_said(&self, service: ServiceId, image: &str) -> Option<ImagePin> {
+        self.lead.as_ref()?.registries.fresh(image, Some(service), self.now.mono).cloned()
     }
 
     /// The registry could not say what a tag means.

@@ -79,7 +79,7 @@ impl Manager {
             replaced: active().filter(|task| is_wanted(task) && !next.is_current(task)).map(told).collect(),
             stopped: active().filter(|task| !is_wanted(task)).map(told).collect(),
             moved: Vec::new(),
-            image: match self.just_said(&service.spec.template.container.image) {
+            image: match self.just_said(id, &service.spec.template.container.image) {
                 Some(ImagePin::Digest(image)) => Some(image),
                 _ => None,
             },

@@ -16,6 +16,7 @@ use std::{borrow::Cow, collections::BTreeMap, fmt, time::Duration};
 use model::{
     cluster::{Object, ObjectKind},
     container::PullPolicy,
+    id::ServiceId,
     registry::{DefaultRegistry, ImageName, RegistrySpec, tells_registry},
     request::{ApiError, ErrorCode, RegistrySaid, Request, Response},
     service::{ImagePin, ServiceSpec},
@@ -137,8 +138,9 @@ pub(crate) struct Open {
 pub(crate) struct Registries {
     pub(crate) open: BTreeMap<u64, Open>,
     said: BTreeMap<String, RegistrySaid>,
-    /// What images mean, and until when that is taken for true.
-    pub(crate) fresh: BTreeMap<String, (ImagePin, Instant)>,
+    /// What images mean, and until when that is taken for true. A registry's answer holds for all
+    /// services (`None`), a node's for the one that it was asked about.
+    pub(crate) fresh: BTreeMap<(String, Option<ServiceId>), (ImagePin, Instant)>,
     /// Images of which nobody could say what they mean, why, and until when that is taken for true.
     pub(crate) doubted: BTreeMap<String, (String, Instant)>,
     /// What was said of images' signatures, by the names that were asked for.
@@ -154,12 +156,18 @@ impl Registries {
     /// may mean another one's image.
     pub(crate) fn declared_anew(&mut self, default: &DefaultRegistry) {
         self.doubted.clear();
-        self.fresh.retain(|image, (pin, _)| sound(image, pin.clone(), default).is_ok());
+        self.fresh.retain(|(image, _), (pin, _)| sound(image, pin.clone(), default).is_ok());
     }
 
-    /// What a registry said of an image just now.
-    pub(crate) fn fresh(&self, image: &str, now: Instant) -> Option<&ImagePin> {
-        self.fresh.get(image).filter(|(_, until)| *until > now).map(|(pin, _)| pin)
+    /// What was said last, and just now, of the image of a service.
+    pub(crate) fn fresh(&self, image: &str, service: Option<ServiceId>, now: Instant) -> Option<&ImagePin> {
+        let said = [None, service].into_iter().filter_map(|of| self.fresh.get(&(image.to_owned(), of)));
+        said.filter(|(_, until)| *until > now).max_by_key(|(_, until)| *until).map(|(pin, _)| pin)
+    }
+
+    /// What was said of an image holds no more, whoever said it.
+    pub(crate) fn forget(&mut self, image: &str) {
+        self.fresh.retain(|(of, _), _| of != image);
     }
 
     /// What was said just now of the signatures of an image, by a name that does.
@@ -332,12 +340,13 @@ impl Manager {
         });
         match (&image, &answer) {
             (Some(image), Ok(Some(pin))) => {
-                lead.registries.fresh.insert(image.clone(), (pin.clone(), now + FRESH));
+                lead.registries.forget(image);
+                lead.registries.fresh.insert((image.clone(), None), (pin.clone(), now + FRESH));
                 // That a node did not know it must not keep the next question from the registry.
                 lead.registries.doubted.remove(image);
             }
             (Some(image), Err(refusal)) => {
-                lead.registries.fresh.remove(image);
+                lead.registries.forget(image);
                 lead.registries.doubted.insert(image.clone(), (refusal.to_string(), now + DOUBT));
             }
             _ => {}

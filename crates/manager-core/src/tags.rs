@@ -28,7 +28,7 @@ impl Manager {
     /// replaced.
     pub(crate) fn is_moved(&self, service: &Service, image: &str) -> Result<bool, ApiError> {
         let registries = self.lead.as_ref().map(|lead| &lead.registries);
-        let said = registries.and_then(|said| said.fresh(image, self.now.mono));
+        let said = registries.and_then(|said| said.fresh(image, Some(service.id), self.now.mono));
         match said {
             _ if is_exact(image) => Ok(false),
             Some(pin) => Ok(!self.runs(service, image, pin)),
@@ -150,11 +150,15 @@ impl Manager {
         }
         match outcome.and_then(|pin| sound(&image, pin, &default)) {
             Ok(pin) => {
-                lead.registries.fresh.insert(image, (pin, now + FRESH));
+                if let Request::Deploy { service, .. } = &ask.request
+                    && let Ok(service) = self.store.resolve_service(service)
+                {
+                    lead.registries.fresh.insert((image, Some(service.id)), (pin, now + FRESH));
+                }
             }
             Err(why) => {
                 // The tag may have been moved since the answer before.
-                lead.registries.fresh.remove(&image);
+                lead.registries.forget(&image);
                 lead.registries.doubted.insert(image.clone(), (why, now + DOUBT));
                 let registry = self.store.registry_of(&image).filter(|_| !tells_registry(&image));
                 if let Some(registry) = registry.map(|registry| registry.spec.clone()) {

@@ -525,3 +525,18 @@ fn image_that_was_removed_since_it_was_fetched_stops_no_replica() {
     world.hang_up(node);
     world.until("both are replaced", |world| runs(world, 2) == 2);
 }
+
+#[test]
+fn what_a_node_says_of_a_tag_holds_for_the_service_that_it_was_asked_about() {
+    let (mut world, node) = site(DefaultRegistry::Disabled, "other.example");
+    create(&mut world, TAG);
+    agent(&mut world, node).digit = "3";
+    deploy(&mut world, TAG).expect("accepted");
+    agent(&mut world, node).digit = "4";
+    let mut other = spec("other", 1);
+    other.template.container.image = TAG.into();
+    world.admin(Request::CreateService(other.into()));
+    let pin = |world: &World| world.store(ONE).service_by_name("other")?.pins.values().next().cloned();
+    world.until("it has its image", |world| pin(world).is_some());
+    assert_eq!((release(&world).1, pin(&world)), (of_registry("3"), of_registry("4")));
+}
