@@ -195,14 +195,15 @@ impl Manager {
                 None
             }
         };
-        let grant = Grant {
-            image: image.to_owned(),
-            from: from.as_ref().map(|source| source.node),
-            until: self.now.mono + LONGEST,
-            awaited: Some(self.now.mono + DOWNLOAD),
-        };
         let Some((connection, _)) = self.sessions.of_node(node) else { return true };
         let Some(lead) = &mut self.lead else { return true };
+        // Who asks again holds up nobody for longer.
+        let (until, awaited) = match lead.pulls.granted.get(&(node, pull)) {
+            Some(former) => (former.until, former.awaited),
+            None => (self.now.mono + LONGEST, Some(self.now.mono + DOWNLOAD)),
+        };
+        let grant =
+            Grant { image: image.to_owned(), from: from.as_ref().map(|source| source.node), until, awaited };
         lead.pulls.granted.insert((node, pull), grant);
         self.act(Action::SendAgent {
             connection,

@@ -265,7 +265,10 @@ fn a_download_that_fails_or_takes_too_long_stops_nobody_else_of_the_site() {
     end_pull(&mut world, nodes[0], false);
     let [first, second, third] = [0, 1, 2].map(|node| vec![Some(nodes[node])]);
     assert_eq!(sources(&world, &nodes[..3]), [first, second, vec![]], "the next one tries");
-    world.run_for(Duration::from_secs(901));
+    world.run_for(Duration::from_secs(600));
+    // Asking again gives it no more time.
+    ask_for_image(&mut world, nodes[1]);
+    world.run_for(Duration::from_secs(301));
     assert_eq!(sources(&world, &nodes[2..3]), [third]);
 }
 
