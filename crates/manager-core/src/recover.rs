@@ -29,7 +29,7 @@ use crate::{Manager, RecoverError, Recovered, proposal::Purpose, records, sessio
 
 /// Terms are raised by so many: the lost majority may have held elections that the survivor did not see.
 const TERM_GAP: u64 = 1_000;
-/// Managers that joined after the backup are strangers as well.
+/// Managers that joined after the backup, or without the survivor's knowledge, are strangers as well.
 const MEMBER_GAP: u64 = 1_000;
 
 /// Nodes find a restored manager within this time; docs/cluster.md names it.
@@ -111,7 +111,7 @@ fn alone(
         Source::Disk => (false, false),
         Source::Backup { rehearsal } => (true, rehearsal),
     };
-    let member = MemberId(cluster.last_member.0 + if from_backup { MEMBER_GAP } else { 1 });
+    let member = MemberId(cluster.last_member.0 + MEMBER_GAP);
     let (at, actor) = (state.time().next(wall), || Identity::Manager(member));
     let entry = |command| Entry { at, request: None, actor: actor(), command, origin: Default::default() };
     let address = address.to_owned();

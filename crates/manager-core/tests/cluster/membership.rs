@@ -330,14 +330,15 @@ fn a_survivor_becomes_a_cluster_of_one_with_everything_it_had() {
     }
     let disk = world.hosts[&TWO].disk.recovered();
     let recovery = recover(&disk, "manager-2:7443", world.now.wall).expect("recovered");
-    assert_eq!(recovery.member, MemberId(4));
-    let config = world.config(recovery.member);
+    let survivor = recovery.member;
+    assert!(survivor > MemberId(100), "the others may have let managers join that it never heard of");
+    let config = world.config(survivor);
     world.boot(config, recovery.recovered);
-    world.until("it leads", |world| world.leader() == Some(MemberId(4)));
-    assert!(world.store(MemberId(4)).service_by_name("web").is_some());
-    let restored = world.store(MemberId(4)).cluster().and_then(|cluster| cluster.restored);
+    world.until("it leads", |world| world.leader() == Some(survivor));
+    assert!(world.store(survivor).service_by_name("web").is_some());
+    let restored = world.store(survivor).cluster().and_then(|cluster| cluster.restored);
     assert!(restored.is_some(), "it may have missed a move, so writers are doubted as after a restore");
     world.create("more", 1);
-    let members: Vec<MemberId> = world.store(MemberId(4)).members().map(|member| member.id).collect();
-    assert_eq!(members, [MemberId(4)]);
+    let members: Vec<MemberId> = world.store(survivor).members().map(|member| member.id).collect();
+    assert_eq!(members, [survivor]);
 }
