@@ -114,9 +114,13 @@ impl Manager {
 
     /// Whether a value that is sealed some time from now may be refused, or cannot be sealed.
     pub(crate) fn is_sealing_unsure(&self) -> bool {
-        let next = self.store.data_keys().and_then(DataKeys::next);
-        let changes = next.is_some_and(|next| self.store.members().all(|member| member.key >= Some(next.id)));
-        changes || self.missing_key_in_use().is_some() || self.active_key().is_err()
+        self.key_to_use().is_some() || self.missing_key_in_use().is_some() || self.active_key().is_err()
+    }
+
+    /// The next key, once every member keeps it.
+    fn key_to_use(&self) -> Option<KeyId> {
+        let next = self.store.data_keys()?.next()?.id;
+        self.store.members().all(|member| member.key >= Some(next)).then_some(next)
     }
 
     /// What this member lacks of the keys in use, for people.
@@ -301,9 +305,8 @@ impl Manager {
 
     fn next_key_step(&mut self) -> Option<Command> {
         let keys = self.store.data_keys()?.clone();
-        if let Some(next) = keys.next() {
-            let kept = self.store.members().all(|member| member.key >= Some(next.id));
-            return kept.then_some(Command::UseKey { id: next.id });
+        if keys.next().is_some() {
+            return self.key_to_use().map(|id| Command::UseKey { id });
         }
         if self.store.is_in_clear() && self.all_can_read() {
             return self.reseal_other(keys.active);
