@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use model::{
     exec::Work,
+    id::ServiceId,
     identity::Identity,
     request::{ApiError, ErrorCode, Request},
     time::Instant,
@@ -17,10 +18,13 @@ use crate::{Manager, manager::ByHandle};
 /// Tokens expire without an entry in the log: so often is looked while somebody holds a stream.
 const LOOK_EVERY: Duration = Duration::from_millis(500);
 
+/// Whose a stream is, what was asked, and for logs the service that they are of.
+type Held = (Identity, Request, Option<ServiceId>);
+
 /// The open ones.
 #[derive(Default)]
 pub(crate) struct OpenStreams {
-    open: ByHandle<(Identity, Request)>,
+    open: ByHandle<Held>,
     /// Identities changed since the last look.
     stale: bool,
     look_at: Instant,
@@ -54,9 +58,16 @@ impl Manager {
             if self.held.open.is_empty() {
                 self.held.look_at = self.now.mono + LOOK_EVERY;
             }
-            self.held.open.insert(handle, (identity.clone(), request.clone()));
+            self.held.open.insert(handle, (identity.clone(), request.clone(), self.logs_of(request)));
         }
         held
+    }
+
+    /// The service whose logs a request means now.
+    fn logs_of(&self, request: &Request) -> Option<ServiceId> {
+        let Request::Logs { of, .. } = request else { return None };
+        let service = self.store.resolve_service(of).map(|service| service.id);
+        service.or_else(|_| self.store.resolve_task(of).map(|task| task.service)).ok()
     }
 
     /// Ends the streams of those who may not have them any more. Free while nothing has changed and nothing is due.
@@ -65,7 +76,12 @@ impl Manager {
             return;
         }
         (self.held.stale, self.held.look_at) = (false, self.now.mono + LOOK_EVERY);
-        let refusal = |(handle, (identity, request)): (&u64, &(Identity, Request))| {
+        let refusal = |(handle, (identity, request, service)): (&u64, &Held)| {
+            // The right to the logs of another service says nothing of these.
+            if self.logs_of(request).is_some_and(|meant| Some(meant) != *service) {
+                let message = "what was named means another service by now; ask again";
+                return Some((*handle, ApiError::new(ErrorCode::Conflict, message)));
+            }
             let allowed = self.authorize(identity, request).and_then(|()| match request {
                 Request::Exec { of, exec } if !matches!(exec.work, Work::Data(_) | Work::Load(_)) => {
                     let task = of.parse().ok().and_then(|task| self.store.task(task));
@@ -84,7 +100,7 @@ impl Manager {
     /// The lead ended, and with it what only a leader verifies.
     pub(crate) fn end_held(&mut self) {
         let by_token = |identity: &Identity| matches!(identity, Identity::Deployer { .. });
-        let open = self.held.open.iter().filter(|(_, (identity, _))| by_token(identity));
+        let open = self.held.open.iter().filter(|(_, (identity, ..))| by_token(identity));
         for handle in open.map(|(handle, _)| *handle).collect::<Vec<_>>() {
             let message = "the lead changed; ask the next leader";
             self.end_stream(handle, ApiError::new(ErrorCode::Unavailable, message));

@@ -131,6 +131,21 @@ fn a_watch_ends_with_the_user_and_goes_on_through_a_change_of_roles() {
 }
 
 #[test]
+fn followed_logs_end_when_their_reference_means_another_service() {
+    let mut world = World::new(3);
+    world.create("web", 1);
+    let short = world.store(ONE).service_by_name("web").expect("made").id.to_string()[..6].to_owned();
+    let ann = create(&mut world, "ann", &["viewer", &format!("team:{short}")]);
+    let logs = world.ask(ONE, ann, None, Request::Logs { of: short.clone(), options: Default::default() });
+    world.run_for(Duration::from_secs(1));
+    assert_eq!(refusal(&world, logs), None);
+    world.create(&short, 1);
+    roles(&mut world, "ann", &[&format!("team:{short}")]);
+    world.run_for(Duration::from_secs(1));
+    assert_eq!(refusal(&world, logs), Some(ErrorCode::Conflict));
+}
+
+#[test]
 fn a_follower_reads_for_users_that_it_knows_and_leaves_all_others_to_the_leader() {
     let mut world = World::of_three(4);
     let leader = world.leader().expect("a leader");
