@@ -26,6 +26,7 @@ use crate::{
 pub(crate) fn shown_to(store: &Store, identity: &Identity, response: Response) -> Response {
     let roles = roles(store, identity).unwrap_or_default();
     let person = Person { store, identity, roles: &roles };
+    let sees_all = || person.is(&UserRole::Admin) || matches!(identity, Identity::Manager(_));
     match response {
         Response::Service(view) if matches!(identity, Identity::Deployer { .. }) => {
             Response::Service(Box::new(narrowed(*view)))
@@ -44,11 +45,15 @@ pub(crate) fn shown_to(store: &Store, identity: &Identity, response: Response) -
             others.for_each(conceal_cron);
             Response::Crons(crons)
         }
-        Response::Alerts(mut views)
-            if !person.is(&UserRole::Admin) && !matches!(identity, Identity::Manager(_)) =>
-        {
+        Response::Alerts(mut views) if !sees_all() => {
             views.iter_mut().for_each(conceal_alert);
             Response::Alerts(views)
+        }
+        Response::LoginMethods(mut views) if !sees_all() => {
+            let problems = views.iter_mut().filter_map(|view| view.said.as_mut()?.problem.as_mut());
+            problems
+                .for_each(|problem| "it could not judge the last login; admins see why".clone_into(problem));
+            Response::LoginMethods(views)
         }
         response => response,
     }

@@ -316,10 +316,15 @@ impl Manager {
                 Err(ApiError::new(ErrorCode::Conflict, message))
             }
         };
-        let mut asks =
-            asks.into_iter().filter(|ask| self.queries.is_open(ask.handle)).collect::<VecDeque<_>>();
+        let (mut asks, left): (VecDeque<_>, VecDeque<_>) =
+            asks.into_iter().partition(|ask| self.queries.is_open(ask.handle));
         // One login is recorded once: its other attempts are answered alike.
-        let Some(first) = asks.pop_front() else { return };
+        let Some(first) = asks.pop_front() else {
+            // Or passwords could be tried without a record.
+            let why = "the proof was right, but its caller did not wait for the answer";
+            let error = admitted.err().unwrap_or_else(|| ApiError::new(ErrorCode::Conflict, why));
+            return left.front().into_iter().for_each(|ask| self.refuse(&Asked::of(ask), error.clone()));
+        };
         match admitted {
             Ok(admitted) => {
                 for ask in std::iter::once(first).chain(asks) {

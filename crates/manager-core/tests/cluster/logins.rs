@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use manager_core::{LoginAnswer, LoginQuestion, LoginRefusal, Proven};
+use manager_core::{Event, LoginAnswer, LoginQuestion, LoginRefusal, Proven};
 use model::{
     access::UserChange,
     identity::Identity,
@@ -160,6 +160,32 @@ fn a_request_id_of_somebody_elses_login_makes_nobody_that_person() {
     }
     let ann = world.insist_as(Identity::Anonymous, 7, asked("ann", "nna"));
     assert_eq!(ann.map_err(|error| error.code).err(), Some(ErrorCode::Conflict));
+}
+
+#[test]
+fn a_login_is_on_record_also_when_nobody_waits_for_the_answer() {
+    let mut world = world();
+    for password in ["wrong", "nna"] {
+        let before = world.store(ONE).audit_after(0).count();
+        let handle = world.ask(ONE, Identity::Anonymous, None, asked("ann", password));
+        world.feed(ONE, Event::Cancel { handle });
+        world.run_for(Duration::from_secs(1));
+        let mut records = world.store(ONE).audit_after(0).skip(before);
+        assert!(records.any(|record| record.name.contains("ann")), "{password}");
+    }
+    assert_eq!(world.proofs.len(), 2);
+}
+
+#[test]
+fn only_admins_read_why_a_directory_could_not_judge() {
+    let mut world = world();
+    log_in(&mut world, "ann", "nna").expect("let in");
+    log_in(&mut world, "down", "nwod").expect_err("it is down");
+    let ann = world.store(ONE).resolve_user("ldap:ann").expect("known");
+    let ann = Identity::User { id: ann.id, name: ann.spec.name.clone() };
+    let is_told =
+        |who| format!("{:?}", world.insist(who, Request::ListLoginMethods).unwrap()).contains("is down");
+    assert_eq!([admin(), ann].map(is_told), [true, false]);
 }
 
 #[test]
