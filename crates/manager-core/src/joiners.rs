@@ -50,6 +50,11 @@ impl Manager {
         }
         let (fingerprint, name) = (join.fingerprint(), &join.facts.hostname);
         let said = cluster.judged.iter().find(|judged| judged.fingerprint == fingerprint);
+        // Under another name it could take the place of a member, which nobody has approved.
+        if let Some(judged) = said.filter(|judged| judged.approved && judged.name != *name) {
+            let message = format!("manager \"{name}\" ({fingerprint}) was approved as \"{}\"", judged.name);
+            return Err(ApiError::new(ErrorCode::Denied, message));
+        }
         let said = said.map(|judged| (judged.approved, judged.by.to_string()));
         let (now, since) = (self.now.mono, self.stamps.peek(self.now));
         let Some(lead) = &mut self.lead else { return Ok(None) };

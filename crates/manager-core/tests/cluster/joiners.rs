@@ -87,3 +87,14 @@ fn join_that_is_too_large_for_the_log_holds_up_no_other() {
     assert!(refused.message.contains("the change has"), "{refused}");
     world.join_node();
 }
+
+#[test]
+fn an_approval_holds_for_the_name_that_was_shown() {
+    let mut world = World::new(51);
+    approval(&mut world, true);
+    let ((identity, mut request), _) = told_to_wait(&mut world, "m2");
+    judge(&mut world, "m2", true).expect("approved");
+    let Request::Join(join) = &mut request else { panic!("{request:?}") };
+    join.facts.hostname = "m3".into();
+    assert_eq!(world.insist(identity, request).expect_err("another name").code, ErrorCode::Denied);
+}
