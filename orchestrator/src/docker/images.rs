@@ -50,6 +50,12 @@ pub async fn inspect(caller: Caller, Path(path): Path<String>, headers: HeaderMa
         return Err(unknown());
     }
     let declared = declared(&caller, name.host).await?;
+    // The name of an image must not send managers anywhere.
+    if declared.is_none() && status.settings.default_registry.host() != Some(name.host) {
+        let why =
+            format!("{image}: managers ask declared registries only: orchctl registry set {}", name.host);
+        return Err(Refusal::new(StatusCode::NOT_FOUND, why));
+    }
     let registry = RegistrySpec {
         host: name.host.to_owned(),
         login: login_at(name.host, image, &headers),

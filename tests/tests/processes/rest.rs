@@ -635,3 +635,15 @@ fn followers_find_what_they_have_just_made_and_tell_what_the_leader_knows() {
     let is_missed = || text("/v1/status").contains("it cannot be reached").then_some(());
     cluster.ask("the other follower to be missed", PATIENCE, is_missed).expect("as the leader says");
 }
+
+#[test]
+fn the_name_of_an_image_sends_no_manager_to_a_registry_that_is_not_declared() {
+    let site = Site::start();
+    let stranger = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let host = stranger.local_addr().expect("an address");
+    let url = format!("https://{}/v1.41/distribution/{host}/app:1/json", site.cluster.address(0));
+    let said = site.runtime.block_on(async { site.client.get(url).send().await?.text().await });
+    assert!(said.as_ref().is_ok_and(|text| text.contains("orchctl registry set")), "{said:?}");
+    stranger.set_nonblocking(true).expect("a socket");
+    assert!(stranger.accept().is_err());
+}
