@@ -225,7 +225,10 @@ impl Control {
         let proven = PrivateKey::from_der(key).is_ok_and(|key| key.is_of(certificate));
         let verified = self.verify(certificate).map_err(error_of)?;
         match verified {
-            Ok(LeafCertificate { name, serial, validity, .. }) if proven => {
+            // The streams of a manager or a node end with its connections, which a browser's is not.
+            Ok(LeafCertificate { name, serial, validity, .. })
+                if proven && !matches!(name.identity, Identity::Manager(_) | Identity::Node(_)) =>
+            {
                 let (der, not_after) = (certificate.to_vec().into(), validity.not_after);
                 return Ok(peer.with_certificate(PeerCertificate { name, serial, not_after, der }));
             }
