@@ -679,7 +679,7 @@ impl Manager {
                 let why = if service.removing {
                     "is being removed"
                 } else {
-                    "is a job, which has no routes to share"
+                    "is a job, whose names cannot be shared: choose other ones"
                 };
                 Err(ApiError::new(ErrorCode::Conflict, format!("service \"{}\" {why}", service.spec.name)))
             }
