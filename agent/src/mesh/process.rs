@@ -261,6 +261,8 @@ async fn finish(applier: &ConfigApplier, limit: impl Future<Output = ()>) {
         // An earlier process hears of the newest one only through this one.
         proxy.predecessor.ended().await;
         proxy.connections.wait().await;
+        // What they wrote last may still be on its way: the other nodes answer this after it.
+        proxy.peers.retire().await;
     };
     tokio::select! {
         () = finished => {}

@@ -146,7 +146,8 @@ fn answer(
         }
         "/held" => {
             state.hold();
-            state.name.clone().into_bytes()
+            let length = request.target.split_once('?').and_then(|(_, length)| length.parse().ok());
+            length.map_or_else(|| state.name.clone().into_bytes(), |length| vec![b'x'; length])
         }
         "/head" => request.head.clone().into_bytes(),
         "/length" => request.body.len().to_string().into_bytes(),

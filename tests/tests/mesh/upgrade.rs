@@ -176,6 +176,27 @@ fn an_earlier_process_ends_the_connections_of_a_removed_node() {
 }
 
 #[test]
+fn an_earlier_process_ends_when_its_last_bytes_have_reached_the_other_node() {
+    const LENGTH: usize = 4 << 20;
+    let authority = Authority::found();
+    let (mut here, mut there) = (Mesh::start(&authority, 1), Mesh::start(&authority, 2));
+    let (port, target, address) = (free_port(), free_port(), format!("127.0.0.1:{}", free_port()));
+    let (backend, wanted) = (Backend::start(1, target), config(tcp(port, target), &[1]));
+    there.serve(&MeshConfig { listen: Some(address.clone()), ..at_home(wanted.clone(), None) });
+    here.serve(&from_afar(wanted, Some(address)));
+    wait_until_served(port);
+    let (mut client, before) = (Client::connect(port).unwrap(), backend.requests());
+    client.send(format!("GET /held?{LENGTH} HTTP/1.1\r\nHost: a\r\n\r\n").as_bytes()).unwrap();
+    // So the replica's last byte is the end of the whole connection.
+    client.finish();
+    tests::wait::until_true("the request", LIMIT, || backend.requests() > before).unwrap();
+    let old = there.start_again();
+    backend.release();
+    assert_eq!(client.receive().unwrap().body.len(), LENGTH);
+    assert!(old.wait_exit(LIMIT).unwrap().success());
+}
+
+#[test]
 fn a_node_of_a_former_authority_opens_nothing_new_and_what_is_open_goes_on() {
     let authority = Authority::found();
     let (mut here, mut there) = (Mesh::start(&authority, 1), Mesh::start(&authority, 2));
