@@ -137,7 +137,7 @@ pub(super) struct Standing<'a> {
     /// Its drain was not forced, and no other node has room for it.
     pub(super) awaits_room: bool,
     /// Not counted because its new template did not become healthy here.
-    given_up: bool,
+    pub(super) given_up: bool,
     /// The successor has had its time.
     pub(super) overdue: bool,
     /// Why the new template failed here.
@@ -214,7 +214,7 @@ impl<'a> Standing<'a> {
         let is_canary = matches!(slot, Slot::Replica(_))
             && !standing.held
             && service.rollout.as_ref().is_some_and(|it| it.holding().is_some());
-        let never_had_room = may_skip && !is_canary && standing.never_had_room(service, &tasks);
+        let never_had_room = may_skip && !is_canary && standing.never_had_room(pass.store, service, &tasks);
         // That a good canary has lost its place says nothing of its release.
         let is_displaced = service.rollout.as_ref().is_some_and(slots::awaits_decision)
             && standing.is_refused()
@@ -418,9 +418,17 @@ impl<'a> Standing<'a> {
         let own = self.stays.filter(|_| self.is_unwatched).and_then(|task| node_of(pass.store, task));
         let has_lost_engine = own.is_some_and(|node| node.facts.engine_lost);
         self.is_untried_on_server |= has_lost_engine;
+        let rollout = service.rollout.as_ref().filter(|_| is_under_way(service) && !self.held);
+        let is_on_trial = self.stays.zip(rollout).is_some_and(|(task, rollout)| {
+            task.node.is_some() && !is_on_lost_node(pass.store, task) && is_brought(pass.store, rollout, task)
+        });
+        let waits_for_engine = self.is_refused()
+            && matches!(self.slot, Slot::Node(id) if pass.store.node(id).is_some_and(|it| it.facts.engine_lost));
         let unreachable = match service.spec.mode {
             _ if is_awaited || is_canary => false,
-            _ if has_lost_engine => true,
+            _ if has_lost_engine || waits_for_engine => true,
+            // That its node takes no further task says nothing of the one that is there.
+            Mode::Global if is_on_trial => false,
             Mode::Global => !takes_new(pass, service, self) || engine.is_some_and(|it| it.engine_lost),
             Mode::Replicated(_) => self.is_lost && (self.goes.is_none() || self.stays.is_none()),
         };
@@ -456,7 +464,7 @@ impl<'a> Standing<'a> {
     }
 
     /// Whether it had no room before the release either, or was added and has never had any.
-    fn never_had_room(&self, service: &Service, tasks: &SlotTasks<'_>) -> bool {
+    fn never_had_room(&self, store: &Store, service: &Service, tasks: &SlotTasks<'_>) -> bool {
         let started = service.rollout.as_ref().map(|rollout| rollout.started);
         // A successor that was given up beside a replica says nothing of that one's room.
         let was_outlived = |task: &&&Task| {
@@ -477,7 +485,11 @@ impl<'a> Standing<'a> {
         let was_empty =
             !waited_before && tasks.ended.iter().filter(|task| task.node.is_some()).all(is_scaled_away);
         // A scale-up beyond the room waits, during a release as at any other time.
-        let is_added = was_empty && service.spec.mode != Mode::Global;
+        let is_added = was_empty
+            && match self.slot {
+                Slot::Replica(_) => true,
+                Slot::Node(id) => store.node(id).is_some_and(|node| Some(node.joined) > started),
+            };
         (self.goes.is_none() && has_no_container && self.is_refused())
             && (is_added || (waited_before && (was_never_placed || waited().any(is_done))))
     }
