@@ -47,7 +47,7 @@ use model::{
     command::Decision,
     compat,
     node::{Availability, Node},
-    service::{Mode, RolloutState, Service},
+    service::{FailureAction, Mode, RolloutState, Service},
     task::Task,
 };
 
@@ -312,12 +312,13 @@ fn spend(pass: &mut Pass<'_>, service: &Service, standings: &[Standing<'_>], del
     let mut candidates: Vec<&Standing<'_>> =
         standings.iter().filter(|standing| standing.is_candidate(pass, service)).collect();
     candidates.sort_by_key(|standing| (standing.healthy, !standing.leaves, standing.slot));
+    let spares_healthy = has_only_failed(pass, service, standings);
     for standing in candidates {
         let unbounded = standing.leaves && planted::is(Bug::DrainIgnoresFloor);
         if (in_flight >= most && !unbounded) || pass.is_full() {
             break;
         }
-        if delay && !standing.leaves {
+        if (delay || (spares_healthy && standing.healthy)) && !standing.leaves {
             continue;
         }
         let is_worth_keeping = standing.healthy
@@ -341,6 +342,16 @@ fn spend(pass: &mut Pass<'_>, service: &Service, standings: &[Standing<'_>], del
         }
         in_flight += 1;
     }
+}
+
+/// Whether a release that was done while nodes were off is healthy nowhere and was given up
+/// somewhere. Each replica that followed would fail as well, and there is no way back by itself.
+fn has_only_failed(pass: &Pass<'_>, service: &Service, standings: &[Standing<'_>]) -> bool {
+    let arrived = || standings.iter().filter(|it| it.stays.is_some_and(|task| pass.store.is_current(task)));
+    service.rollout.as_ref().is_some_and(|rollout| rollout.state == RolloutState::Done)
+        && service.spec.update.failure_action != FailureAction::Continue
+        && arrived().any(|standing| standing.given_up)
+        && !arrived().any(|standing| standing.good)
 }
 
 /// Whether a way back leaves a release that allows no second container. Whoever declares a new one
