@@ -10,14 +10,14 @@ use std::time::Duration;
 use model::{
     id::TaskId,
     node::NodeState,
-    service::{Service, Slot, TaskTemplate},
+    service::{RolloutState, Service, Slot, TaskTemplate},
     task::{Task, TaskState},
     time::ClusterTime,
 };
 use planted::Bug;
 use store::Store;
 
-use crate::words::node_name;
+use crate::{reconcile::slot::is_on_lost_node, words::node_name};
 
 /// What the node's watchdog may be late.
 const MARGIN: Duration = Duration::from_secs(1);
@@ -44,14 +44,28 @@ pub(crate) fn held(
     (slot, own): (Slot, Option<TaskId>),
     (began, now): (ClusterTime, ClusterTime),
 ) -> Option<Held> {
-    if template.container.lease.is_none() || planted::is(Bug::LeaseNotAwaited) {
+    let has_lease = template.container.lease.is_some();
+    // Whoever declares a release without the lease knows of it; a way back may come by itself.
+    let goes_back = service
+        .rollout
+        .as_ref()
+        .is_some_and(|it| matches!(it.state, RolloutState::RollingBack | RolloutState::RolledBack));
+    if !(has_lease || goes_back) || planted::is(Bug::LeaseNotAwaited) {
         return None;
     }
-    let others = store.tasks_of_slot(service.id, slot).filter(|task| Some(task.id) != own);
+    let counts = |task: &&Task| Some(task.id) != own && (has_lease || has_one(service, task));
+    let others = store.tasks_of_slot(service.id, slot).filter(counts);
     let held = others.filter_map(|task| by(store, service, task, began));
     let lasting = held.filter(|held| held.until.is_none_or(|until| until > now));
     // The one that lasts longest: without an end, or with the last.
     lasting.max_by_key(|held| (held.until.is_none(), held.until))
+}
+
+/// Why no container with a lease can start in a slot until a person acts.
+pub(crate) fn held_without_end(store: &Store, service: &Service, slot: Slot) -> Option<String> {
+    let lost = store.tasks_of_slot(service.id, slot).filter(|task| is_on_lost_node(store, task));
+    let mut held = lost.filter_map(|task| by(store, service, task, ClusterTime(0)));
+    held.find(|held| held.until.is_none()).map(|held| held.why)
 }
 
 /// Whether its container runs by a lease.

@@ -56,7 +56,7 @@ use planted::Bug;
 use crate::{
     enforce,
     home::{self, Home},
-    needs,
+    lease, needs,
     pass::{Fill, Key, Pass},
     reconcile::{
         global,
@@ -89,6 +89,7 @@ pub(crate) fn advance(pass: &mut Pass<'_>, service: &Service) {
     keep_on_paused_nodes(pass, service, &mut standings);
     keep_without_room(pass, service, &mut standings);
     keep_with_data(pass, service, &mut standings);
+    keep_for_lease(pass, service, &mut standings);
     tolerate(service, &mut standings);
     for at in standings.iter().flat_map(|standing| [standing.next_look, standing.frozen]).flatten() {
         pass.wake(at, Key::Service(service.id));
@@ -221,6 +222,19 @@ fn keep_with_data(pass: &Pass<'_>, service: &Service, standings: &mut [Standing<
         {
             let host = &node.facts.hostname;
             standing.hold_back(service, format!("node {host} has volume {volume} and {lacks}"));
+        }
+    }
+}
+
+/// A successor with a lease would wait without end for a container that began without one on a node
+/// that is lost, so the release fails while the replica still runs.
+fn keep_for_lease(pass: &Pass<'_>, service: &Service, standings: &mut [Standing<'_>]) {
+    if service.spec.template.container.lease.is_none() {
+        return;
+    }
+    for standing in standings.iter_mut().filter(|it| it.healthy && it.lacks_successor(service)) {
+        if let Some(why) = lease::held_without_end(pass.store, service, standing.slot) {
+            standing.hold_back(service, why);
         }
     }
 }
