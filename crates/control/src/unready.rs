@@ -12,15 +12,16 @@ use std::time::Duration;
 
 use model::{
     container::ContainerSpec,
+    node::Availability,
     service::{Rollout, Service, Slot},
     task::{Health, Task, TaskState},
     time::ClusterTime,
 };
 
 use crate::{
-    loads, needs,
+    home, loads, needs,
     pass::{Key, Pass},
-    reconcile::slot::{is_healthy, is_on_lost_node},
+    reconcile::slot::{is_healthy, is_on_lost_node, node_of},
     slots, words,
 };
 
@@ -54,7 +55,10 @@ pub(crate) fn has_proved_itself(service: &Service, task: &Task) -> bool {
 /// Whether a task is none of those that a rollout is replacing or judging now. One may wait for
 /// days, for a person or the end of a freeze. `serves`: some replica is healthy.
 fn may_replace(pass: &Pass<'_>, service: &Service, task: &Task, serves: bool) -> bool {
-    if loads::by(pass.store, service).is_some() {
+    // Its successor could start nowhere.
+    let is_paused = node_of(pass.store, task).is_some_and(|it| it.spec.availability == Availability::Pause);
+    let is_tied = matches!(task.slot, Slot::Node(_)) || home::keeps(service, task);
+    if loads::by(pass.store, service).is_some() || (is_paused && is_tied) {
         return false;
     }
     let Some(rollout) = service.rollout.as_ref().filter(|_| slots::is_under_way(service)) else {
@@ -74,16 +78,17 @@ fn may_replace(pass: &Pass<'_>, service: &Service, task: &Task, serves: bool) ->
 
 /// Replaces those that began before what they need was back, and have not become ready since: after
 /// a power cut nodes start their containers without asking. A start-up probe has its own deadline.
-pub(crate) fn restart_early(pass: &mut Pass<'_>, service: &Service) {
-    let Some(back) = needs::complete_since(pass.store, service) else { return };
+/// Returns whether one was passed over for now.
+pub(crate) fn restart_early(pass: &mut Pass<'_>, service: &Service) -> bool {
+    let Some(back) = needs::complete_since(pass.store, service) else { return false };
     let container = &service.spec.template.container;
     let probes = &container.probes;
     let is_judged = probes.readiness.is_some() && probes.startup.is_none() && !container.writes_data();
     let due = back + probes.restart_after.unwrap_or(SOON);
     if !is_judged || container.restart_unready().is_none() {
-        return;
+        return false;
     }
-    let store = pass.store;
+    let (store, mut is_passed_over) = (pass.store, false);
     let starts = |task: &&Task| {
         (task.observed.state, task.observed.health) == (TaskState::Running, Health::Starting)
             && task.is_active()
@@ -100,8 +105,11 @@ pub(crate) fn restart_early(pass: &mut Pass<'_>, service: &Service) {
                 task,
                 format!("it started before what it needs, and is not ready{}", words::with_cause(task)),
             );
+        } else {
+            is_passed_over = true;
         }
     }
+    is_passed_over
 }
 
 /// Replaces one that has been unready for long enough. Whether there are any whose turn may come: then every change of the service counts.

@@ -74,7 +74,7 @@ pub(crate) fn service(pass: &mut Pass<'_>, id: ServiceId, resume: u32) -> Option
     if is_judged && reports::are_awaited(pass, service, Key::Service(id)) {
         return None;
     }
-    unready::restart_early(pass, service);
+    moves |= unready::restart_early(pass, service);
     moves |= unready::restart(pass, service);
     if !moves && !slots::is_under_way(service) {
         pass.soft.moving.remove(&id);
