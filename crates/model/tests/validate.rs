@@ -391,6 +391,22 @@ fn lint(change: impl FnOnce(&mut ServiceSpec)) -> Vec<Problem> {
 }
 
 #[test]
+fn an_unknown_template_with_spaces_is_warned_of_and_stays_valid() {
+    let set = |value: &'static str| {
+        move |spec: &mut ServiceSpec| {
+            spec.template.container.env.insert("A".into(), value.into());
+        }
+    };
+    for value in ["{{ .Task.Name }}", "{{ .Task.Slot }}-{{ .Task.Name}}", "{{ .Values.x }} {{.Task.Name}}"] {
+        assert_eq!(with(set(value)), [], "0.2 took {value}");
+        let warnings = lint(set(value));
+        assert_eq!(paths(&warnings), ["template.container.env.A"], "{value}");
+        assert!(warnings[0].message.contains(".Task.Name"), "{}", warnings[0]);
+    }
+    assert_eq!(lint(set("{{ .Task.Slot }} {{.Node.ID}} {{ .Values.x }} {{")), []);
+}
+
+#[test]
 fn warnings_name_what_will_hurt() {
     assert_eq!(lint(|_| {}), []);
     for image in ["ispyb", "ispyb:latest", "host:5000/ispyb"] {

@@ -4,7 +4,7 @@ use crate::{
     container::ContainerSpec,
     problems::{Problem, Problems},
     service::{ServiceSpec, UpdateOrder},
-    text::{quote, split_tag},
+    text::{TEMPLATES, quote, split_tag},
 };
 
 /// Warnings about a valid declaration.
@@ -18,6 +18,7 @@ pub fn lint_service(spec: &ServiceSpec) -> Vec<Problem> {
     java(&mut problems, container);
     stops(&mut problems, container);
     rabbitmq(&mut problems, container);
+    templates(&mut problems, container);
     if spec.update.order == UpdateOrder::StartFirst {
         for (position, port) in container.ports.iter().enumerate().filter(|(_, port)| port.published != 0) {
             let message = format!(
@@ -45,6 +46,26 @@ fn stops(problems: &mut Problems, container: &ContainerSpec) {
             "template.container.stop_grace",
             format!("{grace:?} is shorter than the drain of {drain:?}: a request that outlasts the drain is cut sooner than it waited"),
         );
+    }
+}
+
+/// Agents fill in known templates with spaces too. Unknown ones with spaces are not refused: 0.2
+/// took them, their services have to get releases, and they may be the program's own.
+fn templates(problems: &mut Problems, container: &ContainerSpec) {
+    let is_unknown = |inner: &&str| {
+        [".Service.", ".Task.", ".Node."].iter().any(|prefix| inner.starts_with(prefix))
+            && !TEMPLATES.iter().any(|known| known.trim_matches(['{', '}']) == *inner)
+    };
+    for (name, value) in &container.env {
+        let mut braced = value.split("{{").skip(1).filter_map(|rest| Some(rest.split_once("}}")?.0.trim()));
+        if let Some(inner) = braced.find(is_unknown) {
+            let message = format!(
+                "{} is not filled in, and reaches the program with its braces; known are {}",
+                quote(inner),
+                TEMPLATES.join(" ")
+            );
+            problems.add(format!("template.container.env.{name}"), message);
+        }
     }
 }
 
