@@ -15,7 +15,7 @@ use crate::{
     home::{self, Home},
     needs,
     pass::Pass,
-    reconcile::slot::node_of,
+    reconcile::slot::{fits_nowhere, node_of},
     restart::runs_once,
     scheduler::{
         Batch, Want, fits, lack,
@@ -123,18 +123,46 @@ fn needs_room(store: &Store, task: &Task) -> bool {
 /// Whether a replica of the newest template would fit on a node if those were gone from it whose
 /// successors wait for a node. Linear in the node's tasks.
 pub(crate) fn fits_in_their_place(store: &Store, service: &Service, node: &Node) -> bool {
-    let mut nodes = Nodes::default();
-    nodes.upsert(node);
     let is_awaited = |task: &Task| {
         let mut slot = store.tasks_of_slot(task.service, task.slot);
         task.service == service.id && slot.any(|next| next.is_active() && next.node.is_none())
     };
-    let stays = |task: &&Task| task.is_active() && !is_awaited(task);
-    for task in store.tasks_on_node(node.id).filter(stays) {
+    fit_without(store, &[service], node, is_awaited)
+}
+
+/// Whether a service that this one needs has no replica, and its release lacks only the room of
+/// `old`, whose successor would fit beside it. Each would wait for the other.
+pub(crate) fn is_in_the_way(store: &Store, service: &Service, old: &Task) -> bool {
+    let (Some(node), Some(was)) = (node_of(store, old), service.template_of(old.template)) else {
+        return false;
+    };
+    // A successor that takes the same room frees none.
+    let (was, new) = (&was.container, &service.spec.template.container);
+    if (&was.resources, &was.counted, &was.ports) == (&new.resources, &new.counted, &new.ports) {
+        return false;
+    }
+    let needed = service.spec.needs.iter().filter_map(|name| store.service_by_name(name));
+    needed.filter(|needed| needed.is_rolling()).any(|needed| {
+        let active = || store.replicas_of_service(needed.id).filter(|task| task.is_active());
+        let Some(first) = active().next().filter(|_| active().all(fits_nowhere)) else { return false };
+        let home = home::of(store, needed, &needed.spec.template, first.slot);
+        !matches!(home, Home::At { node: at, .. } if at != node.id)
+            && !fit_without(store, &[needed], node, |_| false)
+            && fit_without(store, &[needed, service], node, |task| task.id == old.id)
+    })
+}
+
+/// Whether a node would have room for a new replica of each service without some of its tasks.
+fn fit_without(store: &Store, services: &[&Service], node: &Node, goes: impl Fn(&Task) -> bool) -> bool {
+    let (mut nodes, mut batch) = (Nodes::default(), Batch::default());
+    nodes.upsert(node);
+    for task in store.tasks_on_node(node.id).filter(|task| task.is_active() && !goes(task)) {
         follow(&mut nodes, store, task.id, Some(task));
     }
-    let want = Want { service, version: service.template, only: Some(node.id), avoid: &[], hook: false };
-    lack(&mut nodes, want, node.id).is_none()
+    services.iter().zip(0..).all(|(service, number)| {
+        let want = Want { service, version: service.template, only: Some(node.id), avoid: &[], hook: false };
+        batch.place(&mut nodes, want, || TaskId(u64::MAX - number)).is_ok()
+    })
 }
 
 /// Whether some node would take a replica of the newest template in this slot now.

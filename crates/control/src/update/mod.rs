@@ -343,7 +343,10 @@ fn spend(pass: &mut Pass<'_>, service: &Service, standings: &[Standing<'_>], del
             replace(pass, service, standing, true);
         } else if !standing.healthy {
             replace(pass, service, standing, false);
-        } else if !standing.leaves && needs::missing(pass.store, service).is_some() {
+        } else if !standing.leaves
+            && needs::missing(pass.store, service).is_some()
+            && !standing.goes.is_some_and(|old| room::is_in_the_way(pass.store, service, old))
+        {
             // Its successor could not start.
             continue;
         } else if unhealthy < most || unbounded {

@@ -609,8 +609,11 @@ fn needs_its_room(pass: &Pass<'_>, service: &Service, (old, new): (&Task, &Task)
     // What is only better off elsewhere stays until it is there.
     service.spec.update.order == UpdateOrder::Auto
         && !old.moves
-        && fits_nowhere(new)
-        && node_of(pass.store, old).is_some_and(|node| room::fits_in_their_place(pass.store, service, node))
+        && match fits_nowhere(new) {
+            true => node_of(pass.store, old)
+                .is_some_and(|node| room::fits_in_their_place(pass.store, service, node)),
+            false => new.node.is_none() && room::is_in_the_way(pass.store, service, old),
+        }
 }
 
 /// Canaries that were good stay so: their soak judges them.
