@@ -119,6 +119,10 @@ pub(super) fn keep(pass: &mut Pass<'_>, service: &Service, tasks: &SlotTasks<'_>
         return;
     };
     let is_lost = is_on_lost_node(pass.store, task);
+    // From here on it is replaced like any other replica of that node.
+    if is_lost && task.moves {
+        return pass.cancel_move(task, lost::reason(node));
+    }
     // Nobody will know whether this successor is good; the next one goes to another node.
     if let [old, new] = tasks.active[..]
         && (new.id == task.id && node.facts.engine_lost && !is_lost && !pass.store.is_current(old))
