@@ -30,6 +30,7 @@ use crate::{
     pass::{Fill, Key, Pass},
     reap,
     restart::{self, runs_once},
+    scheduler::{Want, lack},
     slots::{CONFIRMED_AFTER, read, wanted, wants},
     words,
 };
@@ -59,7 +60,7 @@ pub(crate) fn job(pass: &mut Pass<'_>, service: &Service, policy: &JobPolicy, st
     if status.is_over() {
         return clear(pass, service, policy, status);
     }
-    let slots = slots(pass, service);
+    let mut slots = slots(pass, service);
     if let Some((state, message)) = end(pass, service, &slots, policy, status) {
         let (service, expected) = (service.id, service.generation);
         pass.decisions.push(Decision::EndJob { service, expected, state, message });
@@ -69,6 +70,12 @@ pub(crate) fn job(pass: &mut Pass<'_>, service: &Service, policy: &JobPolicy, st
     if pass.now < overdue {
         pass.wake(overdue, Key::Service(service.id));
     }
+    // A node that cannot take its task now does not use up the turn of one that can.
+    slots.sort_by_cached_key(|(slot, _)| {
+        let Slot::Node(id) = *slot else { return false };
+        let want = Want { service, version: service.template, only: Some(id), avoid: &[], hook: false };
+        policy.concurrency > 0 && lack(pass.nodes, want, id).is_some()
+    });
     let mut running = slots.iter().filter(|(_, tasks)| runs(tasks)).count();
     for (slot, tasks) in &slots {
         if pass.is_full() {
