@@ -334,6 +334,12 @@ fn task_waits(store: &Store, service: &Service, task: &Task) -> Option<String> {
             }
             Mode::Replicated(_) => home()
                 .or_else(|| leased(store, service, task))
+                .or_else(|| {
+                    Some(format!(
+                        "is on {node}; its replacement waits for {}",
+                        needs::missing(store, service)?
+                    ))
+                })
                 .unwrap_or_else(|| format!("waits for {node}; no other node fits")),
         });
     }
