@@ -13,7 +13,7 @@ use model::{
     request::{ApiError, ErrorCode, ExecPlace},
     service::Service,
     task::{DesiredState, Task, TaskState},
-    volume::{BackupPlan, DataOrder, DataTask, DataWork, MoveStep, VolumeSpec},
+    volume::{BackupPlan, DataOrder, DataTask, DataWork, MoveStep, Volume, VolumeSpec},
 };
 use store::Owner;
 
@@ -254,7 +254,10 @@ impl Manager {
         for (service, task) in users {
             let allowed = match identity {
                 Identity::Manager(_) if service.spec.name == owner => {
-                    self.volume(volume).map_or(Ok(()), |volume| self.has_its_teams(&volume.spec, service))
+                    self.volume(volume).map_or(Ok(()), |volume| {
+                        self.has_its_teams(&volume.spec, service)?;
+                        self.is_no_foreign_namesake(volume, service)
+                    })
                 }
                 Identity::Manager(_) => {
                     let user = &service.spec.name;
@@ -290,6 +293,24 @@ impl Manager {
                 service.spec.name
             )))
         })
+    }
+
+    /// # Errors
+    /// The service was made after the hook was declared, and lacks a label of the volume that
+    /// teams are known by. The team that declared the hook may have nobody left in it.
+    fn is_no_foreign_namesake(&self, volume: &Volume, service: &Service) -> Result<(), ApiError> {
+        let differs = |key: &str| {
+            volume.spec.labels.get(key).is_some_and(|own| service.spec.labels.get(key) != Some(own))
+        };
+        let is_foreign = |team: &Scope| matches!(team, Scope::Label(label) if differs(&label.key));
+        if service.created <= volume.set || !self.store.teams().any(is_foreign) {
+            return Ok(());
+        }
+        Err(conflict(format!(
+            "its hook or verification was declared for an earlier service {}, of another team: read it, \
+             then give both the same labels",
+            service.spec.name
+        )))
     }
 
     /// The work with all that its agent needs.

@@ -593,3 +593,27 @@ fn a_team_leaves_no_hook_in_a_volume_that_it_gives_away() {
     let refused = world.insist(mal, Request::put(Object::Volume(spec))).expect_err("in no team");
     assert!(refused.message.contains("leave a hook"), "{refused}");
 }
+
+#[test]
+fn the_hook_of_a_team_that_has_nobody_left_reaches_no_namesake() {
+    let mut world = volume_plans::world(404);
+    let mut hers = volume_plans::volume(&world).spec;
+    hers.labels.insert("app".into(), "mx".into());
+    hers.backup.as_mut().expect("planned").hook = Some("dump".into());
+    world.admin(Request::put(Object::Volume(hers.clone())));
+    user(&mut world, "ann", "team:app=mx");
+    world.admin(Request::RemoveService("db".into()));
+    world.until("it is gone", |world| world.store(ONE).services().count() == 0);
+    world.admin(Request::RemoveUser("ann".into()));
+
+    user(&mut world, "mal", "team:app=mal");
+    world.admin(Request::CreateService(with_volume("db", "mal").into()));
+    world.run_for(Duration::from_secs(11 * 60));
+    assert!(world.volume_backups.is_empty(), "it runs in the other team's container");
+    assert!(volume_plans::volume(&world).spec.backup_problem.contains("an earlier service db"));
+
+    hers.labels.insert("app".into(), "mal".into());
+    world.admin(Request::put(Object::Volume(hers)));
+    world.run_for(Duration::from_secs(11 * 60));
+    assert_eq!(world.volume_backups, ["data"]);
+}
