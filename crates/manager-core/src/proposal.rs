@@ -75,6 +75,8 @@ pub(crate) enum Purpose {
     Certificate,
     /// How far a volume has come on its way to another node, or with a dump.
     VolumeMove,
+    /// A volume that makes room for others: until it is applied, a share of it waits.
+    Forget(Resource),
     /// Nobody.
     Nobody,
     /// The audit.
@@ -179,7 +181,11 @@ impl Proposals {
     /// # Errors
     /// Its removal, or a cron that names it, is not applied yet; clients ask again.
     pub(crate) fn has_no_holder_of(&self, wanted: &Resource) -> Result<(), ApiError> {
-        self.has_none(|purpose| matches!(purpose, Purpose::Declare { holds, .. } if holds.contains(wanted)))
+        self.has_none(|purpose| match purpose {
+            Purpose::Declare { holds, .. } => holds.contains(wanted),
+            Purpose::Forget(volume) => volume == wanted,
+            _ => false,
+        })
     }
 
     fn has_none(&self, is: impl Fn(&Purpose) -> bool) -> Result<(), ApiError> {
@@ -321,6 +327,7 @@ impl Manager {
             | Purpose::Keys
             | Purpose::Certificate
             | Purpose::VolumeMove
+            | Purpose::Forget(_)
             | Purpose::Nobody
             | Purpose::BeginAudit => {}
         }
@@ -350,7 +357,7 @@ impl Manager {
             Purpose::Down { node } => self.on_down(node),
             Purpose::About { member } => self.on_about_recorded(member),
             Purpose::Keys => self.on_key_step_applied(),
-            Purpose::Certificate | Purpose::VolumeMove | Purpose::Nobody => {
+            Purpose::Certificate | Purpose::VolumeMove | Purpose::Forget(_) | Purpose::Nobody => {
                 self.log_rejection(&entry.command, applied.outcome)
             }
             Purpose::BeginAudit => {}

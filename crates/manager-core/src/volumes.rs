@@ -8,6 +8,7 @@ use model::{
     id::Generation,
     node::{self, Node},
     service::{Service, ServiceSpec},
+    share::{Resource, ResourceKind},
     volume::{MAX_VOLUMES, VolumeSpec},
 };
 
@@ -38,7 +39,8 @@ impl Manager {
         let Some(spec) = spec else { return };
         let new = self.store.new_volumes(&spec);
         for name in self.surplus_volumes(&spec, new.len()) {
-            self.propose_own(Command::delete(ObjectKind::Volume, name), Purpose::Nobody);
+            let purpose = Purpose::Forget(Resource::new(ResourceKind::Volume, &name));
+            self.propose_own(Command::delete(ObjectKind::Volume, name), purpose);
         }
         for volume in new {
             // Somebody's declaration of it may be on its way.

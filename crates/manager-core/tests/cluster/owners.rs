@@ -153,6 +153,16 @@ fn volumes_of_which_nothing_is_left_make_room_for_new_ones() {
     }
     let names = names(&world);
     assert!(names.contains(&mounted[0]) && names.contains(&"review-69-59".to_owned()), "{}", names.len());
+
+    // A share that landed behind the forgetting would open the next volume of that name.
+    let bob = user(&mut world, "bob", "team:app=a");
+    let next = names.iter().find(|name| name.starts_with("review-")).expect("one that is unused");
+    let share = Request::put(Object::Share(ShareSpec { name: format!("volume/{next}"), with: Vec::new() }));
+    let mut more = with_volume("more", "a");
+    more.template.container.mounts[0].source = MountSource::Volume("more".into());
+    assert!(!is_accepted_behind(&mut world, (admin(), Request::CreateService(more.into())), (bob, share)));
+    let cluster = world.store(ONE).cluster().expect("founded");
+    assert!(cluster.shares.is_empty() && cluster.volumes.iter().all(|it| it.spec.name != *next));
 }
 
 #[test]
