@@ -85,7 +85,7 @@ async fn remove_all(engine: &Engine, ours: Ours) -> Result<usize> {
 async fn remove(engine: &Engine, container: String) -> Result<()> {
     for call in [
         EngineCall::Stop { container: container.clone(), grace: None },
-        EngineCall::Remove { container: container.clone(), keep: None },
+        EngineCall::Remove { container: container.clone(), keep: None, force: true },
     ] {
         match engine.call(call).await {
             Ok(_) => {}

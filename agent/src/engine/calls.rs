@@ -74,11 +74,11 @@ impl Engine {
                 } + STOP_MARGIN;
                 within(limit, self.stop(&container, grace)).await
             }
-            EngineCall::Remove { container, keep } => {
+            EngineCall::Remove { container, keep, force } => {
                 if let Some(attempt) = keep {
                     self.keep_last_words(&container, attempt).await;
                 }
-                within(SHORT, self.remove(&container)).await
+                within(SHORT, self.remove(&container, force)).await
             }
             EngineCall::Diagnose { container, diagnosis, attempt, runs_on } => {
                 self.diagnose(&container, &diagnosis, attempt, runs_on).await
@@ -197,7 +197,7 @@ impl Engine {
             tracing::warn!(container = %request.name, %warning, "the engine could not do all that was asked");
             if create::is_security(&warning) {
                 // Without it the container would be less bounded than it was promised to be.
-                self.remove(&created.id).await?;
+                self.remove(&created.id, true).await?;
                 let message = format!("this node cannot hold the container as it has to: {warning}");
                 return Err(EngineError { kind: EngineErrorKind::Invalid, message });
             }
@@ -335,7 +335,7 @@ impl Engine {
         let look =
             places::within(held.join(" or "), places::PATIENCE, move || held.into_iter().find(is_gone));
         let gone = look.await.ok()??;
-        self.remove(container).await.ok()?;
+        self.remove(container, true).await.ok()?;
         let message = format!("container {container} was made for {gone}, which is not held any more");
         Some(EngineError { kind: EngineErrorKind::NotFound, message })
     }
@@ -365,10 +365,10 @@ impl Engine {
         self.inspect(container).await
     }
 
-    async fn remove(&self, container: &str) -> Outcome {
+    async fn remove(&self, container: &str, force: bool) -> Outcome {
         let client = self.client().await.map_err(using)?;
         // `v`: anonymous volumes of the image go with it; named ones stay.
-        let options = RemoveContainerOptionsBuilder::new().force(true).v(true).build();
+        let options = RemoveContainerOptionsBuilder::new().force(force).v(true).build();
         // One that never started may have places held for it, and any may have a socket.
         let has_any = self.0.holds.as_ref().is_some_and(Holds::has_any)
             || self.0.docker_api.as_ref().is_some_and(DockerApi::has_any);

@@ -139,7 +139,7 @@ fn a_container_is_made_started_stopped_and_removed() {
         assert!(matches!(stopped.status, ContainerStatus::Ended { .. }), "{stopped:?}");
         assert_eq!(view(&engine, stop).await.status, stopped.status);
         assert_eq!(
-            engine.call(EngineCall::Remove { container: id.clone(), keep: None }).await,
+            engine.call(EngineCall::Remove { container: id.clone(), keep: None, force: true }).await,
             Ok(OpOutcome::Done)
         );
         assert_eq!(
@@ -147,7 +147,7 @@ fn a_container_is_made_started_stopped_and_removed() {
             EngineErrorKind::NotFound
         );
         assert_eq!(
-            refused(&engine, EngineCall::Remove { container: id, keep: None }).await,
+            refused(&engine, EngineCall::Remove { container: id, keep: None, force: true }).await,
             EngineErrorKind::NotFound
         );
     });
@@ -348,7 +348,7 @@ fn logs_of_old_and_new_containers_come_in_order_and_end() {
             }
         }
         assert!(text.starts_with("of the first attempt\nhung\njust removed\n"), "{text}");
-        engine.call(EngineCall::Remove { container: new, keep: None }).await.unwrap();
+        engine.call(EngineCall::Remove { container: new, keep: None, force: true }).await.unwrap();
         let end = loop {
             match tokio::time::timeout(PATIENCE, frames.recv()).await.unwrap() {
                 Some(LogFrame::Data { .. }) => {}
@@ -480,7 +480,10 @@ fn removed_container_leaves_its_last_lines_and_what_its_diagnosis_printed() {
         assert!(diagnosis.iter().any(|line| line.contains("cannot listen")), "{diagnosis:?}");
         diagnose(program(&["/mimic", "--help"]), 5_000).await.unwrap();
         diagnose(DiagnosisBy::Signal("SIGTERM".to_owned()), 1_000).await.unwrap();
-        engine.call(EngineCall::Remove { container: id.clone(), keep: Some(attempt) }).await.unwrap();
+        engine
+            .call(EngineCall::Remove { container: id.clone(), keep: Some(attempt), force: true })
+            .await
+            .unwrap();
         let output = said(What::Output);
         assert!(output.iter().any(|line| line.starts_with("20") && line.contains("starting")), "{output:?}");
         let gone = EngineCall::Diagnose {
@@ -521,7 +524,7 @@ fn a_full_heap_is_read_from_the_log_of_a_container_that_lives_on() {
             "{cause:?}"
         );
         assert_eq!(cause.signal, None);
-        engine.call(EngineCall::Remove { container: id, keep: None }).await.unwrap();
+        engine.call(EngineCall::Remove { container: id, keep: None, force: true }).await.unwrap();
     });
 }
 
@@ -629,7 +632,7 @@ fn events_follow_the_list_and_both_come_again_after_the_engine_was_killed() {
         assert_eq!(next(&mut events, listed).await, 2);
         let ended = view(&engine, EngineCall::Inspect { container: damaged.clone() }).await.status;
         assert!(matches!(&ended, ContainerStatus::Ended { exit, .. } if exit.code == 0), "{ended:?}");
-        engine.call(EngineCall::Remove { container: damaged, keep: None }).await.unwrap();
+        engine.call(EngineCall::Remove { container: damaged, keep: None, force: true }).await.unwrap();
         watcher.abort();
     });
 }

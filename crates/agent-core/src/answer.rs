@@ -51,7 +51,7 @@ fn succeeded(task: &mut Task, call: Call, outcome: OpOutcome, context: &mut Cont
         }
         (Call::Create, OpOutcome::Created { id }) => {
             let attempt = task.attempt;
-            task.containers.entry(id).or_insert_with(|| Container::new(attempt));
+            task.containers.entry(id).or_insert_with(|| Container::new(attempt)).is_complete = true;
         }
         (Call::Stop { .. }, OpOutcome::Container(view)) => task.seen(&view, false, context),
         (

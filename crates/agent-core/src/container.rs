@@ -45,6 +45,8 @@ pub(crate) struct Container {
     pub overtaken: bool,
     /// It must be looked at before anything is concluded about it.
     pub doubted: bool,
+    /// This agent saw its creation succeed, with the steps that follow the engine's own call.
+    pub is_complete: bool,
     /// The engine has only listed it so far.
     pub is_unseen: bool,
     /// It is being stopped because it counts as unhealthy.
@@ -99,6 +101,7 @@ impl Container {
             examined: false,
             overtaken: false,
             doubted: false,
+            is_complete: false,
             is_unseen: false,
             unfit: false,
             diagnosed: false,

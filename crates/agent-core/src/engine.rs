@@ -56,12 +56,14 @@ pub enum EngineCall {
         /// `None`: what it was created with.
         grace: Option<Duration>,
     },
-    /// Remove a container; a running one is killed. Answered by [`OpOutcome::Done`].
+    /// Remove a container. Answered by [`OpOutcome::Done`].
     Remove {
         /// Its id.
         container: String,
         /// Keep the last lines that it printed, under this name. `None`: it never ran.
         keep: Option<AttemptId>,
+        /// Kill it if it runs. Without this, one that has started meanwhile is a conflict.
+        force: bool,
     },
     /// Ask a container that is about to be stopped what it does, and keep the answer with its attempt. Answered by
     /// [`OpOutcome::Done`].

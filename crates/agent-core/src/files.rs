@@ -164,6 +164,9 @@ impl Agent {
             Ok(()) => {
                 *standing = Standing::Kept;
                 self.files.doubted.remove(&id);
+                // These are new files: their owners are set when a container is made.
+                let made = self.tasks.get_mut(&id).into_iter().flat_map(|task| task.containers.values_mut());
+                made.for_each(|container| container.is_complete = false);
             }
             Err(why) => {
                 self.files.standings.remove(&id);

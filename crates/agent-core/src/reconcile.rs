@@ -8,7 +8,12 @@
 
 use std::time::Duration;
 
-use model::{id::ClusterId, task::Health, time::Instant};
+use model::{
+    container::{ContainerSpec, MountSource},
+    id::ClusterId,
+    task::Health,
+    time::Instant,
+};
 
 use planted::Bug;
 
@@ -107,6 +112,9 @@ fn run(task: &Task, now: Instant) -> Step {
         }
         // One that stood by and ended has no use any more; the managers stop it when they hear of that.
         Some((_, Container { phase: Phase::Created, .. })) | None if task.stands_by() => Step::Idle,
+        Some((id, container)) if container.phase == Phase::Created && may_be_incomplete(task, container) => {
+            paused(task, Call::Remove { container: id.clone() }, now)
+        }
         Some((id, container)) if container.phase == Phase::Created => {
             due(task, Call::Start { container: id.clone() }, now)
         }
@@ -114,6 +122,17 @@ fn run(task: &Task, now: Instant) -> Step {
         Some(_) => Step::Idle,
         None => due(task, make(task), now),
     }
+}
+
+/// Further networks and the link to the Docker API are added after the engine has made a container;
+/// before, the file systems of its volumes are looked at and its files get their owners. Without
+/// these steps it would start all the same, and pass for well.
+fn may_be_incomplete(task: &Task, container: &Container) -> bool {
+    let takes_steps = |spec: &ContainerSpec| {
+        (spec.networks.len() > 1 || spec.mounts.iter().any(|mount| mount.source == MountSource::DockerApi))
+            || (spec.volume_names().next().is_some() || spec.files().next().is_some())
+    };
+    !container.is_complete && task.spec().is_some_and(takes_steps)
 }
 
 /// A writer of a volume that somebody else has stopped. That may be `docker restart`, which starts
@@ -229,8 +248,12 @@ pub(crate) fn engine_call(
             EngineCall::Stop { container: container.clone(), grace: grace(task, container) }
         }
         Call::Remove { container } => {
-            let ran = task.containers.get(container).filter(|c| c.phase != Phase::Created);
-            EngineCall::Remove { container: container.clone(), keep: ran.map(|c| attempt(task, c.attempt)) }
+            let known = task.containers.get(container);
+            let keep = known.filter(|c| c.phase != Phase::Created).map(|c| attempt(task, c.attempt));
+            // The engine may still carry out a start that an earlier agent has asked for.
+            let may_start =
+                |c: &Container| task.is_wanted() && keep.is_none() && c.stop_failures < STOP_TRIES;
+            EngineCall::Remove { container: container.clone(), force: !known.is_some_and(may_start), keep }
         }
         Call::Diagnose { container } => EngineCall::Diagnose {
             container: container.clone(),

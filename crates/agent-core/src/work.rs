@@ -408,7 +408,10 @@ impl Agent {
             Some(Owner::Task(id)) => {
                 let Some(task) = self.tasks.get_mut(&id) else { return };
                 let Some((_, call)) = task.op.take_if(|(own, _)| *own == op) else { return };
-                if outcome.is_err() && matches!(call, Call::Create | Call::Start { .. }) {
+                // An engine that is away has not looked for them.
+                let was_refused =
+                    outcome.as_ref().is_err_and(|error| error.kind != EngineErrorKind::Unavailable);
+                if was_refused && matches!(call, Call::Create | Call::Start { .. }) {
                     self.files.doubt(id);
                 }
                 let outcome = only_ours(outcome, self.cluster, self.node);

@@ -252,3 +252,52 @@ fn engine_that_goes_down_during_a_start_costs_no_files_and_they_are_wiped_later(
     world.run();
     assert_eq!(wipes(&world), 1);
 }
+
+#[test]
+fn container_is_made_again_for_files_that_were_written_anew_before_it_started() {
+    let mut world = assigned();
+    let keep = |world: &mut World| {
+        answer(world, vec![file(0, "one"), file(1, "hunter2")], false);
+        world.feed(Event::FilesKept { task: TASK, outcome: Ok(()) });
+        world.store_all();
+    };
+    keep(&mut world);
+    world.answer_one();
+    world.store_all();
+    assert!(matches!(world.calls.front(), Some((_, EngineCall::Start { .. }))));
+    world.fail_one(EngineErrorKind::Other, "the port is taken", false);
+    world.advance(Duration::from_secs(2));
+    world.run();
+    keep(&mut world);
+    world.run();
+    assert_eq!((creates(&world), observed(&world).0), (2, TaskState::Running));
+}
+
+#[test]
+fn container_that_an_earlier_agent_has_started_late_is_not_killed_to_be_made_again() {
+    let mut world = assigned();
+    answer(&mut world, vec![file(0, "one"), file(1, "hunter2")], false);
+    world.feed(Event::FilesKept { task: TASK, outcome: Ok(()) });
+    world.store_all();
+    world.answer_one();
+    world.store_all();
+    let first = world.container_of(1).expect("it was made");
+    world.restart_while_hung();
+    world.engine_up();
+    world.open_session();
+    world.assign();
+    let removes_next = |world: &World| matches!(world.calls.front(), Some((_, EngineCall::Remove { .. })));
+    for _ in 0..20 {
+        if !removes_next(&world) {
+            world.answer_one();
+            world.advance(Duration::from_millis(200));
+            world.store_all();
+        }
+    }
+    assert!(removes_next(&world));
+    world.engine_awakes();
+    world.run();
+    world.advance(Duration::from_secs(10));
+    world.run();
+    assert_eq!((world.container_of(1), observed(&world).0), (Some(first), TaskState::Running));
+}

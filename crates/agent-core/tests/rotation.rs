@@ -6,7 +6,7 @@ use std::{net::Ipv4Addr, sync::Arc, time::Duration};
 
 use agent_core::{
     action::Action,
-    engine::{Change, ContainerChange, EngineCall},
+    engine::{Change, ContainerChange, EngineCall, EngineErrorKind},
     event::Event,
 };
 use mesh::control::MeshConfig;
@@ -230,6 +230,52 @@ fn a_container_is_made_when_the_addresses_of_its_networks_are_known() {
         _ => None,
     });
     assert_eq!(made, Some(vec![network]));
+}
+
+#[test]
+fn a_container_that_may_lack_its_second_network_is_made_again_instead_of_started() {
+    for is_restart in [true, false] {
+        let mut world = World::new(1);
+        world.engine_up();
+        world.open_session();
+        let mut task = assignment(1);
+        let networks = vec!["front".to_owned(), "back".to_owned()];
+        let route = |(name, id): (&String, u8)| NetworkRoute {
+            network: NetworkId(id.into()),
+            name: name.clone(),
+            base: Ipv4Addr::new(10, id, 0, 0),
+            number: 3,
+            internal: false,
+        };
+        let mut routes = change(1, true, &[1]);
+        routes.networks = Some(networks.iter().zip(128..).map(route).collect());
+        task.container = Arc::new(ContainerSpec { networks, ..(*task.container).clone() });
+        world.desired.insert(TaskId(1), task);
+        world.say(ManagerMessage::Routes(Box::new(routes.clone())));
+        world.assign();
+        world.store_all();
+        if is_restart {
+            world.restart();
+            world.engine_up();
+            world.open_session();
+            world.say(ManagerMessage::Routes(Box::new(routes)));
+            world.assign();
+        } else {
+            world.fail_one(EngineErrorKind::Timeout, "no answer to the second step", true);
+        }
+        let first = world.container_of(1).expect("it was made");
+        for _ in 0..3 {
+            world.advance(Duration::from_secs(5));
+            world.run();
+        }
+        let started = world.log.iter().filter_map(|action| match action {
+            Action::Engine { call: EngineCall::Start { container }, .. } => Some(container.clone()),
+            _ => None,
+        });
+        let second = world.container_of(1).expect("it was made again");
+        assert_ne!(first, second);
+        assert_eq!((started.collect::<Vec<_>>(), world.engine.containers.len()), (vec![second], 1));
+    }
 }
 
 /// A route whose port presents a version of the secret `web`.

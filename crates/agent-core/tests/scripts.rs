@@ -219,7 +219,7 @@ fn command(world: &mut World, words: &[&str]) {
         }
         "destroy" => {
             let container = world.container_of(number(1)).unwrap();
-            let call = agent_core::engine::EngineCall::Remove { container, keep: None };
+            let call = agent_core::engine::EngineCall::Remove { container, keep: None, force: true };
             world.engine.call(&call, world.now).unwrap();
             world.deliver_events();
         }

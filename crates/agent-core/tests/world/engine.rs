@@ -75,6 +75,11 @@ impl Engine {
                 self.end(container, 143, now);
                 Ok(OpOutcome::Container(view(self.find(container)?, now)))
             }
+            EngineCall::Remove { container, force: false, .. }
+                if matches!(self.find(container)?.phase, Phase::Running { .. }) =>
+            {
+                Err(error(EngineErrorKind::Conflict, "the container is running"))
+            }
             EngineCall::Remove { container, .. } => self.remove(container, now),
             EngineCall::Diagnose { .. } => Ok(OpOutcome::Done),
             EngineCall::Inspect { container } => Ok(OpOutcome::Container(view(self.find(container)?, now))),

@@ -30,7 +30,8 @@ impl World {
             let what = format!("n{node} asks a registry for {image}, which only nodes have");
             return self.violate("image", what, vec![format!("n{node}")]);
         }
-        let (EngineCall::Stop { container, .. } | EngineCall::Remove { container, .. }) = call else {
+        let (EngineCall::Stop { container, .. } | EngineCall::Remove { container, force: true, .. }) = call
+        else {
             return;
         };
         let Some(found) = self.nodes[node].engine.containers.get(container) else { return };

@@ -110,6 +110,11 @@ impl Engine {
                 }
                 self.inspect(container, now)
             }
+            EngineCall::Remove { container, force: false, .. }
+                if self.containers.get(container).is_some_and(|found| found.is_live()) =>
+            {
+                refusal(EngineErrorKind::Conflict, "the container is running")
+            }
             EngineCall::Remove { container, .. } => self.remove(container, now),
             EngineCall::Diagnose { container, .. } => self.inspect(container, now).map(|_| OpOutcome::Done),
             EngineCall::Inspect { container } => self.inspect(container, now),
