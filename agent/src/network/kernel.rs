@@ -43,11 +43,10 @@ impl Kernel {
         Ok(Self { handle, connection: tokio::spawn(connection) })
     }
 
-    /// The bridge of this name, up, made when it is missing; its index. A new one gets the alias
-    /// and the MAC address.
+    /// The bridge of this name, up, made when it is missing; its index. It gets the alias if it
+    /// has none, and a new one the MAC address.
     pub async fn bridge(&self, name: &str, alias: String, address: Vec<u8>) -> Result<u32, String> {
-        let present = index(name)?;
-        let index = match present {
+        let index = match index(name)? {
             Some(index) => index,
             None => {
                 let bridge = LinkBridge::new(name).address(address).up().build();
@@ -63,7 +62,7 @@ impl Kernel {
         };
         let mut link = LinkUnspec::new_with_index(index).up().build();
         // Not at every check: each setting of it wakes all programs that watch links.
-        link.attributes.extend(present.is_none().then_some(LinkAttribute::IfAlias(alias)));
+        link.attributes.extend(lacks_alias(name).then_some(LinkAttribute::IfAlias(alias)));
         link.attributes.extend(changeable_address(name).map(LinkAttribute::Address));
         let up = self.handle.link().set(link).execute().await;
         up.map_err(|error| format!("bridge {name}: {error}"))?;
@@ -171,6 +170,11 @@ pub fn index(name: &str) -> Result<Option<u32>, String> {
         Err(Errno::NODEV) => Ok(None),
         Err(error) => Err(format!("link {name}: {error}")),
     }
+}
+
+/// So it is with a new bridge, and with one that the engine has made again after a boot.
+fn lacks_alias(name: &str) -> bool {
+    std::fs::read_to_string(format!("/sys/class/net/{name}/ifalias")).unwrap_or_default().trim().is_empty()
 }
 
 /// The MAC address of a bridge that an earlier version made without one. Setting the one that it

@@ -102,7 +102,10 @@ fn a_bridge_keeps_its_address_when_ports_come_also_one_of_an_earlier_version() {
     let addresses = || ip(&format!("-4 -brief address show dev {new}"));
     let gateway = addresses().split_whitespace().last().expect("an address").to_owned();
     ip(&format!("-4 address flush dev {new}"));
-    let is_back = || addresses().contains(&gateway).then_some(());
+    // As the engine makes it after a boot.
+    ip(&format!("link set {new} alias "));
+    let has_alias = || ip(&format!("link show dev {new}")).contains("alias ");
+    let is_back = || (addresses().contains(&gateway) && has_alias()).then_some(());
     site.cluster.ask("the gateway's address", PATIENCE, is_back).expect("it is mended");
 }
 
