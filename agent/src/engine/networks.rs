@@ -83,7 +83,7 @@ impl Engine {
                 ..NetworkCreateRequest::default()
             };
             if let Err(error) = create(&client, request).await {
-                tracing::debug!(error = chain(&error), "no network for containers that are in none");
+                tracing::warn!(error = chain(&error), "network {ISOLATED} cannot be made");
             }
             same = named(&client, ISOLATED).await?;
         }
