@@ -152,6 +152,7 @@ impl Daemon {
             engine_patience: ENGINE_PATIENCE,
         };
         let mesh = traffic::last_config(directory.path());
+        let last_networks = mesh.as_ref().map(|last| last.table.networks.clone());
         let certificates = files.kept_certificates();
         let stored = Stored { mesh, files: files.kept(), certificates, ..stored };
         let containers = stored.records.iter().map(|(_, record)| record.observed.container.clone());
@@ -188,8 +189,9 @@ impl Daemon {
         let traffic =
             traffic::keep(directory.path().to_owned(), identity.node, config.mesh(), heard, sender.clone());
         keepers.spawn(traffic);
-        let (wanted, wanted_networks) = watch::channel(Vec::new());
-        keepers.spawn(networks.keep(engine.clone(), wanted_networks, sender.clone()));
+        let is_heir = last_networks.is_some();
+        let (wanted, wanted_networks) = watch::channel(last_networks.unwrap_or_default());
+        keepers.spawn(networks.keep(engine.clone(), wanted_networks, is_heir, sender.clone()));
         let store = kept::store(directory.path(), config.logs_mib);
         let (kept, wishes) = Keeper::new();
         keepers.spawn(kept::keep(engine.clone(), store.clone(), wishes));

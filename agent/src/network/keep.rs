@@ -133,22 +133,29 @@ impl Networks {
                 made.retain(|_, network| plan::bridge_name(network) != bridge);
             }
         }
-        if made.is_empty() && wanted.is_empty() {
+        if made.is_empty() && wanted.is_empty() && left.is_empty() {
             rules::remove(self.0.ours.node).await?;
         }
         Ok(!left.is_empty())
     }
 
-    /// Keeps the wanted networks whole for as long as the agent lives.
+    /// Keeps the wanted networks whole for as long as the agent lives. `is_heir`: `wanted` begins
+    /// with what an earlier agent last wanted, so an empty list means none, not "not known yet".
     pub async fn keep(
         self,
         engine: Engine,
         mut wanted: watch::Receiver<Vec<NetworkRoute>>,
+        mut is_heir: bool,
         events: mpsc::Sender<Event>,
     ) {
         let mut last = Ok(());
         let mut busy = false;
         loop {
+            // That agent may have ended before it had removed the last one.
+            if is_heir && let Ok(found) = engine.networks(self.0.ours).await {
+                busy |= !found.is_empty() || !bridges(&[&plan::bridge_alias(self.0.ours.node)]).is_empty();
+                is_heir = false;
+            }
             let networks = wanted.borrow_and_update().clone();
             if busy || !networks.is_empty() {
                 let made = self.make(&engine, &networks).await;

@@ -236,6 +236,29 @@ fn a_node_that_leaves_without_its_engine_removes_its_own_bridges_alone() {
     assert!(matches!(&ours()[..], [other] if other.contains("or9aaaaaaaaa")), "{:?}", ours());
 }
 
+#[test]
+fn the_last_network_goes_also_if_an_earlier_agent_has_left_it() {
+    let Some(site) = Site::start("last", 1) else { return };
+    site.ok(&["network", "create", "shop"]);
+    site.create("web", 1, &["--network", "shop"]);
+    let node = site.cluster.node(0);
+    let docker = |words: &str| node.engine().docker(&words.split_whitespace().collect::<Vec<_>>());
+    let ours = || docker("network ls --quiet --filter name=orch-shop").expect("a list");
+    let format = "{{range $key, $value := .Labels}}--label={{$key}}={{$value}} {{end}}";
+    let labels = node.engine().docker(&["network", "inspect", "--format", format, ours().trim()]);
+    let labels = labels.expect("its labels");
+    site.ok(&["service", "rm", "web"]);
+    let is_gone = || ours().trim().is_empty().then_some(());
+    site.cluster.ask("the network to go", PATIENCE, is_gone).expect("gone");
+
+    // As an agent leaves it that ends right after it was told that none is wanted.
+    node.agent().stop().expect("it ends");
+    docker(&format!("network create {labels} --opt com.docker.network.bridge.name=or9bbbbbbbbb orch-shop.9"))
+        .expect("made");
+    node.agent().start().expect("it starts");
+    site.cluster.ask("what was left to go", PATIENCE, is_gone).expect("gone");
+}
+
 /// Each would make the kernel pause for up to two minutes, long after the other node is back.
 #[test]
 fn connection_between_nodes_hears_of_no_unreachable_host() {
