@@ -52,6 +52,13 @@ pub(crate) fn has_proved_itself(service: &Service, task: &Task) -> bool {
     task.unfit_since > Some(judged) && service.rollout.as_ref().and_then(Rollout::holding).is_none()
 }
 
+/// Until when a replica that became unready while something that it needs was away may be well
+/// again by itself; `None` when that time is over.
+pub(crate) fn may_recover_until(pass: &Pass<'_>, service: &Service, task: &Task) -> Option<ClusterTime> {
+    let back = is_unready(pass, task).then(|| needs::reachable_since(pass.store, service))??;
+    Some(back + SOON).filter(|until| since(task) <= back && *until > pass.now)
+}
+
 /// Whether a task is none of those that a rollout is replacing or judging now. One may wait for
 /// days, for a person or the end of a freeze. `serves`: some replica is healthy.
 fn may_replace(pass: &Pass<'_>, service: &Service, task: &Task, serves: bool) -> bool {

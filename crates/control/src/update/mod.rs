@@ -64,7 +64,7 @@ use crate::{
     },
     room,
     slots::{self, is_under_way},
-    stack, standby, writers,
+    stack, standby, unready, writers,
 };
 use cursor::Next;
 pub(crate) use fetch::parts as message_parts;
@@ -333,6 +333,11 @@ fn spend(pass: &mut Pass<'_>, service: &Service, standings: &[Standing<'_>], del
             break;
         }
         if (delay || (spares_healthy && standing.healthy)) && !standing.leaves {
+            continue;
+        }
+        let old = standing.goes.filter(|_| service.spec.order().start_first && !standing.leaves);
+        if let Some(at) = old.and_then(|old| unready::may_recover_until(pass, service, old)) {
+            pass.wake(at, Key::Service(service.id));
             continue;
         }
         let is_worth_keeping = standing.healthy
