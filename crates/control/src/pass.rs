@@ -8,6 +8,7 @@ use std::{
 use model::{
     command::Decision,
     id::{CronId, NodeId, ServiceId, TaskId, TokenId},
+    node::NodeClass,
     node::{Availability, NodeState},
     service::{Service, Slot, TaskTemplate, TemplateVersion},
     task::{Inheritance, NO_IMAGE, PendingReason, Task, TaskState},
@@ -438,10 +439,16 @@ impl Pass<'_> {
             Home::Open { avoid: others } if !others.is_empty() => &[avoid, others].concat(),
             _ => avoid,
         };
-        let mut unfit = self.frozen_for(fill);
+        let hook = fill.slot == Slot::HOOK;
+        let mut unfit = Vec::new();
+        if hook {
+            // It is not started again when its node is switched off.
+            let workstations = self.store.nodes().filter(|node| node.spec.class == NodeClass::Workstation);
+            unfit.extend(workstations.map(|node| node.id));
+        }
+        unfit.extend(self.frozen_for(fill));
         unfit.extend(&self.soft.silent);
         let avoid = if unfit.is_empty() { avoid } else { &[avoid, &unfit].concat() };
-        let hook = fill.slot == Slot::HOOK;
         let want = Want { service: fill.service, version: fill.version, only, avoid, hook };
         // Where the replica before was stopped for this one, its image was fetched.
         let before = fill.previous.and_then(|task| task.node).filter(|node| !avoid.contains(node));
