@@ -19,7 +19,7 @@ use store::{Change, Store};
 use crate::{
     cron,
     fetches::Fetches,
-    home, lease,
+    home, lease, order,
     pass::{Key, Pass, Soft, Taken},
     plan::{IdSource, Plan},
     reap, reconcile,
@@ -335,6 +335,13 @@ impl Control {
         self.services.extend(failed.into_iter().map(|failed| (failed.id, 0)));
         if self.soft.needed.is_empty() {
             return;
+        }
+        // The release of a database waits for the migration of a service that needs it.
+        let hooks = self.slots.iter().filter(|(_, slot)| *slot == Slot::HOOK).map(|(id, _)| id);
+        let changed = hooks.chain(self.services.keys()).filter_map(|id| store.service(*id));
+        let needed = changed.flat_map(|service| order::needed(store, service)).filter(|it| it.is_rolling());
+        for id in needed.map(|needed| needed.id).collect::<Vec<_>>() {
+            self.services.entry(id).or_default();
         }
         let looked_at = self.services.keys().chain(self.slots.iter().map(|(service, _)| service));
         let names = looked_at.filter_map(|id| Some(&store.service(*id)?.spec.name));

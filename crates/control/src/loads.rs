@@ -4,7 +4,7 @@
 use model::{
     container::ContainerSpec,
     service::{Service, Slot},
-    task::Task,
+    task::{Task, TaskState},
     time::ClusterTime,
     volume::{MoveStep, VolumeMove, VolumeSpec},
 };
@@ -72,4 +72,30 @@ pub fn migrates<'s>(store: &'s Store, volume: &str) -> Option<&'s Service> {
         store.tasks_of_slot(service.id, Slot::HOOK).any(is_migration)
             && (writes(service) || needed.any(writes))
     })
+}
+
+/// Until when a hook's task is left to finish: half a migration is a database that no release fits.
+pub(crate) fn migrates_until(service: &Service, task: &Task) -> Option<ClusterTime> {
+    service.hook_of(task.template).filter(|hook| hook.migration).map(|hook| task.created + hook.timeout)
+}
+
+/// When the time of a migration that has begun and not ended is over.
+pub(crate) fn migration_ends_by(store: &Store, service: &Service) -> Option<ClusterTime> {
+    let runs = |task: &&Task| task.is_active() && task.node.is_some();
+    store
+        .tasks_of_slot(service.id, Slot::HOOK)
+        .filter(runs)
+        .filter_map(|task| migrates_until(service, task))
+        .max()
+}
+
+/// Whether the container of a migration has been started, and still has time.
+pub(crate) fn is_migrating(store: &Store, service: &Service, now: ClusterTime) -> bool {
+    let has_begun = |task: &&Task| {
+        task.is_active() && matches!(task.observed.state, TaskState::Starting | TaskState::Running)
+    };
+    store
+        .tasks_of_slot(service.id, Slot::HOOK)
+        .filter(has_begun)
+        .any(|task| migrates_until(service, task) > Some(now))
 }

@@ -13,7 +13,10 @@ use model::{
 };
 use store::Store;
 
-use crate::pass::{Key, Pass};
+use crate::{
+    loads, order,
+    pass::{Key, Pass},
+};
 
 /// A service that somebody else changes at the same moment is looked at again after so long.
 const AGAIN: std::time::Duration = std::time::Duration::from_secs(1);
@@ -21,12 +24,18 @@ const AGAIN: std::time::Duration = std::time::Duration::from_secs(1);
 /// Takes back what came with the release that the managers took from this service.
 pub(crate) fn follow(pass: &mut Pass<'_>, failed: &Service) {
     let Some(left) = left(failed) else { return };
-    let store = pass.store;
+    let (store, now) = (pass.store, pass.now);
+    // Half a migration is a database that no release fits: it and what it needs follow afterwards.
+    let migrates = |it: &&Service| deployment(&it.spec) == Some(left) && loads::is_migrating(store, it, now);
+    let held = store.services().filter(migrates).flat_map(|it| order::needed(store, it).chain([it]));
+    let held: Vec<_> = held.map(|it| it.id).collect();
     for service in store.services().filter(|service| came_with(service, left)) {
         if pass.is_full() {
             break;
         }
-        roll_back(pass, service, failure_of(failed), failed);
+        if !held.contains(&service.id) {
+            roll_back(pass, service, failure_of(failed), failed);
+        }
         pass.wake(pass.now + AGAIN, Key::Service(failed.id));
     }
 }

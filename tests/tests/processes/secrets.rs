@@ -511,3 +511,24 @@ fn a_person_chooses_between_an_old_secret_and_one_that_never_worked() {
     let said = say("run --detach --like web -- true");
     assert!(said.code == 0 && said.err.contains("gets version 4 of secret key"), "{said:?}");
 }
+
+#[test]
+fn a_stack_that_fails_goes_back_only_when_its_migration_has_ended() {
+    let cluster = Cluster::start(Plan::preview(1, 1)).expect("a manager and a node");
+    let (ctl, file) = (cluster.ctl(), cluster.dir().join("compose.yaml"));
+    let deploy = |image: u32, command: &str| {
+        let hook = "{ pre-deploy: /mimic work 12000 0, pre-deploy-migration: true }";
+        let app = format!(
+            "{{ image: 'orch/mimic:{image}', network_mode: bridge, deploy: {{ replicas: 0 }}, x-orch: {hook} }}"
+        );
+        let web = format!("{{ image: 'orch/mimic:1', network_mode: bridge, {command} }}");
+        std::fs::write(&file, format!("services: {{ app: {app}, web: {web} }}")).expect("written");
+        ctl.say(&["stack", "deploy", "-c", file.to_str().expect("text"), "shop"])
+    };
+    assert_eq!(deploy(1, "").code, 0);
+    let failed = deploy(2, "command: [work, '1500', '1']");
+    assert!(
+        failed.code == 3 && failed.err.contains("when the migration of shop_app has ended"),
+        "{failed:?}"
+    );
+}

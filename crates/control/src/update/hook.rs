@@ -17,10 +17,12 @@ use store::Store;
 use super::{
     bound,
     cursor::{self, Next},
+    standing::Standing,
 };
 use crate::{
     home::{self, Home},
-    loads, order,
+    loads::{self, migrates_until, migration_ends_by},
+    order,
     pass::{Fill, Key, Pass},
     reconcile::slot::{is_healthy, is_on_lost_node},
     slots, stack,
@@ -53,6 +55,24 @@ pub(super) fn after_needed(pass: &Pass<'_>, service: &Service, slots: usize) -> 
     };
     // A way back from here would take all of their stack with it.
     Some(cursor::stop(rollout, &format!("service {}, which it needs, {why}", needed.spec.name), pass.now))
+}
+
+/// The next step of a release that would stop a database while another service migrates it. It has
+/// its whole time afterwards.
+pub(super) fn after_migration(
+    pass: &Pass<'_>,
+    service: &Service,
+    standings: &[Standing<'_>],
+) -> Option<Next> {
+    let store = pass.store;
+    let rollout = service.rollout.as_ref().filter(|rollout| rollout.state == RolloutState::Updating)?;
+    let mut volumes = service.spec.template.container.volumes();
+    let other =
+        volumes.find_map(|volume| loads::migrates(store, volume)).filter(|other| other.id != service.id)?;
+    let until = migration_ends_by(store, other).filter(|until| *until > pass.now)?;
+    let would_stop = standings.iter().any(|standing| standing.healthy && standing.goes.is_some());
+    (would_stop && !standings.iter().any(Standing::fails_rollout))
+        .then(|| cursor::thaw(service, rollout, standings.len(), until))
 }
 
 /// Writes down that a hook has not begun, so that nobody takes its migration for done.
@@ -180,11 +200,6 @@ pub(super) fn next(pass: &mut Pass<'_>, service: &Service, slots: usize) -> Opti
         }
     }
     Some(Next::Go)
-}
-
-/// Until when a hook's task is left to finish: half a migration is a database that no release fits.
-fn migrates_until(service: &Service, task: &Task) -> Option<ClusterTime> {
-    service.hook_of(task.template).filter(|hook| hook.migration).map(|hook| task.created + hook.timeout)
 }
 
 fn keep(pass: &mut Pass<'_>, service: &Service, task: &Task) {

@@ -107,6 +107,7 @@ pub(crate) fn advance(pass: &mut Pass<'_>, service: &Service) {
         .or_else(|| cursor::nowhere(pass, service));
     let first = cursor::after_load(pass, service, standings.len())
         .or(renewed)
+        .or_else(|| hook::after_migration(pass, service, &standings))
         .or_else(|| hook::after_needed(pass, service, standings.len()))
         .or_else(|| hook::next(pass, service, standings.len()));
     let fetching = fetch::time(pass, service);
