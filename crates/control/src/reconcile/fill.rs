@@ -74,7 +74,12 @@ fn clear(pass: &mut Pass<'_>, service: &Service, slot: Slot, tasks: &SlotTasks<'
         (_, Slot::HOOK) => 1,
         // The next replica with this number begins anew, and does not count as ended already.
         (Mode::Replicated(_), _) if tasks.occupant().is_some() => 0,
-        (Mode::Replicated(replicas), Slot::Replica(number)) => replicated::kept_of_surplus(replicas, number),
+        (Mode::Replicated(replicas), Slot::Replica(number)) => {
+            // The replica that ran last may be older than the successor for which a rollout is paused.
+            let is_paused = service.rollout.as_ref().is_some_and(|it| it.state == RolloutState::Paused);
+            replicated::kept_of_surplus(replicas, number)
+                * if is_paused { reap::MAX_ENDED_PER_SLOT } else { 1 }
+        }
         // Clients would take it for a slot that is wanted and has failed, at each later change.
         (Mode::Global, Slot::Node(_)) if tasks.occupant().is_some_and(is_left_over) => 0,
         (_, Slot::Node(node)) => usize::from(pass.store.node(node).is_some()),
