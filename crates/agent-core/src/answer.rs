@@ -95,7 +95,9 @@ fn failed(task: &mut Task, call: Call, error: &EngineError, alone: bool, context
         other => other,
     };
     match &call {
-        Call::Pull => prepare_failed(task, error, context, |task, a| task.prepare.pull_failed(a, error)),
+        Call::Pull => {
+            prepare_failed(task, error, context, |task, a| task.prepare.pull_failed(a, error, alone))
+        }
         Call::Create if error.kind == EngineErrorKind::ImageMissing => {
             prepare_failed(task, error, context, |task, a| task.prepare.image_missing(a));
         }

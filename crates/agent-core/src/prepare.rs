@@ -179,17 +179,23 @@ impl Prepare {
         self.candidate = self.candidates(assignment).len() - 1;
     }
 
-    /// The pull failed.
-    pub(crate) fn pull_failed(&mut self, assignment: &Assignment, error: &EngineError) -> Failure {
+    /// The pull failed. `alone`: no manager would start the task elsewhere.
+    pub(crate) fn pull_failed(
+        &mut self,
+        assignment: &Assignment,
+        error: &EngineError,
+        alone: bool,
+    ) -> Failure {
         let image = Image::of(assignment).pullable().unwrap_or_else(|| (&assignment.container.image).into());
         let message = format!("{NO_IMAGE}{image}: {}", error.message);
         if self.begun.explains(error) {
             self.refused_alone += 1;
             return Failure::Retry(pull_pause(self.refused_alone));
         }
-        self.pulls += 1;
+        self.pulls += u32::from(error.kind != EngineErrorKind::Unavailable);
         match error.kind {
             EngineErrorKind::Unavailable => Failure::Retry(PULL_PAUSE),
+            _ if alone => Failure::Retry(pull_pause(self.pulls)),
             EngineErrorKind::ImageMissing | EngineErrorKind::NotFound | EngineErrorKind::Invalid => {
                 Failure::Reject(message)
             }
