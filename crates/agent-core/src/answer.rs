@@ -247,8 +247,11 @@ pub(crate) fn begun(task: &mut Task, call: &Call, now: Instant) {
             }
         }
         Call::Diagnose { container } => {
+            let unfit = task.is_wanted();
             if let Some(container) = task.containers.get_mut(container) {
                 container.diagnosed = true;
+                // Its signal may end it.
+                (container.unfit, container.stopped_for) = (unfit, container.fitness().1);
             }
         }
         Call::Remove { .. } | Call::LookByName => {}

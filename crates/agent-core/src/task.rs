@@ -467,7 +467,10 @@ impl Task {
         let grace = self.spec().map(ContainerSpec::stop_grace).unwrap_or_default();
         let is_wanted = self.is_wanted();
         let Some(container) = self.containers.get_mut(id).filter(|c| c.phase != Phase::Ended) else { return };
-        let (attempt, unfit) = (container.attempt, container.unfit);
+        // Nothing has told it to end.
+        let is_asked = matches!(self.op, Some((_, Call::Diagnose { .. })));
+        let has_completed = is_asked && exit.code == 0 && container.signalled.is_none();
+        let (attempt, unfit) = (container.attempt, container.unfit && !has_completed);
         let stable = if container.has_started() { ran } else { Duration::ZERO };
         // It may have recovered while it was stopped.
         let why = Some(container.fitness().1).filter(|why| !why.is_empty());
@@ -679,12 +682,15 @@ impl Task {
         starting.clone_into(&mut self.starting);
     }
 
-    /// What its log named before has been survived.
+    /// What its log named before, and what it was to be stopped for, has been survived.
     fn is_well(&mut self) {
-        let attempt = self.attempt;
+        let (attempt, is_left_alone) = (self.attempt, self.op.is_none());
         let goes_on = |container: &&mut Container| container.attempt == attempt && !container.is_ending;
         for container in self.containers.values_mut().filter(goes_on) {
             (container.cause, container.examined) = (None, false);
+            if is_left_alone {
+                (container.unfit, container.diagnosed) = (false, false);
+            }
         }
     }
 
