@@ -519,7 +519,7 @@ impl Task {
         let exit = Exit { message, ..exit };
         self.remember(Attempt { number: attempt, container: id.to_owned(), ran, exit });
         if self.is_wanted() {
-            let (blameless, stopped) = (away || unleased, was_stopped && is_replica && !unfit);
+            let (blameless, stopped) = (away || unleased, was_stopped && !unfit);
             let end = End { failed: failed || unleased, ran: stable, blameless, stopped };
             self.follow(end, context);
         }
