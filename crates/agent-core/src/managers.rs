@@ -234,6 +234,8 @@ impl Agent {
                 // It has other names now.
                 task.prepare.candidate = 0;
             }
+            // The next agent has to know its container, since none follows it.
+            task.unsaved |= assignment.desired == DesiredState::Standby && !task.stands_by();
             task.assignment = Some(assignment);
             // This direction has no hook; the other's is due again.
             let stands_by = task.stands_by();

@@ -248,6 +248,11 @@ impl Task {
         self.assignment.as_ref().is_some_and(|a| a.restart.condition != RestartCondition::None)
     }
 
+    /// Whether no container follows the present one.
+    fn is_made_once(&self) -> bool {
+        !self.restarts_unfit() || self.stands_by()
+    }
+
     /// What a container is asked before it is stopped as unhealthy.
     pub(crate) fn diagnosis(&self) -> Option<&Diagnosis> {
         self.spec()?.probes.diagnosis.as_ref()
@@ -276,13 +281,13 @@ impl Task {
         Some(until).filter(|until| starts && *until > now)
     }
 
-    /// What may help a container that is not ready.
     /// What is run when it begins to stand by, or to take requests again.
     pub(crate) fn on_switch(&self, to_standby: bool) -> Option<&Diagnosis> {
         let spec = self.spec()?;
         if to_standby { spec.on_standby.as_ref() } else { spec.on_resume.as_ref() }
     }
 
+    /// What may help a container that is not ready.
     pub(crate) fn remedy(&self) -> Option<&Diagnosis> {
         self.spec()?.probes.remedy.as_ref()
     }
@@ -308,6 +313,12 @@ impl Task {
             } else {
                 self.seen(view, true, context);
             }
+        }
+        // What must not be made again may have been removed while no agent watched.
+        let has_run = self.observed.state == TaskState::Assigned && !self.observed.container.is_empty();
+        if has_run && !self.verified && self.current().is_none() && self.is_made_once() {
+            let lost = Container { phase: Phase::Running, doubted: true, ..Container::new(self.attempt) };
+            self.containers.insert(self.observed.container.clone(), lost);
         }
         self.verified = true;
         self.pause_until = None;
@@ -649,7 +660,7 @@ impl Task {
         self.note_start(&id, health);
         // The next agent has to know it also if the engine does not list it.
         let matters = || self.spec().is_some_and(|spec| spec.lease.is_some() || spec.writes_data());
-        self.unsaved |= self.observed.container != id && matters();
+        self.unsaved |= self.observed.container != id && (matters() || self.is_made_once());
         let observed = &mut self.observed;
         if !why.is_empty() || !matches!(observed.health, Health::None | Health::Healthy) {
             observed.message.clone_from(&why);

@@ -101,7 +101,10 @@ impl Agent {
         if free && self.pending.is_durable(task.gate) {
             self.step(id, now);
         } else if task.op.is_none() {
-            self.release(id);
+            match task.warms_up_until(now) {
+                Some(_) => self.starts.release(id),
+                None => self.release(id),
+            }
         }
     }
 
@@ -358,6 +361,13 @@ impl Agent {
         answer::begun(task, &call, now);
         if call == Call::Pull {
             task.prepare.begun = begun;
+        }
+        // An agent that follows before the answer must not take it for one that was ready.
+        if let Call::Start { container } = &call
+            && task.spec().is_some_and(|spec| !spec.probes.is_empty())
+        {
+            task.starting.clone_from(container);
+            self.pending.records.insert(id);
         }
         let engine_call = reconcile::engine_call(task, &call, self.cluster, &self.traffic, given);
         self.next_op += 1;
