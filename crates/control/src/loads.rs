@@ -79,9 +79,9 @@ pub(crate) fn migrates_until(service: &Service, task: &Task) -> Option<ClusterTi
     service.hook_of(task.template).filter(|hook| hook.migration).map(|hook| task.created + hook.timeout)
 }
 
-/// When the time of a migration that has begun and not ended is over.
+/// When the time of a migration that has a node and has not ended is over.
 pub(crate) fn migration_ends_by(store: &Store, service: &Service) -> Option<ClusterTime> {
-    let runs = |task: &&Task| task.is_active() && task.node.is_some();
+    let runs = |task: &&Task| task.is_active() && task.node.is_some() && !is_on_lost_node(store, task);
     store
         .tasks_of_slot(service.id, Slot::HOOK)
         .filter(runs)

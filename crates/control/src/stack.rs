@@ -1,5 +1,6 @@
 //! A stack is deployed as one release: when the managers take one of its services back, those that the same deployment changed
 //! follow. So a deployment ends as a whole, whatever becomes of the client that began it.
+//! A service whose migration runs, and those that it needs, follow when that has ended.
 //!
 //! A stack is no object of the cluster. The labels of its services say what came together.
 

@@ -137,40 +137,40 @@ pub(super) async fn go_back(
     failure
 }
 
-/// Waits while a migration of the service runs, for at most its timeout. A way back would stop it,
-/// or its database, halfway.
-async fn await_migration(client: &Client, id: ServiceId) {
-    let began = Instant::now();
-    for round in 0_u64.. {
-        let Ok((ServiceView { service, tasks, .. }, _)) = wait::view(client, id.to_string()).await else {
-            return;
-        };
-        let runs = |task: &Task| {
-            (task.slot == Slot::HOOK && task.is_active())
-                && matches!(task.observed.state, TaskState::Starting | TaskState::Running)
-                && service
-                    .hook_of(task.template)
-                    .is_some_and(|hook| hook.migration && began.elapsed() < hook.timeout)
-        };
-        if !tasks.iter().any(runs) {
-            return;
-        }
-        if round == 0 {
-            output::note(format!(
-                "the stack goes back when the migration of {} has ended",
-                service.spec.name
-            ));
+/// Waits while a migration of these services runs, for at most its timeout. A way back would stop
+/// it, or its database, halfway.
+async fn await_migrations(client: &Client, changed: &[(ServiceId, Undo)]) {
+    let (began, mut is_told) = (Instant::now(), false);
+    while let Some(name) = migrating(client, changed, began.elapsed()).await {
+        if !std::mem::replace(&mut is_told, true) {
+            output::note(format!("the stack goes back when the migration of {name} has ended"));
         }
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
 }
 
+/// One of them whose migration runs, with a timeout that is longer than `waited`.
+async fn migrating(client: &Client, changed: &[(ServiceId, Undo)], waited: Duration) -> Option<String> {
+    for (id, _) in changed {
+        let Ok((ServiceView { service, tasks, .. }, _)) = wait::view(client, id.to_string()).await else {
+            continue;
+        };
+        let runs = |task: &Task| {
+            (task.slot == Slot::HOOK && task.is_active())
+                && matches!(task.observed.state, TaskState::Starting | TaskState::Running)
+                && service.hook_of(task.template).is_some_and(|hook| hook.migration && waited < hook.timeout)
+        };
+        if tasks.iter().any(runs) {
+            return Some(service.spec.name.clone());
+        }
+    }
+    None
+}
+
 /// Undoes what a deployment did, as far as it can be undone; what cannot is said. Returns the
 /// services that go back, and whether all of it could be undone.
 pub(super) async fn take_back(client: &Client, changed: &[(ServiceId, Undo)]) -> (Return, bool) {
-    for (id, _) in changed {
-        await_migration(client, *id).await;
-    }
+    await_migrations(client, changed).await;
     let (mut back, mut is_whole) = (Return::default(), true);
     let needs_ports = changed.iter().any(|(_, undo)| match undo {
         Undo::Restore(_) => true,

@@ -66,11 +66,13 @@ pub(super) fn after_migration(
 ) -> Option<Next> {
     let store = pass.store;
     let rollout = service.rollout.as_ref().filter(|rollout| rollout.state == RolloutState::Updating)?;
-    let mut volumes = service.spec.template.container.volumes();
-    let other =
-        volumes.find_map(|volume| loads::migrates(store, volume)).filter(|other| other.id != service.id)?;
-    let until = migration_ends_by(store, other).filter(|until| *until > pass.now)?;
-    let would_stop = standings.iter().any(|standing| standing.healthy && standing.goes.is_some());
+    let needs_it = |other: &&Service| order::needed(store, other).any(|it| it.id == service.id);
+    let others = service.spec.template.container.writes_data().then(|| store.services())?;
+    let migrations = others.filter(needs_it).filter_map(|other| migration_ends_by(store, other));
+    let until = migrations.max().filter(|until| *until > pass.now)?;
+    // It may be unready by what the migration does.
+    let runs = |old: &Task| old.observed.state == TaskState::Running && !is_on_lost_node(store, old);
+    let would_stop = standings.iter().any(|standing| standing.goes.is_some_and(runs));
     (would_stop && !standings.iter().any(Standing::fails_rollout))
         .then(|| cursor::thaw(service, rollout, standings.len(), until))
 }
