@@ -10,14 +10,14 @@ use std::time::Duration;
 use model::{
     id::TaskId,
     node::NodeState,
-    service::{RolloutState, Service, Slot, TaskTemplate},
+    service::{Service, Slot, TaskTemplate},
     task::{Task, TaskState},
     time::ClusterTime,
 };
 use planted::Bug;
 use store::Store;
 
-use crate::{reconcile::slot::is_on_lost_node, words::node_name};
+use crate::{reconcile::slot::is_on_lost_node, slots, words::node_name};
 
 /// What the node's watchdog may be late.
 const MARGIN: Duration = Duration::from_secs(1);
@@ -46,11 +46,7 @@ pub(crate) fn held(
 ) -> Option<Held> {
     let has_lease = template.container.lease.is_some();
     // Whoever declares a release without the lease knows of it; a way back may come by itself.
-    let goes_back = service
-        .rollout
-        .as_ref()
-        .is_some_and(|it| matches!(it.state, RolloutState::RollingBack | RolloutState::RolledBack));
-    if !(has_lease || goes_back) || planted::is(Bug::LeaseNotAwaited) {
+    if !(has_lease || slots::goes_back(service)) || planted::is(Bug::LeaseNotAwaited) {
         return None;
     }
     let counts = |task: &&Task| Some(task.id) != own && (has_lease || has_one(service, task));

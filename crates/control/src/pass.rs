@@ -8,8 +8,7 @@ use std::{
 use model::{
     command::Decision,
     id::{CronId, NodeId, ServiceId, TaskId, TokenId},
-    node::NodeClass,
-    node::{Availability, NodeState},
+    node::{Availability, NodeClass, NodeState},
     service::{Service, Slot, TaskTemplate, TemplateVersion},
     task::{Inheritance, NO_IMAGE, PendingReason, Task, TaskState},
     time::ClusterTime,

@@ -70,7 +70,7 @@ pub(crate) fn outlasts_release(pass: &mut Pass<'_>, service: &Service, slot: Slo
             && both.is_some_and(|(own, node)| global::wants(own, node, true))
     };
     let Some(task) = pass.store.tasks_of_slot(service.id, slot).find(|task| fits(task)) else { return false };
-    let goes_back = matches!(rollout.state, RolloutState::RollingBack | RolloutState::RolledBack);
+    let goes_back = goes_back(service);
     let is_protected = rollout.despite_freeze.is_none() && (!goes_back || task.observed.is_healthy());
     if let Some((_, until)) = pass.store.freeze_of(id, pass.now).filter(|_| is_protected) {
         pass.wake(until, Key::Service(service.id));
@@ -140,9 +140,8 @@ pub(crate) fn is_outdated(pass: &Pass<'_>, service: &Service, task: &Task) -> bo
 
 /// Whether the newest template is none of this slot's business now.
 pub(crate) fn keeps_its_own(pass: &Pass<'_>, service: &Service, slot: Slot) -> bool {
-    let paused = service.rollout.as_ref().is_some_and(|rollout| rollout.state == RolloutState::Paused);
     let awaits_hook = service.rollout.as_ref().is_some_and(|rollout| rollout.awaited_hook().is_some());
-    (paused || awaits_hook || awaits_canaries(pass, service, slot))
+    (is_paused(service) || awaits_hook || awaits_canaries(pass, service, slot))
         || frozen(pass, service, slot).is_some()
         || (!service.spec.needs.is_empty() && awaits_needed(pass, service))
 }
@@ -346,6 +345,17 @@ fn held_version(service: &Service, previous: Option<&Task>) -> TemplateVersion {
 /// Whether the stored cursor stands in the middle of a rollout.
 pub(crate) fn is_under_way(service: &Service) -> bool {
     service.is_rolling()
+}
+
+/// Whether its rollout is paused.
+pub(crate) fn is_paused(service: &Service) -> bool {
+    service.rollout.as_ref().is_some_and(|rollout| rollout.state == RolloutState::Paused)
+}
+
+/// Whether it returns to an earlier release, or has.
+pub(crate) fn goes_back(service: &Service) -> bool {
+    let state = service.rollout.as_ref().map(|rollout| rollout.state);
+    matches!(state, Some(RolloutState::RollingBack | RolloutState::RolledBack))
 }
 
 /// Whether the rollout has a use for its hook's slot; one that is paused lets the hook end.

@@ -59,8 +59,8 @@ pub(crate) fn may_recover_until(pass: &Pass<'_>, service: &Service, task: &Task)
     Some(back + SOON).filter(|until| since(task) <= back && *until > pass.now)
 }
 
-/// Whether a task is none of those that a rollout is replacing or judging now. One may wait for
-/// days, for a person or the end of a freeze. `serves`: some replica is healthy.
+/// Whether a task's successor could start, and no rollout is replacing or judging it now. One may
+/// wait for days, for a person or the end of a freeze. `serves`: some replica is healthy.
 fn may_replace(pass: &Pass<'_>, service: &Service, task: &Task, serves: bool) -> bool {
     // Its successor could start nowhere.
     let is_paused = node_of(pass.store, task).is_some_and(|it| it.spec.availability == Availability::Pause);

@@ -29,7 +29,7 @@ use crate::{Manager, RecoverError, Recovered, proposal::Purpose, records, sessio
 
 /// Terms are raised by so many: the lost majority may have held elections that the survivor did not see.
 const TERM_GAP: u64 = 1_000;
-/// Managers that joined after the backup, or without the survivor's knowledge, are strangers as well.
+/// Managers that joined after the backup, or unknown to the survivor, are strangers as well.
 const MEMBER_GAP: u64 = 1_000;
 
 /// Nodes find a restored manager within this time; docs/cluster.md names it.

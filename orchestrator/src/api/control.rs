@@ -225,7 +225,7 @@ impl Control {
         let proven = PrivateKey::from_der(key).is_ok_and(|key| key.is_of(certificate));
         let verified = self.verify(certificate).map_err(error_of)?;
         match verified {
-            // The streams of a manager or a node end with its connections, which a browser's is not.
+            // Streams of a manager or a node are ended only on its own connections.
             Ok(LeafCertificate { name, serial, validity, .. })
                 if proven && !matches!(name.identity, Identity::Manager(_) | Identity::Node(_)) =>
             {

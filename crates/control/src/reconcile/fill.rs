@@ -2,7 +2,7 @@
 
 use model::{
     node::Node,
-    service::{Mode, RolloutState, Service, Slot},
+    service::{Mode, Service, Slot},
     task::{Task, TaskState},
     time::ClusterTime,
 };
@@ -75,10 +75,9 @@ fn clear(pass: &mut Pass<'_>, service: &Service, slot: Slot, tasks: &SlotTasks<'
         // The next replica with this number begins anew, and does not count as ended already.
         (Mode::Replicated(_), _) if tasks.occupant().is_some() => 0,
         (Mode::Replicated(replicas), Slot::Replica(number)) => {
-            // The replica that ran last may be older than the successor for which a rollout is paused.
-            let is_paused = service.rollout.as_ref().is_some_and(|it| it.state == RolloutState::Paused);
-            replicated::kept_of_surplus(replicas, number)
-                * if is_paused { reap::MAX_ENDED_PER_SLOT } else { 1 }
+            // An empty slot of a paused release has to know which of them ran last.
+            let tasks = if slots::is_paused(service) { reap::MAX_ENDED_PER_SLOT } else { 1 };
+            replicated::kept_of_surplus(replicas, number) * tasks
         }
         // Clients would take it for a slot that is wanted and has failed, at each later change.
         (Mode::Global, Slot::Node(_)) if tasks.occupant().is_some_and(is_left_over) => 0,
@@ -95,8 +94,7 @@ fn fill_empty(pass: &mut Pass<'_>, service: &Service, slot: Slot, tasks: &SlotTa
     // The old container must be gone first: it may hold the port, the volume, the name.
     if tasks.stopping.is_none() {
         // The replica that ran last may be older than the successor for which a rollout is paused.
-        let is_paused = service.rollout.as_ref().is_some_and(|it| it.state == RolloutState::Paused);
-        let ended = is_paused.then(|| pass.store.tasks_of_slot(service.id, slot));
+        let ended = slots::is_paused(service).then(|| pass.store.tasks_of_slot(service.id, slot));
         let last =
             ended.and_then(|ended| ended.max_by_key(|task| (task.since, task.created))).or(tasks.newest);
         let version = version_for(pass, service, slot, last);

@@ -1,9 +1,11 @@
 //! Slots of a replicated service: the first n numbers that are not vacant, `1..=n` for most. A slot keeps its number, its history and
 //! what is named after it (host names) for as long as it exists.
 //!
-//! Scaling down takes the replicas without a node first, then those that are not healthy, then those on the nodes that have most. Which
-//! slots stay is [written down](Decision::KeepSlots) before anything stops: a replica that was kept and fails a moment later is still
-//! the one that is wanted. Services that keep data in volumes give up their highest slots, as a StatefulSet does: the same replicas, and
+//! Scaling down takes the replicas without a node first, then those that are not healthy, then
+//! those of a release that is paused or not promoted, but for its canaries, then those on the nodes
+//! that have most. Which slots stay is [written down](Decision::KeepSlots) before anything stops: a
+//! replica that was kept and fails a moment later is still the one that is wanted. Services that
+//! keep data in volumes give up their highest slots, as a StatefulSet does: the same replicas, and
 //! the same data, are there after scaling down and up again.
 
 use std::collections::{BTreeMap, BTreeSet};

@@ -10,8 +10,8 @@
 //! healthy; start-first never stops one before its successor is good, unless it must leave its node
 //! and no node can take the successor, or a way back leaves a release with a lease or a volume of
 //! its own. A replica that is not healthy is replaced first and costs nothing; start-first keeps
-//! one that is starting again after its engine went down. What a lost node last said counts as not
-//! healthy.
+//! one that is starting again after its engine went down, and gives one 10 s to recover after what
+//! it needs is back. What a lost node last said counts as not healthy.
 //!
 //! Not counted in N, or one dead machine would hold an update for ever: slots whose node is down or
 //! paused and that no other node can take, slots that had no room before the rollout either, slots
@@ -30,7 +30,8 @@
 //! does not count.
 //!
 //! While the pre-deploy hook has not succeeded, a rollout is paused to every slot. So it is while
-//! it waits for the release of a service that it needs ([`order`](crate::order)).
+//! it waits for the release of a service that it needs ([`order`](crate::order)). A database's
+//! release stops no replica while a service that needs it migrates.
 //!
 //! Read in this order: [`standing`] (one slot judged), [`cursor`] (what becomes of the rollout), [`hook`] (what comes before
 //! the first slot), [`bound`] (how long it may take), [`fetch`] (images before stops), then this file.
@@ -380,11 +381,8 @@ fn has_only_failed(pass: &Pass<'_>, service: &Service, standings: &[Standing<'_>
 /// Whether a way back leaves a release that allows no second container. Whoever declares a new one
 /// knows both.
 fn is_alone(service: &Service, standing: &Standing<'_>) -> bool {
-    let goes_back = service
-        .rollout
-        .as_ref()
-        .is_some_and(|it| matches!(it.state, RolloutState::RollingBack | RolloutState::RolledBack));
-    let old = standing.goes.filter(|_| goes_back).and_then(|old| service.template_of(old.template));
+    let old =
+        standing.goes.filter(|_| slots::goes_back(service)).and_then(|old| service.template_of(old.template));
     old.is_some_and(|old| writers::must_end_first(old, &service.spec.template))
 }
 

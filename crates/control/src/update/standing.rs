@@ -591,7 +591,7 @@ fn room_since(pass: &Pass<'_>, service: &Service, tasks: &SlotTasks<'_>, task: &
 /// release that was paused since. It gets one of its own release instead.
 fn is_of_paused(pass: &Pass<'_>, service: &Service, (old, new): (&Task, &Task)) -> bool {
     let is_well = is_healthy(pass.store, new) && new.faulted.is_none() && new.observed.restarts == 0;
-    service.rollout.as_ref().is_some_and(|rollout| rollout.state == RolloutState::Paused)
+    slots::is_paused(service)
         && (is_healthy(pass.store, old) && !is_well)
         && (pass.store.is_current(new) && !pass.store.is_current(old))
         && new.template != slots::version_for(pass, service, old.slot, Some(old))
