@@ -21,7 +21,7 @@ use model::{
     node::{Availability, NodeState},
     request::{ErrorCode, NodeView, Request, ServiceRow, ServiceView, TaskFilter, TaskRow},
     service::{Mode, Slot},
-    task::Task,
+    task::{Task, TaskState},
 };
 
 use crate::{
@@ -180,6 +180,41 @@ pub async fn stopped(client: &Client, ids: BTreeSet<ServiceId>, index: u64) -> R
         }
         Ok(((running == 0).then_some(()), seen))
     };
+    until(client, index, |event| concerns(event, &ids), look).await
+}
+
+/// Waits while a migration of these services runs, for at most its timeout. `tell` gets the name
+/// of the first service that is waited for.
+///
+/// # Errors
+/// Those of the watch.
+pub async fn migrations(
+    client: &Client,
+    ids: BTreeSet<ServiceId>,
+    tell: impl FnOnce(&str),
+) -> Result<(), Failure> {
+    let began = Instant::now();
+    let migrating = async || {
+        for id in &ids {
+            let Ok((ServiceView { service, tasks, .. }, seen)) = view(client, id.to_string()).await else {
+                continue;
+            };
+            let runs = |task: &Task| {
+                (task.slot == Slot::HOOK && task.is_active())
+                    && matches!(task.observed.state, TaskState::Starting | TaskState::Running)
+                    && service
+                        .hook_of(task.template)
+                        .is_some_and(|hook| hook.migration && began.elapsed() < hook.timeout)
+            };
+            if tasks.iter().any(runs) {
+                return Some((service.spec.name.clone(), seen));
+            }
+        }
+        None
+    };
+    let Some((name, index)) = migrating().await else { return Ok(()) };
+    tell(&name);
+    let look = async || Ok(migrating().await.map_or((Some(()), index), |(_, seen)| (None, seen)));
     until(client, index, |event| concerns(event, &ids), look).await
 }
 

@@ -75,6 +75,19 @@ fn observed(world: &World) -> (TaskState, String) {
     (observed.state, observed.message.clone())
 }
 
+/// Answers calls until such a one is the next.
+fn run_until_next(world: &mut World, is_it: impl Fn(&EngineCall) -> bool) {
+    let is_next = |world: &World| world.calls.front().is_some_and(|(_, call)| is_it(call));
+    for _ in 0..20 {
+        if !is_next(world) {
+            world.answer_one();
+            world.advance(Duration::from_millis(200));
+            world.store_all();
+        }
+    }
+    assert!(is_next(world));
+}
+
 /// Its files have come and are kept, and it runs.
 fn running() -> World {
     let mut world = assigned();
@@ -229,15 +242,7 @@ fn engine_that_goes_down_during_a_start_costs_no_files_and_they_are_wiped_later(
     let container = world.container_of(1).expect("it is there");
     world.engine.end(&container, 1, world.now);
     world.deliver_events();
-    let creates_next = |world: &World| matches!(world.calls.front(), Some((_, EngineCall::Create(_))));
-    for _ in 0..20 {
-        if !creates_next(&world) {
-            world.answer_one();
-            world.advance(Duration::from_millis(200));
-            world.store_all();
-        }
-    }
-    assert!(creates_next(&world));
+    run_until_next(&mut world, |call| matches!(call, EngineCall::Create(_)));
     world.fail_one(EngineErrorKind::Other, "the daemon is shutting down", false);
     world.advance(Duration::from_secs(5));
     world.run();
@@ -286,15 +291,7 @@ fn container_that_an_earlier_agent_has_started_late_is_not_killed_to_be_made_aga
     world.engine_up();
     world.open_session();
     world.assign();
-    let removes_next = |world: &World| matches!(world.calls.front(), Some((_, EngineCall::Remove { .. })));
-    for _ in 0..20 {
-        if !removes_next(&world) {
-            world.answer_one();
-            world.advance(Duration::from_millis(200));
-            world.store_all();
-        }
-    }
-    assert!(removes_next(&world));
+    run_until_next(&mut world, |call| matches!(call, EngineCall::Remove { .. }));
     world.engine_awakes();
     world.run();
     world.advance(Duration::from_secs(10));

@@ -323,7 +323,10 @@ impl Manager {
             // Or passwords could be tried without a record.
             let why = "the proof was right, but its caller did not wait for the answer";
             let error = admitted.err().unwrap_or_else(|| ApiError::new(ErrorCode::Conflict, why));
-            return left.front().into_iter().for_each(|ask| self.refuse(&Asked::of(ask), error.clone()));
+            if let Some(ask) = left.front() {
+                self.refuse(&Asked::of(ask), error);
+            }
+            return;
         };
         match admitted {
             Ok(admitted) => {

@@ -1,18 +1,14 @@
 //! Takes a deployment back: one that has failed, or the last one when somebody asks for it.
 
-use std::{
-    sync::Arc,
-    time::{Duration, Instant},
-};
+use std::sync::Arc;
 
 use model::{
     container::Mount,
     id::ServiceId,
     job::JobState,
-    request::{ApiError, ErrorCode, Preview, Request, ServiceView},
-    service::{ImagePin, Mode, RolloutState, Service, ServiceSpec, Slot, TemplateVersion},
+    request::{ApiError, ErrorCode, Preview, Request},
+    service::{ImagePin, Mode, RolloutState, Service, ServiceSpec, TemplateVersion},
     stack::REMOVED,
-    task::{Task, TaskState},
 };
 
 use super::{
@@ -137,40 +133,13 @@ pub(super) async fn go_back(
     failure
 }
 
-/// Waits while a migration of these services runs, for at most its timeout. A way back would stop
-/// it, or its database, halfway.
-async fn await_migrations(client: &Client, changed: &[(ServiceId, Undo)]) {
-    let (began, mut is_told) = (Instant::now(), false);
-    while let Some(name) = migrating(client, changed, began.elapsed()).await {
-        if !std::mem::replace(&mut is_told, true) {
-            output::note(format!("the stack goes back when the migration of {name} has ended"));
-        }
-        tokio::time::sleep(Duration::from_secs(1)).await;
-    }
-}
-
-/// One of them whose migration runs, with a timeout that is longer than `waited`.
-async fn migrating(client: &Client, changed: &[(ServiceId, Undo)], waited: Duration) -> Option<String> {
-    for (id, _) in changed {
-        let Ok((ServiceView { service, tasks, .. }, _)) = wait::view(client, id.to_string()).await else {
-            continue;
-        };
-        let runs = |task: &Task| {
-            (task.slot == Slot::HOOK && task.is_active())
-                && matches!(task.observed.state, TaskState::Starting | TaskState::Running)
-                && service.hook_of(task.template).is_some_and(|hook| hook.migration && waited < hook.timeout)
-        };
-        if tasks.iter().any(runs) {
-            return Some(service.spec.name.clone());
-        }
-    }
-    None
-}
-
 /// Undoes what a deployment did, as far as it can be undone; what cannot is said. Returns the
 /// services that go back, and whether all of it could be undone.
 pub(super) async fn take_back(client: &Client, changed: &[(ServiceId, Undo)]) -> (Return, bool) {
-    await_migrations(client, changed).await;
+    let tell =
+        |name: &str| output::note(format!("the stack goes back when the migration of {name} has ended"));
+    // A way back would stop it, or its database, halfway. Errors are told below.
+    drop(wait::migrations(client, changed.iter().map(|(id, _)| *id).collect(), tell).await);
     let (mut back, mut is_whole) = (Return::default(), true);
     let needs_ports = changed.iter().any(|(_, undo)| match undo {
         Undo::Restore(_) => true,
