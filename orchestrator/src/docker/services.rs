@@ -6,7 +6,8 @@ use model::{
     command::Answer as Outcome,
     id::Generation,
     network::Network,
-    request::{ApiError, ErrorCode, Request, Response, ServiceRow, ServiceView},
+    registry::HUB,
+    request::{ApiError, ClusterStatus, ErrorCode, Request, Response, ServiceRow, ServiceView},
     service::{Mode, Rollout, RolloutState, Service, ServiceSpec},
 };
 use serde_json::{Value, json};
@@ -198,7 +199,9 @@ async fn known(caller: &Caller, of: Option<&Service>) -> Result<Known, ApiError>
     let others = rows(caller).await?.into_iter().filter(|row| of.is_none_or(|of| of.id != row.service.id));
     let taken =
         others.flat_map(|row| row.service.spec.ports.iter().map(|port| port.published).collect::<Vec<_>>());
-    Ok(Known { networks: networks::all(caller).await?, taken: taken.collect() })
+    let status: ClusterStatus = caller.look(Request::GetStatus).await?.try_into()?;
+    let has_own_default = status.settings.default_registry.host().is_some_and(|host| host != HUB);
+    Ok(Known { networks: networks::all(caller).await?, taken: taken.collect(), has_own_default })
 }
 
 /// A name for a service that nobody named: of its image, and letters that no other has.

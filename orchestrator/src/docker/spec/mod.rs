@@ -19,6 +19,7 @@ use std::collections::BTreeMap;
 use model::{
     container::Mount,
     network::Network,
+    registry::is_named,
     request::{ApiError, ErrorCode},
     route::IngressPort,
     service::{ServiceSpec, Share, UpdateOrder},
@@ -36,6 +37,8 @@ pub struct Known {
     pub networks: Vec<Network>,
     /// Ports that other services publish.
     pub taken: Vec<u16>,
+    /// Short names of images mean a registry other than Docker Hub.
+    pub has_own_default: bool,
 }
 
 impl Known {
@@ -64,7 +67,7 @@ pub fn shown(spec: &ServiceSpec, known: &Known) -> Value {
 /// # Errors
 /// All that cannot be had here, each with its path.
 pub fn create(given: &Value, known: &Known) -> Result<(ServiceSpec, Vec<String>), ApiError> {
-    let notes = Notes::default();
+    let (notes, given) = (Notes::default(), &with_full_image(given.clone(), None, known));
     let spec = read::spec(given, known, None, &notes);
     let (mut spec, warnings) = notes.finish(spec)?;
     wording::keep(given, &show::spec(&spec, known), &mut spec.labels);
@@ -82,7 +85,7 @@ pub fn change(
 ) -> Result<(ServiceSpec, Vec<String>), ApiError> {
     let (before, after) = (Notes::default(), Notes::default());
     let given_out = shown(present, known);
-    let mut given = in_order_of(&given_out, given, known);
+    let mut given = with_full_image(in_order_of(&given_out, given, known), Some(present), known);
     let base = read::spec(&given_out, known, Some(present), &before);
     let theirs = read::spec(&given, known, Some(present), &after);
     let (problems, warnings) = (before.problems.into_inner(), before.warnings.into_inner());
@@ -119,6 +122,45 @@ pub fn change(
     }
     wording::keep(&given, &show::spec(&spec, known), &mut spec.labels);
     Ok((spec, warnings))
+}
+
+/// Where `docker stack deploy` puts the image as its file has it.
+const STACK_IMAGE: &str = "com.docker.stack.image";
+
+/// What follows Docker Hub's name in the full name of one of its images.
+fn at_hub(name: &str) -> Option<&str> {
+    name.strip_prefix("docker.io/").or(name.strip_prefix("index.docker.io/"))
+}
+
+/// `given` with the image as it was written. Docker's client takes `docker.io/` from every name
+/// that it sends, and adds `:latest`. Here the short name is another image: one of the nodes, or of
+/// the default registry.
+fn with_full_image(mut given: Value, present: Option<&ServiceSpec>, known: &Known) -> Value {
+    let of_file = given["Labels"][STACK_IMAGE].as_str().map(str::to_owned);
+    let before = present.and_then(|spec| spec.labels.get(STACK_IMAGE));
+    let is_renamed = before.zip(of_file.as_ref()).is_some_and(|(old, new)| old != new);
+    let declared = present.map(|spec| &spec.template.container.image).filter(|_| !is_renamed);
+    let of_file = of_file.filter(|name| at_hub(name).is_some());
+    if let Some(Value::String(image)) = given.pointer_mut("/TaskTemplate/ContainerSpec/Image") {
+        let full = declared.into_iter().chain(&of_file).find_map(|name| {
+            let sent = as_sent(name);
+            let digest = image.strip_prefix(&sent).filter(|_| is_named(image, &sent))?;
+            // The client has looked up the short name: the digest is that registry's.
+            let is_foreign = !digest.is_empty() && at_hub(name).is_some() && known.has_own_default;
+            (!is_foreign).then(|| format!("{name}{digest}"))
+        });
+        *image = full.unwrap_or_else(|| image.clone());
+    }
+    given
+}
+
+/// What Docker's client makes of the name of an image.
+fn as_sent(name: &str) -> String {
+    let path = at_hub(name).map_or(name, |path| {
+        path.strip_prefix("library/").filter(|rest| !rest.contains('/')).unwrap_or(path)
+    });
+    let has_tag = path.rsplit('/').next().is_some_and(|last| last.contains(':'));
+    format!("{path}{}", if has_tag { "" } else { ":latest" })
 }
 
 /// Docker's volumes take any number of writers. A new mount of one that takes only one, or in its

@@ -26,7 +26,11 @@ fn known() -> Known {
         last: 0,
         created: ClusterTime(1),
     };
-    Known { networks: vec![network(7, "front"), network(8, "back")], taken: vec![30_000] }
+    Known {
+        networks: vec![network(7, "front"), network(8, "back")],
+        taken: vec![30_000],
+        has_own_default: false,
+    }
 }
 
 /// What Go's encoder leaves out of what it has read.
@@ -467,4 +471,56 @@ fn a_health_check_is_shown_without_what_was_not_given() {
     let given = json!({ "Name": "web", "TaskTemplate": { "ContainerSpec": { "Image": "web:1", "Healthcheck": check } } });
     let (spec, _) = create(&given, &known()).expect("valid");
     assert_eq!(shown(&spec, &known())["TaskTemplate"]["ContainerSpec"]["Healthcheck"], check);
+}
+
+fn sent_with(present: &ServiceSpec, image: &str) -> Value {
+    let mut sent = shown(present, &known());
+    sent["TaskTemplate"]["ContainerSpec"]["Image"] = image.into();
+    sent
+}
+
+#[test]
+fn an_image_that_the_client_has_only_respelled_changes_nothing() {
+    let digest = format!("@sha256:{}", "a".repeat(64));
+    let (pinned, short_pinned) = (format!("docker.io/library/nginx:1{digest}"), format!("nginx:1{digest}"));
+    for (declared, sent) in [
+        ("docker.io/library/nginx:1.27", "nginx:1.27"),
+        ("index.docker.io/library/nginx:1.27", "nginx:1.27"),
+        ("docker.io/grafana/grafana", "grafana/grafana:latest"),
+        ("registry.example:5000/mx/web", "registry.example:5000/mx/web:latest"),
+        (&pinned, &short_pinned),
+    ] {
+        let mut present = ours();
+        present.template.container.image = declared.into();
+        assert_eq!(change(&present, &sent_with(&present, sent), &known()).expect("valid").0, present);
+        let (other, _) = change(&present, &sent_with(&present, "nginx:1.270"), &known()).expect("valid");
+        assert_eq!(other.template.container.image, "nginx:1.270");
+    }
+}
+
+#[test]
+fn a_stack_gets_the_image_that_its_file_names() {
+    let deploy = |present: &ServiceSpec, (written, sent): (&str, &str), known: &Known| {
+        let mut sent = sent_with(present, sent);
+        sent["Labels"] = json!({ STACK_IMAGE: written });
+        let (changed, _) = change(present, &sent, known).expect("valid");
+        (changed, create(&sent, known).expect("valid").0)
+    };
+    let image = |spec: &ServiceSpec| spec.template.container.image.clone();
+    let file = ("docker.io/library/traefik:3.5", "traefik:3.5");
+    let (mut spec, new) = deploy(&ours(), file, &known());
+    assert_eq!([image(&spec), image(&new)], [file.0; 2]);
+    assert_eq!(image(&deploy(&spec, (file.1, file.1), &known()).0), file.1, "the file has changed");
+    spec.template.container.image = "docker.io/library/traefik:3.6".into();
+    assert_eq!(image(&deploy(&spec, file, &known()).0), file.0, "a pipeline has deployed another");
+    spec.template.container.image = file.1.into();
+    assert_eq!(deploy(&spec, file, &known()).0, spec, "it runs from the nodes' own images, and goes on so");
+
+    let pinned = format!("nginx:latest@sha256:{}", "a".repeat(64));
+    let file = ("docker.io/library/nginx", pinned.as_str());
+    let (spec, _) = deploy(&ours(), file, &known());
+    assert!(image(&spec).starts_with("docker.io/library/nginx@"), "{spec:?}");
+    assert_eq!(deploy(&spec, file, &known()).0, spec);
+    let mirrored = Known { has_own_default: true, ..known() };
+    assert_eq!(image(&deploy(&ours(), file, &mirrored).0), pinned, "the digest is the mirror's");
 }
