@@ -185,7 +185,8 @@ const SORTED: [(&str, &str); 7] = [
 const NETWORKS: &str = "/TaskTemplate/Networks";
 
 /// `given` with those lists in the order that they have in `before`, where they have the same
-/// entries. Another order would be a release.
+/// entries. Another order would be a release. Networks keep theirs also when one comes or goes:
+/// the first decides what a name means.
 fn in_order_of(before: &Value, given: &Value, known: &Known) -> Value {
     let mut given = given.clone();
     for (path, key) in SORTED {
@@ -200,8 +201,8 @@ fn in_order_of(before: &Value, given: &Value, known: &Known) -> Value {
             Some(network.map_or(name, |network| &network.spec.name).to_owned())
         };
         let place = |entry: &Value| old.iter().position(|old| name(old) == name(entry));
-        if old.len() == new.len() && new.iter().all(|entry| place(entry).is_some()) {
-            new.sort_by_cached_key(place);
+        if path == NETWORKS || (old.len() == new.len() && new.iter().all(|entry| place(entry).is_some())) {
+            new.sort_by_cached_key(|entry| place(entry).unwrap_or(usize::MAX));
         }
     }
     given
@@ -224,14 +225,15 @@ fn ports(present: &[IngressPort], wanted: &[IngressPort]) -> Vec<IngressPort> {
             false => !has(wanted, old) && (old.published == port.published || old.target == port.target),
         };
         let (published, target) = numbers(port);
-        let mut routes = present
-            .iter()
-            .filter(is_it)
-            .map(|old| IngressPort { published, target, ..old.clone() })
-            .peekable();
-        match routes.peek() {
-            Some(_) => ports.extend(routes),
-            None => ports.push(port.clone()),
+        for old in present.iter().filter(is_it) {
+            let route = IngressPort { published, target, ..old.clone() };
+            // Two former ports of one target may say the same.
+            if !ports.contains(&route) {
+                ports.push(route);
+            }
+        }
+        if !has(&ports, port) {
+            ports.push(port.clone());
         }
     }
     ports

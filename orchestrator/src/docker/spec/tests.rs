@@ -341,14 +341,10 @@ fn what_docker_has_no_word_for_stays_with_its_own_mount_secret_and_section() {
 
 #[test]
 fn a_port_that_is_added_in_front_leaves_the_others_their_numbers() {
-    let declared = |ports: Value| {
-        let template = json!({ "ContainerSpec": { "Image": "web:1" } });
-        json!({ "Name": "web", "TaskTemplate": template, "EndpointSpec": { "Ports": ports } })
-    };
-    let (before, _) = create(&declared(json!([{ "TargetPort": 80 }])), &known()).expect("read");
+    let (before, _) = create(&with_ports(json!([{ "TargetPort": 80 }])), &known()).expect("read");
     let ports =
         json!([{ "TargetPort": 443 }, { "TargetPort": 80 }, { "TargetPort": 22, "PublishedPort": 30_002 }]);
-    let (after, _) = change(&before, &declared(ports), &known()).expect("read");
+    let (after, _) = change(&before, &with_ports(ports), &known()).expect("read");
     let mut ports: Vec<_> = after.ports.iter().map(|port| (port.published, port.target)).collect();
     ports.sort_unstable();
     assert_eq!(ports, [(30_001, 80), (30_002, 22), (30_003, 443)]);
@@ -523,4 +519,63 @@ fn a_stack_gets_the_image_that_its_file_names() {
     assert_eq!(deploy(&spec, file, &known()).0, spec);
     let mirrored = Known { has_own_default: true, ..known() };
     assert_eq!(image(&deploy(&ours(), file, &mirrored).0), pinned, "the digest is the mirror's");
+}
+
+#[test]
+fn a_network_that_is_added_leaves_the_others_their_order() {
+    let (present, mut known) = (ours(), known());
+    let mut third = known.networks[0].clone();
+    (third.id, third.spec.name) = (NetworkId(1), "third".into());
+    known.networks.push(third);
+    let mut sent = shown(&present, &known);
+    let by_id = [1, 7, 8].map(|id| json!({ "Target": NetworkId(id).to_string() }));
+    sent["TaskTemplate"]["Networks"] = json!(by_id);
+    let (spec, _) = change(&present, &sent, &known).expect("valid");
+    assert_eq!(spec.template.container.networks, ["back", "front", "third"]);
+}
+
+fn with_ports(ports: Value) -> Value {
+    let template = json!({ "ContainerSpec": { "Image": "web:1" } });
+    json!({ "Name": "web", "TaskTemplate": template, "EndpointSpec": { "Ports": ports } })
+}
+
+#[test]
+fn a_port_without_a_number_leaves_another_of_its_target_its_own() {
+    let mut given = with_ports(json!([{ "TargetPort": 80, "PublishedPort": 8080 }, { "TargetPort": 80 }]));
+    let constraints = json!(["node.role == manager"]);
+    given["TaskTemplate"]["Placement"] = json!({ "Constraints": constraints });
+    let given_out = shown(&create(&given, &known()).expect("valid").0, &known());
+    assert_eq!(given_out["TaskTemplate"]["Placement"]["Constraints"], constraints);
+    let number = |at: usize| given_out["EndpointSpec"]["Ports"][at]["PublishedPort"].as_u64();
+    assert_eq!([number(0), number(1)], [Some(8080), None]);
+}
+
+#[test]
+fn two_ports_of_one_target_get_other_numbers() {
+    let declared = |numbers: [u16; 2]| {
+        with_ports(json!(numbers.map(|number| json!({ "TargetPort": 80, "PublishedPort": number }))))
+    };
+    let (before, _) = create(&declared([8080, 8081]), &known()).expect("valid");
+    let (after, _) = change(&before, &declared([9080, 9081]), &known()).expect("valid");
+    assert_eq!(after.ports.iter().map(|port| port.published).collect::<Vec<_>>(), [9080, 9081]);
+}
+
+#[test]
+fn a_udp_port_keeps_its_mode_when_orchctl_adds_another_port() {
+    let udp = json!({ "Protocol": "udp", "TargetPort": 53, "PublishedPort": 53, "PublishMode": "ingress" });
+    let (mut spec, _) = create(&with_ports(json!([udp])), &known()).expect("valid");
+    spec.ports = ours().ports;
+    assert_eq!(shown(&spec, &known())["EndpointSpec"]["Ports"][1], udp);
+}
+
+#[test]
+fn a_udp_port_comes_back_in_the_mode_that_it_was_given_in() {
+    for mode in ["ingress", "host"] {
+        let ports =
+            json!([{ "Protocol": "udp", "TargetPort": 53, "PublishedPort": 53, "PublishMode": mode }]);
+        let (spec, _) = create(&with_ports(ports.clone()), &known()).expect("valid");
+        let given_out = shown(&spec, &known());
+        assert_eq!(given_out["EndpointSpec"]["Ports"], ports);
+        assert_eq!(change(&spec, &given_out, &known()).expect("valid").0, spec);
+    }
 }

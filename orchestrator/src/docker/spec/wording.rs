@@ -10,6 +10,9 @@ use serde_json::{Map, Value};
 /// Everybody reads labels, so of the environment only the order of its names is kept.
 const ENV: &str = "/TaskTemplate/ContainerSpec/Env";
 
+/// No path: the UDP ports of the mode `ingress`, by their numbers, since others come and go before them.
+const UDP: &str = "udp-ingress";
+
 /// What is not kept: ids that a client may write as names, values that the client's own look-ups add, and the labels themselves.
 const NOT_KEPT: [&str; 6] = [
     "/Labels",
@@ -50,6 +53,15 @@ pub fn put_back(shown: &mut Value, labels: &BTreeMap<String, String>) {
     for (path, both) in kept.into_iter().flatten() {
         let Value::Array(both) = both else { continue };
         let [now, given] = &both[..] else { continue };
+        if path == UDP {
+            let ports = shown.pointer_mut("/EndpointSpec/Ports").and_then(Value::as_array_mut);
+            for port in ports.into_iter().flatten().filter(|port| port["Protocol"] == "udp") {
+                if given.as_array().is_some_and(|kept| kept.contains(&numbers(port))) {
+                    put(port, "/PublishMode", "ingress".into());
+                }
+            }
+            continue;
+        }
         let present = shown.pointer(&path).unwrap_or(&Value::Null);
         let given =
             if path == ENV { in_order(present, given) } else { (present == now).then(|| given.clone()) };
@@ -108,19 +120,40 @@ fn compare(given: &Value, shown: Option<&Value>, path: String, kept: &mut Map<St
 }
 
 /// Published ports that nobody chose: they are none in the declaration, also once they have a number.
+/// And the mode of UDP ports: `--publish-rm` removes only those of the mode that it names.
 fn chosen_ports(given: &Value, shown: &Value, kept: &mut Map<String, Value>) {
     let ports = |of| field(field(of, "EndpointSpec")?, "Ports")?.as_array();
     let (Some(given), Some(shown)) = (ports(given), ports(shown)) else { return };
     let is_open = |port: &&Value| field(port, "PublishedPort").is_none_or(says_nothing);
     for open in given.iter().filter(is_open) {
         let is_it = |port: &&Value| {
-            port["PublishMode"] == "ingress" && Some(&port["TargetPort"]) == field(open, "TargetPort")
+            let is_named = given.iter().any(|it| field(it, "PublishedPort") == Some(&port["PublishedPort"]));
+            !is_named
+                && port["PublishMode"] == "ingress"
+                && Some(&port["TargetPort"]) == field(open, "TargetPort")
         };
         for (at, port) in shown.iter().enumerate().filter(|(_, port)| is_it(port)) {
             let path = format!("/EndpointSpec/Ports/{at}/PublishedPort");
             kept.insert(path, Value::Array(vec![port["PublishedPort"].clone(), Value::Null]));
         }
     }
+    let mut udp = Vec::new();
+    for port in shown.iter().filter(|port| port["Protocol"] == "udp") {
+        let is_same = |given, name| field(given, name) == port.get(name);
+        let is_it =
+            |given| ["Protocol", "TargetPort", "PublishedPort"].iter().all(|name| is_same(given, name));
+        if given.iter().any(|it| is_it(it) && field(it, "PublishMode").is_some_and(|mode| mode == "ingress"))
+        {
+            udp.push(numbers(port));
+        }
+    }
+    if !udp.is_empty() {
+        kept.insert(UDP.to_owned(), Value::Array(vec![Value::Null, udp.into()]));
+    }
+}
+
+fn numbers(port: &Value) -> Value {
+    Value::Array(vec![port["PublishedPort"].clone(), port["TargetPort"].clone()])
 }
 
 /// A field as Go finds it.
