@@ -6,16 +6,27 @@ use anyhow::{Result, bail};
 
 /// Short enough to measure engine starts by, long enough to leave a shared core alone.
 const POLL: Duration = Duration::from_millis(5);
+/// The longest pause after a probe that costs much.
+const LONGEST: Duration = Duration::from_millis(250);
 
-/// Asks `probe` until it gives a value, and returns it.
+/// Asks `probe` until it gives a value, and returns it. One that costs much is asked more rarely
+/// as the wait goes on; see [`backoff`].
 ///
 /// # Errors
 /// `limit` passed first; the message says for what it waited.
 pub fn until<T>(what: &str, limit: Duration, probe: impl FnMut() -> Option<T>) -> Result<T> {
-    until_every(POLL, what, limit, probe)
+    poll(backoff, what, limit, probe)
 }
 
-/// As [`until`], with a longer pause between two questions: for a probe that costs a process.
+/// The pause after a probe that took `cost`, in a wait that has lasted `waited`. A probe that starts
+/// a process would take a whole core from what is waited for: it gets a fifth, unless that would
+/// make the wait a quarter longer.
+fn backoff(waited: Duration, cost: Duration) -> Duration {
+    (4 * cost).min(waited / 4).clamp(POLL, LONGEST)
+}
+
+/// As [`until`], with a fixed pause between two questions: for a probe that does work, and for
+/// measurements.
 ///
 /// # Errors
 /// As [`until`].
@@ -23,17 +34,27 @@ pub fn until_every<T>(
     pause: Duration,
     what: &str,
     limit: Duration,
+    probe: impl FnMut() -> Option<T>,
+) -> Result<T> {
+    poll(|_, _| pause, what, limit, probe)
+}
+
+fn poll<T>(
+    pause: impl Fn(Duration, Duration) -> Duration,
+    what: &str,
+    limit: Duration,
     mut probe: impl FnMut() -> Option<T>,
 ) -> Result<T> {
-    let deadline = Instant::now() + limit;
+    let begun = Instant::now();
     loop {
+        let asked = Instant::now();
         if let Some(value) = probe() {
             return Ok(value);
         }
-        if Instant::now() >= deadline {
+        if begun.elapsed() >= limit {
             bail!("waited {limit:?} in vain for {what}");
         }
-        std::thread::sleep(pause);
+        std::thread::sleep(pause(begun.elapsed(), asked.elapsed()));
     }
 }
 
@@ -100,11 +121,12 @@ pub fn until_calm<T: PartialEq>(
 /// The condition failed; the message says after how long.
 pub fn steadily(what: &str, span: Duration, mut condition: impl FnMut() -> bool) -> Result<()> {
     let begun = Instant::now();
-    while begun.elapsed() < span {
+    loop {
+        let asked = Instant::now();
         if !condition() {
             bail!("{what}: no longer true after {:?}", begun.elapsed());
         }
-        std::thread::sleep(POLL);
+        let Some(left) = span.checked_sub(begun.elapsed()) else { return Ok(()) };
+        std::thread::sleep(backoff(begun.elapsed(), asked.elapsed()).min(left));
     }
-    Ok(())
 }

@@ -461,9 +461,12 @@ impl Cluster {
     /// # Errors
     /// `limit` passed first; the message holds the ends of the daemons' logs.
     pub fn ask<T>(&self, what: &str, limit: Duration, probe: impl FnMut() -> Option<T>) -> Result<T> {
-        let asked = wait::until_every(ASK, what, limit, probe);
+        self.with_last_words(wait::until(what, limit, probe))
+    }
+
+    fn with_last_words<T>(&self, waited: Result<T>) -> Result<T> {
         // The cause comes first: CI shows no more than the beginning of a long message.
-        asked.map_err(|error| anyhow!("{error:#}\n{}", self.last_words()))
+        waited.map_err(|error| anyhow!("{error:#}\n{}", self.last_words()))
     }
 
     /// How long until `probe` gives true, counted from `since`.
@@ -471,7 +474,7 @@ impl Cluster {
     /// # Errors
     /// As [`Cluster::ask`].
     pub fn took(&self, since: Instant, what: &str, mut probe: impl FnMut() -> bool) -> Result<Duration> {
-        self.ask(what, PATIENCE, || probe().then(|| since.elapsed()))
+        self.with_last_words(wait::until_every(ASK, what, PATIENCE, || probe().then(|| since.elapsed())))
     }
 
     /// What was started.

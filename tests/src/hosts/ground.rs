@@ -29,7 +29,7 @@ for ns in $(ip netns list | cut -d' ' -f1 | grep "^$prefix-"); do
   while [ -n "$(ip netns pids "$ns" 2>/dev/null)" ] && [ $tries -lt 200 ]; do sleep 0.05; tries=$((tries + 1)); done
   ip netns del "$ns" 2>/dev/null
 done
-find /sys/fs/cgroup -depth -type d -path "*/$prefix-*" -exec rmdir {} \; 2>/dev/null
+find /sys/fs/cgroup/"$prefix"-* /sys/fs/cgroup/*/"$prefix"-* -depth -type d -delete 2>/dev/null
 rm -rf "$dir"
 "#;
 

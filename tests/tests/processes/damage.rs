@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Instant;
 
 use tests::cluster::daemon::Daemon;
 use tests::cluster::view::Member;
@@ -47,10 +48,10 @@ fn wait_snapshot(cluster: &Cluster, manager: &Daemon) {
     manager.start().expect("starts");
     cluster.wait_voters(3).expect("three voters");
     let mut number = 0;
-    let taken = cluster.ask("a snapshot", PATIENCE, || {
+    let taken = cluster.took(Instant::now(), "a snapshot", || {
         create(cluster, &format!("filler-{number}"));
         number += 1;
-        (!files(manager, "snap-").is_empty()).then_some(())
+        !files(manager, "snap-").is_empty()
     });
     taken.expect("taken");
 }

@@ -16,7 +16,7 @@ use clap::Args;
 use serde_json::Value;
 use tests::certificate;
 use tests::cluster::daemon::Daemon;
-use tests::cluster::{Cluster, Plan};
+use tests::cluster::{ASK, Cluster, Plan};
 use tests::hosts::Host;
 use tests::image::{MIMIC_1, MIMIC_FAILING};
 use tests::registry::{self, Registry};
@@ -225,7 +225,7 @@ impl Stage {
     /// Waits until one text of the page has all these words, and how long that took since it could be known.
     fn named(&self, words: &[&str], known: Instant) -> Result<Vec<Figure>> {
         let names = |text: &String| words.iter().all(|word| text.contains(word));
-        let text = wait::until("the page to name the cause", PATIENCE, || {
+        let text = wait::until_every(ASK, "the page to name the cause", PATIENCE, || {
             self.texts().ok()?.into_iter().find(names)
         })?;
         let took = Instant::now().saturating_duration_since(known);
