@@ -220,4 +220,6 @@ impl Engine {
 }
 
 #[cfg(test)]
+mod testing;
+#[cfg(test)]
 mod tests;

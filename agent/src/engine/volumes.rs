@@ -189,6 +189,23 @@ impl Engine {
         Ok(running.into_iter().filter_map(|container| container.id).collect())
     }
 
+    /// Restarts the containers that run with a volume, also those that are just starting. Returns
+    /// how many they are.
+    ///
+    /// # Errors
+    /// One of them may still run; in words.
+    pub async fn restart_users(&self, name: &str) -> Result<usize, String> {
+        // One that starts has its mounts before it is listed as running; the engine answers about
+        // it when the start is over.
+        let all = self.volume_facts(name).await?.unwrap_or_default().containers;
+        for container in all {
+            let _ = self.answers_about(&container).await;
+        }
+        let users = self.users_of_volume(name).await?;
+        let count = users.len();
+        self.restart(users).await.map(|()| count)
+    }
+
     /// Stops containers as a planned stop does; their restart policies start them again.
     ///
     /// # Errors
@@ -277,4 +294,38 @@ fn directory(volume: Volume) -> Result<PathBuf, String> {
 /// They are on different file systems, or on one that cannot do it.
 pub fn exchange(one: &Path, other: &Path) -> io::Result<()> {
     Ok(renameat_with(CWD, one, CWD, other, RenameFlags::EXCHANGE)?)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{
+        atomic::{AtomicBool, Ordering},
+        mpsc,
+    };
+
+    use serde_json::json;
+
+    use crate::engine::testing::{scripted, volume};
+
+    #[tokio::test]
+    async fn a_container_that_is_just_starting_with_a_volume_is_restarted_too() {
+        let (runs, (stop, stops)) = (AtomicBool::new(false), mpsc::channel());
+        let engine = scripted(move |call| match call.split('?').next().unwrap_or_default() {
+            "GET /volumes/data" => (200, volume("data", "/nowhere")),
+            "GET /containers/json" if call.contains("all=true") || runs.load(Ordering::SeqCst) => {
+                (200, json!([{ "Id": "db", "Names": ["/db"] }]))
+            }
+            "GET /containers/json" => (200, json!([])),
+            "GET /containers/db/json" => {
+                runs.store(true, Ordering::SeqCst);
+                (200, json!({}))
+            }
+            other => {
+                stop.send(other.to_owned()).unwrap();
+                (404, json!({ "message": "No such container: db" }))
+            }
+        });
+        assert_eq!(engine.restart_users("data").await, Ok(1));
+        assert_eq!(stops.try_recv().unwrap(), "POST /containers/db/stop");
+    }
 }

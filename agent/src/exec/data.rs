@@ -313,20 +313,18 @@ pub async fn work(
                 is_free(engine, volume).await?;
             }
             let old = engine.make_volume(volume).await?;
-            let users = engine.users_of_volume(volume).await?;
             let failed =
                 |error| Cut::Over(format!("the restored files could not take the volume's place: {error}"));
             exchange(&new, &place).and_then(|()| exchange(&place, &old)).map_err(failed)?;
             in_place.store(true, Ordering::Relaxed);
-            let restarted = users.len();
             // Whoever gives up now must not leave them with what is no longer the volume's.
-            let own = engine.clone();
-            let restarting = tokio::spawn(async move { own.restart(users).await });
+            let (own, name) = (engine.clone(), volume.clone());
+            let restarting = tokio::spawn(async move { own.restart_users(&name).await });
             // Left by an agent that ends now, it would say that nothing was replaced.
             let _ = engine.remove_volume(unfinished).await;
             let stopped = patiently(&to, restarting).await?.map_err(|error| error.to_string()).flatten();
             sync(&old).await?;
-            stopped.map_err(|why| {
+            let restarted = stopped.map_err(|why| {
                 format!("the files are restored, but a container may go on with the former ones, in {beside}, until it is restarted: {why}")
             })?;
             let had_files = !place.read_dir().is_ok_and(|mut files| files.next().is_none());

@@ -1,0 +1,39 @@
+//! An engine that answers from a script, for what a real one does only by accident.
+
+use std::{
+    io::{self, BufRead as _, BufReader, Write as _},
+    net::{TcpListener, TcpStream},
+};
+
+use serde_json::{Value, json};
+
+use super::Engine;
+
+/// `script` gets a call, such as `GET /volumes/data`, and returns the status and the body.
+pub fn scripted(script: impl Fn(&str) -> (u16, Value) + Send + 'static) -> Engine {
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let engine = Engine::new(&format!("http://{}", listener.local_addr().expect("bound")));
+    let answer = move |mut stream: &TcpStream| -> io::Result<u64> {
+        let mut line = String::new();
+        BufReader::new(stream).read_line(&mut line)?;
+        let (status, body) = match line.trim_end().trim_end_matches(" HTTP/1.1") {
+            "GET /version" => (200, json!({ "ApiVersion": "1.41" })),
+            call => script(call),
+        };
+        let body = body.to_string();
+        let head = format!("HTTP/1.1 {status} X\r\nConnection: close\r\nContent-Length: {}", body.len());
+        stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes())?;
+        // What is left unread would reset the connection.
+        io::copy(&mut stream, &mut io::sink())
+    };
+    std::thread::spawn(move || listener.incoming().flatten().for_each(|stream| drop(answer(&stream))));
+    engine
+}
+
+/// What an engine says of a volume of its own.
+pub fn volume(name: &str, directory: &str) -> Value {
+    json!({
+        "Name": name, "Driver": "local", "Mountpoint": directory,
+        "Labels": {}, "Options": {}, "Scope": "local",
+    })
+}
