@@ -200,6 +200,7 @@ impl Daemon {
             keepers.spawn(collector.shipper(store, directory.path(), &facts.hostname, sender.clone())?.run());
         }
         keepers.spawn(engine::watch(engine.clone(), ours, containers, kept.clone(), sender.clone()));
+        keepers.spawn(engine.clone().notice_default_bridge(ours, sender.clone()));
         let disks = (directory.path().to_owned(), engine.clone());
         keepers.spawn(facts::watch(facts, own_devices, mesh_address, disks, sender.clone()));
         keepers.spawn(sharing::serve(engine.clone(), directory.path().to_owned()));

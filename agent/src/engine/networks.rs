@@ -3,18 +3,23 @@
 use std::{
     collections::{BTreeMap, HashMap},
     net::Ipv4Addr,
+    time::Duration,
 };
 
-use agent_core::labels::{CLUSTER, NODE};
+use agent_core::{
+    event::{Event, Part},
+    labels::{CLUSTER, NODE, SERVICE_NAME},
+};
 use bollard::{
     Docker,
     errors::Error as DockerError,
     models::{EndpointSettings, Ipam, IpamConfig, Network, NetworkConnectRequest, NetworkCreateRequest},
-    query_parameters::ListNetworksOptionsBuilder,
+    query_parameters::{ListContainersOptionsBuilder, ListNetworksOptionsBuilder},
 };
 use model::route::NetworkRoute;
+use tokio::sync::mpsc;
 
-use super::{Engine, error::chain};
+use super::{Engine, error::chain, view::NETWORKS};
 use crate::{
     network::plan::{self, bridge_name, engine_name},
     ours::Ours,
@@ -32,6 +37,8 @@ const TALK: &str = "com.docker.network.bridge.enable_icc";
 const MTU: &str = "com.docker.network.driver.mtu";
 /// The option that names a bridge.
 const BRIDGE: &str = "com.docker.network.bridge.name";
+/// Between two looks for containers on the default bridge.
+const LOOK_EVERY: Duration = Duration::from_secs(30);
 
 impl Engine {
     /// Makes the engine's network of this name, unless it is there as it should be.
@@ -94,6 +101,43 @@ impl Engine {
             return Ok(None);
         }
         Ok(Some(ISOLATED.to_owned()))
+    }
+
+    /// Reports as a problem of the node that containers have got the default bridge in place of
+    /// [`ISOLATED`], for as long as one of them runs. Returns when the agent is gone.
+    pub async fn notice_default_bridge(self, ours: Ours, events: mpsc::Sender<Event>) {
+        let problem = |service: String| {
+            format!(
+                "service {service} is open to its neighbours on the engine's default bridge: {ISOLATED} \
+                 could not be made, see the agent's log; then orchctl service update --force SERVICE"
+            )
+        };
+        loop {
+            if let Ok(service) = self.first_on_default_bridge(ours).await {
+                let problems = service.map(problem).into_iter().collect();
+                if events.send(Event::Problems { of: Part::Isolation, problems }).await.is_err() {
+                    return;
+                }
+            }
+            tokio::time::sleep(LOOK_EVERY).await;
+        }
+    }
+
+    /// The first of those services by name.
+    async fn first_on_default_bridge(&self, ours: Ours) -> Result<Option<String>, DockerError> {
+        let mut filters = ours.filters();
+        filters.insert("network".to_owned(), vec!["bridge".to_owned()]);
+        let options = ListContainersOptionsBuilder::new().filters(&filters).build();
+        let running = self.client().await?.list_containers(Some(options)).await?;
+        let services = running.into_iter().filter_map(|container| {
+            // The preview engine has no networks, and takes no notice of the filter.
+            let is_there = container.network_settings?.networks?.contains_key("bridge");
+            let mut labels = container.labels?;
+            // Those of 0.2 lack the label: they were never meant to be elsewhere.
+            let got_none = labels.get(NETWORKS)?.is_empty();
+            labels.remove(SERVICE_NAME).filter(|_| is_there && got_none)
+        });
+        Ok(services.min())
     }
 
     /// The addresses of all networks of the engine, whoever made them, with their names.
@@ -216,4 +260,31 @@ fn is_right(found: &Network, network: &NetworkRoute, ours: Ours) -> bool {
         .is_some_and(|own| labels(ours).iter().all(|(key, value)| own.get(key) == Some(value)));
     let bridge = found.options.as_ref().and_then(|options| options.get(BRIDGE));
     labelled && bridge == Some(&bridge_name(network))
+}
+
+#[cfg(test)]
+mod tests {
+    use model::id::{ClusterId, NodeId};
+    use serde_json::json;
+
+    use super::*;
+    use crate::engine::testing::scripted;
+
+    #[tokio::test]
+    async fn a_container_on_the_default_bridge_is_a_problem_for_as_long_as_it_runs() {
+        let on_bridge = json!({ "Networks": { "bridge": {} } });
+        let web = json!({ "Labels": { SERVICE_NAME: "web", NETWORKS: "" }, "NetworkSettings": on_bridge });
+        let old = json!({ "Labels": { SERVICE_NAME: "old" }, "NetworkSettings": on_bridge });
+        let preview = json!({ "Labels": { SERVICE_NAME: "preview", NETWORKS: "" } });
+        for (running, count) in [(json!([old, preview, web]), 1), (json!([old, preview]), 0)] {
+            let engine = scripted(move |_| (200, running.clone()));
+            let (sender, mut events) = mpsc::channel(1);
+            let ours = Ours { cluster: ClusterId(1), node: NodeId(2) };
+            tokio::spawn(engine.notice_default_bridge(ours, sender));
+            let told = tokio::time::timeout(Duration::from_secs(60), events.recv()).await;
+            let Ok(Some(Event::Problems { of: Part::Isolation, problems })) = told else { panic!("no news") };
+            assert_eq!(problems.len(), count, "{problems:?}");
+            assert!(problems.iter().all(|problem| problem.contains("service web ")), "{problems:?}");
+        }
+    }
 }

@@ -161,6 +161,8 @@ pub enum Part {
     Address,
     /// The sending of logs to a collector.
     Collector,
+    /// The network that keeps containers apart which are in no other.
+    Isolation,
 }
 
 /// What the engine says of itself.
