@@ -15,6 +15,8 @@ use crate::{
     time::ClusterTime,
 };
 
+/// The verb of the record that somebody has had a test sent.
+pub const TEST: &str = "test";
 /// Alerts of a cluster at most.
 pub const MAX_ALERTS: usize = 16;
 /// Causes that are remembered of one alert, and named in one message; more are told as a number.

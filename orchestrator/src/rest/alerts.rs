@@ -3,9 +3,9 @@
 use ::http::StatusCode;
 use axum::response::IntoResponse;
 use model::{
-    alert::AlertView,
+    alert::{AlertView, TEST},
     cluster::{Object, ObjectKind},
-    request::{ApiError, ErrorCode, Request as Question},
+    request::{ApiError, ErrorCode, ExecEnd, Request as Question},
 };
 
 use super::{Answered, Nothing, Params, Path, missing};
@@ -18,6 +18,10 @@ pub async fn test(caller: Caller, Path(name): Path<String>, _: Params<Nothing>) 
     let alert = view.ok_or_else(|| missing("alerts", &name))?.alert;
     let declared = Question::put(Object::Alert(Box::new(alert.spec.clone())));
     caller.ask(Question::Preview(Box::new(declared))).await?;
+    // First: whoever hangs up ends this function, but does not get the message back.
+    let note =
+        ExecEnd { outcome: "a message is sent".into(), ..ExecEnd::new(caller.identity(), TEST, &name) };
+    let _ = caller.control().context.execs.ended.send(Question::NoteExec(Box::new(note))).await;
     let sent = alerts::test(&caller, &alert).await;
     sent.map_err(|why| {
         ApiError::new(ErrorCode::Conflict, format!("alert \"{name}\" is not delivered: {why}"))

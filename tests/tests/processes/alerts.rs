@@ -103,6 +103,12 @@ fn people_hear_of_each_cause_once_and_of_its_end_whoever_leads() {
     };
     ctl.ok(&["alert", "test", "it"]).expect("taken");
     assert!(texts().concat().contains("This is a test"), "{:?}", texts());
+    let recorded = || {
+        let records = ctl.json(&["audit", "ls", "--object", "alert/it"]).ok()?;
+        records.as_array()?.iter().find(|record| record["verb"] == "test").cloned()
+    };
+    let record = cluster.ask("a record of the test", PATIENCE, recorded).expect("it is on record");
+    assert!(record["who"].as_str().is_some_and(|who| who.starts_with("operator ")), "{record}");
 
     let create = |name: &str| {
         let words = ["service", "create", "--name", name, "--detach", "registry.example/web:1"];

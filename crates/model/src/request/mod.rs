@@ -18,6 +18,7 @@ pub use error::{ApiError, ErrorCode};
 pub use crate::id::Reference;
 use crate::{
     access::{UserChange, UserSpec, Verb},
+    alert,
     audit::{self, About},
     backup::SealTo,
     binding::ExchangeRequest,
@@ -613,6 +614,8 @@ impl ExecEnd {
     /// What is recorded as done.
     pub fn about(&self) -> About {
         let object = match &*self.verb {
+            // It has no record of a beginning.
+            alert::TEST => return About::new(alert::TEST, "alert", &self.task),
             LOAD => "node",
             _ if self.volume => "volume",
             _ => "task",
