@@ -171,6 +171,26 @@ async fn a_stack_that_could_not_be_taken_back_is_not_said_to_be_as_before() {
 }
 
 #[tokio::test]
+async fn a_stack_gets_the_warnings_that_its_services_would_get() {
+    let (site, dir) = (Site::new(), tempfile::tempdir().expect("a directory"));
+    let file = dir.path().join("compose.yaml");
+    std::fs::write(&file, "services: { a: { image: 'a:latest' } }").expect("written");
+    let script = |request: &Request, _| match request {
+        Request::ListServices => Ok(Response::Services(Vec::new())),
+        Request::ListNetworks => Ok(Response::Networks(Vec::new())),
+        Request::ListItems(_) => Ok(Response::Items(Vec::new())),
+        Request::ListCrons => Ok(Response::Crons(Vec::new())),
+        Request::List(_) => Ok(Response::Policies(Vec::new())),
+        Request::CreateService(_) => Err(ApiError::new(ErrorCode::Invalid, "no")),
+        request if !request.is_read() => Ok(changed()),
+        request => unexpected(request),
+    };
+    let manager = site.manager(Vec::new(), script).await;
+    let ended = site.run(&manager, &format!("stack deploy -c {} app", file.display())).await;
+    ended.check(2, &["warning: service app_a: template.container.image", "name a version"]);
+}
+
+#[tokio::test]
 async fn a_drain_asks_for_room_elsewhere_unless_it_is_forced() {
     let site = Site::new();
     let manager = site

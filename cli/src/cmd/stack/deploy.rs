@@ -19,6 +19,7 @@ use model::{
         Mode, Rollout, RolloutState, RolloutStep, Service, ServiceSpec, TaskTemplate, TemplateVersion,
     },
     task::{DesiredState, Task, TaskState},
+    validate::lint_service,
 };
 
 use super::{
@@ -73,6 +74,7 @@ pub(super) async fn run(
     for cron in present.suspended(stack) {
         output::warn(format!("cron {cron} stays suspended: orchctl cron resume {cron}"));
     }
+    advise(&plan, &present);
     let mut targets = Vec::new();
     let (mut changed, mut given_up) = (Vec::new(), Vec::new());
     no_job_runs_ahead(&client, &plan, &present, None).await?;
@@ -274,6 +276,18 @@ pub(super) async fn run(
         });
     }
     Ok(Code::DONE)
+}
+
+/// Warns about what the cluster accepts but nobody should want, unless that was so before.
+fn advise(plan: &Plan, present: &Present) {
+    let warn = |kind: &str, name: &str, spec: &ServiceSpec| {
+        let known = present.service(name).map(|it| lint_service(&it.spec)).unwrap_or_default();
+        for advice in lint_service(spec).iter().filter(|it| !known.contains(it)) {
+            output::warn(format!("{kind} {name}: {advice}"));
+        }
+    };
+    plan.services.iter().for_each(|service| warn("service", &service.name, &service.spec));
+    plan.crons.iter().for_each(|(cron, _)| warn("cron", &cron.name, &cron.job));
 }
 
 /// Whether no replica of a service runs or will, and one has ended with a failure.
