@@ -135,6 +135,11 @@ impl Manager {
             return Err(ApiError::new(ErrorCode::Conflict, message));
         }
         self.store.item(kind, &name).ok_or_else(|| not_found(&kind.to_string(), &name))?;
+        // The entry would name a way back first, and somebody would give that up in vain.
+        if let Some(user) = self.store.own_uses_of_item(kind, &name).next() {
+            let message = format!("{kind} \"{name}\" cannot be removed: {user}");
+            return Err(ApiError::new(ErrorCode::Conflict, message));
+        }
         Ok(Command::RemoveItem { kind, name })
     }
 

@@ -67,6 +67,11 @@ impl Store {
             .crons()
             .filter(move |cron| cron.spec.job.template.container.mounts_item(kind, name).next().is_some());
         let crons = crons.map(|cron| format!("cron \"{}\" mounts it", cron.spec.name));
+        certified.chain(services).chain(crons).chain(self.own_uses_of_item(kind, name))
+    }
+
+    /// What the cluster itself needs an item for, each in words.
+    pub fn own_uses_of_item(&self, kind: ItemKind, name: &str) -> impl Iterator<Item = String> {
         let cluster = self.cluster().filter(|_| kind == ItemKind::Secret);
         let repository = cluster.filter(|cluster| cluster.settings.volume_repository == name);
         let repository =
@@ -78,7 +83,7 @@ impl Store {
         let acme = acme.filter(move |acme| acme.spec.key.as_deref() == Some(name));
         let acme =
             acme.map(|acme| format!("it is the key of the account at ACME authority \"{}\"", acme.spec.name));
-        certified.chain(services).chain(crons).chain(repository).chain(alerts).chain(acme)
+        repository.into_iter().chain(alerts).chain(acme)
     }
 
     /// The versions of an item that something mounts, or would after a way back. Linear in the number of kept releases.

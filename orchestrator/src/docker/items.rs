@@ -13,10 +13,10 @@ use axum::{
 };
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use model::{
+    container::ContainerSpec,
     item::{ItemKind, ItemSpec},
     request::{ApiError, ErrorCode, ItemView, Request, Response},
     sealed::Clear,
-    service::ServiceSpec,
 };
 use serde_json::{Value, json};
 
@@ -99,7 +99,7 @@ async fn update(caller: Caller, kind: ItemKind, id: String, body: Body) -> Resul
 
 async fn remove(caller: Caller, kind: ItemKind, id: String) -> Result<StatusCode, Refusal> {
     let name = find(&caller, kind, &id).await?.spec.name;
-    let uses = |spec: &ServiceSpec| spec.template.container.mounts_item(kind, &name).next().is_some();
+    let uses = |container: &ContainerSpec| container.mounts_item(kind, &name).next().is_some();
     match super::remove(&caller, Request::RemoveItem { kind, name: name.clone() }, uses).await {
         Ok(_) => Ok(StatusCode::NO_CONTENT),
         Err(error) if error.code == ErrorCode::Conflict => {

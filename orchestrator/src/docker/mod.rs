@@ -35,12 +35,14 @@ use axum::{
     routing::{any, get, post},
 };
 use model::{
+    access::{Verb, Verdict},
+    container::ContainerSpec,
     cron::Cron,
     hash::Fnv,
     id::ServiceId,
     item::ItemKind,
     request::{ApiError, ErrorCode, Request as Question, Response as Answer, ServiceRow, ServiceView},
-    service::{RolloutStep, Service, ServiceSpec},
+    service::{RolloutStep, Service},
     task::Task,
     time::ClusterTime,
 };
@@ -62,6 +64,8 @@ const VERSIONS: std::ops::RangeInclusive<u32> = 24..=51;
 const REMOVAL: Duration = Duration::from_secs(90);
 /// Between two looks at what is being removed.
 const LOOK: Duration = Duration::from_millis(200);
+/// In the refusal of a removal that earlier releases of a service stand against.
+const WAYS_BACK: [&str; 2] = ["orchctl deploy settle", "a task or a way back"];
 
 type Answered = Result<Json<Value>, Refusal>;
 
@@ -229,46 +233,57 @@ async fn wait_out(caller: &Caller, is_in_the_way: impl Fn(&Service) -> bool) -> 
 async fn remove(
     caller: &Caller,
     question: Question,
-    uses: impl Fn(&ServiceSpec) -> bool,
+    uses: impl Fn(&ContainerSpec) -> bool,
 ) -> Result<(), ApiError> {
     // Of one with earlier releases it is not known here what those use.
-    wait_out(caller, |service| uses(&service.spec) || service.rollout.is_some()).await?;
+    wait_out(caller, |service| uses(&service.spec.template.container) || service.rollout.is_some()).await?;
     let rows = services::rows(caller).await?;
     let crons: Vec<Cron> = caller.look(Question::ListCrons).await?.try_into()?;
     // Nothing is forgotten for a removal that is refused anyway.
     let preview = caller.ask(Question::Preview(Box::new(question.clone()))).await;
-    let is_refused =
-        preview.is_err_and(|error| matches!(error.code, ErrorCode::Denied | ErrorCode::NotFound));
+    let may_help = preview.is_err_and(|error| WAYS_BACK.iter().any(|words| error.message.contains(words)));
     let mut declared =
         rows.iter().map(|row| &row.service.spec).chain(crons.iter().map(|cron| &cron.spec.job));
-    if !is_refused && !declared.any(|spec| uses(spec)) {
-        for row in rows.iter().filter(|row| row.service.rollout.is_some()) {
-            settle(caller, row.service.id, &uses).await?;
+    if may_help && !declared.any(|spec| uses(&spec.template.container)) {
+        for step in settlements(caller, &rows, &uses).await? {
+            change(caller, step).await?;
         }
     }
     change(caller, question).await.map(drop)
 }
 
-/// Has a service forget its earlier releases if one of them uses something, once none of their tasks runs.
-async fn settle(caller: &Caller, id: ServiceId, uses: impl Fn(&ServiceSpec) -> bool) -> Result<(), ApiError> {
-    let deadline = Instant::now() + REMOVAL;
-    loop {
-        let found = caller.look(Question::GetService(id.to_string())).await?;
-        let view: ServiceView = found.try_into()?;
-        let service = &view.service;
-        let past = service.releases.iter().map(|release| &release.spec).chain(&service.previous);
-        if !past.into_iter().any(|spec| uses(spec)) || Instant::now() > deadline {
-            return Ok(());
+/// What has all services forget their earlier releases if one of those uses something, once none of
+/// their tasks runs. Nothing if one of the services would keep them.
+async fn settlements(
+    caller: &Caller,
+    rows: &[ServiceRow],
+    uses: impl Fn(&ContainerSpec) -> bool,
+) -> Result<Vec<Question>, ApiError> {
+    let mut steps = Vec::new();
+    for row in rows.iter().filter(|row| row.service.rollout.is_some()) {
+        let (id, deadline) = (row.service.id.to_string(), Instant::now() + REMOVAL);
+        loop {
+            let view: ServiceView = caller.look(Question::GetService(id.clone())).await?.try_into()?;
+            let service = &view.service;
+            if !service.containers().any(&uses) {
+                break;
+            }
+            let may = Question::CanI { verb: Verb::Deploy, object: Some(id.clone()) };
+            let may: Verdict = caller.look(may).await?.try_into()?;
+            let is_paused = !service.is_rolling() && !service.is_rolled_out();
+            if !may.allowed || is_paused || Instant::now() > deadline {
+                return Ok(Vec::new());
+            }
+            let runs = |task: &Task| task.template != service.template && !task.observed.state.is_terminal();
+            if service.is_rolled_out() && !view.tasks.iter().any(runs) {
+                let release = Some(service.template);
+                steps.push(Question::SteerRollout { service: id, release, step: RolloutStep::Settle });
+                break;
+            }
+            tokio::time::sleep(LOOK).await;
         }
-        let runs = |task: &Task| task.template != service.template && !task.observed.state.is_terminal();
-        if !service.is_rolling() && !view.tasks.iter().any(runs) {
-            let (service, release) = (id.to_string(), Some(service.template));
-            return change(caller, Question::SteerRollout { service, release, step: RolloutStep::Settle })
-                .await
-                .map(drop);
-        }
-        tokio::time::sleep(LOOK).await;
     }
+    Ok(steps)
 }
 
 /// RFC 3339, in UTC.

@@ -6,9 +6,9 @@ use ::http::StatusCode;
 use axum::{Json, body::Body, extract::Path};
 use model::{
     command::Answer as Outcome,
+    container::ContainerSpec,
     network::{Network, NetworkSpec},
     request::{ApiError, ErrorCode, NetworkView, Request, Response},
-    service::ServiceSpec,
 };
 use serde_json::{Map, Value, json};
 
@@ -71,7 +71,7 @@ pub async fn create(caller: Caller, body: Body) -> Result<(StatusCode, Json<Valu
 pub async fn remove(caller: Caller, Path(id): Path<String>) -> Result<StatusCode, Refusal> {
     let network = find(&caller, &id).await?;
     let name = &network.spec.name;
-    let uses = |spec: &ServiceSpec| spec.template.container.networks.contains(name);
+    let uses = |container: &ContainerSpec| container.networks.contains(name);
     super::remove(&caller, Request::RemoveNetwork(network.id.to_string()), uses).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -647,3 +647,32 @@ fn the_name_of_an_image_sends_no_manager_to_a_registry_that_is_not_declared() {
     stranger.set_nonblocking(true).expect("a socket");
     assert!(stranger.accept().is_err());
 }
+
+#[test]
+fn a_removal_by_docker_that_is_refused_costs_no_service_its_releases() {
+    let site = Site::start();
+    let ctl = site.cluster.ctl();
+    let run = |line: &str| drop(ctl.ok(&line.split(' ').collect::<Vec<_>>()).expect(line));
+    // Behind the /v1 of our own API: a version of Docker's.
+    let remove = || site.ask(Method::DELETE, ".43/secrets/key", &[], &Value::Null).0;
+    let releases = || {
+        let views = ctl.json(&["service", "inspect", "web"]).expect("it is there");
+        views[0]["service"]["releases"].as_array().expect("a list").len()
+    };
+    assert_eq!(ctl.say_to(&["secret", "create", "key", "-"], "value").code, 0);
+    run("service create --name web --replicas 0 --secret key app:1");
+    run("service update --secret-rm key web");
+
+    run("alert set pager --webhook https://pager.example/ --secret key");
+    assert_eq!((remove(), releases()), (StatusCode::BAD_REQUEST, 2), "an alert needs it");
+    run("alert rm pager");
+
+    // Its release waits for a node.
+    run("service create --name worker --detach --secret key app:1");
+    run("service update --detach --secret-rm key worker");
+    run("deploy pause worker");
+    assert_eq!((remove(), releases()), (StatusCode::BAD_REQUEST, 2), "a paused release may go back to it");
+    run("service rm worker");
+
+    assert_eq!((remove(), releases()), (StatusCode::NO_CONTENT, 1));
+}
