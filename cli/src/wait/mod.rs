@@ -21,7 +21,7 @@ use model::{
     node::{Availability, NodeState},
     request::{ErrorCode, NodeView, Request, ServiceRow, ServiceView, TaskFilter, TaskRow},
     service::{Mode, Slot},
-    task::{Task, TaskState},
+    task::Task,
 };
 
 use crate::{
@@ -200,11 +200,7 @@ pub async fn migrations(
                 continue;
             };
             let runs = |task: &Task| {
-                (task.slot == Slot::HOOK && task.is_active())
-                    && matches!(task.observed.state, TaskState::Starting | TaskState::Running)
-                    && service
-                        .hook_of(task.template)
-                        .is_some_and(|hook| hook.migration && began.elapsed() < hook.timeout)
+                task.running_migration(&service).is_some_and(|hook| began.elapsed() < hook.timeout)
             };
             if tasks.iter().any(runs) {
                 return Some((service.spec.name.clone(), seen));

@@ -4,7 +4,7 @@
 use model::{
     container::ContainerSpec,
     service::{Service, Slot},
-    task::{Task, TaskState},
+    task::Task,
     time::ClusterTime,
     volume::{MoveStep, VolumeMove, VolumeSpec},
 };
@@ -91,11 +91,7 @@ pub(crate) fn migration_ends_by(store: &Store, service: &Service) -> Option<Clus
 
 /// Whether the container of a migration has been started, and still has time.
 pub(crate) fn is_migrating(store: &Store, service: &Service, now: ClusterTime) -> bool {
-    let has_begun = |task: &&Task| {
-        task.is_active() && matches!(task.observed.state, TaskState::Starting | TaskState::Running)
-    };
-    store
-        .tasks_of_slot(service.id, Slot::HOOK)
-        .filter(has_begun)
-        .any(|task| migrates_until(service, task) > Some(now))
+    let runs =
+        |task: &Task| task.running_migration(service).is_some_and(|hook| task.created + hook.timeout > now);
+    store.tasks_of_slot(service.id, Slot::HOOK).any(runs)
 }

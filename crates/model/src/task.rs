@@ -5,6 +5,7 @@ use std::{sync::Arc, time::Duration};
 use serde::{Deserialize, Serialize};
 
 use crate::{
+    hook::Hook,
     id::{Generation, NodeId, ServiceId, TaskId},
     route::NetworkAddress,
     service::{Service, Slot, TemplateVersion},
@@ -307,6 +308,13 @@ impl Task {
     /// Wanted running and not ended for good: it fills its slot.
     pub fn is_active(&self) -> bool {
         self.desired == DesiredState::Running && !self.observed.state.is_terminal()
+    }
+
+    /// The migration of its service that it runs: its container has been started, and is to go on.
+    pub fn running_migration<'s>(&self, service: &'s Service) -> Option<&'s Hook> {
+        let has_begun = matches!(self.observed.state, TaskState::Starting | TaskState::Running);
+        let runs = self.slot == Slot::HOOK && self.is_active() && has_begun;
+        service.hook_of(self.template).filter(|hook| runs && hook.migration)
     }
 
     /// Whether its node holds it back: it is a writer that the managers know from a restored state,
