@@ -17,7 +17,7 @@ use model::{
 use store::{Change, Store};
 
 use crate::{
-    cron,
+    claims, cron,
     fetches::Fetches,
     home, lease, order,
     pass::{Key, Pass, Soft, Taken},
@@ -197,6 +197,8 @@ impl Control {
             stuck: Default::default(),
             longest_ready: Default::default(),
             failed,
+            claims: None,
+            holds_claims: false,
             after_outage: self.after_outage,
             first_reports: self.first_reports.as_mut(),
             ids,
@@ -408,11 +410,12 @@ impl Control {
 /// would take what an update has freed for its own successor.
 ///
 /// A slot's turn is not that of its whole service, or the order would depend on slots that are
-/// not noted because they can do nothing.
+/// not noted because they can do nothing. The jobs that are `behind` claims always have a turn.
 fn in_turn(
     store: &Store,
     services: &BTreeMap<ServiceId, u32>,
     slots: &BTreeSet<(ServiceId, Slot)>,
+    behind: &[ServiceId],
 ) -> Vec<(ServiceId, Option<Slot>)> {
     let next = |(id, _): &&(ServiceId, Slot)| {
         slots.range((ServiceId(id.0.checked_add(1)?), Slot::Replica(0))..).next()
@@ -431,7 +434,7 @@ fn in_turn(
         Some(made.into_iter().map(move |task| (Some(last), Some(task.slot))).collect::<Vec<_>>())
     };
     let mut turns = Vec::new();
-    for id in services.keys().chain(of_slots.filter(|id| !services.contains_key(id))) {
+    for id in services.keys().chain(of_slots.filter(|id| !services.contains_key(id))).chain(behind) {
         let service = store.service(*id);
         let waits = || store.pending_tasks().any(|task| task.service == *id);
         let kind = service.map(|it| (it.job.is_some(), it.spec.mode != Mode::Global || waits()));
@@ -450,7 +453,8 @@ fn look(
     services: &mut BTreeMap<ServiceId, u32>,
     slots: &mut BTreeSet<(ServiceId, Slot)>,
 ) {
-    for (id, ahead) in in_turn(pass.store, services, slots) {
+    let behind: Vec<ServiceId> = pass.soft.behind.keys().copied().collect();
+    for (id, ahead) in in_turn(pass.store, services, slots, &behind) {
         if pass.is_full() {
             return;
         }
@@ -463,6 +467,9 @@ fn look(
         let first = |slots: &BTreeSet<(ServiceId, Slot)>| {
             slots.range((id, Slot::Replica(0))..).next().filter(|(of, _)| *of == id).map(|(_, slot)| *slot)
         };
+        if claims::have_changed(pass, id) {
+            services.insert(id, 0);
+        }
         let mut resume = services.remove(&id);
         while resume != Some(0)
             && !pass.is_full()

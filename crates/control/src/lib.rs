@@ -9,12 +9,13 @@
 //! Nothing is moved for balance unless somebody asks for that ([`moves`]).
 //!
 //! Read in this order: [`plan`], `control`, `pass`, `slots`, `reconcile/`, `update/` with `fetches`,
-//! `scheduler/`, `standby`, `cron` with [`schedule`], then the small ones: `restart`, `enforce`,
-//! `reports`, `balance`, `reap`, `stack`, `needs`, `order`, `loads`, [`certificates`],
+//! `scheduler/`, `claims`, `standby`, `cron` with [`schedule`], then the small ones: `restart`,
+//! `enforce`, `reports`, `balance`, `reap`, `stack`, `needs`, `order`, `loads`, [`certificates`],
 //! [`failover`], `explain` with `words`, `counted`, [`liveness`].
 
 mod balance;
 pub mod certificates;
+mod claims;
 mod control;
 mod counted;
 mod cron;

@@ -3,6 +3,7 @@
 use std::{
     cell::RefCell,
     collections::{BTreeMap, BTreeSet},
+    sync::Arc,
 };
 
 use model::{
@@ -17,6 +18,7 @@ use rustc_hash::FxHashMap;
 use store::Store;
 
 use crate::{
+    claims::{self, Claims},
     enforce, failover,
     fetches::Fetches,
     home::{self, Home},
@@ -60,6 +62,8 @@ pub(crate) struct Soft {
     pub(crate) needed: BTreeMap<String, BTreeSet<ServiceId>>,
     /// Services with a slot that waits for the home of its volumes, which their other users decide too.
     pub(crate) waiting_for_home: BTreeSet<ServiceId>,
+    /// Jobs that would fit but for claims of replicas, with the claims that they have met.
+    pub(crate) behind: BTreeMap<ServiceId, Arc<Claims>>,
     /// Where tasks stand by, as they were last seen.
     pub(crate) standby: BTreeMap<(ServiceId, Slot), NodeId>,
     /// Those of their nodes that are not heard now, though they are not down yet.
@@ -122,6 +126,10 @@ pub(crate) struct Pass<'a> {
     /// lost replica asks.
     pub(crate) longest_ready: FxHashMap<ServiceId, Option<(ClusterTime, ClusterTime)>>,
     pub(crate) failed: stack::Failed<'a>,
+    /// The room that jobs leave to replicas, once a job has asked.
+    pub(crate) claims: Option<Arc<Claims>>,
+    /// That room counts as taken in `nodes`, for the job that is being looked at.
+    pub(crate) holds_claims: bool,
 }
 
 /// A place that was taken for a task, or why there is none.
@@ -454,6 +462,7 @@ impl Pass<'_> {
         let near = before
             .filter(|node| !hook && self.fetches.has(fill.service, *node) && self.may_stay(fill, *node));
         let near = near.or_else(|| self.node_with_image(fill, avoid));
+        claims::hold(self, want, template);
         let ids = &mut self.ids;
         if let (Some(_), None) = (near, only) {
             let near = Want { only: near, ..want };
@@ -463,9 +472,10 @@ impl Pass<'_> {
                 return Ok(place);
             }
         }
-        let place = self.batch.place(self.nodes, want, || known.unwrap_or_else(|| TaskId(ids.next())));
-        if let Err(reason) = &place {
+        let mut place = self.batch.place(self.nodes, want, || known.unwrap_or_else(|| TaskId(ids.next())));
+        if let Err(reason) = &mut place {
             standby::make_room(self, template, reason);
+            claims::refused(self, want, template, reason);
         }
         place.map_err(|reason| match home.waits(self.store) {
             Some(waits) => {

@@ -64,7 +64,11 @@ pub fn stuck(store: &Store, id: NodeId, spec: &NodeSpec) -> Vec<Stuck> {
         drained.flat_map(|other| store.tasks_on_node(other.id)).filter(|task| needs_room(store, task));
     let own = store.tasks_on_node(id).filter(|task| task.is_active() && is_new(task)).filter(leaves);
     let mut tasks: Vec<_> = leaving.chain(own).filter(counts).collect();
-    tasks.sort_unstable_by_key(|task| (is_new(task), task.is_active(), task.service, task.slot, task.id));
+    // A job leaves the room to a replica, which must not leave it to the job.
+    let is_job = |task: &Task| store.service(task.service).is_some_and(|service| service.job.is_some());
+    tasks.sort_unstable_by_key(|task| {
+        (is_new(task), is_job(task), task.is_active(), task.service, task.slot, task.id)
+    });
     let mut batch = Batch::default();
     let mut stuck = Vec::new();
     for task in tasks {
@@ -104,7 +108,7 @@ pub fn stuck(store: &Store, id: NodeId, spec: &NodeSpec) -> Vec<Stuck> {
 }
 
 /// Whether a task of a drained node is still to get a successor on another one.
-fn needs_room(store: &Store, task: &Task) -> bool {
+pub(crate) fn needs_room(store: &Store, task: &Task) -> bool {
     let is_wanted = |service: &Service| {
         matches!(task.slot, Slot::Replica(number) if service.rank(number).is_some())
             && service.job.as_ref().is_none_or(|job| !job.is_over())

@@ -21,7 +21,7 @@ use model::{
 use store::Store;
 
 use crate::{
-    order,
+    claims, order,
     pass::{Key, Pass},
     reap, reports,
     slots::{self, wanted, wants},
@@ -31,6 +31,7 @@ use crate::{
 /// Looks at a whole service. `resume` is the replica to begin with; returns where to go on when the plan is full.
 pub(crate) fn service(pass: &mut Pass<'_>, id: ServiceId, resume: u32) -> Option<u32> {
     let store = pass.store;
+    pass.soft.behind.remove(&id);
     let Some(service) = store.service(id) else {
         pass.soft.forget_service(id);
         pass.nodes.forget_service(id);
@@ -47,7 +48,9 @@ pub(crate) fn service(pass: &mut Pass<'_>, id: ServiceId, resume: u32) -> Option
     }
     if let (Some(policy), Some(status)) = (&service.spec.job, &service.job) {
         let waits = !status.is_over() && reports::are_awaited(pass, service, Key::Service(id));
-        return (!waits && job::job(pass, service, policy, status)).then_some(0);
+        let is_full = !waits && job::job(pass, service, policy, status);
+        claims::release(pass);
+        return is_full.then_some(0);
     }
     stack::follow(pass, service);
     // A change of the service begins at 0 again; a look that goes on has been through all its tasks.

@@ -107,6 +107,14 @@ impl Batch {
         }
     }
 
+    /// Whether a node would take a task now. It costs nothing once one of its class was refused.
+    pub(crate) fn fits(&mut self, nodes: &mut Nodes, want: Want<'_>) -> bool {
+        match want.only {
+            Some(only) => nodes.number(only).is_some() && lack(nodes, want, only).is_none(),
+            None => self.class(nodes, want).refusal().is_none() && fits(nodes, want),
+        }
+    }
+
     /// Whether one of these nodes could ever take a task of the class.
     pub(crate) fn concerns(&mut self, nodes: &mut Nodes, want: Want<'_>, changed: &bits::Bits) -> bool {
         match want.only {

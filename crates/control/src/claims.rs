@@ -1,0 +1,251 @@
+//! Room that jobs leave to replicas which are about to need it.
+//!
+//! Services are looked at before jobs, which is enough for a replica that can be placed at once.
+//! One that pauses after a rejection, waits for a need or is still leaving a drained node would
+//! lose its room to a queue, and stay down until a job ends. So it has a claim to the place that it
+//! would get now, which counts as taken while a job is placed.
+//!
+//! Nothing is stored: claims follow from the state and from what the plan has decided for services.
+//! They end by themselves, and they hold no job back that one of these replicas needs.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use model::{
+    command::Decision,
+    id::{NodeId, ServiceId, TaskId},
+    node::{Availability, Node, NodeState},
+    service::{Slot, TaskTemplate, TemplateVersion},
+    task::{Inheritance, PendingReason, Task, TaskState},
+    time::ClusterTime,
+};
+
+use crate::{
+    home::{self, Home},
+    needs,
+    pass::{Key, Pass},
+    room,
+    scheduler::{Batch, Want},
+    slots,
+};
+
+/// After so many rejections in a row, which take four minutes, a replica may never start.
+const MAX_REJECTIONS: u32 = 10;
+/// Each job that fits takes a look at all of them.
+const MAX_CLAIMS: usize = 1_000;
+
+/// The claims of one pass.
+#[derive(Default, PartialEq)]
+pub(crate) struct Claims {
+    places: Vec<Claim>,
+    /// The names of all that their replicas need, also through others.
+    needed: BTreeSet<String>,
+    /// When the first one ends by itself.
+    until: Option<ClusterTime>,
+}
+
+#[derive(PartialEq)]
+struct Claim {
+    service: ServiceId,
+    node: NodeId,
+    shape: u32,
+}
+
+/// What a slot will ask for.
+struct Due {
+    version: TemplateVersion,
+    avoid: Vec<NodeId>,
+    until: Option<ClusterTime>,
+}
+
+/// Before a task of a job is placed: the claims count as taken until [`release`]. Not for a job
+/// that finds no room anyway, so that it need not be looked at again when they change.
+pub(crate) fn hold(pass: &mut Pass<'_>, want: Want<'_>, template: &TaskTemplate) {
+    if want.service.job.is_none() || pass.holds_claims {
+        return;
+    }
+    let claims = all(pass);
+    let is_free = claims.places.is_empty() || claims.needed.contains(&want.service.spec.name);
+    if is_free || !reserves(template) || !pass.batch.fits(pass.nodes, want) {
+        return;
+    }
+    for (index, claim) in claims.places.iter().enumerate() {
+        if let Some(number) = pass.nodes.number(claim.node) {
+            pass.nodes.hold(stand_in(index), number, claim.shape, None);
+        }
+    }
+    pass.holds_claims = true;
+}
+
+/// After a look at a job.
+pub(crate) fn release(pass: &mut Pass<'_>) {
+    if std::mem::take(&mut pass.holds_claims) {
+        for index in 0..all(pass).places.len() {
+            pass.nodes.release(stand_in(index));
+        }
+    }
+}
+
+/// A task has found no room. If claims may be why, it says so and is looked at when they change.
+pub(crate) fn refused(
+    pass: &mut Pass<'_>,
+    want: Want<'_>,
+    template: &TaskTemplate,
+    reason: &mut PendingReason,
+) {
+    if !pass.holds_claims {
+        return;
+    }
+    let (store, claims) = (pass.store, all(pass));
+    let is_in_the_way = |claim: &&Claim| {
+        want.only.is_none_or(|only| only == claim.node)
+            && store.node(claim.node).is_some_and(|node| template.placement.admits(node))
+    };
+    if let Some(first) = claims.places.iter().find(is_in_the_way).and_then(|it| store.service(it.service)) {
+        reason.message.push_str("; room is kept for service ");
+        reason.message.push_str(&first.spec.name);
+    }
+    if let Some(until) = claims.until {
+        pass.wake(until, Key::Service(want.service.id));
+    }
+    pass.soft.behind.insert(want.service.id, claims);
+}
+
+/// Whether a job waits behind other claims than there are now. To be asked in its turn.
+pub(crate) fn have_changed(pass: &mut Pass<'_>, id: ServiceId) -> bool {
+    let known = pass.soft.behind.get(&id).cloned();
+    // The turn of one that is gone comes before that of the services.
+    let is_job = |_: &Arc<Claims>| pass.store.service(id).is_some_and(|service| service.job.is_some());
+    let Some(known) = known.filter(is_job) else { return false };
+    known != all(pass)
+}
+
+/// Found once in a pass, after the services and before any job takes a place.
+fn all(pass: &mut Pass<'_>) -> Arc<Claims> {
+    if let Some(known) = &pass.claims {
+        return known.clone();
+    }
+    let found = Arc::new(find(pass));
+    pass.claims = Some(found.clone());
+    found
+}
+
+fn find(pass: &mut Pass<'_>) -> Claims {
+    let store = pass.store;
+    let (mut claims, mut batch) = (Claims::default(), Batch::default());
+    for ((id, slot), due) in due(pass) {
+        let Some(service) = store.service(id) else { continue };
+        let Some(template) = service.template_of(due.version) else { continue };
+        let only = match (home::of(store, service, template, slot), slot) {
+            (Home::At { node, .. }, _) | (_, Slot::Node(node)) => Some(node),
+            (Home::Open { .. }, _) => None,
+            (Home::Unclear { .. } | Home::Apart { .. }, _) => continue,
+        };
+        let want = Want { service, version: due.version, only, avoid: &due.avoid, hook: false };
+        let task = stand_in(claims.places.len());
+        let Ok((_, node)) = batch.place(pass.nodes, want, || task) else { continue };
+        let shape = pass.nodes.shape_for(id, due.version, template);
+        claims.places.push(Claim { service: id, node, shape });
+        claims.until = claims.until.into_iter().chain(due.until).min();
+        let mut names: Vec<&String> = service.spec.needs.iter().collect();
+        while let Some(name) = names.pop() {
+            if claims.needed.insert(name.clone())
+                && let Some(needed) = store.service_by_name(name)
+            {
+                names.extend(&needed.spec.needs);
+            }
+        }
+        if claims.places.len() == MAX_CLAIMS {
+            break;
+        }
+    }
+    for index in 0..claims.places.len() {
+        pass.nodes.release(stand_in(index));
+    }
+    claims
+}
+
+/// The slots that will need a node, as they are after this plan. Linear in the nodes, the tasks
+/// that wait, and the plan.
+fn due(pass: &Pass<'_>) -> BTreeMap<(ServiceId, Slot), Due> {
+    let store = pass.store;
+    let mut all = BTreeMap::new();
+    let is_emptied = |node: &&Node| {
+        node.spec.availability == Availability::Drain
+            && (node.state == NodeState::Ready && node.facts.engine_ok)
+    };
+    for node in store.nodes().filter(is_emptied) {
+        for task in store.tasks_on_node(node.id) {
+            all.extend(leaving(pass, node, task).map(|due| ((task.service, task.slot), due)));
+        }
+    }
+    for task in store.pending_tasks() {
+        let key = (task.service, task.slot);
+        all.extend(waiting(pass, key, task.template, &task.inherited, task.created).map(|due| (key, due)));
+    }
+    for decision in &pass.decisions {
+        match decision {
+            Decision::CreateTask { service, slot, template, node, inherited, .. } => {
+                let key = (*service, *slot);
+                all.remove(&key);
+                if node.is_none() {
+                    all.extend(waiting(pass, key, *template, inherited, pass.now).map(|due| (key, due)));
+                }
+            }
+            Decision::AssignTask { id, .. } | Decision::StopTask { id, .. } => {
+                if let Some(task) = store.task(*id).filter(|task| task.node.is_none()) {
+                    all.remove(&(task.service, task.slot));
+                }
+            }
+            _ => {}
+        }
+    }
+    all
+}
+
+/// A task without a node has its claim for as long as a replica has to become healthy.
+fn waiting(
+    pass: &Pass<'_>,
+    (id, slot): (ServiceId, Slot),
+    version: TemplateVersion,
+    inherited: &Inheritance,
+    created: ClusterTime,
+) -> Option<Due> {
+    let service = pass.store.service(id).filter(|it| it.job.is_none() && !it.removing)?;
+    let until = created + service.spec.healthy_within();
+    let may_start = slot != Slot::HOOK && until > pass.now && inherited.failures < MAX_REJECTIONS;
+    (may_start && reserves(service.template_of(version)?)).then(|| Due {
+        version,
+        avoid: inherited.avoid.clone(),
+        until: Some(until),
+    })
+}
+
+/// A replica on a drained node has one for its successor, unless it may stay there without end.
+fn leaving(pass: &Pass<'_>, node: &Node, task: &Task) -> Option<Due> {
+    let store = pass.store;
+    let service = store.service(task.service).filter(|it| it.job.is_none() && !it.removing)?;
+    if !task.may_have_container() || !room::needs_room(store, task) {
+        return None;
+    }
+    let version = slots::version_for(pass, service, task.slot, Some(task));
+    let time = slots::stops_within(service.template_of(task.template)?) + service.spec.healthy_within();
+    let until = (task.observed.state == TaskState::Stopping).then_some(task.since + time);
+    let stays = until.is_some_and(|until| until <= pass.now)
+        || (task.is_active() && node.spec.drains_if_room && needs::missing(store, service).is_some());
+    (!stays && reserves(service.template_of(version)?)).then_some(Due { version, avoid: Vec::new(), until })
+}
+
+/// Whether it takes what a job and a replica may both want. Jobs publish no ports.
+fn reserves(template: &TaskTemplate) -> bool {
+    let container = &template.container;
+    (container.resources.memory_reserve > 0 || container.resources.cpu_reserve_millis > 0)
+        || !container.counted.is_empty()
+}
+
+/// Who holds the place of a claim in the scheduler's view.
+fn stand_in(index: usize) -> TaskId {
+    TaskId(u64::MAX - index as u64)
+}
