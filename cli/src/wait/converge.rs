@@ -162,6 +162,10 @@ pub fn judge(view: &ServiceView, expected: &Expected, nodes: &Nodes) -> Judgemen
             |it: &&Task| Some(it.slot) == slot && it.is_active() && !service.is_current(it.template);
         let kept = (old == Some(Standing::Failed)).then(|| view.tasks.iter().find(is_kept)).flatten();
         main_tasks.extend(kept.map(|task| task.id));
+        // Beside one that routers saw fail it stays through later changes too.
+        if state_of(service) == Some(RolloutState::Done) && task.is_some_and(|it| it.faulted.is_some()) {
+            main_tasks.extend(view.tasks.iter().find(is_kept).map(|it| it.id));
+        }
         let standing = match task {
             Some(task) if service.spec.mode == Mode::Global && is_away(task, nodes) => Standing::Done,
             Some(_) if kept.is_some() => Standing::Failed,

@@ -294,6 +294,17 @@ fn replica_that_a_finished_rollout_has_skipped_is_not_waited_for() {
 }
 
 #[test]
+fn replica_that_stays_beside_a_faulted_successor_holds_up_no_later_change() {
+    let done = Rollout { message: "1 failed".into(), ..rollout(RolloutState::Done) };
+    let service = Service { rollout: Some(done), ..service(1) };
+    let expected = Expected { before: service.rollout.clone(), ..Expected::default() };
+    let fault = model::task::Fault { at: ClusterTime(6), message: String::new() };
+    let successor = Task { faulted: Some(Box::new(fault)), ..running(2, 1) };
+    let tasks = vec![task(1, 1, 1, TaskState::Running), successor];
+    assert_eq!(judged(service, tasks, &expected).verdict, Verdict::Converged);
+}
+
+#[test]
 fn crash_loop_that_a_finished_rollout_has_counted_is_not_waited_for() {
     let done = Rollout { message: "1 failed".into(), ..rollout(RolloutState::Done) };
     let service = Service { rollout: Some(done), ..service(1) };

@@ -28,6 +28,7 @@ use crate::{
         global, job,
         slot::{SlotTasks, is_healthy, is_on_lost_node, node_of},
     },
+    slots,
     update::{hook, message_parts},
     volume_backup,
     words::{node_name, slot_name, times, with_cause},
@@ -365,6 +366,9 @@ fn task_waits(store: &Store, service: &Service, task: &Task) -> Option<String> {
         }
         (TaskState::Running, _) if failover::is_filling(store, service) => {
             Some("reads its backup, and gets no requests until then".into())
+        }
+        _ if let Some(fault) = slots::fault_beside_old(store, service, task) => {
+            Some(format!("was given up, and runs beside the replica before it: {fault}"))
         }
         _ => enforce::must_leave(store, service, task)
             .map(|why| match node_of(store, task).filter(|node| node.spec.drains_if_room) {

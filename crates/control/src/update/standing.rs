@@ -270,7 +270,10 @@ impl<'a> Standing<'a> {
                 None => ClusterTime(0),
             };
             self.failure = self.early_end(pass, service, task);
-            if let Some(fault) = self.fault(service, task) {
+            let given_up = slots::fault_beside_old(pass.store, service, task).filter(|_| is_late);
+            // It has had its time, and holds up no other slot.
+            self.overdue = given_up.is_some();
+            if let Some(fault) = self.fault(service, task).or(given_up) {
                 self.failure = Some(format!("{}: {fault}", self.place(pass, task)));
             }
             if self.failure.is_some() {
