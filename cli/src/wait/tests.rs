@@ -77,6 +77,7 @@ fn rollout(state: RolloutState) -> Rollout {
         next_batch_at: ClusterTime(0),
         message: "replica 2 did not become healthy".into(),
         deadline: None,
+        counts_from: None,
         canary: None,
         resumed: None,
         paused_from: None,

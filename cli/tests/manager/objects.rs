@@ -76,6 +76,7 @@ pub fn failed(state: RolloutState) -> ServiceView {
         next_batch_at: ClusterTime(0),
         message: "replica 1 crashed".into(),
         deadline: None,
+        counts_from: None,
         canary: None,
         resumed: None,
         paused_from: None,

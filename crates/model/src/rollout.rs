@@ -359,6 +359,9 @@ pub struct Rollout {
     /// When it fails as a whole. `None` until the managers have computed it: at the start, and anew after a pause.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deadline: Option<ClusterTime>,
+    /// When the freeze, restore or migration ends that it waits for: its time counts from then.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub counts_from: Option<ClusterTime>,
     /// Its canaries.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub canary: Option<Canary>,

@@ -35,6 +35,7 @@ const INTERRUPTED: &str =
 const MAX_SOAKS: u32 = 3;
 
 /// The next step of a rollout.
+#[expect(clippy::large_enum_variant, reason = "returned once for each look, and never kept")]
 pub(super) enum Next {
     /// The cursor moves; nothing else in this plan.
     Change(Rollout),
@@ -116,7 +117,7 @@ pub(super) fn bounded(service: &Service, slots: usize, begin: ClusterTime) -> Op
         .as_ref()
         .filter(|rollout| super::is_under_way(service) && rollout.deadline.is_none())?;
     let deadline = Some(begin + bound::whole(service, rollout, slots));
-    Some(Rollout { deadline, ..rollout.clone() })
+    Some(Rollout { deadline, counts_from: None, ..rollout.clone() })
 }
 
 /// The cursor with no more than its whole time from `begin` on, once what it has waited for is over
@@ -131,8 +132,12 @@ pub(super) fn shortened(
     // What a hook has left of its time is no reason for an entry.
     let hook = service.spec.update.pre_deploy.as_ref().map_or(Duration::ZERO, |hook| hook.timeout + SLACK);
     let is_beyond = rollout.deadline.is_some_and(|known| known > deadline + hook);
-    (is_beyond && standings.iter().all(|standing| standing.frozen.is_none()))
-        .then(|| Rollout { deadline: Some(deadline), ..rollout.clone() })
+    let counts_from = rollout.counts_from.map(|from| from.min(begin));
+    (is_beyond && standings.iter().all(|standing| standing.frozen.is_none())).then(|| Rollout {
+        deadline: Some(deadline),
+        counts_from,
+        ..rollout.clone()
+    })
 }
 
 /// A rollout cannot move while no manager leads. After an outage, or if its time ended during an
@@ -149,6 +154,8 @@ pub(super) fn after_change(service: &Service, slots: usize) -> Option<Next> {
     let rollout = service.rollout.as_ref().filter(|_| super::is_under_way(service))?;
     // The wait for a promotion does not count.
     let begun = Some(rollout.begun().max(rollout.since)).filter(|begun| service.updated > *begun)?;
+    // Nor does that for a freeze.
+    let begun = begun.max(rollout.counts_from.unwrap_or_default());
     prolonged(rollout, rollout.deadline?, begun + bound::whole(service, rollout, slots))
 }
 
@@ -285,7 +292,9 @@ pub(super) fn thaw(service: &Service, rollout: &Rollout, slots: usize, until: Cl
     let deadline = until + bound::whole(service, rollout, slots);
     match rollout.deadline.is_some_and(|known| known >= deadline) {
         true => Next::Wait(Some(until)),
-        false => Next::Change(Rollout { deadline: Some(deadline), ..rollout.clone() }),
+        false => {
+            Next::Change(Rollout { deadline: Some(deadline), counts_from: Some(until), ..rollout.clone() })
+        }
     }
 }
 

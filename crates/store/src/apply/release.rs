@@ -301,6 +301,7 @@ impl Writer<'_> {
             next_batch_at: self.at,
             message: message.to_owned(),
             deadline: None,
+            counts_from: None,
             canary: canary.map(|policy| Canary { policy: policy.clone(), promoted: false }),
             resumed: None,
             paused_from: None,
