@@ -61,16 +61,37 @@ pub async fn create(
     headers: HeaderMap,
     body: Body,
 ) -> Result<(StatusCode, Json<Value>), Refusal> {
-    let mut given = declaration(&caller, body).await?;
-    let known = known(&caller, None).await?;
-    let (mut spec, mut warnings) = spec::create(&given, &known)?;
+    let given = declaration(&caller, body).await?;
+    let mut before = known(&caller, None).await?;
+    for _ in 1..ATTEMPTS {
+        let refusal = match create_with(&caller, (&params, &headers), given.clone(), &before).await {
+            Err(refusal) if refusal.status == StatusCode::BAD_REQUEST => refusal,
+            done => return done,
+        };
+        // A port that was chosen for it may have become another's meanwhile.
+        let now = known(&caller, None).await?;
+        if now.taken == before.taken {
+            return Err(refusal);
+        }
+        before = now;
+    }
+    create_with(&caller, (&params, &headers), given, &before).await
+}
+
+async fn create_with(
+    caller: &Caller,
+    (params, headers): (&Params, &HeaderMap),
+    mut given: Value,
+    known: &Known,
+) -> Result<(StatusCode, Json<Value>), Refusal> {
+    let (mut spec, mut warnings) = spec::create(&given, known)?;
     if let Some(fields) = given.as_object_mut().filter(|_| spec.name.is_empty()) {
         // Read again, since volumes are named after it.
         fields.retain(|key, _| !key.eq_ignore_ascii_case("Name"));
         fields.insert("Name".into(), unnamed(&spec.template.container.image)?.into());
-        (spec, warnings) = spec::create(&given, &known)?;
+        (spec, warnings) = spec::create(&given, known)?;
     }
-    warnings.extend(images::unused_login(&caller, &headers, &spec.template.container.image).await?);
+    warnings.extend(images::unused_login(caller, headers, &spec.template.container.image).await?);
     let name = spec.name.clone();
     let clashes = |old: &Service| {
         old.spec.name == name
@@ -81,9 +102,9 @@ pub async fn create(
         caller.ask(Request::Preview(Box::new(Request::CreateService(spec.into())))).await?;
         return Ok((StatusCode::OK, Json(json!({ "Warnings": said(warnings) }))));
     }
-    wait_out(&caller, clashes).await?;
+    wait_out(caller, clashes).await?;
     let created =
-        change(&caller, Request::CreateService(spec.into())).await.map_err(|error| match error.code {
+        change(caller, Request::CreateService(spec.into())).await.map_err(|error| match error.code {
             ErrorCode::AlreadyExists => {
                 let message =
                     format!("name conflicts with an existing object: service {name} already exists");
@@ -105,6 +126,7 @@ pub async fn update(caller: Caller, Path(id): Path<String>, params: Params, body
             break;
         }
         let reference = service.id.to_string();
+        let before = known(&caller, Some(&service)).await?;
         let (request, warnings) = if params.text("rollback") == Some("previous") {
             // The client sends the present declaration with it.
             if service.previous.is_none() {
@@ -118,8 +140,7 @@ pub async fn update(caller: Caller, Path(id): Path<String>, params: Params, body
             passes_no_migration(&service, None, &instead)?;
             (Request::RollbackService(reference), Vec::new())
         } else {
-            let known = known(&caller, Some(&service)).await?;
-            let (mut spec, mut warnings) = spec::change(&service.spec, &given, &known)?;
+            let (mut spec, mut warnings) = spec::change(&service.spec, &given, &before)?;
             warnings.extend(spec::stack::after_orchctl(
                 &service.spec,
                 service.pins.get(&service.template),
@@ -143,7 +164,11 @@ pub async fn update(caller: Caller, Path(id): Path<String>, params: Params, body
         match caller.ask(request).await {
             Ok(_) => return Ok(Json(json!({ "Warnings": said(warnings) }))),
             // The version that clients know is that of the declaration: what else has changed is no reason to send them away.
-            Err(error) if error.code == ErrorCode::Conflict && has_moved(&caller, &service).await? => {}
+            // Nor is a port that was chosen for it and has become another's.
+            Err(error)
+                if error.code == ErrorCode::Conflict
+                    && (has_moved(&caller, &service).await?
+                        || known(&caller, Some(&service)).await?.taken != before.taken) => {}
             Err(error) => return Err(error.into()),
         }
     }

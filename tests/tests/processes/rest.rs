@@ -676,3 +676,18 @@ fn a_removal_by_docker_that_is_refused_costs_no_service_its_releases() {
 
     assert_eq!((remove(), releases()), (StatusCode::NO_CONTENT, 1));
 }
+
+#[test]
+fn services_that_docker_makes_at_once_get_a_port_each() {
+    let site = Site::start();
+    let create = |number: u32| {
+        let declared = json!({
+            "Name": format!("web{number}"),
+            "TaskTemplate": { "ContainerSpec": { "Image": "app:1" } },
+            "EndpointSpec": { "Ports": [{ "TargetPort": 80 }] },
+        });
+        let (status, _, body) = site.ask(Method::POST, ".43/services/create", &[], &declared);
+        assert_eq!(status, StatusCode::CREATED, "{body}");
+    };
+    std::thread::scope(|scope| (0..8).for_each(|number| drop(scope.spawn(move || create(number)))));
+}
