@@ -462,7 +462,8 @@ pub(crate) fn healthcheck() -> Healthcheck {
 
 /// Each service has a port of its own.
 fn published(name: &str) -> IngressPort {
-    let number = SERVICES.iter().position(|known| *known == name).unwrap_or(SERVICES.len());
+    let by_letters = || name.bytes().map(usize::from).sum();
+    let number = SERVICES.iter().position(|known| *known == name).unwrap_or_else(by_letters);
     let http = number.is_multiple_of(2).then(HttpPort::default);
     IngressPort { published: 9_000 + number as u16, target: 80, http, proxy_protocol: false }
 }
