@@ -3,7 +3,10 @@
 //!
 //! Their services have names of their own: which declaration a way back leads to is not for the linearizability check.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use model::{
     cluster::{Object, ObjectKind},
@@ -39,16 +42,20 @@ pub(crate) enum Step {
 pub(crate) struct Deployers {
     rng: SimRng,
     hooks: SimRng,
+    /// See [`Knobs::errors`](crate::knobs::Knobs::errors).
+    errors: bool,
     /// The newest release of each service, as somebody last read it.
     seen: BTreeMap<String, TemplateVersion>,
+    /// Those that had no release under way then.
+    at_rest: BTreeSet<String>,
     /// The cluster's time, as far as what was read tells.
     time: ClusterTime,
 }
 
 impl Deployers {
-    pub(crate) fn new(seed: u64) -> Self {
+    pub(crate) fn new(seed: u64, errors: bool) -> Self {
         let (rng, hooks) = (SimRng::new(seed, "deployers"), SimRng::new(seed, "hooks"));
-        Self { rng, hooks, seen: BTreeMap::new(), time: ClusterTime(0) }
+        Self { rng, hooks, errors, seen: BTreeMap::new(), at_rest: BTreeSet::new(), time: ClusterTime(0) }
     }
 
     /// A service was read.
@@ -57,17 +64,23 @@ impl Deployers {
         self.time = self.time.max(service.updated).max(known.unwrap_or_default());
         if RELEASED.contains(&service.spec.name.as_str()) {
             self.seen.insert(service.spec.name.clone(), service.template);
+            if !service.is_rolling() {
+                self.at_rest.insert(service.spec.name.clone());
+            }
         }
     }
 
-    /// Every third step is theirs.
+    /// Every third step is theirs; nearly all where routers are to judge.
     pub(crate) fn step(&mut self) -> Option<Step> {
-        if !self.rng.permille(350) {
+        if !self.rng.permille(if self.errors { 900 } else { 350 }) {
             return None;
         }
         let name = *self.rng.pick(&RELEASED).expect("not empty");
         let service = name.to_owned();
         let seen = self.seen.get(name).copied();
+        if self.errors {
+            return Some(self.patient_step(name));
+        }
         Some(Step::Ask(Box::new(match self.rng.range(0, 99) {
             0..14 => return Some(Step::Create(name)),
             14..34 => Request::GetService(service),
@@ -114,6 +127,21 @@ impl Deployers {
         })))
     }
 
+    /// Where routers are to judge: a release is left alone until it has ended.
+    fn patient_step(&mut self, name: &'static str) -> Step {
+        let service = name.to_owned();
+        if !self.seen.contains_key(name) && self.rng.permille(500) {
+            return Step::Create(name);
+        }
+        Step::Ask(Box::new(match self.at_rest.remove(name) {
+            true => {
+                let image = if self.rng.permille(600) { SOUR } else { "app:v2" }.to_owned();
+                Request::Deploy { service, image, note: Box::default() }
+            }
+            false => Request::GetService(service),
+        }))
+    }
+
     /// A few seconds in which nodes are left alone, or the end of them.
     fn freeze(&mut self) -> Request {
         let rng = &mut self.rng;
@@ -128,6 +156,12 @@ impl Deployers {
 
     /// A declaration with all that a rollout's policy can say.
     pub(crate) fn released(&mut self, mut spec: ServiceSpec) -> ServiceSpec {
+        if self.errors {
+            // Nothing but the routers ends its releases.
+            spec.template.container.command = Behaviour::Serve.command(0);
+            spec.update.monitor = Duration::from_secs(3);
+            return spec;
+        }
         let canary = self.rng.permille(400).then(|| self.canary());
         let rng = &mut self.rng;
         let policy = &mut spec.update;

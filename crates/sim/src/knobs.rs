@@ -23,6 +23,8 @@ pub(crate) const TURN: Time = 2 * MS;
 const DATABASES: u64 = 12;
 /// One in so many has an application with shared volumes.
 const APPLICATIONS: u64 = 24;
+/// One in so many has releases that only routers can tell from good ones.
+const ERRORS: u64 = 48;
 
 /// How hard a world is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -116,6 +118,9 @@ pub struct Knobs {
     pub balance: bool,
     /// Two services are deployed, steered and returned to older releases.
     pub releases: bool,
+    /// Many of their releases answer with errors, and get the time and the requests for routers to
+    /// see it.
+    pub errors: bool,
     /// Pipelines with deploy tokens deploy these two, and try what they may not.
     pub tokens: bool,
     /// Pipelines exchange ID tokens for sessions, and deploy these two with them.
@@ -184,6 +189,7 @@ impl Knobs {
             databases: false,
             application: false,
             restores: false,
+            errors: false,
             global_releases: !mixed && matches!(seed % 24, 14 | 15),
             zones: !mixed && matches!(seed % 96, 15 | 39 | 57 | 81),
             mixed,
@@ -243,6 +249,11 @@ impl Knobs {
                 traffic.permille(250).then(|| *traffic.pick(&[40, 80, 150]).expect("not empty"))
             },
         };
+        if seed % ERRORS == 19 {
+            // Pipelines would supersede these releases.
+            let knobs = Self { tokens: false, exchanges: false, ..knobs };
+            return Self { errors: true, releases: true, traffic_ms: Some(10), think_ms: 300, ..knobs };
+        }
         if seed % APPLICATIONS == 2 {
             let knobs = knobs.with_databases(&mut rng);
             return Self { application: true, fault_secs: knobs.fault_secs / 2, ..knobs };

@@ -122,7 +122,7 @@ impl Workload {
             own_images: knobs.own_images,
             traffic: knobs.traffic_ms.map(|_| SimRng::new(seed, "drains")),
             drains: knobs.drains,
-            deployers: knobs.releases.then(|| Deployers::new(seed)),
+            deployers: knobs.releases.then(|| Deployers::new(seed, knobs.errors)),
             pipelines: knobs.tokens.then(|| Pipelines::new(seed)),
             exchanges: knobs.exchanges.then(|| Exchanges::new(seed)),
             logins: knobs.logins.then(|| Logins::new(seed)),
