@@ -18,9 +18,9 @@ pub fn until<T>(what: &str, limit: Duration, probe: impl FnMut() -> Option<T>) -
     poll(backoff, what, limit, probe)
 }
 
-/// The pause after a probe that took `cost`, in a wait that has lasted `waited`. A probe that starts
-/// a process would take a whole core from what is waited for: it gets a fifth, unless that would
-/// make the wait a quarter longer.
+/// The pause after a probe that took `cost`, in a wait that has lasted `waited`. A probe that
+/// starts a process would take a whole core from what is waited for: it gets a fifth, unless that
+/// would make the wait a quarter longer.
 fn backoff(waited: Duration, cost: Duration) -> Duration {
     (4 * cost).min(waited / 4).clamp(POLL, LONGEST)
 }

@@ -69,11 +69,11 @@ pub async fn create(
             done => return done,
         };
         // A port that was chosen for it may have become another's meanwhile.
-        let now = known(&caller, None).await?;
-        if now.taken == before.taken {
+        let now = taken(&caller, None).await?;
+        if now == before.taken {
             return Err(refusal);
         }
-        before = now;
+        before.taken = now;
     }
     create_with(&caller, (&params, &headers), given, &before).await
 }
@@ -126,7 +126,7 @@ pub async fn update(caller: Caller, Path(id): Path<String>, params: Params, body
             break;
         }
         let reference = service.id.to_string();
-        let before = known(&caller, Some(&service)).await?;
+        let mut avoided = None;
         let (request, warnings) = if params.text("rollback") == Some("previous") {
             // The client sends the present declaration with it.
             if service.previous.is_none() {
@@ -140,7 +140,9 @@ pub async fn update(caller: Caller, Path(id): Path<String>, params: Params, body
             passes_no_migration(&service, None, &instead)?;
             (Request::RollbackService(reference), Vec::new())
         } else {
-            let (mut spec, mut warnings) = spec::change(&service.spec, &given, &before)?;
+            let known = known(&caller, Some(&service)).await?;
+            let (mut spec, mut warnings) = spec::change(&service.spec, &given, &known)?;
+            avoided = Some(known.taken);
             warnings.extend(spec::stack::after_orchctl(
                 &service.spec,
                 service.pins.get(&service.template),
@@ -164,11 +166,16 @@ pub async fn update(caller: Caller, Path(id): Path<String>, params: Params, body
         match caller.ask(request).await {
             Ok(_) => return Ok(Json(json!({ "Warnings": said(warnings) }))),
             // The version that clients know is that of the declaration: what else has changed is no reason to send them away.
+            Err(error) if error.code == ErrorCode::Conflict && has_moved(&caller, &service).await? => {}
             // Nor is a port that was chosen for it and has become another's.
             Err(error)
                 if error.code == ErrorCode::Conflict
-                    && (has_moved(&caller, &service).await?
-                        || known(&caller, Some(&service)).await?.taken != before.taken) => {}
+                    && let Some(avoided) = avoided =>
+            {
+                if avoided == taken(&caller, Some(&service)).await? {
+                    return Err(error.into());
+                }
+            }
             Err(error) => return Err(error.into()),
         }
     }
@@ -221,12 +228,21 @@ fn only(found: Result<Response, ApiError>, reference: &str) -> Result<ServiceVie
 
 /// What a declaration may name; `of`: the service that it is for.
 async fn known(caller: &Caller, of: Option<&Service>) -> Result<Known, ApiError> {
-    let others = rows(caller).await?.into_iter().filter(|row| of.is_none_or(|of| of.id != row.service.id));
-    let taken =
-        others.flat_map(|row| row.service.spec.ports.iter().map(|port| port.published).collect::<Vec<_>>());
     let status: ClusterStatus = caller.look(Request::GetStatus).await?.try_into()?;
     let has_own_default = status.settings.default_registry.host().is_some_and(|host| host != HUB);
-    Ok(Known { networks: networks::all(caller).await?, taken: taken.collect(), has_own_default })
+    Ok(Known { networks: networks::all(caller).await?, taken: taken(caller, of).await?, has_own_default })
+}
+
+/// The ports that other services publish, as the leader has them.
+async fn taken(caller: &Caller, of: Option<&Service>) -> Result<Vec<u16>, ApiError> {
+    let rows: Vec<ServiceRow> = caller.ask(Request::ListServices).await?.try_into()?;
+    let is_other = |row: &&ServiceRow| !row.service.removing && of.is_none_or(|of| of.id != row.service.id);
+    Ok(rows
+        .iter()
+        .filter(is_other)
+        .flat_map(|row| &row.service.spec.ports)
+        .map(|port| port.published)
+        .collect())
 }
 
 /// A name for a service that nobody named: of its image, and letters that no other has.

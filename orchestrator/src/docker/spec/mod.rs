@@ -139,10 +139,11 @@ fn with_full_image(mut given: Value, present: Option<&ServiceSpec>, known: &Know
     let of_file = given["Labels"][STACK_IMAGE].as_str().map(str::to_owned);
     let before = present.and_then(|spec| spec.labels.get(STACK_IMAGE));
     let is_renamed = before.zip(of_file.as_ref()).is_some_and(|(old, new)| old != new);
-    let declared = present.map(|spec| &spec.template.container.image).filter(|_| !is_renamed);
+    let declared = present.map(|spec| spec.template.container.image.as_str()).filter(|_| !is_renamed);
+    let unpinned = declared.and_then(|name| Some(name.split_once('@')?.0));
     let of_file = of_file.filter(|name| at_hub(name).is_some());
     if let Some(Value::String(image)) = given.pointer_mut("/TaskTemplate/ContainerSpec/Image") {
-        let full = declared.into_iter().chain(&of_file).find_map(|name| {
+        let full = [declared, unpinned, of_file.as_deref()].into_iter().flatten().find_map(|name| {
             let sent = as_sent(name);
             let digest = image.strip_prefix(&sent).filter(|_| is_named(image, &sent))?;
             // The client has looked up the short name: the digest is that registry's.

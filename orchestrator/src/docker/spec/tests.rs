@@ -485,6 +485,7 @@ fn an_image_that_the_client_has_only_respelled_changes_nothing() {
         ("docker.io/grafana/grafana", "grafana/grafana:latest"),
         ("registry.example:5000/mx/web", "registry.example:5000/mx/web:latest"),
         (&pinned, &short_pinned),
+        (&format!("registry.example/web{digest}"), &format!("registry.example/web:latest{digest}")),
     ] {
         let mut present = ours();
         present.template.container.image = declared.into();
@@ -558,6 +559,13 @@ fn two_ports_of_one_target_get_other_numbers() {
     let (before, _) = create(&declared([8080, 8081]), &known()).expect("valid");
     let (after, _) = change(&before, &declared([9080, 9081]), &known()).expect("valid");
     assert_eq!(after.ports.iter().map(|port| port.published).collect::<Vec<_>>(), [9080, 9081]);
+}
+
+#[test]
+fn a_udp_port_without_a_mode_or_a_number_is_of_the_mode_ingress() {
+    let (spec, _) =
+        create(&with_ports(json!([{ "Protocol": "udp", "TargetPort": 53 }])), &known()).expect("valid");
+    assert_eq!(shown(&spec, &known())["EndpointSpec"]["Ports"][0]["PublishMode"], "ingress");
 }
 
 #[test]

@@ -10,7 +10,7 @@ use serde_json::{Map, Value};
 /// Everybody reads labels, so of the environment only the order of its names is kept.
 const ENV: &str = "/TaskTemplate/ContainerSpec/Env";
 
-/// No path: the UDP ports of the mode `ingress`, by their numbers, since others come and go before them.
+/// No path: the UDP ports of the mode `ingress`. By their numbers, since their places change.
 const UDP: &str = "udp-ingress";
 
 /// What is not kept: ids that a client may write as names, values that the client's own look-ups add, and the labels themselves.
@@ -137,16 +137,15 @@ fn chosen_ports(given: &Value, shown: &Value, kept: &mut Map<String, Value>) {
             kept.insert(path, Value::Array(vec![port["PublishedPort"].clone(), Value::Null]));
         }
     }
-    let mut udp = Vec::new();
-    for port in shown.iter().filter(|port| port["Protocol"] == "udp") {
-        let is_same = |given, name| field(given, name) == port.get(name);
-        let is_it =
-            |given| ["Protocol", "TargetPort", "PublishedPort"].iter().all(|name| is_same(given, name));
-        if given.iter().any(|it| is_it(it) && field(it, "PublishMode").is_some_and(|mode| mode == "ingress"))
-        {
-            udp.push(numbers(port));
-        }
-    }
+    let is_given_so = |port: &&Value| {
+        given.iter().any(|given| {
+            let said = |name| field(given, name).filter(|it| !says_nothing(it)).unwrap_or(&Value::Null);
+            ["Protocol", "TargetPort", "PublishedPort"].into_iter().all(|name| *said(name) == port[name])
+                && *said("PublishMode") != "host"
+        })
+    };
+    let udp = shown.iter().filter(|port| port["Protocol"] == "udp").filter(is_given_so);
+    let udp: Vec<Value> = udp.map(numbers).collect();
     if !udp.is_empty() {
         kept.insert(UDP.to_owned(), Value::Array(vec![Value::Null, udp.into()]));
     }
