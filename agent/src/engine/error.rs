@@ -49,7 +49,9 @@ const DENIED: [&str; 8] = [
     "access forbidden",
     "unauthorized: ",
 ];
-const NO_SUCH_IMAGE: [&str; 6] = [
+const NO_SUCH_IMAGE: [&str; 7] = [
+    // Quay.
+    "was deleted or has expired",
     "manifest unknown",
     "name unknown",
     "repository does not exist",
@@ -233,6 +235,7 @@ mod tests {
             (404, unresolved.clone(), Kind::ImageMissing),
             (500, unresolved, Kind::ImageMissing),
             (500, "unknown: artifact lab/web@sha256:0 not found".to_owned(), Kind::ImageMissing),
+            (500, "unknown: Tag 1 was deleted or has expired".to_owned(), Kind::ImageMissing),
             (404, "whatever an engine to come may say".to_owned(), Kind::ImageMissing),
             (404, format!("manifest for {unauthorized} not found"), Kind::ImageMissing),
             (

@@ -301,7 +301,8 @@ impl ErrorBody {
     }
 
     fn is_missing(&self) -> bool {
-        let missing = ["MANIFEST_UNKNOWN", "NAME_UNKNOWN", "NOT_FOUND"];
+        // The last is Quay's, of a tag that was deleted.
+        let missing = ["MANIFEST_UNKNOWN", "NAME_UNKNOWN", "NOT_FOUND", "TAG_EXPIRED"];
         self.errors.iter().any(|error| missing.contains(&error.code.as_str()))
     }
 

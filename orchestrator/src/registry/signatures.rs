@@ -66,14 +66,14 @@ impl Session<'_> {
         repository: &str,
         digest: &str,
     ) -> Result<Vec<FoundSignature>, Refusal> {
-        let mut found = self.simple(repository, digest).await?;
-        match self.bundles(repository, digest).await {
-            Ok(bundles) => found.extend(bundles),
-            // What is there may do, and a registry that knows nothing of bundles may say anything.
-            Err(_) if !found.is_empty() => {}
-            Err(refusal) => return Err(refusal),
+        let simple = self.simple(repository, digest).await;
+        match (simple, self.bundles(repository, digest).await) {
+            (Ok(simple), Ok(bundles)) => Ok([simple, bundles].concat()),
+            // What is there may do, and of a form that is not there a registry may say anything:
+            // Artifactory says 403.
+            (Ok(found), Err(_)) | (Err(_), Ok(found)) if !found.is_empty() => Ok(found),
+            (Err(refusal), _) | (_, Err(refusal)) => Err(refusal),
         }
-        Ok(found)
     }
 
     /// What a repository has under a tag that may not be there.

@@ -324,3 +324,12 @@ fn web_page_is_neither_a_registry_nor_a_manifest() {
     let (host, _seen) = serve(|_, _| http("200 OK", "", ""));
     assert!(ask(&host, None, wish()).is_err(), "nor is nothing");
 }
+
+#[test]
+fn tag_that_quay_has_deleted_is_missing() {
+    let gone = r#"{"errors": [{"code": "TAG_EXPIRED"}]}"#;
+    let (host, _seen) = serve(move |_, request| {
+        http("404 Not Found", "", if request[0].starts_with("HEAD") { "" } else { gone })
+    });
+    assert!(matches!(ask(&host, None, wish()), Err(RegistryRefusal::Missing(_))));
+}

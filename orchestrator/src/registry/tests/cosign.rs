@@ -195,3 +195,21 @@ fn fuzz_bundles() {
         }
     });
 }
+
+#[test]
+fn bundle_is_found_where_a_tag_that_is_not_there_is_forbidden() {
+    let content: Content = serde_json::from_str(BY_KEY[1]).unwrap();
+    let (host, _seen) = serve(move |_, request| {
+        if request[0].starts_with("HEAD ") {
+            return format!("HTTP/1.1 200 OK\r\nDocker-Content-Digest: {}\r\n\r\n", content.digest);
+        }
+        let path = request[0].split(' ').nth(1).unwrap().strip_prefix("/v2/mx/web/").unwrap();
+        match content.files.get(path) {
+            Some(text) => http("200 OK", "", text),
+            None => http("403 Forbidden", "", r#"{"errors": [{"code": "UNAUTHORIZED"}]}"#),
+        }
+    });
+    let wish = RegistryRequest::Signatures { repository: "mx/web".into(), reference: "prod".into() };
+    let answer = ask(&host, None, wish);
+    assert!(matches!(&answer, Ok(RegistryResponse::Signatures(_, all)) if all.len() == 1), "{answer:?}");
+}
