@@ -37,7 +37,8 @@ const TALK: &str = "com.docker.network.bridge.enable_icc";
 const MTU: &str = "com.docker.network.driver.mtu";
 /// The option that names a bridge.
 const BRIDGE: &str = "com.docker.network.bridge.name";
-/// Between two looks for containers on the default bridge.
+/// Between two looks for containers on the default bridge. The engine is asked, since they outlive
+/// the agent that has put them there.
 const LOOK_EVERY: Duration = Duration::from_secs(30);
 
 impl Engine {

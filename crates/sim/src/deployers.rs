@@ -157,7 +157,7 @@ impl Deployers {
     /// A declaration with all that a rollout's policy can say.
     pub(crate) fn released(&mut self, mut spec: ServiceSpec) -> ServiceSpec {
         if self.errors {
-            // Nothing but the routers ends its releases.
+            // Its replicas stay healthy, and are watched for long enough to get requests.
             spec.template.container.command = Behaviour::Serve.command(0);
             spec.update.monitor = Duration::from_secs(3);
             return spec;

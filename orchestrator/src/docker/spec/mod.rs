@@ -127,7 +127,8 @@ pub fn change(
 /// Where `docker stack deploy` puts the image as its file has it.
 const STACK_IMAGE: &str = "com.docker.stack.image";
 
-/// What follows Docker Hub's name in the full name of one of its images.
+/// What follows Docker Hub's name in the full name of one of its images. Not by `canonical_host`:
+/// only these two names are taken away by Docker's client.
 fn at_hub(name: &str) -> Option<&str> {
     name.strip_prefix("docker.io/").or(name.strip_prefix("index.docker.io/"))
 }
