@@ -1,10 +1,10 @@
 //! What is left alone while a volume's data is changed as a whole: by a replica that reads a dump
-//! (`volume restore --hook`), or by a migration.
+//! (`volume restore --hook`, or a failover), or by a migration.
 
 use model::{
     container::ContainerSpec,
-    service::{Service, Slot},
-    task::Task,
+    service::{RolloutState, Service, Slot},
+    task::{Task, TaskState},
     time::ClusterTime,
     volume::{MoveStep, VolumeMove, VolumeSpec},
 };
@@ -15,9 +15,29 @@ use crate::reconcile::slot::is_on_lost_node;
 /// A volume among those that `is_meant` into which a dump is being read, and since when.
 fn find(store: &Store, is_meant: impl Fn(&str) -> bool) -> Option<(&str, ClusterTime)> {
     store.cluster()?.volumes.iter().find_map(|volume| {
-        let load = volume.spec.load.filter(|load| !load.is_cut && is_meant(&volume.spec.name))?;
-        Some((&*volume.spec.name, load.since))
+        let by_hand = volume.spec.load.filter(|load| !load.is_cut).map(|load| load.since);
+        let since = by_hand.or_else(|| filled_since(store, &volume.spec))?;
+        is_meant(&volume.spec.name).then_some((&*volume.spec.name, since))
     })
+}
+
+/// The failover of a volume, while that is to be filled from a dump.
+fn filling(volume: &VolumeSpec) -> Option<&VolumeMove> {
+    volume.moving.as_deref().filter(|moving| moving.step == MoveStep::Fill)
+}
+
+/// Since when the replica runs that reads the dump of a failover. One of a release that is still
+/// judged does not count: it may never take the dump, and only the way back brings one that does.
+fn filled_since(store: &Store, volume: &VolumeSpec) -> Option<ClusterTime> {
+    let moving = filling(volume)?;
+    let service = store.service(moving.failover.as_ref()?.service)?;
+    let judged = service.rollout.as_ref().filter(|_| service.is_rolling());
+    let unproven = judged.filter(|it| it.state != RolloutState::RollingBack).map(|it| it.target);
+    let reads = |task: &&Task| {
+        let runs = task.is_active() && task.observed.state == TaskState::Running;
+        runs && task.node == Some(moving.to) && Some(task.template) != unproven
+    };
+    Some(store.replicas_of_service(service.id).find(reads)?.since)
 }
 
 /// The volume into which a replica of a service reads a dump, and since when.
@@ -42,20 +62,20 @@ pub(crate) fn awaited<'s>(store: &'s Store, service: &Service) -> Option<(&'s st
     by(store, service).or_else(|| needed.find_map(|needed| by_needed(store, service, needed)))
 }
 
-/// A volume whose files are being restored, and that a service or one which it needs writes to.
+/// A volume whose files are being restored or that a failover fills, and that a service or one
+/// which it needs writes to.
 pub(crate) fn replaced_under<'s>(store: &'s Store, service: &Service) -> Option<&'s str> {
     let needed = || service.spec.needs.iter().filter_map(|name| store.service_by_name(name));
     let is_written =
         |name| needed().chain([service]).any(|it| it.spec.template.container.writes_volume(name));
     let mut volumes = store.cluster()?.volumes.iter().map(|volume| &volume.spec);
-    Some(&volumes.find(|it| it.restoring && is_written(&it.name))?.name)
+    Some(&volumes.find(|it| (it.restoring || filling(it).is_some()) && is_written(&it.name))?.name)
 }
 
 /// A volume that a container would find half filled, or lose when its files are replaced.
 pub(crate) fn under<'s>(store: &'s Store, container: &ContainerSpec) -> Option<&'s str> {
     let mut volumes = store.cluster()?.volumes.iter().map(|volume| &volume.spec);
-    let is_filled = |moving: &VolumeMove| moving.is_under_way() && moving.step == MoveStep::Fill;
-    let is_partial = |it: &VolumeSpec| it.is_being_restored() || it.moving.as_deref().is_some_and(is_filled);
+    let is_partial = |it: &VolumeSpec| it.is_being_restored() || filling(it).is_some();
     Some(&volumes.find(|it| is_partial(it) && container.has_volume(&it.name))?.name)
 }
 

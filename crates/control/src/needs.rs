@@ -35,8 +35,8 @@ pub fn missing(store: &Store, service: &Service) -> Option<String> {
                 "a job that is not complete"
             }
             Some(needed) if since(store, needed, healthy_since).is_none() => "of which no replica is healthy",
-            Some(needed) if loads::by_needed(store, service, needed).is_some() => "which is being restored",
             Some(needed) if failover::is_filling(store, needed) => "which reads its backup",
+            Some(needed) if loads::by_needed(store, service, needed).is_some() => "which is being restored",
             Some(_) => return None,
         };
         Some(format!("service {name}, {why}"))

@@ -193,6 +193,40 @@ fn dump_is_read_by_the_service_before_it_gets_requests() {
 }
 
 #[test]
+fn release_and_its_hook_wait_until_the_dump_is_read() {
+    for has_hook in [false, true] {
+        let (mut world, own, other) = world(351, Some("dump"));
+        world.until("its release to be done", |world| !world.store(ONE).services().any(|it| it.is_rolling()));
+        let release = |world: &mut World| {
+            let service = world.store(ONE).service_by_name("db").expect("declared");
+            let (mut spec, expected) = ((*service.spec).clone(), service.generation);
+            spec.template.force += 1;
+            if has_hook {
+                spec.update.pre_deploy.get_or_insert_default().command = vec!["migrate".into()];
+            }
+            world.admin(Request::UpdateService { service: "db".into(), expected, spec: spec.into() });
+        };
+        lose(&mut world, own);
+        world.run_for(AFTER / 2);
+        // It waits for the volume's home, which is another node before the data is there.
+        if has_hook {
+            release(&mut world);
+        }
+        work_of(&mut world, "list snapshots of", true, vec![snapshot("dump", true, Some(true))]);
+        work(&mut world, "set aside", true);
+        world.until("it reads", |world| !world.volume_work.is_empty());
+        if !has_hook {
+            release(&mut world);
+        }
+        world.run_for(Duration::from_secs(10));
+        let placed = |world: &World| world.store(ONE).tasks_on_node(other).count();
+        assert_eq!(placed(&world), 1, "only the replica that reads; with a hook: {has_hook}");
+        work(&mut world, "restore", true);
+        world.until("the release goes on", |world| placed(world) > 1);
+    }
+}
+
+#[test]
 fn node_that_is_back_before_the_end_keeps_its_service_and_all_of_its_data() {
     let (mut world, own, other) = world(323, Some("dump"));
     lose(&mut world, own);
