@@ -6,7 +6,10 @@
 //! so that they are away only while the last changes are copied. The node that has the data keeps
 //! it: whatever fails, they start there again. Moves of different volumes go on side by side.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use control::{Fetch, failover};
 use model::{
@@ -43,6 +46,8 @@ pub(crate) struct VolumeMoves {
     look_at: Instant,
     /// By the names of their volumes.
     steps: BTreeMap<String, Step>,
+    /// Volumes that this leader has emptied for a dump. Others may have a part of it, or all.
+    emptied: BTreeSet<String>,
     /// What became of failovers, and of services that wait for one.
     pub(crate) failovers: Failovers,
 }
@@ -405,7 +410,9 @@ impl Manager {
 
     /// At once: the next move of the volume would take this one's step for its own.
     pub(crate) fn on_move_ended(&mut self, volume: &str) {
-        let step = self.lead.as_mut().and_then(|lead| lead.volume_moves.steps.remove(volume));
+        let Some(moves) = self.lead.as_mut().map(|lead| &mut lead.volume_moves) else { return };
+        moves.emptied.remove(volume);
+        let step = moves.steps.remove(volume);
         if step.is_some_and(|step| step.begun.is_some()) {
             self.act(Action::EndData { volume: volume.to_owned() });
         }
@@ -514,6 +521,10 @@ impl Manager {
         {
             return Some("its service declares no failover any more".into());
         }
+        // Its command is made for an empty database: read again, rows may be there twice.
+        if self.has_inherited_dump(volume, moving) {
+            return Some("another manager leads since the dump was begun".into());
+        }
         let (node, what) = match (self.is_ready(moving.from), &moving.failover) {
             // What a secondary's hook has done may be for good.
             (true, Some(_)) if moving.secondary().is_none() && !moving.is_in_place() => {
@@ -524,6 +535,11 @@ impl Manager {
             _ => return None,
         };
         Some(format!("node {} {what}", self.node_name(node)))
+    }
+
+    fn has_inherited_dump(&self, volume: &str, moving: &VolumeMove) -> bool {
+        let is_own = self.lead.as_ref().is_none_or(|lead| lead.volume_moves.emptied.contains(volume));
+        moving.step == MoveStep::Fill && !is_own
     }
 
     fn is_ready(&self, node: NodeId) -> bool {
@@ -660,9 +676,14 @@ impl Manager {
             return self.act(Action::EndData { volume: volume.to_owned() });
         }
         moving.last_try.clear();
+        // A change of leader says nothing against the node, which is tried first again.
+        let is_inherited = self.has_inherited_dump(volume, &moving);
         moving.step = if problem.is_some() { MoveStep::Done } else { next(&moving) };
+        if let Some(lead) = self.lead.as_mut().filter(|_| moving.step == MoveStep::Fill) {
+            lead.volume_moves.emptied.insert(volume.to_owned());
+        }
         let is_back = self.is_ready(moving.from) && !moving.is_in_place();
-        if moving.failover.is_some() && problem.is_some() && !is_back {
+        if moving.failover.is_some() && problem.is_some() && !is_back && !is_inherited {
             self.failover_failed(volume, &moving);
         }
         moving.problem = problem.unwrap_or_default();

@@ -244,6 +244,27 @@ fn node_that_is_back_before_the_end_keeps_its_service_and_all_of_its_data() {
 }
 
 #[test]
+fn next_leader_reads_no_dump_into_a_database_that_has_a_part_of_it() {
+    let (mut world, own, other) = world(352, Some("dump"));
+    let begins = |world: &mut World| {
+        work_of(world, "list snapshots of", true, vec![snapshot("dump", true, Some(true))]);
+        work(world, "set aside", true);
+        world.until("it reads", |world| !world.volume_work.is_empty());
+    };
+    lose(&mut world, own);
+    begins(&mut world);
+    world.join_node();
+    world.crash(ONE);
+    world.volume_work.clear();
+    world.restart(ONE);
+    world.run_for(AFTER);
+    begins(&mut world);
+    work(&mut world, "restore", true);
+    world.until("it is done", |world| !moving(world).is_under_way());
+    assert_eq!((&*moving(&world).problem, moving(&world).to), ("", other));
+}
+
+#[test]
 fn service_waits_for_its_node_when_no_backup_will_do_and_says_so() {
     let (mut world, own, _) = world(324, None);
     lose(&mut world, own);
