@@ -17,7 +17,7 @@ use model::{
 
 use crate::{
     volume_moves::{moving, work, work_of},
-    volume_plans::volume,
+    volume_plans::{restore, volume},
     world::{ONE, World, admin, told},
 };
 
@@ -343,6 +343,26 @@ fn primary_stays_stopped_when_its_node_is_back_during_the_hook() {
     assert!(!world.store(ONE).tasks().any(|task| runs(task, own)), "it may have a copy of earlier times");
     work(&mut world, "set aside", true);
     runs_on(&mut world, "copy", own);
+}
+
+#[test]
+fn restore_that_was_cut_off_is_still_told_when_the_secondary_has_taken_over() {
+    let (mut world, [own, other, _]) = pair(353, "db");
+    world.ask(ONE, admin(), Some(9_001), restore(Some("exec mariadb")));
+    world.run_for(Duration::from_secs(1));
+    world.crash(ONE);
+    world.restart(ONE);
+    world.until("it is noted", |world| volume(world).spec.why_partial().is_some());
+    world.run_for(Duration::from_secs(10));
+    lose(&mut world, own);
+    world.run_for(Duration::from_secs(45));
+    for verb in ["exec", "set aside", "fail over"] {
+        work(&mut world, verb, true);
+    }
+    runs_on(&mut world, "db", other);
+    let spec = volume(&world).spec;
+    assert!(spec.why_partial().is_some(), "the secondary had the same part of the dump");
+    assert!(spec.backup_suspended, "its snapshots would push the good ones out");
 }
 
 #[test]

@@ -314,7 +314,7 @@ fn rehearsal_neither_begins_nor_misses_a_backup() {
     assert!(world.volume_backups.is_empty() && !waiting.contains("volume data"), "{waiting}");
 }
 
-fn restore(hook: Option<&str>) -> Request {
+pub fn restore(hook: Option<&str>) -> Request {
     let task = DataTask::Restore { snapshot: "latest".into(), replace: true };
     let work = DataWork { task, hook: hook.map(Into::into), ..DataWork::default() };
     Request::Exec {

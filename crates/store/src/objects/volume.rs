@@ -246,9 +246,11 @@ impl Writer<'_> {
         let has_arrived = moving.step == MoveStep::Done && moving.problem.is_empty();
         spec.moving = Some(Box::new(moving.clone()));
         spec.outdated &= !has_arrived;
-        // A failover brings good data.
-        spec.backup_suspended &= !(has_arrived && moving.failover.is_some());
-        spec.load.take_if(|_| has_arrived && moving.failover.is_some());
+        // A failover brings good data; but a secondary has copied a half-read dump as well.
+        let is_partial = moving.secondary().is_some() && spec.load.is_some();
+        if has_arrived && moving.failover.is_some() && !is_partial {
+            (spec.backup_suspended, spec.load) = (false, None);
+        }
         spec.lost.take_if(|_| has_arrived && moving.failover.is_some());
         if let Some(failover) = moving.failover.as_ref().filter(|failover| failover.secondary.is_none()) {
             return self.fail_over(cluster, volume, (before, moving), failover);
