@@ -300,6 +300,16 @@ impl Manager {
                 stopped(id).filter(|(old, _)| old.spec.template != spec.template)
             }
             Command::RollbackService { id, .. } => stopped(id),
+            // A new value is a release of each service that mounts it.
+            Command::UpdateItem { kind, name, version, except, .. }
+                if self.store.item(*kind, name).is_some_and(|it| it.newest().number != version.number) =>
+            {
+                let follows = |service: &&Service| {
+                    let mut mounts = service.spec.template.container.mounts_item(*kind, name);
+                    mounts.next().is_some() && !except.contains(&service.spec.name)
+                };
+                self.store.services().filter(follows).find_map(|service| stopped(&service.id))
+            }
             _ => None,
         };
         let Some((service, volume)) = found else { return Ok(()) };

@@ -7,8 +7,10 @@ use model::{
     exec::{Exec, Work},
     id::NodeId,
     identity::Identity,
+    item::{FileMount, ItemKind, ItemSpec},
     node::{Availability, Facts},
     request::{ErrorCode, ExecEnd, NodeChange, Request},
+    sealed::Clear,
     service::{Mode, ServiceSpec},
     session::AgentMessage,
     task::{DesiredState, Task, TaskState},
@@ -414,6 +416,29 @@ fn what_the_end_of_a_move_would_undo_or_not_judge_waits_for_it() {
     work(&mut world, "copy", true);
     world.until("it is done", |world| !moving(world).is_under_way());
     world.admin(stop());
+}
+
+#[test]
+fn new_value_of_a_secret_waits_for_the_move_that_has_stopped_its_service() {
+    let (mut world, other) = world(327);
+    let (kind, name) = (ItemKind::Secret, "password");
+    let spec = ItemSpec { kind, name: name.into(), labels: [].into(), template: false };
+    world.admin(Request::CreateItem { spec, value: Clear::new("old") });
+    let mount = FileMount { name: name.into(), ..FileMount::default() };
+    world.admin(db(&world, |spec| spec.template.container.secrets.push(mount)));
+    world.until("its release to be done", |world| !world.store(ONE).services().any(|it| it.is_rolling()));
+    world.admin(ask(Some(other)));
+    (0..2).for_each(|_| work(&mut world, "copy", true));
+    world.until("they stop", |world| moving(world).step >= MoveStep::Stop);
+    let value = Clear::new("new");
+    let update = Request::UpdateItem { kind, name: name.into(), value, same: false, except: Vec::new() };
+    let asked = world.ask(ONE, admin(), None, update.clone());
+    world.until("an answer", |world| world.answer(asked).is_some());
+    let refused = world.answer(asked).cloned().expect("answered").expect_err("nobody would judge it");
+    assert_eq!(refused.code, ErrorCode::Unavailable, "{refused:?}");
+    work(&mut world, "copy", true);
+    world.until("it is done", |world| !moving(world).is_under_way());
+    world.admin(update);
 }
 
 #[test]
