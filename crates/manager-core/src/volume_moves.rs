@@ -541,6 +541,7 @@ impl Manager {
                 (moving.from, "is back")
             }
             (false, None) => (moving.from, "was lost"),
+            _ if self.store.node(moving.to).is_none() => return Some("the other node was removed".into()),
             _ if !self.is_ready(moving.to) => (moving.to, "was lost"),
             _ => return None,
         };
@@ -674,7 +675,10 @@ impl Manager {
     }
 
     fn step_is_over(&mut self, volume: &str, mut moving: VolumeMove, problem: Option<String>) {
-        if let Some(why) = problem.as_ref().filter(|_| moving.is_committed() && !self.is_ready(moving.from)) {
+        // A node that was removed never comes back, and nobody could end the tries.
+        let may_succeed = self.store.node(moving.to).is_some();
+        let has_no_way_back = moving.is_committed() && !self.is_ready(moving.from);
+        if let Some(why) = problem.as_ref().filter(|_| has_no_way_back && may_succeed) {
             self.warn(format!("the failover of volume {volume} is tried again: {why}"));
             let again = Step::new(moving.step, self.now.mono + AGAIN);
             if let Some(lead) = &mut self.lead {

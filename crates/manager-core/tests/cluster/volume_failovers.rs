@@ -416,6 +416,26 @@ fn failover_goes_on_once_the_secondary_is_stopped_whatever_fails_or_is_declared(
 }
 
 #[test]
+fn failover_ends_when_the_node_of_the_stopped_secondary_is_removed() {
+    let (mut world, [own, other, third]) = pair(354, "db");
+    lose(&mut world, own);
+    world.run_for(Duration::from_secs(45));
+    work(&mut world, "exec", true);
+    work(&mut world, "set aside", true);
+    lose(&mut world, other);
+    world.run_for(Duration::from_secs(30));
+    assert!(moving(&world).is_under_way(), "it may come back");
+    for node in [own, other] {
+        world.admin(Request::RemoveNode { node: node.to_string(), force: true });
+    }
+    world.until("it is over", |world| !moving(world).is_under_way());
+    let mut settings = world.store(ONE).cluster().expect("founded").settings.clone();
+    settings.volume_homes.insert("data".into(), third);
+    world.admin(Request::SetSettings(settings));
+    runs_on(&mut world, "db", third);
+}
+
+#[test]
 fn failover_does_not_wait_for_the_backup_of_another_volume() {
     let (mut world, own, other) = world(330, None);
     let backup = Some(BackupPlan { schedule: "* * * * *".into(), ..BackupPlan::default() });
