@@ -137,7 +137,9 @@ impl Search {
     /// The disk fails.
     pub fn again(&mut self) -> io::Result<()> {
         let segments = self.segments()?;
-        self.read.retain(|stem, _| segments.iter().any(|segment| segment.stem == *stem));
+        // Each is looked up: a crash loop leaves thousands, and this is asked every second.
+        let mut before = std::mem::take(&mut self.read);
+        self.read = segments.iter().filter_map(|segment| before.remove_entry(&segment.stem)).collect();
         let is_new = |segment: &Segment| self.read.get(&segment.stem).is_none_or(|(_, whole)| !whole);
         self.pending = segments.into_iter().filter(is_new).collect();
         Ok(())

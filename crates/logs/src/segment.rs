@@ -2,7 +2,7 @@
 
 use std::{
     fs::{self, File, OpenOptions},
-    io::{self, Read, Write as _},
+    io::{self, Read, Seek as _, SeekFrom, Write as _},
     os::unix::fs::{MetadataExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
 };
@@ -165,12 +165,16 @@ impl Segment {
 
     /// Its lines from a position on, in bytes before it was compressed.
     pub fn lines(&self, from: u64) -> io::Result<Lines> {
-        let input: Box<dyn Read + Send> = match File::open(self.path(OPEN)) {
-            Ok(file) if !self.is_packed => Box::new(file),
+        let mut lines = match File::open(self.path(OPEN)) {
+            Ok(mut file) if !self.is_packed => {
+                // Who follows comes back to every open segment whenever any of them has grown.
+                let good = from.min(file.metadata()?.len());
+                file.seek(SeekFrom::Start(good))?;
+                return Ok(Lines { good, ..Lines::new(Box::new(file)) });
+            }
             // It has been packed meanwhile.
-            _ => Box::new(zstd::Decoder::new(File::open(self.path(PACKED))?)?),
+            _ => Lines::new(Box::new(zstd::Decoder::new(File::open(self.path(PACKED))?)?)),
         };
-        let mut lines = Lines::new(input);
         lines.good = io::copy(&mut lines.input.by_ref().take(from), &mut io::sink())?;
         Ok(lines)
     }

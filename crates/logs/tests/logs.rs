@@ -203,6 +203,24 @@ fn segments_are_compressed_and_read_on_where_a_search_ended() {
 }
 
 #[test]
+fn a_search_that_goes_on_reads_only_what_is_new() {
+    let bytes_read = || {
+        let counts = fs::read_to_string("/proc/thread-self/io").unwrap();
+        counts.lines().find_map(|line| line.strip_prefix("rchar: ")).unwrap().parse::<u64>().unwrap()
+    };
+    let world = World::new();
+    world.writer(&source(1, 1)).append(&many(1)).unwrap();
+    let mut search = Search::new(world.store.clone(), all()).unwrap();
+    rest(&mut search);
+    world.writer(&source(2, 1)).append(&lines(2, &["new"])).unwrap();
+    let before = bytes_read();
+    search.again().unwrap();
+    assert_eq!(rest(&mut search), ["2 new"]);
+    let read = bytes_read() - before;
+    assert!(read < MIB, "{read}");
+}
+
+#[test]
 fn the_runs_of_a_cron_push_out_each_other_and_no_quiet_service() {
     let world = World::new();
     let mut ended = world.writer(&source(1, 1));
