@@ -11,7 +11,7 @@ use tokio::{io::AsyncWriteExt, process::Command};
 use super::plan;
 use crate::config::MESH_PORT;
 
-/// Replaces the table. `mesh_port`: where this node is dialled, or 0.
+/// Replaces the table, for at least one network. `mesh_port`: where this node is dialled, or 0.
 ///
 /// # Errors
 /// `nft` is not there, or refuses; in words.
@@ -61,13 +61,17 @@ fn table<'a>(node: NodeId, mesh_port: u16, networks: impl Iterator<Item = &'a Ne
     };
     // A container in several networks sends all that is not on a link of its own to one gateway. Whose it may be is for the mesh to say.
     let (wholes, owns) = (all(plan::whole), all(plan::own));
-    let (mut redirects, mut guards) = (String::new(), String::new());
+    // One rule for all bridges: with one for each, the table grows with the square of the networks,
+    // and it is loaded for each new container and every few seconds.
+    let bridges = all(|network| format!("\"{}\"", plan::bridge_name(network)));
+    let redirects = format!(
+        "    iifname {{ {bridges} }} ip daddr {{ {wholes} }} ip daddr != {{ {owns} }} \
+         meta l4proto tcp redirect to :{VIRTUAL_PORT}\n"
+    );
+    let mut guards = String::new();
     for network in &networks {
         let (bridge, whole, own) = (plan::bridge_name(network), plan::whole(network), plan::own(network));
         let gateway = network.gateway();
-        redirects += &format!(
-            "    iifname \"{bridge}\" ip daddr {{ {wholes} }} ip daddr != {{ {owns} }} meta l4proto tcp redirect to :{VIRTUAL_PORT}\n"
-        );
         guards += &format!("    iifname != {{ \"{bridge}\", \"lo\" }} ip daddr {gateway} drop\n");
         guards += &format!(
             "    iifname \"{bridge}\" ip daddr {whole} ip daddr != {{ {own}, {} }} meta l4proto != tcp reject\n",
@@ -133,5 +137,18 @@ mod tests {
         ));
         assert!(text.starts_with("add table ip orch_0000000000007\ndelete table ip orch_0000000000007\n"));
         assert_eq!(text.matches('{').count(), text.matches('}').count());
+    }
+
+    #[test]
+    fn a_network_is_named_no_more_often_because_there_are_others() {
+        let network = |nth: u8| {
+            let (network, base) = (NetworkId(nth.into()), Ipv4Addr::new(10, 128 + nth, 0, 0));
+            NetworkRoute { network, name: "shop".into(), base, number: 3, internal: false }
+        };
+        let times = |count| {
+            let networks: Vec<NetworkRoute> = (1..=count).map(network).collect();
+            table(NodeId(7), 0, networks.iter()).matches("10.129.0.0/16").count()
+        };
+        assert_eq!([times(1), times(60)], [2, 2]);
     }
 }
