@@ -6,7 +6,7 @@
 //! host that the client names, as requests are routed; without one of that name, the port's first.
 
 use std::{
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     fmt, fs,
     path::Path,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
@@ -69,17 +69,23 @@ impl Certificates {
             Port::Tcp(_) => None,
         });
         let used: Vec<_> = ports.flatten().collect();
-        known.retain(|held, _| used.iter().any(|(.., files)| *files == held));
-        let (mut problems, before) = (Vec::new(), std::mem::take(presented));
-        for (port, hosts, files) in used {
+        // Each once: many routes may share one, and handshakes wait while this is done.
+        let distinct: BTreeSet<&PortTls> = used.iter().map(|(.., files)| *files).collect();
+        known.retain(|held, _| distinct.contains(held));
+        let mut wrong: BTreeMap<&PortTls, Option<String>> = BTreeMap::new();
+        for files in distinct {
             let loaded = known.entry(files.clone()).or_default();
             loaded.refresh(files, authority);
+            wrong.insert(files, loaded.problem.clone().or_else(|| loaded.ending(files, SystemTime::now())));
+        }
+        let (mut problems, before) = (Vec::new(), std::mem::take(presented));
+        for (port, hosts, files) in used {
+            let loaded = &known[files];
             let place = (port, hosts.clone());
             let meanwhile =
                 || before.get(&place).filter(|_| !Path::new(&files.certificate).exists()).cloned();
             presented.extend(loaded.certified.clone().or_else(meanwhile).map(|it| (place, it)));
-            let problem = loaded.problem.clone().or_else(|| loaded.ending(files, SystemTime::now()));
-            problems.extend(problem.or_else(|| loaded.misnamed(files, hosts)));
+            problems.extend(wrong[files].clone().or_else(|| loaded.misnamed(files, hosts)));
         }
         problems
     }
@@ -214,5 +220,30 @@ impl ResolvesServerCert for OfPort {
 impl fmt::Debug for OfPort {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("OfPort").field("port", &self.port).finish_non_exhaustive()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_certificate_of_many_routes_is_looked_at_once() {
+        let bytes_read = || {
+            let counts = fs::read_to_string("/proc/thread-self/io").unwrap();
+            counts.lines().find_map(|line| line.strip_prefix("rchar: ")).unwrap().parse::<u64>().unwrap()
+        };
+        // One that cannot be used is read at each look, so its bytes count the looks.
+        let file = tempfile::NamedTempFile::new().unwrap();
+        fs::write(&file, "no pem\n".repeat(1_000)).unwrap();
+        let path = file.path().to_string_lossy().into_owned();
+        let files = PortTls { certificate: path.clone(), key: path, ..PortTls::default() };
+        let certificates = (0..100).map(|nth| (vec![format!("{nth}.example")], files.clone())).collect();
+        let mut table = Table::default();
+        table.ports.insert(443, Port::Http(HttpRoutes { routes: Vec::new(), certificates }));
+        let before = bytes_read();
+        let problems = Certificates::default().reconcile(&table, "");
+        assert_eq!((bytes_read() - before) / 7_000, 1);
+        assert!(problems[0].contains("has no certificate"), "{}", problems[0]);
     }
 }
