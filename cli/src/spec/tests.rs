@@ -315,6 +315,17 @@ fn an_update_changes_what_it_names_and_nothing_else() {
 }
 
 #[test]
+fn an_update_mounts_one_secret_at_two_paths_as_create_does() {
+    let (x, y) = ("key,target=/x", "key,target=/y");
+    let both = created(&["--name", "web", "--secret", x, "--secret", y, "web:1"]).unwrap();
+    let none = created(&["--name", "web", "web:1"]).unwrap();
+    assert_eq!(updated(&none, &["--secret-add", x, "--secret-add", y]).unwrap().0, both);
+    assert_eq!(updated(&both, &["--secret-add", y]).unwrap().0, both);
+    let at = |path: &str| created(&["--name", "web", "--secret", path, "web:1"]).unwrap();
+    assert_eq!(updated(&at(x), &["--secret-add", y]).unwrap().0, at(y), "the only one moves");
+}
+
+#[test]
 fn the_start_interval_of_a_check_is_changed_alone() {
     let (spec, _) =
         updated(&created(&["--name", "web", "web:1"]).unwrap(), &["--health-start-interval", "2s"]).unwrap();

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use declaration::Problems;
 use model::{
     container::{ContainerSpec, PortSpec, Protocol},
-    item::FileMount,
+    item::{FileMount, ItemKind},
     placement::Placement,
     route::IngressPort,
     service::ServiceSpec,
@@ -100,8 +100,8 @@ impl Change {
         for mount in self.problems.all("--mount-add", &lists.mount_add, value::mount) {
             put(&mut container.mounts, mount, |a, b| a.target == b.target);
         }
-        self.files("secret", &mut container.secrets, &lists.secret_rm, &lists.secret_add);
-        self.files("config", &mut container.configs, &lists.config_rm, &lists.config_add);
+        self.files(ItemKind::Secret, &mut container.secrets, &lists.secret_rm, &lists.secret_add);
+        self.files(ItemKind::Config, &mut container.configs, &lists.config_rm, &lists.config_add);
         let left = |text: &&String| !security::leave_host_network(container, text);
         let rest: Vec<String> = lists.network_rm.iter().filter(left).cloned().collect();
         self.remove("--network-rm", &mut container.networks, &rest, |network, text| network == text);
@@ -122,12 +122,18 @@ impl Change {
     }
 
     /// One that is mounted already keeps its version: only a new value brings another.
-    fn files(&mut self, kind: &str, files: &mut Vec<FileMount>, remove: &[String], add: &[String]) {
+    fn files(&mut self, kind: ItemKind, files: &mut Vec<FileMount>, remove: &[String], add: &[String]) {
         self.remove(&format!("--{kind}-rm"), files, remove, |mount, text| mount.name == text);
-        for mut mount in self.problems.all(&format!("--{kind}-add"), add, value::file) {
+        let added = self.problems.all(&format!("--{kind}-add"), add, value::file);
+        for mount in &added {
             let known = files.iter().find(|known| known.name == mount.name);
-            mount.version = known.and_then(|known| known.version);
-            put(files, mount, |a, b| a.name == b.name);
+            let version = known.and_then(|known| known.version);
+            // One may be mounted at several paths; then only the path tells which mount is meant.
+            let is_once = |all: &[FileMount]| all.iter().filter(|it| it.name == mount.name).count() == 1;
+            let moves = is_once(&files[..]) && is_once(&added[..]);
+            put(files, FileMount { version, ..mount.clone() }, |a, b| {
+                a.name == b.name && (moves || a.path(kind) == b.path(kind))
+            });
         }
     }
 
