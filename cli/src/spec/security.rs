@@ -31,8 +31,10 @@ pub fn apply(flags: &SecurityFlags, spec: &mut ServiceSpec, problems: &mut Probl
     }
     let (paths, kinds): (Vec<_>, Vec<_>) = flags.device.iter().cloned().partition(|text| !is_kind(text));
     for added in problems.all("--device", &paths, device) {
+        // Another order would be another template, and replace every replica.
+        let place = security.devices.iter().position(|device| device.host == added.host);
         security.devices.retain(|device| device.host != added.host);
-        security.devices.push(added);
+        security.devices.insert(place.unwrap_or(security.devices.len()), added);
     }
     let is_host = |arg: NamespaceArg| arg == NamespaceArg::Host;
     security.pid_host = flags.pid.map_or(security.pid_host, is_host);

@@ -601,6 +601,15 @@ fn one_of_several_ports_of_a_target_is_removed_and_what_else_goes_is_said() {
 }
 
 #[test]
+fn a_port_or_a_device_that_is_added_again_changes_nothing() {
+    let line = "--name web -p 53:53/udp -p 54:54/udp --device /dev/kvm --device /dev/fuse web:1";
+    let spec = created(&line.split(' ').collect::<Vec<_>>()).unwrap();
+    for line in [["--publish-add", "53:53/udp"], ["--device", "/dev/kvm"]] {
+        assert_eq!(updated(&spec, &line).unwrap().0, spec, "{line:?}");
+    }
+}
+
+#[test]
 fn empty_entry_point_takes_the_place_of_the_images() {
     let spec = created(&["--name", "web", "--entrypoint", "", "web:1", "echo", "mine"]).expect("valid");
     let container = spec.template.container;

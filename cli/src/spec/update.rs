@@ -160,8 +160,10 @@ impl Change {
                 Published::Host(port) => {
                     let is_tcp = port.protocol == Protocol::Tcp;
                     spec.ports.retain(|other| !is_tcp || other.published != port.published);
+                    // Another order would be another template, and replace every replica.
+                    let place = own.iter().position(|other| takes_place(other, &port));
                     own.retain(|other| !takes_place(other, &port));
-                    own.push(port);
+                    own.insert(place.unwrap_or(own.len()), port);
                 }
                 Published::Ingress(port) => {
                     let IngressPort { published, target, .. } = *port;
