@@ -47,8 +47,9 @@ pub fn apply(flags: &SecurityFlags, spec: &mut ServiceSpec, problems: &mut Probl
     let mut counts = problems.all("--device", &kinds, counted);
     counts.extend(problems.all("--resource", &flags.resource, counted));
     counts.extend(flags.gpu.map(|count| (GPU.to_owned(), count)));
-    counts.extend(flags.device_rm.iter().filter(|name| is_kind(name)).map(|name| (name.clone(), 0)));
     let wanted = &mut spec.template.container.counted;
+    // Removals come first, as everywhere: what the same command adds stays.
+    wanted.retain(|name, _| !(is_kind(name) && flags.device_rm.contains(name)));
     wanted.extend(counts);
     wanted.retain(|_, count| *count > 0);
     spec.connections = flags.connections.unwrap_or(spec.connections);

@@ -340,6 +340,17 @@ fn removing_what_is_not_there_is_a_warning() {
 }
 
 #[test]
+fn devices_are_removed_before_they_are_added_and_one_that_is_not_there_is_a_warning() {
+    let with = |device: &str| created(&["--name", "web", "--device", device, "web:1"]).unwrap();
+    let line = ["--device-rm", "esrf.fr/camera", "--device", "esrf.fr/camera=2"];
+    let (after, warnings) = updated(&with("esrf.fr/camera=1"), &line).unwrap();
+    assert_eq!((after, warnings.len()), (with("esrf.fr/camera=2"), 0));
+    let line = ["--device-rm", "/dev/kwm", "--device-rm", "esrf.fr/camera"];
+    let (after, warnings) = updated(&with("/dev/kvm"), &line).unwrap();
+    assert_eq!((after, warnings.len()), (with("/dev/kvm"), 2));
+}
+
+#[test]
 fn force_counts_up_and_a_file_that_does_not_mention_it_leaves_it() {
     let spec = created(&["--name", "ispyb", "a"]).unwrap();
     let (forced, _) = updated(&spec, &["--force"]).unwrap();

@@ -44,6 +44,7 @@ pub fn spec(update: &Update, current: &ServiceSpec) -> Result<(ServiceSpec, Vec<
         container.args = words;
     }
     change.container(&update.lists, container);
+    change.absent_devices(&update.flags.security.device_rm, container);
     for (network, aliases) in update.lists.network_add.iter().map(|text| value::network_use(text)) {
         if aliases.is_empty() {
             spec.aliases.remove(&network);
@@ -223,6 +224,19 @@ impl Change {
             list.retain(|item| !is(item, text));
             if list.len() == before {
                 self.found_nothing(flag, text);
+            }
+        }
+    }
+
+    /// Whoever mistypes a device would believe that the service has lost it.
+    fn absent_devices(&mut self, removed: &[String], container: &ContainerSpec) {
+        for text in removed {
+            let is_there = match security::is_kind(text) {
+                true => container.counted.contains_key(text.as_str()),
+                false => container.security.devices.iter().any(|device| device.host == *text),
+            };
+            if !is_there {
+                self.found_nothing("--device-rm", text);
             }
         }
     }
