@@ -8,10 +8,10 @@ pub struct SecurityFlags {
     /// All power over the node. This and what follows needs a grant of an admin, but --cap-drop: see orchctl policy
     #[arg(long, value_name = "BOOL", num_args = 0..=1, default_missing_value = "true", require_equals = true, help_heading = "Security")]
     pub privileged: Option<bool>,
-    /// A capability more, such as NET_ADMIN; of what an update takes away again write --cap-drop
+    /// A capability more, such as NET_ADMIN; "" takes back all that were added
     #[arg(long, value_name = "CAPABILITY", help_heading = "Security")]
     pub cap_add: Vec<String>,
-    /// A capability less, or ALL
+    /// A capability less, or ALL; "" takes back all that were dropped
     #[arg(long, value_name = "CAPABILITY", help_heading = "Security")]
     pub cap_drop: Vec<String>,
     /// A device of the node: /dev/NAME[:/dev/NAME][:rwm]; or so many of a kind, VENDOR/CLASS=N, chosen by the managers among those that

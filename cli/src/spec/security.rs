@@ -20,10 +20,17 @@ const HOST: &str = "host";
 pub fn apply(flags: &SecurityFlags, spec: &mut ServiceSpec, problems: &mut Problems) {
     let security = &mut spec.template.container.security;
     security.privileged = flags.privileged.unwrap_or(security.privileged);
-    for name in flags.cap_add.iter().map(|name| capability_name(name)) {
+    // The other flag only moves a name to the other list: neither leads back to the default.
+    if flags.cap_add.iter().any(String::is_empty) {
+        security.cap_add.clear();
+    }
+    if flags.cap_drop.iter().any(String::is_empty) {
+        security.cap_drop.clear();
+    }
+    for name in flags.cap_add.iter().filter(|name| !name.is_empty()).map(|name| capability_name(name)) {
         move_to(name, &mut security.cap_drop, &mut security.cap_add);
     }
-    for name in flags.cap_drop.iter().map(|name| capability_name(name)) {
+    for name in flags.cap_drop.iter().filter(|name| !name.is_empty()).map(|name| capability_name(name)) {
         move_to(name, &mut security.cap_add, &mut security.cap_drop);
     }
     for path in &flags.device_rm {

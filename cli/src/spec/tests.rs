@@ -228,6 +228,16 @@ fn the_first_device_as_docker_names_it_is_not_taken_for_none() {
 }
 
 #[test]
+fn capabilities_that_were_added_or_dropped_are_taken_back() {
+    let plain = created(&["--name", "web", "web:1"]).unwrap();
+    for flag in ["--cap-add", "--cap-drop"] {
+        let with = |name: &str| created(&["--name", "web", flag, name, "web:1"]).unwrap();
+        assert_eq!(updated(&with("ALL"), &[flag, ""]).unwrap().0, plain, "{flag}");
+        assert_eq!(updated(&with("ALL"), &[flag, "", flag, "CHOWN"]).unwrap().0, with("CHOWN"), "{flag}");
+    }
+}
+
+#[test]
 fn all_wrong_flags_are_reported_at_once() {
     let line = [
         "--limit-memory",
