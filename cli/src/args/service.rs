@@ -442,7 +442,7 @@ pub struct SpecFlags {
     #[command(flatten)]
     pub security: SecurityFlags,
 
-    /// The command of the health check, run by a shell
+    /// The command of the health check, run by a shell; "" = that of the image
     #[arg(long, value_name = "COMMAND", help_heading = "Health", conflicts_with = "no_healthcheck")]
     pub health_cmd: Option<String>,
     /// Between two checks

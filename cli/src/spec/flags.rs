@@ -225,7 +225,10 @@ fn health(flags: &SpecFlags, container: &mut ContainerSpec, problems: &mut Probl
         return;
     }
     let check = container.healthcheck.get_or_insert_default();
-    if let Some(command) = &flags.health_cmd {
+    if flags.health_cmd.as_deref() == Some("") {
+        // As for docker, the image's check holds again.
+        check.test.clear();
+    } else if let Some(command) = &flags.health_cmd {
         check.test = vec!["CMD-SHELL".into(), command.clone()];
     } else if check.test.first().is_some_and(|test| test == "NONE") {
         check.test.clear();
@@ -240,6 +243,8 @@ fn health(flags: &SpecFlags, container: &mut ContainerSpec, problems: &mut Probl
         flags.health_start_interval.as_deref(),
         &mut check.start_interval,
     );
+    // One that says nothing would differ from a file without one, and cost a release there.
+    container.healthcheck.take_if(|check| *check == Healthcheck::default());
 }
 
 /// A start-up probe that is taken away takes its deadline with it.

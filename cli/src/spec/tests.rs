@@ -451,6 +451,15 @@ fn a_file_that_is_neither_toml_nor_json_says_where() {
 }
 
 #[test]
+fn an_empty_command_brings_the_health_check_of_the_image_back() {
+    let plain = created(&["--name", "web", "web:1"]).unwrap();
+    for flag in ["--health-cmd=false", "--no-healthcheck"] {
+        let spec = created(&["--name", "web", flag, "web:1"]).unwrap();
+        assert_eq!(updated(&spec, &["--health-cmd", ""]).unwrap().0, plain, "{flag}");
+    }
+}
+
+#[test]
 fn probes_read_back_and_are_taken_away_one_by_one() {
     let line = [
         "--name",
