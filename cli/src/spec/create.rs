@@ -1,7 +1,10 @@
 //! `service create`: a declaration from flags, or from a file with flags on top.
 
 use declaration::Problems;
-use model::service::{Mode, ServiceSpec};
+use model::{
+    item::ItemKind,
+    service::{Mode, ServiceSpec},
+};
 
 use super::{constraint, env_file, env_pair, file, flags, security, spread};
 use crate::{
@@ -78,17 +81,20 @@ fn lists(lists: &CreateLists, spec: &mut ServiceSpec, problems: &mut Problems) {
     container.labels.extend(problems.all("--container-label", &lists.container_label, value::pair));
     let mut mounts = problems.all("--mount", &lists.mount, value::mount);
     mounts.extend(problems.all("--tmpfs", &lists.tmpfs, value::tmpfs));
-    // Those of the service that `--like` names.
-    container.mounts.retain(|old| mounts.iter().all(|new| new.target != old.target));
-    container.mounts.extend(mounts);
-    container.secrets.extend(problems.all("--secret", &lists.secret, value::file));
-    container.configs.extend(problems.all("--config", &lists.config, value::file));
+    on_top(&mut container.mounts, mounts, |mount| mount.target.clone());
+    let secrets = problems.all("--secret", &lists.secret, value::file);
+    on_top(&mut container.secrets, secrets, |file| file.path(ItemKind::Secret));
+    let configs = problems.all("--config", &lists.config, value::file);
+    on_top(&mut container.configs, configs, |file| file.path(ItemKind::Config));
+    let joined = container.networks.clone();
     for text in &lists.network {
         let (network, aliases) = value::network_use(text);
         if !aliases.is_empty() {
             spec.aliases.insert(network.clone(), aliases);
         }
-        container.networks.push(network);
+        if !joined.contains(&network) {
+            container.networks.push(network);
+        }
     }
     security::take_host_network(container);
     for port in problems.all("--publish", &lists.publish, value::port) {
@@ -97,9 +103,17 @@ fn lists(lists: &CreateLists, spec: &mut ServiceSpec, problems: &mut Problems) {
             Published::Ingress(port) => spec.ports.push(*port),
         }
     }
-    container.ulimits.extend(problems.all("--ulimit", &lists.ulimit, value::ulimit));
-    container.log_files.extend(lists.log_file.iter().cloned());
+    let ulimits = problems.all("--ulimit", &lists.ulimit, value::ulimit);
+    on_top(&mut container.ulimits, ulimits, |limit| limit.name.clone());
+    on_top(&mut container.log_files, lists.log_file.clone(), String::clone);
     let placement = &mut spec.template.placement;
     placement.constraints.extend(problems.all("--constraint", &lists.constraint, constraint));
     placement.spread.extend(problems.all("--placement-pref", &lists.placement_pref, spread));
+}
+
+/// What flags give replaces its like from the file, or from the service that `--like` names: no
+/// flag could take that away, and both together are refused.
+fn on_top<T>(list: &mut Vec<T>, given: Vec<T>, key: impl Fn(&T) -> String) {
+    list.retain(|old| given.iter().all(|new| key(new) != key(old)));
+    list.extend(given);
 }

@@ -388,6 +388,20 @@ fn a_file_creates_a_service_and_flags_apply_on_top() {
 }
 
 #[test]
+fn a_flag_replaces_what_a_file_has_in_the_same_place() {
+    let old =
+        "--name a --ulimit nofile=1:2 --secret old,target=key --config old,target=/c --network shop a:1";
+    let new =
+        "--name a --ulimit nofile=3:4 --secret new,target=key --config new,target=/c --network shop a:1";
+    let [old, new] = [old, new].map(|line| line.split(' ').collect::<Vec<_>>());
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("spec.toml");
+    std::fs::write(&path, file::to_toml(&created(&old).unwrap())).unwrap();
+    let line = [&["--file", path.to_str().unwrap()][..], &new[..]].concat();
+    assert_eq!(created(&line).unwrap(), created(&new).unwrap());
+}
+
+#[test]
 fn unknown_fields_and_wrong_values_are_refused_with_their_paths_all_at_once() {
     let text = r#"
         name = 3
