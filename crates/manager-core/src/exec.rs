@@ -325,6 +325,18 @@ impl Manager {
         }
     }
 
+    /// The lead ended, and the next leader does not know what people do with volumes here: it would
+    /// let a backup, a restore or a move begin beside that. A backup and a restore of files leave
+    /// nothing half done. A dump is read on, since a part of it would stay.
+    pub(crate) fn end_data_work(&mut self) {
+        let ends = |it: &Running| it.backs_up.is_some() || (it.restores.is_some() && !it.has_hook);
+        let running = self.execs.0.iter().filter(|(_, running)| ends(running));
+        for handle in running.map(|(handle, _)| *handle).collect::<Vec<_>>() {
+            let message = "the lead of the managers changed; begin it again";
+            self.end_stream(handle, ApiError::new(ErrorCode::Unavailable, message));
+        }
+    }
+
     /// Puts a command on record; it begins afterwards.
     ///
     /// # Errors

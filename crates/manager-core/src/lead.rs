@@ -209,6 +209,7 @@ impl Manager {
         self.end_reads();
         self.leases = Leases::default();
         self.end_held();
+        self.end_data_work();
     }
 
     /// The first entry of a cluster, unless it is there already.

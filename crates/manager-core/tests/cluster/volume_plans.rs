@@ -398,6 +398,27 @@ fn restore_of_files_is_on_record_for_as_long_as_it_takes() {
 }
 
 #[test]
+fn backup_by_hand_and_restore_of_files_end_with_the_lead_and_a_dump_is_read_on() {
+    let work = DataWork { task: DataTask::Backup, ..DataWork::default() };
+    let exec = Box::new(Exec { work: Work::Data(Box::new(work)), ..Exec::default() });
+    let backup = Request::Exec { of: "data".into(), exec };
+    for (request, ends) in [(backup, true), (restore(None), true), (restore(Some("exec mariadb")), false)] {
+        let mut world = world(313);
+        world.join_member();
+        world.join_member();
+        world.until("three vote", |world| {
+            world.voters(ONE) == 3 && !world.manager(ONE).status().membership.is_joint()
+        });
+        let handle = world.ask(ONE, admin(), Some(9_001), request);
+        world.run_for(Duration::from_secs(1));
+        assert!(matches!(world.replies[&handle][..], [Ok(_)]), "{:?}", world.replies[&handle]);
+        world.admin(Request::TransferLeader { to: None });
+        world.run_for(Duration::from_secs(1));
+        assert_eq!(world.replies[&handle].iter().any(Result::is_err), ends);
+    }
+}
+
+#[test]
 fn copy_whose_writer_is_held_back_after_a_restore_is_not_backed_up() {
     let mut world = world(312);
     let made = crate::backup::make(&mut world);
