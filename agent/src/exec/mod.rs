@@ -6,6 +6,7 @@
 //! that it has. What it left in its session is ended with it.
 
 mod data;
+mod dumps;
 mod files;
 mod images;
 mod ports;
@@ -55,6 +56,7 @@ pub struct Execs {
     events: mpsc::Sender<Event>,
     tls: ClientTls,
     places: Arc<Semaphore>,
+    dumps: dumps::Dumps,
     stop: CancellationToken,
 }
 
@@ -95,7 +97,7 @@ impl Execs {
     /// In containers of an engine. `events`: what is heard of its volumes.
     pub fn new((engine, ours): (Engine, Ours), tls: ClientTls, events: mpsc::Sender<Event>) -> Self {
         let (places, stop) = (Arc::new(Semaphore::new(MAX_COMMANDS)), CancellationToken::new());
-        Self { engine, ours, events, tls, places, stop }
+        Self { engine, ours, events, tls, places, dumps: dumps::Dumps::default(), stop }
     }
 
     /// Ends all commands: nobody carries their streams any more.
@@ -211,6 +213,7 @@ impl Execs {
         }
         let is_verified = work.order.as_ref().is_some_and(|order| order.verify.is_some());
         let container = if is_verified || work.hook.is_some() { Some(container?) } else { None };
+        let reading = self.dumps.admit(work)?;
         let preparing = data::prepare(engine, self.ours.cluster, work, container.as_deref());
         let ready = self.within(bounds, preparing).await?;
         let mut hook = match work.hook.as_ref().filter(|_| work.task != DataTask::List).zip(container) {
@@ -235,6 +238,8 @@ impl Execs {
         if let Some((container, attached)) = &hook {
             engine.end(container, &attached.id).await;
         }
+        // Giving the repository back may take long, and keeps nobody from the volume.
+        drop(reading);
         data::clean_up(engine, &ready, done.is_err()).await;
         self.tell_of_volumes(work).await;
         done
