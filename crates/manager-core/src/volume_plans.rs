@@ -107,10 +107,20 @@ impl Manager {
         self.store.cluster()?.volumes.iter().find(|volume| volume.spec.name == name)
     }
 
+    /// Whether a backup is being made whose schedule is gone or suspended.
+    fn backup_is_called_off(&self) -> bool {
+        let is_planned = |it: &Volume| it.spec.scheduled().is_some() && !it.spec.backup_suspended;
+        let running = self.lead.as_ref().and_then(|lead| lead.volume_plans.running.as_ref());
+        running.is_some_and(|(name, ..)| !self.volume(name).is_some_and(is_planned))
+    }
+
     /// Begins the next backup that is due.
     pub(crate) fn back_up_volumes(&mut self) {
         let (now, time, moves) = (self.now.mono, self.cluster_time(), self.moves_volume());
-        let Some(lead) = self.lead.as_mut().filter(|lead| lead.volume_plans.look_at <= now) else { return };
+        // At once: the schedule may be declared again before the next look.
+        let is_called_off = self.backup_is_called_off();
+        let lead = self.lead.as_mut().filter(|lead| is_called_off || lead.volume_plans.look_at <= now);
+        let Some(lead) = lead else { return };
         let plans = &mut lead.volume_plans;
         plans.look_at = now + LOOK_EVERY;
         plans.failed.retain(|_, until| *until > now);
@@ -120,8 +130,8 @@ impl Manager {
         let planned = || scheduled().filter(|volume| !volume.spec.backup_suspended);
         // A node that has lost its power never says that its backup has ended.
         let is_ready = |node| self.store.node(node).is_some_and(|node| node.state == NodeState::Ready);
-        let is_over = |(name, node, until): &mut (String, NodeId, Instant)| {
-            *until <= now || !is_ready(*node) || !planned().any(|volume| volume.spec.name == *name)
+        let is_over = |(_, node, until): &mut (String, NodeId, Instant)| {
+            is_called_off || *until <= now || !is_ready(*node)
         };
         if let Some((volume, ..)) = plans.running.take_if(is_over) {
             return self.act(Action::EndData { volume });

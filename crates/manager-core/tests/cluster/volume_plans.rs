@@ -223,6 +223,18 @@ fn backup_that_does_not_end_is_named_by_those_that_wait_and_ends_with_its_schedu
 }
 
 #[test]
+fn backup_ends_with_its_schedule_also_when_that_is_declared_again_at_once() {
+    let mut world = world(314);
+    world.run_for(11 * MINUTE);
+    assert_eq!(world.volume_work.len(), 1);
+    let known = volume(&world).spec;
+    world.admin(Request::put(Object::Volume(VolumeSpec { backup: None, ..known.clone() })));
+    world.admin(Request::put(Object::Volume(known)));
+    world.run_for(MINUTE);
+    assert!(world.volume_work.is_empty(), "it still runs");
+}
+
+#[test]
 fn backup_by_hand_that_fails_does_not_hold_up_the_schedule() {
     let mut world = world(306);
     let end = ExecEnd { volume: true, outcome: "no".into(), ..ExecEnd::new(admin(), "back up", "data") };
