@@ -5,7 +5,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use model::{
     acme::{Challenge, Ordered},
-    alert::Told,
+    alert::{AlertSpec, Told},
     audit::{About, Origin},
     id::{MemberId, RequestId},
     identity::Identity,
@@ -152,8 +152,8 @@ pub enum Event {
     },
     /// The shell of the leader has sent a message of an alert, or could not.
     AlertSent {
-        /// The alert's name.
-        alert: String,
+        /// The alert, as it was declared when the message was sent.
+        alert: Box<AlertSpec>,
         /// What its receiver was told and is not over.
         told: Vec<Told>,
         /// Why the message was not taken; empty: it was.

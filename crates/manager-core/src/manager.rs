@@ -311,10 +311,12 @@ impl Manager {
             Event::Signed { job, certificate } => self.on_signed(job, certificate),
             Event::RegistryAnswered { job, answer } => self.on_registry_answered(job, answer),
             Event::Connected { address, outcome } => self.connected(address, outcome),
-            Event::AlertSent { alert, told, problem } if self.lead.is_some() => {
-                self.propose_own(Command::NoteDelivery { alert, told, problem }, Purpose::Nobody);
+            Event::AlertSent { alert, told, problem }
+                if self.lead.is_some() && self.store.has_receiver_of(&alert) =>
+            {
+                self.propose_own(Command::NoteDelivery { alert: alert.name, told, problem }, Purpose::Nobody);
             }
-            // The next leader's receivers hear it again.
+            // The next leader's receivers hear it again, and so does one that has come meanwhile.
             Event::AlertSent { .. } => {}
             Event::Challenged { job, challenges } => self.challenged(job, challenges),
             Event::CertificateOrdered { job, ordered } => self.certificate_ordered(job, *ordered),

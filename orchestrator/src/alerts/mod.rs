@@ -231,7 +231,7 @@ async fn note(control: &Control, caller: &Caller, view: AlertView) {
     let mut standing = control.context.shared.standing.clone();
     while standing.borrow_and_update().is_leader {
         let AlertView { alert, told, problem } = view.clone();
-        let event = Event::AlertSent { alert: alert.spec.name, told, problem };
+        let event = Event::AlertSent { alert: Box::new(alert.spec), told, problem };
         let _ = control.context.inputs.of(Class::Raft).send(Input::Core(event)).await;
         let until = Instant::now() + NOTED;
         while Instant::now() < until {

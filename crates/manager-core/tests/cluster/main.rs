@@ -1,6 +1,7 @@
 //! Whole clusters of manager cores in memory, driven by one deterministic loop: time, disks and the network are values.
 
 mod agent;
+mod alerts;
 mod at_once;
 mod audit;
 mod authority;

@@ -32,10 +32,7 @@ impl Rules for AlertSpec {
 
     fn settle(old: Option<&Alert>, new: Option<&Self>, cluster: &mut Cluster) -> Result<(), Rejection> {
         // Another receiver has heard nothing yet.
-        let receiver = |spec: &Self| {
-            (spec.url.clone(), spec.to.clone(), spec.secret.clone().filter(|_| spec.url.is_empty()))
-        };
-        if let Some(old) = old.filter(|old| new.map(receiver) != Some(receiver(&old.spec))) {
+        if let Some(old) = old.filter(|old| new.is_none_or(|new| !have_one_receiver(new, &old.spec))) {
             Arc::make_mut(&mut cluster.deliveries).retain(|known| known.alert != old.spec.name);
         }
         Ok(())
@@ -52,10 +49,21 @@ impl Rules for AlertSpec {
     }
 }
 
+/// Whether both send to the same people: what one has told, the other need not.
+fn have_one_receiver(one: &AlertSpec, other: &AlertSpec) -> bool {
+    // Without an address the secret holds it.
+    (&one.url, &one.to) == (&other.url, &other.to) && (!one.url.is_empty() || one.secret == other.secret)
+}
+
 impl Store {
     /// What became of the messages of an alert; `None`: there was nothing to tell yet.
     fn delivery(&self, alert: &str) -> Option<&Delivery> {
         self.deliveries().iter().find(|known| known.alert == alert)
+    }
+
+    /// Whether an alert has the receiver that it had when it was declared so.
+    pub fn has_receiver_of(&self, alert: &AlertSpec) -> bool {
+        AlertSpec::named(&alert.name, self).is_some_and(|known| have_one_receiver(&known.spec, alert))
     }
 
     /// What became of the messages of all alerts.
