@@ -212,8 +212,15 @@ impl Manager {
         let command = match request {
             Request::CreateService(spec) => {
                 self.is_no_id(&spec.name)?;
-                self.has_one_writer(None, None, &spec)?;
-                self.host_ports_are_free(None, &spec)?;
+                let fits = self.has_one_writer(None, None, &spec);
+                let fits = fits.and_then(|()| self.host_ports_are_free(None, &spec));
+                // Who creates it twice must not be advised to share its volume with itself.
+                fits.map_err(|error| match self.store.service_by_name(&spec.name) {
+                    Some(old) if !old.removing => {
+                        Rejection::Exists { kind: "service".into(), name: spec.name.clone() }.into()
+                    }
+                    _ => error,
+                })?;
                 let spec = self.pinned(self.plain(self.in_a_network(spec, None))?)?;
                 let spec = self.signed(spec.clone(), &spec.name, None)?;
                 Command::CreateService { id: ServiceId(self.next_id()), spec }

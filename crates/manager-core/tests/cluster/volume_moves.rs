@@ -344,6 +344,15 @@ fn db(world: &World, change: impl FnOnce(&mut ServiceSpec)) -> Request {
 }
 
 #[test]
+fn service_with_a_volume_that_is_created_twice_exists_already() {
+    let (mut world, _) = world(328);
+    let spec = world.store(ONE).service_by_name("db").expect("declared").spec.clone();
+    let mut refusal = |spec| world.insist(admin(), Request::CreateService(spec)).expect_err("refused").code;
+    assert_eq!(refusal(spec.clone()), ErrorCode::AlreadyExists);
+    assert_eq!(refusal(ServiceSpec { name: "other".into(), ..(*spec).clone() }.into()), ErrorCode::Invalid);
+}
+
+#[test]
 fn move_ends_when_its_services_could_no_longer_start_on_the_other_node() {
     for copies_before in [1, 2] {
         let (mut world, other) = world(321);
