@@ -141,6 +141,8 @@ fn shown(network: &Network) -> Value {
         "Created": time(network.created),
         "Scope": "swarm",
         "Driver": "overlay",
+        // Ansible removes a network and makes it anew where this is not what it has asked for.
+        "EnableIPv4": true,
         "EnableIPv6": false,
         "IPAM": { "Driver": "default", "Options": null, "Config": [{ "Subnet": format!("{}/16", network.base) }] },
         "Internal": network.spec.internal,
@@ -179,4 +181,24 @@ pub fn attached(network: &Network) -> Value {
         "DriverState": { "Name": "overlay" },
         "IPAMOptions": { "Driver": { "Name": "default" }, "Configs": [{ "Subnet": format!("{}/16", network.base) }] },
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_network_says_that_it_has_ipv4_addresses() {
+        let given = json!({ "Name": "front", "Driver": "overlay", "EnableIPv4": true });
+        let network = Network {
+            id: model::id::NetworkId(7),
+            generation: model::id::Generation(1),
+            spec: read(&given).expect("valid").0,
+            base: [10, 128, 0, 0].into(),
+            addresses: [].into(),
+            last: 0,
+            created: model::time::ClusterTime(1),
+        };
+        assert_eq!(shown(&network)["EnableIPv4"], true);
+    }
 }
