@@ -15,7 +15,7 @@ use serde_json::{Map, Value, json};
 use super::{
     Answered, Refusal, change, declaration,
     fields::{Fields, Notes},
-    query::Params,
+    query::{Filters, Params},
     spec, time, unexpected,
 };
 use crate::http::Caller;
@@ -39,16 +39,31 @@ pub async fn list(caller: Caller, params: Params) -> Answered {
                 (wanted == "true" || wanted == "1") == network.addresses.is_empty()
             })
     });
-    Ok(Json(networks.map(|network| shown(&network)).collect()))
+    // Ansible looks for the networks of a service in this list, and nowhere else.
+    let host = admits_host(&filters).then(|| host("local"));
+    Ok(Json(networks.map(|network| shown(&network)).chain(host).collect()))
+}
+
+/// The node's own network, which services may be in, too.
+fn host(scope: &str) -> Value {
+    json!({ "Name": "host", "Id": "host", "Scope": scope, "Driver": "host", "Labels": {} })
+}
+
+/// As in Swarm, who asks for the networks of the cluster or for unused ones does not get it.
+pub fn admits_host(filters: &Filters) -> bool {
+    filters.begins("id", "host")
+        && filters.admits("name", |part| "host".contains(part))
+        && filters.of("label").is_empty()
+        && filters.is("driver", "host")
+        && filters.is("scope", "local")
+        && filters.is("type", "builtin")
+        && filters.admits("dangling", |wanted| wanted != "true" && wanted != "1")
 }
 
 /// `GET /networks/{id}`
 pub async fn inspect(caller: Caller, Path(id): Path<String>) -> Answered {
-    // The node's own, which services may be in, too.
     if id == "host" {
-        return Ok(Json(
-            json!({ "Name": "host", "Id": "host", "Scope": "swarm", "Driver": "host", "Labels": {} }),
-        ));
+        return Ok(Json(host("swarm")));
     }
     Ok(Json(shown(&find(&caller, &id).await?)))
 }

@@ -136,6 +136,13 @@ mod tests {
     }
 
     #[test]
+    fn the_network_of_the_host_is_listed_but_not_as_one_of_a_stack() {
+        let is_listed = |text| crate::docker::networks::admits_host(&filters(text).expect(text));
+        assert!(is_listed("{}") && is_listed(r#"{"name":["host"]}"#));
+        assert!(!is_listed(r#"{"name":["front"]}"#) && !is_listed(r#"{"label":["stack=shop"]}"#));
+    }
+
+    #[test]
     fn flags_are_read_as_go_and_as_python_write_them() {
         let flag = |text: &str| Params([("follow".to_owned(), text.to_owned())].into()).flag("follow");
         assert!(flag("1") && flag("true") && flag("True"));

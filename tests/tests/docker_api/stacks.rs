@@ -40,7 +40,8 @@ fn a_stack_is_the_same_for_docker_and_for_orchctl() {
     assert!(changed.err.contains("only updates to Labels are allowed"), "{changed:?}");
     site.docker(0, &["stack", "rm", "shop"]);
     for kind in ["secret", "network", "service"] {
-        assert_eq!(site.docker(0, &[kind, "ls", "--quiet"]), "", "no {kind} is left");
+        let left = site.docker(0, &[kind, "ls", "--quiet"]);
+        assert!(left.lines().all(|id| id == "host"), "no {kind} is left: {left}");
     }
 }
 
