@@ -192,8 +192,11 @@ pub fn not_here(kind: &str) -> Refusal {
         "swarm" => {
             "managers and nodes join with orch-manager join and orch-agent join, and tokens come from orchctl token create"
         }
+        // Terraform waits for the containers of a service that it has removed, and goes on only
+        // after the words "no such container".
         "exec" | "containers" => {
-            "containers belong to the nodes' engines; orchctl run starts one, and orchctl ps and logs show those of the cluster"
+            "containers belong to the nodes' engines, so there is no such container here; \
+             orchctl run starts one, and orchctl ps and logs show those of the cluster"
         }
         "images" | "build" | "commit" => "images are built and pushed elsewhere, and nodes pull them",
         "volumes" => "volumes belong to the nodes' engines; see orchctl volume",
@@ -213,5 +216,15 @@ fn architecture() -> &'static str {
         "x86_64" => "amd64",
         "aarch64" => "arm64",
         other => other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_container_is_refused_in_words_that_terraform_takes_for_gone() {
+        assert!(not_here("containers").message.contains("no such container"));
     }
 }
