@@ -428,6 +428,9 @@ fn networks(given: Vec<Fields<'_>>, spec: &mut ServiceSpec, known: &Known) {
             continue;
         };
         let name = known.spec.name.clone();
+        if !network.map("DriverOpts").is_empty() {
+            network.notes.warn(format!("network {name}: options of its driver have no effect"));
+        }
         let aliases: BTreeSet<String> = network.texts("Aliases").into_iter().collect();
         if !aliases.is_empty() {
             spec.aliases.insert(name.clone(), aliases.into_iter().collect());

@@ -193,6 +193,22 @@ fn a_volume_without_a_name_is_its_services_and_a_constraint_keeps_its_spaces() {
 }
 
 #[test]
+fn a_volume_without_a_name_and_options_of_a_network_come_back_as_they_were_given() {
+    let options = json!({ "com.docker.network.endpoint.ifname": "eth9" });
+    let mounts = json!([{ "Type": "volume", "Source": "", "Target": "/data" }]);
+    let given = json!({ "Name": "db", "TaskTemplate": {
+        "ContainerSpec": { "Image": "app", "Mounts": mounts },
+        "Networks": [{ "Target": "front", "DriverOpts": options }],
+    } });
+    let (spec, warnings) = create(&given, &known()).expect("valid");
+    assert!(warnings.concat().contains("options of its driver"), "{warnings:?}");
+    let given_out = shown(&spec, &known());
+    assert_eq!(given_out["TaskTemplate"]["ContainerSpec"]["Mounts"][0]["Source"], "");
+    assert_eq!(given_out["TaskTemplate"]["Networks"][0]["DriverOpts"], options);
+    assert_eq!(change(&spec, &given_out, &known()).expect("valid"), (spec, Vec::new()));
+}
+
+#[test]
 fn a_port_that_nobody_chose_is_free_and_stays() {
     let port = |published| {
         json!({ "Name": "a", "TaskTemplate": { "ContainerSpec": { "Image": "a" } },

@@ -30,6 +30,8 @@ pub fn keep(given: &Value, shown: &Value, labels: &mut BTreeMap<String, String>)
     let mut kept = Map::new();
     compare(given, Some(shown), String::new(), &mut kept);
     chosen_ports(given, shown, &mut kept);
+    unnamed_volumes(given, shown, &mut kept);
+    network_options(given, shown, &mut kept);
     let mut by_length: Vec<_> =
         kept.iter().map(|(path, both)| (both.to_string().len(), path.clone())).collect();
     by_length.sort();
@@ -115,6 +117,36 @@ fn compare(given: &Value, shown: Option<&Value>, path: String, kept: &mut Map<St
         _ => {
             let shown = shown.cloned().unwrap_or_default();
             kept.insert(path, Value::Array(vec![shown, given.clone()]));
+        }
+    }
+}
+
+/// The entries of a list as they were given and as they are shown; none where the lengths differ.
+fn pairs<'a>(given: &'a Value, shown: &'a Value, path: &str) -> Vec<(&'a Value, &'a Value)> {
+    let list = |of: &'a Value| path.split('/').skip(1).try_fold(of, field)?.as_array();
+    let (Some(given), Some(shown)) = (list(given), list(shown)) else { return Vec::new() };
+    if given.len() == shown.len() { given.iter().zip(shown).collect() } else { Vec::new() }
+}
+
+/// A volume that nobody named has no name in the declaration, also once it has got one.
+fn unnamed_volumes(given: &Value, shown: &Value, kept: &mut Map<String, Value>) {
+    let path = "/TaskTemplate/ContainerSpec/Mounts";
+    for (at, (given, shown)) in pairs(given, shown, path).into_iter().enumerate() {
+        let is_unnamed = field(given, "Source").and_then(Value::as_str).is_none_or(str::is_empty);
+        if is_unnamed && let Some(name) = shown.get("Source") {
+            let both = vec![name.clone(), "".into()];
+            kept.insert(format!("{path}/{at}/Source"), Value::Array(both));
+        }
+    }
+}
+
+/// They have no effect, but Terraform makes a service anew that comes back without them.
+fn network_options(given: &Value, shown: &Value, kept: &mut Map<String, Value>) {
+    let path = "/TaskTemplate/Networks";
+    for (at, (given, _)) in pairs(given, shown, path).into_iter().enumerate() {
+        if let Some(options) = field(given, "DriverOpts").filter(|it| !says_nothing(it)) {
+            let both = vec![Value::Null, options.clone()];
+            kept.insert(format!("{path}/{at}/DriverOpts"), Value::Array(both));
         }
     }
 }
