@@ -257,11 +257,7 @@ fn row(service: &Service, task: &Task, known: &Known, created: ClusterTime) -> V
         "ServiceID": service.id,
         "NodeID": task.node.map(|node| node.to_string()).unwrap_or_default(),
         "GenericResources": task.devices.iter().filter_map(|device| nodes::named(device)).collect::<Vec<_>>(),
-        "DesiredState": match task.desired {
-            DesiredState::Running => "running",
-            // One that stands by for a rollback takes no requests.
-            DesiredState::Standby | DesiredState::Stopped => "shutdown",
-        },
+        "DesiredState": desired(task.desired, observed.state),
         "Status": {
             "Timestamp": time(task.since),
             "State": state(task),
@@ -292,6 +288,16 @@ fn row(service: &Service, task: &Task, known: &Known, created: ClusterTime) -> V
         shown["Slot"] = json!(number.saturating_sub(u32::from(service.job.is_some())));
     }
     shown
+}
+
+fn desired(desired: DesiredState, state: TaskState) -> &'static str {
+    match desired {
+        // Swarm gives up a task that has ended, and clients count the others as the replicas.
+        DesiredState::Running if state.is_terminal() => "shutdown",
+        DesiredState::Running => "running",
+        // One that stands by for a rollback takes no requests.
+        DesiredState::Standby | DesiredState::Stopped => "shutdown",
+    }
 }
 
 fn state(task: &Task) -> &'static str {
@@ -328,5 +334,18 @@ fn error(task: &Task) -> String {
             String::new()
         }
         _ => observed.message.clone(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_task_that_has_ended_is_not_to_run() {
+        for state in [TaskState::Rejected, TaskState::Failed, TaskState::Completed] {
+            assert_eq!(desired(DesiredState::Running, state), "shutdown", "{state}");
+        }
+        assert_eq!(desired(DesiredState::Running, TaskState::CrashLoop), "running");
     }
 }
