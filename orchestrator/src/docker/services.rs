@@ -269,7 +269,6 @@ fn mode(service: &Service) -> &'static str {
 }
 
 fn service(service: &Service, known: &Known) -> Value {
-    let ports = spec::published(&service.spec.ports, &service.spec.template.container.ports);
     let address = |network: &Network| {
         let address = network.address_of(service.id)?;
         Some(json!({ "NetworkID": network.id, "Addr": format!("{address}/16") }))
@@ -283,7 +282,7 @@ fn service(service: &Service, known: &Known) -> Value {
         "UpdatedAt": time(service.updated),
         "Endpoint": {
             "Spec": spec["EndpointSpec"],
-            "Ports": ports,
+            "Ports": spec::served(&service.spec, &spec),
             "VirtualIPs": known.networks.iter().filter_map(address).collect::<Vec<_>>(),
         },
         "Spec": spec,

@@ -27,7 +27,7 @@ use model::{
 use serde_json::Value;
 
 use super::fields::Notes;
-pub use show::{published, template};
+pub use show::template;
 pub use wording::{LABEL, says_nothing};
 
 /// What Docker's declarations name by id.
@@ -60,6 +60,20 @@ pub fn shown(spec: &ServiceSpec, known: &Known) -> Value {
     // same.
     let meaning = |shown| read::spec(shown, known, Some(spec), &Notes::default());
     if meaning(&worded) == meaning(&plain) { worded } else { plain }
+}
+
+/// The ports of the declaration `shown`, each with the number that it has got. Terraform compares
+/// these with its own, and not the declared ones.
+pub fn served(spec: &ServiceSpec, shown: &Value) -> Vec<Value> {
+    let mut ports = show::published(&spec.ports, &spec.template.container.ports);
+    for (at, port) in ports.iter_mut().enumerate() {
+        for name in ["Name", "PublishMode"] {
+            if let Some(said) = shown["EndpointSpec"]["Ports"][at].get(name) {
+                port[name] = said.clone();
+            }
+        }
+    }
+    ports
 }
 
 /// A new service, and what it does without.

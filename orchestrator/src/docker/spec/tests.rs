@@ -603,3 +603,22 @@ fn a_udp_port_comes_back_in_the_mode_that_it_was_given_in() {
         assert_eq!(change(&spec, &given_out, &known()).expect("valid").0, spec);
     }
 }
+
+#[test]
+fn terraform_finds_its_ports_and_no_resources_that_it_has_not_asked_for() {
+    let mut given = with_ports(json!([
+        { "Name": "http", "Protocol": "tcp", "TargetPort": 80, "PublishMode": "ingress" },
+        { "Protocol": "udp", "TargetPort": 53, "PublishedPort": 53, "PublishMode": "ingress" },
+    ]));
+    given["TaskTemplate"]["Resources"] = json!({ "Limits": { "MemoryBytes": 1 << 30 } });
+    let (spec, _) = create(&given, &known()).expect("valid");
+    let given_out = shown(&spec, &known());
+    assert_eq!(given_out["TaskTemplate"]["Resources"]["Reservations"], Value::Null);
+    assert_eq!(change(&spec, &given_out, &known()).expect("valid").0, spec);
+    given["EndpointSpec"]["Ports"][0]["PublishedPort"] = json!(30_001);
+    assert_eq!(json!(served(&spec, &given_out)), given["EndpointSpec"]["Ports"]);
+
+    given["TaskTemplate"]["Resources"]["Reservations"] = json!({});
+    let of_docker = shown(&create(&given, &known()).expect("valid").0, &known());
+    assert!(of_docker["TaskTemplate"]["Resources"]["Reservations"].is_object());
+}

@@ -32,6 +32,7 @@ pub fn keep(given: &Value, shown: &Value, labels: &mut BTreeMap<String, String>)
     chosen_ports(given, shown, &mut kept);
     unnamed_volumes(given, shown, &mut kept);
     network_options(given, shown, &mut kept);
+    absent_resources(given, shown, &mut kept);
     let mut by_length: Vec<_> =
         kept.iter().map(|(path, both)| (both.to_string().len(), path.clone())).collect();
     by_length.sort();
@@ -151,6 +152,20 @@ fn network_options(given: &Value, shown: &Value, kept: &mut Map<String, Value>) 
     }
 }
 
+/// To Terraform a section of zeros beside its own is one that it has to remove. docker sends both,
+/// and its templates expect both.
+fn absent_resources(given: &Value, shown: &Value, kept: &mut Map<String, Value>) {
+    let given = field(given, "TaskTemplate").and_then(|template| field(template, "Resources"));
+    let Some(given) = given.filter(|it| !says_nothing(it)) else { return };
+    for name in ["Limits", "Reservations"] {
+        let zeros = &shown["TaskTemplate"]["Resources"][name];
+        if field(given, name).is_none_or(Value::is_null) && says_nothing(zeros) {
+            let both = vec![zeros.clone(), Value::Null];
+            kept.insert(format!("/TaskTemplate/Resources/{name}"), Value::Array(both));
+        }
+    }
+}
+
 /// Published ports that nobody chose: they are none in the declaration, also once they have a number.
 /// And the mode of UDP ports: `--publish-rm` removes only those of the mode that it names.
 fn chosen_ports(given: &Value, shown: &Value, kept: &mut Map<String, Value>) {
@@ -167,6 +182,19 @@ fn chosen_ports(given: &Value, shown: &Value, kept: &mut Map<String, Value>) {
         for (at, port) in shown.iter().enumerate().filter(|(_, port)| is_it(port)) {
             let path = format!("/EndpointSpec/Ports/{at}/PublishedPort");
             kept.insert(path, Value::Array(vec![port["PublishedPort"].clone(), Value::Null]));
+        }
+    }
+    for (at, port) in shown.iter().enumerate() {
+        let is_it = |given: &&Value| {
+            let said = |name: &str| field(given, name).filter(|it| !says_nothing(it));
+            let is_same = |name: &str| said(name).is_none_or(|it| *it == port[name]);
+            ["Protocol", "TargetPort", "PublishedPort"].into_iter().all(is_same)
+        };
+        // Ports have no names here, and Terraform compares them. One that is open fits any number.
+        let name = given.iter().filter(is_it).min_by_key(is_open).and_then(|given| field(given, "Name"));
+        if let Some(name) = name.filter(|name| name.as_str().is_some_and(|it| !it.is_empty())) {
+            let both = vec![Value::Null, name.clone()];
+            kept.insert(format!("/EndpointSpec/Ports/{at}/Name"), Value::Array(both));
         }
     }
     let is_given_so = |port: &&Value| {
