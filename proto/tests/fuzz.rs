@@ -25,7 +25,7 @@ fn read<T: DeserializeOwned + Serialize + Debug>(input: &[u8]) -> String {
             assert_eq!(encode(&again), once, "{value:?}");
             format!("{value:?}").chars().filter(|letter| letter.is_alphabetic()).take(24).collect()
         }
-        Err(error) => error.to_string(),
+        Err(_) => String::new(),
     }
 }
 
@@ -60,8 +60,8 @@ fn fuzz_objects() {
         encode(&LogFrame::End(None)),
     ];
     let samples = samples.iter().map(|bytes| bytes.to_vec());
-    Fuzz::new(env!("CARGO_MANIFEST_DIR"), "object").samples(samples).run(|input| {
-        [
+    Fuzz::new(env!("CARGO_MANIFEST_DIR"), "object").packed().samples(samples).run(|input| {
+        let said = [
             read::<ServiceSpec>(input),
             read::<Entry>(input),
             read::<Reply>(input),
@@ -71,20 +71,21 @@ fn fuzz_objects() {
             read::<ManagerMessage>(input),
             read::<LogFrame>(input),
         ]
-        .concat()
+        .concat();
+        if said.is_empty() { Fuzz::UNREAD.into() } else { said }
     });
 }
 
 #[test]
 fn fuzz_specs() {
     let samples = [encode(&spec()).to_vec(), encode(&ServiceSpec::default()).to_vec()];
-    Fuzz::new(env!("CARGO_MANIFEST_DIR"), "spec").samples(samples).run(|input| {
+    Fuzz::new(env!("CARGO_MANIFEST_DIR"), "spec").packed().samples(samples).run(|input| {
         match decode::<ServiceSpec>(input) {
             Ok(spec) => {
                 let problems = validate_request(&Request::CreateService(spec.into()));
                 problems.iter().map(|problem| problem.path.as_str()).collect()
             }
-            Err(error) => error.to_string(),
+            Err(_) => Fuzz::UNREAD.into(),
         }
     });
 }

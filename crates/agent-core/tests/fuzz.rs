@@ -49,11 +49,8 @@ fn fuzz_manager_messages() {
         ManagerMessage::Assign(world.whole_set()),
     ];
     let samples = said.iter().map(|message| encode(message).to_vec());
-    Fuzz::new(env!("CARGO_MANIFEST_DIR"), "manager").samples(samples).run(|input| {
-        let message = match decode::<ManagerMessage>(input) {
-            Ok(message) => message,
-            Err(error) => return error.to_string(),
-        };
+    Fuzz::new(env!("CARGO_MANIFEST_DIR"), "manager").packed().samples(samples).run(|input| {
+        let Ok(message) = decode::<ManagerMessage>(input) else { return Fuzz::UNREAD.into() };
         if left == 0 || world.connection.is_none() {
             (world, left) = (working(), LIFE);
             welcome_and_set(&mut world);

@@ -33,12 +33,29 @@ pub struct Fuzz {
     name: &'static str,
     corpus: PathBuf,
     samples: Vec<Vec<u8>>,
+    is_packed: bool,
 }
 
 impl Fuzz {
+    /// The answer to an input that does not decode. A decoder's own words quote the input: each would be
+    /// a new answer, and soon nothing but such inputs would be mutated.
+    pub const UNREAD: &'static str = "unread";
+
     /// A target called `name`, whose kept inputs are in `root/tests/corpus/NAME`; `root` is its package's directory.
     pub fn new(root: &str, name: &'static str) -> Self {
-        Self { name, corpus: Path::new(root).join("tests/corpus").join(name), samples: Vec::new() }
+        Self {
+            name,
+            corpus: Path::new(root).join("tests/corpus").join(name),
+            samples: Vec::new(),
+            is_packed: false,
+        }
+    }
+
+    /// The inputs are MessagePack behind the byte of a format: their values are mutated, too.
+    #[must_use]
+    pub fn packed(mut self) -> Self {
+        self.is_packed = true;
+        self
     }
 
     /// Begins with these, too: what is written today.
@@ -51,22 +68,27 @@ impl Fuzz {
     /// Feeds `target` until the time is over. It returns its answer in words; digits in them do not count.
     ///
     /// # Panics
-    /// The target does; the message says where the input was written.
+    /// The target does; the message says where the input was written. Or nearly all inputs are
+    /// [unread](Self::UNREAD).
     pub fn run(self, mut target: impl FnMut(&[u8]) -> String) {
         let seconds = number("ORCH_FUZZ_SECONDS");
         let limit = seconds.map_or(SHORT, Duration::from_secs);
         let mut mutator = Mutator::new(number("ORCH_FUZZ_SEED").unwrap_or(1));
         let kept = self.kept();
-        let mut run = Run { name: self.name, inputs: 0, answers: HashSet::new(), pool: Vec::new() };
-        for input in kept.iter().chain(&self.samples).chain([&Vec::new()]) {
+        let mut run = Run { name: self.name, inputs: 0, read: 0, answers: HashSet::new(), pool: Vec::new() };
+        for input in kept.iter().chain(&self.samples) {
+            let before = run.read;
             run.feed(input.clone(), &mut target);
+            // Samples are worth mutating whether or not one was answered like another.
+            run.pool.extend((run.read > before).then(|| input.clone()));
         }
-        // Samples are worth mutating whether or not one was answered like another.
-        run.pool.extend(kept.iter().chain(&self.samples).cloned());
+        run.feed(Vec::new(), &mut target);
+        assert!(!run.pool.is_empty(), "no sample of {} is read", self.name);
         let begun = Instant::now();
         let mut found = Vec::new();
         while begun.elapsed() < limit {
-            let input = mutator.mutate(&run.pool);
+            let input =
+                if self.is_packed { mutator.mutate_packed(&run.pool) } else { mutator.mutate(&run.pool) };
             if run.feed(input.clone(), &mut target) {
                 found.push(input);
             }
@@ -77,6 +99,8 @@ impl Fuzz {
         let line =
             format!("\ncounted: {} inputs of {}, {} answers\n", run.inputs, self.name, run.answers.len());
         std::io::stderr().write_all(line.as_bytes()).expect("stderr is open");
+        let Run { name, inputs, read, .. } = run;
+        assert!(inputs < 200 || read * 20 >= inputs, "only {read} of {inputs} inputs of {name} were read");
     }
 
     fn kept(&self) -> Vec<Vec<u8>> {
@@ -99,6 +123,8 @@ impl Fuzz {
 struct Run {
     name: &'static str,
     inputs: u64,
+    /// Those that got past the decoder.
+    read: u64,
     answers: HashSet<u64>,
     pool: Vec<Vec<u8>>,
 }
@@ -113,6 +139,10 @@ impl Run {
             eprintln!("{} panicked; the input: {} ({} bytes)", self.name, file.display(), input.len());
             resume_unwind(panic)
         });
+        if answer == Fuzz::UNREAD {
+            return false;
+        }
+        self.read += 1;
         let words: String = answer.chars().filter(|letter| !letter.is_ascii_digit()).collect();
         let new = self.answers.insert(hash(&words));
         if new && self.pool.len() < MAX_POOL {

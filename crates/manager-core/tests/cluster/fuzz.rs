@@ -268,11 +268,8 @@ fn fuzz_requests() {
         join,
     ];
     let samples = requests.iter().map(|request| encode(request).to_vec());
-    Fuzz::new(ROOT, "request").samples(samples).run(|input| {
-        let request = match decode::<Request>(input) {
-            Ok(request) => request,
-            Err(error) => return error.to_string(),
-        };
+    Fuzz::new(ROOT, "request").packed().samples(samples).run(|input| {
+        let Ok(request) = decode::<Request>(input) else { return Fuzz::UNREAD.into() };
         bench.handles += 1;
         let handle = bench.handles;
         let identity = if handle.is_multiple_of(4) { Identity::Manager(ONE) } else { admin() };
@@ -326,7 +323,7 @@ fn fuzz_state_of_a_snapshot() {
     let blob = disk.snapshot.clone().expect("the founding snapshot");
     let samples = [encode(world.store(ONE)).to_vec(), blob.bytes.to_vec()];
     let now = world.now;
-    Fuzz::new(ROOT, "state").samples(samples).run(|input| {
+    Fuzz::new(ROOT, "state").packed().samples(samples).run(|input| {
         let snapshot = SnapshotBlob { bytes: Bytes::copy_from_slice(input), ..blob.clone() };
         let recovered = Recovered { snapshot: Some(snapshot), ..Recovered::default() };
         match Manager::new(config.clone(), recovered, now) {
@@ -334,7 +331,7 @@ fn fuzz_state_of_a_snapshot() {
                 manager.handle_timeout(now);
                 drain(&mut manager, now).0
             }
-            Err(error) => error.to_string(),
+            Err(_) => Fuzz::UNREAD.into(),
         }
     });
 }
