@@ -13,16 +13,18 @@ use model::{
     cron::CronSpec,
     deployer::{DeployTokenSpec, DeployVerb, TokenDigest},
     freeze::{FreezeSpec, Window},
-    id::{MemberId, NodeId},
+    id::MemberId,
     identity::{Identity, JoinRole},
     issuer::IssuerSpec,
     job::JobPolicy,
     policy::PolicySpec,
     registry::{Login, RegistrySpec, Secret},
     request::{Consistency, ReenrolRequest, Request, TaskFilter},
-    service::{CanaryPolicy, ReleaseNote, RestartPolicy, RolloutStep, TemplateVersion},
-    session::AgentMessage,
+    service::{CanaryPolicy, ImagePin, ReleaseNote, RestartPolicy, RolloutStep, TemplateVersion},
+    session::{AgentMessage, Seen},
+    task::TaskState,
     time::ClusterTime,
+    traffic::ServiceCounts,
 };
 use proto::codec::{decode, encode};
 
@@ -121,24 +123,50 @@ fn with_a_node() -> World {
 fn fuzz_agent_messages() {
     let mut bench = Bench::new(with_a_node);
     let agent = bench.world.agents.values_mut().next().expect("a node");
+    let (task, service) = agent.held.values().map(|held| (held.task, held.service)).next().expect("a task");
+    let (node, image, beat) = (agent.node, || "app:1".to_owned(), agent.beat());
+    let pin = ImagePin::Digest(format!("app@sha256:{}", "0".repeat(64)));
     let messages = [
         agent.hello(),
         agent.beat(),
-        AgentMessage::Goodbye { hold: std::time::Duration::from_secs(9) },
+        AgentMessage::Goodbye { hold: Duration::from_secs(9) },
         AgentMessage::Facts(agent.facts()),
+        AgentMessage::Report(vec![crate::agent::report(task, TaskState::CrashLoop)]),
+        AgentMessage::Pong,
+        AgentMessage::NeedFullSet,
+        AgentMessage::ImageResolved { image: image(), outcome: Ok(pin) },
+        AgentMessage::Routed(agent.routed.unwrap_or_default()),
+        AgentMessage::Seen(vec![Seen { task, requests: 60, failures: 31, late: 1 }]),
+        AgentMessage::Counted {
+            span: Duration::from_secs(1),
+            services: vec![ServiceCounts { service, counts: Default::default() }],
+        },
+        AgentMessage::PullWish { pull: task, image: image() },
+        AgentMessage::Fetched { fetch: task, outcome: Err("no such image".into()) },
+        AgentMessage::FetchDelayed { fetch: task, why: "no route to host".into() },
+        AgentMessage::PullEnded { pull: task, came: true },
+        AgentMessage::FileWish { task },
+        AgentMessage::RenewLeases { number: 1 },
+        AgentMessage::CertificateWish { secret: "tls".into() },
     ];
     let samples = messages.iter().map(|message| encode(message).to_vec());
-    let node = NodeId(agent.node.0);
-    Fuzz::new(ROOT, "agent").samples(samples).run(|input| {
-        let message = match decode::<AgentMessage>(input) {
-            Ok(message) => message,
-            Err(error) => return error.to_string(),
-        };
-        // A fresh connection and the one that is welcome.
-        let connection = 1_000 + u64::from(bench.left);
-        let opened = Event::AgentOpened { connection, identity: Identity::Node(node) };
-        let first = bench.feed(ONE, opened);
-        first + &bench.feed(ONE, Event::AgentMessage { connection, message })
+    // Every world of the bench is the same one.
+    let welcome = bench.world.line(node).connection;
+    let answer = bench.feed(ONE, Event::AgentMessage { connection: welcome, message: beat });
+    assert!(answer.contains("SendAgent"), "nobody listens on the node's connection: {answer}");
+    Fuzz::new(ROOT, "agent").packed().samples(samples).run(|input| {
+        let Ok(message) = decode::<AgentMessage>(input) else { return Fuzz::UNREAD.into() };
+        // A fresh connection takes nothing but a hello, the one that is welcome everything else.
+        let mut connection = welcome;
+        if matches!(message, AgentMessage::Hello { .. }) {
+            connection = 1_000_000 + u64::from(bench.left);
+            bench.feed(ONE, Event::AgentOpened { connection, identity: Identity::Node(node) });
+        }
+        let said = bench.feed(ONE, Event::AgentMessage { connection, message });
+        if said.contains("CloseAgent") {
+            bench.left = 0;
+        }
+        said
     });
 }
 
