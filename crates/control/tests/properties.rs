@@ -156,8 +156,8 @@ fn apply(world: &mut World, op: &Op) {
     let nodes: Vec<NodeId> = world.store.nodes().map(|node| node.id).collect();
     let services: Vec<ServiceId> =
         world.store.services().filter(|service| !service.removing).map(|service| service.id).collect();
-    let node = |index: &usize| nodes.get(*index).copied();
-    let service = |index: &usize| services.get(*index).copied();
+    let node = |index: &usize| nodes.get(index % nodes.len().max(1)).copied();
+    let service = |index: &usize| services.get(index % services.len().max(1)).copied();
     match op {
         Op::Down(index) => node(index).into_iter().for_each(|id| world.down(id)),
         Op::Up(index) => node(index).into_iter().for_each(|id| world.up(id)),

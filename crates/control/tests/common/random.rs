@@ -575,7 +575,8 @@ proptest! {
                 run.offer("fetching");
             }
             NODES[..nodes].iter().for_each(|node| run.offer(&format!("node {node} files=kept resource=licence=3 on=yes")));
-            [&first.0, &first.1, "settle"].into_iter().for_each(|line| run.offer(line));
+            // A declaration that would be refused gives way to a plain one.
+            [&first.0, &first.1, "service db", "service web", "settle"].into_iter().for_each(|line| run.offer(line));
             lines.iter().for_each(|line| run.offer(line));
             run.rollouts_end();
             run.drains_end();
