@@ -47,6 +47,10 @@ impl Story {
         for task in KEPT {
             world.desired.insert(TaskId(task), assignment(task));
         }
+        // Left to chance, a sixth of the stories never starts a container.
+        world.engine_up();
+        world.open_session();
+        world.assign();
         Self { world, rng: ChaCha8Rng::seed_from_u64(seed), seed, used: 10 }
     }
 
