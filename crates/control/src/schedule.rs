@@ -238,14 +238,22 @@ mod tests {
         {
             for schedule in ["30 2 * * *", "*/20 * * * *", "5,35 1-3 * * *", "0 0 * * *"] {
                 let schedule = Schedule::parse(schedule, zone).expect("a schedule");
-                let mut at = time("2026-01-01T00:00:00Z");
-                while at < time("2027-01-01T00:00:00Z") {
-                    let next = schedule.next(at).expect("a next time");
-                    assert!(next > at, "{zone}");
-                    // Whoever asks in between hears of the same time.
-                    assert_eq!(schedule.next(ClusterTime(next.0 - 1)), Some(next), "{zone}");
-                    assert_eq!(schedule.next(ClusterTime(at.0 + (next.0 - at.0) / 2)), Some(next), "{zone}");
-                    at = next;
+                // Three days around each change of these zones' clocks, and the end of the year.
+                for day in ["03-07", "03-28", "04-03", "10-02", "10-24", "10-31", "12-30"] {
+                    let mut at = time(&format!("2026-{day}T00:00:00Z"));
+                    let end = at + std::time::Duration::from_secs(3 * 86_400);
+                    while at < end {
+                        let next = schedule.next(at).expect("a next time");
+                        assert!(next > at, "{zone}");
+                        // Whoever asks in between hears of the same time.
+                        assert_eq!(schedule.next(ClusterTime(next.0 - 1)), Some(next), "{zone}");
+                        assert_eq!(
+                            schedule.next(ClusterTime(at.0 + (next.0 - at.0) / 2)),
+                            Some(next),
+                            "{zone}"
+                        );
+                        at = next;
+                    }
                 }
             }
         }
