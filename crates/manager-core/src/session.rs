@@ -479,7 +479,7 @@ impl Manager {
     /// stored; a new one after a loss of its memory, and after a recovery that took this cluster back in time.
     fn incarnation(&self, node: &Node, hello: &Hello) -> Incarnation {
         let stored = node.incarnation;
-        let next = |incarnation: Incarnation| Incarnation(incarnation.0 + 1);
+        let next = |incarnation: Incarnation| Incarnation(incarnation.0.saturating_add(1));
         let own = match hello.incarnation {
             Some(held) if held >= stored && held.0 > 0 => held,
             Some(_) | None => next(stored),

@@ -16,6 +16,9 @@ use crate::{
     index::Index,
 };
 
+/// Managers walk all ids that were given out. It would take 16,000 recoveries to get here.
+const MAX_MEMBER: u64 = 1 << 24;
+
 /// Something that cannot be: a defect of the state machine, or a damaged snapshot.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("the replicated state is inconsistent: {0}")]
@@ -45,8 +48,11 @@ impl Store {
         ensure(self.rebuilt_sum() == self.sum, || "the sum of hashes differs".into())
     }
 
-    /// Every task's service, template and node exist. A snapshot that fails this is not loaded.
+    /// Every task's service, template and node exist, and the last manager's id is one that can be.
+    /// A snapshot that fails this is not loaded.
     pub(crate) fn check_references(&self) -> Result<(), Inconsistency> {
+        let last = self.cluster.as_ref().map_or(0, |cluster| cluster.last_member.0);
+        ensure(last <= MAX_MEMBER, || format!("{last} managers cannot have joined"))?;
         for task in self.tasks() {
             let service = self.services.get(&task.service);
             let service = service

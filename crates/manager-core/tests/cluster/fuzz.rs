@@ -344,6 +344,15 @@ fn exchange() -> ExchangeRequest {
 }
 
 #[test]
+fn snapshot_with_more_former_managers_than_can_be_walked_is_not_loaded() {
+    let (whole, key) = (encode(with_a_node().store(ONE)), b"last_member");
+    let at = whole.windows(key.len()).position(|part| part == key).expect("a field") + key.len();
+    let with = |last: u32| [&whole[..at], &[0xce], &last.to_be_bytes(), &whole[at + 1..]].concat();
+    assert!(decode::<store::Store>(&with(5_000)).is_ok());
+    assert!(decode::<store::Store>(&with(u32::MAX)).is_err());
+}
+
+#[test]
 fn fuzz_state_of_a_snapshot() {
     let world = with_a_node();
     let config = world.config(ONE);
