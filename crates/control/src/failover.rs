@@ -9,7 +9,6 @@ use model::{
     id::{NodeId, ServiceId},
     job::JobStatus,
     node::{NodeClass, NodeState},
-    placement::Constraint,
     request::Waiting,
     service::{Failover, FailoverTo, Mode, Service, Slot},
     task::Task,
@@ -21,7 +20,11 @@ use store::Store;
 use crate::{
     home::{self, Home},
     routes::out_of_rotation,
-    scheduler::{Batch, Want, view::built},
+    scheduler::{
+        Batch, Want, lack,
+        nodes::Nodes,
+        view::{built, follow},
+    },
     slots,
     words::node_name,
 };
@@ -160,15 +163,25 @@ fn healthy_peer<'s>(store: &'s Store, of: &Service) -> Result<Peer<'s>, String> 
     let peer = peer(store, of)?;
     let moves = moving(store, peer.volume).is_some_and(VolumeMove::is_under_way);
     let why = out_of_rotation(store, peer.task).or_else(|| moves.then(|| "its volume is being moved".into()));
-    let excludes =
-        |constraint: &&Constraint| store.node(peer.node).is_some_and(|node| !constraint.admits(node));
-    let is_primary = of.spec.failover.as_ref().is_some_and(|failover| failover.to == FailoverTo::Secondary);
-    let template = of.template_of(slots::next_version(store, of)).map_or(&of.spec.template, |it| &**it);
-    let excluded = template.placement.constraints.iter().find(excludes).filter(|_| is_primary);
-    match why.or_else(|| excluded.map(|constraint| format!("{constraint} excludes its node"))) {
-        Some(why) => Err(format!("service {}: {why}", peer.service.spec.name)),
-        None => Ok(peer),
+    let why = why.map(|why| format!("service {}: {why}", peer.service.spec.name));
+    why.or_else(|| cannot_replace(store, of)).map_or(Ok(peer), Err)
+}
+
+/// Why a primary could not start in the place of its secondary: both would be down then.
+pub fn cannot_replace(store: &Store, service: &Service) -> Option<String> {
+    service.spec.failover.as_ref().filter(|failover| failover.to == FailoverTo::Secondary)?;
+    let peer = peer(store, service).ok()?;
+    // That node alone, since each status asks; and without the two, which stop first.
+    let mut nodes = Nodes::default();
+    nodes.upsert(store.node(peer.node)?);
+    let stays = |task: &&Task| ![service.id, peer.service.id].contains(&task.service);
+    for task in store.tasks_on_node(peer.node).filter(stays) {
+        follow(&mut nodes, store, task.id, Some(task));
     }
+    let version = slots::next_version(store, service);
+    let want = Want { service, version, only: Some(peer.node), avoid: &[], hook: false };
+    let (why, node) = (lack(&mut nodes, want, peer.node)?, node_name(store, peer.node));
+    Some(format!("service {} could not start on node {node}: {why}", service.spec.name))
 }
 
 /// That a service runs whose failover would be refused, or a primary without a secondary that could

@@ -660,7 +660,12 @@ impl Manager {
                 why.or(thawed.err().map(|frozen| frozen.message))
                     .or_else(|| self.add_users(volume, &mut moving).err())
             }
-            MoveStep::Promote => self.add_users(volume, &mut moving).err(),
+            // The hook may have taken minutes, and after this step there is no way back.
+            MoveStep::Promote => {
+                let primary = moving.failover.as_ref().and_then(|it| self.store.service(it.service));
+                let why = primary.and_then(|it| failover::cannot_replace(&self.store, it));
+                why.or_else(|| self.add_users(volume, &mut moving).err())
+            }
             _ => None,
         };
         self.step_is_over(volume, moving, problem);

@@ -379,6 +379,49 @@ fn primary_waits_for_its_node_when_the_hook_fails() {
 }
 
 #[test]
+fn secondary_is_not_stopped_while_its_node_is_paused() {
+    let (mut world, [own, other, _]) = pair(355, "db");
+    let set = |world: &mut World, availability| {
+        let change = NodeChange { availability: Some(availability), ..NodeChange::default() };
+        world.admin(Request::UpdateNode { node: other.to_string(), change });
+    };
+    set(&mut world, Availability::Pause);
+    assert!(why(&mut world).contains("take over now: service db could not start on node"));
+    lose(&mut world, own);
+    world.run_for(Duration::from_secs(90));
+    assert_eq!(world.volume_work, []);
+    set(&mut world, Availability::Active);
+    world.until("the hook runs", |world| !world.volume_work.is_empty());
+    set(&mut world, Availability::Pause);
+    work(&mut world, "exec", true);
+    world.until("it is given up", |world| !moving(world).is_under_way());
+    assert!(moving(&world).problem.contains("paused or drained"));
+    runs_on(&mut world, "copy", other);
+}
+
+#[test]
+fn primary_may_count_on_the_room_of_its_secondary_only() {
+    let (mut world, [own, other, _]) = pair(356, "db");
+    let reserve = |world: &mut World, name: &str, node, bytes| {
+        let service = world.store(ONE).service_by_name(name).expect("declared");
+        let (mut spec, expected) = ((*service.spec).clone(), service.generation);
+        spec.template.container.resources.memory_reserve = bytes;
+        world.admin(Request::UpdateService { service: name.into(), expected, spec: spec.into() });
+        world.run_for(AFTER);
+        runs_on(world, name, node);
+    };
+    let facts = world.store(ONE).node(other).expect("known").facts.clone();
+    let most = facts.memory / 4 * 3;
+    reserve(&mut world, "db", own, most);
+    reserve(&mut world, "copy", other, most);
+    assert!(!why(&mut world).contains("could not take over"));
+    reserve(&mut world, "copy", other, 0);
+    world.say(other, AgentMessage::Facts(Facts { memory: most / 2, ..facts }));
+    world.run_for(Duration::from_secs(2));
+    assert!(why(&mut world).contains("short of memory"), "{}", why(&mut world));
+}
+
+#[test]
 fn nobody_gets_the_volume_of_a_service_that_names_another_one() {
     let (mut world, [own, ..]) = pair(328, "another");
     lose(&mut world, own);
