@@ -522,6 +522,7 @@ impl Manager {
         // A node may say only after the move has begun that it holds the writer back.
         if self.store.cluster()?.settings.volume_homes.get(volume) == Some(&UNKNOWN_HOME)
             || (moving.failover.is_none() && self.is_in_doubt(volume))
+            || self.is_overtaken(volume, moving)
         {
             return Some("the managers were restored or recovered".into());
         }
@@ -546,6 +547,16 @@ impl Manager {
             _ => return None,
         };
         Some(format!("node {} {what}", self.node_name(node)))
+    }
+
+    /// Whether a third node was named as the home after a restore: the end of a failover from
+    /// before that would go back to an older copy.
+    fn is_overtaken(&self, volume: &str, moving: &VolumeMove) -> bool {
+        let Some(cluster) = self.store.cluster() else { return false };
+        let is_third = |home: &NodeId| ![moving.from, moving.to, UNKNOWN_HOME].contains(home);
+        moving.is_committed()
+            && moving.failover.as_ref().is_some_and(|it| cluster.restored >= Some(it.lost))
+            && cluster.settings.volume_homes.get(volume).is_some_and(is_third)
     }
 
     fn has_inherited_dump(&self, volume: &str, moving: &VolumeMove) -> bool {
@@ -681,8 +692,11 @@ impl Manager {
 
     fn step_is_over(&mut self, volume: &str, mut moving: VolumeMove, problem: Option<String>) {
         // A node that was removed never comes back, and nobody could end the tries.
-        let may_succeed = self.store.node(moving.to).is_some();
-        let has_no_way_back = moving.is_committed() && !self.is_ready(moving.from);
+        let may_succeed = self.store.node(moving.to).is_some() && !self.is_overtaken(volume, &moving);
+        // Once the other node is named as the home, giving up would start it there on an old copy.
+        let home = self.store.cluster().and_then(|it| it.settings.volume_homes.get(volume));
+        let has_no_way_back =
+            moving.is_committed() && (!self.is_ready(moving.from) || home == Some(&moving.to));
         if let Some(why) = problem.as_ref().filter(|_| has_no_way_back && may_succeed) {
             self.warn(format!("the failover of volume {volume} is tried again: {why}"));
             let again = Step::new(moving.step, self.now.mono + AGAIN);

@@ -459,6 +459,36 @@ fn failover_goes_on_once_the_secondary_is_stopped_whatever_fails_or_is_declared(
 }
 
 #[test]
+fn failover_from_before_a_restore_sets_nothing_aside_and_keeps_the_home_that_is_named() {
+    for went_on in [false, true] {
+        let (mut world, [own, other, third]) = pair(357, "db");
+        lose(&mut world, own);
+        world.run_for(Duration::from_secs(45));
+        work(&mut world, "exec", true);
+        world.until("it sets aside", |world| !world.volume_work.is_empty());
+        let made = crate::backup::make(&mut world);
+        world.volume_work.clear();
+        let member = crate::backup::bring_back_as(&mut world, &made, false);
+        world.run_for(AFTER);
+        let settings = |world: &World| world.store(member).cluster().expect("known").settings.clone();
+        let home = if went_on { third } else { other };
+        let volume_homes = [("data".into(), home)].into();
+        world.admin(Request::SetSettings(ClusterSettings { volume_homes, ..settings(&world) }));
+        if !went_on {
+            // The lost node is no way back any more.
+            world.away.remove(&own);
+            world.run_for(Duration::from_secs(20));
+            work(&mut world, "fail over", false);
+            work(&mut world, "fail over", true);
+        }
+        world.until("it is over", |world| {
+            control::failover::moving(world.store(member), "data").is_some_and(|it| !it.is_under_way())
+        });
+        assert_eq!(settings(&world).volume_homes["data"], home);
+    }
+}
+
+#[test]
 fn failover_ends_when_the_node_of_the_stopped_secondary_is_removed() {
     let (mut world, [own, other, third]) = pair(354, "db");
     lose(&mut world, own);

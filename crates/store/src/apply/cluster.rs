@@ -12,6 +12,7 @@ use model::{
     sealed::{DataKeys, KeyId, KeyRecord, LoginAt, Sealed},
     task::Task,
     time::ClusterTime,
+    volume::MoveStep,
 };
 
 use planted::Bug;
@@ -331,10 +332,15 @@ impl Writer<'_> {
             cluster.restored = Some(self.at);
             self.doubt_writers();
             // Nobody knows how these moves have ended. To go on would replace newer data.
-            for volume in cluster.volumes.clone().iter().map(|volume| &volume.spec) {
-                let Some(moving) = volume.moving.as_deref().filter(|moving| moving.is_under_way()) else {
+            for volume in Arc::make_mut(&mut cluster.volumes).iter_mut().map(|it| &mut it.spec) {
+                let Some(moving) = volume.moving.as_deref_mut().filter(|moving| moving.is_under_way()) else {
                     continue;
                 };
+                // This one goes on once a home is named. What it would set aside may be the live
+                // data by now; its last step replaces nothing, and may be done twice.
+                if moving.is_committed() {
+                    moving.step = MoveStep::Adopt;
+                }
                 let names = moving.secondary().into_iter().chain([volume.name.as_str()]);
                 cluster.settings.volume_homes.extend(names.map(|name| (name.to_owned(), UNKNOWN_HOME)));
             }
