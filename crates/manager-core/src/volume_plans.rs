@@ -168,9 +168,11 @@ impl Manager {
             .min_by_key(|volume| volume.spec.backed_up);
         let Some(name) = due.map(|volume| volume.spec.name.clone()) else { return };
         let work = DataWork { task: DataTask::Backup, ..DataWork::default() };
+        // One without a verification does not count if that is declared before it ends.
+        let is_verified = self.plan(&name).is_some_and(|plan| plan.verify.is_some());
         let begun = self.open_data(&name, work).and_then(|opening| {
             let node = opening.place.on;
-            self.attend(&name, vec![opening], true).map(|_| node)
+            self.attend(&name, vec![opening], is_verified).map(|_| node)
         });
         let Some(lead) = &mut self.lead else { return };
         match begun {

@@ -190,6 +190,20 @@ fn backup_that_was_not_verified_does_not_count_where_they_are_to_be() {
 }
 
 #[test]
+fn backup_does_not_count_for_a_verification_that_was_declared_while_it_ran() {
+    let mut world = world(315);
+    world.run_for(11 * MINUTE);
+    let mut known = volume(&world).spec;
+    known.backup.as_mut().expect("a plan").verify = Some("check".into());
+    world.admin(Request::put(Object::Volume(known)));
+    crate::volume_moves::work(&mut world, "back up", true);
+    world.run_for(11 * MINUTE);
+    assert_eq!(volume(&world).spec.backed_up, None);
+    crate::volume_moves::work(&mut world, "back up", true);
+    world.until("the next one counts", |world| volume(world).spec.backed_up.is_some());
+}
+
+#[test]
 fn declaration_changes_neither_what_is_known_of_backups_nor_takes_a_schedule_without_meaning() {
     let mut world = world(303);
     ended(&mut world, true);
