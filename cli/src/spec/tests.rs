@@ -336,6 +336,17 @@ fn an_update_mounts_one_secret_at_two_paths_as_create_does() {
 }
 
 #[test]
+fn aliases_stay_until_others_are_named_or_their_network_is_left() {
+    let with =
+        |first: &str| created(&["--name", "web", "--network", first, "--network", "back", "web:1"]).unwrap();
+    let (db, sql) = ("name=shop,alias=db", "name=shop,alias=sql");
+    let after = |line: &[&str]| updated(&with(db), line).unwrap().0;
+    assert_eq!(after(&["--network-add", "shop"]), with(db));
+    assert_eq!(after(&["--network-add", sql]), with(sql));
+    assert_eq!(after(&["--network-rm", "shop", "--network-add", "shop"]), with("shop"));
+}
+
+#[test]
 fn the_start_interval_of_a_check_is_changed_alone() {
     let (spec, _) =
         updated(&created(&["--name", "web", "web:1"]).unwrap(), &["--health-start-interval", "2s"]).unwrap();

@@ -45,13 +45,10 @@ pub fn spec(update: &Update, current: &ServiceSpec) -> Result<(ServiceSpec, Vec<
     }
     change.container(&update.lists, container);
     change.absent_devices(&update.flags.security.device_rm, container);
-    for (network, aliases) in update.lists.network_add.iter().map(|text| value::network_use(text)) {
-        if aliases.is_empty() {
-            spec.aliases.remove(&network);
-        } else {
-            spec.aliases.insert(network, aliases);
-        }
-    }
+    // Also of a network that the same command adds again: that is how to have none.
+    spec.aliases.retain(|network, _| !update.lists.network_rm.contains(network));
+    let added = update.lists.network_add.iter().map(|text| value::network_use(text));
+    spec.aliases.extend(added.filter(|(_, aliases)| !aliases.is_empty()));
     let networks = &spec.template.container.networks;
     spec.aliases.retain(|network, _| networks.contains(network));
     change.ports(&update.lists, &mut spec);
@@ -104,7 +101,9 @@ impl Change {
         self.files(ItemKind::Secret, &mut container.secrets, &lists.secret_rm, &lists.secret_add);
         self.files(ItemKind::Config, &mut container.configs, &lists.config_rm, &lists.config_add);
         let left = |text: &&String| !security::leave_host_network(container, text);
-        let rest: Vec<String> = lists.network_rm.iter().filter(left).cloned().collect();
+        // One that is added again keeps its place: another order would replace every replica.
+        let goes = |text: &&String| lists.network_add.iter().all(|it| value::network_use(it).0 != **text);
+        let rest: Vec<String> = lists.network_rm.iter().filter(left).filter(goes).cloned().collect();
         self.remove("--network-rm", &mut container.networks, &rest, |network, text| network == text);
         for text in &lists.network_add {
             put(&mut container.networks, value::network_use(text).0, |a, b| a == b);
