@@ -7,6 +7,7 @@ use model::{
     service::ServiceSpec,
 };
 
+use super::update::put;
 use crate::{
     args::{NamespaceArg, SecurityFlags},
     value::counted,
@@ -37,11 +38,15 @@ pub fn apply(flags: &SecurityFlags, spec: &mut ServiceSpec, problems: &mut Probl
         security.devices.retain(|device| device.host != *path);
     }
     let (paths, kinds): (Vec<_>, Vec<_>) = flags.device.iter().cloned().partition(|text| !is_kind(text));
-    for added in problems.all("--device", &paths, device) {
+    let added = problems.all("--device", &paths, device);
+    for one in &added {
+        // One may be at several paths; then only the path tells which is meant.
+        let is_once = |all: &[Device]| all.iter().filter(|it| it.host == one.host).count() == 1;
+        let moves = is_once(&security.devices[..]) && is_once(&added[..]);
         // Another order would be another template, and replace every replica.
-        let place = security.devices.iter().position(|device| device.host == added.host);
-        security.devices.retain(|device| device.host != added.host);
-        security.devices.insert(place.unwrap_or(security.devices.len()), added);
+        put(&mut security.devices, one.clone(), |a, b| {
+            a.host == b.host && (moves || a.target() == b.target())
+        });
     }
     let is_host = |arg: NamespaceArg| arg == NamespaceArg::Host;
     security.pid_host = flags.pid.map_or(security.pid_host, is_host);

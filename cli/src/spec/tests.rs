@@ -665,6 +665,16 @@ fn a_port_or_a_device_that_is_added_again_changes_nothing() {
 }
 
 #[test]
+fn one_device_may_be_at_two_paths() {
+    let (a, b) = ("/dev/null:/dev/a", "/dev/null:/dev/b");
+    let both = created(&["--name", "web", "--device", a, "--device", b, "web:1"]).unwrap();
+    assert_eq!(both.template.container.security.devices.len(), 2);
+    assert_eq!(updated(&both, &["--device", b]).unwrap().0, both);
+    let at = |device: &str| created(&["--name", "web", "--device", device, "web:1"]).unwrap();
+    assert_eq!(updated(&at(a), &["--device", b]).unwrap().0, at(b), "the only one moves");
+}
+
+#[test]
 fn empty_entry_point_takes_the_place_of_the_images() {
     let spec = created(&["--name", "web", "--entrypoint", "", "web:1", "echo", "mine"]).expect("valid");
     let container = spec.template.container;

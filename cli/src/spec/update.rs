@@ -283,7 +283,8 @@ fn protocol_name(protocol: Protocol) -> &'static str {
     }
 }
 
-fn put<T>(list: &mut Vec<T>, item: T, same: impl Fn(&T, &T) -> bool) {
+/// In the place of the first that is the same, or else at the end.
+pub(super) fn put<T>(list: &mut Vec<T>, item: T, same: impl Fn(&T, &T) -> bool) {
     match list.iter_mut().find(|other| same(other, &item)) {
         Some(other) => *other = item,
         None => list.push(item),
