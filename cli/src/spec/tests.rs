@@ -372,6 +372,14 @@ fn devices_are_removed_before_they_are_added_and_one_that_is_not_there_is_a_warn
 }
 
 #[test]
+fn a_mount_is_found_with_or_without_a_slash_at_its_end() {
+    let with = |mount: &str| created(&["--name", "web", "--mount", mount, "web:1"]).unwrap();
+    let (old, new) = (with("src=old,dst=/d/"), "src=new,dst=/d");
+    assert!(updated(&old, &["--mount-rm", "/d"]).unwrap().0.template.container.mounts.is_empty());
+    assert_eq!(updated(&old, &["--mount-add", new]).unwrap().0, with(new));
+}
+
+#[test]
 fn force_counts_up_and_a_file_that_does_not_mention_it_leaves_it() {
     let spec = created(&["--name", "ispyb", "a"]).unwrap();
     let (forced, _) = updated(&spec, &["--force"]).unwrap();

@@ -1,6 +1,6 @@
 //! `service update`: a declaration changed by flags, or replaced by a file with flags on top.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, path::Path};
 
 use declaration::Problems;
 use model::{
@@ -94,9 +94,12 @@ impl Change {
         let (remove, add) = (&lists.container_label_rm, &lists.container_label_add);
         self.map("--container-label", &mut container.labels, remove, add, value::pair);
 
-        self.remove("--mount-rm", &mut container.mounts, &lists.mount_rm, |mount, text| mount.target == text);
+        // As paths, `/d/` is `/d`.
+        self.remove("--mount-rm", &mut container.mounts, &lists.mount_rm, |mount, text| {
+            Path::new(&mount.target) == Path::new(text)
+        });
         for mount in self.problems.all("--mount-add", &lists.mount_add, value::mount) {
-            put(&mut container.mounts, mount, |a, b| a.target == b.target);
+            put(&mut container.mounts, mount, |a, b| Path::new(&a.target) == Path::new(&b.target));
         }
         self.files(ItemKind::Secret, &mut container.secrets, &lists.secret_rm, &lists.secret_add);
         self.files(ItemKind::Config, &mut container.configs, &lists.config_rm, &lists.config_add);
