@@ -81,6 +81,15 @@ impl Filters {
         self.0.get(name).map(Vec::as_slice).unwrap_or_default()
     }
 
+    /// Puts an id where a filter has its name.
+    pub fn replace(&mut self, filter: &str, name: &str, id: &str) {
+        for value in self.0.get_mut(filter).into_iter().flatten() {
+            if value == name {
+                id.clone_into(value);
+            }
+        }
+    }
+
     /// Whether one of the values passes, or there is none.
     pub fn admits(&self, name: &str, passes: impl Fn(&str) -> bool) -> bool {
         let values = self.of(name);
@@ -133,6 +142,13 @@ mod tests {
             assert!(!filters.labels("label", &[("a".into(), "1".into())].into()), "{text}");
         }
         assert!(filters(r#"{"nmae":["web"]}"#).is_err() && filters("web").is_err());
+    }
+
+    #[test]
+    fn only_a_whole_name_is_replaced_by_its_id() {
+        let mut filters = filters(r#"{"name":["n1","n10"]}"#).expect("filters");
+        filters.replace("name", "n1", "4f2a");
+        assert_eq!(filters.of("name"), ["4f2a", "n10"]);
     }
 
     #[test]

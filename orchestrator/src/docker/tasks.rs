@@ -15,7 +15,7 @@ use model::{
     hash::Fnv,
     id::{NodeId, ServiceId, TaskId},
     node::NodeState,
-    request::{Request, ServiceRow, TaskFilter, TaskRow},
+    request::{ErrorCode, NodeView, Request, ServiceRow, TaskFilter, TaskRow},
     service::{Mode, Service, Slot},
     task::{Attempt, DesiredState, Exit, Health, Task, TaskState},
     time::ClusterTime,
@@ -36,7 +36,17 @@ const FILTERS: [&str; 8] =
 
 /// `GET /tasks`
 pub async fn list(caller: Caller, params: Params) -> Answered {
-    let filters = params.filters(&FILTERS)?;
+    let mut filters = params.filters(&FILTERS)?;
+    if !filters.of("node").is_empty() {
+        let all: Vec<NodeView> = match caller.look(Request::ListNodes).await {
+            // Who may not see nodes can still ask by id.
+            Err(error) if error.code == ErrorCode::Denied => Vec::new(),
+            answer => answer?.try_into()?,
+        };
+        for NodeView { node, .. } in all {
+            filters.replace("node", &node.facts.hostname, &node.id.to_string());
+        }
+    }
     let mut shown = Vec::new();
     let scene = Scene::of(&caller, filters.of("service")).await?;
     for (service, tasks) in scene.services.values() {

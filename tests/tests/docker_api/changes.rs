@@ -63,6 +63,9 @@ fn every_manager_takes_what_docker_asks_and_knows_it_at_once() {
     let node_ps = ["node", "ps", "--format", "{{.Image}}"];
     let images = site.docker(follower, &node_ps.into_iter().chain(names.lines()).collect::<Vec<_>>());
     assert!(images.contains(MIMIC_1) && images.contains(MIMIC_2), "of each task that a node had: {images}");
+    let on =
+        |name| site.docker(follower, &["service", "ps", "-q", "-f", &format!("node={name}"), "Shop_web"]);
+    assert!(names.lines().any(|name| !on(name).is_empty()), "a node is found by its name");
     let each = || {
         let logs = site.docker(follower, &["service", "logs", "--tail", "1", "Shop_web"]);
         (logs.lines().filter(|line| line.starts_with("Shop_web.")).count() == 3).then_some(())
