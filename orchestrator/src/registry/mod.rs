@@ -36,6 +36,8 @@ use wire::{Wire, WireError};
 const LIMIT: Duration = Duration::from_secs(15);
 /// Docker's own registry is not where its images' names say.
 const HUB_HOST: &str = "registry-1.docker.io";
+/// What every registry answers, whatever images it has.
+const GREETING: &str = "/v2/";
 /// What is asked for: every kind of manifest, lists of them first, so that one digest serves all architectures.
 const MANIFESTS: &str = "application/vnd.oci.image.index.v1+json, \
      application/vnd.docker.distribution.manifest.list.v2+json, application/vnd.oci.image.manifest.v1+json, \
@@ -78,10 +80,12 @@ impl<'a> Session<'a> {
     }
 
     async fn greet(&mut self) -> Result<(), Refusal> {
-        let answer = self.request(Method::GET, "/v2/").await?;
+        let answer = self.request(Method::GET, GREETING).await?;
         match answer.status {
             StatusCode::OK if values(&answer, "docker-distribution-api-version").next().is_some() => Ok(()),
             StatusCode::OK => is_no_page(&answer),
+            // It has offered tokens: `request` refuses every other 401 without a login.
+            StatusCode::UNAUTHORIZED if self.spec.login.is_none() => Ok(()),
             status => Err(self.refused(status, &answer)),
         }
     }
@@ -123,6 +127,8 @@ impl<'a> Session<'a> {
                 }
                 None => return Err(wants_login()),
             },
+            // Quay gives strangers a token for a public image, but none for a greeting.
+            Challenge::Bearer(_) if path == GREETING && self.spec.login.is_none() => return Ok(answer),
             Challenge::Bearer(bearer) => format!("Bearer {}", self.token(&bearer).await?),
         };
         self.authorization = Some(authorization);

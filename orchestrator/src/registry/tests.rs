@@ -225,6 +225,15 @@ fn first_challenge_that_can_be_met_is_taken_wherever_it_stands() {
 }
 
 #[test]
+fn registry_with_tokens_is_greeted_without_a_login() {
+    let (host, _seen) = serve(with_token);
+    assert_eq!(ask(&host, None, RegistryRequest::LogIn), Ok(RegistryResponse::Accepted));
+    assert!(matches!(ask(&host, None, wish()), Err(RegistryRefusal::Denied(_))));
+    let wrong = Login::Password { username: "ci".into(), password: Secret::new("old") };
+    assert!(matches!(ask(&host, Some(wrong), RegistryRequest::LogIn), Err(RegistryRefusal::Denied(_))));
+}
+
+#[test]
 fn greeting_says_whether_a_login_is_wanted_and_right() {
     let basic = |_: &str, request: &Seen| match request
         .iter()
