@@ -1,5 +1,5 @@
 //! What a manager should not say: each message, mutated, into an agent that has work. It is done or refused; nothing
-//! panics, and no container is stopped by a message that does not pass the fence.
+//! panics.
 
 mod world;
 
