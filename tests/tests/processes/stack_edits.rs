@@ -205,6 +205,20 @@ fn rollback_after_a_failed_deployment_warns_or_with_once_leaves_the_good_one() {
 }
 
 #[test]
+fn repeated_rollback_with_once_ends_as_its_way_back_does() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    ends(deploy(&cluster, &[("web", "")], &[]), 0, "");
+    ends(deploy(&cluster, &[("web", "environment: [A=1]")], &[]), 0, "");
+    let ctl = cluster.ctl();
+    ctl.ok(&["scale", "--detach", "s_web=1"]).expect("a replica that finds no node");
+    ctl.ok(&["stack", "rollback", "--once", "--detach", "s"]).expect("on its way back");
+    let again = |time| ctl.say(&["stack", "rollback", "--once", "--timeout", time, "s"]);
+    ends(again("1s"), 7, "");
+    ctl.ok(&["deploy", "pause", "s_web"]).expect("paused");
+    ends(again("30s"), 3, "orchctl deploy resume s_web");
+}
+
+#[test]
 fn diff_foretells_no_refusal_for_what_the_deployment_makes_first() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
     ends(deploy(&cluster, &[("web", "")], &[]), 0, "");

@@ -227,6 +227,14 @@ fn returning(service: &Service) -> Option<Target> {
     })
 }
 
+/// A service to wait for, if its way back is under way or paused.
+fn not_back_yet(service: &Service) -> Option<Target> {
+    let rollout = service.rollout.as_ref()?;
+    let is_open = rollout.state == RolloutState::RollingBack || rollout.is_paused_rollback();
+    let expected = Expected { rollback: true, ..Expected::default() };
+    is_open.then(|| Target { id: service.id, name: service.spec.name.clone(), expected })
+}
+
 /// The declaration of the release that a service has left last.
 fn left_spec(service: &Service) -> Option<&ServiceSpec> {
     service.releases.iter().rfind(|release| release.number < service.template).map(|release| &*release.spec)
@@ -421,12 +429,20 @@ pub(super) async fn rollback(
     // A job has no releases.
     rows.retain(|row| row.service.job.is_none());
     let last = rows.iter().filter_map(|row| stamp(&row.service.spec)).max();
-    let mut views = Vec::new();
+    let (mut views, mut seen) = (Vec::new(), 0);
     for row in rows.iter().filter(|_| last.is_some()) {
-        views.push(wait::view(&client, row.service.id.to_string()).await?.0);
+        let (view, at) = wait::view(&client, row.service.id.to_string()).await?;
+        views.push(view);
+        seen = seen.max(at);
     }
     let has_failed = views.iter().any(|view| left_spec(&view.service).is_some_and(|left| stamp(left) > last));
     if has_failed && once {
+        // A rollback that is repeated has arrived no more than the first.
+        let open: Vec<_> = views.iter().filter_map(|view| not_back_yet(&view.service)).collect();
+        if !open.is_empty() {
+            output::note(format!("stack {stack} has begun to go back already"));
+            return scale::finish(session, &client, open, seen, flags).await;
+        }
         let told = serde_json::json!({ "stack": stack, "changed": [] });
         session.print(&told, || format!("stack {stack} has gone back from its newest deployment already"));
         return Ok(Code::DONE);
