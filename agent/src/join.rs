@@ -39,6 +39,17 @@ pub async fn join(args: Join) -> Result<()> {
     );
     let directory = Directory::take(&args.dir)?;
     if let Some(old) = Identity::load(&directory)? {
+        // Whoever joins twice must not be sent to remove the node's containers and its identity.
+        let authorities = CaCertificate::all_from_pem(&old.authority).unwrap_or_default();
+        if authorities.iter().any(|it| it.fingerprint() == token.fingerprint()) {
+            bail!(
+                "this machine is node {} of the token's cluster already; start the agent with: \
+                 orch-agent run --dir {dir}\nonly if that node was removed, or this machine is a \
+                 copy of it: orch-agent leave --dir {dir}, and join again",
+                old.node,
+                dir = args.dir.display()
+            );
+        }
         bail!(
             "this machine is node {} of cluster {} already; first: orch-agent leave --dir {}",
             old.node,

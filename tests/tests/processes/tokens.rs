@@ -51,6 +51,7 @@ fn token_admits_once_and_not_in_another_role() {
     assert!(second.err.contains("token"), "{}", second.err);
     let twice = door.agent("first", &token);
     assert!(twice.code != 0 && twice.err.contains("already"), "{}", twice.err);
+    assert!(twice.err.contains("orch-agent run"), "it need not leave: {}", twice.err);
     assert_eq!(door.nodes(), 1);
 }
 
