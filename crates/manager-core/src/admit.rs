@@ -654,6 +654,11 @@ impl Manager {
         let taken: BTreeSet<Ipv4Addr> = taken.map(base_of).collect();
         let free = pool.bases().find(|base| !taken.contains(base));
         let base = free.ok_or_else(|| {
+            // Who creates it twice must not be advised to make room for it.
+            if self.store.network_by_name(&spec.name).is_some() {
+                let name = spec.name.clone();
+                return ApiError::from(Rejection::Exists { kind: "network".into(), name });
+            }
             let message = format!(
                 "all {} networks of the pool that begins at {} are taken; remove one, or enlarge the pool",
                 pool.networks, pool.base

@@ -398,6 +398,8 @@ fn new_networks_come_out_of_the_pool_and_the_others_keep_their_addresses() {
     world.admin(network("lab"));
     let base = |name: &str| world.store(leader).network_by_name(name).map(|network| network.base);
     assert_eq!((base("shop"), base("lab")), (Some([10, 128, 0, 0].into()), Some([10, 127, 0, 0].into())));
+    let again = world.insist(admin(), network("lab")).expect_err("refused");
+    assert_eq!(again.code, ErrorCode::AlreadyExists, "it has the last addresses itself");
     // Whoever joins is told where addresses come from.
     let joined = world.join(JoinRole::Agent, "n", "");
     let told = match joined {
