@@ -196,7 +196,10 @@ fn seeds(options: &Seeds) -> bool {
         };
         ((from..).filter(|seed| is_wanted(&world(*seed).knobs)).take(seeds as usize).collect(), 0)
     } else {
-        (if options.kept { kept_seeds() } else { Vec::new() }, seeds)
+        let mut kept = if options.kept { kept_seeds() } else { Vec::new() };
+        // These come anyway.
+        kept.retain(|seed| !(from..from + seeds).contains(seed));
+        (kept, seeds)
     };
     let jobs = options.jobs.unwrap_or_else(cores);
     let fleet = Fleet { kept, from, seeds, jobs, all: options.all, nodes: options.nodes };
