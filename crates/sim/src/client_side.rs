@@ -277,7 +277,7 @@ impl World {
                 call.outcome = outcome;
             }
             if ask == Ask::Rollback {
-                self.check_rollback(&key, &result);
+                self.check_rollback(&key, self.clients.operations[operation].invoked, &result);
             }
             if let (Purpose::Work { operator }, Ok(reply)) = (&purpose, &result) {
                 self.remember(*operator, &key, &reply.response);
