@@ -7,7 +7,7 @@ use model::id::MemberId;
 
 use crate::{
     engine::Power,
-    knobs::FaultProfile,
+    knobs::{FaultProfile, OUTAGE},
     network::HostId,
     queue::{MS, SEC, Time},
     rng::SimRng,
@@ -227,19 +227,34 @@ impl World {
         let pause = self.faults.rng.millis(1, 2 * self.knobs.fault_every_ms);
         self.queue.after(pause, Event::NextFault);
         let hosts = (self.managers.len(), self.nodes.len());
+        let left = self.faults.until.saturating_sub(self.now());
+        let is_outage = self.knobs.outage && left < OUTAGE * SEC;
         let fault = match self.knobs.profile {
+            FaultProfile::Rough if is_outage => self.outage_fault(),
             FaultProfile::Rough => {
                 let special = self.disk_fault().or_else(|| self.lone_leader()).or_else(|| self.lost_node());
                 special.unwrap_or_else(|| self.faults.choose(hosts.0, hosts.1))
             }
             FaultProfile::Calm => Fault::JumpClock(self.faults.rng.below(hosts.0 + hosts.1)),
         };
-        let details = self.details(&fault);
+        let mut details = self.details(&fault);
+        if is_outage {
+            details.lasts = left;
+        }
         self.faults.drawn += 1;
         let is_kept_off = self.restores.as_ref().is_some_and(|it| it.keeps_faults_off(self.now()));
         if !is_kept_off && !self.knobs.skip.contains(Item::Fault(self.faults.drawn)) {
             self.inject(fault, details);
         }
+    }
+
+    /// No manager runs, also where the end of an earlier fault has started one; then containers crash.
+    fn outage_fault(&mut self) -> Fault {
+        self.faults.managers_disturbed = self.now();
+        if self.managers.iter().any(|host| host.process.is_some()) {
+            return Fault::CrashAllManagers;
+        }
+        Fault::CrashContainer(self.faults.rng.below(self.nodes.len()))
     }
 
     /// Whoever leads is cut off from the others and does not notice, while clients go on to ask it.
@@ -517,13 +532,13 @@ impl World {
             | Fault::RestartEngine(node)
             | Fault::HangEngine(node)
             | Fault::BreakStream(node)
-            | Fault::ReplayToAgent(node)
-            | Fault::CrashContainer(node) => hosts.push(managers + node),
+            | Fault::ReplayToAgent(node) => hosts.push(managers + node),
             Fault::Isolate(host) => hosts.push(*host),
             Fault::CutOneWay(from, to) | Fault::SlowLink(from, to) => hosts.extend([*from, *to]),
             Fault::Split(_) => hosts.extend(0..managers + self.nodes.len()),
             Fault::StopRegistry => hosts.extend(managers..managers + self.nodes.len()),
-            Fault::JumpClock(_) => {}
+            // A container that crashes excuses its node from nothing: it is to start it again (I8).
+            Fault::CrashContainer(_) | Fault::JumpClock(_) => {}
         }
         for host in hosts {
             match host.checked_sub(managers) {

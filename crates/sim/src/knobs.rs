@@ -25,6 +25,10 @@ const DATABASES: u64 = 12;
 const APPLICATIONS: u64 = 24;
 /// One in so many has releases that only routers can tell from good ones.
 const ERRORS: u64 = 48;
+/// One in so many ends its storm without managers.
+const OUTAGES: u64 = 24;
+/// For so many seconds: longer than I8 waits for a restart.
+pub(crate) const OUTAGE: u64 = 45;
 
 /// How hard a world is.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -110,6 +114,8 @@ pub struct Knobs {
     pub application: bool,
     /// Beside the databases: all managers are lost once, and restored from an older backup.
     pub restores: bool,
+    /// At the end of the storm all managers are away for long, and containers crash.
+    pub outage: bool,
     /// The global service gets releases: with other constraints, canaries and hooks.
     pub global_releases: bool,
     /// Room is short, services are bound to zones, and nodes change theirs or are paused.
@@ -190,6 +196,7 @@ impl Knobs {
             application: false,
             restores: false,
             errors: false,
+            outage: false,
             global_releases: !mixed && matches!(seed % 24, 14 | 15),
             zones: !mixed && matches!(seed % 96, 15 | 39 | 57 | 81),
             mixed,
@@ -253,6 +260,9 @@ impl Knobs {
             // Pipelines would supersede these releases.
             let knobs = Self { tokens: false, exchanges: false, ..knobs };
             return Self { errors: true, releases: true, traffic_ms: Some(10), think_ms: 300, ..knobs };
+        }
+        if rough && seed % OUTAGES == 11 {
+            return Self { outage: true, fault_secs: knobs.fault_secs + OUTAGE, ..knobs };
         }
         if seed % APPLICATIONS == 2 {
             let knobs = knobs.with_databases(&mut rng);

@@ -77,11 +77,13 @@ impl World {
 
     pub(crate) fn deadline(&mut self, deadline: &Deadline) {
         let host = &self.nodes[deadline.node];
-        let Some(process) = &host.process else { return };
+        // One that has lost its ledger knows no policy before it has heard of a manager.
+        let Some(process) = host.process.as_ref().filter(|it| it.core.fence().is_some()) else { return };
         let quiet = host.disturbed < deadline.ended && host.is_awake() && host.engine.power == Power::Up;
         let waits = process.core.tasks().find(|(task, _)| *task == deadline.task);
         let Some((_, observed)) = waits.filter(|_| quiet) else { return };
-        self.checks.count("restarts watched");
+        let is_alone = self.managers.iter().all(|host| host.process.is_none());
+        self.checks.count(if is_alone { "restarts watched without managers" } else { "restarts watched" });
         let again = self
             .checks
             .starts
