@@ -5,6 +5,7 @@ use model::{
     id::RequestId,
     identity::Identity,
     request::{ApiError, Consistency, ErrorCode, Reply, Request, Response},
+    validate::validate_request,
 };
 
 use crate::{
@@ -93,7 +94,10 @@ impl World {
                 self.workload.steps += 1;
                 (identity, Wish { request, on: None })
             }
-            None => (Self::operator(), self.workload.wish(&self.clients.known[operator], &members)),
+            None => {
+                let known = &self.clients.known[operator];
+                (Self::operator(), self.workload.wish(known, &members, self.checks.frontier()))
+            }
         };
         if self.knobs.skip.contains(Item::Step(self.workload.steps)) {
             return self.think_again(operator);
@@ -268,6 +272,14 @@ impl World {
         let logins = self.workload.logins.as_mut();
         if let Some(what) = logins.and_then(|logins| logins.answered(&open.request, &result)) {
             self.violate("I19", what, Vec::new());
+        }
+        // A world whose declarations are all refused breaks no invariant, and shows nothing.
+        let request = &self.clients.operations[operation].request;
+        if matches!(request, Request::CreateService(_) | Request::UpdateService { .. })
+            && result.is_err()
+            && let Some(problem) = validate_request(request).first()
+        {
+            self.violate("setup", format!("the simulator declares wrongly: {problem:?}"), Vec::new());
         }
         self.clients.count(if result.is_ok() { "answered" } else { "refused" });
         if let (Some((key, number)), Some(ask)) = (on, ask) {

@@ -11,6 +11,7 @@ use model::{
     request::Request,
     service::{FailureAction, Mode, ServiceSpec},
 };
+use store::Store;
 
 use crate::rng::SimRng;
 
@@ -37,7 +38,11 @@ impl Policies {
     }
 
     /// Every fourth step is theirs; `base` makes a declaration of a name.
-    pub(crate) fn step(&mut self, base: impl FnOnce(&str) -> ServiceSpec) -> Option<Request> {
+    pub(crate) fn step(
+        &mut self,
+        store: Option<&Store>,
+        base: impl FnOnce(&str) -> ServiceSpec,
+    ) -> Option<Request> {
         if !self.rng.permille(250) {
             return None;
         }
@@ -47,7 +52,13 @@ impl Policies {
             self.beside = Some(self.policy());
         }
         Some(match self.rng.range(0, 99) {
-            0..55 => Request::CreateService(Arc::new(self.judged(base(name)))),
+            0..55 => {
+                let spec = Arc::new(self.judged(base(name)));
+                match store.and_then(|store| store.service_by_name(name)) {
+                    Some(known) => Request::UpdateService { service, expected: known.generation, spec },
+                    None => Request::CreateService(spec),
+                }
+            }
             55..70 => Request::ScaleServices(vec![(service, self.rng.range(0, 5) as u32)]),
             70..85 => Request::RemoveService(service),
             85..92 => Request::RollbackService(service),

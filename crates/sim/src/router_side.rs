@@ -41,6 +41,7 @@ impl World {
             Said::Configure(_) if !router.is_up => self.begin_router(node),
             Said::Configure(config) => {
                 let version = config.table.version;
+                config.locals.iter().for_each(|local| self.checks.task_configured(node, local.task));
                 router.apply(*config);
                 router.is_configured = true;
                 self.later_agent(node, SOCKET, AgentInput::Core(Input::MeshApplied { version }));

@@ -134,11 +134,19 @@ impl Workload {
     }
 
     /// What an operator does next.
-    pub(crate) fn wish(&mut self, known: &BTreeMap<String, Known>, members: &[MemberId]) -> Wish {
+    pub(crate) fn wish(
+        &mut self,
+        known: &BTreeMap<String, Known>,
+        members: &[MemberId],
+        store: Option<&Store>,
+    ) -> Wish {
         self.steps += 1;
         let name = (*self.rng.pick(&SERVICES).expect("not empty")).to_owned();
         if self.drains > 0 && self.rng.permille(self.drains) {
             return self.node_change();
+        }
+        if let Some(wish) = store.and_then(|store| self.way_back(store)) {
+            return wish;
         }
         if let Some(request) = self.zone_change() {
             return Wish { request, on: None };
@@ -166,7 +174,7 @@ impl Workload {
             }
         }
         if let Some(mut policies) = self.policies.take() {
-            let step = policies.step(|name| self.spec(name, None));
+            let step = policies.step(store, |name| self.spec(name, None));
             self.policies = Some(policies);
             if let Some(request) = step {
                 return Wish { request, on: None };
@@ -179,8 +187,19 @@ impl Workload {
                 return Wish { request, on: None };
             }
         }
-        match self.rng.range(0, 99) {
+        // Mostly an operator has looked just before; else nearly all that it asks would be refused.
+        let looked = store.filter(|_| self.rng.permille(700)).map(|store| store.service_by_name(&name));
+        let fresh = looked.flatten().filter(|service| !service.removing).and_then(|service| {
+            let (generation, spec) = (service.generation, service.spec.clone());
+            Some(Known { generation, value: value_of(&spec)?, spec })
+        });
+        let choice = self.rng.range(0, 99);
+        if let (0..20 | 40..60, Some(fresh)) = (choice, &fresh) {
+            return self.update(name, fresh);
+        }
+        match choice {
             0..20 => self.create(name),
+            40..87 if matches!(looked, Some(None)) => self.create(name),
             20..40 => Wish { request: Request::GetService(name.clone()), on: Some((name, Ask::Read)) },
             40..60 => match known.get(&name) {
                 Some(known) => self.update(name, known),
@@ -210,6 +229,15 @@ impl Workload {
     pub(crate) fn beside(&mut self) -> Option<Wish> {
         let request = self.policies.as_mut()?.beside()?;
         Some(Wish { request, on: None })
+    }
+
+    /// A rollback while a replica stands by for it; chance alone hardly ever hits that time.
+    fn way_back(&mut self, store: &Store) -> Option<Wish> {
+        let rng = self.standby.as_mut()?;
+        let service = store.service(store.tasks().find(|task| task.stands_by())?.service)?;
+        let name = service.spec.name.clone();
+        let on = SERVICES.contains(&name.as_str()).then(|| (name.clone(), Ask::Rollback));
+        rng.permille(150).then_some(Wish { request: Request::RollbackService(name), on })
     }
 
     fn node_change(&mut self) -> Wish {
@@ -281,6 +309,7 @@ impl Workload {
         let Some(known) = known else { return Some(Request::CreateService(Arc::new(spec))) };
         if rng.permille(400) {
             spec.template = known.spec.template.clone();
+            spec.update.order = known.spec.update.order;
         }
         let constraint = format!("node.hostname{}n{}", rng.pick(&["==", "!=", "!="])?, rng.range(0, 3));
         spec.template.placement.constraints =
@@ -317,8 +346,12 @@ impl Workload {
         };
         let mut template = self.template(tag);
         if let Some(rng) = &mut self.standby {
-            template.container.resources.memory_limit = 1 << 20;
+            template.container.resources.memory_limit = 64 << 20;
             update.standby = rng.span(2_000, 60_000);
+            // Only these keep the replicas that they replace.
+            if rng.permille(600) {
+                update.order = UpdateOrder::StartFirst;
+            }
         }
         if let Some(rng) = &mut self.devices
             && rng.permille(400)
@@ -391,7 +424,7 @@ impl Workload {
         let restart = RestartPolicy {
             condition: match rng.range(0, 9) {
                 0 => RestartCondition::OnFailure,
-                1 => RestartCondition::None,
+                1 if container.probes.liveness.is_none() => RestartCondition::None,
                 _ => RestartCondition::Any,
             },
             delay: rng.span(100, 800),

@@ -34,7 +34,7 @@ const DATA: [&str; 4] = ["scenario", "data", "--debug", "--short"];
 /// From the real programs of the previous release to these.
 const YEAR: [&str; 4] = ["scenario", "year", "--debug", "--short"];
 /// Worlds at full speed: those that once found something, and fixed ones.
-const WORLDS: [&str; 5] = ["sim", "--kept", "--all", "--seeds", "1000"];
+const WORLDS: [&str; 5] = ["sim", "--kept", "--all", "--seeds", "600"];
 /// Some of the fixed ones, with one that is lived through twice.
 const FEW_WORLDS: [&str; 6] = ["sim", "--all", "--from", "81", "--seeds", "20"];
 /// Most bugs are found within far fewer seeds; those on record are tried first.

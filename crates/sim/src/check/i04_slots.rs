@@ -34,6 +34,7 @@ impl World {
         }
         for task in store.tasks().filter(|task| task.is_active()).filter(stood_by) {
             self.checks.count("replicas recalled for a rollback");
+            self.checks.rotation.recalled.insert(task.id);
             let others = store.tasks_of_slot(task.service, task.slot).filter(|other| other.id != task.id);
             others.for_each(|other| self.checks.pairs.insert(task.id, other.id));
         }

@@ -53,6 +53,8 @@ fn too_many(before: &Store, known: Option<&Service>, service: &Service, policy: 
         Some(Mode::Replicated(old)) => count > old,
         _ => true,
     };
-    (held && grew && cap > 0 && count > cap)
+    // Only a release that has failed leaves nothing to return to.
+    let has_failed = known.is_some_and(|it| it.template != service.template) && service.previous.is_none();
+    (held && grew && !has_failed && cap > 0 && count > cap)
         .then(|| format!("{count} replicas where policy {} allows {cap}", policy.spec.name))
 }

@@ -33,9 +33,18 @@ pub(super) struct Rotation {
     withdrawn: BTreeSet<(usize, TaskId)>,
     /// Containers that were asked to stop, since when.
     stopping: BTreeMap<(usize, String), Time>,
+    /// Stood by, and were taken back by a rollback.
+    pub(super) recalled: BTreeSet<TaskId>,
 }
 
 impl super::Checks {
+    /// A mesh is told that a task runs: one that was recalled takes requests again.
+    pub(crate) fn task_configured(&mut self, node: usize, task: TaskId) {
+        if self.rotation.recalled.contains(&task) {
+            self.rotation.withdrawn.remove(&(node, task));
+        }
+    }
+
     /// What a mesh process has said ends with it.
     pub(crate) fn router_gone(&mut self, node: usize) {
         self.rotation.withdrawn.retain(|(of, _)| *of != node);
