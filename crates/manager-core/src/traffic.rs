@@ -89,7 +89,8 @@ fn drawn(service: String, steps: &Steps, step: u64, (from, until): (u64, u64)) -
 impl Manager {
     pub(crate) fn on_counted(&mut self, span: Duration, services: Vec<ServiceCounts>) {
         let now = self.cluster_time().0;
-        let span = u64::try_from(span.as_micros()).unwrap_or(u64::MAX).clamp(1, DAY);
+        // Counts of 32 bits are multiplied by it.
+        let span = u64::try_from(span.as_micros()).unwrap_or(u64::MAX).clamp(1, u64::from(u32::MAX));
         let Some(lead) = &mut self.lead else { return };
         let all = &mut lead.traffic.services;
         all.retain(|service, _| self.store.service(*service).is_some());
