@@ -53,7 +53,7 @@ pub struct Apply {
     /// Say what would happen, and do nothing
     #[arg(long)]
     pub dry_run: bool,
-    /// Wait until the services that change are as declared, and healthy
+    /// Wait until the services of the files, and those that mount their values, are as declared and healthy
     #[arg(long, conflicts_with = "dry_run")]
     pub wait: bool,
     /// Delete what has the label of --selector and is in none of the files, of these kinds (services, crons, networks and configs)

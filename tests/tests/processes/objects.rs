@@ -252,6 +252,30 @@ fn a_service_and_the_values_that_it_mounts_make_one_release() {
 }
 
 #[test]
+fn repeated_apply_of_a_value_ends_as_the_release_of_that_value_does() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("a manager");
+    let ctl = cluster.ctl();
+    let config = |value: &str| format!("kind: config\nname: app\nvalue: {value}\n");
+    let ends = |value: &str, time: &str, code: i32, text: &str| {
+        let said = ctl.say_to(&["apply", "-f", "-", "--wait", "--timeout", time], &config(value));
+        assert!(said.code == code && said.all().contains(text), "{said:?}");
+    };
+    apply(&cluster, &config("one"));
+    apply(&cluster, &service("web", "configs: [{ name: app }]"));
+    ends("two", "30s", 0, "config/app changed");
+    ends("two", "30s", 0, "config/app unchanged");
+    ctl.ok(&["service", "rollback", "web"]).expect("back");
+    ends("two", "30s", 3, "was rolled back");
+
+    // Without nodes a release of a replica does not end.
+    ctl.ok(&["scale", "--detach", "web=1"]).expect("a replica that finds no node");
+    apply(&cluster, &config("three"));
+    ends("three", "1s", 7, "");
+    ctl.ok(&["deploy", "pause", "web"]).expect("paused");
+    ends("three", "30s", 3, "orchctl deploy resume web");
+}
+
+#[test]
 fn new_values_are_shown_with_what_they_change_and_applied_in_an_order_that_works() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("a manager");
     let diff = |files: &str| cluster.ctl().say_to(&["diff", "-f", "-"], files).all();

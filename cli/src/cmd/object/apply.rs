@@ -6,7 +6,7 @@ use http::{Method, StatusCode};
 use model::{
     item::ItemKind,
     request::{ErrorCode, ItemView, PreviewedTask, Request},
-    service::Slot,
+    service::{RolloutState, ServiceSpec, Slot},
 };
 use serde_json::{Value, json};
 
@@ -162,6 +162,19 @@ async fn make_true(
             output::note(format!("  it needs what is not there yet: {failure}"));
         }
     }
+    // A command that is repeated has brought a value no further than the first.
+    let is_repeated = |step: &&Step<'_>| !step.is_new() && has_value(&step.document.tree());
+    for step in steps.iter().filter(|_| apply.wait && !apply.dry_run).filter(is_repeated) {
+        let Some(item) = item(&client, step.kind, &step.document.name).await? else { continue };
+        for name in item.versions.iter().flat_map(|version| &version.mounted_by) {
+            let is_seen_to = awaited.iter().any(|(known, _)| known == name)
+                || steps.iter().any(|it| it.kind.kind == "service" && it.document.name == *name)
+                || surplus.iter().any(|(kind, gone)| kind.kind == "service" && gone == name);
+            if !is_seen_to && let Some(expected) = due(&client, &item, name).await? {
+                awaited.push((name.clone(), expected));
+            }
+        }
+    }
     arrival(session, &client, awaited).await?;
     for (place, (kind, name)) in surplus.iter().enumerate() {
         if !apply.dry_run {
@@ -226,13 +239,50 @@ async fn arrival(
 
 /// The services that mount a secret or config; none of any other kind, or of one that is new.
 async fn mounters(client: &Client, kind: &Kind, name: &str) -> Result<BTreeSet<String>, Failure> {
+    let view = item(client, kind, name).await?;
+    Ok(view.into_iter().flat_map(|view| view.versions).flat_map(|it| it.mounted_by).collect())
+}
+
+/// A secret or config; none of any other kind, or of one that is new.
+async fn item(client: &Client, kind: &Kind, name: &str) -> Result<Option<ItemView>, Failure> {
     let kind = match kind.kind.as_str() {
         "secret" => ItemKind::Secret,
         "config" => ItemKind::Config,
-        _ => return Ok(BTreeSet::new()),
+        _ => return Ok(None),
     };
-    let view = client.ask::<ItemView>(Request::GetItem { kind, name: name.to_owned() }).await;
-    Ok(if_there(view)?.into_iter().flat_map(|view| view.versions).flat_map(|it| it.mounted_by).collect())
+    if_there(client.ask(Request::GetItem { kind, name: name.to_owned() }).await)
+}
+
+/// What is expected of a service if the release that was to bring it the newest value has not
+/// ended well.
+async fn due(client: &Client, item: &ItemView, mounter: &str) -> Result<Option<Expected>, Failure> {
+    let seen = if_there(wait::view(client, mounter.to_owned()).await)?;
+    let service = seen.map(|(view, _)| view.service).filter(|service| !service.removing);
+    let (Some(service), Some(newest)) = (service, item.versions.last()) else { return Ok(None) };
+    let Some(rollout) = &service.rollout else { return Ok(None) };
+    let (kind, name) = (item.spec.kind, &item.spec.name);
+    let lacks_it = |spec: &ServiceSpec| spec.with_version(kind, name, newest.number) != *spec;
+    if !lacks_it(&service.spec) {
+        let is_due = (rollout.state.is_open() || rollout.has_gone_past_failures())
+            && service.previous.as_deref().is_some_and(lacks_it);
+        return Ok(is_due.then(|| Expected::again(Some(rollout.clone()))));
+    }
+    let goes_back = matches!(rollout.state, RolloutState::RollingBack | RolloutState::RolledBack)
+        || rollout.is_paused_rollback();
+    let left = service.releases.iter().rfind(|release| release.number < service.template);
+    if !goes_back || left.is_none_or(|left| lacks_it(&left.spec)) {
+        return Ok(None);
+    }
+    output::note(format!(
+        "service {mounter} has left the value of {kind} {name}; orchctl {kind} update tries it anew"
+    ));
+    // With nothing before it, the way back counts as the failure of this change.
+    Ok(Some(Expected::default()))
+}
+
+/// Whether the declaration of a secret or config says its value.
+fn has_value(tree: &Value) -> bool {
+    !tree["value"].is_null() || !tree["value_base64"].is_null()
 }
 
 /// Shows what `apply` would change; exit code 1 when there is something.
@@ -404,8 +454,7 @@ fn id(document: &Document) -> String {
 /// The services of the files, each with a secret or config that it mounts and whose value is in the
 /// files too. Jobs keep what they began with.
 fn mounts(documents: &[Document]) -> BTreeSet<(String, String)> {
-    let has_value = |tree: Value| !tree["value"].is_null() || !tree["value_base64"].is_null();
-    let valued: BTreeSet<String> = documents.iter().filter(|it| has_value(it.tree())).map(id).collect();
+    let valued: BTreeSet<String> = documents.iter().filter(|it| has_value(&it.tree())).map(id).collect();
     let mut all = BTreeSet::new();
     for service in documents.iter().filter(|document| document.kind == "service") {
         let mut tree = service.tree();
