@@ -219,6 +219,22 @@ fn repeated_rollback_with_once_ends_as_its_way_back_does() {
 }
 
 #[test]
+fn rollback_that_was_cut_short_waits_for_the_service_that_went_first() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let new = "environment: [A=1]";
+    ends(deploy(&cluster, &[("db", ""), ("web", "")], &[]), 0, "");
+    ends(deploy(&cluster, &[("db", new), ("web", new)], &[]), 0, "");
+    let ctl = cluster.ctl();
+    ctl.ok(&["scale", "--detach", "s_db=1"]).expect("a replica that finds no node");
+    ctl.ok(&["service", "rollback", "--detach", "s_db"]).expect("on its way back");
+    ctl.ok(&["deploy", "pause", "s_db"]).expect("paused");
+    let said = ctl.say(&["stack", "rollback", "--once", "--timeout", "30s", "s"]);
+    ends(said, 3, "orchctl deploy resume s_db");
+    let declared = ctl.ok(&["stack", "export", "s"]).expect("declarations");
+    assert!(!declared.contains("A = \"1\""), "the other one has followed: {declared}");
+}
+
+#[test]
 fn diff_foretells_no_refusal_for_what_the_deployment_makes_first() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
     ends(deploy(&cluster, &[("web", "")], &[]), 0, "");

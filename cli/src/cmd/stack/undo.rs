@@ -453,10 +453,14 @@ pub(super) async fn rollback(
     if let Some(name) = removed.find(|name| !is_there(name)) {
         return Err(cannot(format!("has ended service {name}, which the others may need")));
     }
-    let (mut going, mut staying) = (Vec::new(), Vec::new());
+    let (mut going, mut staying, mut ahead) = (Vec::new(), Vec::new(), Vec::new());
     for view in views {
         allows_rollback(&view.service, last)?;
         if stamp(&view.service.spec) != last {
+            // It went first, in a rollback that was cut short: the stack is not back without it.
+            if left_spec(&view.service).is_some_and(|left| stamp(left) == last) {
+                ahead.extend(not_back_yet(&view.service));
+            }
             continue;
         }
         // A rollback would take back the release of an earlier deployment.
@@ -534,6 +538,7 @@ pub(super) async fn rollback(
             "stack \"{stack}\" has nothing to go back to; `orchctl service history` lists the releases of a service"
         )));
     }
+    targets.extend(ahead);
     let code = scale::finish(session, &client, targets, index, flags).await?;
     if !refused.is_empty() {
         return Err(Failure::error(format!("stack {stack} went back without {}", refused.join(", "))));
