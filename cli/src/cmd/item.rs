@@ -7,7 +7,7 @@ use model::{
     item::{ItemKind, ItemSpec, MAX_VALUE},
     request::{ErrorCode, ItemView, KeysView, Request},
     sealed::Clear,
-    service::{Service, ServiceSpec},
+    service::{Rollout, Service, ServiceSpec},
 };
 
 use super::{Session, scale};
@@ -122,12 +122,13 @@ async fn update(session: &Session, kind: ItemKind, update: ItemUpdate) -> Result
     }
     let target = |service: Service| {
         let had_other = |old: &ServiceSpec| old.with_version(kind, &update.name, version) != *old;
-        let is_open = service.rollout.as_ref().is_some_and(|rollout| rollout.state.is_open())
+        let has_not_arrived = |it: &Rollout| it.state.is_open() || it.has_gone_past_failures();
+        let is_due = service.rollout.as_ref().is_some_and(has_not_arrived)
             && service.previous.as_deref().is_some_and(had_other);
         let expected = match services.contains(&service.spec.name) {
             true => Expected { before: service.rollout, ..Expected::default() },
             // A command that is repeated has arrived no more than the first.
-            false if known && is_open => Expected::again(service.rollout),
+            false if known && is_due => Expected::again(service.rollout),
             false => return None,
         };
         Some(Target { id: service.id, name: service.spec.name.clone(), expected })

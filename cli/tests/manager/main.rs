@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use fake::{Ended, Manager, Site, service_event, task_runs, within};
 use model::{
+    command::Answer,
     event::ObjectChange,
     id::{Generation, TaskId},
     request::{ApiError, ErrorCode, LogSource, Request, Response},
@@ -21,7 +22,7 @@ use model::{
     task::TaskState,
     validate::Problem,
 };
-use objects::{changed, failed, node, service, source, view, with_migration};
+use objects::{changed, failed, node, service, source, view, with_migration, with_new_secret};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 const CREATE: &str = "service create --name ispyb ispyb:1.2";
@@ -88,6 +89,28 @@ async fn a_failed_rollout_exits_3_with_the_reason_and_the_exit_of_the_task() {
         let ended = site.run(&manager, "service update ispyb --image ispyb:1.3").await;
         ended.check(3, &[words, "replica 1 crashed", "exit code 9"]);
     }
+}
+
+#[tokio::test]
+async fn the_same_value_again_fails_while_replicas_have_failed_with_it() {
+    let mut view = failed(RolloutState::Done);
+    view.service.rollout.as_mut().expect("a rollout").message = "1 failed".into();
+    let secret = with_new_secret(&mut view.service);
+    let others = standing(move || view.clone());
+    let script = move |request: &Request, number| match request {
+        Request::GetItem { .. } => Ok(Response::Item(Box::new(secret.clone()))),
+        Request::UpdateItem { .. } => {
+            let answer = Answer::Item { version: 2, services: Vec::new() };
+            Ok(Response::Changed { answer, index: 5 })
+        }
+        request => others(request, number),
+    };
+    let site = Site::new();
+    let manager = site.manager(Vec::new(), script).await;
+    let file = site.dir.path().join("value");
+    std::fs::write(&file, "two").expect("written");
+    let ended = site.run(&manager, &format!("secret update db {}", file.display())).await;
+    ended.check(1, &["it had this value already", "1 failed"]);
 }
 
 #[tokio::test]

@@ -5,9 +5,11 @@ use std::{collections::BTreeMap, sync::Arc};
 use model::{
     command::Answer,
     hook::Hook,
-    id::{Generation, NodeId, ServiceId, TaskId},
+    id::{Generation, MemberId, NodeId, ServiceId, TaskId},
+    identity::Identity,
+    item::{FileMount, ItemKind, ItemSpec},
     node::{Facts, Incarnation, Node, NodeSpec, NodeState},
-    request::{LogSource, NodeView, Response, ServiceView},
+    request::{ItemVersionView, ItemView, LogSource, NodeView, Response, ServiceView},
     service::{
         Mode, Release, ReleaseResult, Rollout, RolloutState, Service, ServiceSpec, Slot, TemplateVersion,
     },
@@ -139,6 +141,20 @@ pub fn with_migration() -> Service {
     };
     service.releases = vec![release(1, &first), release(2, &service.spec)];
     service
+}
+
+/// Lets the last release of a service have brought version 2 of secret `db`, which is returned.
+pub fn with_new_secret(service: &mut Service) -> ItemView {
+    let (kind, name, at) = (ItemKind::Secret, "db".to_owned(), ClusterTime(1));
+    let mut before = (*service.spec).clone();
+    let mount = FileMount { name: name.clone(), version: Some(1), ..FileMount::default() };
+    before.template.container.secrets.push(mount);
+    service.spec = Arc::new(before.with_version(kind, &name, 2));
+    service.previous = Some(Arc::new(before));
+    let (by, mounted_by) = (Identity::Manager(MemberId(1)), vec![service.spec.name.clone()]);
+    let newest = ItemVersionView { number: 2, size: 3, by, at, mounted_by, kept_for: Vec::new() };
+    let spec = ItemSpec { kind, name, labels: BTreeMap::new(), template: false };
+    ItemView { spec, versions: vec![newest], created: at, updated: at, value: None }
 }
 
 pub fn changed() -> Response {
