@@ -42,7 +42,13 @@ pub(super) async fn judge(keys: &Keys, issuer: &Oidc, token: &Password, csr: &st
         LoginRefusal::Wrong(format!("the ID token names nobody: it has no claim \"{}\"", issuer.name_claim))
     })?;
     let groups = groups(&claims, &issuer.groups_claim);
-    Ok(Proven { user, subject: claims.subject, groups, once })
+    Ok(Proven { user: plain(&user), subject: claims.subject, groups, once })
+}
+
+/// A name without the signs that Entra ID and mail addresses allow and a user's name does not
+/// (`o'brien`, `#EXT#`). Two people who are then called alike stay apart by their subjects.
+fn plain(name: &str) -> String {
+    name.replace(['\'', '#', '+', '!', '^', '~'], "_")
 }
 
 /// What `orchctl` asks an issuer to put into the token.
@@ -94,6 +100,20 @@ mod tests {
         ] {
             assert_eq!(groups(&claims, name), expected, "{name}");
         }
+    }
+
+    #[test]
+    fn names_with_the_signs_of_mail_addresses_can_log_in() {
+        let called = |name: &str| model::login::user_name("sso", &plain(name));
+        for (name, expected) in [
+            ("Ann.Lee@site.example", "sso:Ann.Lee@site.example"),
+            ("sean.o'brien@site.example", "sso:sean.o_brien@site.example"),
+            ("ann+mx@site.example", "sso:ann_mx@site.example"),
+            ("ann_x.example#EXT#@site.example", "sso:ann_x.example_EXT_@site.example"),
+        ] {
+            assert_eq!(called(name).as_deref(), Ok(expected));
+        }
+        assert!(called("ann/../admin").is_err());
     }
 
     #[test]
