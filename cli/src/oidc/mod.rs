@@ -13,10 +13,12 @@ mod device;
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use model::login::{Oidc, Password};
 use serde::Deserialize;
+use serde_json::Value;
 
 use crate::{
     client::random,
     exit::{Code, Failure},
+    output,
 };
 pub use browser::lead_to;
 use client::{IssuerClient, read};
@@ -60,7 +62,23 @@ pub async fn token(issuer: &Oidc, csr: &str, browser: bool) -> Result<Password, 
     let token = tokens.id_token.ok_or_else(|| {
         Failure::error(format!("{} gives no ID token: is the client allowed the scope openid?", issuer.url))
     })?;
+    if leaves_out(&token, &issuer.groups_claim) {
+        output::warn(
+            "the issuer left your groups out of the ID token, as Entra ID does beyond 200, so \
+             they give you no role: its admin can have only those named that are assigned to this \
+             application",
+        );
+    }
     Ok(Password::new(token))
+}
+
+/// Whether a token only says where a claim could be fetched (OpenID Connect Core 1.0, 5.6.2).
+/// Managers fetch none, and would take the person for one without groups. Nothing is verified
+/// here, since only a warning hangs on it.
+fn leaves_out(token: &str, claim: &str) -> bool {
+    let claims = token.split('.').nth(1).and_then(|part| URL_SAFE_NO_PAD.decode(part).ok());
+    let claims = claims.and_then(|claims| serde_json::from_slice::<Value>(&claims).ok());
+    claims.is_some_and(|it| it.get(claim).is_none() && it["_claim_names"].get(claim).is_some())
 }
 
 /// What both ways need.
@@ -103,4 +121,20 @@ fn refused(refusal: &Refusal) -> Failure {
         refusal.error_description.chars().filter(|letter| !letter.is_control()).take(200).collect();
     let more = if words.is_empty() { String::new() } else { format!(": {words}") };
     Failure::new(Code::DENIED, format!("the issuer says {}{more}", refusal.error))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn groups_that_were_too_many_for_a_token_are_told_from_none() {
+        let token = |claims: &str| format!("e30.{}.c", URL_SAFE_NO_PAD.encode(claims));
+        let too_many = token(r#"{"_claim_names":{"groups":"src1"}}"#);
+        assert!(leaves_out(&too_many, "groups"));
+        assert!(!leaves_out(&too_many, "roles"));
+        for claims in [r#"{"groups":["a"]}"#, "{}", "[]", "no JSON"] {
+            assert!(!leaves_out(&token(claims), "groups"), "{claims}");
+        }
+    }
 }
