@@ -67,7 +67,7 @@ pub enum LoginMethodCommand {
                       --search-filter \"(sAMAccountName={user})\" --bind-dn cn=orch,ou=services,dc=example --bind-password-stdin \\\n      \
                       --role team:app=mx@cn=mx,ou=groups,dc=example < password\n  \
                       orchctl login-method set sso --oidc https://sso.example/realms/site --client-id orch --scope profile \\\n      \
-                      --role admin@orch-admins --role viewer@*"
+                      --role admin@/orch-admins --role viewer@*"
     )]
     Set(Box<LoginMethodSet>),
     /// List login methods

@@ -39,7 +39,8 @@ pub(super) async fn judge(keys: &Keys, issuer: &Oidc, token: &Password, csr: &st
         name => claims.text(name),
     };
     let user = user.map(str::to_owned).ok_or_else(|| {
-        LoginRefusal::Wrong(format!("the ID token names nobody: it has no claim \"{}\"", issuer.name_claim))
+        let (claim, hint) = (&issuer.name_claim, scope_hint(issuer));
+        LoginRefusal::Wrong(format!("the ID token names nobody: it has no claim \"{claim}\"{hint}"))
     })?;
     let groups = groups(&claims, &issuer.groups_claim);
     Ok(Proven { user: plain(&user), subject: claims.subject, groups, once })
@@ -54,6 +55,20 @@ fn plain(name: &str) -> String {
 /// What `orchctl` asks an issuer to put into the token.
 fn nonce_of(csr: &str) -> String {
     URL_SAFE_NO_PAD.encode(digest(&SHA256, csr.as_bytes()))
+}
+
+/// Entra ID gives a name only with its scope. That is not asked for unless it was declared: other
+/// issuers refuse a scope that the client was not allowed.
+fn scope_hint(issuer: &Oidc) -> String {
+    let scope = match issuer.name_claim.as_str() {
+        "preferred_username" | "upn" | "oid" => "profile",
+        "email" => "email",
+        _ => return String::new(),
+    };
+    if issuer.scopes.iter().any(|asked| asked == scope) {
+        return String::new();
+    }
+    format!("; an admin of the cluster declares the login method with --scope {scope}")
 }
 
 /// Tells a token from every other: what is signed, since the signature could be written in several ways.
@@ -81,6 +96,14 @@ fn groups(claims: &Claims, name: &str) -> Vec<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_name_that_is_missing_points_to_the_scope_that_was_not_asked_for() {
+        let mut issuer = Oidc { name_claim: "preferred_username".into(), ..Oidc::default() };
+        assert!(scope_hint(&issuer).ends_with("--scope profile"));
+        issuer.scopes.push("profile".into());
+        assert_eq!(scope_hint(&issuer), "");
+    }
 
     #[test]
     fn groups_are_texts_wherever_an_issuer_puts_them() {
