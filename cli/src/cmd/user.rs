@@ -67,11 +67,10 @@ pub async fn run(session: &Session, command: UserCommand) -> Result<Code, Failur
         UserCommand::Rm { users } => {
             let mut warnings = Vec::new();
             // Who may not list them is refused the removal, and that is recorded.
-            for user in list(&client).await.unwrap_or_default() {
-                if users.iter().any(|reference| is_named(&user, reference)) {
-                    warnings.extend(what_stays(&client, &user).await.unwrap_or_default());
-                    warnings.extend(lifted_ban(&user));
-                }
+            let all = list(&client).await.unwrap_or_default();
+            for user in users.iter().filter_map(|reference| named(&all, reference)) {
+                warnings.extend(what_stays(&client, user).await.unwrap_or_default());
+                warnings.extend(lifted_ban(user));
             }
             remove(session, &client, &users, Request::RemoveUser).await?;
             warnings.into_iter().for_each(output::warn);
@@ -107,8 +106,12 @@ pub(super) fn lifted_ban(user: &User) -> Option<String> {
     })
 }
 
-fn is_named(user: &User, reference: &str) -> bool {
-    user.spec.name == reference || user.id.to_string() == reference
+/// Whom the managers take a reference for.
+fn named<'u>(users: &'u [User], reference: &str) -> Option<&'u User> {
+    let exact = users.iter().find(|user| user.spec.name == reference || user.id.to_string() == reference);
+    let is_alike = |user: &&User| user.origin.is_some() && user.spec.name.eq_ignore_ascii_case(reference);
+    let mut alike = users.iter().filter(is_alike);
+    exact.or_else(|| alike.next().filter(|_| alike.next().is_none()))
 }
 
 async fn create(session: &Session, client: &Client, flags: UserCreate) -> Result<(), Failure> {
@@ -188,6 +191,6 @@ pub(super) async fn list(client: &Client) -> Result<Vec<User>, Failure> {
 
 async fn find(client: &Client, reference: &str) -> Result<User, Failure> {
     let users = list(client).await?;
-    let found = users.into_iter().find(|user| is_named(user, reference));
+    let found = named(&users, reference).cloned();
     found.ok_or_else(|| Failure::error(format!("user \"{reference}\" does not exist")))
 }

@@ -8,7 +8,7 @@ use std::borrow::Cow;
 use model::{
     access::{UserChange, UserSpec, Verb, Whoami},
     cluster::ObjectKind,
-    command::Command,
+    command::{Command, Rejection},
     id::UserId,
     identity::Identity,
     login::{Provider, SEPARATOR, user_name},
@@ -32,6 +32,7 @@ impl Manager {
     pub(crate) fn update_user(&mut self, reference: &str, change: UserChange) -> Result<Command, ApiError> {
         let missing = match self.store.resolve_user(reference) {
             Ok(user) => return Ok(Command::UpdateUser { id: user.id, change }),
+            Err(several @ Rejection::Conflict(_)) => return Err(several.into()),
             Err(missing) => missing,
         };
         // Whoever is not logged in is no user, and has to be kept out all the same.

@@ -103,13 +103,15 @@ impl Writer<'_> {
         let namesake = anybody_called(&proven.name);
         let is_it = |user: &User| {
             let origin = user.origin.as_ref().filter(|origin| origin.method == proven.method);
-            origin.is_some_and(|it| it.subject == proven.subject || (user.disabled && it.subject == namesake))
+            // Whoever keeps somebody out cannot know which capitals the issuer will write.
+            let is_kept_out = |subject: &str| user.disabled && subject.eq_ignore_ascii_case(&namesake);
+            origin.is_some_and(|it| it.subject == proven.subject || is_kept_out(&it.subject))
         };
         let mut users: Vec<User> =
             cluster.users.iter().filter(|user| !is_over(user) || is_it(user)).cloned().collect();
         let spec = |name: &str| UserSpec { name: name.to_owned(), roles: proven.roles.clone(), life };
         let expires = at + life;
-        let id = match users.iter_mut().find(|user| is_it(user)) {
+        let id = match users.iter_mut().filter(|user| is_it(user)).max_by_key(|user| user.disabled) {
             Some(user) if user.disabled => {
                 return Err(self.store.known_user(user.id, &user.spec.name).err().unwrap_or_else(|| {
                     Rejection::Unwelcome(format!("user {} is disabled", user.spec.name))

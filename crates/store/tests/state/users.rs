@@ -181,6 +181,21 @@ fn a_disabled_user_logs_in_in_vain_and_a_login_that_is_over_lets_nobody_in() {
 }
 
 #[test]
+fn somebody_is_kept_out_whichever_capitals_a_login_gives_the_name() {
+    let mut world = world();
+    world.done(set_method(method("ldap", 60)));
+    world.done(Command::DisableLogin { id: UserId(1), method: "ldap".into(), name: "ldap:ann.lee".into() });
+    let ann = log_in(&world, 2, "a", "ldap:Ann.Lee", "viewer");
+    assert!(matches!(world.refused(ann), Rejection::Unwelcome(_)));
+    let bob = log_in(&world, 3, "b", "ldap:Bob.Lee", "viewer");
+    world.done(bob);
+    assert_eq!(world.store.resolve_user("ldap:bob.lee").map(|user| user.id), Ok(UserId(3)));
+    let other = log_in(&world, 4, "c", "ldap:BOB.LEE", "viewer");
+    world.done(other);
+    assert!(matches!(world.store.resolve_user("ldap:bob.lee"), Err(Rejection::Conflict(_))));
+}
+
+#[test]
 fn users_end_with_their_login_method_and_a_proof_of_before_lets_nobody_in() {
     let mut world = world();
     world.done(set_method(method("ldap", 60)));
