@@ -7,7 +7,7 @@ use model::{
     service::ServiceSpec,
 };
 
-use super::update::put;
+use super::update::put_at_paths;
 use crate::{
     args::{NamespaceArg, SecurityFlags},
     value::counted,
@@ -39,15 +39,7 @@ pub fn apply(flags: &SecurityFlags, spec: &mut ServiceSpec, problems: &mut Probl
     }
     let (paths, kinds): (Vec<_>, Vec<_>) = flags.device.iter().cloned().partition(|text| !is_kind(text));
     let added = problems.all("--device", &paths, device);
-    for one in &added {
-        // One may be at several paths; then only the path tells which is meant.
-        let is_once = |all: &[Device]| all.iter().filter(|it| it.host == one.host).count() == 1;
-        let moves = is_once(&security.devices[..]) && is_once(&added[..]);
-        // Another order would be another template, and replace every replica.
-        put(&mut security.devices, one.clone(), |a, b| {
-            a.host == b.host && (moves || a.target() == b.target())
-        });
-    }
+    put_at_paths(&mut security.devices, &added, |a, b| a.host == b.host, |a, b| a.target() == b.target());
     let is_host = |arg: NamespaceArg| arg == NamespaceArg::Host;
     security.pid_host = flags.pid.map_or(security.pid_host, is_host);
     security.ipc_host = flags.ipc.map_or(security.ipc_host, is_host);

@@ -127,17 +127,12 @@ impl Change {
     /// One that is mounted already keeps its version: only a new value brings another.
     fn files(&mut self, kind: ItemKind, files: &mut Vec<FileMount>, remove: &[String], add: &[String]) {
         self.remove(&format!("--{kind}-rm"), files, remove, |mount, text| mount.name == text);
-        let added = self.problems.all(&format!("--{kind}-add"), add, value::file);
-        for mount in &added {
+        let mut added = self.problems.all(&format!("--{kind}-add"), add, value::file);
+        for mount in &mut added {
             let known = files.iter().find(|known| known.name == mount.name);
-            let version = known.and_then(|known| known.version);
-            // One may be mounted at several paths; then only the path tells which mount is meant.
-            let is_once = |all: &[FileMount]| all.iter().filter(|it| it.name == mount.name).count() == 1;
-            let moves = is_once(&files[..]) && is_once(&added[..]);
-            put(files, FileMount { version, ..mount.clone() }, |a, b| {
-                a.name == b.name && (moves || a.path(kind) == b.path(kind))
-            });
+            mount.version = known.and_then(|known| known.version);
         }
+        put_at_paths(files, &added, |a, b| a.name == b.name, |a, b| a.path(kind) == b.path(kind));
     }
 
     /// Published ports of both kinds, told apart by the published number, and by host and path: one
@@ -286,8 +281,24 @@ fn protocol_name(protocol: Protocol) -> &'static str {
     }
 }
 
-/// In the place of the first that is the same, or else at the end.
-pub(super) fn put<T>(list: &mut Vec<T>, item: T, same: impl Fn(&T, &T) -> bool) {
+/// Adds what may be at several paths of a container, such as a secret or a device. One that is there
+/// once and added once moves; otherwise only the path tells which is meant.
+pub(super) fn put_at_paths<T: Clone>(
+    list: &mut Vec<T>,
+    added: &[T],
+    same_source: impl Fn(&T, &T) -> bool,
+    same_path: impl Fn(&T, &T) -> bool,
+) {
+    for item in added {
+        let is_once = |all: &[T]| all.iter().filter(|other| same_source(other, item)).count() == 1;
+        let moves = is_once(list) && is_once(added);
+        put(list, item.clone(), |a, b| same_source(a, b) && (moves || same_path(a, b)));
+    }
+}
+
+/// In the place of the first that is the same, or else at the end: another order would be another
+/// template, and replace every replica.
+fn put<T>(list: &mut Vec<T>, item: T, same: impl Fn(&T, &T) -> bool) {
     match list.iter_mut().find(|other| same(other, &item)) {
         Some(other) => *other = item,
         None => list.push(item),
