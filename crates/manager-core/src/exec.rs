@@ -362,7 +362,7 @@ impl Manager {
         if !self.queries.is_open(handle) {
             return;
         }
-        let Opening { identity, exec, place } = opening;
+        let Opening { identity, exec, place } = opening.clone();
         // What was right when it was asked may have changed since.
         let of = match exec.work {
             Work::Data(_) | Work::Load(_) => place.label.clone(),
@@ -393,8 +393,14 @@ impl Manager {
         let restores = matches!(data, Some(DataTask::Restore { .. })).then(|| place.label.clone());
         let is_confirmed = matches!(data, Some(DataTask::Restore { replace: true, .. }));
         let has_hook = exec.work.reads_dump();
+        // A dump is read on when the lead is lost, so the next leader has to know of it before.
+        // All of the above is checked again then.
+        if is_confirmed && has_hook && self.lacks_note_of_dump(place.on, &place.label) {
+            let purpose = Purpose::Exec { handle, opening: Box::new(opening) };
+            return self.note_restore(place.on, &place.label, has_hook, purpose);
+        }
         if is_confirmed || (restores.is_some() && !has_hook) {
-            self.note_restore(place.on, &place.label, has_hook);
+            self.note_restore(place.on, &place.label, has_hook, Purpose::Nobody);
         }
         if let Some(lead) = self.lead.as_mut().filter(|_| matches!(data, Some(DataTask::Remove { .. }))) {
             lead.volume_plans.removed.insert(place.label.clone());

@@ -316,15 +316,20 @@ impl Manager {
     }
 
     /// A restore begins on a node. Until a replica has read all of a dump, the volume has a part of
-    /// the data.
-    pub(crate) fn note_restore(&mut self, node: NodeId, volume: &str, is_dump: bool) {
+    /// the data. `purpose`: who waits for the note, if one is made.
+    pub(crate) fn note_restore(&mut self, node: NodeId, volume: &str, is_dump: bool, purpose: Purpose) {
         if is_dump {
             self.suspend_backups_on(node, volume);
         }
         if self.kept_on(node, volume).is_some() {
             let note = if is_dump { DataNote::Loading } else { DataNote::Restoring };
-            self.propose_own(Command::NoteData { volume: volume.to_owned(), note }, Purpose::Nobody);
+            self.propose_own(Command::NoteData { volume: volume.to_owned(), note }, purpose);
         }
+    }
+
+    /// Whether a dump that is read on a node would be noted, and the log has no such note yet.
+    pub(crate) fn lacks_note_of_dump(&self, node: NodeId, volume: &str) -> bool {
+        self.kept_on(node, volume).is_some_and(|spec| spec.load.is_none_or(|load| load.is_cut))
     }
 
     /// Notes a restore as cut off of which this leader knows no client. One that a former leader

@@ -373,6 +373,19 @@ fn restore_by_hook_that_ends_with_its_leader_is_told_until_somebody_accepts_the_
 }
 
 #[test]
+fn dump_is_read_only_when_the_next_leader_would_know_of_it() {
+    let mut world = world(309);
+    let asked = world.ask(ONE, admin(), Some(9_001), restore(Some("exec mariadb")));
+    world.until("it begins", |world| world.answer(asked).is_some_and(Result::is_ok));
+    let spec = volume(&world).spec;
+    assert!(spec.backup_suspended && spec.load.is_some_and(|load| !load.is_cut));
+    world.crash(ONE);
+    world.restart(ONE);
+    world.until("it leads", |world| world.leader().is_some());
+    world.until("it is noted", |world| volume(world).spec.load.is_some_and(|load| load.is_cut));
+}
+
+#[test]
 fn volume_is_neither_restored_nor_backed_up_by_its_schedule_during_a_migration() {
     let mut world = world(309);
     let db = world.store(ONE).service_by_name("db").expect("declared");
