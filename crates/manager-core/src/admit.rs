@@ -534,7 +534,11 @@ impl Manager {
             self.not_frozen(std::iter::once(node.id), &format!("The change is refused: {hint}"))?;
         }
         let relabels = spec.labels != node.spec.labels && spec.availability != Availability::Drain;
+        if spec.availability == Availability::Pause && node.spec.availability == Availability::Active {
+            self.is_not_taking_over(node)?;
+        }
         if (drains || relabels) && change.if_room {
+            self.is_not_taking_over(node)?;
             self.has_room_elsewhere(node, &spec)?;
         }
         if change.if_room && (spec.labels != node.spec.labels || spec.class != node.spec.class) {

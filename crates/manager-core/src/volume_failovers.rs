@@ -19,8 +19,8 @@ use model::{
     exec::{Exec, Program, Work},
     id::NodeId,
     identity::Identity,
-    node::NodeState,
-    request::ExecPlace,
+    node::{Node, NodeState},
+    request::{ApiError, ErrorCode, ExecPlace},
     service::FailoverTo,
     time::Instant,
     volume::{MoveStep, Snapshot, VolumeFailover, VolumeMove},
@@ -151,6 +151,17 @@ impl Manager {
             exec: Box::new(Exec { work, limit: Some(HOOK_WITHIN), despite_freeze: None }),
             place: ExecPlace { stream: 0, task: peer.task.id, label, on: peer.node, node, chosen: false },
         })
+    }
+
+    /// # Errors
+    /// A secondary was stopped on this node, and its primary can start nowhere else. Neither has a
+    /// replica meanwhile that a pause would keep, or a drain would count. Clients ask again.
+    pub(crate) fn is_not_taking_over(&self, node: &Node) -> Result<(), ApiError> {
+        let found = self.under_way().into_iter().find(|(_, it)| it.is_committed() && it.to == node.id);
+        let Some((volume, _)) = found.filter(|_| node.state == NodeState::Ready) else { return Ok(()) };
+        let host = &node.facts.hostname;
+        let message = format!("node {host} is taking over volume {volume}: ask again when its service runs");
+        Err(ApiError::new(ErrorCode::Unavailable, message))
     }
 
     /// Chooses among the backups that the other node sees.

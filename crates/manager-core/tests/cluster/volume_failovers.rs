@@ -400,6 +400,28 @@ fn secondary_is_not_stopped_while_its_node_is_paused() {
 }
 
 #[test]
+fn node_of_a_stopped_secondary_is_neither_paused_nor_drained_until_it_has_taken_over() {
+    let (mut world, [own, other, _]) = pair(330, "db");
+    let set = |availability: Availability| {
+        let change = NodeChange { availability: Some(availability), if_room: true, ..NodeChange::default() };
+        Request::UpdateNode { node: other.to_string(), change }
+    };
+    lose(&mut world, own);
+    world.run_for(Duration::from_secs(45));
+    work(&mut world, "exec", true);
+    work(&mut world, "set aside", true);
+    for availability in [Availability::Pause, Availability::Drain] {
+        let asked = world.ask(ONE, admin(), None, set(availability));
+        world.until("an answer", |world| world.answer(asked).is_some());
+        let refused = world.answer(asked).cloned().expect("an answer").expect_err("both would be down");
+        assert!(refused.message.contains("is taking over volume data"), "{refused}");
+    }
+    work(&mut world, "fail over", true);
+    runs_on(&mut world, "db", other);
+    world.admin(set(Availability::Pause));
+}
+
+#[test]
 fn primary_may_count_on_the_room_of_its_secondary_only() {
     let (mut world, [own, other, _]) = pair(356, "db");
     let reserve = |world: &mut World, name: &str, node, bytes| {
