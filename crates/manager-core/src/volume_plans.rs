@@ -19,6 +19,7 @@ use model::{
     identity::Identity,
     node::NodeState,
     request::{ApiError, ErrorCode, ExecEnd, Request},
+    service::ServiceSpec,
     session::ManagerMessage,
     time::Instant,
     validate::Problem,
@@ -393,13 +394,13 @@ impl Manager {
 
     /// # Errors
     /// Who says what is run in a service's containers must be welcome there.
-    pub(crate) fn may_run_hook(
-        &self,
-        identity: &Identity,
-        spec: &model::service::ServiceSpec,
-    ) -> Result<(), ApiError> {
+    pub(crate) fn may_run_hook(&self, identity: &Identity, spec: &ServiceSpec) -> Result<(), ApiError> {
         let request = Request::Exec { of: spec.name.clone(), exec: Box::default() };
         self.authorize(identity, &request)?;
-        Ok(self.store.admits_exec(identity, spec, None)?)
+        // Policies know a run by the name of its cron.
+        let service = self.store.service_by_name(&spec.name);
+        let name = service.map_or(spec.name.as_str(), |service| self.store.declared_name(service));
+        let spec = ServiceSpec { name: name.to_owned(), ..spec.clone() };
+        Ok(self.store.admits_exec(identity, &spec, None)?)
     }
 }

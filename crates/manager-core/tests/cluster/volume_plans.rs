@@ -5,10 +5,12 @@ use std::{collections::BTreeMap, time::Duration};
 use model::{
     cluster::{ClusterSettings, Object},
     container::{Mount, MountSource},
+    cron::CronSpec,
     exec::{Exec, Work},
     identity::Identity,
     item::{ItemKind, ItemSpec},
     node::Facts,
+    policy::PolicySpec,
     request::{ApiError, ErrorCode, ExecEnd, Request, Response},
     sealed::Clear,
     service::FailoverTo,
@@ -18,7 +20,7 @@ use model::{
     volume::{BackupPlan, DataTask, DataWork, Snapshot, Volume, VolumeSpec},
 };
 
-use crate::world::{ONE, World, admin, spec};
+use crate::world::{ONE, World, admin, spec, told};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -472,4 +474,31 @@ fn copy_whose_writer_is_held_back_after_a_restore_is_not_backed_up() {
     world.run_for(31 * MINUTE);
     assert_eq!(world.volume_backups, [""; 0]);
     assert!(waiting(&mut world).contains("an old copy"), "nobody is told why");
+}
+
+fn backup_by_hook(volume: &str) -> Request {
+    let work = DataWork { task: DataTask::Backup, hook: Some("dump".into()), ..DataWork::default() };
+    let exec = Box::new(Exec { work: Work::Data(Box::new(work)), ..Exec::default() });
+    Request::Exec { of: volume.into(), exec }
+}
+
+#[test]
+fn hook_of_a_backup_does_not_run_in_a_cron_whose_policy_forbids_commands() {
+    let mut world = world(314);
+    let mut job = crate::jobs::job("");
+    let source = MountSource::Volume("reports".into());
+    let mount = Mount { source, target: "/out".into(), read_only: false, cache: false, shared: false };
+    job.template.container.mounts.push(mount);
+    let (name, schedule) = ("sync".into(), "1 1 1 1 *".into());
+    world.admin(Request::SetCron(CronSpec { name, schedule, job: job.into(), ..CronSpec::default() }.into()));
+    let mut policy = PolicySpec { name: "closed".into(), ..PolicySpec::default() };
+    policy.services.names = vec!["sync".into()];
+    policy.forbid.exec = true;
+    world.admin(Request::put(Object::Policy(Box::new(policy))));
+    world.admin(Request::RunCron("sync".into()));
+    world.until("both run", |world| {
+        world.store(ONE).tasks().filter(|task| task.observed.state == TaskState::Running).count() == 2
+    });
+    let refused = world.insist(admin(), backup_by_hook("reports")).expect_err("it is a command");
+    assert!(told(&refused).contains("may not run commands"), "{refused}");
 }
