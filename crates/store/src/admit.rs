@@ -259,11 +259,14 @@ impl Store {
         let runs =
             |service: &&Service| !service.removing && !service.job.as_ref().is_some_and(JobStatus::is_over);
         let services = self.services().filter(runs).filter_map(|service| {
-            let (run, spec) = match service.job.as_ref().and_then(|job| self.crons.get(&job.cron?.cron)) {
-                Some(cron) if !quota::uses_more(&service.spec, &cron.spec.job, self.nodes.len() as u64) => {
+            let of_cron = service.job.as_ref().and_then(|job| job.cron);
+            let (run, spec) = match of_cron.map(|run| self.cron(run.cron)) {
+                Some(Some(cron))
+                    if !quota::uses_more(&service.spec, &cron.spec.job, self.nodes.len() as u64) =>
+                {
                     return None;
                 }
-                Some(cron) => (Some(service.id), Cow::Owned(named(&service.spec, &cron.spec.name))),
+                Some(_) => (Some(service.id), Cow::Owned(named(&service.spec, self.declared_name(service)))),
                 None => (None, Cow::Borrowed(&*service.spec)),
             };
             Some(Counted { is_cron: false, run, spec })
@@ -367,9 +370,13 @@ impl Store {
             |service: &model::service::Service| service.job.as_ref().is_some_and(|job| job.is_over());
         let services = self.services.values().filter(|service| !service.removing && !is_over(service));
         let services = services.filter_map(|service| {
-            let cron = service.job.as_ref().and_then(|job| self.crons.get(&job.cron?.cron));
-            // It is the cron's, which is told of by itself.
-            cron.is_none().then(|| verdict(format!("service {}", service.spec.name), &service.spec))?
+            let what = format!("service {}", service.spec.name);
+            match service.job.as_ref().and_then(|job| job.cron) {
+                // It is the cron's, which is told of by itself.
+                Some(run) if self.crons.contains_key(&run.cron) => None,
+                Some(_) => verdict(what, &named(&service.spec, self.declared_name(service))),
+                None => verdict(what, &service.spec),
+            }
         });
         let crons = self.crons.values().filter_map(|cron| {
             verdict(format!("cron {}", cron.spec.name), &named(&cron.spec.job, &cron.spec.name))
@@ -386,8 +393,13 @@ impl Store {
 
     /// The name by which policies and teams know a service: that of its cron, if one made it.
     pub fn declared_name<'a>(&'a self, service: &'a Service) -> &'a str {
-        let cron = service.job.as_ref().and_then(|job| self.crons.get(&job.cron?.cron));
-        cron.map_or(&service.spec.name, |cron| &cron.spec.name)
+        let name = service.spec.name.as_str();
+        let Some(run) = service.job.as_ref().and_then(|job| job.cron) else { return name };
+        match self.cron(run.cron) {
+            Some(cron) => cron.spec.name.as_str(),
+            // A run outlives the removal of its cron, whose name is before the last hyphen.
+            None => name.rsplit_once('-').map_or(name, |(cron, _)| cron),
+        }
     }
 }
 

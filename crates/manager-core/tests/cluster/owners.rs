@@ -337,6 +337,22 @@ fn a_run_stays_in_the_quota_when_its_cron_shrinks() {
 }
 
 #[test]
+fn a_run_stays_in_the_quota_and_the_team_of_its_cron_when_that_is_removed() {
+    let (mut world, _) = world(99);
+    allow(&mut world, "sync", 1);
+    let bob = user(&mut world, "bob", "team:sync");
+    for request in
+        [set_cron("sync", "mx"), Request::RunCron("sync".into()), Request::RemoveCron("sync".into())]
+    {
+        world.admin(request);
+    }
+    let refusal = world.insist(admin(), set_cron("sync", "mx")).expect_err("its run goes on");
+    assert!(told(&refusal).contains("quota.services"), "{refusal}");
+    let run = world.store(ONE).services().next().expect("the run").spec.name.clone();
+    world.insist(bob, Request::RemoveService(run)).expect("his own");
+}
+
+#[test]
 fn a_cron_beyond_a_new_quota_can_be_suspended() {
     let (mut world, _) = world(94);
     world.admin(set_cron("mx-a", "mx"));
