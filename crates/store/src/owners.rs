@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use model::{
     access::{Scope, UserRole},
     cluster::Ownership,
-    cron::CronSpec,
+    cron::{Cron, CronSpec},
     item::{Item, ItemSpec},
     network::NetworkSpec,
     route::IngressPort,
@@ -96,14 +96,17 @@ impl Store {
         owners
     }
 
-    /// One with labels belongs to those whose labels they are, any other to the services that are in it.
+    /// One with labels belongs to those whose labels they are, any other to the services and crons
+    /// that are in it.
     fn owners_of_network(&self, name: &str) -> Vec<Owner<'_>> {
         let Some(network) = self.network_by_name(name) else { return Vec::new() };
         if network.spec.labels.keys().any(|key| key != model::validate::DOCKER_LABEL) {
             return vec![Owner::of_network(&network.spec)];
         }
         let services = network.addresses.keys().filter_map(|id| self.service(*id));
-        services.map(|service| Owner::of(&service.spec)).collect()
+        let services = services.map(|it| Owner { name: self.declared_name(it), labels: &it.spec.labels });
+        let is_in = |cron: &&Cron| cron.spec.job.template.container.networks.contains(&network.spec.name);
+        services.chain(self.crons().filter(is_in).map(|cron| Owner::of_cron(&cron.spec))).collect()
     }
 
     /// The services that are found by a name in a network, which ignores case as DNS does.

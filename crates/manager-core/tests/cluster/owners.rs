@@ -430,6 +430,27 @@ fn a_default_network_takes_a_label_of_the_team_that_makes_it() {
 }
 
 #[test]
+fn a_network_without_labels_belongs_to_the_cron_in_it_before_and_during_its_runs() {
+    let (mut world, [ann, mal]) = world(100);
+    let network = NetworkSpec { name: "back".into(), labels: [].into(), internal: false, default: false };
+    world.admin(Request::CreateNetwork(network));
+    let Request::SetCron(cron) = set_cron("sync", "mx") else { panic!("a cron") };
+    let mut job = (*cron.job).clone();
+    job.template.container.networks = vec!["back".into()];
+    let set = Request::SetCron(CronSpec { job: job.into(), ..(*cron).clone() }.into());
+    world.insist(ann, set).expect("nobody has it");
+    let mut guest = of_team("guest", "mal");
+    guest.template.container.networks = vec!["back".into()];
+    let refusal = world.insist(mal, Request::CreateService(guest.into())).expect_err("the cron's");
+    assert!(refusal.message.contains("which is sync's"), "{refusal}");
+
+    world.admin(Request::RunCron("sync".into()));
+    let bob = user(&mut world, "bob", "team:sync");
+    let share = ShareSpec { name: "network/back".into(), with: Vec::new() };
+    world.insist(bob, Request::put(Object::Share(share))).expect("the run is his too");
+}
+
+#[test]
 fn a_cron_does_not_leave_a_policy_by_a_change_of_labels() {
     let (mut world, _) = world(97);
     world.admin(set_cron("nightly", "mx"));
