@@ -11,7 +11,7 @@ use model::{
     item::ItemKind,
     node::NodeClass,
     request::{ApiError, ErrorCode, ExecPlace},
-    service::Service,
+    service::{Service, Slot},
     task::{DesiredState, Task, TaskState},
     volume::{BackupPlan, DataOrder, DataTask, DataWork, MoveStep, Volume, VolumeSpec},
 };
@@ -248,7 +248,9 @@ impl Manager {
     /// service that the volume belongs to, as its declaration was judged.
     fn task_for_hook(&self, identity: &Identity, volume: &str, on: NodeId) -> Result<TaskId, ApiError> {
         let owner = self.volume(volume).map_or("", |volume| &volume.spec.service);
-        let mut users: Vec<_> = self.users_of(volume).filter(|(_, task)| task.node == Some(on)).collect();
+        // A pre-deploy hook has the volume too, but no database runs in its container.
+        let is_replica_here = |task: &Task| task.node == Some(on) && task.slot != Slot::HOOK;
+        let mut users: Vec<_> = self.users_of(volume).filter(|(_, task)| is_replica_here(task)).collect();
         users.sort_by_key(|(service, _)| (service.spec.name != owner, !writes(service, volume)));
         let mut refusal = None;
         for (service, task) in users {

@@ -13,7 +13,7 @@ use model::{
     policy::PolicySpec,
     request::{ApiError, ErrorCode, ExecEnd, Request, Response},
     sealed::Clear,
-    service::FailoverTo,
+    service::{FailoverTo, Slot},
     session::AgentMessage,
     session::LogOptions,
     task::TaskState,
@@ -501,4 +501,27 @@ fn hook_of_a_backup_does_not_run_in_a_cron_whose_policy_forbids_commands() {
     });
     let refused = world.insist(admin(), backup_by_hook("reports")).expect_err("it is a command");
     assert!(told(&refused).contains("may not run commands"), "{refused}");
+}
+
+/// The slot in which a request is carried out while the pre-deploy hook of service db runs.
+fn slot_beside_pre_deploy_hook(request: Request) -> Slot {
+    let mut world = world(315);
+    let db = world.store(ONE).service_by_name("db").expect("declared");
+    let (mut spec, expected) = ((*db.spec).clone(), db.generation);
+    spec.template.force += 1;
+    spec.update.pre_deploy.get_or_insert_default().command = vec!["check".into()];
+    world.admin(Request::UpdateService { service: "db".into(), expected, spec: spec.into() });
+    world.until("the hook runs", |world| {
+        world
+            .store(ONE)
+            .tasks()
+            .any(|task| task.slot == Slot::HOOK && task.observed.state == TaskState::Running)
+    });
+    let Response::Exec(place) = world.admin(request) else { panic!("no place") };
+    world.store(ONE).task(place.task).expect("a task").slot
+}
+
+#[test]
+fn hook_of_a_backup_runs_in_the_replica_and_not_in_the_pre_deploy_hook() {
+    assert_eq!(slot_beside_pre_deploy_hook(backup_by_hook("data")), Slot::Replica(1));
 }
