@@ -197,7 +197,7 @@ impl Manager {
         Ok(Opening { identity: identity.clone(), exec, place })
     }
 
-    /// The task that is named, or of a service the fittest one; and whether it was chosen.
+    /// The task that is named, or of a service the fittest replica; and whether it was chosen.
     fn task_for(&self, of: &str, work: &Work) -> Result<(&Task, bool), ApiError> {
         let service = match self.store.resolve_service(of) {
             Ok(service) => service,
@@ -216,7 +216,7 @@ impl Manager {
                 format!("\"{of}\" is service {} and task {} of another: write the id", service.id, task.id);
             return Err(ApiError::new(ErrorCode::Conflict, message));
         }
-        let wanted = self.store.tasks_of_service(service.id).filter(|task| task.node.is_some());
+        let wanted = self.store.replicas_of_service(service.id).filter(|task| task.node.is_some());
         // One that may be asked, that is well or was restarted last, and of those the first.
         let unfit = |task: &&Task| {
             let frozen = task.node.is_some_and(|node| self.is_frozen(node));

@@ -525,3 +525,11 @@ fn slot_beside_pre_deploy_hook(request: Request) -> Slot {
 fn hook_of_a_backup_runs_in_the_replica_and_not_in_the_pre_deploy_hook() {
     assert_eq!(slot_beside_pre_deploy_hook(backup_by_hook("data")), Slot::Replica(1));
 }
+
+#[test]
+fn name_of_a_service_means_a_replica_while_its_pre_deploy_hook_runs() {
+    for (of, slot) in [("db", Slot::Replica(1)), ("db.hook", Slot::HOOK)] {
+        let exec = Box::new(Exec { work: Work::Read { path: "/data".into() }, ..Exec::default() });
+        assert_eq!(slot_beside_pre_deploy_hook(Request::Exec { of: of.into(), exec }), slot);
+    }
+}
