@@ -3,7 +3,7 @@
 use std::{io, time::Duration};
 
 use logs::{Batch, MAX_LINE, Source, Stamp, Store, Writer};
-use model::container::log_name;
+use model::{container::log_name, service::Slot};
 use time::OffsetDateTime;
 use tokio::{sync::watch, time::timeout};
 
@@ -17,6 +17,10 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Reads a file as it grows, until its container has ended.
 pub async fn keep(store: Store, source: Source, place: Place, mut ended: watch::Receiver<()>) {
+    // That file is the replica's, which keeps it already.
+    if place.is_volume && source.slot == Slot::HOOK_NAME {
+        return;
+    }
     let file = log_name(&place.path.to_string_lossy());
     let label = format!("{}.{}: {}", source.name, source.slot, place.path.display());
     let source = Source { file, ..source };
@@ -209,6 +213,29 @@ mod tests {
         third.read().unwrap();
         third.finish().unwrap();
         assert_eq!(found(root), ["one", "two", "three", "four", "five", "six", "se"]);
+    }
+
+    #[tokio::test]
+    async fn a_pre_deploy_hook_does_not_keep_the_file_of_the_replica_again() {
+        let root = tempfile::tempdir().unwrap();
+        let root = root.path();
+        fs::write(root.join("server.log"), "one\n").unwrap();
+        for (task, slot) in [(1, "1"), (2, Slot::HOOK_NAME)] {
+            let source = Source {
+                service: ServiceId(1),
+                name: "web".to_owned(),
+                slot: slot.to_owned(),
+                release: 1,
+                task: TaskId(task),
+                attempt: 1,
+                file: String::new(),
+            };
+            let place = Place { root: root.to_owned(), path: "server.log".into(), is_volume: true };
+            let (running, ended) = watch::channel(());
+            drop(running);
+            keep(store(root), source, place, ended).await;
+        }
+        assert_eq!(found(root), ["one"]);
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! `job create`, `run` and `cron set`: declarations of what comes to an end.
 
-use std::{sync::Arc, time::Duration};
+use std::{path::Path, sync::Arc, time::Duration};
 
 use declaration::Problems;
 use model::{
@@ -68,6 +68,12 @@ fn alike(service: &ServiceSpec) -> ServiceSpec {
     template.container.probes = Probes::default();
     template.container.healthcheck = None;
     template.container.args.clear();
+    // A log file in a mount is the service's: the node would keep all its lines again.
+    let mounts = &service.template.container.mounts;
+    template
+        .container
+        .log_files
+        .retain(|file| !mounts.iter().any(|it| Path::new(file).starts_with(&it.target)));
     template.placement.max_per_node = 0;
     template.restart = RestartPolicy::retries(0);
     ServiceSpec { template, ..ServiceSpec::default() }
@@ -195,6 +201,17 @@ mod tests {
         words.create.lists.mount = vec!["type=volume,src=data,dst=/data,ro".into()];
         let mounts = run(&words, Some(&service), "x1").expect("valid").template.container.mounts;
         assert!(matches!(&mounts[..], [mount] if mount.read_only), "{mounts:?}");
+    }
+
+    #[test]
+    fn a_run_takes_no_log_file_that_lies_in_a_volume_of_the_service() {
+        let mut service = ServiceSpec { name: "db".into(), ..ServiceSpec::default() };
+        service.template.container.image = "db:1".into();
+        service.template.container.mounts.extend(value::mount("type=volume,src=data,dst=/data"));
+        service.template.container.log_files = vec!["/data/server.log".into(), "/tmp/own.log".into()];
+        let words = Run { like: Some("db".into()), ..Run::default() };
+        let files = run(&words, Some(&service), "x1").expect("valid").template.container.log_files;
+        assert_eq!(files, ["/tmp/own.log"]);
     }
 
     #[test]
