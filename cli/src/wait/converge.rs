@@ -387,6 +387,14 @@ pub fn moved(view: &ServiceView) -> (usize, usize) {
     moved.fold((0, 0), |(there, good), task| (there + 1, good + usize::from(is_good(task))))
 }
 
+/// Whether a replica that scaling down has taken away still runs or stops, as far as one can hear.
+pub fn is_scaling_down(view: &ServiceView) -> bool {
+    let is_surplus = |slot| matches!(slot, Slot::Replica(number) if view.service.rank(number).is_none());
+    let mut surplus = view.tasks.iter().filter(|task| task.slot != Slot::HOOK && is_surplus(task.slot));
+    view.service.job.is_none()
+        && surplus.any(|task| task.may_have_container() && !task.stands_by() && !is_unheard(view, task))
+}
+
 fn slot_line(
     service: &Service,
     slot: Option<Slot>,

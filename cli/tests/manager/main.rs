@@ -15,11 +15,11 @@ use fake::{Ended, Manager, Site, service_event, task_runs, within};
 use model::{
     command::Answer,
     event::ObjectChange,
-    id::{Generation, TaskId},
-    request::{ApiError, ErrorCode, LogSource, Request, Response},
-    service::{Canary, CanaryPolicy, Promotion, Rollout, RolloutState},
+    id::{Generation, NodeId, TaskId},
+    request::{ApiError, ErrorCode, LogSource, Request, Response, ServiceRow},
+    service::{Canary, CanaryPolicy, Promotion, Rollout, RolloutState, Slot},
     session::LogFrame,
-    task::TaskState,
+    task::{DesiredState, Task, TaskState},
     validate::Problem,
 };
 use objects::{changed, failed, node, service, source, view, with_migration, with_new_secret};
@@ -211,6 +211,47 @@ async fn a_stack_gets_the_warnings_that_its_services_would_get() {
     let manager = site.manager(Vec::new(), script).await;
     let ended = site.run(&manager, &format!("stack deploy -c {} app", file.display())).await;
     ended.check(2, &["warning: service app_a: template.container.image", "name a version"]);
+}
+
+#[tokio::test]
+async fn a_stack_that_is_deployed_again_waits_for_replicas_that_still_stop() {
+    let site = Site::new();
+    let file = site.dir.path().join("compose.yaml");
+    std::fs::write(&file, "services: { a: { image: 'a:1' } }").expect("written");
+    let line = format!("stack deploy -c {} app", file.display());
+    let empty = |request: &Request| match request {
+        Request::ListServices => Ok(Response::Services(Vec::new())),
+        Request::ListNetworks => Ok(Response::Networks(Vec::new())),
+        Request::ListItems(_) => Ok(Response::Items(Vec::new())),
+        Request::ListCrons => Ok(Response::Crons(Vec::new())),
+        Request::ListNodes => Ok(Response::Nodes(Vec::new())),
+        Request::List(_) => Ok(Response::Policies(Vec::new())),
+        Request::CreateNetwork(_) => Ok(changed()),
+        _ => Err(ApiError::new(ErrorCode::Invalid, "no")),
+    };
+    let first = site.manager(Vec::new(), move |request, _| empty(request)).await;
+    site.run(&first, &line).await;
+    let declared = first.asked().into_iter().find_map(|(_, request)| match request {
+        Request::CreateService(spec) => Some(spec),
+        _ => None,
+    });
+    let mut now = view(TaskState::Running);
+    now.service.spec = declared.expect("a service");
+    now.tasks.push(Task {
+        id: TaskId(2),
+        slot: Slot::Replica(2),
+        node: Some(NodeId(1)),
+        desired: DesiredState::Stopped,
+        ..objects::task(TaskState::Stopping)
+    });
+    let row = ServiceRow { service: now.service.clone(), healthy: 1, running: 1, wanted: 1, completed: 0 };
+    let script = move |request: &Request, _| match request {
+        Request::ListServices => Ok(Response::Services(vec![row.clone()])),
+        Request::GetService(_) => Ok(Response::Service(Box::new(now.clone()))),
+        request => empty(request),
+    };
+    let manager = site.manager(Vec::new(), script).await;
+    late(&site, &manager, &line, &["app_a.2"]).await.check(7, &["app_a.2"]);
 }
 
 #[tokio::test]

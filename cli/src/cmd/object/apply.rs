@@ -91,8 +91,10 @@ async fn make_true(
                     let healthy = wait::converge::moved(&view).1;
                     let lacks =
                         view.service.job.is_none() && view.wanted.is_some_and(|all| healthy < all as usize);
+                    let shrinks = wait::converge::is_scaling_down(&view);
                     let before = view.service.rollout;
                     if lacks
+                        || shrinks
                         || before.as_ref().is_some_and(|it| it.state.is_open() || it.has_gone_past_failures())
                     {
                         awaited.push((document.name.clone(), Expected::again(before)));

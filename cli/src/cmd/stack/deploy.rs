@@ -67,10 +67,11 @@ pub(super) async fn run(
         }
     };
     // Only now it is known which values are new.
-    let present = present_with_tags(&client, stack).await?;
+    let mut present = present_with_tags(&client, stack).await?;
     are_newest(stack, &stored, &present)?;
     let mut plan = Plan::new(stack, &present, now);
     plan.note_removals(&present);
+    present.unsettled.extend(scaling_down(&client, &plan).await?);
     for cron in present.suspended(stack) {
         output::warn(format!("cron {cron} stays suspended: orchctl cron resume {cron}"));
     }
@@ -276,6 +277,18 @@ pub(super) async fn run(
         });
     }
     Ok(Code::DONE)
+}
+
+/// The unchanged services that still scale down. Their list does not count replicas that stop.
+async fn scaling_down(client: &Client, plan: &Plan) -> Result<Vec<String>, Failure> {
+    let mut names = Vec::new();
+    for service in plan.services.iter().filter(|service| service.change == Change::Same) {
+        let seen = if_there(wait::view(client, service.name.clone()).await)?;
+        if seen.is_some_and(|(view, _)| wait::converge::is_scaling_down(&view)) {
+            names.push(service.name.clone());
+        }
+    }
+    Ok(names)
 }
 
 /// Warns about what the cluster accepts but nobody should want, unless that was so before.
