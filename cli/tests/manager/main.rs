@@ -255,6 +255,22 @@ async fn a_stack_that_is_deployed_again_waits_for_replicas_that_still_stop() {
 }
 
 #[tokio::test]
+async fn an_upgrade_stops_at_a_manager_that_has_the_new_version_and_does_not_answer() {
+    let (site, dir) = (Site::new(), tempfile::tempdir().expect("a directory"));
+    for package in ["orch-manager_9.0.0_amd64.deb", "orch-agent_9.0.0_amd64.deb"] {
+        std::fs::write(dir.path().join(package), "").expect("written");
+    }
+    let script = |request: &Request, _| match request {
+        Request::ListMembers => Ok(Response::Members(vec![objects::silent_manager("9.0.0")])),
+        Request::ListNodes => Ok(Response::Nodes(vec![node()])),
+        request => unexpected(request),
+    };
+    let manager = site.manager(Vec::new(), script).await;
+    let ended = site.run(&manager, &format!("upgrade --packages {}", dir.path().display())).await;
+    ended.check(1, &["manager m2: has version 9.0.0 and does not answer", "h1: not begun"]);
+}
+
+#[tokio::test]
 async fn a_drain_asks_for_room_elsewhere_unless_it_is_forced() {
     let site = Site::new();
     let manager = site

@@ -3,13 +3,14 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use model::{
+    cluster::Member,
     command::Answer,
     hook::Hook,
     id::{Generation, MemberId, NodeId, ServiceId, TaskId},
     identity::Identity,
     item::{FileMount, ItemKind, ItemSpec},
     node::{Facts, Incarnation, Node, NodeSpec, NodeState},
-    request::{ItemVersionView, ItemView, LogSource, NodeView, Response, ServiceView},
+    request::{ItemVersionView, ItemView, LogSource, MemberStatus, NodeView, Response, ServiceView},
     service::{
         Mode, Release, ReleaseResult, Rollout, RolloutState, Service, ServiceSpec, Slot, TemplateVersion,
     },
@@ -109,6 +110,22 @@ pub fn node() -> NodeView {
         key: None,
     };
     NodeView { node, tasks: Vec::new(), reserved: (0, 0) }
+}
+
+/// A manager that the leader does not hear.
+pub fn silent_manager(version: &str) -> MemberStatus {
+    let member = Member {
+        id: MemberId(2),
+        generation: Generation(1),
+        name: "m2".into(),
+        address: "m2.invalid:7420".into(),
+        version: version.into(),
+        joined: ClusterTime(1),
+        replaces: None,
+        key: None,
+        certificate: 0,
+    };
+    MemberStatus { member, voter: true, leader: false, reachable: false, matched: 0 }
 }
 
 /// A service whose second release changes a database before its replicas, and is under way.

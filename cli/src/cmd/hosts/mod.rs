@@ -37,6 +37,8 @@ use crate::{
 const LOOK_AGAIN: Duration = Duration::from_millis(300);
 /// Managers see an agent within seconds; a workstation on an old disk may take longer to start its daemon.
 const PATIENCE: Duration = Duration::from_secs(90);
+/// A manager counts as unreachable after a few missed heartbeats, as any busy machine has them.
+const LATE_HEARTBEATS: Duration = Duration::from_secs(5);
 
 /// What came of a host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -177,8 +179,7 @@ async fn nodes(client: &Client) -> Result<Vec<NodeView>, Failure> {
 
 /// Hands the lead over and makes sure that a majority stays while this manager is away; how far its log has to reach afterwards.
 async fn may_restart(client: &Client, id: MemberId) -> Result<u64, Failure> {
-    // A manager counts as unreachable after a few missed heartbeats, as any busy machine has them.
-    let until = tokio::time::Instant::now() + Duration::from_secs(5);
+    let until = tokio::time::Instant::now() + LATE_HEARTBEATS;
     let (members, voters) = loop {
         let members = manager::members(client).await?;
         let voters = members.iter().filter(|status| status.voter).count();

@@ -13,9 +13,9 @@ use model::{
 use semver::Version;
 
 use super::{
-    Board, Outcome, Report, Session, destination, frozen, host_of, may_restart, nodes,
+    Board, LATE_HEARTBEATS, Outcome, Report, Session, destination, frozen, host_of, may_restart, nodes,
     programs::{self, Daemon, Facts, Programs},
-    seen,
+    seen, seen_within,
 };
 use crate::{
     args,
@@ -118,6 +118,17 @@ impl Upgrade<'_> {
             return Report::new(&name, Outcome::NotBegun, "not begun");
         }
         if is_done(&member.version, to) {
+            // It may have told its version and crashed, after an upgrade that was interrupted.
+            let answers = async || {
+                let members = manager::members(self.client).await?;
+                Ok(members.into_iter().find(|now| now.member.id == member.id && now.reachable))
+            };
+            if !status.reachable && seen_within(LATE_HEARTBEATS, answers).await.is_none() {
+                let message = format!(
+                    "has version {to} and does not answer: journalctl -u orch-manager there says why"
+                );
+                return self.judge(&name, Err(Failure::error(message)), to);
+            }
             return Report::new(&name, Outcome::Unchanged, format!("has version {to}"));
         }
         let work = async {
