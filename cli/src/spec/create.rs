@@ -1,5 +1,7 @@
 //! `service create`: a declaration from flags, or from a file with flags on top.
 
+use std::path::PathBuf;
+
 use declaration::Problems;
 use model::{
     item::ItemKind,
@@ -81,11 +83,11 @@ fn lists(lists: &CreateLists, spec: &mut ServiceSpec, problems: &mut Problems) {
     container.labels.extend(problems.all("--container-label", &lists.container_label, value::pair));
     let mut mounts = problems.all("--mount", &lists.mount, value::mount);
     mounts.extend(problems.all("--tmpfs", &lists.tmpfs, value::tmpfs));
-    on_top(&mut container.mounts, mounts, |mount| mount.target.clone());
+    on_top(&mut container.mounts, mounts, |mount| PathBuf::from(&mount.target));
     let secrets = problems.all("--secret", &lists.secret, value::file);
-    on_top(&mut container.secrets, secrets, |file| file.path(ItemKind::Secret));
+    on_top(&mut container.secrets, secrets, |file| PathBuf::from(file.path(ItemKind::Secret)));
     let configs = problems.all("--config", &lists.config, value::file);
-    on_top(&mut container.configs, configs, |file| file.path(ItemKind::Config));
+    on_top(&mut container.configs, configs, |file| PathBuf::from(file.path(ItemKind::Config)));
     let joined = container.networks.clone();
     for text in &lists.network {
         let (network, aliases) = value::network_use(text);
@@ -113,7 +115,7 @@ fn lists(lists: &CreateLists, spec: &mut ServiceSpec, problems: &mut Problems) {
 
 /// What flags give replaces its like from the file, or from the service that `--like` names: no
 /// flag could take that away, and both together are refused.
-fn on_top<T>(list: &mut Vec<T>, given: Vec<T>, key: impl Fn(&T) -> String) {
+fn on_top<T, K: PartialEq>(list: &mut Vec<T>, given: Vec<T>, key: impl Fn(&T) -> K) {
     list.retain(|old| given.iter().all(|new| key(new) != key(old)));
     list.extend(given);
 }

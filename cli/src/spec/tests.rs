@@ -421,6 +421,18 @@ fn a_flag_replaces_what_a_file_has_in_the_same_place() {
 }
 
 #[test]
+fn a_flag_replaces_a_mount_of_a_file_however_its_path_is_written() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("spec.toml");
+    let mut old = created(&["--name", "a", "--tmpfs", "/data", "a:1"]).unwrap();
+    old.template.container.mounts[0].target = "/data/".into();
+    std::fs::write(&path, file::to_toml(&old)).unwrap();
+    let new = created(&["--file", path.to_str().unwrap(), "--tmpfs", "/data"]).unwrap();
+    assert_eq!(new.template.container.mounts.len(), 1);
+    assert_eq!(new.template.container.mounts[0].target, "/data");
+}
+
+#[test]
 fn unknown_fields_and_wrong_values_are_refused_with_their_paths_all_at_once() {
     let text = r#"
         name = 3
