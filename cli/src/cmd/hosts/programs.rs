@@ -134,8 +134,9 @@ exit 1
 /// Ends with 0 while the agent runs.
 pub const AGENT_RUNS: &str = "systemctl is-active --quiet orch-agent";
 
-/// Where a package lies until it is installed.
-const PACKAGE: &str = "/var/tmp/orch-package";
+/// Where a package lies until it is installed. Only root may write there: whoever can put a file in
+/// its place has it installed.
+const PACKAGE: &str = "/var/cache/orch-package";
 
 /// What a host said of itself.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
@@ -355,6 +356,11 @@ mod tests {
         assert_eq!(named("orch-agent-0.3.0-1.x86_64.rpm").as_deref(), Some("0.3.0 x86_64"));
         assert_eq!(named("orch-manager_0.3.0_amd64.deb"), None);
         assert_eq!(named("orch-agent.txt"), None);
+    }
+
+    #[test]
+    fn a_package_waits_where_no_user_can_replace_it() {
+        assert!(!["/tmp", "/var/tmp", "/dev/shm"].iter().any(|open| Path::new(PACKAGE).starts_with(open)));
     }
 
     #[test]
