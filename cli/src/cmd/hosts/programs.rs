@@ -57,6 +57,14 @@ impl Daemon {
     }
 }
 
+/// Goes before a script, which then waits for another one that has lost its connection and goes on.
+/// Else that one could install a program after the way back has been taken.
+const IN_TURN: &str = r#"
+(umask 077; : >>/run/orchctl.lock)
+exec 9>>/run/orchctl.lock
+flock 9
+"#;
+
 /// Argument: the daemon. Prints `key=value`, and nothing of what is secret in an identity.
 const LOOK: &str = r#"
 echo "arch=$(uname -m)"
@@ -167,7 +175,7 @@ impl Facts {
     /// # Errors
     /// It cannot be asked.
     pub async fn of(host: &Host, daemon: Daemon) -> Result<Self, crate::ssh::Error> {
-        Ok(Self::read(&host.run(LOOK, &[daemon.name()]).await?))
+        Ok(Self::read(&host.run(&[IN_TURN, LOOK].concat(), &[daemon.name()]).await?))
     }
 
     fn read(text: &str) -> Self {
@@ -243,7 +251,7 @@ impl Programs {
             let extension = package.extension().unwrap_or_default().to_string_lossy().into_owned();
             let to = format!("{PACKAGE}-{}.{extension}", daemon.name());
             host.put(Input::File(&package), &to, "600").await?;
-            host.run(SWAP, &[daemon.name(), &to]).await?;
+            host.run(&[IN_TURN, SWAP].concat(), &[daemon.name(), &to]).await?;
             return Ok(());
         }
         if facts.packaged {
@@ -264,7 +272,7 @@ impl Programs {
         for (content, to) in daemon.files() {
             host.put(Input::Bytes(content.as_bytes()), &format!("{to}.next"), "644").await?;
         }
-        host.run(SWAP, &[daemon.name()]).await?;
+        host.run(&[IN_TURN, SWAP].concat(), &[daemon.name()]).await?;
         Ok(())
     }
 
@@ -330,7 +338,7 @@ pub async fn restart(host: &Host, daemon: Daemon) -> Result<(), Failure> {
 /// # Errors
 /// The host cannot be reached.
 pub async fn keep(host: &Host, daemon: Daemon) -> Result<(), Failure> {
-    host.run(SETTLE, &[daemon.name()]).await?;
+    host.run(&[IN_TURN, SETTLE].concat(), &[daemon.name()]).await?;
     Ok(())
 }
 
@@ -339,7 +347,7 @@ pub async fn keep(host: &Host, daemon: Daemon) -> Result<(), Failure> {
 /// # Errors
 /// The host cannot be reached, or that one does not start either.
 pub async fn go_back(host: &Host, daemon: Daemon) -> Result<(), Failure> {
-    host.run(SETTLE, &[daemon.name(), "back"]).await?;
+    host.run(&[IN_TURN, SETTLE].concat(), &[daemon.name(), "back"]).await?;
     Ok(())
 }
 
@@ -361,6 +369,15 @@ mod tests {
     #[test]
     fn a_package_waits_where_no_user_can_replace_it() {
         assert!(!["/tmp", "/var/tmp", "/dev/shm"].iter().any(|open| Path::new(PACKAGE).starts_with(open)));
+    }
+
+    #[test]
+    fn a_script_keeps_the_next_one_waiting_until_it_ends() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let script = [IN_TURN, "flock --nonblock /run/orchctl.lock true || echo taken"].concat();
+        let mut sh = std::process::Command::new("sh");
+        let output = sh.args(["-c", &script.replace("/run/", "./")]).current_dir(&dir).output().expect("sh");
+        assert_eq!((&*output.stdout, &*output.stderr), (&b"taken\n"[..], &b""[..]));
     }
 
     #[test]
