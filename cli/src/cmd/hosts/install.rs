@@ -9,7 +9,7 @@ use model::{
 
 use super::{
     Board, Outcome, Report, Session,
-    programs::{self, Daemon, Facts, Programs},
+    programs::{self, Daemon, Facts, PATIENTLY, Programs},
     seen,
 };
 use crate::{
@@ -28,8 +28,9 @@ const INSTALL_ENGINE: &str = r#"
 set -eu
 exec >&2
 if command -v apt-get >/dev/null; then
-  export DEBIAN_FRONTEND=noninteractive
-  apt-get -qq update && apt-get -qq -y -o DPkg::Lock::Timeout=300 install docker.io
+  # The source that fails may be one that is not needed.
+  patiently apt-get -qq update || true
+  patiently apt-get -qq -y install docker.io
 elif command -v dnf >/dev/null; then dnf -q -y install moby-engine
 elif command -v zypper >/dev/null; then zypper -q -n install docker
 else echo "its distribution is none that orchctl knows: install Docker's engine by hand"; exit 1
@@ -97,7 +98,7 @@ async fn one(
             ));
         }
         board.say(name, "installing Docker's engine");
-        host.run(INSTALL_ENGINE, &[]).await?;
+        host.run(&[PATIENTLY, INSTALL_ENGINE].concat(), &[]).await?;
     }
     board.say(name, "installing the agent");
     programs.put(&host, Daemon::Agent, &facts).await?;
@@ -134,4 +135,27 @@ async fn start(client: &Client, board: &Board, host: &Host, name: &str) -> Resul
             "node {id} has joined, and no manager hears from it: journalctl -u orch-agent there says why"
         ))
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A host whose apt is busy until somebody has slept. No real program is found there.
+    const BUSY: &str = r#"
+printf '#!/bin/sh\n[ -e free ] || { echo "E: Could not get lock"; exit 100; }\necho "$*" >>asked\n' >apt-get
+chmod +x apt-get
+PATH=$PWD
+sleep() { : >free; }
+systemctl() { :; }
+"#;
+
+    #[test]
+    fn the_engine_is_installed_once_automatic_updates_are_done() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let script = [BUSY, PATIENTLY, INSTALL_ENGINE].concat();
+        let output = std::process::Command::new("sh").args(["-c", &script]).current_dir(&dir).output();
+        let asked = std::fs::read_to_string(dir.path().join("asked")).unwrap_or_default();
+        assert_eq!(asked, "-qq update\n-qq -y install docker.io\n", "{output:?}");
+    }
 }

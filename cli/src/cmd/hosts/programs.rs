@@ -65,6 +65,23 @@ exec 9>>/run/orchctl.lock
 flock 9
 "#;
 
+/// Goes before a script that calls `patiently COMMAND…`, which waits five minutes for the lock that
+/// automatic updates hold. dpkg and `apt-get update` never wait, rpm only in a terminal.
+pub const PATIENTLY: &str = r#"
+patiently() {
+  tries=0
+  until said=$(LC_ALL=C DEBIAN_FRONTEND=noninteractive "$@" 2>&1); do
+    tries=$((tries + 1))
+    case $said in
+      *"locked by another process"* | *"Could not get lock"* | *"transaction lock"*"temporarily unavailable"*)
+        [ $tries -gt 150 ] || { sleep 2; continue; } ;;
+    esac
+    printf '%s\n' "$said" >&2
+    return 1
+  done
+}
+"#;
+
 /// Argument: the daemon. Prints `key=value`, and nothing of what is secret in an identity.
 const LOOK: &str = r#"
 echo "arch=$(uname -m)"
@@ -96,16 +113,8 @@ if [ -n "$package" ]; then
   # The package has a unit of its own, which this one would hide.
   rm -f "$own"
   case $package in
-    *.deb)
-      # dpkg does not wait for unattended-upgrades.
-      tries=0
-      until said=$(LC_ALL=C DEBIAN_FRONTEND=noninteractive dpkg --force-confold --install "$package" 2>&1); do
-        tries=$((tries + 1))
-        case $said in *"locked by another process"*) [ $tries -gt 150 ] || { sleep 2; continue; } ;; esac
-        printf '%s\n' "$said" >&2
-        exit 1
-      done ;;
-    *) rpm --upgrade --replacepkgs "$package" >&2 ;;
+    *.deb) patiently dpkg --force-confold --install "$package" ;;
+    *) patiently rpm --upgrade --replacepkgs "$package" ;;
   esac
   rm -f "$package"
 else
@@ -251,7 +260,7 @@ impl Programs {
             let extension = package.extension().unwrap_or_default().to_string_lossy().into_owned();
             let to = format!("{PACKAGE}-{}.{extension}", daemon.name());
             host.put(Input::File(&package), &to, "600").await?;
-            host.run(&[IN_TURN, SWAP].concat(), &[daemon.name(), &to]).await?;
+            host.run(&[IN_TURN, PATIENTLY, SWAP].concat(), &[daemon.name(), &to]).await?;
             return Ok(());
         }
         if facts.packaged {
@@ -272,7 +281,7 @@ impl Programs {
         for (content, to) in daemon.files() {
             host.put(Input::Bytes(content.as_bytes()), &format!("{to}.next"), "644").await?;
         }
-        host.run(&[IN_TURN, SWAP].concat(), &[daemon.name()]).await?;
+        host.run(&[IN_TURN, PATIENTLY, SWAP].concat(), &[daemon.name()]).await?;
         Ok(())
     }
 

@@ -7,7 +7,7 @@ use model::{
 
 use super::{
     Board, Outcome, Report, Session,
-    programs::{Daemon, Facts},
+    programs::{Daemon, Facts, PATIENTLY},
 };
 use crate::{
     args::NodeUninstall,
@@ -34,8 +34,8 @@ if cut -d' ' -f2 /proc/self/mounts | grep -E '^/(var/lib|var/cache|run)/orch-age
   echo "is mounted below a directory of the agent, and would be emptied with it: unmount it first"
   exit 1
 fi
-if dpkg -s orch-agent >/dev/null 2>&1; then DEBIAN_FRONTEND=noninteractive dpkg --purge orch-agent; fi
-if rpm -q orch-agent >/dev/null 2>&1; then rpm --erase orch-agent; fi
+if dpkg -s orch-agent >/dev/null 2>&1; then patiently dpkg --purge orch-agent; fi
+if rpm -q orch-agent >/dev/null 2>&1; then patiently rpm --erase orch-agent; fi
 rm -f /usr/bin/orch-agent /usr/lib/sysusers.d/orch-agent.conf /etc/systemd/system/orch-agent.service
 for own in /var/lib/orch-agent /var/cache/orch-agent /run/orch-agent /etc/systemd/system/orch-agent.service.d; do
   rm -rf "$own" || mountpoint -q "$own"
@@ -66,7 +66,7 @@ async fn one(client: &Client, board: &Board, flags: &NodeUninstall, name: &str) 
     if facts.node.is_none() && facts.version.is_none() {
         if facts.systemd {
             // What an interrupted removal left.
-            host.run(REMOVE, &[]).await?;
+            host.run(&[PATIENTLY, REMOVE].concat(), &[]).await?;
         }
         return Ok(Report::new(name, Outcome::Unchanged, "is no node, and has nothing of the agent"));
     }
@@ -91,7 +91,7 @@ async fn one(client: &Client, board: &Board, flags: &NodeUninstall, name: &str) 
         host.run(LEAVE, &[]).await?;
     }
     board.say(name, "removing the agent");
-    host.run(REMOVE, &[]).await?;
+    host.run(&[PATIENTLY, REMOVE].concat(), &[]).await?;
     Ok(Report::new(name, Outcome::Removed, "is no node any more, and nothing of the agent is left"))
 }
 
