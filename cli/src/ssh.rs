@@ -167,6 +167,11 @@ impl Host {
         let path = self.socket.path().join("ssh");
         for option in [
             "BatchMode=yes".to_owned(),
+            // Against settings for people: a terminal never passes on the end of a file, a command
+            // of the configuration excludes ours, and a quiet ssh does not say that a host is off.
+            "RequestTTY=no".to_owned(),
+            "RemoteCommand=none".to_owned(),
+            "LogLevel=INFO".to_owned(),
             "ControlMaster=auto".to_owned(),
             format!("ControlPath={}", path.display()),
             format!("ControlPersist={PERSIST_S}"),
@@ -261,6 +266,15 @@ mod tests {
         let output =
             std::process::Command::new("sh").args(["-c", &format!("printf Welcome; {line}")]).output();
         assert_eq!(judge(&output.expect("sh")), Ok("it's!\na\\nb\n".into()));
+    }
+
+    #[test]
+    fn settings_for_a_person_at_a_terminal_do_not_count() {
+        let socket = tempfile::tempdir().expect("a directory");
+        let ssh = Host { destination: "nobody.invalid".into(), socket, sudo: false }.ssh();
+        for option in ["RequestTTY=no", "RemoteCommand=none", "LogLevel=INFO"] {
+            assert!(ssh.get_args().any(|argument| argument == option), "{option}");
+        }
     }
 
     #[test]
