@@ -40,6 +40,8 @@ const SILENCE: [&str; 6] = [
     "Network is unreachable",
     "Host is down",
 ];
+/// All that `ssh` says of a host behind a jump host: a shared connection drops the jump's errors.
+const NO_JUMP: &str = "closed by UNKNOWN port 65535";
 /// Arguments: the file, its mode. A program that runs keeps its old file, and nobody sees half of the new one.
 const PUT: &str = r#"umask 077; cat > "$1.new" && chmod "$2" "$1.new" && mv -f "$1.new" "$1" || { rm -f "$1.new"; exit 1; }"#;
 
@@ -228,6 +230,10 @@ fn judge(output: &Output) -> Result<String, Error> {
     if SILENCE.iter().any(|words| last.contains(words)) {
         return Err(Error::Off(last));
     }
+    if last.contains(NO_JUMP) {
+        let help = "the jump host does not reach it, or refuses you; this says which: ssh HOST";
+        return Err(Error::Off(format!("{last}\n{help}")));
+    }
     let help = if last.contains("Host key verification failed") {
         "\nconnect once by hand and compare the key: ssh HOST"
     } else if last.contains("Permission denied") {
@@ -303,6 +309,8 @@ mod tests {
         assert_eq!(ended(0, "a warning"), Ok("out".into()));
         let off = "ssh: connect to host ws1 port 22: No route to host\r\n";
         assert!(matches!(ended(255, off), Err(Error::Off(_))));
+        let behind_jump = "Connection closed by UNKNOWN port 65535\r\n";
+        assert!(matches!(ended(255, behind_jump), Err(Error::Off(_))));
         let Err(Error::Failed(why)) = ended(255, "root@ws1: Permission denied (publickey).") else {
             panic!("it is on")
         };
