@@ -219,7 +219,10 @@ fn one_line(script: &str) -> String {
 fn judge(output: &Output) -> Result<String, Error> {
     if output.status.success() {
         let printed = String::from_utf8_lossy(&output.stdout);
-        return Ok(printed.split_once(BEGINS).map_or(&*printed, |(_, own)| own).to_owned());
+        let not_run = "its login ran something else than the command: does a profile there start another \
+                       shell, or does sshd force a command?";
+        let own = printed.split_once(BEGINS).map(|(_, own)| own.to_owned());
+        return own.ok_or_else(|| Error::Failed(not_run.to_owned()));
     }
     let said = String::from_utf8_lossy(&output.stderr);
     let lines: Vec<&str> = said.lines().map(str::trim_end).filter(|line| !line.is_empty()).collect();
@@ -252,7 +255,7 @@ mod tests {
 
     fn ended(code: i32, stderr: &str) -> Result<String, Error> {
         let status = std::process::ExitStatus::from_raw(code << 8);
-        judge(&Output { status, stdout: b"out".to_vec(), stderr: stderr.into() })
+        judge(&Output { status, stdout: b"orchctl-begins\nout".to_vec(), stderr: stderr.into() })
     }
 
     #[test]
@@ -281,6 +284,13 @@ mod tests {
         for option in ["RequestTTY=no", "RemoteCommand=none", "LogLevel=INFO"] {
             assert!(ssh.get_args().any(|argument| argument == option), "{option}");
         }
+    }
+
+    #[test]
+    fn a_login_that_ends_well_without_running_the_script_is_a_failure() {
+        let status = std::process::ExitStatus::from_raw(0);
+        let output = Output { status, stdout: b"Welcome\n".to_vec(), stderr: Vec::new() };
+        assert!(matches!(judge(&output), Err(Error::Failed(_))));
     }
 
     #[test]
