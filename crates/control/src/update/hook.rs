@@ -8,7 +8,7 @@ use model::{
     exec::MAX_LIFE,
     id::NodeId,
     service::{Rollout, RolloutState, Service, Slot},
-    task::{Task, TaskState},
+    task::{DesiredState, Task, TaskState},
     time::ClusterTime,
 };
 use planted::Bug;
@@ -118,11 +118,12 @@ pub(super) fn next(pass: &mut Pass<'_>, service: &Service, slots: usize) -> Opti
         return Some(cursor::give_up(service, rollout, &[], &why, pass.now));
     }
     // No other begins unasked on what a migration has left halfway while this release waited.
-    let broke = |task: &&Task| task.observed.state == TaskState::Failed && task.since > rollout.begun();
+    let broke = |task: &&Task| has_broken_off(task, rollout);
     if let Some(task) =
         tasks().filter(broke).find(|task| live.is_none() && migrates_until(service, task).is_some())
     {
-        let why = format!("the migration of release {} failed{}", task.template.0, with_cause(task));
+        let end = if task.observed.state == TaskState::Lost { "was lost" } else { "failed" };
+        let why = format!("the migration of release {} {end}{}", task.template.0, with_cause(task));
         return Some(cursor::give_up(service, rollout, &[], &why, pass.now));
     }
     // Correcting a hook makes no new release.
@@ -202,6 +203,13 @@ pub(super) fn next(pass: &mut Pass<'_>, service: &Service, slots: usize) -> Opti
         }
     }
     Some(Next::Go)
+}
+
+/// Whether a hook has failed since a rollout began or was resumed, or was lost before anybody had
+/// given it up.
+fn has_broken_off(task: &Task, rollout: &Rollout) -> bool {
+    let is_lost = task.observed.state == TaskState::Lost && task.desired == DesiredState::Running;
+    (task.observed.state == TaskState::Failed || is_lost) && task.since > rollout.begun()
 }
 
 fn keep(pass: &mut Pass<'_>, service: &Service, task: &Task) {
