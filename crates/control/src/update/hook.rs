@@ -112,7 +112,10 @@ pub(super) fn next(pass: &mut Pass<'_>, service: &Service, slots: usize) -> Opti
         return Some(begins_now());
     }
     let live = tasks().find(|task| !task.observed.state.is_terminal());
-    let failed = tasks().filter(own).filter(|task| live.is_none() && task.created >= rollout.begun());
+    // One that has run on through a pause is still this rollout's only run.
+    let ran_on = |task: &Task| task.desired == DesiredState::Running && has_broken_off(task, rollout);
+    let counts = |task: &&Task| task.created >= rollout.begun() || ran_on(task);
+    let failed = tasks().filter(own).filter(counts).filter(|_| live.is_none());
     if let Some(task) = failed.max_by_key(|task| (task.created, task.id)) {
         let why = format!("the pre-deploy hook {}{}", task.observed.state, with_cause(task));
         return Some(cursor::give_up(service, rollout, &[], &why, pass.now));
