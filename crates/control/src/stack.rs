@@ -17,6 +17,7 @@ use store::Store;
 use crate::{
     loads, order,
     pass::{Key, Pass},
+    reports,
 };
 
 /// A service that somebody else changes at the same moment is looked at again after so long.
@@ -27,7 +28,15 @@ pub(crate) fn follow(pass: &mut Pass<'_>, failed: &Service) {
     let Some(left) = left(failed) else { return };
     let (store, now) = (pass.store, pass.now);
     // Half a migration is a database that no release fits: it and what it needs follow afterwards.
-    let migrates = |it: &&Service| deployment(&it.spec) == Some(left) && loads::is_migrating(store, it, now);
+    let migrates = |it: &&Service| {
+        if deployment(&it.spec) != Some(left) {
+            return false;
+        }
+        // One that has a node may have begun while no manager led.
+        let is_placed = loads::migration_ends_by(store, it).is_some();
+        loads::is_migrating(store, it, now)
+            || (is_placed && reports::are_awaited(pass, it, Key::Service(failed.id)))
+    };
     let held = store.services().filter(migrates).flat_map(|it| order::needed(store, it).chain([it]));
     let held: Vec<_> = held.map(|it| it.id).collect();
     for service in store.services().filter(|service| came_with(service, left)) {
