@@ -38,6 +38,32 @@ fn a_deployment_that_another_one_replaces_has_not_succeeded() {
 }
 
 #[test]
+fn a_deployment_that_waited_for_its_database_leaves_the_job_of_a_later_one_alone() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let deploy_app = |app: u32, db: &str, flag: &str| {
+        let file = cluster.dir().join(format!("app-{app}.yaml"));
+        let text = format!(
+            "services:\n  db: {{ {db} }}\n  migrate: {{ image: 'app:{app}', depends_on: [db] }}\n  \
+             web: {{ image: 'app:{app}', depends_on: {{ migrate: {{ condition: service_completed_successfully }} }} }}"
+        );
+        std::fs::write(&file, text).expect("written");
+        cluster.ctl().say(&["stack", "deploy", "-c", file.to_str().expect("text"), "app", flag])
+    };
+    assert_eq!(deploy_app(1, "image: 'db:1', deploy: { replicas: 0 }", "--detach").code, 0);
+    let said = thread::scope(|scope| {
+        let waiting = scope.spawn(|| deploy_app(2, "image: 'db:2'", "--timeout=60s"));
+        let shown = || cluster.ctl().ok(&["service", "ls"]).ok().filter(|list| list.contains("db:2"));
+        cluster.ask("the release of its database", PATIENCE, shown).expect("it begins");
+        assert_eq!(deploy_app(3, "image: 'db:2'", "--detach").code, 0);
+        cluster.ctl().ok(&["scale", "app_db=0"]).expect("the release ends");
+        waiting.join().expect("it ends")
+    });
+    assert_eq!(said.code, 5, "{said:?}");
+    let job = cluster.ctl().ok(&["job", "inspect", "app_migrate"]).expect("shown");
+    assert!(job.contains("app:3"), "{job}");
+}
+
+#[test]
 fn a_cron_that_is_suspended_during_a_deployment_stays_so() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
     let said = deployed_beside(&cluster, || {

@@ -161,7 +161,10 @@ pub(super) async fn run(
             let is_needed = |other: &Target| is_awaited && service.spec.needs.contains(&other.name);
             first.retain(|other| is_needed(other) || gives_volume(&other.name, service, &plan, &present));
             let is_due = async {
-                await_services(session, &client, first, index, flags).await?;
+                if !first.is_empty() {
+                    await_services(session, &client, first, index, flags).await?;
+                    is_not_overtaken(&client, stack, &plan, &present, prune).await?;
+                }
                 // A freeze may have opened during the waits so far.
                 no_job_runs_ahead(&client, &plan, &present, Some(&service.name)).await
             };
