@@ -675,6 +675,9 @@ fn holds_rollout(store: &Store, service: &Service) -> String {
     {
         return format!("; waits for slot {} to stop{}", slot_name(store, task.slot), with_cause(task));
     }
+    if let Some(node) = hook::lingering(store, service).and_then(|task| task.node) {
+        return format!("; waits for an earlier pre-deploy hook to stop on node {}", node_name(store, node));
+    }
     let unfit = store
         .tasks_of_service(service.id)
         .find(|task| task.is_active() && !is_healthy(store, task) && !is_on_lost_node(store, task));

@@ -91,10 +91,12 @@ fn noted_as_waiting(store: &Store, service: &Service, rollout: &Rollout) -> Opti
 pub(super) fn next(pass: &mut Pass<'_>, service: &Service, slots: usize) -> Option<Next> {
     let rollout = service.rollout.as_ref()?;
     let Some(hook) = rollout.awaited_hook() else {
-        // That of a release before may be changing data still.
-        let mut tasks = pass.store.tasks_of_slot(service.id, Slot::HOOK);
-        let lingers = |task: &Task| !task.observed.state.is_terminal() && !is_on_lost_node(pass.store, task);
-        return (rollout.state == RolloutState::Updating && tasks.any(lingers)).then_some(Next::Wait(None));
+        let earlier = lingering(pass.store, service)?;
+        if !cursor::is_late(rollout, pass.now) {
+            return Some(Next::Wait(None));
+        }
+        let why = format!("an earlier pre-deploy hook has not stopped{}", state(pass, Some(earlier)));
+        return Some(cursor::give_up(service, rollout, &[], &why, pass.now));
     };
     if pass.has_acted(service.id, Slot::HOOK) {
         return Some(Next::Go);
@@ -206,6 +208,13 @@ pub(super) fn next(pass: &mut Pass<'_>, service: &Service, slots: usize) -> Opti
         }
     }
     Some(Next::Go)
+}
+
+/// The hook of a release before, for which one without a hook waits: it may be changing data still.
+pub(crate) fn lingering<'s>(store: &'s Store, service: &Service) -> Option<&'s Task> {
+    let is_updating = service.rollout.as_ref().is_some_and(|it| it.state == RolloutState::Updating);
+    let lingers = |task: &&Task| !task.observed.state.is_terminal() && !is_on_lost_node(store, task);
+    store.tasks_of_slot(service.id, Slot::HOOK).find(lingers).filter(|_| is_updating)
 }
 
 /// Whether a hook has failed since a rollout began or was resumed, or was lost before anybody had
