@@ -127,10 +127,12 @@ impl<'s> Failed<'s> {
 
 /// The deployment that the managers took back here. A person who goes back means this service alone.
 fn left(service: &Service) -> Option<Deployment<'_>> {
-    let state = service.rollout.as_ref()?.state;
+    let rollout = service.rollout.as_ref()?;
     let back = service.release(service.template)?;
     let by_managers = matches!(back.by, Some(Identity::Manager(_)));
-    if !by_managers || !matches!(state, RolloutState::RollingBack | RolloutState::RolledBack) {
+    let goes_back = matches!(rollout.state, RolloutState::RollingBack | RolloutState::RolledBack)
+        || rollout.is_paused_rollback();
+    if !by_managers || !goes_back {
         return None;
     }
     let failed = service.releases.iter().rfind(|release| release.number < service.template)?;
