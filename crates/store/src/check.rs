@@ -45,6 +45,8 @@ impl Store {
         ensure(rebuilt.template_uses == self.index.template_uses, || "template uses differ".into())?;
         ensure(rebuilt.usage == self.index.usage, || "reservations or ports differ".into())?;
         self.audit.verify_newest().map_err(|broken| Inconsistency(broken.to_string()))?;
+        let is_current = self.cluster_hash.get().is_none_or(|hash| *hash == self.rebuilt_cluster_hash());
+        ensure(is_current, || "the hash of the cluster differs".into())?;
         ensure(self.rebuilt_sum() == self.sum, || "the sum of hashes differs".into())
     }
 
@@ -88,10 +90,13 @@ impl Store {
         index
     }
 
+    pub(crate) fn rebuilt_cluster_hash(&self) -> u64 {
+        self.cluster().map_or(0, |cluster| object_hash(Table::Cluster, cluster))
+    }
+
     pub(crate) fn rebuilt_sum(&self) -> u64 {
         let mut sum = self.events.sum().wrapping_add(self.requests.sum()).wrapping_add(self.audit.sum());
         let mut add = |hash: u64| sum = sum.wrapping_add(hash);
-        self.cluster.iter().for_each(|cluster| add(object_hash(Table::Cluster, &**cluster)));
         self.services.values().for_each(|service| add(object_hash(Table::Service, &**service)));
         self.tasks.values().for_each(|task| add(object_hash(Table::Task, &**task)));
         self.nodes.values().for_each(|node| add(object_hash(Table::Node, &**node)));

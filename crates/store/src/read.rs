@@ -406,10 +406,10 @@ impl Store {
     }
 
     /// A hash over everything that is replicated; equal on all managers at an equal [`applied`](Self::applied) index
-    /// (invariant I3). O(1).
+    /// (invariant I3). Linear in the cluster's record the first time after that has changed, then O(1).
     pub fn hash(&self) -> u64 {
         let mut hash = model::hash::Fnv::new();
-        hash.write_u64(self.sum);
+        hash.write_u64(self.sum_with_cluster());
         hash.write_u64(self.applied);
         hash.write_u64(self.time.0);
         hash.finish()
@@ -418,7 +418,11 @@ impl Store {
     /// A hash over objects and events alone: what a rejected command leaves as it was. Linear in the number of
     /// remembered requests.
     pub fn objects_hash(&self) -> u64 {
-        self.sum.wrapping_sub(self.requests.sum()).wrapping_sub(self.audit.sum())
+        self.sum_with_cluster().wrapping_sub(self.requests.sum()).wrapping_sub(self.audit.sum())
+    }
+
+    fn sum_with_cluster(&self) -> u64 {
+        self.sum.wrapping_add(*self.cluster_hash.get_or_init(|| self.rebuilt_cluster_hash()))
     }
 
     fn slot_range(&self, first: SlotKey, last: SlotKey) -> impl Iterator<Item = &Task> {

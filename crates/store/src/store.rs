@@ -1,6 +1,6 @@
 //! The tables.
 
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use imbl::{OrdMap, Vector};
 use model::{
@@ -46,8 +46,11 @@ pub struct Store {
     pub(crate) index: Index,
     /// Texts that tasks share.
     pub(crate) images: Texts,
-    /// The sum of the hashes of all objects, derived from the tables, never stored.
+    /// The sum of the hashes of all objects but the cluster, derived from the tables, never stored.
     pub(crate) sum: u64,
+    /// The hash of the cluster, taken when it is asked for: its record holds thousands of volumes,
+    /// and may change many times between two comparisons.
+    pub(crate) cluster_hash: OnceLock<u64>,
 }
 
 impl Store {

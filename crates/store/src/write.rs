@@ -43,7 +43,7 @@ impl<'a> Writer<'a> {
 
     pub fn put_cluster(&mut self, mut cluster: Cluster) {
         cluster.forget_former_owners();
-        self.account(Table::Cluster, self.store.cluster.clone().as_deref(), Some(&cluster));
+        self.store.cluster_hash.take();
         self.store.cluster = Some(Arc::new(cluster));
         self.changed(Change::Cluster);
     }
