@@ -5,7 +5,7 @@
 //! serves the last one.
 
 use std::{
-    collections::{BTreeMap, BTreeSet},
+    collections::{BTreeMap, BTreeSet, btree_map::Entry},
     sync::Arc,
 };
 
@@ -14,7 +14,7 @@ use model::{
     acme::Challenge,
     id::{NetworkId, NodeId, ServiceId},
     node::{Node, NodeState},
-    route::{NetworkRoute, PeerRoute, PortTls, RouteVersion, ServiceRoute},
+    route::{Endpoint, NetworkRoute, PeerRoute, PortTls, RouteVersion, ServiceRoute},
     sealed::Clear,
     session::{ManagerMessage, RouteChange},
     task::Task,
@@ -53,7 +53,7 @@ pub(crate) struct Routes {
     /// Nodes whose own view may have changed: their networks, or whether they are ingress nodes.
     nodes: BTreeSet<NodeId>,
     /// Where each node is dialled, as it was last told; a change concerns all.
-    meshes: BTreeMap<NodeId, PeerRoute>,
+    meshes: BTreeMap<NodeId, Arc<PeerRoute>>,
     /// Ingress nodes that are ready and can be dialled; a change concerns all.
     ingress: BTreeSet<NodeId>,
     /// Nodes that were removed lately; a change concerns all.
@@ -71,7 +71,9 @@ pub(crate) struct Routes {
 pub(crate) struct Sent {
     sequence: u64,
     services: BTreeMap<ServiceId, Arc<ServiceRoute>>,
-    peers: Vec<PeerRoute>,
+    /// How many endpoints of these services each node has; no entry for none.
+    endpoints: BTreeMap<NodeId, u32>,
+    peers: Vec<Arc<PeerRoute>>,
     networks: Vec<NetworkRoute>,
     ingress: bool,
     outbound: bool,
@@ -86,6 +88,32 @@ impl Sent {
     /// Its mesh does not go by the newest table yet.
     pub(crate) fn is_behind(&self) -> bool {
         self.sequence > self.routed.map_or(0, |version| version.sequence)
+    }
+
+    /// Notes a service's new route, or that it has none; returns whether the peers may differ by that.
+    fn set_route(&mut self, id: ServiceId, route: Option<&Arc<ServiceRoute>>) -> bool {
+        let was_empty = self.services.is_empty();
+        let known = match route {
+            Some(route) => self.services.insert(id, Arc::clone(route)),
+            None => self.services.remove(&id),
+        };
+        let old = known.as_ref().map_or(&[][..], |known| &known.endpoints[..]);
+        let new = route.map_or(&[][..], |route| &route.endpoints[..]);
+        let mut may_differ = was_empty != self.services.is_empty();
+        for node in only_in(new, old) {
+            let count = self.endpoints.entry(node).or_default();
+            *count += 1;
+            may_differ |= *count == 1;
+        }
+        for node in only_in(old, new) {
+            let Entry::Occupied(mut count) = self.endpoints.entry(node) else { continue };
+            *count.get_mut() -= 1;
+            if *count.get() == 0 {
+                count.remove();
+                may_differ = true;
+            }
+        }
+        may_differ
     }
 }
 
@@ -176,10 +204,10 @@ impl Routes {
             });
             moved |= if is_ingress { self.ingress.insert(*id) } else { self.ingress.remove(id) };
             let peer = routes::peer(store, *id);
-            if self.meshes.get(id) != peer.as_ref() {
+            if self.meshes.get(id).map(|old| &**old) != peer.as_ref() {
                 moved = true;
                 match peer {
-                    Some(peer) => self.meshes.insert(*id, peer),
+                    Some(peer) => self.meshes.insert(*id, Arc::new(peer)),
                     None => self.meshes.remove(id),
                 };
             }
@@ -302,16 +330,17 @@ impl Routes {
         let sight = (ingress, outbound, &networks) != (sent.ingress, sent.outbound, &sent.networks);
         let mut upsert = Vec::new();
         let mut remove = Vec::new();
+        let mut peers_may_differ = first || moved || own;
         let mut consider = |id: ServiceId| {
             let route = self.services.get(&id).filter(|route| is_seen(route, node.id, ingress, &networks));
             let known = sent.services.get(&id);
             match route {
                 Some(route) if known.is_none_or(|known| !Arc::ptr_eq(known, route)) => {
-                    sent.services.insert(id, route.clone());
+                    peers_may_differ |= sent.set_route(id, Some(route));
                     upsert.push((**route).clone());
                 }
                 None if known.is_some() => {
-                    sent.services.remove(&id);
+                    peers_may_differ |= sent.set_route(id, None);
                     remove.push(id);
                 }
                 _ => {}
@@ -321,12 +350,12 @@ impl Routes {
             self.services.keys().copied().for_each(&mut consider);
         }
         changed.iter().copied().for_each(&mut consider);
-        let peers = if first || moved || own || !upsert.is_empty() || !remove.is_empty() {
-            self.peers_of(node, sent)
-        } else {
-            sent.peers.clone()
-        };
-        let new_peers = peers != sent.peers;
+        let mut new_peers = false;
+        if peers_may_differ {
+            let peers = self.peers_of(node, sent);
+            new_peers = peers != sent.peers;
+            sent.peers = peers;
+        }
         let struck = self.removed != sent.removed;
         let baked = self.cookies != sent.cookies;
         let challenged = ingress && self.challenges != sent.challenges;
@@ -353,14 +382,14 @@ impl Routes {
             outbound,
             upsert,
             remove,
-            peers: (first || new_peers).then(|| peers.clone()),
+            peers: (first || new_peers).then(|| sent.peers.iter().map(|peer| (**peer).clone()).collect()),
             networks: (first || sight).then(|| networks.clone()),
             removed: (first || struck).then(|| self.removed.clone()),
             cookies: baked.then(|| self.cookies.clone()),
             challenges: challenged.then(|| self.challenges.clone()),
             more: false,
         };
-        (sent.ingress, sent.outbound, sent.networks, sent.peers) = (ingress, outbound, networks, peers);
+        (sent.ingress, sent.outbound, sent.networks) = (ingress, outbound, networks);
         sent.removed.clone_from(&self.removed);
         sent.cookies.clone_from(&self.cookies);
         if challenged {
@@ -371,10 +400,8 @@ impl Routes {
 
     /// The nodes that this one sends traffic to. One that cannot be dialled has to dial those that send to it: the ingress nodes
     /// and the nodes that share a network with it.
-    fn peers_of(&self, node: &Node, sent: &Sent) -> Vec<PeerRoute> {
-        let endpoints =
-            sent.services.values().flat_map(|route| &route.endpoints).map(|endpoint| endpoint.node);
-        let mut ids: BTreeSet<NodeId> = endpoints.collect();
+    fn peers_of(&self, node: &Node, sent: &Sent) -> Vec<Arc<PeerRoute>> {
+        let mut ids: BTreeSet<NodeId> = sent.endpoints.keys().copied().collect();
         if !sent.services.is_empty() {
             let most = if routes::dialled(node).is_none() { usize::MAX } else { MAX_STANDBY };
             ids.extend(self.ingress.iter().take(most));
@@ -382,6 +409,15 @@ impl Routes {
         ids.remove(&node.id);
         ids.into_iter().filter_map(|id| self.meshes.get(&id).cloned()).collect()
     }
+}
+
+/// The node of each endpoint in `one` that is not in `other`. Endpoints are sorted by task.
+fn only_in(one: &[Endpoint], other: &[Endpoint]) -> impl Iterator<Item = NodeId> {
+    one.iter().filter_map(move |endpoint| {
+        let found = other.binary_search_by_key(&endpoint.task, |it| it.task);
+        let is_in_both = found.is_ok_and(|index| other[index].node == endpoint.node);
+        (!is_in_both).then_some(endpoint.node)
+    })
 }
 
 /// Whether a node may reach a service: by a port that it answers on, from a task in the same network, or because it runs it.
