@@ -2,7 +2,7 @@
 //!
 //! Everything is read from the store, so that any manager explains alike, and what is said is what was decided.
 
-use std::{collections::BTreeSet, ops::Range, time::Duration};
+use std::{cell::OnceCell, collections::BTreeSet, ops::Range, time::Duration};
 
 use model::{
     alert::Delivery,
@@ -28,6 +28,8 @@ use crate::{
         global, job,
         slot::{SlotTasks, is_healthy, is_on_lost_node, node_of},
     },
+    room::{Stuck, StuckByNode, stuck_on_all},
+    scheduler::view::built,
     slots,
     update::{hook, message_parts},
     volume_backup,
@@ -87,7 +89,8 @@ fn namesakes(store: &Store, name: &str) -> Option<Waiting> {
 pub fn waiting(store: &Store) -> Vec<Waiting> {
     let mut list: Vec<Waiting> =
         store.services().flat_map(|service| waiting_service(store, service)).collect();
-    list.extend(store.nodes().filter_map(|node| waiting_node(store, node)));
+    let stuck = OnceCell::new();
+    list.extend(store.nodes().filter_map(|node| waiting_node(store, node, &stuck)));
     let names: BTreeSet<&str> = store.nodes().map(|node| &*node.facts.hostname).collect();
     list.extend(names.into_iter().filter_map(|name| namesakes(store, name)));
     list.extend(store.crons().filter_map(waiting_cron));
@@ -244,7 +247,7 @@ fn follows_later(store: &Store, service: &Service) -> impl Iterator<Item = Strin
     off.into_iter().chain(awaited.map(|what| format!("the last release waits for {what}")))
 }
 
-fn waiting_node(store: &Store, node: &Node) -> Option<Waiting> {
+fn waiting_node(store: &Store, node: &Node, stuck: &OnceCell<StuckByNode>) -> Option<Waiting> {
     let what = format!("node {}", node.facts.hostname);
     let problems = node.facts.own_problems();
     let why = match (node.state, node.spec.availability) {
@@ -259,7 +262,7 @@ fn waiting_node(store: &Store, node: &Node) -> Option<Waiting> {
             let hidden = node.facts.problems.iter().find(|problem| problem.starts_with(HIDDEN_CONTAINERS));
             hidden.map_or("its container engine does not answer", |problem| problem).into()
         }
-        (NodeState::Ready, Availability::Drain) if problems.is_empty() => drain_sentence(store, node)?,
+        (NodeState::Ready, Availability::Drain) if problems.is_empty() => drain_sentence(store, node, stuck)?,
         (NodeState::Ready, _) if !problems.is_empty() => problems.join("; "),
         (NodeState::Ready, _) if node.facts.volumes.len() >= MAX_VOLUMES * 9 / 10 => format!(
             "it has {} named volumes or more; of over {MAX_VOLUMES} any may be missed, and its service start elsewhere \
@@ -272,12 +275,12 @@ fn waiting_node(store: &Store, node: &Node) -> Option<Waiting> {
     Some(Waiting { what, why, since: unfit_since.map_or(node.since, |since| since.max(node.since)) })
 }
 
-fn drain_sentence(store: &Store, node: &Node) -> Option<String> {
+fn drain_sentence(store: &Store, node: &Node, stuck: &OnceCell<StuckByNode>) -> Option<String> {
     let left = store.tasks_on_node(node.id).filter(|task| !task.observed.state.is_terminal()).count();
     let sentence = (left > 0).then(|| format!("is being drained: {left} tasks are still on it"))?;
-    let stuck = node.spec.drains_if_room.then(|| crate::room::stuck(store, node.id, &node.spec));
-    Some(match stuck.iter().flatten().next() {
-        Some(crate::room::Stuck { replica, why, .. }) => {
+    let all = node.spec.drains_if_room.then(|| stuck.get_or_init(|| stuck_on_all(store, built(store), &[])));
+    Some(match all.and_then(|all| all.get(&node.id)?.first()) {
+        Some(Stuck { replica, why, .. }) => {
             let name = &node.facts.hostname;
             format!(
                 "{sentence}; {replica} has no other place ({why}); orchctl node drain --force {name} stops it"
@@ -775,7 +778,7 @@ fn explain_node(store: &Store, node: &Node) -> Vec<String> {
         NodeState::Down => "is down",
     };
     let mut lines = vec![format!("node {} {state} for {age} s and {availability}", node.facts.hostname)];
-    lines.extend(waiting_node(store, node).map(|waiting| waiting.why));
+    lines.extend(waiting_node(store, node, &OnceCell::new()).map(|waiting| waiting.why));
     lines.extend(frozen(store, node.id).map(|words| format!("it is {words}")));
     lines.push(format!(
         "reserved: {cpu} of {} thousandths of a core, {memory} of {} bytes",

@@ -26,6 +26,7 @@ use crate::{
     plan::{IdSource, MAX_DECISIONS},
     reports::FirstReports,
     restart,
+    room::StuckByNode,
     scheduler::{Batch, Want, nodes::Nodes},
     slots::SLACK,
     stack, standby, words, writers,
@@ -121,7 +122,7 @@ pub(crate) struct Pass<'a> {
     /// Whether a service's release waits for that of another one: each slot asks as well.
     pub(crate) awaits_needed: RefCell<FxHashMap<ServiceId, bool>>,
     /// The replicas of each drained node for which no room is left when all others have moved.
-    pub(crate) stuck: FxHashMap<NodeId, BTreeSet<TaskId>>,
+    pub(crate) stuck: Option<StuckByNode>,
     /// Of the nodes that take a service, since when the first is ready and when it joined: each
     /// lost replica asks.
     pub(crate) longest_ready: FxHashMap<ServiceId, Option<(ClusterTime, ClusterTime)>>,

@@ -1,6 +1,8 @@
 //! What a change would mean for the replicas of a node: asked before it is drained or labelled, a
 //! volume is moved, or a replica is stopped for its successor.
 
+use std::collections::BTreeMap;
+
 use model::{
     container::ContainerSpec,
     id::{NodeId, ServiceId, TaskId},
@@ -40,6 +42,9 @@ pub struct Stuck {
     pub why: String,
 }
 
+/// The replicas that no other node can take, by the ready node that has them.
+pub(crate) type StuckByNode = BTreeMap<NodeId, Vec<Stuck>>;
+
 /// The replicas that have nowhere to go when a node gets this declaration now, which drains it or
 /// takes labels away. Tasks of global services are none: they belong to their node. Empty for a
 /// node that is down, where nothing is taken away. Linear in all tasks and nodes.
@@ -51,6 +56,15 @@ pub fn stuck(store: &Store, id: NodeId, spec: &NodeSpec) -> Vec<Stuck> {
     let leaves = |task: &&Task| {
         spec.availability == Availability::Drain || broken(store, task, node, &changed).is_some()
     };
+    let is_new = node.spec.availability != Availability::Drain;
+    let own: Vec<&Task> =
+        store.tasks_on_node(id).filter(|task| is_new && task.is_active()).filter(leaves).collect();
+    stuck_on_all(store, nodes, &own).remove(&id).unwrap_or_default()
+}
+
+/// The same of all drained nodes at once, and of the `new` tasks that would have to leave another
+/// one. `nodes`: the view as the store gives it.
+pub(crate) fn stuck_on_all<'s>(store: &'s Store, mut nodes: Nodes, new: &[&'s Task]) -> StuckByNode {
     let counts = |task: &&Task| match task.slot {
         Slot::HOOK => false,
         Slot::Replica(_) => true,
@@ -58,20 +72,20 @@ pub fn stuck(store: &Store, id: NodeId, spec: &NodeSpec) -> Vec<Stuck> {
     };
     // What is leaving other nodes takes its room first. Drains that are under way have one order
     // between them, or each would leave a place to the other.
-    let is_new = |task: &Task| task.node == Some(id) && node.spec.availability != Availability::Drain;
+    let is_new = |task: &Task| new.first().is_some_and(|first| first.node == task.node);
     let drained = store.nodes().filter(|other| other.spec.availability == Availability::Drain);
     let leaving =
         drained.flat_map(|other| store.tasks_on_node(other.id)).filter(|task| needs_room(store, task));
-    let own = store.tasks_on_node(id).filter(|task| task.is_active() && is_new(task)).filter(leaves);
-    let mut tasks: Vec<_> = leaving.chain(own).filter(counts).collect();
+    let mut tasks: Vec<_> = leaving.chain(new.iter().copied()).filter(counts).collect();
     // A job leaves the room to a replica, which must not leave it to the job.
     let is_job = |task: &Task| store.service(task.service).is_some_and(|service| service.job.is_some());
     tasks.sort_unstable_by_key(|task| {
         (is_new(task), is_job(task), task.is_active(), task.service, task.slot, task.id)
     });
     let mut batch = Batch::default();
-    let mut stuck = Vec::new();
+    let mut stuck = StuckByNode::new();
     for task in tasks {
+        let Some(id) = task.node else { continue };
         let Some(service) = store.service(task.service).filter(|service| !service.removing) else { continue };
         let version = enforce::template(store, service, task);
         let Some(template) = service.template_of(version) else { continue };
@@ -96,8 +110,8 @@ pub fn stuck(store: &Store, id: NodeId, spec: &NodeSpec) -> Vec<Stuck> {
                 Err(reason) => missing(store, &mut nodes, want, id).unwrap_or(reason.message),
             },
         };
-        if task.node == Some(id) && task.is_active() {
-            stuck.push(Stuck {
+        if task.is_active() && store.node(id).is_some_and(|node| node.state == NodeState::Ready) {
+            stuck.entry(id).or_default().push(Stuck {
                 task: task.id,
                 replica: format!("{}.{}", service.spec.name, slot_name(store, task.slot)),
                 why,
@@ -199,9 +213,19 @@ pub(crate) fn stays_for_room(
         || resources.cpu_reserve_millis > 0
         || template.placement.max_per_node > 0
         || !(counted.is_empty() && ports.is_empty());
-    let all = || stuck(store, node.id, &node.spec).into_iter().map(|stuck| stuck.task).collect();
-    (takes_room && version == enforce::template(store, service, task))
-        && pass.stuck.entry(node.id).or_insert_with(all).contains(&task.id)
+    if !takes_room || version != enforce::template(store, service, task) {
+        return false;
+    }
+    let all = || {
+        // The kept view without what this plan has placed: building one would read every task.
+        let mut nodes = pass.nodes.clone();
+        for taken in &pass.soft.tentative {
+            follow(&mut nodes, store, taken.task, store.task(taken.task));
+        }
+        stuck_on_all(store, nodes, &[])
+    };
+    let here = pass.stuck.get_or_insert_with(all).get(&node.id);
+    here.is_some_and(|here| here.iter().any(|stuck| stuck.task == task.id))
 }
 
 fn has_place_for(
