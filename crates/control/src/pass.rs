@@ -70,6 +70,8 @@ pub(crate) struct Soft {
     /// Those of their nodes that are not heard now, though they are not down yet.
     pub(crate) silent: BTreeSet<NodeId>,
     pub(crate) timers: BTreeSet<(ClusterTime, Key)>,
+    /// When all replicas that wait for room on drained nodes are looked at next.
+    pub(crate) look_for_room: ClusterTime,
     /// Tasks that the last plan gave a node; the state machine may have refused them.
     pub(crate) tentative: Vec<Taken>,
 }
