@@ -126,7 +126,7 @@ pub(crate) struct Pass<'a> {
     /// The replicas of each drained node for which no room is left when all others have moved.
     pub(crate) stuck: Option<StuckByNode>,
     /// Of the nodes that take a service, since when the first is ready and when it joined: each
-    /// lost replica asks.
+    /// lost replica asks. `None` also when that is so long ago that no other node is waited for.
     pub(crate) longest_ready: FxHashMap<ServiceId, Option<(ClusterTime, ClusterTime)>>,
     pub(crate) failed: stack::Failed<'a>,
     /// The room that jobs leave to replicas, once a job has asked.

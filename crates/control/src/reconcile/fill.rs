@@ -161,7 +161,18 @@ pub(super) fn keep(pass: &mut Pass<'_>, service: &Service, tasks: &SlotTasks<'_>
 /// task. They do not all connect at once, and the first one would get the replicas of all.
 fn others_return_by(pass: &mut Pass<'_>, service: &Service, lost: &Node) -> Option<ClusterTime> {
     let takes = |node: &&Node| node.facts.engine_ok && global::wants(&service.spec.template, node, false);
-    let longest = || pass.store.nodes().filter(takes).map(|node| (node.since, node.joined)).min();
+    let (store, now) = (pass.store, pass.now);
+    let longest = || {
+        let mut all = Vec::new();
+        for node in store.nodes().filter(takes) {
+            // Mostly the first one shows that the time is over.
+            if node.since + slots::CONFIRMED_AFTER <= now {
+                return None;
+            }
+            all.push((node.since, node.joined));
+        }
+        all.into_iter().min()
+    };
     let (since, joined) = (*pass.longest_ready.entry(service.id).or_insert_with(longest))?;
     (joined < lost.since && lost.since < since).then(|| since + slots::CONFIRMED_AFTER)
 }
