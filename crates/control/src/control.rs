@@ -194,6 +194,7 @@ impl Control {
             began: self.began,
             canaries: Default::default(),
             awaits_needed: Default::default(),
+            missing_needs: Default::default(),
             stuck: Default::default(),
             longest_ready: Default::default(),
             failed,

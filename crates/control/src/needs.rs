@@ -34,7 +34,9 @@ pub fn missing(store: &Store, service: &Service) -> Option<String> {
             Some(needed) if needed.job.is_some() && since(store, needed, healthy_since).is_none() => {
                 "a job that is not complete"
             }
-            Some(needed) if since(store, needed, healthy_since).is_none() => "of which no replica is healthy",
+            Some(needed) if needed.job.is_none() && working(store, needed).next().is_none() => {
+                "of which no replica is healthy"
+            }
             Some(needed) if failover::is_filling(store, needed) => "which reads its backup",
             Some(needed) if loads::by_needed(store, service, needed).is_some() => "which is being restored",
             Some(_) => return None,
@@ -73,13 +75,18 @@ fn since(store: &Store, needed: &Service, of: impl Fn(&Task) -> ClusterTime) -> 
     if let Some(job) = &needed.job {
         return job.ended.filter(|_| job.state == JobState::Complete);
     }
-    let is_done = |task: &Task| task.observed.state == TaskState::Completed && store.is_current(task);
-    let rests = |task: &Task| is_between_runs(needed, task) && !is_on_lost_node(store, task);
-    let works = |task: &Task| is_healthy(store, task) || rests(task);
-    let healthy = |task: &&Task| (task.is_active() && works(task)) || is_done(task);
-    let tasks = store.replicas_of_service(needed.id).filter(healthy);
+    let tasks = working(store, needed);
     // A new run of repeated work is no return after an outage.
     tasks.map(|task| if is_repeated(needed, task) { task.created } else { of(task) }).min()
+}
+
+/// The replicas that are healthy or have completed a run.
+fn working<'s>(store: &'s Store, needed: &'s Service) -> impl Iterator<Item = &'s Task> {
+    store.replicas_of_service(needed.id).filter(move |task| {
+        let is_done = || task.observed.state == TaskState::Completed && store.is_current(task);
+        let rests = || is_between_runs(needed, task) && !is_on_lost_node(store, task);
+        (task.is_active() && (is_healthy(store, task) || rests())) || is_done()
+    })
 }
 
 /// Services that would wait for each other for ever if this declaration came, in their order.

@@ -123,6 +123,8 @@ pub(crate) struct Pass<'a> {
     pub(crate) canaries: RefCell<FxHashMap<ServiceId, BTreeSet<Slot>>>,
     /// Whether a service's release waits for that of another one: each slot asks as well.
     pub(crate) awaits_needed: RefCell<FxHashMap<ServiceId, bool>>,
+    /// What each service needs and is not there: each of its slots that is placed asks.
+    pub(crate) missing_needs: FxHashMap<ServiceId, Option<String>>,
     /// The replicas of each drained node for which no room is left when all others have moved.
     pub(crate) stuck: Option<StuckByNode>,
     /// Of the nodes that take a service, since when the first is ready and when it joined: each
@@ -377,7 +379,9 @@ impl Pass<'_> {
     /// Takes a place for a task that exists, or for one that gets its id with the place.
     fn place(&mut self, known: Option<TaskId>, fill: &Fill<'_>, avoid: &[NodeId]) -> Place {
         let template = fill.service.template_of(fill.version).expect("a wanted template is kept");
-        if let Some(needed) = needs::missing(self.store, fill.service) {
+        let store = self.store;
+        let missing = self.missing_needs.entry(fill.service.id);
+        if let Some(needed) = missing.or_insert_with(|| needs::missing(store, fill.service)) {
             let message = format!("waits for {needed}");
             return Err(PendingReason { message, ..PendingReason::default() });
         }
