@@ -117,6 +117,9 @@ impl Agent {
             {
                 Step::Wait(until)
             }
+            (Step::Do(Call::Create), _) if planted::is(Bug::StartNeedsManager) && !self.is_in_session() => {
+                Step::Wait(now + LOOK_AGAIN)
+            }
             (step, _) => step,
         };
         let warms_up = task.warms_up_until(now);
@@ -270,7 +273,7 @@ impl Agent {
         fn volumes(spec: &ContainerSpec) -> impl Iterator<Item = &str> {
             spec.mounts.iter().filter_map(Mount::exclusive_volume)
         }
-        let own = own.assignment.as_ref()?;
+        let own = own.assignment.as_ref().filter(|_| !planted::is(Bug::DeviceTakenTwice))?;
         if own.devices.is_empty() && volumes(&own.container).next().is_none() {
             return None;
         }
@@ -457,7 +460,9 @@ impl Agent {
     /// Asks a silent engine whether it lives.
     pub(crate) fn ping(&mut self, now: Instant) {
         if self.engine.ping_at().is_some_and(|at| at <= now) {
-            self.engine.pinged(now);
+            if !planted::is(Bug::PingStaysDue) {
+                self.engine.pinged(now);
+            }
             let waits = self.ops.values().any(|owner| matches!(owner, Owner::Ping));
             if !waits {
                 self.next_op += 1;

@@ -150,6 +150,14 @@ bugs! {
     NodeKeyForgotten,
     /// The end of any work on a volume is taken for that of the present step of its move.
     AnyEndCounts,
+    /// An agent makes no container while it has no manager.
+    StartNeedsManager,
+    /// An update that is done cannot be rolled back.
+    DoneIsFinal,
+    /// Tasks are placed on nodes that are paused or drained.
+    AvailabilityIgnored,
+    /// A ping of the engine stays due until it is answered.
+    PingStaysDue,
 }
 
 impl fmt::Display for Bug {

@@ -15,6 +15,7 @@ use model::{
     placement::{Attribute, Constraint},
     service::{TaskTemplate, TemplateVersion},
 };
+use planted::Bug;
 use rustc_hash::FxHashMap;
 
 use super::{
@@ -147,7 +148,8 @@ impl Nodes {
         let usage = &mut self.usage[number as usize];
         (usage.cpu, usage.memory) = (node.facts.cpu_millis, node.facts.memory);
         self.ready.set(number, node.state == NodeState::Ready);
-        self.active.set(number, node.spec.availability == Availability::Active);
+        let is_active = node.spec.availability == Availability::Active;
+        self.active.set(number, is_active || planted::is(Bug::AvailabilityIgnored));
         self.engine.set(number, node.facts.engine_ok);
         self.files.set(number, node.facts.files);
         self.signatures.set(number, node.facts.signatures);

@@ -166,6 +166,7 @@ impl Writer<'_> {
         let node = self.known(id)?;
         match (node.state, node.spec.availability) {
             (NodeState::Ready, Availability::Active) => Ok(()),
+            (NodeState::Ready, _) if planted::is(Bug::AvailabilityIgnored) => Ok(()),
             (NodeState::Joining | NodeState::Down, _) => {
                 conflict(format!("node \"{}\" is not ready", node.facts.hostname))
             }

@@ -415,7 +415,9 @@ pub(super) fn left_behind(old: &Service, note: &ReleaseNote) -> Option<Arc<Servi
 }
 
 fn way_to_previous(old: &Service) -> Result<Return, Rejection> {
-    let Some(spec) = old.previous.clone() else {
+    let is_final = planted::is(planted::Bug::DoneIsFinal)
+        && old.rollout.as_ref().is_some_and(|rollout| rollout.state == RolloutState::Done);
+    let Some(spec) = old.previous.clone().filter(|_| !is_final) else {
         let name = &old.spec.name;
         let message = format!(
             "service \"{name}\" has no previous declaration; `orchctl service history {name}` lists the releases that --to \
