@@ -158,6 +158,8 @@ bugs! {
     AvailabilityIgnored,
     /// A ping of the engine stays due until it is answered.
     PingStaysDue,
+    /// A slot is filled while its old container is still being stopped.
+    StopNotAwaited,
 }
 
 impl fmt::Display for Bug {

@@ -6,6 +6,7 @@ use model::{
     task::{Task, TaskState},
     time::ClusterTime,
 };
+use planted::Bug;
 
 use super::{
     global, lost, replicated,
@@ -92,7 +93,7 @@ fn fill_empty(pass: &mut Pass<'_>, service: &Service, slot: Slot, tasks: &SlotTa
         return is_outdated(pass, service, occupant);
     }
     // The old container must be gone first: it may hold the port, the volume, the name.
-    if tasks.stopping.is_none() {
+    if tasks.stopping.is_none() || planted::is(Bug::StopNotAwaited) {
         // The replica that ran last may be older than the successor for which a rollout is paused.
         let ended = slots::is_paused(service).then(|| pass.store.tasks_of_slot(service.id, slot));
         let last =

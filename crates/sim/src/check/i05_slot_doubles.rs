@@ -69,9 +69,9 @@ impl World {
         let host = &self.nodes[node];
         let known = self.checks.frontier().and_then(|store| store.node(host.node));
         let reachable = host.is_awake() && host.engine.power == Power::Up;
-        !reachable
-            || !self.is_undisturbed(node, QUIET)
-            || known.is_none_or(|known| known.state == NodeState::Down)
+        // Without faults there is nothing to recover from, and most such worlds end before `QUIET`.
+        let is_disturbed = self.knobs.is_rough() && !self.is_undisturbed(node, QUIET);
+        !reachable || is_disturbed || known.is_none_or(|known| known.state == NodeState::Down)
     }
 
     /// What runs on a node that was removed, and starts again there, nobody can stop any more.
