@@ -1,4 +1,5 @@
-//! What happened, twice: as a running hash, always; as lines, when asked for (a failing seed is run again with them).
+//! What happened, twice: as a running hash, always; as lines, in worlds with secrets and when
+//! asked for (a failing seed is run again with them).
 
 use std::collections::VecDeque;
 

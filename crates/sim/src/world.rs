@@ -290,7 +290,8 @@ impl World {
             workload: Workload::new(seed, names, &knobs),
             faults: Faults::new(SimRng::new(seed, "faults"), SimRng::new(seed, "disk faults")),
             checks: Checks::new(),
-            trace: Trace::new(trace),
+            // I20 looks for secrets in the lines.
+            trace: Trace::new(trace || knobs.secrets),
             phase: Phase::Setup,
             tokens: BTreeMap::new(),
             versions: Versions::new(knobs.mixed, SimRng::new(seed, "versions")),
@@ -470,7 +471,7 @@ impl World {
         }
     }
 
-    /// The whole trace, in words; empty without [`with_trace`](Self::with_trace).
+    /// The whole trace, in words; may be empty without [`with_trace`](Self::with_trace).
     pub fn lines(&self) -> Vec<String> {
         self.trace.all()
     }
