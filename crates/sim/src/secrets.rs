@@ -28,17 +28,24 @@ pub(crate) struct Secrets {
     rng: SimRng,
     values: u64,
     made: usize,
+    /// The next step declares a login at a registry.
+    is_login_due: bool,
 }
 
 impl Secrets {
     pub(crate) fn new(seed: u64) -> Self {
-        Self { rng: SimRng::new(seed, "secrets"), values: 0, made: 0 }
+        // Chance alone hardly ever declares one. Not in all worlds: kept seeds are to stay the same.
+        let is_login_due = matches!(seed % 12, 3 | 8);
+        Self { rng: SimRng::new(seed, "secrets"), values: 0, made: 0, is_login_due }
     }
 
     /// Every fourth step is theirs; `base` makes a declaration of a name.
     pub(crate) fn step(&mut self, base: impl FnOnce(&str) -> ServiceSpec) -> Option<Request> {
         if !self.rng.permille(250) {
             return None;
+        }
+        if std::mem::take(&mut self.is_login_due) {
+            return Some(Request::put(Object::Registry(Box::new(self.registry()))));
         }
         let secret = (*self.rng.pick(&SECRETS).expect("not empty")).to_owned();
         let keeper = *self.rng.pick(&KEEPERS).expect("not empty");

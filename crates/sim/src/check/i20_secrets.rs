@@ -111,7 +111,7 @@ impl World {
         let logins =
             |store: &Store| store.registries().iter().any(|registry| registry.spec.login_key().is_some());
         if self.checks.frontier().is_some_and(logins) {
-            self.checks.count("worlds with logins");
+            self.checks.count("worlds with registry logins");
         }
         let upgraded = |store: &Store| store.members().all(|member| member.version == crate::versions::USUAL);
         if self.checks.frontier().is_some_and(|store| upgraded(store) && store.is_in_clear()) {
