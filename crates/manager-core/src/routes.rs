@@ -473,3 +473,49 @@ fn size(route: &ServiceRoute) -> usize {
     });
     ROUTE + route.endpoints.len() * ENDPOINT + route.ports.len() * PORT + texts.sum::<usize>()
 }
+
+#[cfg(test)]
+mod tests {
+    use model::id::TaskId;
+
+    use super::*;
+
+    /// Gives a service these endpoints, as task and node, or no route; checks the counts, and
+    /// returns whether the peers would be listed anew.
+    fn set(sent: &mut Sent, service: u64, endpoints: Option<Vec<(u64, u64)>>) -> bool {
+        let endpoint = |(task, node): (u64, u64)| Endpoint {
+            task: TaskId(task),
+            node: NodeId(node),
+            addresses: Vec::new(),
+            targets: Vec::new(),
+        };
+        let route = endpoints.map(|all| ServiceRoute {
+            service: ServiceId(service),
+            name: String::new(),
+            aliases: Vec::new(),
+            addresses: Vec::new(),
+            ports: Vec::new(),
+            endpoints: all.into_iter().map(endpoint).collect(),
+        });
+        let may_differ = sent.set_route(ServiceId(service), route.map(Arc::new).as_ref());
+        let mut counted = BTreeMap::new();
+        for endpoint in sent.services.values().flat_map(|route| &route.endpoints) {
+            *counted.entry(endpoint.node).or_insert(0_u32) += 1;
+        }
+        assert_eq!(sent.endpoints, counted);
+        may_differ
+    }
+
+    #[test]
+    fn peers_are_listed_anew_only_for_a_first_or_last_route_or_endpoint_of_a_node() {
+        let sent = &mut Sent::default();
+        assert!(set(sent, 1, Some(vec![])), "the first route brings the ingress nodes");
+        assert!(set(sent, 1, Some(vec![(1, 8), (2, 7), (3, 7)])), "nodes 7 and 8 come");
+        assert!(!set(sent, 2, Some(vec![(4, 8)])), "another service on a known node");
+        assert!(!set(sent, 1, Some(vec![(3, 7)])), "each node keeps an endpoint");
+        assert!(!set(sent, 1, Some(vec![(5, 7)])), "a replica is replaced on its node");
+        assert!(set(sent, 2, None), "node 8 goes");
+        assert!(set(sent, 1, Some(vec![])), "node 7 goes");
+        assert!(set(sent, 1, None), "the last route takes the ingress nodes along");
+    }
+}
