@@ -2,6 +2,7 @@
 
 use std::{
     future::Future,
+    os::unix::fs::PermissionsExt as _,
     path::PathBuf,
     pin::Pin,
     process::Stdio,
@@ -131,6 +132,14 @@ impl Site {
         path
     }
 
+    /// Writes a script that `orchctl` finds before the machine's program of this name.
+    pub fn program(&self, name: &str, script: &str) {
+        let bin = self.dir.path().join("bin");
+        std::fs::create_dir_all(&bin).expect("a directory");
+        std::fs::write(bin.join(name), format!("#!/bin/sh\n{script}")).expect("written");
+        std::fs::set_permissions(bin.join(name), std::fs::Permissions::from_mode(0o755)).expect("a program");
+    }
+
     /// Starts `orchctl` with one manager.
     pub fn start(&self, manager: &Manager, line: &str) -> Orchctl {
         self.start_with(&[&manager.address], line)
@@ -143,9 +152,11 @@ impl Site {
 
     /// The same with this standard input.
     pub fn start_on(&self, input: Stdio, managers: &[&str], line: &str) -> Orchctl {
+        let path = std::env::var("PATH").unwrap_or_default();
         let child = tokio::process::Command::new(env!("CARGO_BIN_EXE_orchctl"))
             .args(line.split_whitespace())
             .env("ORCH_CONFIG", self.context(managers))
+            .env("PATH", format!("{}/bin:{path}", self.dir.path().display()))
             .env_remove("ORCH_CONTEXT")
             .stdin(input)
             .stdout(Stdio::piped())

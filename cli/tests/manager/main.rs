@@ -2,6 +2,7 @@
 
 mod dev;
 mod fake;
+mod hosts;
 mod objects;
 
 use std::process::Stdio;

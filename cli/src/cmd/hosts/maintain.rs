@@ -214,7 +214,11 @@ impl Maintenance<'_> {
             }
             None => failure,
         };
-        let treated = self.treat(name, &host, &machine, drained).await.map_err(unfinished)?;
+        let treated = match self.treat(name, &host, &machine, drained).await {
+            // Somebody has ended the drain: it does take tasks.
+            Err(failure) if failure.code == Code::CONFLICT => return Err(failure),
+            treated => treated.map_err(unfinished)?,
+        };
         if let Some(node) = takes_tasks {
             self.set(node.id, node.spec.availability).await.map_err(unfinished)?;
         }
@@ -275,6 +279,9 @@ impl Maintenance<'_> {
             }
             if let Some(manager) = &machine.manager {
                 reached = may_restart(self.client, manager.member.id).await?;
+            }
+            if let Some(view) = &machine.node {
+                is_still_drained(self.client, view.node.id).await?;
             }
             let before = host.run(BOOT_ID, &[]).await?;
             host.run(REBOOT, &[]).await?;
@@ -359,6 +366,14 @@ impl Maintenance<'_> {
 
 async fn needs_reboot(host: &Host) -> Result<bool, Failure> {
     Ok(!host.run(NEEDS_REBOOT, &[]).await?.is_empty())
+}
+
+/// A node that was activated during the patch may have replicas again.
+async fn is_still_drained(client: &Client, node: NodeId) -> Result<(), Failure> {
+    if get_node(client, node.to_string()).await?.node.spec.availability == Availability::Drain {
+        return Ok(());
+    }
+    Err(Failure::new(Code::CONFLICT, "somebody has ended its drain; its reboot is still due"))
 }
 
 /// A machine with a copy of a node's identity would take its place while it reboots.

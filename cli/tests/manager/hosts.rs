@@ -1,0 +1,80 @@
+//! Commands over ssh, with a script in the place of `ssh`.
+
+use model::{
+    id::{ClusterId, MemberId, NodeId},
+    node::Availability,
+    request::{ClusterStatus, Request, Response},
+    time::ClusterTime,
+};
+
+use crate::{
+    fake::Site,
+    objects::{changed, node},
+    unexpected,
+};
+
+/// A host that answers as the arms of a `case` on its command say. To others it says nothing.
+fn host(site: &Site, arms: &str) {
+    let script = format!(
+        r#"
+cd '{}'
+for line; do :; done
+echo orchctl-begins
+case $line in
+  *"id -u"*) echo 0 ;;
+  {arms}
+esac
+"#,
+        site.dir.path().display()
+    );
+    site.program("ssh", &script);
+}
+
+fn status() -> ClusterStatus {
+    ClusterStatus {
+        cluster: ClusterId(1),
+        settings: Default::default(),
+        answered_by: MemberId(1),
+        leader: Some(MemberId(1)),
+        term: 1,
+        applied: 7,
+        time: ClusterTime(1),
+        members: Vec::new(),
+        nodes_ready: (1, 1),
+        services: 0,
+        tasks_running: (0, 0),
+        waiting: Vec::new(),
+    }
+}
+
+#[tokio::test]
+async fn a_node_that_is_activated_during_its_patch_is_not_rebooted() {
+    let site = Site::new();
+    let arms = r#"
+  *my-patch*) : >patched ;;
+  *"systemctl reboot"*) echo "it was rebooted" >&2; exit 1 ;;
+"#;
+    host(&site, &format!("*uname*) echo node={} ;; {arms}", NodeId(1)));
+    let patched = site.dir.path().join("patched");
+    let script = move |request: &Request, _| match request {
+        Request::ListNodes => Ok(Response::Nodes(vec![node()])),
+        Request::ListMembers => Ok(Response::Members(Vec::new())),
+        Request::List(_) => Ok(Response::Freezes(Vec::new())),
+        Request::ListServices => Ok(Response::Services(Vec::new())),
+        Request::ListTasks(_) => Ok(Response::Tasks(Vec::new())),
+        Request::GetStatus => Ok(Response::Status(Box::new(status()))),
+        Request::UpdateNode { .. } => Ok(changed()),
+        Request::GetNode(_) => {
+            let mut view = node();
+            if !patched.exists() {
+                view.node.spec.availability = Availability::Drain;
+            }
+            Ok(Response::Node(Box::new(view)))
+        }
+        request => unexpected(request),
+    };
+    let manager = site.manager(Vec::new(), script).await;
+    let ended = site.run(&manager, "node maintain h1 --reboot --run my-patch").await;
+    ended.check(1, &["h1: somebody has ended its drain; its reboot is still due"]);
+    assert!(!ended.out.contains("takes no tasks"), "{ended:?}");
+}
