@@ -17,16 +17,17 @@ const LOOK_EVERY: Duration = Duration::from_secs(1);
 
 /// Reads a file as it grows, until its container has ended.
 pub async fn keep(store: Store, source: Source, place: Place, mut ended: watch::Receiver<()>) {
-    // That file is the replica's, which keeps it already.
-    if place.is_volume && source.slot == Slot::HOOK_NAME {
-        return;
-    }
     let file = log_name(&place.path.to_string_lossy());
     let label = format!("{}.{}: {}", source.name, source.slot, place.path.display());
     let source = Source { file, ..source };
-    let mut reader = match blocking(move || Reader::resume(store, source, place)).await {
-        Ok(reader) => reader,
-        Err(error) => return tracing::warn!(label, %error, "a log file is not kept"),
+    let resume = move || {
+        let is_left_out = source.slot == Slot::HOOK_NAME && is_kept_by_replica(&store, &source, &place);
+        (!is_left_out).then(|| Reader::resume(store, source, place))
+    };
+    let mut reader = match blocking(resume).await {
+        None => return,
+        Some(Ok(reader)) => reader,
+        Some(Err(error)) => return tracing::warn!(label, %error, "a log file is not kept"),
     };
     let (mut told, mut is_over) = (false, false);
     loop {
@@ -56,6 +57,12 @@ pub async fn keep(store: Store, source: Source, place: Place, mut ended: watch::
     if let Err(error) = blocking(move || reader.finish()).await {
         tracing::warn!(label, %error, "a log file is not compressed");
     }
+}
+
+/// Whether a replica has read this very file. In an image's own `VOLUME` each container has another.
+fn is_kept_by_replica(store: &Store, source: &Source, place: &Place) -> bool {
+    let last = store.last_of_other_slots(source).ok().flatten();
+    last.and_then(|last| last.mark).is_some_and(|(mark, _)| mark.ends_with(&marked(place)))
 }
 
 /// What a position is marked with, so that it counts in this place only.
@@ -216,11 +223,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_pre_deploy_hook_does_not_keep_the_file_of_the_replica_again() {
+    async fn a_pre_deploy_hook_keeps_a_file_of_its_own_and_not_that_of_the_replica() {
         let root = tempfile::tempdir().unwrap();
         let root = root.path();
         fs::write(root.join("server.log"), "one\n").unwrap();
-        for (task, slot) in [(1, "1"), (2, Slot::HOOK_NAME)] {
+        let own = tempfile::tempdir().unwrap();
+        fs::write(own.path().join("server.log"), "migrated\n").unwrap();
+        for (task, slot, volume) in
+            [(1, "1", root), (2, Slot::HOOK_NAME, root), (3, Slot::HOOK_NAME, own.path())]
+        {
             let source = Source {
                 service: ServiceId(1),
                 name: "web".to_owned(),
@@ -230,12 +241,12 @@ mod tests {
                 attempt: 1,
                 file: String::new(),
             };
-            let place = Place { root: root.to_owned(), path: "server.log".into(), is_volume: true };
+            let place = Place { root: volume.to_owned(), path: "server.log".into(), is_volume: true };
             let (running, ended) = watch::channel(());
             drop(running);
             keep(store(root), source, place, ended).await;
         }
-        assert_eq!(found(root), ["one"]);
+        assert_eq!(found(root), ["one", "migrated"]);
     }
 
     #[test]

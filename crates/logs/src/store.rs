@@ -103,6 +103,16 @@ impl Store {
         self.0.writes.load(Ordering::Acquire)
     }
 
+    /// The last line that another slot of a source's service has kept of a file of the same name.
+    ///
+    /// # Errors
+    /// The disk fails.
+    pub fn last_of_other_slots(&self, source: &Source) -> io::Result<Option<Last>> {
+        let all = Segment::list(&self.0.root.join(source.directory()))?;
+        let newest = all.iter().rfind(|it| it.source.file == source.file && it.source.slot != source.slot);
+        newest.map_or(Ok(None), last_of)
+    }
+
     /// The directories of services; several of one that was renamed.
     pub(crate) fn directories(&self) -> io::Result<Vec<PathBuf>> {
         match fs::read_dir(&self.0.root) {
