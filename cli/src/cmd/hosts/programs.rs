@@ -58,11 +58,16 @@ impl Daemon {
 }
 
 /// Goes before a script, which then waits for another one that has lost its connection and goes on.
-/// Else that one could install a program after the way back has been taken.
+/// Else that one could install a program after the way back has been taken. It waits twice as long
+/// as [`PATIENTLY`]; a host without util-linux's `flock` goes on at once.
 const IN_TURN: &str = r#"
 (umask 077; : >>/run/orchctl.lock)
 exec 9>>/run/orchctl.lock
-flock 9
+flock --timeout 600 --conflict-exit-code 75 9 2>/dev/null
+if [ $? = 75 ]; then
+  echo "an earlier command of orchctl still runs there; this shows which: fuser -v /run/orchctl.lock" >&2
+  exit 1
+fi
 "#;
 
 /// Goes before a script that calls `patiently COMMAND…`, which waits five minutes for the lock that
@@ -387,6 +392,16 @@ mod tests {
         let mut sh = std::process::Command::new("sh");
         let output = sh.args(["-c", &script.replace("/run/", "./")]).current_dir(&dir).output().expect("sh");
         assert_eq!((&*output.stdout, &*output.stderr), (&b"taken\n"[..], &b""[..]));
+    }
+
+    #[test]
+    fn a_script_does_not_wait_for_ever_for_one_that_hangs() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let script = ["exec 8>>/run/orchctl.lock; flock 8", IN_TURN, "echo ran"].concat();
+        let script = script.replace("/run/", "./").replace("--timeout 600", "--timeout 0");
+        let mut sh = std::process::Command::new("timeout");
+        let output = sh.args(["10", "sh", "-c", &script]).current_dir(&dir).output().expect("sh");
+        assert_eq!((output.status.code(), &*output.stdout), (Some(1), &b""[..]), "{output:?}");
     }
 
     #[test]
