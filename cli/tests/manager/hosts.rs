@@ -78,3 +78,25 @@ async fn a_node_that_is_activated_during_its_patch_is_not_rebooted() {
     ended.check(1, &["h1: somebody has ended its drain; its reboot is still due"]);
     assert!(!ended.out.contains("takes no tasks"), "{ended:?}");
 }
+
+#[tokio::test]
+async fn an_installation_passes_on_the_warnings_of_the_join() {
+    let site = Site::new();
+    std::fs::write(site.dir.path().join("orch-agent_9.0.0_amd64.deb"), "").expect("written");
+    site.program("orch-agent", "echo joined; echo 'warning: the pool overlaps' >&2");
+    let arms = r#"
+  *uname*) printf '%s\n' arch=x86_64 systemd=yes engine=yes packages=deb ;;
+  *"orch-agent join"*) sh -c "$line" | sed 1d ;;
+  *"systemctl enable"*) echo "the test ends here" >&2; exit 1 ;;
+"#;
+    host(&site, arms);
+    let script = |request: &Request, _| match request {
+        Request::ListMembers => Ok(Response::Members(Vec::new())),
+        Request::CreateToken { .. } => Ok(Response::Token { text: "token".into(), expires: ClusterTime(9) }),
+        request => unexpected(request),
+    };
+    let manager = site.manager(Vec::new(), script).await;
+    let ended =
+        site.run(&manager, &format!("node install --packages {} h1", site.dir.path().display())).await;
+    ended.check(1, &["warning: h1: the pool overlaps", "the test ends here"]);
+}

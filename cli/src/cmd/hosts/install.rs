@@ -38,8 +38,11 @@ fi
 systemctl enable --now docker
 "#;
 
-/// Argument: managers. The token comes on standard input.
-const JOIN: &str = r#"orch-agent join --manager "$1" --token-file - "#;
+/// Argument: managers. The token comes on standard input. Prints the agent's warnings.
+const JOIN: &str = r#"
+said=$(orch-agent join --manager "$1" --token-file - 2>&1 >/dev/null) || { printf '%s\n' "$said" >&2; exit 1; }
+printf %s "$said"
+"#;
 
 /// `node install HOST…`
 ///
@@ -113,7 +116,10 @@ async fn one(
         quiet: true,
     };
     let (text, _) = token::create(client, &create).await?;
-    host.run_with(JOIN, &[managers], Input::Bytes(text.as_bytes())).await?;
+    let said = host.run_with(JOIN, &[managers], Input::Bytes(text.as_bytes())).await?;
+    for warning in said.split("warning: ").map(str::trim).filter(|warning| !warning.is_empty()) {
+        board.progress.borrow().warn(format!("{name}: {warning}"));
+    }
     let view = start(client, board, &host, name).await?;
     let text = format!("is node {}, with version {}", view.node.facts.hostname, view.node.facts.agent);
     Ok(Report::new(name, Outcome::Installed, text))
