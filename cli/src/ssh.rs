@@ -16,8 +16,9 @@ use tokio::{io::AsyncWriteExt as _, process::Command};
 
 /// Runs the script in `$0` and passes on its standard error only at the end. Written to a
 /// connection that is gone, a line would end dpkg in the middle of a package. The script
-/// is [in one line](one_line), and its output follows [`BEGINS`].
-const OUTLAST: &str = r#"echo orchctl-begins; exec 3>&1; said=$(sh -c "$(printf %b "$0")" orchctl "$@" 2>&1 >&3 3>&-); code=$?; printf %s "$said" >&2; exit $code"#;
+/// is [in one line](one_line), and its output follows [`BEGINS`]. Without `secure_path`, sudo
+/// keeps the user's `PATH`, which may lack the programs for root.
+const OUTLAST: &str = r#"echo orchctl-begins; export PATH="$PATH:/usr/local/sbin:/usr/sbin:/sbin"; exec 3>&1; said=$(sh -c "$(printf %b "$0")" orchctl "$@" 2>&1 >&3 3>&-); code=$?; printf %s "$said" >&2; exit $code"#;
 
 /// What comes before this is of the user's shell, whose profile may print.
 const BEGINS: &str = "orchctl-begins\n";
@@ -291,6 +292,14 @@ mod tests {
         let status = std::process::ExitStatus::from_raw(0);
         let output = Output { status, stdout: b"Welcome\n".to_vec(), stderr: Vec::new() };
         assert!(matches!(judge(&output), Err(Error::Failed(_))));
+    }
+
+    #[test]
+    fn a_script_finds_the_programs_for_root_with_the_path_of_a_user() {
+        let mut sh = std::process::Command::new("sh");
+        let output = sh.args(["-c", OUTLAST, "echo $PATH"]).env("PATH", "/usr/bin:/bin").output();
+        let path = judge(&output.expect("sh")).expect("it ran");
+        assert!(path.starts_with("/usr/bin:/bin:") && path.contains(":/usr/sbin:"), "{path}");
     }
 
     #[test]
