@@ -37,6 +37,12 @@ fi
 if dpkg -s orch-agent >/dev/null 2>&1; then patiently dpkg --purge orch-agent; fi
 if rpm -q orch-agent >/dev/null 2>&1; then patiently rpm --erase orch-agent; fi
 rm -f /usr/bin/orch-agent /usr/lib/sysusers.d/orch-agent.conf /etc/systemd/system/orch-agent.service
+# Of an upgrade that was interrupted.
+for file in /usr/bin/orch-agent /usr/lib/sysusers.d/orch-agent.conf \
+  /etc/systemd/system/orch-agent.service /usr/lib/systemd/system/orch-agent.service /lib/systemd/system/orch-agent.service; do
+  rm -f "$file.before" "$file.next" "$file.next.new"
+done
+rm -f /var/cache/orch-package-orch-agent.* /run/orchctl.lock
 for own in /var/lib/orch-agent /var/cache/orch-agent /run/orch-agent /etc/systemd/system/orch-agent.service.d; do
   rm -rf "$own" || mountpoint -q "$own"
 done
@@ -113,4 +119,32 @@ async fn drain(client: &Client, flags: &NodeUninstall, id: &str) -> Result<bool,
     wait::bounded(client, "the drain", wait::drained(client, node, (index, true), &mut Progress::new(true)))
         .await?;
     Ok(true)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// A host that only says what is removed. No real program is found there.
+    const TELLING: &str = r#"
+PATH=/nonexistent
+rm() { printf '%s\n' "$@"; }
+systemctl() { :; }
+"#;
+
+    #[test]
+    fn what_an_interrupted_upgrade_has_left_is_removed_too() {
+        let script = [TELLING, REMOVE].concat();
+        let output = std::process::Command::new("sh").args(["-c", &script]).output().expect("sh");
+        let removed = String::from_utf8_lossy(&output.stderr);
+        for file in [
+            "/usr/bin/orch-agent.before",
+            "/usr/bin/orch-agent.next",
+            "/usr/lib/systemd/system/orch-agent.service.before",
+            "/var/cache/orch-package-orch-agent.",
+            "/run/orchctl.lock",
+        ] {
+            assert!(removed.contains(file), "{file} in {removed}");
+        }
+    }
 }
