@@ -12,7 +12,10 @@ use model::{
 };
 use store::Store;
 
-use crate::{routes::is_ingress, writers::share_a_node};
+use crate::{
+    routes::is_ingress,
+    writers::{is_over, share_a_node},
+};
 
 /// What in a declaration is published on a port that has another meaning on some node. `old`: the service that it changes.
 pub fn host_port_clashes(store: &Store, old: Option<&Service>, new: &ServiceSpec) -> Vec<Problem> {
@@ -24,26 +27,26 @@ pub fn host_port_clashes(store: &Store, old: Option<&Service>, new: &ServiceSpec
 /// The ports with `mode=host` that a changed node would be the first to answer on for another
 /// service.
 pub fn ports_meeting_on(store: &Store, changed: &Node) -> Vec<Problem> {
-    let services = || store.services().filter(|service| !service.removing);
+    let services = || store.services().filter(|service| !is_over(service));
     let all = || services().map(|service| &*service.spec).chain(services().filter_map(way_back));
-    let comes = |spec: &&ServiceSpec| {
+    let comes = |spec: &ServiceSpec| {
         (is_ingress(changed) && !spec.template.container.ports.is_empty())
             && spec.template.placement.admits(changed)
             && !runs_where_ports_answer(store, spec)
     };
-    let clash = |spec: &ServiceSpec, port: &PortSpec| {
+    let clash = |(kind, name, spec): Declared<'_>, port: &PortSpec| {
         // A service has its own ports or those of its way back, never both.
-        let mut others = all().filter(|other| other.name != spec.name || *other == spec);
+        let mut others = all().filter(|other| kind == "cron" || other.name != name || *other == spec);
         let other = others.find(|other| other.ports.iter().any(|it| is_same(port, it.published)))?;
         let message = format!(
-            "service {} would have it there (mode=host), and it answers for service {} on every server node",
-            spec.name, other.name
+            "{kind} {name} would have it there (mode=host), and it answers for service {} on every server node",
+            other.name
         );
         Some(Problem { path: format!("port {}", port.published), message })
     };
-    let ports =
-        all().filter(comes).flat_map(|it| it.template.container.ports.iter().map(move |port| (it, port)));
-    let mut problems: Vec<Problem> = ports.filter_map(|(spec, port)| clash(spec, port)).collect();
+    let coming = with_crons(store, all()).filter(|(.., spec)| comes(spec));
+    let ports = coming.flat_map(|it| it.2.template.container.ports.iter().map(move |port| (it, port)));
+    let mut problems: Vec<Problem> = ports.filter_map(|(it, port)| clash(it, port)).collect();
     problems.sort_by(|one, other| one.path.cmp(&other.path));
     problems.dedup();
     problems
@@ -58,7 +61,7 @@ pub fn clashes(
 ) -> Vec<Problem> {
     let others = || {
         let is_other =
-            |other: &&Service| old.is_none_or(|old| old.id != other.id) && !other.removing && counts(other);
+            |other: &&Service| old.is_none_or(|old| old.id != other.id) && !is_over(other) && counts(other);
         store.services().filter(is_other).map(|other| &*other.spec)
     };
     let (had, had_on_nodes) =
@@ -79,16 +82,16 @@ pub fn clashes(
         }
     }
     for (position, port) in new.ports.iter().enumerate() {
-        let has_it = |spec: &&ServiceSpec| {
+        let has_it = |spec: &ServiceSpec| {
             let mut ports = spec.template.container.ports.iter();
             ports.any(|other| is_same(other, port.published)) && runs_where_ports_answer(store, spec)
         };
         if !had.iter().any(|had| had.published == port.published)
-            && let Some(other) = others().find(has_it)
+            && let Some((kind, name, _)) = with_crons(store, others()).find(|(.., spec)| has_it(spec))
         {
             let message = format!(
-                "port {} belongs to service {} on the nodes that run it (mode=host); take another one",
-                port.published, other.name
+                "port {} belongs to {kind} {name} on the nodes that run it (mode=host); take another one",
+                port.published
             );
             problems.push(Problem { path: format!("ports[{position}].published"), message });
         }
@@ -120,6 +123,18 @@ pub fn port_of_way_back(store: &Store, old: Option<&Service>, new: &ServiceSpec)
             other.template.0, other.spec.name
         ))
     })
+}
+
+/// A declaration, after its kind and its name.
+type Declared<'a> = (&'static str, &'a str, &'a ServiceSpec);
+
+/// All crons and these services: a cron has its ports between its runs too.
+fn with_crons<'a>(
+    store: &'a Store,
+    services: impl Iterator<Item = &'a ServiceSpec>,
+) -> impl Iterator<Item = Declared<'a>> {
+    let crons = store.crons().map(|cron| ("cron", cron.spec.name.as_str(), &*cron.spec.job));
+    crons.chain(services.map(|spec| ("service", spec.name.as_str(), spec)))
 }
 
 /// What the managers may still take a service back to.

@@ -261,7 +261,7 @@ fn meets_itself(spec: &ServiceSpec) -> bool {
     several && !one_at_a_time && spec.template.placement.max_per_node != 1
 }
 
-fn is_over(service: &Service) -> bool {
+pub(crate) fn is_over(service: &Service) -> bool {
     service.removing || service.job.as_ref().is_some_and(|job| job.is_over())
 }
 

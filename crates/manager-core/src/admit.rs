@@ -473,7 +473,11 @@ impl Manager {
     /// # Errors
     /// A port would be a container's on some nodes and another service's on all, or is kept for a
     /// way back.
-    fn host_ports_are_free(&self, old: Option<&Service>, new: &ServiceSpec) -> Result<(), ApiError> {
+    pub(crate) fn host_ports_are_free(
+        &self,
+        old: Option<&Service>,
+        new: &ServiceSpec,
+    ) -> Result<(), ApiError> {
         let problems = control::host_port_clashes(&self.present(), old, new);
         if !problems.is_empty() {
             return Err(problems.into());

@@ -23,6 +23,9 @@ impl Manager {
         self.same_versions("a cron")?;
         let old = self.store.cron_by_name(&spec.name).map(|cron| &*cron.spec.job);
         self.has_one_writer(None, old, &spec.job)?;
+        if old.is_none_or(|old| old.template.container.ports != spec.job.template.container.ports) {
+            self.host_ports_are_free(None, &spec.job)?;
+        }
         old.map_or(Ok(()), |old| keeps_options(old, &spec.job))?;
         runs_have_one_writer(self.store.cron_by_name(&spec.name), &spec)?;
         let job = self.signed(self.pinned(self.in_a_network(spec.job.clone(), old))?, &spec.name, None)?;

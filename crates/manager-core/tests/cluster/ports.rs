@@ -7,7 +7,9 @@ use model::{
     cluster::Object,
     command::{Command, Entry},
     container::{Mount, MountSource, PortSpec, Protocol},
+    cron::CronSpec,
     id::ServiceId,
+    job::JobPolicy,
     policy::{Grants, PolicySpec},
     request::{ErrorCode, NodeChange, Request, Response},
     route::IngressPort,
@@ -71,6 +73,36 @@ fn a_port_of_a_nodes_own_and_one_of_all_nodes_do_not_meet() {
     let text = refused(&mut world, Request::CreateService(publishing("web", 9100).into()));
     assert!(text.contains("ports[0].published: port 9100 belongs to service exporter-2"), "{text}");
     world.admin(Request::CreateService(publishing("web", 9101).into()));
+}
+
+#[test]
+fn a_cron_has_its_port_on_the_nodes_and_a_job_until_it_has_ended() {
+    let mut world = World::new(97);
+    world.join_node();
+    let job = |name: &str, published: u16| {
+        let mut job = crate::jobs::job(name);
+        job.template.container.ports = vec![PortSpec { target: 80, published, protocol: Protocol::Tcp }];
+        job
+    };
+    let cron = |published: u16| {
+        let (name, schedule, job) = ("sync".into(), "1 1 1 1 *".into(), job("", published).into());
+        Request::SetCron(CronSpec { name, schedule, job, ..CronSpec::default() }.into())
+    };
+    let api = |published: u16| Request::CreateService(publishing("api", published).into());
+    world.admin(Request::CreateService(publishing("web", 9100).into()));
+    let text = told(&world.insist(admin(), cron(9100)).expect_err("taken"));
+    assert!(text.contains("port 9100 answers for service web"), "{text}");
+    world.admin(cron(9101));
+    let text = told(&world.insist(admin(), api(9101)).expect_err("taken"));
+    assert!(text.contains("port 9101 belongs to cron sync"), "{text}");
+
+    let policy = JobPolicy { deadline: Duration::from_secs(1), ..JobPolicy::default() };
+    world.admin(Request::CreateService(ServiceSpec { job: Some(policy), ..job("once", 9102) }.into()));
+    world.until("it has ended", |world| {
+        let once = world.store(ONE).service_by_name("once");
+        once.and_then(|once| once.job.as_ref()).is_some_and(|job| job.is_over())
+    });
+    world.admin(api(9102));
 }
 
 #[test]
