@@ -15,12 +15,17 @@ use std::time::Duration;
 use fake::{Ended, Manager, Site, service_event, task_runs, within};
 use model::{
     command::Answer,
+    cron::{Cron, CronSpec},
     event::ObjectChange,
-    id::{Generation, NodeId, TaskId},
+    id::{CronId, Generation, NodeId, TaskId},
+    item::ItemKind,
+    job::{CronRunRef, JobPolicy, JobStatus},
     request::{ApiError, ErrorCode, LogSource, Request, Response, ServiceRow},
     service::{Canary, CanaryPolicy, Promotion, Rollout, RolloutState, Slot},
     session::LogFrame,
+    stack::NAMESPACE,
     task::{DesiredState, Task, TaskState},
+    time::ClusterTime,
     validate::Problem,
 };
 use objects::{changed, failed, node, service, source, view, with_migration, with_new_secret};
@@ -269,6 +274,51 @@ async fn an_upgrade_stops_at_a_manager_that_has_the_new_version_and_does_not_ans
     let manager = site.manager(Vec::new(), script).await;
     let ended = site.run(&manager, &format!("upgrade --packages {}", dir.path().display())).await;
     ended.check(1, &["manager m2: has version 9.0.0 and does not answer", "h1: not begun"]);
+}
+
+#[tokio::test]
+async fn a_stacks_secret_is_removed_when_the_ended_runs_of_its_cron_are_gone() {
+    let (mut run, id, at) = (service(1), CronId(1), ClusterTime(1));
+    let mut secret = with_new_secret(&mut run);
+    secret.spec.labels.insert(NAMESPACE.into(), "app".into());
+    Arc::make_mut(&mut run.spec).labels = secret.spec.labels.clone();
+    run.job = Some(JobStatus::begin(&JobPolicy::default(), at, Some(CronRunRef { cron: id, due: at })));
+    run.removing = true;
+    let spec = Arc::new(CronSpec { name: "app-dump".into(), job: run.spec.clone(), ..CronSpec::default() });
+    let cron = Cron {
+        id,
+        generation: Generation(1),
+        spec,
+        created: at,
+        updated: at,
+        decided: at,
+        next: None,
+        runs: Vec::new(),
+    };
+    let row = ServiceRow { service: run, healthy: 0, running: 0, wanted: 0, completed: 1 };
+    let goes = AtomicBool::new(false);
+    let script = move |request: &Request, _| match (request, goes.load(Ordering::SeqCst)) {
+        (Request::ListServices, true) => Ok(Response::Services(vec![row.clone()])),
+        (Request::ListServices, false) => Ok(Response::Services(Vec::new())),
+        (Request::ListCrons, _) => Ok(Response::Crons(vec![cron.clone()])),
+        (Request::ListNetworks, _) => Ok(Response::Networks(Vec::new())),
+        (Request::ListItems(ItemKind::Secret), _) => Ok(Response::Items(vec![secret.clone()])),
+        (Request::ListItems(_), _) => Ok(Response::Items(Vec::new())),
+        (Request::RemoveCron(_), _) => {
+            goes.store(true, Ordering::SeqCst);
+            Ok(changed())
+        }
+        (Request::GetService(_), _) => {
+            goes.store(false, Ordering::SeqCst);
+            Err(ApiError::new(ErrorCode::NotFound, "gone"))
+        }
+        (Request::RemoveItem { .. }, true) => Err(ApiError::new(ErrorCode::Conflict, "a run mounts it")),
+        (Request::RemoveItem { .. }, false) => Ok(changed()),
+        (request, _) => unexpected(request),
+    };
+    let site = Site::new();
+    let manager = site.manager(Vec::new(), script).await;
+    site.run(&manager, "stack rm app").await.check(0, &[]);
 }
 
 #[tokio::test]

@@ -24,6 +24,7 @@ use model::{
 
 use super::{
     admit::{Quotas, ask_ahead},
+    is_declared,
     migrations::{digests_before_jobs, no_job_runs_ahead, with_image_of_start},
     plan::{Change, Plan, Present, ServicePlan, Surplus, is_of},
     present, present_with_tags, services,
@@ -250,6 +251,7 @@ pub(super) async fn run(
         let removed = plan.surplus.services.iter().map(|name| format!("service {name}"));
         removed.for_each(|what| output::note(format!("{what} is not declared any more and was removed")));
         for (what, request) in removals(&plan.surplus) {
+            let is_cron = matches!(request, Request::RemoveCron(_));
             match client.change(request).await {
                 Ok(_) => output::note(format!("{what} is not declared any more and was removed")),
                 // Such as by a release that is kept for a rollback.
@@ -257,6 +259,9 @@ pub(super) async fn run(
                     output::warn(format!("{what} stays: {held}"))
                 }
                 Err(failure) => return Err(failure),
+            }
+            if is_cron {
+                await_ended_runs(&client, &stack.name).await?;
             }
         }
     } else {
@@ -689,9 +694,21 @@ async fn remove_one(client: &Client, stack: &str) -> Result<(), Failure> {
         let rows = if_there(services(client, stack).await)?.into_iter().flatten().map(|row| row.service);
         let runs = rows.filter(|it| !it.removing && it.job.as_ref().is_some_and(|job| job.cron.is_some()));
         remove_services(client, &runs.map(|run| run.spec.name.clone()).collect::<Vec<_>>()).await?;
+        await_ended_runs(client, stack).await?;
     }
     for other in removals {
         remove(other).await?;
+    }
+    Ok(())
+}
+
+/// Ended runs go some moments after their cron, and hold its secrets and networks so long.
+async fn await_ended_runs(client: &Client, stack: &str) -> Result<(), Failure> {
+    let all = if_there(services(client, stack).await)?.into_iter().flatten().map(|row| row.service);
+    let ids: Vec<ServiceId> = all.filter(|it| it.removing && !is_declared(it)).map(|it| it.id).collect();
+    if !ids.is_empty() {
+        let mut progress = Progress::new(true);
+        wait::bounded(client, "the removal", wait::removal(client, &ids, 0, &mut progress)).await?;
     }
     Ok(())
 }
