@@ -135,9 +135,7 @@ impl Seen {
 
     /// What is wrong with a run is its cron's problem: alerts and silences name that.
     fn of_cron<'a>(&self, (kind, name): (&'a str, &'a str)) -> (&'a str, &'a str) {
-        let is_it = |ServiceRow { service, .. }: &ServiceRow| {
-            service.spec.name == name && service.job.as_ref().is_some_and(|job| job.cron.is_some())
-        };
+        let is_it = |ServiceRow { service, .. }: &ServiceRow| service.spec.name == name && is_run(service);
         let cron = name.rsplit_once('-').filter(|_| kind == "job" && self.rows.iter().any(is_it));
         cron.map_or((kind, name), |(cron, _)| ("cron", cron))
     }
@@ -292,9 +290,15 @@ fn line(row: &ServiceRow, mut tasks: Vec<&TaskRow>, nodes: &[NodeView], rights: 
         known.next().map(|view| view.node.facts.hostname.clone())
     };
     let spec = &row.service.spec;
-    let covers =
-        |role: &UserRole| matches!(role, UserRole::Team(scope) if scope.covers(&spec.name, &spec.labels));
-    let verbs = [Verb::Logs, Verb::Update, Verb::Deploy, Verb::Scale, Verb::Rollback];
+    // Teams know a run by its cron's name.
+    let cron = spec.name.rsplit_once('-').filter(|_| is_run(&row.service));
+    let name = cron.map_or(spec.name.as_str(), |(cron, _)| cron);
+    let covers = |role: &UserRole| matches!(role, UserRole::Team(scope) if scope.covers(name, &spec.labels));
+    let verbs: &[Verb] = match row.service.job {
+        // A job never changes.
+        Some(_) => &[Verb::Logs],
+        None => &[Verb::Logs, Verb::Update, Verb::Deploy, Verb::Scale, Verb::Rollback],
+    };
     let replica = |row: &&TaskRow| {
         let observed = &row.task.observed;
         Replica {
@@ -321,9 +325,14 @@ fn line(row: &ServiceRow, mut tasks: Vec<&TaskRow>, nodes: &[NodeView], rights: 
         job: row.service.job.is_some(),
         wanted: row.wanted,
         healthy: row.healthy,
-        may: allowed(rights, &verbs, covers),
+        may: allowed(rights, verbs, covers),
         replicas,
     }
+}
+
+/// Whether a cron has made it.
+fn is_run(service: &Service) -> bool {
+    service.job.as_ref().is_some_and(|job| job.cron.is_some())
 }
 
 /// Which of these the rights allow on something that `covers` finds in the scope of a role.
@@ -447,7 +456,43 @@ fn summary(rows: &[ServiceRow], problems: &[Problem], cut_off: bool) -> String {
 
 #[cfg(test)]
 mod tests {
+    use model::{
+        id::{CronId, Generation, ServiceId},
+        job::{CronRunRef, JobPolicy, JobStatus},
+        service::{ServiceSpec, TemplateVersion},
+    };
+
     use super::*;
+
+    #[test]
+    fn a_crons_team_is_offered_the_logs_of_a_run_and_no_change() {
+        let at = ClusterTime(1);
+        let service = Service {
+            id: ServiceId(1),
+            generation: Generation(1),
+            spec: Arc::new(ServiceSpec { name: "db-dump-29000000".into(), ..ServiceSpec::default() }),
+            template: TemplateVersion(1),
+            templates: BTreeMap::new(),
+            previous: None,
+            pins: BTreeMap::new(),
+            rollout: None,
+            releases: Vec::new(),
+            vacant: Vec::new(),
+            job: Some(JobStatus::begin(
+                &JobPolicy::default(),
+                at,
+                Some(CronRunRef { cron: CronId(1), due: at }),
+            )),
+            created: at,
+            updated: at,
+            removing: false,
+        };
+        let row = ServiceRow { service, healthy: 1, running: 1, wanted: 1, completed: 0 };
+        let team: UserRole = "team:db-dump".parse().expect("a role");
+        let rights =
+            [Verb::Logs, Verb::Scale].map(|verb| Right { verb, extent: Extent::Only(vec![team.clone()]) });
+        assert_eq!(line(&row, Vec::new(), &[], &rights).may, [Verb::Logs]);
+    }
 
     #[test]
     fn what_waits_is_told_with_what_it_is_about() {
