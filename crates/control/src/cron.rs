@@ -82,6 +82,11 @@ fn decide(
         let late = pass.now.since(due).as_secs();
         return (due, next, skip(format!("no manager decided in time: it is {late} s late")));
     };
+    if cron.spec.overlap == Overlap::Forbid
+        && let Some(run) = pass.store.run_of_former_cron(cron)
+    {
+        return (last, next, skip(format!("job {} of a removed cron of this name goes on", run.spec.name)));
+    }
     let running: Vec<ServiceId> = pass.store.running_jobs(cron).map(|service| service.id).collect();
     let beside = match cron.spec.overlap {
         Overlap::Forbid => 1,

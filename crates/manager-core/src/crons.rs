@@ -8,7 +8,7 @@ use model::{
     container::Mount,
     cron::{Cron, CronSpec, Overlap},
     id::{CronId, ServiceId},
-    request::ApiError,
+    request::{ApiError, ErrorCode},
     time::ClusterTime,
     validate::Problem,
 };
@@ -41,7 +41,14 @@ impl Manager {
 
     pub(crate) fn run_cron(&mut self, name: &str) -> Result<Command, ApiError> {
         self.same_versions("a run of a cron")?;
-        let id = self.cron(name)?.id;
+        let cron = self.cron(name)?;
+        if cron.spec.overlap == Overlap::Forbid
+            && let Some(run) = self.store.run_of_former_cron(cron)
+        {
+            let message = format!("an earlier run of cron \"{name}\" goes on: job \"{}\"", run.spec.name);
+            return Err(ApiError::new(ErrorCode::Conflict, message));
+        }
+        let id = cron.id;
         Ok(Command::RunCron { id, job: ServiceId(self.next_id()) })
     }
 

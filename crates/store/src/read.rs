@@ -250,6 +250,15 @@ impl Store {
         jobs.filter(|service| !service.removing && service.job.as_ref().is_some_and(|job| !job.is_over()))
     }
 
+    /// A run of a removed cron of this one's name that goes on. Linear in the services.
+    pub fn run_of_former_cron(&self, cron: &Cron) -> Option<&Service> {
+        self.services().find(|service| {
+            let job = service.job.as_ref().filter(|job| !job.is_over() && !service.removing);
+            job.and_then(|job| job.cron).is_some_and(|run| run.cron != cron.id)
+                && self.declared_name(service) == cron.spec.name
+        })
+    }
+
     /// One network.
     pub fn network(&self, id: NetworkId) -> Option<&Network> {
         self.networks.get(&id).map(|network| &**network)

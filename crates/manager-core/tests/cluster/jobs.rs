@@ -213,3 +213,17 @@ fn runs_that_may_overlap_do_not_write_to_one_volume() {
         world.admin(declared(overlap, true));
     }
 }
+
+#[test]
+fn a_cron_that_is_removed_and_set_again_starts_no_run_beside_its_old_one() {
+    let mut world = World::new(28);
+    world.admin(cron("1 1 1 1 *", "UTC"));
+    world.admin(Request::RunCron("sync".into()));
+    world.admin(Request::RemoveCron("sync".into()));
+    world.admin(cron("* * * * *", "UTC"));
+    let refused = world.insist(admin(), Request::RunCron("sync".into())).expect_err("it goes on");
+    assert_eq!(refused.code, ErrorCode::Conflict);
+    world.run_for(Duration::from_secs(65));
+    let runs = &world.store(ONE).cron_by_name("sync").expect("the cron").runs;
+    assert_eq!(runs.first().map(|run| run.state), Some(RunState::Skipped), "{runs:?}");
+}
