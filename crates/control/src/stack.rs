@@ -137,7 +137,8 @@ fn left(service: &Service) -> Option<Deployment<'_>> {
     }
     let failed = service.releases.iter().rfind(|release| release.number < service.template)?;
     let left = deployment(&failed.spec).filter(|_| failed.result == ReleaseResult::RolledBack)?;
-    (deployment(&service.spec) != Some(left)).then_some(left)
+    // A release by hand has the labels of the deployment before it, and so has its way back.
+    (deployment(&back.spec) != Some(left) && deployment(&service.spec) != Some(left)).then_some(left)
 }
 
 /// Whether a service is as a deployment declared it, and was another one before.
