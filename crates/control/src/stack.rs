@@ -9,7 +9,7 @@ use std::cell::OnceCell;
 use model::{
     command::Decision,
     identity::Identity,
-    service::{ReleaseResult, RolloutState, Service},
+    service::{FailureAction, ReleaseResult, RolloutState, Service},
     stack::{Deployment, deployment},
 };
 use store::Store;
@@ -152,11 +152,14 @@ fn came_with(service: &Service, wanted: Deployment<'_>) -> bool {
     // A person who has returned to it since means this service alone.
     let is_chosen =
         release.is_some_and(|it| it.returns_to.is_some() && !matches!(it.by, Some(Identity::Manager(_))));
+    // A policy that is changed later does not take a migration back after all.
+    let did_pause = release.is_some_and(|it| it.spec.update.failure_action == FailureAction::Pause);
     is_it(&service.spec)
         && is_released
         && !is_chosen
         && service.previous.as_ref().is_some_and(|previous| !is_it(previous))
         && !goes_back
         && !service.is_held_by_migration()
+        && (!did_pause || service.migrations_that_stay(None).is_empty())
         && !service.removing
 }
