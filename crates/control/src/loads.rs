@@ -95,8 +95,11 @@ pub fn migrates<'s>(store: &'s Store, volume: &str) -> Option<&'s Service> {
 }
 
 /// Until when a hook's task is left to finish: half a migration is a database that no release fits.
+/// One that runs on through a pause has its whole time again.
 pub(crate) fn migrates_until(service: &Service, task: &Task) -> Option<ClusterTime> {
-    service.hook_of(task.template).filter(|hook| hook.migration).map(|hook| task.created + hook.timeout)
+    let hook = service.hook_of(task.template).filter(|hook| hook.migration)?;
+    let own = service.rollout.as_ref().filter(|it| it.target == task.template && task.is_active());
+    Some(task.created.max(own.and_then(|it| it.resumed).unwrap_or_default()) + hook.timeout)
 }
 
 /// When the time of a migration that has a node and has not ended is over.
@@ -112,6 +115,6 @@ pub(crate) fn migration_ends_by(store: &Store, service: &Service) -> Option<Clus
 /// Whether the container of a migration has been started, and still has time.
 pub(crate) fn is_migrating(store: &Store, service: &Service, now: ClusterTime) -> bool {
     let runs =
-        |task: &Task| task.running_migration(service).is_some_and(|hook| task.created + hook.timeout > now);
+        |task: &Task| task.running_migration(service).is_some() && migrates_until(service, task) > Some(now);
     store.tasks_of_slot(service.id, Slot::HOOK).any(runs)
 }
