@@ -62,7 +62,7 @@ fn comes_first(store: &Store, service: &Service, needed: &Service) -> bool {
     let Some(other) = &needed.rollout else { return false };
     let own = service.rollout.as_ref();
     let goes_back = own.is_some_and(|own| own.state == RolloutState::RollingBack);
-    if !goes_back && (stack::follows_back(service, needed) || has_gone_back(service, needed)) {
+    if !goes_back && (stack::follows_back(store, service, needed) || has_gone_back(service, needed)) {
         return true;
     }
     // Canaries that were good may have lost their node.

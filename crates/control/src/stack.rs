@@ -25,7 +25,7 @@ const AGAIN: std::time::Duration = std::time::Duration::from_secs(1);
 
 /// Takes back what came with the release that the managers took from this service.
 pub(crate) fn follow(pass: &mut Pass<'_>, failed: &Service) {
-    let Some(left) = left(failed) else { return };
+    let Some(left) = left(pass.store, failed) else { return };
     let (store, now) = (pass.store, pass.now);
     // Half a migration is a database that no release fits: it and what it needs follow afterwards.
     let migrates = |it: &&Service| {
@@ -107,8 +107,8 @@ pub(crate) fn has_left_deployment(one: &Service, other: &Service) -> bool {
 }
 
 /// Whether a service is about to follow another one of its deployment back.
-pub(crate) fn follows_back(service: &Service, failed: &Service) -> bool {
-    left(failed).is_some_and(|left| came_with(service, left))
+pub(crate) fn follows_back(store: &Store, service: &Service, failed: &Service) -> bool {
+    left(store, failed).is_some_and(|left| came_with(service, left))
 }
 
 /// The services that the managers have taken back, found when they are first asked for.
@@ -119,26 +119,31 @@ impl<'s> Failed<'s> {
     /// The one that a service with a rollout is to follow back.
     pub(crate) fn before(&self, store: &'s Store, service: &Service) -> Option<&'s Service> {
         brought_by(service).filter(|_| service.is_rolling())?;
-        let all =
-            self.0.get_or_init(|| store.services().filter(|it| !it.removing && left(it).is_some()).collect());
-        all.iter().copied().find(|failed| follows_back(service, failed))
+        let all = self.0.get_or_init(|| {
+            store.services().filter(|it| !it.removing && left(store, it).is_some()).collect()
+        });
+        all.iter().copied().find(|failed| follows_back(store, service, failed))
     }
 }
 
 /// The deployment that the managers took back here. A person who goes back means this service alone.
-fn left(service: &Service) -> Option<Deployment<'_>> {
-    let rollout = service.rollout.as_ref()?;
-    let back = service.release(service.template)?;
-    let by_managers = matches!(back.by, Some(Identity::Manager(_)));
-    let goes_back = matches!(rollout.state, RolloutState::RollingBack | RolloutState::RolledBack)
-        || rollout.is_paused_rollback();
-    if !by_managers || !goes_back {
-        return None;
-    }
-    let failed = service.releases.iter().rfind(|release| release.number < service.template)?;
-    let left = deployment(&failed.spec).filter(|_| failed.result == ReleaseResult::RolledBack)?;
-    // A release by hand has the labels of the deployment before it, and so has its way back.
-    (deployment(&back.spec) != Some(left) && deployment(&service.spec) != Some(left)).then_some(left)
+fn left<'s>(store: &Store, service: &'s Service) -> Option<Deployment<'s>> {
+    let (back, left) = service.releases.windows(2).rev().find_map(|pair| {
+        let [failed, back] = pair else { return None };
+        let by_managers = matches!(back.by, Some(Identity::Manager(_)));
+        let left = deployment(&failed.spec).filter(|_| failed.result == ReleaseResult::RolledBack)?;
+        // A release by hand has the labels of the deployment before it, and so has its way back.
+        (by_managers && deployment(&back.spec) != Some(left)).then_some((back, left))
+    })?;
+    let own = deployment(&service.spec);
+    let waits = |other: &Service| {
+        other.rollout.as_ref().is_some_and(|rollout| rollout.hook.is_some()) && came_with(other, left)
+    };
+    // What still waits for a migration follows after a later release too, unless a deployment
+    // has brought that.
+    let is_open =
+        back.number == service.template || (own == deployment(&back.spec) && store.services().any(waits));
+    (is_open && own != Some(left)).then_some(left)
 }
 
 /// Whether a service is as a deployment declared it, and was another one before.

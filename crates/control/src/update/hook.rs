@@ -46,7 +46,7 @@ pub(super) fn after_needed(pass: &Pass<'_>, service: &Service, slots: usize) -> 
         return Some(Next::Change(Rollout { deadline, ..rollout.clone() }));
     }
     let needed = needed?;
-    let why = if order::has_gone_back(service, needed) && !stack::follows_back(service, needed) {
+    let why = if order::has_gone_back(service, needed) && !stack::follows_back(pass.store, service, needed) {
         "has gone back from the release that this one came with"
     } else if cursor::is_late(rollout, pass.now) && !needed.is_rolling() {
         "has not come to its new release"
