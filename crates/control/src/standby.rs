@@ -106,7 +106,11 @@ fn end(pass: &Pass<'_>, service: &Service, task: &Task) -> Result<Option<Cluster
     let contents = |version| service.template_of(version);
     // A release that changed only the placement may have left it as it was.
     let before = contents(task.template).zip(rollout.from.and_then(contents));
-    let is_before = before.is_some_and(|(own, before)| own.differs_in_placement_at_most(before));
+    // One that skips the release which left it standing by may bring a secret or a migration.
+    let skips = rollout.from.is_some_and(|from| from.0 + 1 < rollout.target.0);
+    let is_before = before.is_some_and(|(own, before)| {
+        own.differs_in_placement_at_most(before) && (!skips || service.spec.keeps_standby_of(&own.container))
+    });
     if !is_before && !pass.store.is_current(task) {
         return Err("another release has come".into());
     }
