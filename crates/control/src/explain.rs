@@ -659,6 +659,11 @@ fn holds_rollout(store: &Store, service: &Service) -> String {
     if let Some((volume, _)) = loads::awaited(store, service) {
         return format!("; waits for the restore of volume {volume}");
     }
+    if let Some((other, _)) = hook::migrating(store, service, store.time())
+        && store.replicas_of_service(service.id).any(|task| task.is_active() && !store.is_current(task))
+    {
+        return format!("; waits for the migration of service {}", other.spec.name);
+    }
     let next = service.rollout.as_ref().map_or(store.time(), |rollout| rollout.next_batch_at);
     if next > store.time() {
         let wait = next.since(store.time()).as_secs();

@@ -65,16 +65,26 @@ pub(super) fn after_migration(
     standings: &[Standing<'_>],
 ) -> Option<Next> {
     let store = pass.store;
-    let rollout = service.rollout.as_ref().filter(|rollout| rollout.state == RolloutState::Updating)?;
-    let needs_it = |other: &&Service| order::needed(store, other).any(|it| it.id == service.id);
-    let others = service.spec.template.container.writes_data().then(|| store.services())?;
-    let migrations = others.filter(needs_it).filter_map(|other| migration_ends_by(store, other));
-    let until = migrations.max().filter(|until| *until > pass.now)?;
+    let rollout = service.rollout.as_ref()?;
+    let (_, until) = migrating(store, service, pass.now)?;
     // It may be unready by what the migration does.
     let runs = |old: &Task| old.observed.state == TaskState::Running && !is_on_lost_node(store, old);
     let would_stop = standings.iter().any(|standing| standing.goes.is_some_and(runs));
     (would_stop && !standings.iter().any(Standing::fails_rollout))
         .then(|| cursor::thaw(service, rollout, standings.len(), until))
+}
+
+/// The service for whose migration the release of a database stops no replica, and until when.
+pub(crate) fn migrating<'s>(
+    store: &'s Store,
+    service: &Service,
+    now: ClusterTime,
+) -> Option<(&'s Service, ClusterTime)> {
+    let is_updating = service.rollout.as_ref().is_some_and(|it| it.state == RolloutState::Updating);
+    let needs_it = |other: &&Service| order::needed(store, other).any(|it| it.id == service.id);
+    let others = (is_updating && service.spec.template.container.writes_data()).then(|| store.services())?;
+    let migrations = others.filter(needs_it).filter_map(|it| Some((it, migration_ends_by(store, it)?)));
+    migrations.max_by_key(|(_, until)| *until).filter(|(_, until)| *until > now)
 }
 
 /// Writes down that a hook has not begun, so that nobody takes its migration for done.
