@@ -381,6 +381,7 @@ impl Control {
     fn take_timers(&mut self, now: ClusterTime) {
         while let Some((at, key)) = self.soft.timers.first().copied().filter(|(at, _)| *at <= now) {
             self.soft.timers.remove(&(at, key));
+            self.soft.timer_of.remove(&key);
             self.note(key);
         }
     }

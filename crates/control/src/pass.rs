@@ -70,8 +70,8 @@ pub(crate) struct Soft {
     /// Those of their nodes that are not heard now, though they are not down yet.
     pub(crate) silent: BTreeSet<NodeId>,
     pub(crate) timers: BTreeSet<(ClusterTime, Key)>,
-    /// When all replicas that wait for room on drained nodes are looked at next.
-    pub(crate) look_for_room: ClusterTime,
+    /// The same by key: each has one timer at most.
+    pub(crate) timer_of: BTreeMap<Key, ClusterTime>,
     /// Tasks that the last plan gave a node; the state machine may have refused them.
     pub(crate) tentative: Vec<Taken>,
 }
@@ -171,8 +171,15 @@ impl Pass<'_> {
         self.acted.contains_key(&(service, slot))
     }
 
+    /// Has `key` looked at by `at`. Only its earliest time is kept, so each look must ask for all
+    /// that it still waits for, as the first one of a new leader must. If all were kept, each look
+    /// that asks for a second from now would begin another chain of looks that renews itself.
     pub(crate) fn wake(&mut self, at: ClusterTime, key: Key) {
-        self.soft.timers.insert((at, key));
+        let Soft { timers, timer_of, .. } = &mut *self.soft;
+        let earliest = timer_of.entry(key).or_insert(at);
+        timers.remove(&(*earliest, key));
+        *earliest = at.min(*earliest);
+        timers.insert((*earliest, key));
     }
 
     pub(crate) fn wait(&mut self, service: ServiceId, slot: Slot) {

@@ -56,6 +56,29 @@ fn every_script_prints_what_it_says() {
     assert!(wrong.is_empty(), "{}\nUPDATE=1 writes what is printed now", wrong.join("\n"));
 }
 
+#[test]
+fn events_add_no_passes_while_a_stack_waits_for_its_migration() {
+    let mut world = World::new();
+    let script = include_str!("scripts/stack_back_in_migration.txt");
+    for line in script.lines().filter_map(|line| line.strip_prefix("> ")).take_while(|line| *line != "tasks")
+    {
+        operate(&mut world, &Vec::from_iter(line.split(' ')), line, line, &mut String::new());
+    }
+    let web = service(&world, "web");
+    for _ in 0..10 {
+        world.advance(Duration::from_millis(50));
+        world.control.mark(&store::Change::Service(web));
+        world.plan();
+    }
+    let end = world.now + Duration::from_secs(10);
+    let mut passes = 0;
+    while let Some(at) = world.plan().wake_at.filter(|at| *at < end && passes < 100) {
+        world.now = at;
+        passes += 1;
+    }
+    assert!((1..20).contains(&passes), "{passes} passes in 10 s");
+}
+
 fn first_difference(expected: &str, actual: &str) -> String {
     let mut pairs = expected
         .lines()

@@ -201,11 +201,7 @@ fn keep_without_room(pass: &mut Pass<'_>, service: &Service, standings: &mut [St
             (standing.awaits_room, standing.awaits_node, standing.excluded) = (true, true, true);
             pass.wait(service.id, standing.slot);
             // No room is freed when another replica that counted on it needs it no more.
-            // One time for all: a timer of its own for each look would renew itself for ever.
-            if pass.soft.look_for_room <= pass.now {
-                pass.soft.look_for_room = pass.now + LOOK_FOR_ROOM;
-            }
-            pass.wake(pass.soft.look_for_room, Key::Service(service.id));
+            pass.wake(pass.now + LOOK_FOR_ROOM, Key::Service(service.id));
         }
     }
 }
