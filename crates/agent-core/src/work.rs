@@ -148,6 +148,10 @@ impl Agent {
             }
             Step::Do(call) => {
                 if let Err(at) = self.must_wait(id, &call, now) {
+                    // An earlier look asks again. With a timer for each look, every event would
+                    // begin another chain of them.
+                    let is_first = |at: &Instant| self.timers.range(..(*at, id)).all(|(_, task)| *task != id);
+                    let at = at.filter(is_first);
                     self.timers.extend(at.map(|at| (at, id)));
                 } else if !self.may(id, &call) {
                     // The reason why the last try failed says more.

@@ -45,6 +45,27 @@ fn every_script_tells_what_happens() {
     assert!(differing.is_empty(), "scripts differ; this happens now:\n{}", differing.join("\n"));
 }
 
+#[test]
+fn events_add_no_timers_to_a_task_that_waits() {
+    let mut world = World::new(1);
+    let script = include_str!("scripts/lost-volume.txt").lines().take_while(|line| *line != "state");
+    for line in script.filter(|line| !line.starts_with([' ', '#'])) {
+        command(&mut world, &Vec::from_iter(line.split(' ')));
+    }
+    for _ in 0..10 {
+        world.advance(Duration::from_millis(10));
+        world.engine_up();
+        world.run();
+    }
+    let end = world.now + Duration::from_secs(2);
+    let mut wakes = 0;
+    while let Some(at) = world.agent.poll_timeout().filter(|at| *at <= end && wakes < 100) {
+        world.advance(at.since(world.now));
+        wakes += 1;
+    }
+    assert!((10..30).contains(&wakes), "woken {wakes} times in 2 s");
+}
+
 /// Lines that begin with a space are what happened; they are written anew. `#` and empty lines stay.
 fn play(script: &str) -> String {
     let mut world = World::new(1);
