@@ -59,12 +59,14 @@ function refused(error) {
 let early = null;
 let isLooking = false;
 let again = false;
+/// The timer of the next look, for which events wait.
+let pause = null;
 /// The reader waits for another page.
 let isUrgent = false;
 
-/// Asks for the state, unless that is under way; what happens meanwhile is asked for right after.
+/// Asks for the state, unless that is under way; what happens meanwhile is asked for after a pause.
 async function look() {
-  if (isLooking) return void (again = true);
+  if (isLooking || pause) return void (again = true);
   [isLooking, again] = [true, false];
   const { name, of } = place();
   const began = performance.now();
@@ -88,8 +90,14 @@ async function look() {
   }
   draw();
   isLooking = false;
-  if (again) setTimeout(look, isUrgent ? 0 : Math.max(PAUSE, SHARE * (performance.now() - began)));
+  if (again) pause = setTimeout(lookNow, isUrgent ? 0 : Math.max(PAUSE, SHARE * (performance.now() - began)));
   isUrgent = false;
+}
+
+function lookNow() {
+  clearTimeout(pause);
+  pause = null;
+  look();
 }
 
 function draw() {
@@ -208,7 +216,7 @@ addEventListener("hashchange", () => {
   (main.querySelector("input[name=user]") ?? main).focus({ preventScroll: true });
   scrollTo(0, 0);
   isUrgent = isLooking;
-  look();
+  lookNow();
 });
 
 function tick() {

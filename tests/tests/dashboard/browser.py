@@ -231,6 +231,16 @@ def wall(url):
     page = Page(url, "1920,1080")
     page.says("All 2 services serve", "h1")
     page.says("ispyb", "[aria-labelledby=places]")
+    busy = """const [real, done] = [fetch, arguments[0]];
+    let looks = 0;
+    fetch = (to, how) => {
+      looks += to === "/v1/overview";
+      return new Promise((resolve) => setTimeout(resolve, 20)).then(() => real(to, how));
+    };
+    const events = setInterval(() => document.dispatchEvent(new Event("visibilitychange")), 5);
+    const began = performance.now();
+    setTimeout(() => { clearInterval(events); fetch = real; done(looks - (performance.now() - began) / 250); }, 1500);"""
+    assert page.browser.execute_async_script(busy) <= 2, "while a lot happens, there is no pause between two looks"
     page.press("Log in", "#bar", "a")
     page.says("Log in", "main h1")
     page.go("#/services/ispyb", "Log in")
