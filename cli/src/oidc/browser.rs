@@ -13,6 +13,7 @@ use tokio::{
 use super::{
     Asking, Refusal, Tokens,
     client::{read, refusal},
+    peer::accept_own,
     proof_key, refused, secret,
 };
 use crate::{exit::Failure, output};
@@ -74,7 +75,7 @@ async fn come_back(listener: &TcpListener, state: &str) -> Result<String, Failur
     let until = Instant::now() + PATIENCE;
     loop {
         let late = |_| Failure::error("nobody came back from the browser in time: log in again");
-        let Ok((stream, _)) = timeout_at(until, listener.accept()).await.map_err(late)? else { continue };
+        let Some(stream) = timeout_at(until, accept_own(listener)).await.map_err(late)? else { continue };
         let heard = timeout_at((Instant::now() + MAX_SILENCE).min(until), answer(stream, state)).await;
         match heard {
             Ok(Some(Ok(code))) => return Ok(code),
@@ -99,7 +100,7 @@ async fn head(stream: &mut TcpStream) -> Option<String> {
 }
 
 /// Opens a browser on this machine that is led to `link`, which other users of the machine do not
-/// see: the browser's command line shows an address that leads there once.
+/// see: the browser's command line shows an address that leads there once, and only this user.
 ///
 /// # Errors
 /// No browser comes in time.
@@ -116,7 +117,9 @@ pub async fn lead_to(link: &str) -> Result<(), Failure> {
     let until = Instant::now() + PATIENCE;
     loop {
         let late = |_| Failure::error("no browser came in time");
-        let Ok((mut stream, _)) = timeout_at(until, listener.accept()).await.map_err(late)? else { continue };
+        let Some(mut stream) = timeout_at(until, accept_own(&listener)).await.map_err(late)? else {
+            continue;
+        };
         let asked = timeout_at((Instant::now() + MAX_SILENCE).min(until), head(&mut stream)).await;
         let is_right = asked.ok().flatten().is_some_and(|head| head.starts_with(&format!("GET {path} ")));
         let answer = match is_right {

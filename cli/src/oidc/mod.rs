@@ -4,11 +4,12 @@
 //! token that names the certificate request (`nonce`), so that whoever steals it can make nothing of it; not every issuer puts
 //! that into tokens of the first way, and then managers take each token once.
 //!
-//! Read in this order: this file, `device`, `browser`, `client`.
+//! Read in this order: this file, `device`, `browser`, `peer`, `client`.
 
 mod browser;
 mod client;
 mod device;
+mod peer;
 
 use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 use model::login::{Oidc, Password};
