@@ -3,11 +3,14 @@
 use std::{
     fs::{self, DirBuilder, File, OpenOptions},
     io::{self, Write},
-    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
+    os::unix::fs::{DirBuilderExt, FileTypeExt, MetadataExt, OpenOptionsExt},
     path::{Path, PathBuf},
 };
 
 use anyhow::{Context, Result, bail};
+
+/// Users below this number are the system's (`UID_MIN` of login.defs(5)).
+const FIRST_PERSON: u32 = 1000;
 
 /// A file that nobody else can lock, as long as the value lives.
 #[derive(Debug)]
@@ -90,11 +93,24 @@ impl Directory {
 }
 
 /// The directories of managers that run on this machine, wherever they lie: each has a socket there for root.
+///
+/// Every user can have the kernel list any bytes as a socket's name, so the file has to be there,
+/// and to belong to a user of the system or to the agent's.
 pub fn managers() -> Vec<PathBuf> {
-    let sockets = fs::read_to_string("/proc/net/unix").unwrap_or_default();
-    let paths = sockets.lines().filter_map(|line| line.split_once(" /").map(|(_, path)| format!("/{path}")));
-    let managers = paths.filter_map(|path| Some(PathBuf::from(path.strip_suffix("/manager.sock")?)));
-    let mut managers: Vec<PathBuf> = managers.collect();
+    let own = rustix::process::geteuid().as_raw();
+    managers_of(|user| user < FIRST_PERSON || user == own)
+}
+
+fn managers_of(is_trusted: impl Fn(u32) -> bool) -> Vec<PathBuf> {
+    let sockets = fs::read("/proc/net/unix").unwrap_or_default();
+    let directory = |line: &str| {
+        let named = line.split_once(" /")?.1.strip_suffix("/manager.sock")?;
+        let directory = fs::canonicalize(format!("/{named}")).ok()?;
+        let socket = fs::symlink_metadata(directory.join("manager.sock")).ok()?;
+        (socket.file_type().is_socket() && is_trusted(socket.uid())).then_some(directory)
+    };
+    let mut managers: Vec<PathBuf> =
+        String::from_utf8_lossy(&sockets).lines().filter_map(directory).collect();
     managers.sort();
     managers.dedup();
     managers
@@ -107,7 +123,13 @@ pub fn is_of_identity(path: &Path) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::os::unix::fs::PermissionsExt;
+    use std::os::{
+        linux::net::SocketAddrExt,
+        unix::{
+            fs::PermissionsExt,
+            net::{SocketAddr, UnixListener},
+        },
+    };
 
     use super::*;
 
@@ -146,8 +168,20 @@ mod tests {
     #[test]
     fn a_manager_that_runs_is_found_by_its_socket() {
         let place = tempfile::tempdir().unwrap();
-        let _listener = std::os::unix::net::UnixListener::bind(place.path().join("manager.sock")).unwrap();
-        assert!(managers().contains(&place.path().to_owned()));
+        let _listener = UnixListener::bind(place.path().join("manager.sock")).unwrap();
+        assert!(managers().contains(&place.path().canonicalize().unwrap()));
+    }
+
+    #[test]
+    fn sockets_of_other_users_neither_pose_as_a_manager_nor_hide_one() {
+        let places = [(); 2].map(|()| tempfile::tempdir().unwrap());
+        let [real, named] = places.each_ref().map(|place| place.path().canonicalize().unwrap());
+        let _manager = UnixListener::bind(real.join("manager.sock")).unwrap();
+        let name = [&b"\xff "[..], named.join("manager.sock").to_str().unwrap().as_bytes()].concat();
+        let _other = UnixListener::bind_addr(&SocketAddr::from_abstract_name(name).unwrap()).unwrap();
+        let found = managers();
+        assert!(found.contains(&real) && !found.contains(&named), "{found:?}");
+        assert!(managers_of(|_| false).is_empty());
     }
 
     #[test]
