@@ -369,7 +369,9 @@ pub fn write_private(path: &Path, text: &str) -> io::Result<()> {
 }
 
 fn write_secret(path: &Path, text: &str) -> io::Result<()> {
-    let mut file = fs::OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(path)?;
+    // What has that name may be another user's file, or a link.
+    drop(fs::remove_file(path));
+    let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
     file.write_all(text.as_bytes())?;
     file.sync_all()
 }
@@ -472,5 +474,15 @@ mod tests {
         );
         assert_eq!(path(&[("HOME", "/h")]).unwrap(), Path::new("/h/.config/orch/config.toml"));
         assert!(path(&[]).is_err());
+    }
+
+    #[test]
+    fn a_key_is_not_written_into_a_file_that_others_can_read() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("key.pem");
+        fs::write(&path, "").unwrap();
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o666)).unwrap();
+        write_private(&path, "key").unwrap();
+        assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
     }
 }

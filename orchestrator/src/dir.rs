@@ -305,8 +305,9 @@ pub fn write_durably(path: &Path, contents: &[u8], mode: u32) -> Result<()> {
     let name = path.file_name().and_then(|name| name.to_str()).context("a file needs a name")?;
     let temporary = parent.join(format!(".{name}.new"));
     let write = || -> std::io::Result<()> {
-        let mut file =
-            fs::OpenOptions::new().write(true).create(true).truncate(true).mode(mode).open(&temporary)?;
+        // What has that name may be another user's file, or a link.
+        drop(fs::remove_file(&temporary));
+        let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;
         file.write_all(contents)?;
         file.sync_all()?;
         fs::rename(&temporary, path)?;
@@ -344,5 +345,14 @@ mod tests {
         assert_eq!((dir.identity().expect("read"), dir.has_way_back().expect("read")), (new.clone(), false));
         dir.write_identity(&Identity { format: FORMAT + 1, ..new }).expect("written");
         assert!(dir.identity().expect_err("of a later release").to_string().contains("upgrade it"));
+    }
+
+    #[test]
+    fn nothing_is_written_through_what_has_the_temporary_name() {
+        let place = tempfile::tempdir().expect("a directory");
+        let (path, other) = (place.path().join("admin.toml"), place.path().join("other"));
+        std::os::unix::fs::symlink(&other, place.path().join(".admin.toml.new")).expect("a link");
+        write_durably(&path, b"key", 0o600).expect("written");
+        assert!(!other.exists() && path.is_file());
     }
 }

@@ -39,7 +39,9 @@ impl NewFile {
         }
         let name = path.file_name().ok_or_else(|| io::Error::other("a file needs a name"))?;
         let temporary = path.with_file_name(format!(".{}.new", name.to_string_lossy()));
-        let file = OpenOptions::new().write(true).create(true).truncate(true).mode(0o600).open(&temporary)?;
+        // What has that name may be another user's file, or a link.
+        drop(fs::remove_file(&temporary));
+        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
         Ok(Self { path: path.to_owned(), temporary: Temporary(temporary), file })
     }
 
@@ -95,5 +97,14 @@ mod tests {
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
         write(b"new").keep().unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"new");
+    }
+
+    #[test]
+    fn nothing_is_written_through_what_has_the_temporary_name() {
+        let dir = tempfile::tempdir().unwrap();
+        let (path, other) = (dir.path().join("backup"), dir.path().join("other"));
+        std::os::unix::fs::symlink(&other, dir.path().join(".backup.new")).unwrap();
+        NewFile::create(&path).unwrap().keep().unwrap();
+        assert!(!other.exists() && path.is_file());
     }
 }
