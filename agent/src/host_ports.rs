@@ -162,9 +162,13 @@ fn has_one_of(process: &str, sockets: &BTreeSet<String>) -> bool {
 }
 
 /// The service unit that a process belongs to, by its control groups; sessions and containers are in scopes.
+/// What a user's own service manager runs is no service of the machine: everybody can start one.
 fn unit(groups: &str) -> Option<String> {
     groups.lines().find_map(|line| {
         let path = line.splitn(3, ':').nth(2)?;
+        if path.contains("/user@") {
+            return None;
+        }
         let innermost =
             path.rsplit('/').find(|part| part.ends_with(".service") || part.ends_with(".scope"))?;
         innermost.ends_with(".service").then(|| innermost.to_owned())
@@ -188,6 +192,8 @@ mod tests {
             "0::/user.slice/user-0.slice/session-1.scope",
             "0::/system.slice/docker-7a1f.scope",
             "0::/user.slice/user@1000.service/app.slice/app-1.scope",
+            "0::/user.slice/user-1000.slice/user@1000.service/app.slice/jupyter.service",
+            "0::/sys/fs/cgroup/user.slice/user-1000.slice/user@1000.service/gnome-terminal-server.service",
         ] {
             assert_eq!(unit(other), None, "{other}");
         }
