@@ -109,3 +109,11 @@ fn every_job_has_a_stage_a_script_and_the_jobs_that_it_names() {
         }
     }
 }
+
+#[test]
+fn the_registrys_password_is_no_argument_of_a_program() {
+    for (job, line) in scripts() {
+        let programs = line.strip_prefix(r#"printf %s "$CI_REGISTRY_PASSWORD" |"#).unwrap_or(&line);
+        assert!(!programs.contains("PASSWORD"), "{job}: {line}");
+    }
+}

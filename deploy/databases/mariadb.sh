@@ -35,8 +35,11 @@ SQL
 # Copies the primary unless that is done, follows it, and says when it has caught up.
 follow() {
     until own -e 'DO 1' 2>/dev/null; do sleep 0.2; done
-    own -e "CHANGE MASTER TO master_host = 'primary', master_user = 'root',
-        master_password = '$password', master_use_gtid = slave_pos, master_connect_retry = 1"
+    # Not as an argument, which every user of the node can read.
+    own <<SQL
+CHANGE MASTER TO master_host = 'primary', master_user = 'root',
+    master_password = '$password', master_use_gtid = slave_pos, master_connect_retry = 1;
+SQL
     if [ ! -e /data/copied ]; then
         mariadb-dump --no-defaults --user=root --host=primary --all-databases --routines --events \
             --single-transaction --master-data --gtid --flush-privileges >/data/dump.sql
