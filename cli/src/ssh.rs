@@ -6,7 +6,8 @@
 //! Rejected: the crate `openssh`, which decides about unknown host keys in place of the user's configuration.
 
 use std::{
-    fs::File,
+    fs::{File, Permissions},
+    os::unix::fs::PermissionsExt as _,
     path::Path,
     process::{Output, Stdio},
 };
@@ -93,8 +94,7 @@ impl Host {
         if destination.is_empty() || destination.starts_with('-') {
             return Err(Error::Failed(format!("\"{destination}\" is no host: write [user@]host")));
         }
-        let socket = tempfile::Builder::new().prefix("orchctl-ssh-").tempdir();
-        let socket = socket
+        let socket = socket_directory()
             .map_err(|error| Error::Failed(format!("cannot make a directory for ssh's socket: {error}")))?;
         let mut host = Self { destination: destination.to_owned(), socket, sudo: false };
         if host.run("id -u", &[]).await?.trim() != "0" {
@@ -205,6 +205,11 @@ impl Drop for Host {
         command.args(["-O", "exit", "--"]).arg(&self.destination);
         let _ = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).status();
     }
+}
+
+/// `ssh` hands commands and their input to whoever listens there, so the umask must not decide.
+fn socket_directory() -> std::io::Result<TempDir> {
+    tempfile::Builder::new().prefix("orchctl-ssh-").permissions(Permissions::from_mode(0o700)).tempdir()
 }
 
 /// One word for a shell, whatever is in it. tcsh looks for `!` within quotes too.
@@ -337,5 +342,11 @@ mod tests {
         assert!(matches!(ended(255, ""), Err(Error::Failed(why)) if why.contains("255")));
         // A command may say the same of a host that it asks itself.
         assert!(matches!(ended(1, "curl: No route to host"), Err(Error::Failed(_))));
+    }
+
+    #[test]
+    fn nobody_else_can_put_a_socket_in_place_of_the_shared_connections() {
+        let directory = socket_directory().expect("a directory");
+        assert_eq!(directory.path().metadata().expect("it is there").permissions().mode() & 0o077, 0);
     }
 }
