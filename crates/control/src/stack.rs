@@ -47,6 +47,8 @@ pub(crate) fn follow(pass: &mut Pass<'_>, failed: &Service) {
             roll_back(pass, service, failure_of(failed), failed);
         }
         pass.wake(pass.now + AGAIN, Key::Service(failed.id));
+        // Its rollout asks for no timer meanwhile, and goes on if the failure ceases to count.
+        pass.wake(pass.now + AGAIN, Key::Service(service.id));
     }
 }
 
