@@ -142,9 +142,10 @@ fn left<'s>(store: &Store, service: &'s Service) -> Option<Deployment<'s>> {
         other.rollout.as_ref().is_some_and(|rollout| rollout.hook.is_some()) && came_with(other, left)
     };
     // What still waits for a migration follows after a later release too, unless a deployment
-    // has brought that.
-    let is_open =
-        back.number == service.template || (own == deployment(&back.spec) && store.services().any(waits));
+    // has come since.
+    let mut since = service.releases.iter().filter(|release| release.number >= back.number);
+    let is_last = since.all(|release| deployment(&release.spec) == own);
+    let is_open = back.number == service.template || (is_last && store.services().any(waits));
     (is_open && own != Some(left)).then_some(left)
 }
 
