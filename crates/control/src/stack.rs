@@ -161,7 +161,8 @@ fn came_with(service: &Service, wanted: Deployment<'_>) -> bool {
     let is_chosen =
         release.is_some_and(|it| it.returns_to.is_some() && !matches!(it.by, Some(Identity::Manager(_))));
     // A policy that is changed later does not take a migration back after all.
-    let did_pause = release.is_some_and(|it| it.spec.update.failure_action == FailureAction::Pause);
+    let mut own = service.releases.iter().filter(|it| deployment(&it.spec) == Some(wanted));
+    let did_pause = own.any(|it| it.spec.update.failure_action == FailureAction::Pause);
     is_it(&service.spec)
         && is_released
         && !is_chosen
