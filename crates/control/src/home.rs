@@ -70,7 +70,7 @@ pub(crate) fn of(store: &Store, service: &Service, template: &TaskTemplate, slot
     if let Some((volume, node)) = declared(store, template).next() {
         return at(node, volume);
     }
-    let last = last_of(store, service, template, slot);
+    let last = last_of(store, service, template, slot).and_then(|task| task.node);
     let is_removed = |node: NodeId| {
         let lacks = |node: &Node| node.state == NodeState::Ready && node.facts.lacks_volume(volume);
         store.node(node).is_some_and(lacks)
@@ -399,8 +399,19 @@ pub(crate) fn is_declared(store: &Store, service: &Service) -> bool {
     service.templates.values().any(|template| declared(store, template).next().is_some())
 }
 
-/// Where the slot's newest container was that had one of the template's volumes.
-fn last_of(store: &Store, service: &Service, template: &TaskTemplate, slot: Slot) -> Option<NodeId> {
+/// Whether only this task tells where its slot's data was: its node is removed, or has lost a
+/// volume. Without it an older copy or a backup would pass for the newest data.
+pub(crate) fn is_known_only_by(store: &Store, task: &Task) -> bool {
+    let is_replica = matches!(task.slot, Slot::Replica(_)) && task.slot != Slot::HOOK;
+    let Some(service) = store.service(task.service).filter(|_| is_replica) else { return false };
+    let template = &service.spec.template;
+    let node = task.node.and_then(|node| store.node(node));
+    volumes(template).any(|volume| node.is_none_or(|node| node.facts.lacks_volume(volume)))
+        && last_of(store, service, template, task.slot).is_some_and(|last| last.id == task.id)
+}
+
+/// The task of the slot's newest container that had one of the template's volumes.
+fn last_of<'s>(store: &'s Store, service: &Service, template: &TaskTemplate, slot: Slot) -> Option<&'s Task> {
     let shares = |task: &&Task| {
         let own = service.template_of(task.template);
         own.is_none_or(|own| volumes(own).any(|volume| volumes(template).any(|other| other == volume)))
@@ -417,7 +428,7 @@ fn last_of(store: &Store, service: &Service, template: &TaskTemplate, slot: Slot
         .filter(|task| task.node.is_some())
         .filter(|task| !task.observed.container.is_empty() || may_run(task))
         .filter(shares);
-    ran.max_by_key(|task| (task.created, task.id))?.node
+    ran.max_by_key(|task| (task.created, task.id))
 }
 
 /// Why a task is not where its volume is; `None`: it is, or has none.

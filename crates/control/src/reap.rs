@@ -11,7 +11,7 @@ use model::{
 use planted::Bug;
 
 use crate::{
-    lease,
+    home, lease,
     pass::{Key, Pass},
     plan::MAX_DECISIONS,
     reconcile::slot::{SlotTasks, is_left_behind, node_of},
@@ -20,7 +20,7 @@ use crate::{
 /// Ended tasks kept per slot: enough to see why a slot moved, bounded under a crash loop.
 pub(crate) const MAX_ENDED_PER_SLOT: usize = 5;
 
-/// Forgets the oldest ended tasks of a slot, but `kept`.
+/// Forgets the oldest ended tasks of a slot, but `kept` and the one that tells its home.
 pub(crate) fn trim(pass: &mut Pass<'_>, tasks: &SlotTasks<'_>, kept: usize) {
     if planted::is(Bug::HistoryUnbounded) {
         return;
@@ -32,10 +32,15 @@ pub(crate) fn trim(pass: &mut Pass<'_>, tasks: &SlotTasks<'_>, kept: usize) {
     // Nobody else knows that its container may run on.
     let leased = |task: &Task| lease::lost_until(pass.store, task).filter(|until| *until > pass.now);
     let is_over = |task: &&&Task| !done(task) && leased(task).is_none();
-    let ended: Vec<&Task> = tasks.ended.iter().filter(is_over).copied().collect();
+    let mut ended: Vec<&Task> = tasks.ended.iter().filter(is_over).copied().collect();
     let next = tasks.ended.iter().find_map(|task| Some((leased(task)?, Key::Slot(task.service, task.slot))));
     next.into_iter().for_each(|(at, key)| pass.wake(at, key));
     let excess = ended.len().saturating_sub(kept);
+    if excess > 0 && kept > 0 {
+        // The newest one does not go in its place: the next task inherits from that.
+        ended.pop();
+        ended.retain(|task| !home::is_known_only_by(pass.store, task));
+    }
     let room = (MAX_DECISIONS - 8).saturating_sub(pass.decisions.len());
     ended.iter().take(excess.min(room)).for_each(|task| pass.reap(task));
     if let Some(task) = ended.get(room).filter(|_| room < excess) {
