@@ -26,7 +26,14 @@ pub(crate) fn must_leave(store: &Store, service: &Service, task: &Task) -> Optio
     if home::keeps(service, task) {
         return None;
     }
-    let broken = constraints(store, service, task)?.iter().find(|constraint| !constraint.admits(node))?;
+    // A release that has dropped one may have replaced no task, and lie several releases back.
+    let is_dropped = |constraint: &Constraint| {
+        let own = template(store, service, task);
+        let mut later =
+            service.releases.iter().filter(|it| it.number > own && it.result == ReleaseResult::Done);
+        later.any(|it| !it.spec.template.placement.constraints.contains(constraint))
+    };
+    let broken = constraints(store, service, task)?.iter().find(|it| !it.admits(node) && !is_dropped(it))?;
     Some(format!("node {} no longer meets {broken}", node.facts.hostname))
 }
 
