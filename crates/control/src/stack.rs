@@ -11,6 +11,7 @@ use model::{
     identity::Identity,
     service::{FailureAction, ReleaseResult, RolloutState, Service},
     stack::{Deployment, deployment},
+    time::ClusterTime,
 };
 use store::Store;
 
@@ -22,10 +23,12 @@ use crate::{
 
 /// A service that somebody else changes at the same moment is looked at again after so long.
 const AGAIN: std::time::Duration = std::time::Duration::from_secs(1);
+/// A deployment may still send declarations for so long after one of its services has gone back.
+const STILL_SENT: std::time::Duration = std::time::Duration::from_secs(3_600);
 
 /// Takes back what came with the release that the managers took from this service.
 pub(crate) fn follow(pass: &mut Pass<'_>, failed: &Service) {
-    let Some(left) = left(pass.store, failed) else { return };
+    let Some((left, at)) = left(pass.store, failed) else { return };
     let (store, now) = (pass.store, pass.now);
     // Half a migration is a database that no release fits: it and what it needs follow afterwards.
     let migrates = |it: &&Service| {
@@ -39,7 +42,7 @@ pub(crate) fn follow(pass: &mut Pass<'_>, failed: &Service) {
     };
     let held = store.services().filter(migrates).flat_map(|it| order::needed(store, it).chain([it]));
     let held: Vec<_> = held.map(|it| it.id).collect();
-    for service in store.services().filter(|service| came_with(service, left)) {
+    for service in store.services().filter(|service| came_with(service, left) && !came_later(service, at)) {
         if pass.is_full() {
             break;
         }
@@ -110,7 +113,7 @@ pub(crate) fn has_left_deployment(one: &Service, other: &Service) -> bool {
 
 /// Whether a service is about to follow another one of its deployment back.
 pub(crate) fn follows_back(store: &Store, service: &Service, failed: &Service) -> bool {
-    left(store, failed).is_some_and(|left| came_with(service, left))
+    left(store, failed).is_some_and(|(left, at)| came_with(service, left) && !came_later(service, at))
 }
 
 /// The services that the managers have taken back, found when they are first asked for.
@@ -128,8 +131,9 @@ impl<'s> Failed<'s> {
     }
 }
 
-/// The deployment that the managers took back here. A person who goes back means this service alone.
-fn left<'s>(store: &Store, service: &'s Service) -> Option<Deployment<'s>> {
+/// The deployment that the managers took back here, and when. A person who goes back means this
+/// service alone.
+fn left<'s>(store: &Store, service: &'s Service) -> Option<(Deployment<'s>, ClusterTime)> {
     let (back, left) = service.releases.windows(2).rev().find_map(|pair| {
         let [failed, back] = pair else { return None };
         let by_managers = matches!(back.by, Some(Identity::Manager(_)));
@@ -146,7 +150,13 @@ fn left<'s>(store: &Store, service: &'s Service) -> Option<Deployment<'s>> {
     let mut since = service.releases.iter().filter(|release| release.number >= back.number);
     let is_last = since.all(|release| deployment(&release.spec) == own);
     let is_open = back.number == service.template || (is_last && store.services().any(waits));
-    (is_open && own != Some(left)).then_some(left)
+    (is_open && own != Some(left)).then_some((left, back.at))
+}
+
+/// Whether its newest release came long after a deployment failed. One by hand keeps the labels,
+/// and its way back leads past a release that is not done.
+fn came_later(service: &Service, failed: ClusterTime) -> bool {
+    service.release(service.template).is_some_and(|release| release.at > failed + STILL_SENT)
 }
 
 /// Whether a service is as a deployment declared it, and was another one before.
