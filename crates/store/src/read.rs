@@ -17,7 +17,7 @@ use model::{
     node::{Node, NodeClass, Patience},
     registry::{DefaultRegistry, ImageName, Registry},
     service::{Service, ServiceSpec, Slot, TaskTemplate, TemplateVersion},
-    task::Task,
+    task::{Task, TaskState},
     time::ClusterTime,
 };
 
@@ -397,7 +397,10 @@ impl Store {
         let has_data = container.volumes().next().is_some();
         let is_admitted =
             node.is_some_and(|node| has_data || constraints.iter().all(|constraint| constraint.admits(node)));
-        same && !narrower && is_admitted
+        // What has completed does not run again for what becomes of its node after the release.
+        let has_completed = task.observed.state == TaskState::Completed
+            && self.service(task.service).is_some_and(Service::is_rolled_out);
+        same && !narrower && (is_admitted || has_completed)
     }
 
     /// The newest event's revision; zero before the first. A watch that begins now resumes after it.
