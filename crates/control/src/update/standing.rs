@@ -314,8 +314,11 @@ impl<'a> Standing<'a> {
         if container.is_checked() || task.observed.health != Health::None {
             return None;
         }
-        let early =
-            |attempt: &&Attempt| attempt.ran < service.spec.update.monitor && !attempt.exit.is_from_outside();
+        // A time that is raised while a person decides does not make early what ended long ago.
+        let released = service.release(rollout.target).filter(|_| slots::awaits_decision(rollout));
+        let monitor = service.spec.update.monitor;
+        let monitor = released.map_or(monitor, |it| monitor.min(it.spec.update.monitor));
+        let early = |attempt: &&Attempt| attempt.ran < monitor && !attempt.exit.is_from_outside();
         let Attempt { ran, exit, .. } = task.observed.attempts.iter().find(early)?;
         let cause =
             if exit.message.is_empty() { format!("exit code {}", exit.code) } else { exit.message.clone() };
