@@ -34,6 +34,8 @@ use crate::engine::{Attached, Engine, Output, VerifierId, exchange};
 
 /// Signs of life while restic says nothing, so that nobody takes it for forgotten.
 const SIGN_EVERY: Duration = Duration::from_secs(30);
+/// Beside a volume's directory, where no container sees it; it goes with the volume.
+const RESTORING: &str = "restoring";
 /// Letters of an id that people read.
 const SHORT: usize = 8;
 /// Bytes of a hook's complaint that are told.
@@ -303,8 +305,12 @@ pub async fn work(
             answer(&to, &made).await
         }
         (Step::Files { snapshot, unfinished, beside, replace, in_place }, _) => {
-            let new = engine.make_volume(unfinished).await?;
-            patiently(&to, restic.restore(snapshot, new.parent().unwrap_or(&new))).await??;
+            // Not in the volume's own directory: a team may mount that, and restic would follow a
+            // link that takes a directory's place meanwhile.
+            let own = engine.make_volume(unfinished).await?;
+            let below = own.with_file_name(RESTORING);
+            let new = below.join(place(&own)?.1);
+            patiently(&to, restic.restore(snapshot, &below)).await??;
             // Restic syncs nothing.
             patiently(&to, sync(&new)).await??;
             let place = engine.make_volume(beside).await?;

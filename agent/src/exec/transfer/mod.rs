@@ -67,7 +67,7 @@ pub async fn receive(
     let copy = copy_of(name);
     volume::is_unused(engine, &copy).await?;
     let directory = engine.make_volume(&copy).await?;
-    let files = directory.join(receive::FILES);
+    let files = receive::files_of(&directory);
     let place = format!("the receiving node's {}", directory.display());
     carry(peer, move |socket| receive::pass(&directory, last, socket).context(place)).await?;
     if last {

@@ -2,6 +2,10 @@
 //!
 //! The other node is not trusted with this one's files: a name is one part of a path and comes once
 //! in its directory, and nothing is written through a symbolic link.
+//!
+//! That holds only while nobody else changes the copy, and a team may mount the volume that it is
+//! in. So it lies beside that volume's directory, where no container sees it and the engine still
+//! removes it with the volume.
 
 use std::{
     collections::HashSet,
@@ -25,7 +29,7 @@ use rustix::{
 use super::wire::{self, Attributes, Contents, Item, Kind, MAX_DEPTH, MAX_INDEX};
 
 /// The directory with the copy.
-pub const FILES: &str = "files";
+const FILES: &str = "files";
 /// Beside it, and only while it is true of the copy.
 const INDEX: &str = "index";
 /// Blocks that are written between two syncs, 32 MiB: gigabytes at once would keep the syncs of
@@ -42,13 +46,19 @@ struct Receiver<'a> {
     linked: Vec<PathBuf>,
 }
 
-/// Brings the copy in a directory up to date, durably. `last`: no pass follows.
+/// Where the copy lies for the volume with this directory.
+pub fn files_of(volume: &Path) -> PathBuf {
+    volume.with_file_name(FILES)
+}
+
+/// Brings the copy beside a volume's directory up to date, durably. `last`: no pass follows.
 ///
 /// # Errors
 /// Something cannot be written, with its name; the sender breaks the rules; the socket has closed;
 /// or it is the last pass, for which services wait, and everything would have to be copied.
-pub fn pass(directory: &Path, last: bool, mut socket: &UnixStream) -> Result<()> {
-    let (own, index, files) = (File::open(directory)?, directory.join(INDEX), directory.join(FILES));
+pub fn pass(volume: &Path, last: bool, mut socket: &UnixStream) -> Result<()> {
+    let (own, index, files) =
+        (File::open(volume.join(".."))?, volume.with_file_name(INDEX), files_of(volume));
     // A pass that was given up may still be writing.
     own.lock()?;
     let before = fs::read(&index).unwrap_or_default();
@@ -59,12 +69,17 @@ pub fn pass(directory: &Path, last: bool, mut socket: &UnixStream) -> Result<()>
     let mut from = BufReader::new(socket);
     let is_first = !is(&files, Metadata::is_dir);
     make_directory(&files)?;
+    // People find the copy by it, and the volume is not removed as an empty one.
+    let link = volume.join(FILES);
+    remove(&link)?;
+    symlink(Path::new("..").join(FILES), &link)?;
     if let Err(error) = (Receiver { from: &mut from, linked: Vec::new() }).directory(&files, 0) {
         // A later pass keeps its copy, which may be the last one.
         if is_first
             && error.downcast_ref().is_some_and(|it: &io::Error| it.kind() == io::ErrorKind::StorageFull)
         {
             remove(&files)?;
+            remove(&link)?;
         }
         return Err(error);
     }

@@ -24,12 +24,18 @@ struct Nodes(TempDir, TempDir);
 impl Nodes {
     fn with(script: &str) -> Self {
         let nodes = Self(tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap());
+        fs::create_dir(nodes.moving()).unwrap();
         sh(nodes.0.path(), script);
         nodes
     }
 
+    /// What a container gets that mounts the copy's volume.
+    fn moving(&self) -> PathBuf {
+        self.1.path().join("_data")
+    }
+
     fn copy(&self) -> PathBuf {
-        self.1.path().join(receive::FILES)
+        receive::files_of(&self.moving())
     }
 
     /// A pass whose connection breaks after so many bytes; how many were sent.
@@ -43,7 +49,7 @@ impl Nodes {
         thread::scope(|scope| {
             scope.spawn(move || send::pass(self.0.path(), (last, false), &sender));
             scope.spawn(|| pour(&far, &near, u64::MAX));
-            let receiving = scope.spawn(move || receive::pass(self.1.path(), last, &receiver));
+            let receiving = scope.spawn(move || receive::pass(&self.moving(), last, &receiver));
             let sent = pour(&near, &far, most);
             receiving.join().unwrap().map(|()| sent)
         })
@@ -137,10 +143,10 @@ fn pass_fails_and_leaves_the_copy_when_the_volume_is_removed_meanwhile() {
     nodes.check("seq 2000000 > a");
     sh(nodes.0.path(), "seq 2 2000000 > a");
     let ((sender, near), (far, receiver)) = (UnixStream::pair().unwrap(), UnixStream::pair().unwrap());
-    let (volume, copy) = (nodes.0.path(), nodes.1.path());
+    let (volume, copy) = (nodes.0.path(), nodes.moving());
     thread::scope(|scope| {
         let sending = scope.spawn(move || send::pass(volume, (false, true), &sender));
-        scope.spawn(move || receive::pass(copy, false, &receiver));
+        scope.spawn(move || receive::pass(&copy, false, &receiver));
         scope.spawn(|| io::copy(&mut &far, &mut &near));
         io::copy(&mut io::Read::take(&near, 100), &mut &far).unwrap();
         sh(volume, "rm a z");
@@ -167,7 +173,17 @@ fn sender_names_nothing_outside_of_the_copy() {
         let (mut sender, receiver) = UnixStream::pair().unwrap();
         items.iter().try_for_each(|item| item.write(&mut sender)).unwrap();
         sender.shutdown(Shutdown::Write).unwrap();
-        let error = receive::pass(nodes.1.path(), false, &receiver).unwrap_err();
+        let error = receive::pass(&nodes.moving(), false, &receiver).unwrap_err();
         assert!(format!("{error:#}").contains(refusal), "{items:?}: {error:#}");
     }
+}
+
+#[test]
+fn container_with_the_copys_volume_reaches_neither_the_copy_nor_its_index() {
+    let nodes = Nodes::with("mkdir d; echo rows > d/a");
+    nodes.check("");
+    assert_eq!(sh(&nodes.moving(), "find . -mindepth 1 ! -type l; cat files/d/a"), "rows\n");
+    sh(&nodes.moving(), "rm files; mkdir files; echo other > index");
+    nodes.pass(true, u64::MAX).unwrap();
+    assert_eq!(sh(&nodes.moving(), "cat files/d/a"), "rows\n");
 }

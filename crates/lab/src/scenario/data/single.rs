@@ -68,12 +68,15 @@ impl Stage {
         ctl.ok(&["scale", &format!("{name}=1")])?;
         let (writer, first) = self.write()?;
         disk.fill(host(here))?;
-        run(host(there).command("mount").args(["-t", "tmpfs", "-o", "size=4m", "tmpfs", &copy]))?;
+        // The copy lies beside the volume's directory.
+        let around = copy.trim_end_matches("/_data");
+        run(host(there).command("mount").args(["-t", "tmpfs", "-o", "size=4m", "tmpfs", around]))?;
+        run(host(there).command("mkdir").arg(&copy))?;
         let refusal = self.move_to(there).err().context("it has moved to a full disk")?;
         ensure!(format!("{refusal:#}").contains("No space left"), "{refusal:#}");
-        let left = run(host(there).command("ls").args(["-A", &copy]))?;
+        let left = run(host(there).command("find").args([around, "-name", "files"]))?;
         ensure!(left.trim().is_empty(), "the copy that failed still fills the disk: {left}");
-        run(host(there).command("umount").arg(&copy))?;
+        run(host(there).command("umount").arg(around))?;
         self.move_to(there)?;
         run(host(here).command("umount").arg(&own))?;
         writer.accepted(Instant::now() + SOME, RECOVERY)?;
