@@ -2,11 +2,12 @@
 
 use std::{
     error::Error as _,
+    ffi::OsStr,
     fs::{self, Permissions},
     io::{self, Read},
     iter::successors,
     os::unix::fs::PermissionsExt as _,
-    path::{Path, PathBuf},
+    path::{Component, Path, PathBuf},
 };
 
 use tar::{Archive, Entry};
@@ -19,8 +20,11 @@ use crate::exit::Failure;
 /// The archive is not whole, a name leads elsewhere, or the disk refuses.
 pub fn unpack(archive: impl Read, path: &str, to: &Path) -> Result<(), Failure> {
     let failed = |error: &dyn std::fmt::Display| Failure::error(format!("{}: {error}", to.display()));
+    let path = path.trim_end_matches('/');
+    let is_inside = path.ends_with("/.") || path.is_empty();
+    let top = Path::new(path).file_name().filter(|_| !is_inside);
     if to.is_dir() {
-        return all(archive, to).map_err(|error| failed(&error));
+        return all(archive, top, to).map_err(|error| failed(&error));
     }
     // The copy is renamed to its place, which would replace a device or a link instead of writing to it.
     let resolved = fs::canonicalize(to);
@@ -31,9 +35,8 @@ pub fn unpack(archive: impl Read, path: &str, to: &Path) -> Result<(), Failure> 
     let parent = to.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     // Beside the target, so that it gets its name in one step, and only when it is whole.
     let beside = Beside::new(parent).map_err(|error| failed(&error))?;
-    all(archive, &beside.0).map_err(|error| failed(&error))?;
-    let path = path.trim_end_matches('/');
-    let unpacked = if path.ends_with("/.") || path.is_empty() {
+    all(archive, top, &beside.0).map_err(|error| failed(&error))?;
+    let unpacked = if is_inside {
         beside.0.clone()
     } else {
         let only = fs::read_dir(&beside.0).and_then(|mut all| all.next().transpose());
@@ -71,11 +74,13 @@ impl Drop for Beside {
     }
 }
 
-fn all(archive: impl Read, into: &Path) -> io::Result<()> {
+/// `top`: the name that was asked for; `None`: all that is in a directory.
+fn all(archive: impl Read, top: Option<&OsStr>, into: &Path) -> io::Result<()> {
     let mut archive = Archive::new(archive);
     let mut directories = Vec::new();
     for entry in archive.entries()? {
         let entry = entry?;
+        check(&entry, top, into)?;
         // They get their modes and times last: one that may not be written could take nothing.
         if entry.header().entry_type().is_dir() {
             directories.push(entry);
@@ -85,6 +90,27 @@ fn all(archive: impl Read, into: &Path) -> io::Result<()> {
     }
     directories.sort_by(|a, b| b.path_bytes().cmp(&a.path_bytes()));
     directories.into_iter().try_for_each(|entry| one(entry, into))
+}
+
+/// The library only keeps an entry within `into`, which may be somebody's home.
+fn check(entry: &Entry<'_, impl Read>, top: Option<&OsStr>, into: &Path) -> io::Result<()> {
+    let name: PathBuf = entry
+        .path()?
+        .components()
+        .filter(|part| !matches!(part, Component::RootDir | Component::CurDir))
+        .collect();
+    let mut around = name.ancestors().skip(1).filter(|directory| !directory.as_os_str().is_empty());
+    let why = if top.is_some_and(|top| !name.starts_with(top)) {
+        "was not asked for".to_owned()
+    } else if around.any(|directory| into.join(directory).is_symlink()) {
+        "would be written through a link".to_owned()
+    } else if entry.header().entry_type().is_symlink() && top == Some(name.as_os_str()) {
+        // The next copy to the same target would take it for the user's own, and follow it.
+        format!("is a link: copy what it leads to, {:?}", entry.link_name()?.unwrap_or_default())
+    } else {
+        return Ok(());
+    };
+    Err(io::Error::other(format!("{name:?} {why}")))
 }
 
 fn one(mut entry: Entry<'_, impl Read>, into: &Path) -> io::Result<()> {
@@ -198,8 +224,25 @@ mod tests {
             vec![(EntryType::Symlink, "a", place), (EntryType::Regular, "a/x", "evil")],
             vec![(EntryType::Symlink, "b", "../outside"), (EntryType::Regular, "b/x", "evil")],
         ] {
-            unpack(&archive(&entries)[..], "/a", &target).unwrap_err();
+            unpack(&archive(&entries)[..], "/a/.", &target).unwrap_err();
             assert_eq!(fs::read_dir(&outside).unwrap().count(), 0, "{entries:?}");
+        }
+    }
+
+    #[test]
+    fn a_copy_changes_only_what_was_asked_for_whatever_an_earlier_one_has_left() {
+        let home = tempfile::tempdir().unwrap();
+        let own = home.path().join("own");
+        fs::create_dir(&own).unwrap();
+        unpack(&archive(&[(EntryType::Symlink, "log/d", "../own")])[..], "/log", home.path()).unwrap();
+        for name in ["log/d/x", "own/x"] {
+            unpack(&archive(&[(EntryType::Regular, name, "text")])[..], "/log", home.path()).unwrap_err();
+            assert_eq!(fs::read_dir(&own).unwrap().count(), 0, "{name}");
+        }
+        let (link, dump) = (archive(&[(EntryType::Symlink, "dump", "own")]), home.path().join("dump"));
+        for to in [home.path(), dump.as_path()] {
+            let failure = unpack(&link[..], "/tmp/dump", to).unwrap_err();
+            assert!(failure.message.contains("is a link") && !dump.is_symlink(), "{failure}");
         }
     }
 
