@@ -7,7 +7,10 @@ use std::{
     borrow::Cow,
     fs::File,
     io::{self, Read as _, Seek as _, SeekFrom},
-    os::{fd::OwnedFd, unix::fs::MetadataExt as _},
+    os::{
+        fd::{AsRawFd as _, OwnedFd},
+        unix::fs::MetadataExt as _,
+    },
     path::{Path, PathBuf},
 };
 
@@ -37,20 +40,24 @@ impl Place {
             ResolveFlags::empty(),
         )?;
         let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
-        // A pipe would otherwise wait for its writer.
-        let flags = flags | OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        let flags = flags | OFlags::RDONLY | OFlags::CLOEXEC;
         let bounds = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
         Ok(openat2(&root, path, flags, Mode::empty(), bounds)?)
     }
 
     /// The regular file at a path.
     fn file(&self, path: &Path) -> io::Result<(File, u64, u64)> {
-        let file = File::from(self.open(path, OFlags::empty())?);
-        let meta = file.metadata()?;
+        // Looked at before it is opened: a container may make device files, and opening one acts on
+        // the machine's device.
+        let inode = File::from(self.open(path, OFlags::PATH)?);
+        let meta = inode.metadata()?;
         if !meta.is_file() {
             return Err(io::Error::new(io::ErrorKind::InvalidInput, "it is no regular file"));
         }
-        Ok((file, meta.ino(), meta.len()))
+        // A lease on the file would otherwise be waited for.
+        let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        let file = rustix::fs::open(format!("/proc/self/fd/{}", inode.as_raw_fd()), flags, Mode::empty())?;
+        Ok((File::from(file), meta.ino(), meta.len()))
     }
 
     /// The path of the file that is written now.
@@ -231,5 +238,13 @@ mod tests {
         fs::remove_file(&file).unwrap();
         rustix::fs::mknodat(CWD, &file, rustix::fs::FileType::Fifo, Mode::RUSR | Mode::WUSR, 0).unwrap();
         assert!(Position::default().read(&place).is_err());
+    }
+
+    #[test]
+    fn a_special_file_is_refused_without_being_opened() {
+        let (_root, place, file) = world();
+        // Opening a socket fails with another error.
+        rustix::fs::mknodat(CWD, &file, rustix::fs::FileType::Socket, Mode::RUSR, 0).unwrap();
+        assert_eq!(Position::default().read(&place).unwrap_err().to_string(), "it is no regular file");
     }
 }
