@@ -40,6 +40,10 @@ const THREAD_BLOCKS: usize = 16;
 /// Threads that read one file; more would only wait for the memory or the disk.
 const MAX_THREADS: usize = 8;
 
+/// Blocks whose hashes fit into an index. Holes count: a file of exabytes costs a container nothing,
+/// and would be read until the agent's memory is full.
+const MAX_BLOCKS: u64 = MAX_INDEX / 18;
+
 /// A file that was written within so many seconds is likely to be written again when its service stops.
 const BUSY: i64 = 3_600;
 
@@ -71,6 +75,8 @@ struct Sender<'a> {
     is_still: bool,
     /// The numbers of files with several names, by device and inode.
     linked: HashMap<(u64, u64), usize>,
+    /// Blocks of all files so far.
+    counted: u64,
 }
 
 /// Sends what the receiver lacks of a directory. `last`: no pass follows. `is_unused`: no
@@ -93,7 +99,8 @@ pub fn pass(directory: &Path, (last, is_unused): (bool, bool), mut socket: &Unix
     let index = Index { seed: before.seed, ..Index::default() };
     // A first pass has no copy to damage.
     let is_still = last || (is_unused && !before.files.is_empty());
-    let mut sender = Sender { to: &mut to, before, index, began, last, is_still, linked: HashMap::new() };
+    let mut sender =
+        Sender { to: &mut to, before, index, began, last, is_still, linked: HashMap::new(), counted: 0 };
     sender.directory(&root, Path::new(""))?;
     let index = if last { Vec::new() } else { rmp_serde::to_vec(&sender.index)? };
     wire::write_message(&mut to, &index)?;
@@ -156,6 +163,8 @@ impl Sender<'_> {
                 return Item::Entry(name, Kind::Link(number)).write(self.to);
             }
         }
+        self.counted += found.size().div_ceil(BLOCK as u64);
+        ensure!(self.counted <= MAX_BLOCKS, "the volume's files have more than 15 TB, holes included");
         let path = Bytes::copy_from_slice(path.as_os_str().as_bytes());
         let stamp = Some((found.ino(), found.ctime(), found.ctime_nsec()));
         let (contents, mut sent) = match self.before.files.remove(&path) {

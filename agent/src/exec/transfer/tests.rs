@@ -187,3 +187,12 @@ fn container_with_the_copys_volume_reaches_neither_the_copy_nor_its_index() {
     nodes.pass(true, u64::MAX).unwrap();
     assert_eq!(sh(&nodes.moving(), "cat files/d/a"), "rows\n");
 }
+
+#[test]
+fn holes_that_no_index_has_room_for_are_refused_before_they_are_read() {
+    let nodes = Nodes::with("truncate -s 15T sparse");
+    let (sender, mut receiver) = UnixStream::pair().unwrap();
+    super::wire::write_message(&mut receiver, &[]).unwrap();
+    let error = send::pass(nodes.0.path(), (true, true), &sender).unwrap_err();
+    assert!(format!("{error:#}").contains("sparse: the volume's files have more"), "{error:#}");
+}
