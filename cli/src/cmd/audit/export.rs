@@ -1,7 +1,8 @@
 //! An export: a line that says where the chain begins and ends, then a line for each record.
 
-use std::{fs, io::BufWriter, os::unix::fs::OpenOptionsExt as _, path::Path};
+use std::{fs, io::BufWriter, path::Path};
 
+use ::backup::file::NewFile;
 use model::{
     audit::{Link, Record},
     id::ClusterId,
@@ -29,12 +30,10 @@ pub(super) fn write(path: &Path, cluster: ClusterId, chain: &Chain) -> Result<()
     if path == Path::new("-") {
         return lines(std::io::stdout().lock(), cluster, chain).map_err(failed);
     }
-    let mut options = fs::OpenOptions::new();
-    let file = options.write(true).create(true).truncate(true).mode(0o600).open(path).map_err(failed)?;
-    let mut out = BufWriter::new(file);
+    let mut out = BufWriter::new(NewFile::create(path).map_err(failed)?);
     lines(&mut out, cluster, chain).map_err(failed)?;
     let file = out.into_inner().map_err(|error| failed(error.into_error()))?;
-    file.sync_all().map_err(failed)
+    file.keep().map_err(failed)
 }
 
 fn lines(mut out: impl std::io::Write, cluster: ClusterId, chain: &Chain) -> std::io::Result<()> {

@@ -121,3 +121,15 @@ fn all_of(wanted: &AuditLs) -> AuditLs {
         list: ListFlags::default(),
     }
 }
+
+#[test]
+fn an_export_over_a_file_that_all_may_read_is_its_owners_alone() {
+    use std::os::unix::fs::PermissionsExt as _;
+
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("audit.jsonl");
+    std::fs::write(&file, "").expect("written");
+    std::fs::set_permissions(&file, std::fs::Permissions::from_mode(0o644)).expect("set");
+    export::write(&file, ClusterId(1), &chain(1)).expect("written");
+    assert_eq!(std::fs::metadata(&file).expect("there").permissions().mode() & 0o777, 0o600);
+}
