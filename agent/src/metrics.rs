@@ -6,6 +6,7 @@ use std::{
     collections::HashMap,
     convert::Infallible,
     fmt,
+    net::SocketAddr,
     sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::AtomicU64},
     time::Duration,
 };
@@ -45,6 +46,8 @@ const SCRAPES: usize = 4;
 const PATIENCE: Duration = Duration::from_secs(8);
 /// Whoever has not read the answer by then gives up its place.
 const READ_WITHIN: Duration = Duration::from_secs(90);
+/// Until an address that cannot be listened on is tried again.
+const LISTEN_AGAIN: Duration = Duration::from_secs(5);
 /// Containers whose probes are remembered: more than a node has. While nobody scrapes, none is forgotten one by one.
 const MAX_PROBED: usize = 4_096;
 
@@ -120,7 +123,8 @@ struct Version {
 }
 
 /// Answers for as long as it is polled.
-pub async fn serve(listener: TcpListener, sources: Sources) {
+pub async fn serve(address: SocketAddr, sources: Sources) {
+    let listener = listen(address, LISTEN_AGAIN).await;
     let scrapes = Arc::new(Semaphore::new(SCRAPES));
     loop {
         let Ok((stream, _)) = listener.accept().await else {
@@ -138,6 +142,20 @@ pub async fn serve(listener: TcpListener, sources: Sources) {
             drop(timeout(READ_WITHIN, server.serve_connection(TokioIo::new(stream), answer)).await);
             drop(place);
         });
+    }
+}
+
+/// Waits for the address: any user of the machine can take the port, and the node works without it.
+async fn listen(address: SocketAddr, pause: Duration) -> TcpListener {
+    let mut told = false;
+    loop {
+        match TcpListener::bind(address).await {
+            Ok(listener) => return listener,
+            Err(error) if !told => tracing::error!(%address, %error, "metrics: cannot listen; trying again"),
+            Err(_) => {}
+        }
+        told = true;
+        tokio::time::sleep(pause).await;
     }
 }
 
@@ -270,5 +288,22 @@ impl Collector for Waits {
             all.encode_family(&labels)?.encode_histogram::<NoLabelSet>(sum, count, &buckets, None)?;
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_port_that_is_taken_is_listened_on_when_it_is_free() {
+        let taken = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = taken.local_addr().unwrap();
+        let mut listening = std::pin::pin!(listen(address, Duration::from_millis(1)));
+        assert!(listening.as_mut().now_or_never().is_none());
+        drop(taken);
+        assert_eq!(listening.await.local_addr().unwrap(), address);
     }
 }

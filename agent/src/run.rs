@@ -15,7 +15,6 @@ use agent_core::{
 use anyhow::{Context, Result, anyhow, bail};
 use model::node::Facts;
 use tokio::{
-    net::TcpListener,
     signal::unix::{SignalKind, signal},
     sync::{mpsc, watch},
     task::JoinSet,
@@ -78,14 +77,7 @@ pub async fn run(args: Run) -> Result<()> {
         bail!(refusal);
     }
     tracing::info!(node = %identity.node, cluster = %identity.cluster, version = env!("CARGO_PKG_VERSION"), "the agent starts");
-    let metrics = match config.metrics {
-        Some(address) => {
-            let listener = TcpListener::bind(address).await;
-            Some(listener.with_context(|| format!("metrics: cannot listen on {address}"))?)
-        }
-        None => None,
-    };
-    let daemon = Daemon::start(identity, &config, directory, metrics)?;
+    let daemon = Daemon::start(identity, &config, directory)?;
     daemon.serve().await
 }
 
@@ -108,12 +100,7 @@ struct Daemon {
 }
 
 impl Daemon {
-    fn start(
-        identity: Identity,
-        config: &Config,
-        directory: Arc<Directory>,
-        metrics: Option<TcpListener>,
-    ) -> Result<Self> {
+    fn start(identity: Identity, config: &Config, directory: Arc<Directory>) -> Result<Self> {
         let clock = Clock::start();
         let (sender, events) = mpsc::channel(QUEUE);
         let ledger_path: PathBuf = directory.join("ledger");
@@ -206,11 +193,11 @@ impl Daemon {
         keepers.spawn(sharing::serve(engine.clone(), directory.path().to_owned()));
         keepers.spawn(exec::keep_uploads_tidy(directory.path().to_owned()));
         let probes = Probes::default();
-        if let Some(listener) = metrics {
+        if let Some(address) = config.metrics {
             let engine = (engine.clone(), ours);
             let (traffic, directory) = (requests.clone(), directory.clone());
             let sources = Sources { engine, traffic, probes: probes.clone(), directory };
-            keepers.spawn(metrics::serve(listener, sources));
+            keepers.spawn(metrics::serve(address, sources));
         }
         let news = News::none();
         let keeper = renew::Keeper {
