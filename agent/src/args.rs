@@ -131,6 +131,9 @@ pub struct Hold {
     /// Which one that has to be, DEVICE:INODE.
     #[arg(long)]
     pub inode: Option<String>,
+    /// Follow no link that lies there.
+    #[arg(long)]
+    pub no_links: bool,
     /// Where.
     #[arg(long)]
     pub at: PathBuf,

@@ -75,7 +75,8 @@ fn start(cli: Cli) -> Result<()> {
         return watchdog::run(leases);
     }
     if let Command::Hold(asked) = &cli.command {
-        let step = engine::hold::step(asked.source.as_deref(), asked.inode.as_deref(), &asked.at);
+        let step =
+            engine::hold::step(asked.source.as_deref(), asked.inode.as_deref(), &asked.at, asked.no_links);
         return step.with_context(|| format!("{}", asked.at.display()));
     }
     if let Command::Man { dir } = &cli.command {

@@ -5,10 +5,14 @@
 //! directory of the agent's own, where nobody else can change a path, and the engine is given that. A container that runs has a mount of its
 //! own; ours is released.
 //!
+//! A backup has the same problem with each directory of a volume, since restic goes by paths as
+//! root. It reads through a mount that follows no links.
+//!
 //! The mount has to be where the engine looks. An agent whose service manager gave it a view of its own, as `orch-agent.service` does, must
 //! not mount anything, and could not for the engine; it has the service manager run this program outside of those bounds for each step.
 
 use std::{
+    collections::BTreeMap,
     fs::{self, DirBuilder, File},
     io,
     os::{
@@ -17,12 +21,16 @@ use std::{
     },
     path::{Path, PathBuf},
     process::Command,
-    sync::Mutex,
+    sync::{Mutex, MutexGuard, PoisonError},
+    thread,
 };
 
 use rustix::{
     fs::{FileType, Mode, OFlags, fstat, open, stat},
-    mount::{MountPropagationFlags, UnmountFlags, mount_bind_recursive, mount_change, unmount},
+    mount::{
+        MountFlags, MountPropagationFlags, UnmountFlags, mount_bind_recursive, mount_change, mount_remount,
+        unmount,
+    },
     net::sockopt::socket_peercred,
     process::geteuid,
 };
@@ -36,6 +44,9 @@ const NOTES: &str = ".places";
 const REPLACED: [&str; 4] = ["/dev", "/proc", "/usr/lib/modules", "/lib/modules"];
 /// Where everybody writes, and the agent sees what the engine sees.
 const SHARED: [&str; 2] = ["/dev/shm", "/dev/mqueue"];
+
+/// Beside a mount that follows no links: the one that it was made from.
+const FIRST: &str = "first";
 
 /// A file or directory that is kept open, so that its path may come to mean something else.
 #[derive(Debug)]
@@ -92,6 +103,45 @@ pub struct Holds {
     engine: PathBuf,
 }
 
+/// A volume's directory as a backup reads it, until this is dropped.
+#[derive(Debug)]
+pub struct ForBackup {
+    /// Has the same name as the directory, and is the same in each backup of the volume: restic
+    /// finds the snapshot before by it.
+    pub path: PathBuf,
+    /// What is to be released.
+    held: Option<(Holds, String)>,
+}
+
+impl ForBackup {
+    /// The directory itself.
+    pub fn unheld(directory: &Path) -> Self {
+        Self { path: directory.to_owned(), held: None }
+    }
+}
+
+impl Drop for ForBackup {
+    fn drop(&mut self) {
+        let Some((holds, name)) = self.held.take() else { return };
+        // The service manager takes its time.
+        thread::spawn(move || {
+            let mut backups = backups();
+            let others = backups.remove(&name).map_or(0, |all| all - 1);
+            if others == 0 {
+                holds.release(&name);
+            } else {
+                backups.insert(name, others);
+            }
+        });
+    }
+}
+
+/// How many backups read through each mount.
+fn backups() -> MutexGuard<'static, BTreeMap<String, usize>> {
+    static BACKUPS: Mutex<BTreeMap<String, usize>> = Mutex::new(BTreeMap::new());
+    BACKUPS.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
 impl Holds {
     /// Beside the secrets of containers, for the engine that listens there.
     pub fn new(files: Files, engine: &Path) -> Self {
@@ -114,16 +164,32 @@ impl Holds {
         let notes = self.files.held()?.join(format!("{container}{NOTES}"));
         let noted = fs::create_dir_all(&notes)
             .and_then(|()| fs::write(notes.join(number.to_string()), place.note()?));
-        let held =
-            noted.and_then(|()| prepare(&at, place)).and_then(|()| self.mount(&at, place)).and_then(|()| {
-                // It is seen here if it was mounted for everybody.
-                if inode(&at)? == place.inode()? {
-                    Ok(())
-                } else {
-                    Err(io::Error::other("what was mounted is not there"))
-                }
-            });
+        let held = noted.and_then(|()| self.mount(&at, place, false));
         held.map(|()| at).map_err(|error| format!("{} cannot be held: {error}", place.path.display()))
+    }
+
+    /// Mounts a volume's directory so that no link in it is followed; links can still be read.
+    /// Kernels before 5.10 follow them all the same. An agent that is not root mounts nothing.
+    /// Blocks.
+    ///
+    /// # Errors
+    /// It cannot be mounted; in words.
+    pub fn hold_for_backup(&self, volume: &str, directory: &Path) -> Result<ForBackup, String> {
+        if !geteuid().is_root() {
+            return Ok(ForBackup::unheld(directory));
+        }
+        let failed = |error| format!("{} cannot be mounted for the backup: {error}", directory.display());
+        let place = Place::open(directory).map_err(failed)?;
+        let name = format!("{volume}.backup");
+        let path = self.files.held()?.join(&name).join(directory.file_name().unwrap_or_default());
+        let mut backups = backups();
+        if !backups.contains_key(&name) || inode(&path).ok() != place.inode().ok() {
+            // Left by an agent that was killed, or of files that a restore has replaced since.
+            self.release(&name);
+            self.mount(&path, &place, true).inspect_err(|_| self.release(&name)).map_err(failed)?;
+        }
+        *backups.entry(name.clone()).or_default() += 1;
+        Ok(ForBackup { path, held: Some((self.clone(), name)) })
     }
 
     /// Holds again what was held for a container, until that is [forgotten](Self::forget): the
@@ -144,7 +210,7 @@ impl Holds {
             let at = held.join(container).join(number.to_string());
             let _turn = ONE_AT_A_TIME.lock();
             if inode(&at).ok() != place.inode().ok() {
-                let mounted = prepare(&at, &place).and_then(|()| self.mount(&at, &place));
+                let mounted = self.mount(&at, &place, false);
                 mounted.map_err(|error| format!("{path} cannot be held: {error}"))?;
             }
         }
@@ -194,14 +260,23 @@ impl Holds {
         entries.is_some_and(|mut entries| entries.next().is_some())
     }
 
-    fn mount(&self, at: &Path, place: &Place) -> io::Result<()> {
+    fn mount(&self, at: &Path, place: &Place, no_links: bool) -> io::Result<()> {
+        prepare(at, place)?;
         if self.is_seen_by_engine() {
-            return bind(place, at);
+            bind(place, at, no_links)?;
+        } else {
+            let Inode { device, number } = place.inode()?;
+            let path = place.path.to_str().ok_or_else(|| io::Error::other("its path is no text"))?;
+            let inode = format!("{device}:{number}");
+            let words = ["--no-links", "--source", path, "--inode", &inode, "--at"];
+            by_service_manager(&words[usize::from(!no_links)..], at)?;
         }
-        let Inode { device, number } = place.inode()?;
-        let path = place.path.to_str().ok_or_else(|| io::Error::other("its path is no text"))?;
-        let inode = format!("{device}:{number}");
-        by_service_manager(&["--source", path, "--inode", &inode, "--at"], at)
+        // It is seen here if it was mounted for everybody.
+        if inode(at)? == place.inode()? {
+            Ok(())
+        } else {
+            Err(io::Error::other("what was mounted is not there"))
+        }
     }
 
     /// Whether the engine sees the mounts that this process makes.
@@ -244,18 +319,29 @@ fn by_service_manager(words: &[&str], at: &Path) -> io::Result<()> {
 ///
 /// # Errors
 /// It is something else by now, or the kernel refuses.
-pub fn step(source: Option<&Path>, wanted: Option<&str>, at: &Path) -> io::Result<()> {
+pub fn step(source: Option<&Path>, wanted: Option<&str>, at: &Path, no_links: bool) -> io::Result<()> {
     let Some(source) = source else { return release(at) };
     let place = Place::open(source)?;
     let Inode { device, number } = place.inode()?;
     if wanted != Some(&format!("{device}:{number}")) {
         return Err(io::Error::other(format!("{} is another one by now", source.display())));
     }
-    bind(&place, at)
+    bind(&place, at, no_links)
 }
 
-fn bind(place: &Place, at: &Path) -> io::Result<()> {
-    mount_bind_recursive(handle(&place.opened), at)?;
+fn bind(place: &Place, at: &Path, no_links: bool) -> io::Result<()> {
+    if no_links {
+        // Options that are set later reach no other view, such as the agent's; a new mount takes
+        // them along.
+        let first = at.with_file_name(FIRST);
+        prepare(&first, place)?;
+        bind(place, &first, false)?;
+        let guarded = MountFlags::NOSYMFOLLOW | MountFlags::RDONLY | MountFlags::NODEV | MountFlags::NOSUID;
+        mount_remount(&first, MountFlags::BIND | guarded, "")?;
+        mount_bind_recursive(&first, at)?;
+    } else {
+        mount_bind_recursive(handle(&place.opened), at)?;
+    }
     Ok(stop_propagation(at)?)
 }
 
@@ -364,9 +450,39 @@ mod tests {
     }
 
     #[test]
+    fn a_backup_reads_links_and_follows_none_until_the_last_one_has_ended() {
+        if !geteuid().is_root() {
+            eprintln!("not run as root: nothing is mounted");
+            return;
+        }
+        let data = tempfile::tempdir().unwrap();
+        let [volume, other] = ["_data", "other"].map(|name| data.path().join(name));
+        for directory in [&volume, &other] {
+            fs::create_dir(directory).unwrap();
+            fs::write(directory.join("file"), "").unwrap();
+        }
+        std::os::unix::fs::symlink(&other, volume.join("link")).unwrap();
+        let (_memory, holds, _engine) = holds();
+        let [one, two] = [(); 2].map(|()| holds.hold_for_backup("db", &volume).unwrap());
+        let path = one.path.clone();
+        let end = |backup: ForBackup, left: Option<&usize>| {
+            drop(backup);
+            while backups().get("db.backup") != left {
+                thread::yield_now();
+            }
+        };
+        end(one, Some(&1));
+        let seen = ["file", "link/file"].map(|name| path.join(name).exists());
+        let link = fs::read_link(path.join("link"));
+        end(two, None);
+        assert_eq!((seen, link.unwrap()), ([true, false], other));
+        assert!(path.ends_with("_data") && !holds.has_any() && volume.join("link/file").exists());
+    }
+
+    #[test]
     fn the_service_managers_step_mounts_what_the_agent_opened_or_nothing() {
         let data = tempfile::tempdir().unwrap();
-        let error = step(Some(data.path()), Some("1:1"), Path::new("/nowhere")).unwrap_err();
+        let error = step(Some(data.path()), Some("1:1"), Path::new("/nowhere"), false).unwrap_err();
         assert!(error.to_string().contains("another one by now"), "{error}");
     }
 }

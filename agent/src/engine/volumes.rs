@@ -25,6 +25,8 @@ use rustix::fs::{CWD, RenameFlags, renameat_with};
 use super::{
     Engine,
     error::{Doing, sorted},
+    hold::ForBackup,
+    places::{PATIENCE, within},
     watch::named,
 };
 use crate::ours::Ours;
@@ -69,6 +71,16 @@ impl Engine {
         let client = self.client().await.map_err(failed)?;
         let wanted = VolumeCreateRequest { name: Some(name.to_owned()), ..VolumeCreateRequest::default() };
         directory(client.create_volume(wanted).await.map_err(failed)?)
+    }
+
+    /// A volume's directory for a program that goes by paths while a container changes them.
+    ///
+    /// # Errors
+    /// It cannot be mounted; in words.
+    pub async fn hold_for_backup(&self, name: &str, directory: &Path) -> Result<ForBackup, String> {
+        let Some(holds) = self.0.holds.clone() else { return Ok(ForBackup::unheld(directory)) };
+        let (volume, directory) = (name.to_owned(), directory.to_owned());
+        within(format!("volume {name}"), PATIENCE, move || holds.hold_for_backup(&volume, &directory)).await?
     }
 
     /// Removes a volume with all that is in it, if it is there.

@@ -264,7 +264,8 @@ pub async fn work(
             let (to_verify, mut vanished) = (verifier.is_some(), None);
             let mut made = match (directory, hook) {
                 (Some(directory), _) => {
-                    let place = place(directory)?;
+                    let held = engine.hold_for_backup(volume, directory).await?;
+                    let place = place(&held.path)?;
                     let mut process = restic.back_up(volume, Some(place), to_verify)?;
                     let heard = follow(process.stdout.take(), process.stderr.take(), &to).await?;
                     // Not when all of the volume went, as by a prune.
