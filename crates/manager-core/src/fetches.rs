@@ -12,9 +12,13 @@ use model::{
     id::{NodeId, TaskId},
     session::{FetchWish, ManagerMessage},
 };
-use store::{Change, Store};
+use store::Store;
 
-use crate::{Action, Manager, pins::PinState, session::State};
+use crate::{
+    Action, Manager,
+    pins::{PinState, is_exact},
+    session::State,
+};
 
 /// The version of the conversation that knows fetches.
 const PROTOCOL: u32 = 3;
@@ -55,6 +59,9 @@ impl Manager {
         };
         let State::Open(open) = &session.state else { return };
         let protocol = open.protocol;
+        if self.has_list(node, connection, &wanted) {
+            return;
+        }
         // An older agent fetches with the task, or would pull what it is only to look for.
         let store = self.store.clone();
         let beyond = |fetch: &Fetch| {
@@ -82,6 +89,17 @@ impl Manager {
             return;
         }
         self.act(Action::SendAgent { connection, message: ManagerMessage::Fetch(wishes) });
+    }
+
+    /// Whether a node was told just these, and none has a tag that may have to be asked for again.
+    fn has_list(&self, node: NodeId, connection: u64, wanted: &BTreeMap<TaskId, Fetch>) -> bool {
+        let is_pinned = |fetch: &Fetch| {
+            let service = self.store.service(fetch.service);
+            let has_pin = service.is_some_and(|service| service.pins.contains_key(&fetch.template));
+            container(&self.store, fetch).is_some_and(|spec| has_pin || is_exact(&spec.image))
+        };
+        let told = self.lead.as_ref().and_then(|lead| lead.fetches.nodes.get(&node));
+        told.is_some_and(|(on, told)| *on == connection && told == wanted) && wanted.values().all(is_pinned)
     }
 
     /// `None` while it is not known what its tag means.
@@ -112,7 +130,7 @@ impl Manager {
         if let Some(fetch) = told {
             lead.volume_moves.fetch_delayed(&fetch, &why);
             lead.control.fetches().delayed(fetch, why);
-            lead.note(&Change::Service(fetch.service), &self.store);
+            lead.look_at(fetch.service);
         }
     }
 
@@ -121,7 +139,7 @@ impl Manager {
         if let Some(lead) = &mut self.lead {
             lead.volume_moves.fetched(&fetch, &outcome, self.now.mono);
             lead.control.fetches().settled(fetch, outcome.map(|()| now));
-            lead.note(&Change::Service(fetch.service), &self.store);
+            lead.look_at(fetch.service);
         }
     }
 

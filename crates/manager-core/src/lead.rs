@@ -110,6 +110,13 @@ impl Lead {
         }
     }
 
+    /// Has the control loop look at a service of which the state says nothing new. Unlike
+    /// [`note`](Self::note), it does not go through the service's tasks.
+    pub(crate) fn look_at(&mut self, service: ServiceId) {
+        self.control.mark(&Change::Service(service));
+        self.stale = true;
+    }
+
     /// When something falls due. While the disk is full nothing is decided, and so nobody is woken for it: the room that
     /// comes back is an event.
     pub(crate) fn next_deadline(&self, space: SpaceState) -> Option<Instant> {
