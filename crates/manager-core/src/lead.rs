@@ -96,7 +96,12 @@ impl Lead {
                 }
             }
             Change::TaskGone { id, node, .. } => self.dirty.mark_task(*id, *node),
-            Change::Node(id) => self.dirty.mark_node(*id),
+            Change::Node(id) => {
+                self.dirty.mark_node(*id);
+                if store.node(*id).is_none() {
+                    self.outliers.forget_node(*id);
+                }
+            }
             Change::Service(id) => {
                 self.dirty.mark_service(*id, store);
                 self.pins.service_changed(*id, store);

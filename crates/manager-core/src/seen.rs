@@ -70,7 +70,6 @@ impl Manager {
         for now in seen {
             let Some((task, service, rollout)) = concerned(store, now.task) else { continue };
             let of_task = sights.entry(now.task).or_default();
-            of_task.retain(|node, _| store.node(*node).is_some());
             // Of one that is older than this leader, nobody knows how the others fared meanwhile.
             let is_new = task.created >= rollout.begun() && time.since(task.created) <= led;
             let mut observation = Observation::renewed(of_task.get(&node).copied(), now, is_new, rollout);
@@ -96,6 +95,13 @@ impl Manager {
 }
 
 impl OutlierStats {
+    /// What a removed node saw counts against no release.
+    pub(crate) fn forget_node(&mut self, node: NodeId) {
+        for sights in self.watched.values_mut() {
+            sights.remove(&node);
+        }
+    }
+
     /// Answers of a replica that were too late.
     pub(crate) fn late(&self, task: TaskId) -> u64 {
         self.of(task).map(|(seen, _)| seen.late).sum()
@@ -171,6 +177,11 @@ fn judge(
 ) -> Option<Command> {
     let Share::Percent(most) = service.spec.update.max_errors else { return None };
     let (requests, failures) = counted(sights.get(&task.id));
+    let exceeds = |percent: u64| failures.saturating_mul(100) > requests.saturating_mul(percent);
+    // Mostly this settles it, without a sum over all old replicas and all nodes.
+    if failures < FEW || !exceeds(u64::from(most)) {
+        return None;
+    }
     let old: Vec<&Task> = store
         .replicas_of_service(service.id)
         .filter(|old| old.is_active() && old.template != rollout.target)
@@ -181,8 +192,7 @@ fn judge(
     let counts = old.iter().map(|old| counted(sights.get(&old.id)));
     let (of_old, failed) = counts.fold((0, 0), |(all, failed), (more, worse)| (all + more, failed + worse));
     let usual = failed.saturating_mul(100) / of_old.max(1);
-    let many = failures.saturating_mul(100) > requests.saturating_mul(u64::from(most) + usual);
-    if failures < FEW || !many {
+    if !exceeds(u64::from(most) + usual) {
         return None;
     }
     let others =

@@ -79,6 +79,19 @@ fn failures_that_a_node_saw_while_it_was_cut_off_fail_no_release() {
 }
 
 #[test]
+fn failures_that_a_removed_node_saw_fail_no_release() {
+    let mut world = World::new(8);
+    let (home, client) = (world.join_node(), world.join_node());
+    let mut web = spec("web", 1);
+    web.template.placement.constraints = vec![format!("node.id=={home}").parse().expect("a constraint")];
+    let task = watched_successor(&mut world, web);
+    assert!(!is_faulted_by(&mut world, client, task, 9));
+    world.away.insert(client);
+    world.admin(Request::RemoveNode { node: client.to_string(), force: true });
+    assert_eq!([9, 10].map(|failures| is_faulted_by(&mut world, home, task, failures)), [false, true]);
+}
+
+#[test]
 fn a_new_leader_counts_failures_of_a_release_from_its_own_beginning() {
     let mut world = World::new(7);
     let node = world.join_node();
