@@ -23,7 +23,7 @@ use store::{Change, Store};
 
 use crate::{
     Action, Manager, parts,
-    session::{Open, Session, Sessions, State},
+    session::{Open, Sessions, State},
 };
 
 /// The first version of the agents' conversation that knows routes.
@@ -262,18 +262,13 @@ impl Manager {
             // Nobody came since it was last looked.
             return None;
         }
-        let knows =
-            |session: &Session| matches!(&session.state, State::Open(open) if open.protocol >= COOKIES_SINCE);
-        let knowing: BTreeSet<NodeId> = self
-            .sessions
-            .by_connection
-            .values()
-            .filter(|session| knows(session))
-            .map(|session| session.node)
-            .collect();
-        let mut answering =
-            self.store.nodes().filter(|node| node.state == NodeState::Ready && routes::is_ingress(node));
-        if !answering.all(|node| knowing.contains(&node.id)) {
+        let knows = |node: &Node| {
+            self.agent_of(Some(node.id)).is_some_and(|(_, open)| open.protocol >= COOKIES_SINCE)
+        };
+        // Known ones first: a missing server is found without a look at all workstations.
+        let known = lead.routes.ingress.iter().filter_map(|id| self.store.node(*id));
+        let nodes = known.chain(self.store.nodes());
+        if !nodes.filter(|node| node.state == NodeState::Ready && routes::is_ingress(node)).all(knows) {
             return None;
         }
         Some(seal::derived(self.authority_key().ok()?.reveal(), "orch sticky cookies"))

@@ -186,8 +186,10 @@ impl Sessions {
 
     /// Whether a node may be registered once more.
     fn may_register(&mut self, node: NodeId, now: Instant) -> bool {
-        self.registrations.retain(|_, (_, since)| now.since(*since) < REGISTRATION_TIME);
-        let (count, _) = self.registrations.entry(node).or_insert((0, now));
+        let (count, since) = self.registrations.entry(node).or_insert((0, now));
+        if now.since(*since) >= REGISTRATION_TIME {
+            (*count, *since) = (0, now);
+        }
         *count += 1;
         *count <= REGISTRATIONS
     }
@@ -651,6 +653,7 @@ impl Manager {
     }
 
     pub(crate) fn on_node_removed(&mut self, node: NodeId) {
+        self.sessions.registrations.remove(&node);
         if let Some((connection, _)) = self.sessions.of_node(node) {
             self.reject(connection, "the node was removed from the cluster".into());
         }
