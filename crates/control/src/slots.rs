@@ -53,7 +53,8 @@ pub(crate) fn wants(pass: &Pass<'_>, service: &Service, slot: Slot) -> bool {
         (Mode::Replicated(_), Slot::Replica(number)) => service.rank(number).is_some(),
         (Mode::Global, Slot::Node(id)) => pass.store.node(id).is_some_and(|node| {
             let has_task = || pass.store.tasks_of_slot(service.id, slot).any(|task| task.is_active());
-            global::wants(&service.spec.template, node, has_task())
+            let template = &service.spec.template;
+            global::wants(template, node, false) || (global::wants(template, node, true) && has_task())
         }),
         (Mode::Replicated(_), Slot::Node(_)) | (Mode::Global, Slot::Replica(_)) => false,
     }

@@ -88,6 +88,16 @@ impl Class {
         self.rules.foreign = nodes.service(self.rules.service).map_or(0, |load| load.changes) != self.seen;
         // When all candidates are to be avoided, the one that refused longest ago comes first.
         (0..=avoid.len()).find_map(|first| {
+            // A try is linear in the list, which may have all workstations. It can do better than
+            // the one before only by the node that it avoids no longer.
+            let may_help = |number: &u32| {
+                self.lasting.contains(*number)
+                    && self.rules.fits(nodes, *number)
+                    && !avoid[first..].contains(number)
+            };
+            if !avoid[..first].last().is_none_or(may_help) {
+                return None;
+            }
             let pick = |group: &mut Group| group.pick(nodes, &self.rules, &avoid[first..]);
             pick(&mut self.root).or_else(|| self.last_resort.as_mut().and_then(pick))
         })
@@ -108,6 +118,18 @@ struct Rules {
     max_per_node: u32,
     /// Another class of the same service placed tasks meanwhile: counts must be looked up.
     foreign: bool,
+}
+
+impl Rules {
+    /// Whether a node has room for one more task.
+    fn fits(&self, nodes: &Nodes, number: u32) -> bool {
+        let shape = nodes.shape(self.shape);
+        let tasks = || nodes.service(self.service).map_or(0, |load| load.on(number));
+        nodes.usage(number).fits(&shape.needs)
+            && !nodes.port_taken(number, &shape.ports)
+            && (shape.counted.is_empty() || nodes.choose(number, &shape.counted).is_some())
+            && (self.max_per_node == 0 || tasks() < self.max_per_node)
+    }
 }
 
 /// A node of the spread tree: branches by the value of one attribute, or the candidates themselves.
@@ -237,20 +259,12 @@ impl Leaf {
 
     /// Whether the node still fits; if not it leaves the candidates, or the level that it is no longer at.
     fn accept(&mut self, nodes: &Nodes, rules: &Rules, number: u32) -> bool {
-        let shape = nodes.shape(rules.shape);
-        if !nodes.usage(number).fits(&shape.needs)
-            || (!shape.ports.is_empty() && nodes.port_taken(number, &shape.ports))
-            || (!shape.counted.is_empty() && nodes.choose(number, &shape.counted).is_none())
-        {
-            self.levels[self.level].remove(number);
-            return false;
-        }
-        let load = nodes.service(rules.service);
-        if rules.max_per_node > 0 && load.is_some_and(|load| load.on(number) >= rules.max_per_node) {
+        if !rules.fits(nodes, number) {
             self.levels[self.level].remove(number);
             return false;
         }
         if rules.foreign {
+            let load = nodes.service(rules.service);
             let tasks = load.map_or(0, |load| load.peers_on(number, &rules.peers)) as usize;
             if tasks > self.level {
                 self.levels[self.level].remove(number);

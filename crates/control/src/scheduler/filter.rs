@@ -24,16 +24,29 @@ pub(crate) const SHORT: &str = "short of";
 /// Nodes that are candidates for a template, and how the others fell away.
 pub(crate) struct Filtered {
     pub(crate) nodes: Bits,
+    /// No other node is looked at: a filter that it passes costs no look at the whole set.
+    only: Option<u32>,
     looked_at: u32,
     counts: Vec<FilterCount>,
 }
 
 impl Filtered {
-    fn new(nodes: Bits) -> Self {
-        Self { looked_at: nodes.count(), nodes, counts: Vec::new() }
+    fn new(present: &Bits, only: Option<u32>) -> Self {
+        let (nodes, looked_at) = match only {
+            Some(number) => {
+                let mut alone = Bits::default();
+                alone.set(number, present.contains(number));
+                (alone, u32::from(present.contains(number)))
+            }
+            None => (present.clone(), present.count()),
+        };
+        Self { nodes, only, looked_at, counts: Vec::new() }
     }
 
     fn keep(&mut self, name: impl FnOnce() -> String, passing: &Bits) {
+        if self.only.is_some_and(|number| passing.contains(number)) {
+            return;
+        }
         let before = self.nodes.count();
         self.nodes.keep(passing);
         let removed = before - self.nodes.count();
@@ -43,6 +56,9 @@ impl Filtered {
     }
 
     fn reject(&mut self, name: impl FnOnce() -> String, failing: impl Fn(u32) -> bool) {
+        if self.only.is_some_and(|number| !failing(number)) {
+            return;
+        }
         let gone: Vec<u32> = self.nodes.iter().filter(|number| failing(*number)).collect();
         if !gone.is_empty() {
             self.counts.push(FilterCount { filter: name(), nodes: gone.len() as u32 });
@@ -66,13 +82,7 @@ impl Filtered {
 /// The filters that do not depend on load: ready, availability, platform, constraints one by one, engine reachable.
 /// With `only`, that node alone is looked at.
 pub(crate) fn lasting(nodes: &mut Nodes, template: &TaskTemplate, only: Option<u32>) -> Filtered {
-    let mut start = nodes.present.clone();
-    if let Some(number) = only {
-        let mut alone = Bits::default();
-        alone.insert(number);
-        start.keep(&alone);
-    }
-    let mut filtered = Filtered::new(start);
+    let mut filtered = Filtered::new(&nodes.present, only);
     filtered.keep(|| "not ready".into(), &nodes.ready);
     filtered.keep(|| "paused or drained".into(), &nodes.active);
     let (platform, others): (Vec<&Constraint>, Vec<_>) =
@@ -131,8 +141,8 @@ pub(crate) fn passing(nodes: &Nodes, filtered: &mut Filtered, service: ServiceId
         filtered.keep(|| format!("with an agent too old for {what} (orchctl upgrade)"), &nodes.upgraded);
     }
     for port in host_ports(template) {
-        let taken = nodes.with_port(&port);
-        filtered.reject(|| format!("with port {} taken", port_text(port)), |number| taken.contains(number));
+        let is_taken = |number| nodes.port_taken(number, &[port]);
+        filtered.reject(|| format!("with port {} taken", port_text(port)), is_taken);
     }
     let most = template.placement.max_per_node;
     if let (1.., Some(load)) = (most, nodes.service(service)) {
