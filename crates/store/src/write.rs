@@ -48,6 +48,14 @@ impl<'a> Writer<'a> {
         self.changed(Change::Cluster);
     }
 
+    /// The same after a last change, which cannot be refused. The old record goes first, so that a
+    /// list which only the two share is changed in place.
+    pub fn put_cluster_with(&mut self, mut cluster: Cluster, change: impl FnOnce(&mut Cluster)) {
+        self.store.cluster = None;
+        change(&mut cluster);
+        self.put_cluster(cluster);
+    }
+
     pub fn put_service(&mut self, service: Service) {
         let old = self.store.services.get(&service.id).cloned();
         self.account(Table::Service, old.as_deref(), Some(&service));

@@ -119,17 +119,21 @@ pub(crate) trait Rules: Declaration + OfKind + Clone + PartialEq + Serialize {
             expect_generation(&Self::KIND.to_string(), self.name(), expected, actual)?;
         }
         let new = Self::Kept::new(&spec, writer);
-        let list = Arc::make_mut(Self::list(&mut cluster));
-        list.retain(|old| old.spec().name() != self.name());
-        list.push(new);
-        list.retain(|kept| !Self::is_over(kept, writer.at));
-        if list.len() > Self::MOST {
+        let at = writer.at;
+        let new = (!Self::is_over(&new, at)).then_some(new);
+        let stays = |kept: &Self::Kept| kept.spec().name() != self.name() && !Self::is_over(kept, at);
+        let others = Self::list(&mut cluster).iter().filter(|&kept| stays(kept)).count();
+        if others + usize::from(new.is_some()) > Self::MOST {
             let (most, kinds) = (Self::MOST, Self::KIND.plural());
             let message = format!("there are {most} {kinds}, the most there may be; remove some");
             return Err(Rejection::Conflict(message));
         }
-        list.sort_by(|a, b| a.spec().name().cmp(b.spec().name()));
-        writer.put_cluster(cluster);
+        writer.put_cluster_with(cluster, |cluster| {
+            let list = Arc::make_mut(Self::list(cluster));
+            list.retain(stays);
+            list.extend(new);
+            list.sort_by(|a, b| a.spec().name().cmp(b.spec().name()));
+        });
         Ok(Answer::Done)
     }
 
@@ -137,8 +141,9 @@ pub(crate) trait Rules: Declaration + OfKind + Clone + PartialEq + Serialize {
         let mut cluster = writer.next_cluster()?;
         let old = Self::named(name, writer.store).ok_or_else(|| missing(&Self::KIND.to_string(), name))?;
         Self::settle(Some(old), None, &mut cluster)?;
-        Arc::make_mut(Self::list(&mut cluster)).retain(|kept| kept.spec().name() != name);
-        writer.put_cluster(cluster);
+        writer.put_cluster_with(cluster, |cluster| {
+            Arc::make_mut(Self::list(cluster)).retain(|kept| kept.spec().name() != name);
+        });
         Ok(Answer::Done)
     }
 }

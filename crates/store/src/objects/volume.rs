@@ -448,6 +448,25 @@ mod tests {
     }
 
     #[test]
+    fn other_volumes_are_not_copied_for_one_that_comes_or_goes() {
+        let put = |name: &str| {
+            let spec = VolumeSpec { name: name.into(), service: "db".into(), ..VolumeSpec::default() };
+            Command::put(Object::Volume(spec))
+        };
+        let place = |store: &Store| VolumeSpec::named("db", store).expect("declared").spec.name.as_ptr();
+        let mut world = World::new();
+        world.done(put("db"));
+        let before = place(&world.store);
+        for command in [put("cache"), Command::delete(ObjectKind::Volume, "cache")] {
+            world.done(command);
+            assert_eq!(place(&world.store), before);
+        }
+        let copy = world.store.clone();
+        world.done(put("cache"));
+        assert_eq!([&copy, &world.store].map(|store| VolumeSpec::all(store).len()), [1, 2]);
+    }
+
+    #[test]
     fn settings_that_name_no_home_of_a_volume_leave_the_one_that_it_got_meanwhile() {
         let mut world = World::new();
         let homes = |homes: &[(&str, u64)]| ClusterSettings {
