@@ -399,15 +399,12 @@ pub(crate) fn is_declared(store: &Store, service: &Service) -> bool {
     service.templates.values().any(|template| declared(store, template).next().is_some())
 }
 
-/// Whether only this task tells where its slot's data was: its node is removed, or has lost a
-/// volume. Without it an older copy or a backup would pass for the newest data.
-pub(crate) fn is_known_only_by(store: &Store, task: &Task) -> bool {
-    let is_replica = matches!(task.slot, Slot::Replica(_)) && task.slot != Slot::HOOK;
-    let Some(service) = store.service(task.service).filter(|_| is_replica) else { return false };
-    let template = &service.spec.template;
-    let node = task.node.and_then(|node| store.node(node));
-    volumes(template).any(|volume| node.is_none_or(|node| node.facts.lacks_volume(volume)))
-        && last_of(store, service, template, task.slot).is_some_and(|last| last.id == task.id)
+/// Whether this task tells where its slot's data is. Without it an older copy or a backup could
+/// pass for the newest data, also if its node is removed only later.
+pub(crate) fn is_known_by(store: &Store, task: &Task) -> bool {
+    let has_data = |service: &&Service| task.slot != Slot::HOOK && keeps(service, task);
+    let Some(service) = store.service(task.service).filter(has_data) else { return false };
+    last_of(store, service, &service.spec.template, task.slot).is_some_and(|last| last.id == task.id)
 }
 
 /// The task of the slot's newest container that had one of the template's volumes.

@@ -39,7 +39,7 @@ pub(crate) fn trim(pass: &mut Pass<'_>, tasks: &SlotTasks<'_>, kept: usize) {
     if excess > 0 && kept > 0 {
         // The newest one does not go in its place: the next task inherits from that.
         ended.pop();
-        ended.retain(|task| !home::is_known_only_by(pass.store, task));
+        ended.retain(|task| !home::is_known_by(pass.store, task));
     }
     let room = (MAX_DECISIONS - 8).saturating_sub(pass.decisions.len());
     ended.iter().take(excess.min(room)).for_each(|task| pass.reap(task));
