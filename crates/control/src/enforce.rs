@@ -29,9 +29,8 @@ pub(crate) fn must_leave(store: &Store, service: &Service, task: &Task) -> Optio
     // A release that has dropped one may have replaced no task, and lie several releases back.
     let is_dropped = |constraint: &Constraint| {
         let own = template(store, service, task);
-        let mut later =
-            service.releases.iter().filter(|it| it.number > own && it.result == ReleaseResult::Done);
-        later.any(|it| !it.spec.template.placement.constraints.contains(constraint))
+        let done = service.releases.iter().rfind(|it| it.result == ReleaseResult::Done);
+        done.is_some_and(|it| it.number > own && !it.spec.template.placement.constraints.contains(constraint))
     };
     let broken = constraints(store, service, task)?.iter().find(|it| !it.admits(node) && !is_dropped(it))?;
     Some(format!("node {} no longer meets {broken}", node.facts.hostname))
