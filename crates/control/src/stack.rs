@@ -9,7 +9,8 @@ use std::cell::OnceCell;
 use model::{
     command::Decision,
     identity::Identity,
-    service::{FailureAction, ReleaseResult, RolloutState, Service},
+    release::{Release, ReleaseResult},
+    service::{FailureAction, RolloutState, Service, ServiceSpec},
     stack::{Deployment, deployment},
     time::ClusterTime,
 };
@@ -28,11 +29,11 @@ const STILL_SENT: std::time::Duration = std::time::Duration::from_secs(3_600);
 
 /// Takes back what came with the release that the managers took from this service.
 pub(crate) fn follow(pass: &mut Pass<'_>, failed: &Service) {
-    let Some((left, at)) = left(pass.store, failed) else { return };
+    let Some(failure) = Failure::of(pass.store, failed) else { return };
     let (store, now) = (pass.store, pass.now);
     // Half a migration is a database that no release fits: it and what it needs follow afterwards.
     let migrates = |it: &&Service| {
-        if deployment(&it.spec) != Some(left) {
+        if deployment(&it.spec) != Some(failure.deployment) {
             return false;
         }
         // One that has a node may have begun while no manager led.
@@ -42,7 +43,7 @@ pub(crate) fn follow(pass: &mut Pass<'_>, failed: &Service) {
     };
     let held = store.services().filter(migrates).flat_map(|it| order::needed(store, it).chain([it]));
     let held: Vec<_> = held.map(|it| it.id).collect();
-    for service in store.services().filter(|service| came_with(service, left) && !came_later(service, at)) {
+    for service in store.services().filter(|service| failure.takes_back(service)) {
         if pass.is_full() {
             break;
         }
@@ -113,7 +114,7 @@ pub(crate) fn has_left_deployment(one: &Service, other: &Service) -> bool {
 
 /// Whether a service is about to follow another one of its deployment back.
 pub(crate) fn follows_back(store: &Store, service: &Service, failed: &Service) -> bool {
-    left(store, failed).is_some_and(|(left, at)| came_with(service, left) && !came_later(service, at))
+    Failure::of(store, failed).is_some_and(|failure| failure.takes_back(service))
 }
 
 /// The services that the managers have taken back, found when they are first asked for.
@@ -125,60 +126,70 @@ impl<'s> Failed<'s> {
     pub(crate) fn before(&self, store: &'s Store, service: &Service) -> Option<&'s Service> {
         brought_by(service).filter(|_| service.is_rolling())?;
         let all = self.0.get_or_init(|| {
-            store.services().filter(|it| !it.removing && left(store, it).is_some()).collect()
+            store.services().filter(|it| !it.removing && Failure::of(store, it).is_some()).collect()
         });
         all.iter().copied().find(|failed| follows_back(store, service, failed))
     }
 }
 
-/// The deployment that the managers took back here, and when. A person who goes back means this
-/// service alone.
-fn left<'s>(store: &Store, service: &'s Service) -> Option<(Deployment<'s>, ClusterTime)> {
-    let (back, left) = service.releases.windows(2).rev().find_map(|pair| {
-        let [failed, back] = pair else { return None };
-        let by_managers = matches!(back.by, Some(Identity::Manager(_)));
-        let left = deployment(&failed.spec).filter(|_| failed.result == ReleaseResult::RolledBack)?;
-        // A release by hand has the labels of the deployment before it, and so has its way back.
-        (by_managers && deployment(&back.spec) != Some(left)).then_some((back, left))
-    })?;
-    let own = deployment(&service.spec);
-    let waits = |other: &Service| {
-        other.rollout.as_ref().is_some_and(|rollout| rollout.hook.is_some()) && came_with(other, left)
-    };
-    // What still waits for a migration follows after a later release too, unless a deployment
-    // has come since.
-    let mut since = service.releases.iter().filter(|release| release.number >= back.number);
-    let is_last = since.all(|release| deployment(&release.spec) == own);
-    let is_open = back.number == service.template || (is_last && store.services().any(waits));
-    (is_open && own != Some(left)).then_some((left, back.at))
+/// A deployment that the managers have taken back in one of its services.
+struct Failure<'s> {
+    deployment: Deployment<'s>,
+    /// When that service began to go back.
+    at: ClusterTime,
 }
 
-/// Whether its newest release came long after a deployment failed. One by hand keeps the labels,
-/// and its way back leads past a release that is not done.
-fn came_later(service: &Service, failed: ClusterTime) -> bool {
-    service.release(service.template).is_some_and(|release| release.at > failed + STILL_SENT)
+impl<'s> Failure<'s> {
+    /// The newest one of a service, for as long as others have to follow. A person who goes back
+    /// means this service alone.
+    fn of(store: &Store, service: &'s Service) -> Option<Self> {
+        let (back, left) = service.releases.windows(2).rev().find_map(|pair| {
+            let [failed, back] = pair else { return None };
+            let left = deployment(&failed.spec).filter(|_| failed.result == ReleaseResult::RolledBack)?;
+            // A release by hand keeps the labels of the last deployment, and so does its way back.
+            (is_by_managers(back) && deployment(&back.spec) != Some(left)).then_some((back, left))
+        })?;
+        let own = deployment(&service.spec);
+        // A later release ends it, unless that was by hand and another service is at its hook.
+        let mut since = service.releases.iter().filter(|release| release.number >= back.number);
+        let is_by_hand = since.all(|release| deployment(&release.spec) == own);
+        let waits = |other: &Service| {
+            other.rollout.as_ref().is_some_and(|rollout| rollout.hook.is_some()) && came_with(other, left)
+        };
+        let is_open = back.number == service.template || (is_by_hand && store.services().any(waits));
+        (is_open && own != Some(left)).then_some(Self { deployment: left, at: back.at })
+    }
+
+    /// Whether a service has to follow. A release that comes much later is one by hand: it keeps
+    /// the labels, and its way back leads past a release that is not done.
+    fn takes_back(&self, service: &Service) -> bool {
+        came_with(service, self.deployment)
+            && service.release(service.template).is_none_or(|release| release.at <= self.at + STILL_SENT)
+    }
 }
 
-/// Whether a service is as a deployment declared it, and was another one before.
+/// Whether a service has its newest release from a deployment, and the managers may take that back.
 fn came_with(service: &Service, wanted: Deployment<'_>) -> bool {
-    let is_it = |spec| deployment(spec) == Some(wanted);
-    let goes_back =
-        service.rollout.as_ref().is_some_and(|rollout| rollout.state == RolloutState::RollingBack);
-    // One that only got other replicas or ports would return to the deployment before last.
+    let is_it = |spec: &ServiceSpec| deployment(spec) == Some(wanted);
+    // One that only got other replicas or ports would return to the deployment before last. A
+    // person who has returned to this one since means this service alone.
     let release = service.release(service.template);
-    let is_released = release.is_none_or(|release| is_it(&release.spec));
-    // A person who has returned to it since means this service alone.
-    let is_chosen =
-        release.is_some_and(|it| it.returns_to.is_some() && !matches!(it.by, Some(Identity::Manager(_))));
-    // A policy that is changed later does not take a migration back after all.
+    is_it(&service.spec)
+        && service.previous.as_ref().is_some_and(|previous| !is_it(previous))
+        && release.is_none_or(|it| is_it(&it.spec) && (it.returns_to.is_none() || is_by_managers(it)))
+        && service.rollout.as_ref().is_none_or(|rollout| rollout.state != RolloutState::RollingBack)
+        && !service.removing
+        && !stays_with_migration(service, wanted)
+}
+
+/// Whether only a person may take a service back past its migration. A policy that is changed after
+/// the deployment does not take that back after all.
+fn stays_with_migration(service: &Service, wanted: Deployment<'_>) -> bool {
     let mut own = service.releases.iter().filter(|it| deployment(&it.spec) == Some(wanted));
     let did_pause = own.any(|it| it.spec.update.failure_action == FailureAction::Pause);
-    is_it(&service.spec)
-        && is_released
-        && !is_chosen
-        && service.previous.as_ref().is_some_and(|previous| !is_it(previous))
-        && !goes_back
-        && !service.is_held_by_migration()
-        && (!did_pause || service.migrations_that_stay(None).is_empty())
-        && !service.removing
+    service.is_held_by_migration() || (did_pause && !service.migrations_that_stay(None).is_empty())
+}
+
+fn is_by_managers(release: &Release) -> bool {
+    matches!(release.by, Some(Identity::Manager(_)))
 }
