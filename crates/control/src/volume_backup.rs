@@ -116,8 +116,10 @@ pub(crate) fn lost(store: &Store, volume: &Volume) -> Option<Waiting> {
     };
     let copy = copy_of(name);
     if let Some(node) = store.nodes().find(|node| node.facts.volumes.contains(&copy)) {
-        way_back +=
-            &format!("; what a move had copied of it is in volume {copy} on node {}", node.facts.hostname);
+        way_back += &format!(
+            "; what a move had copied of it is on node {}, in files/. of volume {copy}, which no container sees",
+            node.facts.hostname
+        );
     }
     let why = format!("it was removed from its node, so {user} begins with an empty one{way_back}");
     Some(Waiting { what: format!("volume {name}"), why, since })

@@ -210,7 +210,8 @@ impl Manager {
                     let [from, to] = [from, to].map(|node| self.node_name(node));
                     return Err(conflict(format!(
                         "node {from} has lost volume {volume}, and this would overwrite what an earlier move has left of it in \
-                         volume {copy} on node {to}: save those files, or remove that volume"
+                         volume {copy} on node {to}: save those files, or remove that volume. No container sees them: on that \
+                         machine, copy files/. of the volume's directory"
                     )));
                 }
                 self.not_frozen([from, to].into_iter(), "Move it afterwards")?;

@@ -65,7 +65,10 @@ pub(super) async fn run(session: &Session, client: &Client, wanted: Move) -> Res
         {
             output::note(match is_lost {
                 true => {
-                    format!("{from} has lost {name}: save what has come of it, in volume {copy} on {host}")
+                    format!(
+                        "{from} has lost {name}: save what has come of it, in volume {copy} on {host}. No container sees it: \
+                         on that machine, copy files/. of the volume's directory"
+                    )
                 }
                 false if source.state != NodeState::Ready => {
                     format!("{from} is away: keep what has come, in volume {copy} on {host}")

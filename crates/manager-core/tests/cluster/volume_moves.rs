@@ -260,6 +260,7 @@ fn volume_that_is_lost_on_its_way_is_missed_and_its_copy_is_not_overwritten() {
     world.admin(ask(None));
     let refused = world.insist(admin(), ask(Some(other))).expect_err("the only copy");
     assert!(refused.message.contains("volume data.moving"), "{refused}");
+    assert!(refused.message.contains("files/."), "a copy of the volume itself has only a link: {refused}");
 }
 
 #[test]
