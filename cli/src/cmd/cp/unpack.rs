@@ -89,7 +89,8 @@ fn all(archive: impl Read, top: Option<&OsStr>, into: &Path) -> io::Result<()> {
         }
     }
     directories.sort_by(|a, b| b.path_bytes().cmp(&a.path_bytes()));
-    directories.into_iter().try_for_each(|entry| one(entry, into))
+    // Again: a link may have come after them.
+    directories.into_iter().try_for_each(|entry| check(&entry, top, into).and_then(|()| one(entry, into)))
 }
 
 /// The library only keeps an entry within `into`, which may be somebody's home.
@@ -244,6 +245,14 @@ mod tests {
             let failure = unpack(&link[..], "/tmp/dump", to).unwrap_err();
             assert!(failure.message.contains("is a link") && !dump.is_symlink(), "{failure}");
         }
+    }
+
+    #[test]
+    fn a_directory_is_not_made_through_a_link_that_comes_after_it() {
+        let home = tempfile::tempdir().unwrap();
+        let log = archive(&[(EntryType::Directory, "log/d/own/", ""), (EntryType::Symlink, "log/d", "..")]);
+        let failure = unpack(&log[..], "/log", home.path()).unwrap_err();
+        assert!(failure.message.contains("through a link") && !home.path().join("own").exists(), "{failure}");
     }
 
     #[test]
