@@ -183,8 +183,10 @@ impl Holds {
         let name = format!("{volume}.backup");
         let path = self.files.held()?.join(&name).join(directory.file_name().unwrap_or_default());
         let mut backups = backups();
-        if !backups.contains_key(&name) || inode(&path).ok() != place.inode().ok() {
-            // Left by an agent that was killed, or of files that a restore has replaced since.
+        // One that a killed agent has left is used again. Its restic may still run, and would take
+        // all that it has not read yet for removed.
+        if inode(&path).ok() != place.inode().ok() {
+            // Half made, or of files that a restore has replaced since.
             self.release(&name);
             self.mount(&path, &place, true).inspect_err(|_| self.release(&name)).map_err(failed)?;
         }
@@ -477,6 +479,30 @@ mod tests {
         end(two, None);
         assert_eq!((seen, link.unwrap()), ([true, false], other));
         assert!(path.ends_with("_data") && !holds.has_any() && volume.join("link/file").exists());
+    }
+
+    #[test]
+    fn a_backup_takes_no_files_from_one_that_has_outlived_its_agent() {
+        if !geteuid().is_root() {
+            eprintln!("not run as root: nothing is mounted");
+            return;
+        }
+        let volume = tempfile::tempdir().unwrap();
+        fs::write(volume.path().join("file"), "").unwrap();
+        let (_memory, holds, _engine) = holds();
+        let hold_and_be_killed = || {
+            let mut backup = holds.hold_for_backup("left", volume.path()).unwrap();
+            backup.held = None;
+            backups().remove("left.backup");
+            backup.path.clone()
+        };
+        let path = hold_and_be_killed();
+        let working_directory = Place::open(path.parent().unwrap()).unwrap();
+        hold_and_be_killed();
+        let file = handle(&working_directory.opened).join(path.file_name().unwrap()).join("file");
+        let is_there = file.exists();
+        holds.forget_all();
+        assert!(is_there && !holds.has_any());
     }
 
     #[test]
