@@ -205,6 +205,20 @@ fn rollback_after_a_failed_deployment_warns_or_with_once_leaves_the_good_one() {
 }
 
 #[test]
+fn rollback_after_a_failed_deployment_takes_no_service_back_by_two() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let new = "environment: [A=1]";
+    ends(deploy(&cluster, &[("api", ""), ("web", "")], &[]), 0, "");
+    ends(deploy(&cluster, &[("api", ""), ("web", new)], &[]), 0, "");
+    ends(deploy(&cluster, &[("api", new), ("web", "environment: [A=1], ports: ['8080:80']")], &[]), 0, "");
+    let failing = "environment: [A=2], deploy: { replicas: 1 }, x-orch: { update-progress-deadline: 1s }";
+    ends(deploy(&cluster, &[("api", new), ("web", failing)], &["--timeout", "60s"]), 3, "goes back");
+    ends(cluster.ctl().say(&["stack", "rollback", "s"]), 0, "s_web stays as it is");
+    let declared = cluster.ctl().ok(&["stack", "export", "s"]).expect("declarations");
+    assert_eq!(declared.matches("A = \"1\"").count(), 1, "{declared}");
+}
+
+#[test]
 fn repeated_rollback_with_once_ends_as_its_way_back_does() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
     ends(deploy(&cluster, &[("web", "")], &[]), 0, "");

@@ -1,13 +1,13 @@
 //! Takes a deployment back: one that has failed, or the last one when somebody asks for it.
 
-use std::sync::Arc;
+use std::{iter::successors, sync::Arc};
 
 use model::{
     container::Mount,
     id::ServiceId,
     job::JobState,
     request::{ApiError, ErrorCode, Preview, Request},
-    service::{ImagePin, Mode, RolloutState, Service, ServiceSpec, TemplateVersion},
+    service::{ImagePin, Mode, Release, RolloutState, Service, ServiceSpec, TemplateVersion},
     stack::REMOVED,
 };
 
@@ -240,6 +240,11 @@ fn left_spec(service: &Service) -> Option<&ServiceSpec> {
     service.releases.iter().rfind(|release| release.number < service.template).map(|release| &*release.spec)
 }
 
+/// The release that first brought what a service runs. A way back has the labels of the moment.
+fn origin(service: &Service) -> Option<&Arc<Release>> {
+    successors(service.release(service.template), |release| service.release(release.returns_to?)).last()
+}
+
 fn is_overtaken(service: &str) -> Failure {
     Failure::error(format!("somebody has made another release meanwhile: orchctl service history {service}"))
 }
@@ -464,8 +469,7 @@ pub(super) async fn rollback(
             continue;
         }
         // A rollback would take back the release of an earlier deployment.
-        let release = view.service.release(view.service.template);
-        if let Some(release) = release.filter(|release| stamp(&release.spec) != last) {
+        if let Some(release) = origin(&view.service).filter(|release| stamp(&release.spec) != last) {
             staying.push((release.spec.clone(), view.service.spec.clone()));
             continue;
         }
