@@ -53,6 +53,16 @@ fn renamed_service_needs_prune_and_no_rollback_goes_on_without_it() {
 }
 
 #[test]
+fn no_rollback_leads_to_a_release_that_needs_what_is_gone() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let alone = ("web", "environment: [A=1]");
+    ends(deploy(&cluster, &[("db", ""), ("web", "depends_on: [db]")], &[]), 0, "");
+    ends(deploy(&cluster, &[("db", ""), alone], &[]), 0, "");
+    ends(deploy(&cluster, &[alone], &["--prune"]), 0, "was removed");
+    ends(cluster.ctl().say(&["stack", "rollback", "s"]), 5, "s_web do without s_db, which is gone");
+}
+
+#[test]
 fn rollback_leaves_no_alias_or_port_without_its_service() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
     let [live, idle] =

@@ -4,6 +4,7 @@ use std::{iter::successors, sync::Arc};
 
 use model::{
     container::Mount,
+    external::address_of,
     id::ServiceId,
     job::JobState,
     request::{ApiError, ErrorCode, Preview, Request},
@@ -240,6 +241,11 @@ fn left_spec(service: &Service) -> Option<&ServiceSpec> {
     service.releases.iter().rfind(|release| release.number < service.template).map(|release| &*release.spec)
 }
 
+/// The declaration that a rollback returns to.
+fn way_back(service: &Service) -> Option<&ServiceSpec> {
+    service.previous.as_deref().or_else(|| Some(&*service.earlier()?.spec))
+}
+
 /// The release that first brought what a service runs. A way back has the labels of the moment.
 fn origin(service: &Service) -> Option<&Arc<Release>> {
     successors(service.release(service.template), |release| service.release(release.returns_to?)).last()
@@ -358,8 +364,7 @@ fn allows_rollback(service: &Service, last: Option<u64>) -> Result<(), Failure> 
     if state == Some(RolloutState::RollingBack) && !is_ahead {
         return conflict(format!("is being rolled back; `orchctl deploy status {name}` shows how far it is"));
     }
-    let before = service.previous.as_ref().or_else(|| Some(&service.earlier()?.spec));
-    match before.and_then(|before| stamp(before)) {
+    match way_back(service).and_then(stamp) {
         before if before > last && service.previous.is_some() => Err(Failure::error(format!(
             "service {name} was rolled back already; to go further back, deploy the files of before. No service was changed"
         ))),
@@ -394,6 +399,22 @@ fn cannot(what: String) -> Failure {
     ApiError::new(ErrorCode::Conflict, message).into()
 }
 
+/// # Errors
+/// Exit 5 when the way back needs a service or job that is gone: none of its replicas could start.
+async fn has_what_it_needed(client: &Client, service: &Service) -> Result<(), Failure> {
+    let Some(before) = way_back(service) else { return Ok(()) };
+    for need in &before.needs {
+        if service.spec.needs.contains(need) || address_of(need).is_some() {
+            continue;
+        }
+        let seen = wait::view(client, need.clone()).await;
+        if seen.is_err_and(|failure| failure.api == Some(ErrorCode::NotFound)) {
+            return Err(cannot(format!("made {} do without {need}, which is gone by now", before.name)));
+        }
+    }
+    Ok(())
+}
+
 /// Asks the managers about each way back before the first one begins. Returns the services that
 /// have to go last: the quota or volume that they need is another's until that has gone back.
 ///
@@ -402,6 +423,7 @@ fn cannot(what: String) -> Failure {
 async fn ask_ahead(client: &Client, going: &[Service]) -> Result<Vec<ServiceId>, Failure> {
     let mut last = Vec::new();
     for service in going {
+        has_what_it_needed(client, service).await?;
         let Some(before) = service.previous.as_deref() else { continue };
         let is_taken = |volume| going.iter().any(|it| it.spec.template.container.writes_volume(volume));
         if volumes_given_up(before, &service.spec).any(is_taken) {
