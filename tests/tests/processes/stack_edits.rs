@@ -277,6 +277,17 @@ fn diff_foretells_no_refusal_for_what_the_deployment_makes_first() {
 }
 
 #[test]
+fn change_by_hand_is_no_drift_once_the_files_have_it_and_are_deployed() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let ctl = cluster.ctl();
+    ends(deploy(&cluster, &[("web", "")], &[]), 0, "");
+    ctl.ok(&["service", "update", "--force", "--env-add", "A=1", "s_web"]).expect("updated");
+    ends(ctl.say(&["stack", "drift", "s"]), 1, "web was changed");
+    ends(deploy(&cluster, &[("web", "environment: [A=1]")], &[]), 0, "is as declared");
+    ends(ctl.say(&["stack", "drift", "s"]), 0, "is as it was deployed");
+}
+
+#[test]
 fn empty_name_is_not_taken_for_none() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
     ends(cluster.ctl().say(&["stack", "deploy", "--prune", "-c", "compose.yaml", ""]), 2, "[STACK]");

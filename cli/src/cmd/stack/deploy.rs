@@ -26,6 +26,7 @@ use super::{
     admit::{Quotas, ask_ahead},
     is_declared,
     migrations::{digests_before_jobs, no_job_runs_ahead, with_image_of_start},
+    note_as_deployed,
     plan::{Change, Plan, Present, ServicePlan, Surplus, is_of},
     present, present_with_tags, services,
     undo::{Undo, go_back, take_back},
@@ -268,6 +269,8 @@ pub(super) async fn run(
         let surplus = plan.surplus.names();
         surplus.for_each(|what| output::note(format!("{what} is not declared any more; --prune removes it")));
     }
+    // All is deployed; without this, `stack drift` only goes on to tell of an old change.
+    drop(note_as_deployed(&client, stack).await);
     if !given_up.is_empty() {
         let line = |name: &String| {
             format!(

@@ -25,6 +25,7 @@ use model::{
         ApiError, ErrorCode, ItemView, NetworkView, Preview, PreviewedTask, Request, ServiceRow, TaskFilter,
     },
     service::{RolloutState, Service, ServiceSpec},
+    stack::DIGEST,
 };
 
 use super::{Session, deploy::is_exact, ps, service};
@@ -418,6 +419,25 @@ fn changed(field: &Field) -> String {
     format!("{}: {} -> {}", field.path, shown(&field.before), shown(&field.after))
 }
 
+/// Renews what `stack drift` compares with, for services that are as the files say although somebody
+/// has changed them: the files have followed, or it was a forced update or a signature.
+async fn note_as_deployed(client: &Client, stack: &Stack) -> Result<(), Failure> {
+    let present = present(client, &stack.name).await?;
+    for planned in Plan::new(stack, &present, 0).services {
+        let is_as_declared = planned.change == Change::Same && !present.unsettled.contains(&planned.name);
+        let known = present.service(&planned.name).filter(|known| is_as_declared && known.job.is_none());
+        let Some(known) = known else { continue };
+        let digest = plan::digest(&known.spec);
+        if known.spec.labels.get(DIGEST).is_some_and(|noted| *noted != digest) {
+            let mut spec = ServiceSpec::clone(&known.spec);
+            spec.labels.insert(DIGEST.to_owned(), digest);
+            let (service, expected) = (known.id.to_string(), known.generation);
+            client.change(Request::UpdateService { service, expected, spec: spec.into() }).await?;
+        }
+    }
+    Ok(())
+}
+
 async fn drift(session: &Session, stack: &str) -> Result<Code, Failure> {
     let client = session.client()?;
     let mut drifted: BTreeMap<String, Vec<Field>> = BTreeMap::new();
@@ -432,11 +452,12 @@ async fn drift(session: &Session, stack: &str) -> Result<Code, Failure> {
             let message = format!("service {name} can be compared only by those who may see its environment");
             return Err(Failure::new(Code::DENIED, message));
         }
-        let Some(deployed) = service.spec.labels.get(model::stack::DIGEST) else {
+        let Some(deployed) = service.spec.labels.get(DIGEST) else {
             unknown.extend(is_declared(&service).then(|| service.spec.name.clone()));
             continue;
         };
-        if plan::digest(&service.spec) == *deployed {
+        // A job never changes, but the managers may have added signatures to it.
+        if service.job.is_some() || plan::digest(&service.spec) == *deployed {
             continue;
         }
         let earlier = service.releases.iter().rev().map(|release| &release.spec).chain(&service.previous);
