@@ -165,7 +165,12 @@ impl Engine {
         }
         let target = target.ok_or_else(|| format!("no container here runs with volume {volume}"))?;
         let memory = host.memory.filter(|memory| *memory > 0).unwrap_or(MEMORY);
-        let ours = labels.into_iter().filter(|(key, _)| [CLUSTER, NODE].contains(&key.as_str()));
+        // Emptied, not left out: the engine would take those from the image, and with them it could
+        // pass for a container of any task.
+        let ours = labels.into_iter().filter(|(key, _)| key.starts_with("orch.")).map(|(key, value)| {
+            let value = if [CLUSTER, NODE].contains(&key.as_str()) { value } else { String::new() };
+            (key, value)
+        });
         let body = ContainerCreateBody {
             image: like.image.or(config.image),
             env: config.env,
@@ -198,5 +203,30 @@ impl Engine {
             ..Default::default()
         };
         Ok((body, target))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn labels_of_its_image_do_not_make_a_verifier_a_task() {
+        let id = "0000000000001";
+        let of_task = json!({
+            "orch.cluster": id, "orch.node": id, "orch.service": id, "orch.task": id,
+            "orch.attempt": "1", "orch.template": "1",
+        });
+        let mounts = json!([{ "Type": "volume", "Source": "data", "Target": "/data" }]);
+        let like = json!({ "Config": { "Labels": of_task }, "HostConfig": { "Mounts": mounts } });
+        let (engine, like) = (Engine::new("unix:///nowhere"), serde_json::from_value(like).unwrap());
+        let (body, _) = engine.body_like(like, &VerifierId::new(), "data", true).unwrap();
+        // The engine begins with those of the image.
+        let mut labels: HashMap<String, String> = serde_json::from_value(of_task).unwrap();
+        labels.extend(body.labels.unwrap());
+        assert_eq!(Labels::parse(|key| labels.get(key).map(String::as_str)), None);
+        assert_eq!([labels[CLUSTER].as_str(), labels[NODE].as_str()], [id, id]);
     }
 }
