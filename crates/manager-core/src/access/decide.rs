@@ -215,6 +215,7 @@ impl<'a> Person<'a> {
             }
             Need::CreateNetwork(spec) => {
                 self.declares("create", None, Owner::of_network(spec))?;
+                self.joins_stack(&spec.labels)?;
                 // It takes in every new service with its labels, whatever that is called.
                 let own = |scope: &Scope| matches!(scope, Scope::Label(label) if label.is_in(&spec.labels));
                 let allowed = !spec.default || self.operates() || self.scopes().any(own);
@@ -235,7 +236,8 @@ impl<'a> Person<'a> {
                     && alerts.any(|alert| alert.spec.secret.as_ref() == Some(&spec.name));
                 let doing = || format!("create secret \"{}\", which an alert is sent with", spec.name);
                 self.must(!is_awaited || self.is(&UserRole::Admin), doing, "admin")?;
-                self.declares("create", None, Owner::of_item(spec))
+                self.declares("create", None, Owner::of_item(spec))?;
+                self.joins_stack(&spec.labels)
             }
             Need::Item { kind, name } => {
                 self.spares_reserved("change", kind, name)?;

@@ -5,7 +5,7 @@
 //! what its declaration named before. What belongs to the site (directories, devices, ports, labels of nodes,
 //! images, power over a node) takes grants instead: see `model::policy::host` and `model::policy::admit`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::decide::Person;
 use model::{
@@ -16,6 +16,7 @@ use model::{
     route::IngressPort,
     service::{ServiceSpec, TaskTemplate},
     share::{Resource, ResourceKind},
+    stack::NAMESPACE,
 };
 use store::{Owner, Store};
 
@@ -47,7 +48,7 @@ fn names(spec: &ServiceSpec) -> Vec<Name<'_>> {
         template,
         ports,
         aliases,
-        // Whoever may declare them is judged by name and labels.
+        // Whoever may declare them is judged by name and labels; for a stack's, see `joins_stack`.
         labels: _,
         // Amounts are for policies.
         mode: _,
@@ -156,6 +157,9 @@ impl Person<'_> {
         if self.operates() {
             return Ok(());
         }
+        if old.is_none_or(|old| old.labels.get(NAMESPACE) != new.labels.get(NAMESPACE)) {
+            self.joins_stack(&new.labels)?;
+        }
         if self.store.asks_owners() {
             self.fails_over_own(old, new)?;
             self.has_plain_paths(old, new)?;
@@ -201,6 +205,23 @@ impl Person<'_> {
         };
         let mut added = new.template.container.files().filter(|(kind, mount)| !had(*kind, &mount.name));
         added.try_for_each(|(kind, mount)| self.spares_reserved("mount", kind, &mount.name))
+    }
+
+    /// A stack is only a label, but its services go back together, and its next deployment writes
+    /// to the secrets that have the label.
+    ///
+    /// # Errors
+    /// The labels name a stack whose services and crons are all other people's.
+    pub(super) fn joins_stack(&self, labels: &BTreeMap<String, String>) -> Result<(), ApiError> {
+        let is_asked = self.store.asks_owners() && !self.operates();
+        let Some(stack) = labels.get(NAMESPACE).filter(|_| is_asked) else { return Ok(()) };
+        let services = self.store.services().map(|service| Owner::of(&service.spec));
+        let all = services.chain(self.store.crons().map(|cron| Owner::of_cron(&cron.spec)));
+        let mut members = all.filter(|owner| owner.labels.get(NAMESPACE) == Some(stack)).peekable();
+        if members.peek().is_none() || members.any(|owner| self.has(owner)) {
+            return Ok(());
+        }
+        self.refuse(&format!("add to stack \"{stack}\", which is another team's"), "operator")
     }
 
     /// A failover moves a volume and replaces its data, which a share gives no right to.

@@ -1,6 +1,7 @@
 //! Every request against every kind of caller, as a table; and what a table cannot show: scopes that somebody tries to leave.
 
 mod containers;
+mod names;
 
 use std::{
     collections::{BTreeMap, BTreeSet},

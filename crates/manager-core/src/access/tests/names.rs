@@ -1,0 +1,32 @@
+//! Names and labels that the cluster itself derives from another team's, or groups by.
+
+use model::stack::NAMESPACE;
+
+use super::*;
+
+#[test]
+fn a_team_adds_nothing_to_the_stack_of_another() {
+    let mut world = World::new();
+    let (mx, shop) = (world.user(&["team:app=mx"]), world.user(&["team:app=shop"]));
+    let of_stack = |name: &str, app: &str| {
+        let mut spec = (*service(name, app)).clone();
+        spec.labels.insert(NAMESPACE.into(), "store".into());
+        Arc::new(spec)
+    };
+    let labels = of_stack("", "mx").labels.clone();
+    let item = ItemSpec { labels: labels.clone(), ..secret("store_key", "mx") };
+    let spec = of_stack("ispyb", "mx");
+    let requests = [
+        Request::CreateService(of_stack("guest", "mx")),
+        Request::UpdateService { service: "ispyb".into(), expected: Generation(1), spec },
+        Request::CreateItem { spec: item, value: Clear::default() },
+        Request::CreateNetwork(NetworkSpec { name: "store_back".into(), labels, ..NetworkSpec::default() }),
+    ];
+    let verdicts = |world: &World| requests.iter().map(|it| world.verdict(&mx, it)).collect::<String>();
+    assert_eq!(verdicts(&world), "yyyy", "nobody has it yet");
+    world.apply(Command::CreateService { id: ServiceId(7), spec: of_stack("store_web", "shop") });
+    assert_eq!(verdicts(&world), "----");
+    assert_eq!(world.verdict(&shop, &Request::CreateService(of_stack("store_db", "shop"))), 'y');
+    world.apply(Command::CreateService { id: ServiceId(8), spec: of_stack("store_api", "mx") });
+    assert_eq!(verdicts(&world), "yyyy", "an operator has mixed them");
+}
