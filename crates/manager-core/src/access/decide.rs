@@ -151,6 +151,10 @@ impl<'a> Person<'a> {
                 if let Some(cron) = self.store.cron_by_name(&spec.name) {
                     self.owns(NAMESAKE, Owner::of_cron(&cron.spec))?;
                 }
+                // The run of that minute could not be made.
+                if let Some(cron) = cron_of_run(&spec.name).and_then(|name| self.store.cron_by_name(name)) {
+                    self.owns("use the name of a run of cron", Owner::of_cron(&cron.spec))?;
+                }
                 self.inherits(&spec.name)?;
                 self.names(None, spec)
             }
@@ -555,6 +559,12 @@ impl<'a> Person<'a> {
         );
         Err(ApiError::new(ErrorCode::Denied, message))
     }
+}
+
+/// The cron that would give a scheduled run this name: minutes since 1970 have eight digits.
+fn cron_of_run(name: &str) -> Option<&str> {
+    let (cron, minutes) = name.rsplit_once('-')?;
+    (minutes.len() == 8 && minutes.bytes().all(|byte| byte.is_ascii_digit())).then_some(cron)
 }
 
 /// The declaration that a way back leads to.

@@ -30,3 +30,14 @@ fn a_team_adds_nothing_to_the_stack_of_another() {
     world.apply(Command::CreateService { id: ServiceId(8), spec: of_stack("store_api", "mx") });
     assert_eq!(verdicts(&world), "yyyy", "an operator has mixed them");
 }
+
+#[test]
+fn a_team_does_not_take_the_name_of_a_run_of_anothers_cron() {
+    let mut world = World::new();
+    let (mx, shop) = (world.user(&["team:app=mx"]), world.user(&["team:app=shop"]));
+    let run = cron("mx").job_name(ClusterTime(1_800_000_000_000_000));
+    let create = |name: &str, app: &str| Request::CreateService(service(name, app));
+    assert_eq!(world.verdict(&shop, &create(&run, "shop")), '-');
+    assert_eq!(world.verdict(&mx, &create(&run, "mx")), 'y');
+    assert_eq!(world.verdict(&shop, &create("report-2", "shop")), 'y');
+}
