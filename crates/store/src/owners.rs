@@ -8,10 +8,11 @@ use model::{
     cron::{Cron, CronSpec},
     item::{Item, ItemSpec},
     network::NetworkSpec,
+    node::Node,
     route::IngressPort,
     service::{Service, ServiceSpec},
     share::{Resource, ResourceKind, Share, ShareSpec},
-    volume::{Volume, VolumeSpec},
+    volume::{Volume, VolumeSpec, origin_of},
 };
 
 use crate::{Store, objects::Rules};
@@ -85,15 +86,27 @@ impl Store {
         owners.sort_by_key(|(created, _)| *created);
         let owners: Vec<Owner<'_>> = owners.into_iter().map(|(_, owner)| owner).collect();
         // Nodes make these of it, and nobody else may have their names beforehand.
-        let origin =
-            model::volume::origin_of(name).filter(|origin| VolumeSpec::named(origin, self).is_some());
+        let origin = origin_of(name).filter(|origin| VolumeSpec::named(origin, self).is_some());
         if let Some(origin) = origin.filter(|_| owners.is_empty()) {
             return self.owners_of_volume(origin);
         }
-        if owners.is_empty() && self.nodes().any(|node| node.facts.volumes.contains(name)) {
+        if owners.is_empty() && self.data_of_volume(name).is_some() {
             return vec![Owner { name: "", labels: &NO_LABELS }];
         }
         owners
+    }
+
+    /// A node with a volume's data, and the name that it has there: the volume's own, or that of a
+    /// copy which goes to whoever has the volume.
+    pub(crate) fn data_of_volume(&self, name: &str) -> Option<(&Node, &str)> {
+        let is_its = |found: &&String| {
+            *found == name || (origin_of(found) == Some(name) && VolumeSpec::named(found, self).is_none())
+        };
+        self.nodes().find_map(|node| {
+            let alike = node.facts.volumes.range(name.to_owned()..);
+            let found = alike.take_while(|found| found.starts_with(name)).find(is_its)?;
+            Some((node, found.as_str()))
+        })
     }
 
     /// One with labels belongs to those whose labels they are, any other to the services and crons

@@ -82,11 +82,11 @@ impl Store {
         let services = self.services_with(name).map(|service| ("service", &service.spec.name, &service.spec));
         let crons = self.crons().map(|cron| ("cron", &cron.spec.name, &cron.spec.job));
         let mut users = services.chain(crons).filter(|(.., spec)| spec.template.container.has_volume(name));
-        let why = match (users.next(), self.nodes().find(|node| node.facts.volumes.contains(name))) {
+        let why = match (users.next(), self.data_of_volume(name)) {
             (Some((kind, user, _)), _) => format!("{kind} \"{user}\" mounts it"),
-            (None, Some(node)) => {
+            (None, Some((node, there))) => {
                 let node = &node.facts.hostname;
-                format!("its data lies on node {node}; first: orchctl volume rm {name} --node {node}")
+                format!("its data lies on node {node}; first: orchctl volume rm {there} --node {node}")
             }
             (None, None) => return Ok(()),
         };

@@ -1,6 +1,9 @@
 //! Names and labels that the cluster itself derives from another team's, or groups by.
 
-use model::stack::NAMESPACE;
+use model::{
+    container::{Mount, MountSource},
+    stack::NAMESPACE,
+};
 
 use super::*;
 
@@ -40,4 +43,23 @@ fn a_team_does_not_take_the_name_of_a_run_of_anothers_cron() {
     assert_eq!(world.verdict(&shop, &create(&run, "shop")), '-');
     assert_eq!(world.verdict(&mx, &create(&run, "mx")), 'y');
     assert_eq!(world.verdict(&shop, &create("report-2", "shop")), 'y');
+}
+
+#[test]
+fn what_was_set_aside_of_a_volume_does_not_go_to_the_next_of_its_name() {
+    let mut world = World::new();
+    let mx = world.user(&["team:app=mx"]);
+    let volumes = ["shop.before-1800000000", "wiki.moving", "wikis"].map(String::from).into();
+    let facts = Facts { hostname: "n2".into(), volumes, ..Facts::default() };
+    world.apply(Command::NodeUp { id: NodeId(2), incarnation: Incarnation(2), facts });
+    let kept = world.store.may_forget_volume("shop").expect_err("its former data is there");
+    assert!(kept.to_string().contains("volume rm shop.before-1800000000 --node n2"), "{kept}");
+    let mounting = |volume: &str| {
+        let mut spec = (*service("guest", "mx")).clone();
+        let (source, target) = (MountSource::Volume(volume.into()), "/data".into());
+        let mount = Mount { source, target, read_only: false, cache: false, shared: false };
+        spec.template.container.mounts.push(mount);
+        world.verdict(&mx, &Request::CreateService(spec.into()))
+    };
+    assert_eq!(["wiki", "wik"].map(mounting), ['-', 'y']);
 }
