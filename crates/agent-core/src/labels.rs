@@ -83,11 +83,10 @@ impl Labels {
             (ATTEMPT, self.attempt.to_string()),
             (TEMPLATE, self.template.0.to_string()),
             (SPEC, spec_hash(assignment)),
+            // Also when there are none: the engine would take the image's, which is not validated.
+            (LOG_FILES, assignment.container.log_files.join("\n")),
         ];
         labels.extend(ours.map(|(key, value)| (key.to_owned(), value)));
-        if !assignment.container.log_files.is_empty() {
-            labels.insert(LOG_FILES.to_owned(), assignment.container.log_files.join("\n"));
-        }
         labels.extend(assignment.previous_image.clone().map(|image| (PREVIOUS_IMAGE.to_owned(), image)));
         labels
     }
@@ -104,4 +103,17 @@ fn spec_hash(assignment: &Assignment) -> String {
     let mut hash = Fnv::new();
     hash.write(format!("{:?}", assignment.container).as_bytes());
     format!("{:016x}", hash.finish())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::assignment;
+
+    #[test]
+    fn an_image_names_no_log_files() {
+        let assignment = assignment(1);
+        let labels = Labels::of(ClusterId(1), &assignment, 1).render(&assignment);
+        assert_eq!(labels.get(LOG_FILES).map(String::as_str), Some(""));
+    }
 }
