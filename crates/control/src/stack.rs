@@ -147,7 +147,10 @@ impl<'s> Failure<'s> {
             let [failed, back] = pair else { return None };
             let left = deployment(&failed.spec).filter(|_| failed.result == ReleaseResult::RolledBack)?;
             // A release by hand keeps the labels of the last deployment, and so does its way back.
-            (is_by_managers(back) && deployment(&back.spec) != Some(left)).then_some((back, left))
+            // One from an old export has those of an even earlier deployment.
+            let time = |it: Deployment<'_>| it.1.parse::<u64>().ok();
+            let is_newer = deployment(&back.spec).and_then(time) < time(left);
+            (is_by_managers(back) && is_newer).then_some((back, left))
         })?;
         let own = deployment(&service.spec);
         // A later release ends it, unless that was by hand and another service is at its hook.
