@@ -37,8 +37,8 @@ pub struct TaskRecord {
     pub observed: Observed,
     /// Ends in a row, without a stable period between them.
     pub failures: u32,
-    /// How long before this record was written each counted restart was, oldest first. The time that the agent itself
-    /// was down does not count.
+    /// How long before this record was written each counted restart was, oldest first. Of the time
+    /// since, the next agent knows only how long the present container has run.
     pub restarts: Vec<Duration>,
     /// The engine's id of a container with probes that has not been ready yet; empty when there is
     /// none. It may take long, and the next agent must not take it for one that has failed.

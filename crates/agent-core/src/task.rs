@@ -332,6 +332,14 @@ impl Task {
             self.prepare = Prepare::default();
             self.retry_at = None;
         }
+        if attempt == self.attempt
+            && let ContainerStatus::Running { running_for: ran, .. } | ContainerStatus::Ended { ran, .. } =
+                &view.status
+        {
+            // A record has their ages as of its writing, which may be months ago.
+            let start = Instant(context.now.0.saturating_sub(nanos(*ran)));
+            self.history.restarts.iter_mut().for_each(|at| *at = start.min(*at));
+        }
         let is_new = !self.containers.contains_key(&view.id);
         let container = self.containers.entry(view.id.clone()).or_insert_with(|| Container::new(attempt));
         if view.status == ContainerStatus::Unknown {

@@ -326,6 +326,7 @@ fn want(world: &mut World, task: u64, options: &[&str]) {
                 wanted.restart =
                     RestartPolicy { max_attempts: Some(n.parse().unwrap()), ..wanted.restart.clone() };
             }
+            ("window", ms) => wanted.restart.window = Duration::from_millis(ms.parse().unwrap()),
             other => panic!("no option {other:?}"),
         }
     }
