@@ -48,6 +48,10 @@ pub struct TaskRecord {
     /// none. What that asks for may be gone since, and the next agent must not ask again.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub started: String,
+    /// The engine's id of a container that was told to stop though its task is wanted; empty when
+    /// there is none. It may end with 0, and the next agent must not take that for completion.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub stopping: String,
 }
 
 /// One durable change; all of it or nothing.

@@ -120,6 +120,8 @@ pub(crate) struct Task {
     pub starting: String,
     /// See [`TaskRecord::started`].
     pub started: String,
+    /// See [`TaskRecord::stopping`].
+    pub stopping: String,
     /// The wait before its container is stopped.
     pub drain: Drain,
     /// The end of its lease, as far as this life of the agent knows; see [`crate::lease`].
@@ -150,6 +152,7 @@ impl Task {
         task.assignment = Some(assignment);
         task.prepare = Prepare::again(&record.observed.image);
         (task.observed, task.starting, task.started) = (record.observed, record.starting, record.started);
+        task.stopping = record.stopping;
         // Whether it still runs only the engine can tell.
         if task.observed.state == TaskState::Running {
             (task.observed.state, task.observed.health) = (TaskState::Assigned, Health::None);
@@ -184,6 +187,7 @@ impl Task {
             resumed: false,
             starting: String::new(),
             started: String::new(),
+            stopping: String::new(),
             drain: Drain::NotBegun,
             leased_until: None,
         }
@@ -197,6 +201,7 @@ impl Task {
             restarts: self.history.restarts.iter().map(|at| now.since(*at)).collect(),
             starting: self.starting.clone(),
             started: self.started.clone(),
+            stopping: self.stopping.clone(),
         }
     }
 
@@ -246,6 +251,12 @@ impl Task {
     /// An unhealthy container is replaced only where an ended one would be.
     pub(crate) fn restarts_unfit(&self) -> bool {
         self.assignment.as_ref().is_some_and(|a| a.restart.condition != RestartCondition::None)
+    }
+
+    /// Whether it matters to what follows that a container which ends with 0 was told to.
+    pub(crate) fn minds_stops(&self) -> bool {
+        let may_complete = |own: &Assignment| own.restart.condition != RestartCondition::Any;
+        self.is_wanted() && (self.assignment.as_ref().is_some_and(may_complete) || self.lease().is_some())
     }
 
     /// Whether no container follows the present one.
@@ -350,6 +361,9 @@ impl Task {
         if is_new && matches!(view.status, ContainerStatus::Running { .. }) {
             (container.adopted, container.told_standby) = (true, None);
             container.was_ready = self.starting != view.id;
+            if self.stopping == view.id {
+                container.signalled = Some(context.now);
+            }
         }
         (container.doubted, container.seen) = (false, context.now);
         container.image.clone_from(&view.image);

@@ -376,6 +376,12 @@ impl Agent {
             task.starting.clone_from(container);
             self.pending.records.insert(id);
         }
+        if let Call::Stop { container } = &call
+            && task.minds_stops()
+        {
+            task.stopping.clone_from(container);
+            self.pending.records.insert(id);
+        }
         let engine_call = reconcile::engine_call(task, &call, self.cluster, &self.traffic, given);
         self.next_op += 1;
         if self.starts.holds(id) {
