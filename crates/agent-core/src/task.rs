@@ -511,6 +511,8 @@ impl Task {
             unfit.then(|| format!("unhealthy: {}", why.as_ref().unwrap_or(&container.stopped_for)));
         let was_well = unfit && container.fitness().0 != Health::Unhealthy;
         let named = container.cause.clone();
+        // An agent that has begun anew knows no lease yet, and stops nothing for want of one.
+        let may_be_asked = !away && (self.leased_until.is_some() || container.signalled.is_some());
         // A database ends with 0 when its machine is shut down, and has not completed anything.
         let is_unfinished =
             |own: &Assignment| own.is_replica && own.restart.condition == RestartCondition::OnFailure;
@@ -536,7 +538,7 @@ impl Task {
         let failed =
             unfit || exit.oom || exit.code != 0 || killed || interrupted || (was_stopped && !is_replica);
         // The next lease may have come while it was being stopped for want of one.
-        let unleased = (exit.code == 137 || !away) && self.lacks_lease(context.now)
+        let unleased = (exit.code == 137 || may_be_asked) && self.lacks_lease(context.now)
             || was_well && self.lease().is_some();
         let outside = match exit.code {
             _ if was_stopped => STOPPED_FROM_OUTSIDE,

@@ -131,6 +131,19 @@ fn agent_that_begins_anew_neither_stops_nor_forgets_what_has_a_lease() {
 }
 
 #[test]
+fn job_that_ends_before_a_new_agent_has_a_lease_has_completed() {
+    let mut world = assigned();
+    renew(&mut world);
+    world.restart();
+    world.engine_up();
+    world.run();
+    let container = world.container_of(1).expect("it runs");
+    world.engine.end(&container, 0, world.now);
+    world.deliver_events();
+    assert_eq!(state(&world), TaskState::Completed);
+}
+
+#[test]
 fn lease_is_renewed_by_an_agent_that_has_restarted_beside_an_engine_that_hangs() {
     let mut world = assigned();
     renew(&mut world);
