@@ -313,10 +313,14 @@ impl Agent {
     /// Starts and pulls wait for their turn; everything else is done at once.
     fn may(&mut self, id: TaskId, call: &Call) -> bool {
         if matches!(call, Call::Start { .. })
-            && let Some(task) = self.tasks.get(&id).filter(|task| task.starts_slowly())
+            && let Some(task) = self.tasks.get_mut(&id).filter(|task| task.starts_slowly())
         {
             self.warmups.request(id, task.service, task.is_failing());
             if !self.warmups.holds(id) {
+                // It has its lease, its volumes and its files by now.
+                if task.observed.message.starts_with("waits for ") {
+                    task.observed.message.clear();
+                }
                 self.starts.release(id);
                 return false;
             }
