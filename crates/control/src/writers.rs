@@ -243,6 +243,10 @@ fn may_write(store: &Store, service: &Service, volume: &str) -> bool {
 
 /// Whether a task that is wanted writes to a volume, of whatever release.
 fn still_writes(store: &Store, service: &Service, volume: &str) -> bool {
+    // Asked of all services, few of which have ever had the volume.
+    if !service.templates.values().any(|template| writes(template, volume)) {
+        return false;
+    }
     let active = store.tasks_of_service(service.id).filter(|task| task.is_active());
     active.filter_map(|task| service.template_of(task.template)).any(|template| writes(template, volume))
 }

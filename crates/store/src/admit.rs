@@ -219,7 +219,14 @@ impl Store {
     ) -> Result<(), Rejection> {
         let brought = self.counted_of(command);
         let Some(first) = brought.first() else { return Ok(()) };
-        let stored = self.counted_by_quotas();
+        // No other quota can grow by it.
+        let is_concerned = |policy: &&Policy| {
+            policy.spec.quota != Quota::default()
+                && brought.iter().any(|it| policy.spec.services.covers(&it.spec))
+        };
+        let policies: Vec<Policy> = self.policies().iter().filter(is_concerned).cloned().collect();
+        let mut stored = self.counted_by_quotas();
+        stored.retain(|it| policies.iter().any(|policy| policy.spec.services.covers(&it.spec)));
         let mut others: BTreeMap<_, _> = stored.iter().map(|it| (it.key(), &*it.spec)).collect();
         for newer in proposed {
             others.insert(newer.key(), &newer.spec);
@@ -227,7 +234,7 @@ impl Store {
         let changes: Vec<quota::Change<'_>> =
             brought.iter().map(|it| (others.remove(&it.key()), &*it.spec)).collect();
         let others: Vec<&ServiceSpec> = others.into_values().collect();
-        let found = quota::judge(self.policies(), &changes, &others, self.nodes.len() as u64);
+        let found = quota::judge(&policies, &changes, &others, self.nodes.len() as u64);
         if found.is_empty() {
             return Ok(());
         }
