@@ -153,20 +153,20 @@ impl Manager {
         let (failed, under_way) = (plans.failed.clone(), self.under_way());
         let is_moved =
             |name: &str| under_way.iter().any(|(own, it)| own == name || it.secondary() == Some(name));
+        let is_free = |volume: &&Volume| {
+            !moves && !failed.contains_key(&volume.spec.name) && !is_moved(&volume.spec.name)
+        };
+        let mut free: Vec<&Volume> = planned().filter(is_free).collect();
         // The one that has waited longest: one that is always due must not keep the others out.
-        let due = planned()
-            .filter(|volume| {
-                !moves && !failed.contains_key(&volume.spec.name) && !is_moved(&volume.spec.name)
-            })
-            .filter(|volume| {
+        free.sort_by_key(|volume| volume.spec.backed_up);
+        let may_begin = |volume: &&Volume| {
+            (backup_is_due(volume, time) && self.execs.not_restoring(&volume.spec.name).is_ok())
+                && !backup_waits_for_freeze(&self.store, volume, time)
                 // Half of a migration would count as the newest backup, and push a good one out.
-                (backup_is_due(volume, time) && self.execs.not_restoring(&volume.spec.name).is_ok())
-                    && control::migrates(&self.store, &volume.spec.name).is_none()
-                    && !backup_waits_for_freeze(&self.store, volume, time)
-            })
-            // Only its nodes can tell whether a home has an old copy.
-            .filter(|_| !self.awaits_nodes_after_restore())
-            .min_by_key(|volume| volume.spec.backed_up);
+                && control::migrates(&self.store, &volume.spec.name).is_none()
+        };
+        // Only its nodes can tell whether a home has an old copy.
+        let due = free.into_iter().find(may_begin).filter(|_| !self.awaits_nodes_after_restore());
         let Some(name) = due.map(|volume| volume.spec.name.clone()) else { return };
         let work = DataWork { task: DataTask::Backup, ..DataWork::default() };
         // One without a verification does not count if that is declared before it ends.
