@@ -130,7 +130,8 @@ impl Writer<'_> {
     }
 
     fn trim_item(&mut self, kind: ItemKind, name: &str) {
-        let Some(old) = self.store.item(kind, name) else { return };
+        // The newest stays anyway, and finding who holds others is linear in all services.
+        let Some(old) = self.store.item(kind, name).filter(|it| it.versions.len() > 1) else { return };
         let newest = old.newest().number;
         let needed = self.store.item_versions_held(kind, name);
         let mut item = old.clone();
