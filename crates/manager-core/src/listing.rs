@@ -7,19 +7,27 @@ use std::{
 };
 
 use model::{
-    id::NodeId,
+    id::{NodeId, ServiceId},
     identity::Identity,
+    network::Network,
     node::{Node, NodeClass, NodeState},
+    policy::PolicySpec,
     request::{
-        ApiError, ClusterStatus, NodeView, Reference, Reply, Request, Response, ServiceRow, ServiceView,
-        TaskFilter, TaskNode, TaskRow, Waiting,
+        ApiError, ClusterStatus, NetworkView, NodeView, Reference, Reply, Request, Response, ServiceRow,
+        ServiceView, TaskFilter, TaskNode, TaskRow, Waiting,
     },
     service::{Mode, Service},
     task::{DesiredState, Task, TaskState},
+    time::ClusterTime,
 };
 use store::Store;
 
-use crate::{Action, Manager, hidden::shown_to, policies::against_policies, views::to_u32};
+use crate::{
+    Action, Manager,
+    hidden::shown_to,
+    policies::{against_policies, policy_check, policy_waiting},
+    views::to_u32,
+};
 
 /// Reading fewer tasks takes less than a millisecond.
 const MANY_TASKS: usize = 1_000;
@@ -35,6 +43,8 @@ pub struct Listing {
     pub patience: Duration,
     question: Question,
     store: Store,
+    /// The time of its newest entry; its own is that of the question.
+    last_entry: ClusterTime,
     index: u64,
     stale: bool,
 }
@@ -47,7 +57,10 @@ pub(crate) enum Question {
     Tasks(TaskFilter),
     Nodes,
     Node(Reference),
-    Status(Result<Box<ClusterStatus>, ApiError>),
+    Networks,
+    Network(Reference),
+    Policies { with: Option<Box<PolicySpec>>, ownership: bool },
+    Status { status: Result<Box<ClusterStatus>, ApiError>, unanswered: Vec<Waiting> },
     Explain { reference: Reference, failed: Vec<String>, stalled: Option<String> },
 }
 
@@ -60,7 +73,15 @@ impl Manager {
             Request::ListTasks(filter) => Question::Tasks(filter.clone()),
             Request::ListNodes => Question::Nodes,
             Request::GetNode(reference) => Question::Node(reference.clone()),
-            Request::GetStatus => Question::Status(self.cluster_status().map(Box::new)),
+            Request::ListNetworks => Question::Networks,
+            Request::GetNetwork(reference) => Question::Network(reference.clone()),
+            Request::CheckPolicies { with, ownership } => {
+                Question::Policies { with: with.clone(), ownership: *ownership }
+            }
+            Request::GetStatus => Question::Status {
+                status: self.cluster_status().map(Box::new),
+                unanswered: self.unanswered_waiting(),
+            },
             Request::Explain(reference) => Question::Explain {
                 reference: reference.clone(),
                 failed: self.failed_requests(reference),
@@ -77,9 +98,9 @@ impl Manager {
         question: Question,
         stale: bool,
     ) {
-        let (store, index) = (self.present(), self.node.applied());
+        let (store, last_entry, index) = (self.present(), self.store.time(), self.node.applied());
         let patience = self.queries.deadline(handle).map_or(Duration::ZERO, |at| at.since(self.now.mono));
-        let listing = Listing { handle, identity, patience, question, store, index, stale };
+        let listing = Listing { handle, identity, patience, question, store, last_entry, index, stale };
         if self.store.task_count() < MANY_TASKS {
             self.reply(handle, listing.answer());
         } else if self.queries.close(handle) {
@@ -105,12 +126,23 @@ impl Listing {
             Question::Node(reference) => {
                 Response::Node(Box::new(self.node_view(store.resolve_node(reference)?)))
             }
-            Question::Status(status) => {
+            Question::Networks => {
+                Response::Networks(store.networks().map(|network| self.network_view(network)).collect())
+            }
+            Question::Network(reference) => {
+                Response::Networks(vec![self.network_view(store.resolve_network(reference)?)])
+            }
+            Question::Policies { with, ownership } => {
+                Response::PolicyCheck(policy_check(store, with.as_deref(), *ownership))
+            }
+            Question::Status { status, unanswered } => {
                 let mut status = status.clone()?;
                 let rows = self.service_rows();
                 status.tasks_running =
                     rows.fold((0, 0), |sum, row| (sum.0 + row.running, sum.1 + row.wanted));
                 status.waiting.splice(..0, control::waiting(store));
+                status.waiting.extend(policy_waiting(store, self.last_entry));
+                status.waiting.extend_from_slice(unanswered);
                 Response::Status(status)
             }
             Question::Explain { reference, failed, stalled } => {
@@ -119,7 +151,7 @@ impl Listing {
                     sentences.splice(..0, stalled.clone());
                     let is_it =
                         |it: &Waiting| it.what.split_once(' ').is_some_and(|(_, name)| name == reference);
-                    sentences.extend(against_policies(store).filter(is_it).map(|it| it.why));
+                    sentences.extend(against_policies(store, self.last_entry).filter(is_it).map(|it| it.why));
                 }
                 Response::Explanation([sentences, failed.clone()].concat())
             }
@@ -228,6 +260,17 @@ impl Listing {
             engine_down: node.is_some_and(|node| !node.facts.engine_ok),
             image: template.map(|template| template.container.image.clone()).unwrap_or_default(),
         }
+    }
+
+    fn network_view(&self, network: &Network) -> NetworkView {
+        let name = |id: &ServiceId| self.store.service(*id).map(|service| service.spec.name.clone());
+        let mut services: Vec<_> =
+            network.addresses.keys().filter_map(|id| Some((name(id)?, network.address_of(*id)?))).collect();
+        services.sort();
+        let tasks = network.addresses.keys().flat_map(|id| self.store.tasks_of_service(*id));
+        let nodes: BTreeSet<_> =
+            tasks.filter(|task| !task.observed.state.is_terminal()).filter_map(|task| task.node).collect();
+        NetworkView { network: network.clone(), services, nodes: to_u32(nodes.len()) }
     }
 
     fn node_view(&self, node: &Node) -> NodeView {

@@ -9,72 +9,68 @@ use model::{
     policy::{Breach, Policy, PolicySpec, Refusal},
     request::{PolicyVerdict, Waiting},
     service::ServiceSpec,
+    time::ClusterTime,
 };
 use store::{Owner, Store};
 
-use crate::{
-    Manager,
-    access::{Foreign, Person},
-};
+use crate::access::{Foreign, Person};
 
 /// Services that `status` names; `policy check` names all.
 const MAX_NAMED: usize = 10;
 
-impl Manager {
-    /// What would be refused if it came today, or under a policy that is only thought of.
-    pub(crate) fn policy_check(&self, with: Option<&PolicySpec>, ownership: bool) -> Vec<PolicyVerdict> {
-        let mut policies = Cow::Borrowed(self.store.policies());
-        if let Some(spec) = with {
-            let policies = policies.to_mut();
-            policies.retain(|policy| policy.spec.name != spec.name);
-            let (generation, set) = (Generation(0), self.store.time());
-            policies.push(Policy { spec: spec.clone(), generation, by: Identity::Anonymous, set });
-        }
-        let verdicts = self.store.out_of_policy(&policies, ownership).into_iter();
-        let verdicts = verdicts.chain(self.store.beyond_quotas(&policies));
-        let of_others = if ownership { self.named_of_others() } else { Vec::new() };
-        verdicts.map(|(what, refusal)| PolicyVerdict { what, refusal }).chain(of_others).collect()
+/// What would be refused if it came today, or under a policy that is only thought of.
+pub(crate) fn policy_check(store: &Store, with: Option<&PolicySpec>, ownership: bool) -> Vec<PolicyVerdict> {
+    let mut policies = Cow::Borrowed(store.policies());
+    if let Some(spec) = with {
+        let policies = policies.to_mut();
+        policies.retain(|policy| policy.spec.name != spec.name);
+        let (generation, set) = (Generation(0), store.time());
+        policies.push(Policy { spec: spec.clone(), generation, by: Identity::Anonymous, set });
     }
+    let verdicts = store.out_of_policy(&policies, ownership).into_iter();
+    let verdicts = verdicts.chain(store.beyond_quotas(&policies));
+    let of_others = if ownership { named_of_others(store) } else { Vec::new() };
+    verdicts.map(|(what, refusal)| PolicyVerdict { what, refusal }).chain(of_others).collect()
+}
 
-    /// Teams' services that name what is another team's.
-    fn named_of_others(&self) -> Vec<PolicyVerdict> {
-        let verdict = |what: String, owner: Owner<'_>, spec: &ServiceSpec| {
-            let teams = self.store.teams().filter(|team| owner.is_in(team)).cloned();
-            let roles: Vec<UserRole> = teams.map(UserRole::Team).collect();
-            let team = roles.first()?;
-            let person = Person { store: &self.store, identity: &Identity::Anonymous, roles: &roles };
-            let breach = |foreign: Foreign| Breach {
-                rule: "ownership".into(),
-                policy: String::new(),
-                path: String::new(),
-                message: format!("{team} may not {}", foreign.doing),
-                ask: format!("share it: {}", foreign.share_command(&self.store, Some(team.clone()))),
-            };
-            let breaches: Vec<Breach> = person.foreign_names(spec).into_iter().map(breach).collect();
-            (!breaches.is_empty())
-                .then(|| PolicyVerdict { what: what.clone(), refusal: Refusal { what, breaches } })
+/// Teams' services that name what is another team's.
+fn named_of_others(store: &Store) -> Vec<PolicyVerdict> {
+    let verdict = |what: String, owner: Owner<'_>, spec: &ServiceSpec| {
+        let teams = store.teams().filter(|team| owner.is_in(team)).cloned();
+        let roles: Vec<UserRole> = teams.map(UserRole::Team).collect();
+        let team = roles.first()?;
+        let person = Person { store, identity: &Identity::Anonymous, roles: &roles };
+        let breach = |foreign: Foreign| Breach {
+            rule: "ownership".into(),
+            policy: String::new(),
+            path: String::new(),
+            message: format!("{team} may not {}", foreign.doing),
+            ask: format!("share it: {}", foreign.share_command(store, Some(team.clone()))),
         };
-        let services = self.store.services().filter(|service| !service.removing);
-        let services = services.filter_map(|service| {
-            verdict(format!("service {}", service.spec.name), Owner::of(&service.spec), &service.spec)
-        });
-        let crons = self.store.crons().filter_map(|cron| {
-            verdict(format!("cron {}", cron.spec.name), Owner::of_cron(&cron.spec), &cron.spec.job)
-        });
-        services.chain(crons).collect()
-    }
+        let breaches: Vec<Breach> = person.foreign_names(spec).into_iter().map(breach).collect();
+        (!breaches.is_empty())
+            .then(|| PolicyVerdict { what: what.clone(), refusal: Refusal { what, breaches } })
+    };
+    let services = store.services().filter(|service| !service.removing);
+    let services = services.filter_map(|service| {
+        verdict(format!("service {}", service.spec.name), Owner::of(&service.spec), &service.spec)
+    });
+    let crons = store.crons().filter_map(|cron| {
+        verdict(format!("cron {}", cron.spec.name), Owner::of_cron(&cron.spec), &cron.spec.job)
+    });
+    services.chain(crons).collect()
+}
 
-    /// The first of [`against_policies`].
-    pub(crate) fn policy_waiting(&self) -> Vec<Waiting> {
-        against_policies(&self.store).take(MAX_NAMED).collect()
-    }
+/// The first of [`against_policies`].
+pub(crate) fn policy_waiting(store: &Store, last_entry: ClusterTime) -> Vec<Waiting> {
+    against_policies(store, last_entry).take(MAX_NAMED).collect()
 }
 
 /// What is declared against today's policies. A service goes on, and its next change is refused; a
 /// cron's runs are judged each. Crons that have stopped running come first.
-pub(crate) fn against_policies(store: &Store) -> impl Iterator<Item = Waiting> {
+pub(crate) fn against_policies(store: &Store, last_entry: ClusterTime) -> impl Iterator<Item = Waiting> {
     let policies = store.policies();
-    let since = policies.iter().map(|policy| policy.set).max().unwrap_or(store.time());
+    let since = policies.iter().map(|policy| policy.set).max().unwrap_or(last_entry);
     let has_stopped = |what: &str| {
         let cron = what.strip_prefix("cron ").and_then(|name| store.cron_by_name(name));
         cron.is_some_and(|cron| store.admits_run(&Identity::Anonymous, cron).is_err())

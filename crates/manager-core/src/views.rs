@@ -8,13 +8,12 @@ use control::routes;
 use model::{
     cluster::Member,
     command::Rejection,
-    id::{MemberId, NodeId, ServiceId, TaskId},
+    id::{MemberId, NodeId, TaskId},
     identity::Identity,
-    network::Network,
     node::NodeState,
     request::{
-        ApiError, ClusterStatus, EndpointRow, EndpointsView, ErrorCode, LogSource, MemberStatus, NetworkView,
-        Request, Response, Waiting,
+        ApiError, ClusterStatus, EndpointRow, EndpointsView, ErrorCode, LogSource, MemberStatus, Request,
+        Response, Waiting,
     },
     service::Service,
     session::{LogOptions, ManagerMessage},
@@ -30,17 +29,8 @@ impl Manager {
     /// The answer to a read, from the state as it is applied here.
     pub(crate) fn view(&self, request: &Request) -> Result<Response, ApiError> {
         Ok(match request {
-            Request::ListNetworks => {
-                Response::Networks(self.store.networks().map(|network| self.network_view(network)).collect())
-            }
             Request::List(kind) => self.list(*kind),
             Request::ListCrons => Response::Crons(self.store.crons().cloned().collect()),
-            Request::CheckPolicies { with, ownership } => {
-                Response::PolicyCheck(self.policy_check(with.as_deref(), *ownership))
-            }
-            Request::GetNetwork(reference) => {
-                Response::Networks(vec![self.network_view(self.store.resolve_network(reference)?)])
-            }
             Request::GetEndpoints(reference) => {
                 Response::Endpoints(Box::new(self.endpoints(self.store.resolve_service(reference)?)))
             }
@@ -62,17 +52,6 @@ impl Manager {
                 return Err(ApiError::new(ErrorCode::Internal, "this request has no view"));
             }
         })
-    }
-
-    fn network_view(&self, network: &Network) -> NetworkView {
-        let name = |id: &ServiceId| self.store.service(*id).map(|service| service.spec.name.clone());
-        let mut services: Vec<_> =
-            network.addresses.keys().filter_map(|id| Some((name(id)?, network.address_of(*id)?))).collect();
-        services.sort();
-        let tasks = network.addresses.keys().flat_map(|id| self.store.tasks_of_service(*id));
-        let nodes: BTreeSet<_> =
-            tasks.filter(|task| !task.observed.state.is_terminal()).filter_map(|task| task.node).collect();
-        NetworkView { network: network.clone(), services, nodes: to_u32(nodes.len()) }
     }
 
     fn late(&self, task: TaskId) -> u64 {
@@ -109,7 +88,7 @@ impl Manager {
     }
 
     /// Services whose replicas are all healthy, and answer no request.
-    fn unanswered_waiting(&self) -> Vec<Waiting> {
+    pub(crate) fn unanswered_waiting(&self) -> Vec<Waiting> {
         let failing = self.lead.iter().flat_map(|lead| lead.outliers.failing());
         let services: BTreeSet<_> = failing.filter_map(|task| Some(self.store.task(task)?.service)).collect();
         let waiting = |service: &Service| {
@@ -179,7 +158,7 @@ impl Manager {
         }
     }
 
-    /// Without what it takes all tasks to say: a [`Listing`](crate::Listing) adds that.
+    /// Without what it takes all tasks or services to say: a [`Listing`](crate::Listing) adds that.
     pub(crate) fn cluster_status(&self) -> Result<ClusterStatus, ApiError> {
         let Some(cluster) = self.store.cluster() else {
             return Err(ApiError::new(
@@ -189,9 +168,6 @@ impl Manager {
         };
         let nodes = self.store.nodes();
         let ready = nodes.filter(|node| node.state == NodeState::Ready).count();
-        let mut waiting = self.managers_waiting();
-        waiting.extend(self.policy_waiting());
-        waiting.extend(self.unanswered_waiting());
         Ok(ClusterStatus {
             cluster: cluster.id,
             settings: cluster.settings.clone(),
@@ -204,7 +180,7 @@ impl Manager {
             nodes_ready: (to_u32(ready), to_u32(self.store.node_count())),
             services: to_u32(self.store.service_count()),
             tasks_running: (0, 0),
-            waiting,
+            waiting: self.managers_waiting(),
         })
     }
 

@@ -295,6 +295,9 @@ fn what_reads_many_tasks_is_answered_outside_the_loop() {
     let missing = world.insist(admin(), Request::GetService("other".into())).expect_err("there is none");
     assert_eq!(missing.code, ErrorCode::NotFound);
     assert_eq!(world.listed, 2);
+    world.admin(Request::ListNetworks);
+    world.admin(Request::CheckPolicies { with: None, ownership: true });
+    assert_eq!(world.listed, 4);
 }
 
 #[test]
