@@ -46,6 +46,23 @@ struct Seen {
     rights: Vec<Right>,
 }
 
+/// Tasks by the name of their service.
+struct ByService<'a>(BTreeMap<&'a str, Vec<&'a TaskRow>>);
+
+impl<'a> ByService<'a> {
+    fn new(rows: &'a [TaskRow]) -> Self {
+        let mut all: BTreeMap<&str, Vec<&TaskRow>> = BTreeMap::new();
+        for row in rows {
+            all.entry(&row.service).or_default().push(row);
+        }
+        Self(all)
+    }
+
+    fn of(&self, service: &str) -> &[&'a TaskRow] {
+        self.0.get(service).map(Vec::as_slice).unwrap_or_default()
+    }
+}
+
 /// All of it but the releases, as this manager knows it.
 ///
 /// # Errors
@@ -90,13 +107,13 @@ impl Seen {
 
     fn overview(&self) -> Overview {
         let Self { status, rows, nodes, rights, .. } = self;
-        let mut of_service: BTreeMap<&str, Vec<&TaskRow>> = BTreeMap::new();
-        for row in self.tasks.iter().filter(|row| row.task.is_active() || row.task.may_have_container()) {
-            of_service.entry(&row.service).or_default().push(row);
-        }
-        let tasks_of = |row: &ServiceRow| of_service.remove(&*row.service.spec.name).unwrap_or_default();
-        let mut services: Vec<Row> =
-            rows.iter().map(tasks_of).zip(rows).map(|(tasks, row)| line(row, tasks, nodes, rights)).collect();
+        let tasks = ByService::new(&self.tasks);
+        let line_of = |row: &ServiceRow| {
+            let own = tasks.of(&row.service.spec.name).iter().copied();
+            let own = own.filter(|it| it.task.is_active() || it.task.may_have_container());
+            line(row, own.collect(), nodes, rights)
+        };
+        let mut services: Vec<Row> = rows.iter().map(line_of).collect();
         // Jobs that are over are history.
         services.retain(|row| !row.job || !row.replicas.is_empty());
         services.sort_by(|one, other| one.name.cmp(&other.name));
@@ -104,7 +121,7 @@ impl Seen {
         // Of a host that was set up anew, the node that joined last is meant.
         sorted.sort_by_key(|view| (&view.node.facts.hostname, Reverse(view.node.joined)));
         let places = sorted.into_iter().map(|view| place(view, &self.frozen, rights)).collect();
-        let (problems, cut_off) = (self.problems(), status.leader.is_none());
+        let (problems, cut_off) = (self.problems(&tasks), status.leader.is_none());
         let worst = problems.first().map(|problem| problem.level);
         Overview {
             summary: summary(rows, &problems, cut_off),
@@ -121,14 +138,14 @@ impl Seen {
     }
 
     /// What waits, by what it is about, the worst first.
-    fn problems(&self) -> Vec<Problem> {
+    fn problems(&self, tasks: &ByService<'_>) -> Vec<Problem> {
         let mut all: BTreeMap<(&str, &str), Vec<&Waiting>> = BTreeMap::new();
         // Those are of services that are listed.
         for waiting in self.status.waiting.iter().filter(|it| !it.what.ends_with(" more replicas")) {
             all.entry(self.of_cron(subject(&waiting.what))).or_default().push(waiting);
         }
         let mut all: Vec<Problem> =
-            all.into_iter().filter_map(|(about, reasons)| self.problem(about, &reasons)).collect();
+            all.into_iter().filter_map(|(about, reasons)| self.problem(about, &reasons, tasks)).collect();
         all.sort_by_key(|problem| (problem.level, problem.since));
         all
     }
@@ -141,7 +158,12 @@ impl Seen {
     }
 
     /// `None`: it goes on by itself.
-    fn problem(&self, (kind, name): (&str, &str), reasons: &[&Waiting]) -> Option<Problem> {
+    fn problem(
+        &self,
+        (kind, name): (&str, &str),
+        reasons: &[&Waiting],
+        tasks: &ByService<'_>,
+    ) -> Option<Problem> {
         let is_service = matches!(kind, "service" | "job");
         let row = self.rows.iter().find(|row| is_service && row.service.spec.name == name);
         let moves = |waiting: &Waiting| waiting.what.starts_with("rollout of ");
@@ -149,7 +171,7 @@ impl Seen {
         // fails.
         let is_released = row.is_some_and(|row| row.service.is_rolling() && row.healthy > 0);
         let is_routine =
-            |waiting: &&Waiting| moves(waiting) || (is_released && self.is_starting(name, waiting));
+            |waiting: &&Waiting| moves(waiting) || (is_released && is_starting(tasks.of(name), waiting));
         // A certificate that will end in some days makes no outage of a release.
         let (certificates, others): (Vec<&Waiting>, Vec<_>) =
             reasons.iter().partition(|it| unfit_certificate(&it.why).is_some());
@@ -171,10 +193,9 @@ impl Seen {
             }
             _ => first.why.clone(),
         };
-        let is_it = |row: &&TaskRow| {
-            row.service == own && slot.is_some_and(|slot| *slot == *row.task.slot.to_string())
-        };
-        let restarts = self.tasks.iter().filter(is_it).map(|row| row.task.observed.restarts).max();
+        let of_slot =
+            tasks.of(own).iter().filter(|row| slot.is_some_and(|slot| *slot == *row.task.slot.to_string()));
+        let restarts = of_slot.map(|row| row.task.observed.restarts).max();
         let is_refused = reasons.iter().any(|reason| reason.why.contains(Waiting::IS_REFUSED));
         let level = self.level(kind, name, row).min(if is_refused { Level::Degraded } else { Level::Waits });
         // A notice that has stood for weeks does not date an outage.
@@ -193,22 +214,8 @@ impl Seen {
             restarts: restarts.unwrap_or_default(),
             logs: slot.map(|slot| format!("{own}.{slot}")),
             reasons: reasons.iter().copied().cloned().collect(),
-            frozen: may_be_frozen && self.is_frozen(own_kind, own),
+            frozen: may_be_frozen && self.is_frozen(own_kind, own, tasks.of(own)),
         })
-    }
-
-    /// Whether all that a slot waits for is the first success of a replica's probes.
-    fn is_starting(&self, service: &str, waiting: &Waiting) -> bool {
-        let starts = |row: &TaskRow| {
-            let observed = &row.task.observed;
-            let is_first = (observed.state, observed.health, observed.restarts)
-                == (TaskState::Running, Health::Starting, 0);
-            row.service == service
-                && is_first
-                && !observed.message.is_empty()
-                && waiting.why.ends_with(&observed.message)
-        };
-        self.tasks.iter().any(starts)
     }
 
     fn is_down(&self, name: &str, class: NodeClass) -> bool {
@@ -217,18 +224,18 @@ impl Seen {
     }
 
     /// Whether all that fails is on nodes that are left alone.
-    fn is_frozen(&self, kind: &str, name: &str) -> bool {
+    fn is_frozen(&self, kind: &str, name: &str, tasks: &[&TaskRow]) -> bool {
         let fails = |row: &&TaskRow| {
             let healthy = matches!(row.task.observed.health, Health::None | Health::Healthy);
             let serves = row.task.observed.state == TaskState::Running && healthy && !row.node_down;
-            row.service == name && row.task.is_active() && !serves
+            row.task.is_active() && !serves
         };
         let nodes: Vec<Option<NodeId>> = match kind {
             "node" => {
                 let named = self.nodes.iter().filter(|view| view.node.facts.hostname == name);
                 named.map(|view| Some(view.node.id)).collect()
             }
-            "service" | "job" => self.tasks.iter().filter(fails).map(|row| row.task.node).collect(),
+            "service" | "job" => tasks.iter().copied().filter(fails).map(|row| row.task.node).collect(),
             _ => Vec::new(),
         };
         !nodes.is_empty() && nodes.iter().all(|node| node.is_some_and(|node| self.frozen.contains_key(&node)))
@@ -243,6 +250,17 @@ impl Seen {
             _ => Level::Waits,
         }
     }
+}
+
+/// Whether all that a slot waits for is the first success of a replica's probes.
+fn is_starting(tasks: &[&TaskRow], waiting: &Waiting) -> bool {
+    let starts = |row: &TaskRow| {
+        let observed = &row.task.observed;
+        let is_first =
+            (observed.state, observed.health, observed.restarts) == (TaskState::Running, Health::Starting, 0);
+        is_first && !observed.message.is_empty() && waiting.why.ends_with(&observed.message)
+    };
+    tasks.iter().copied().any(starts)
 }
 
 fn manager(status: &MemberStatus) -> Manager {
