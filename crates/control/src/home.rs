@@ -407,6 +407,11 @@ pub(crate) fn is_known_by(store: &Store, task: &Task) -> bool {
     last_of(store, service, &service.spec.template, task.slot).is_some_and(|last| last.id == task.id)
 }
 
+/// Whether a slot has had a container with one of its service's volumes, as far as its tasks tell.
+pub(crate) fn has_data(store: &Store, service: &Service, slot: Slot) -> bool {
+    last_of(store, service, &service.spec.template, slot).is_some()
+}
+
 /// The task of the slot's newest container that had one of the template's volumes.
 fn last_of<'s>(store: &'s Store, service: &Service, template: &TaskTemplate, slot: Slot) -> Option<&'s Task> {
     let shares = |task: &&Task| {

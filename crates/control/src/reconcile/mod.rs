@@ -98,7 +98,9 @@ pub(crate) fn service(pass: &mut Pass<'_>, id: ServiceId, resume: u32) -> Option
 pub(crate) fn slot(pass: &mut Pass<'_>, id: ServiceId, slot: Slot) -> bool {
     match pass.store.service(id) {
         Some(service) if !service.removing && service.job.is_none() => {
-            if replicated::is_surplus(service, slot) {
+            let gives_way = replicated::is_unused(pass.store, service, slot)
+                && replicated::choose(pass.store, service).is_some();
+            if gives_way || replicated::is_surplus(service, slot) {
                 return true;
             }
             if fill::slot(pass, service, slot) {

@@ -19,6 +19,7 @@ use model::{
 use store::Store;
 
 use super::slot::is_healthy;
+use crate::home::{self, Home};
 
 /// Ended tasks of slots that were scaled away stay visible for the first few of them.
 const KEPT_BEYOND: u32 = 5;
@@ -28,18 +29,21 @@ pub(crate) fn kept_of_surplus(replicas: u32, number: u32) -> usize {
     usize::from(number <= replicas.saturating_add(KEPT_BEYOND))
 }
 
-/// What has to be decided before a service that has too many replicas stops some; `None`: those outside of its slots are the right ones.
+/// What has to be decided before a service that has too many replicas stops some, or one with
+/// volumes fills a new slot; `None`: its slots are the right ones.
 pub(crate) fn choose(store: &Store, service: &Service) -> Option<Decision> {
     let Mode::Replicated(replicas) = service.spec.mode else { return None };
-    let keeps_data = service.spec.template.container.volumes().next().is_some();
-    let is_left = |task: &Task| task.is_active() && is_surplus(service, task.slot);
-    let has_surplus = store.tasks_of_service(service.id).any(is_left);
     // Managers of before do not know this decision: until the last one is upgraded the highest slots go.
-    if keeps_data || !has_surplus || store.has_old_manager() {
+    if store.has_old_manager() {
         return None;
     }
-    let mut kept: BTreeSet<u32> =
-        best_first(store, service, replicas).into_iter().take(replicas as usize).collect();
+    let is_left = |task: &Task| task.is_active() && is_surplus(service, task.slot);
+    let best = match keeps_data(service) {
+        true => with_data(store, service)?,
+        false if store.tasks_of_service(service.id).any(is_left) => best_first(store, service, replicas),
+        false => return None,
+    };
+    let mut kept: BTreeSet<u32> = best.into_iter().take(replicas as usize).collect();
     let free: Vec<u32> =
         (1..).filter(|number| !kept.contains(number)).take(replicas as usize - kept.len()).collect();
     kept.extend(free);
@@ -48,6 +52,36 @@ pub(crate) fn choose(store: &Store, service: &Service) -> Option<Decision> {
     let is_new = vacant != service.vacant;
     let (service, expected) = (service.id, service.generation);
     is_new.then_some(Decision::KeepSlots { service, expected, vacant })
+}
+
+fn keeps_data(service: &Service) -> bool {
+    service.spec.template.container.volumes().next().is_some()
+}
+
+/// Whether a slot has no replica, and the next one would begin with empty volumes.
+pub(crate) fn is_unused(store: &Store, service: &Service, slot: Slot) -> bool {
+    keeps_data(service)
+        && !store.tasks_of_slot(service.id, slot).any(Task::is_active)
+        && matches!(home::of(store, service, &service.spec.template, slot), Home::Open { .. })
+}
+
+/// The slots in use, then the surplus ones with data, if one of those can stand for an unused one.
+/// Slots may have been vacant before the service got its volume, and scaling to 0 forgets that.
+fn with_data(store: &Store, service: &Service) -> Option<Vec<u32>> {
+    let mut surplus = BTreeSet::new();
+    for task in store.replicas_of_service(service.id).filter(|task| is_surplus(service, task.slot)) {
+        if let Slot::Replica(number) = task.slot
+            && home::has_data(store, service, task.slot)
+        {
+            surplus.insert(number);
+        }
+    }
+    if surplus.is_empty() {
+        return None;
+    }
+    let (unused, used): (Vec<u32>, Vec<u32>) =
+        service.slots().partition(|number| is_unused(store, service, Slot::Replica(*number)));
+    (!unused.is_empty()).then(|| used.into_iter().chain(surplus).collect())
 }
 
 /// Whether a replica's slot is none of its service's any more.
