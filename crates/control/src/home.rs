@@ -19,7 +19,12 @@ use model::{
 };
 use store::Store;
 
-use crate::{failover, reconcile::slot::is_on_lost_node, words::node_name, writers::share_a_node};
+use crate::{
+    failover,
+    reconcile::{replicated::is_surplus, slot::is_on_lost_node},
+    words::node_name,
+    writers::share_a_node,
+};
 
 /// Where a slot may have its next container.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -55,7 +60,8 @@ pub(crate) fn of(store: &Store, service: &Service, template: &TaskTemplate, slot
     // Replicas beside it have volumes of the same name, which are theirs.
     let beside = || -> BTreeSet<NodeId> {
         let others = store.replicas_of_service(service.id).filter(|task| task.slot != slot);
-        others.filter_map(|task| task.node).collect()
+        let may_have_one = |task: &&Task| !is_surplus(service, task.slot) || shares(service, template, task);
+        others.filter(may_have_one).filter_map(|task| task.node).collect()
     };
     let at = |node: NodeId, volume: &str| {
         let mut others = volumes(template).filter(|other| *other != volume);
@@ -414,10 +420,6 @@ pub(crate) fn has_data(store: &Store, service: &Service, slot: Slot) -> bool {
 
 /// The task of the slot's newest container that had one of the template's volumes.
 fn last_of<'s>(store: &'s Store, service: &Service, template: &TaskTemplate, slot: Slot) -> Option<&'s Task> {
-    let shares = |task: &&Task| {
-        let own = service.template_of(task.template);
-        own.is_none_or(|own| volumes(own).any(|volume| volumes(template).any(|other| other == volume)))
-    };
     // A node that fell silent may have started it since its last report, or may not have told of it
     // again since it registered anew. Readers and those who share a volume need not wait for it.
     let is_writer = template.container.has_exclusive_volume();
@@ -429,8 +431,14 @@ fn last_of<'s>(store: &'s Store, service: &Service, template: &TaskTemplate, slo
     let ran = tasks
         .filter(|task| task.node.is_some())
         .filter(|task| !task.observed.container.is_empty() || may_run(task))
-        .filter(shares);
+        .filter(|task| shares(service, template, task));
     ran.max_by_key(|task| (task.created, task.id))
+}
+
+/// Whether a task mounts one of the template's volumes.
+fn shares(service: &Service, template: &TaskTemplate, task: &Task) -> bool {
+    let own = service.template_of(task.template);
+    own.is_none_or(|own| volumes(own).any(|volume| volumes(template).any(|other| other == volume)))
 }
 
 /// Why a task is not where its volume is; `None`: it is, or has none.
