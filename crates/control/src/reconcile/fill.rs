@@ -13,7 +13,7 @@ use super::{
     slot::{SlotTasks, has_engine, is_on_lost_node, node_of},
 };
 use crate::{
-    enforce,
+    enforce, home,
     pass::{Fill, Key, Pass},
     reap,
     slots::{self, is_outdated, read, version_for, wants, wants_to_move},
@@ -78,7 +78,10 @@ fn clear(pass: &mut Pass<'_>, service: &Service, slot: Slot, tasks: &SlotTasks<'
         (Mode::Replicated(replicas), Slot::Replica(number)) => {
             // An empty slot of a paused release has to know which of them ran last.
             let tasks = if slots::is_paused(service) { reap::MAX_ENDED_PER_SLOT } else { 1 };
-            replicated::kept_of_surplus(replicas, number) * tasks
+            // Nothing else tells which node has which replica's data; there is one on each at most.
+            let has_own_data = service.spec.template.container.has_exclusive_volume()
+                && home::has_data(pass.store, service, slot);
+            if has_own_data { tasks } else { replicated::kept_of_surplus(replicas, number) * tasks }
         }
         // Clients would take it for a slot that is wanted and has failed, at each later change.
         (Mode::Global, Slot::Node(_)) if tasks.occupant().is_some_and(is_left_over) => 0,
