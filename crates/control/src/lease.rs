@@ -10,7 +10,7 @@ use std::time::Duration;
 use model::{
     id::TaskId,
     node::NodeState,
-    service::{Service, Slot, TaskTemplate},
+    service::{Mode, Service, Slot, TaskTemplate},
     task::{Task, TaskState},
     time::ClusterTime,
 };
@@ -51,7 +51,11 @@ pub(crate) fn held(
     }
     let counts = |task: &&Task| Some(task.id) != own && (has_lease || has_one(service, task));
     let others = store.tasks_of_slot(service.id, slot).filter(counts);
-    let held = others.filter_map(|task| by(store, service, task, began));
+    // The only replica may have another number than before a scale to 0.
+    let is_only = service.spec.mode == Mode::Replicated(1) && slot != Slot::HOOK;
+    let former = is_only.then(|| store.replicas_of_service(service.id)).into_iter().flatten();
+    let former = former.filter(|task| task.slot != slot && !task.is_active() && has_one(service, task));
+    let held = others.chain(former).filter_map(|task| by(store, service, task, began));
     let lasting = held.filter(|held| held.until.is_none_or(|until| until > now));
     // The one that lasts longest: without an end, or with the last.
     lasting.max_by_key(|held| (held.until.is_none(), held.until))
