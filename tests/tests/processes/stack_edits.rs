@@ -288,6 +288,22 @@ fn change_by_hand_is_no_drift_once_the_files_have_it_and_are_deployed() {
 }
 
 #[test]
+fn service_against_a_newer_policy_keeps_its_drift_to_itself() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let (ctl, services) = (cluster.ctl(), ["db", "web"].map(|name| (name, "environment: [A=1]")));
+    ends(deploy(&cluster, &[("db", ""), ("web", "")], &[]), 0, "");
+    for service in ["s_db", "s_web"] {
+        ctl.ok(&["service", "update", "--force", "--env-add", "A=1", service]).expect("updated");
+    }
+    ctl.ok(&["policy", "set", "db", "--service", "s_db", "--image", "registry.example/*"]).expect("set");
+    ends(deploy(&cluster, &services, &[]), 0, "is as declared");
+    let drift = ctl.say(&["stack", "drift", "s"]).all();
+    assert!(drift.contains("db was changed") && !drift.contains("web was changed"), "{drift}");
+    let refusals = ctl.ok(&["audit", "ls", "--verdict", "refused"]).expect("a list");
+    assert!(!refusals.contains("require.images"), "{refusals}");
+}
+
+#[test]
 fn empty_name_is_not_taken_for_none() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
     ends(cluster.ctl().say(&["stack", "deploy", "--prune", "-c", "compose.yaml", ""]), 2, "[STACK]");
