@@ -561,10 +561,11 @@ impl<'a> Person<'a> {
     }
 }
 
-/// The cron that would give a scheduled run this name: minutes since 1970 have eight digits.
+/// The cron that would give a scheduled run this name. Minutes since 1970 have eight digits, and
+/// since 2025 more of them have passed than a date such as 20270102 says.
 fn cron_of_run(name: &str) -> Option<&str> {
     let (cron, minutes) = name.rsplit_once('-')?;
-    (minutes.len() == 8 && minutes.bytes().all(|byte| byte.is_ascii_digit())).then_some(cron)
+    (29_000_000..100_000_000).contains(&minutes.parse::<u32>().ok()?).then_some(cron)
 }
 
 /// The declaration that a way back leads to.

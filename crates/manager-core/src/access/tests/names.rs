@@ -43,6 +43,7 @@ fn a_team_does_not_take_the_name_of_a_run_of_anothers_cron() {
     assert_eq!(world.verdict(&shop, &create(&run, "shop")), '-');
     assert_eq!(world.verdict(&mx, &create(&run, "mx")), 'y');
     assert_eq!(world.verdict(&shop, &create("report-2", "shop")), 'y');
+    assert_eq!(world.verdict(&shop, &create("report-20270102", "shop")), 'y');
 }
 
 #[test]
