@@ -148,6 +148,22 @@ fn of_new_volumes(
     Home::Open { avoid: beside.into_iter().chain(of_peer).chain(unsuited).collect() }
 }
 
+/// The homes of a service's other replicas, where each has a node and a volume to itself. A new one
+/// must not go there while one of them has no container: it would take that one's data.
+pub(crate) fn of_others(
+    store: &Store,
+    service: &Service,
+    template: &TaskTemplate,
+    slot: Slot,
+) -> Vec<NodeId> {
+    let has_own = template.container.has_exclusive_volume() && template.placement.max_per_node == 1;
+    if !has_own || slot == Slot::HOOK || service.job.is_some() {
+        return Vec::new();
+    }
+    let others = service.slots().map(Slot::Replica).filter(|other| *other != slot);
+    others.filter_map(|other| last_of(store, service, template, other)?.node).collect()
+}
+
 /// A volume of the template whose home is about to change: what a new container wrote would be lost.
 pub(crate) fn changing<'t>(store: &Store, template: &'t TaskTemplate) -> Option<&'t str> {
     volumes(template).find(|name| {

@@ -486,8 +486,16 @@ impl Pass<'_> {
                 return Ok(place);
             }
         }
-        let mut place = self.batch.place(self.nodes, want, || known.unwrap_or_else(|| TaskId(ids.next())));
+        let barred = match only {
+            Some(_) => Vec::new(),
+            None => home::of_others(self.store, fill.service, template, fill.slot),
+        };
+        let id = || known.unwrap_or_else(|| TaskId(ids.next()));
+        let mut place = self.batch.place_but_on(self.nodes, want, &barred, id);
         if let Err(reason) = &mut place {
+            if !barred.is_empty() {
+                self.soft.waiting_for_home.insert(fill.service.id);
+            }
             standby::make_room(self, template, reason);
             claims::refused(self, want, template, reason);
         }

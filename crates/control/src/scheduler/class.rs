@@ -84,10 +84,11 @@ impl Class {
     }
 
     /// The best node for one more task, which the caller must then [`hold`](Nodes::hold) and [`took`](Self::took).
-    pub(crate) fn pick(&mut self, nodes: &Nodes, avoid: &[u32]) -> Option<u32> {
+    /// The last `barred` nodes of `avoid` are never taken.
+    pub(crate) fn pick(&mut self, nodes: &Nodes, avoid: &[u32], barred: usize) -> Option<u32> {
         self.rules.foreign = nodes.service(self.rules.service).map_or(0, |load| load.changes) != self.seen;
         // When all candidates are to be avoided, the one that refused longest ago comes first.
-        (0..=avoid.len()).find_map(|first| {
+        (0..=avoid.len() - barred).find_map(|first| {
             // A try is linear in the list, which may have all workstations. It can do better than
             // the one before only by the node that it avoids no longer.
             let may_help = |number: &u32| {

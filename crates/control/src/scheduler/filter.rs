@@ -55,7 +55,7 @@ impl Filtered {
         }
     }
 
-    fn reject(&mut self, name: impl FnOnce() -> String, failing: impl Fn(u32) -> bool) {
+    pub(super) fn reject(&mut self, name: impl FnOnce() -> String, failing: impl Fn(u32) -> bool) {
         if self.only.is_some_and(|number| !failing(number)) {
             return;
         }

@@ -88,6 +88,17 @@ impl Batch {
         want: Want<'_>,
         task: impl FnOnce() -> TaskId,
     ) -> Result<(TaskId, NodeId), PendingReason> {
+        self.place_but_on(nodes, want, &[], task)
+    }
+
+    /// The same, but never on the nodes that have the data of other replicas.
+    pub(crate) fn place_but_on(
+        &mut self,
+        nodes: &mut Nodes,
+        want: Want<'_>,
+        barred: &[NodeId],
+        task: impl FnOnce() -> TaskId,
+    ) -> Result<(TaskId, NodeId), PendingReason> {
         if let Some(only) = want.only {
             return place_on(nodes, want, only, task);
         }
@@ -95,15 +106,22 @@ impl Batch {
         if let Some(reason) = class.refusal() {
             return Err(reason.clone());
         }
-        let avoid: Vec<u32> = want.avoid.iter().filter_map(|id| nodes.number(*id)).collect();
-        match class.pick(nodes, &avoid) {
+        let barred: Vec<u32> = barred.iter().filter_map(|id| nodes.number(*id)).collect();
+        let mut avoid: Vec<u32> = want.avoid.iter().filter_map(|id| nodes.number(*id)).collect();
+        avoid.extend(&barred);
+        match class.pick(nodes, &avoid, barred.len()) {
             Some(number) => {
                 let task = task();
                 nodes.hold(task, number, class.shape(), None);
                 class.took();
                 Ok((task, nodes.id(number)))
             }
-            None => Err(class.refuse(filtered(nodes, want, None).into_reason())),
+            None if barred.is_empty() => Err(class.refuse(filtered(nodes, want, None).into_reason())),
+            None => {
+                let mut left = filtered(nodes, want, None);
+                left.reject(|| "with another replica's data".to_owned(), |number| barred.contains(&number));
+                Err(left.into_reason())
+            }
         }
     }
 
