@@ -310,7 +310,8 @@ fn task_waits(store: &Store, service: &Service, task: &Task) -> Option<String> {
     if let Some(pending) = &task.pending {
         let taken = template.and_then(|template| counted::taken(store, template, pending));
         let more = taken.map_or_else(String::new, |taken| format!("; {taken}"));
-        return leased(store, service, task).or_else(home).or_else(|| Some(pending.message.clone() + &more));
+        let waits = leased(store, service, task).or_else(|| home::how_to_give_up(store, service, task.slot));
+        return waits.or_else(home).or_else(|| Some(pending.message.clone() + &more));
     }
     if is_on_lost_node(store, task) {
         // People switch workstations off.

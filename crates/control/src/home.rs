@@ -57,12 +57,7 @@ pub(crate) fn of(store: &Store, service: &Service, template: &TaskTemplate, slot
     };
     let slot = if slot == Slot::HOOK { first } else { slot };
     let named = |volume: &str| volume.to_owned();
-    // Replicas beside it have volumes of the same name, which are theirs.
-    let beside = || -> BTreeSet<NodeId> {
-        let others = store.replicas_of_service(service.id).filter(|task| task.slot != slot);
-        let may_have_one = |task: &&Task| !is_surplus(service, task.slot) || shares(service, template, task);
-        others.filter(may_have_one).filter_map(|task| task.node).collect()
-    };
+    let beside = || nodes_beside(store, service, template, slot);
     let at = |node: NodeId, volume: &str| {
         let mut others = volumes(template).filter(|other| *other != volume);
         match others.find_map(|other| Some((other, left_behind(store, service, other, node, beside)?))) {
@@ -117,6 +112,13 @@ pub(crate) fn of(store: &Store, service: &Service, template: &TaskTemplate, slot
         [node] => at(node, volume),
         _ => Home::Unclear { nodes, volume: named(volume), one_each: service.slots().nth(1).is_some() },
     }
+}
+
+/// The nodes of a service's other slots. They have volumes of the same name, which are theirs.
+fn nodes_beside(store: &Store, service: &Service, template: &TaskTemplate, slot: Slot) -> BTreeSet<NodeId> {
+    let others = store.replicas_of_service(service.id).filter(|task| task.slot != slot);
+    let may_have_one = |task: &&Task| !is_surplus(service, task.slot) || shares(service, template, task);
+    others.filter(may_have_one).filter_map(|task| task.node).collect()
 }
 
 /// The home of a slot whose volumes no node has yet. `beside`: the nodes of the other slots.
@@ -432,6 +434,49 @@ pub(crate) fn is_known_by(store: &Store, task: &Task) -> bool {
 /// Whether a slot has had a container with one of its service's volumes, as far as its tasks tell.
 pub(crate) fn has_data(store: &Store, service: &Service, slot: Slot) -> bool {
     last_of(store, service, &service.spec.template, slot).is_some()
+}
+
+/// The removed node that had a replica's own copy of its volumes.
+fn removed_home(store: &Store, service: &Service, slot: Slot) -> Option<NodeId> {
+    let template = &service.spec.template;
+    let has_own = template.container.has_exclusive_volume() || template.placement.max_per_node == 1;
+    let is_replica = matches!(slot, Slot::Replica(_)) && slot != Slot::HOOK && service.job.is_none();
+    if !has_own || !is_replica || declared(store, template).next().is_some() {
+        return None;
+    }
+    last_of(store, service, template, slot)?.node.filter(|node| store.node(*node).is_none())
+}
+
+/// Whether a replica waits for its own data, which was on a removed node. Whoever scales it away
+/// then, and keeps others, gives that data up: a home for the volume would stop those.
+pub(crate) fn waits_for_removed(store: &Store, service: &Service, slot: Slot) -> bool {
+    store.tasks_of_slot(service.id, slot).any(|task| task.is_active() && task.node.is_none())
+        && removed_home(store, service, slot).is_some()
+}
+
+/// That one of several replicas had its data on a removed node.
+pub(crate) fn removed(store: &Store, service: &Service, slot: Slot) -> Option<String> {
+    service.slots().nth(1)?;
+    let (node, volume) = (removed_home(store, service, slot)?, volumes(&service.spec.template).next()?);
+    Some(format!("volume {volume} was on node {node}, which was removed"))
+}
+
+/// The same, and how the service gets a replica in its place.
+pub(crate) fn how_to_give_up(store: &Store, service: &Service, slot: Slot) -> Option<String> {
+    let removed = removed(store, service, slot)?;
+    let (name, template) = (&service.spec.name, &service.spec.template);
+    let stays = |number: &u32| !waits_for_removed(store, service, Slot::Replica(*number));
+    let (fewer, all) = (service.slots().filter(stays).count().max(1), service.slots().count());
+    let beside = nodes_beside(store, service, template, slot);
+    let found = volumes(template).find_map(|volume| {
+        let node = holders(store, service, volume).into_iter().find(|node| !beside.contains(node))?;
+        Some(format!("; that one goes on with volume {volume} of node {}", node_name(store, node)))
+    });
+    Some(format!(
+        "{removed}; to give that copy up and start another replica: orchctl scale {name}={fewer}, then orchctl \
+         scale {name}={all}{}",
+        found.unwrap_or_default()
+    ))
 }
 
 /// The task of the slot's newest container that had one of the template's volumes.

@@ -499,7 +499,11 @@ impl Pass<'_> {
             standby::make_room(self, template, reason);
             claims::refused(self, want, template, reason);
         }
-        place.map_err(|reason| match home.waits(self.store) {
+        let waits = || match home::removed(self.store, fill.service, fill.slot) {
+            Some(why) => Some(format!("{why}; see orchctl why {}", fill.service.spec.name)),
+            None => home.waits(self.store),
+        };
+        place.map_err(|reason| match waits() {
             Some(waits) => {
                 let is_ready = only
                     .and_then(|node| self.store.node(node))

@@ -73,6 +73,8 @@ fn clear(pass: &mut Pass<'_>, service: &Service, slot: Slot, tasks: &SlotTasks<'
     };
     let kept = match (service.spec.mode, slot) {
         (_, Slot::HOOK) => 1,
+        // Its data is given up, in the plan that stops it: afterwards nothing tells that it waited.
+        (Mode::Replicated(1..), _) if home::waits_for_removed(pass.store, service, slot) => 0,
         // The next replica with this number begins anew, and does not count as ended already.
         (Mode::Replicated(_), _) if tasks.occupant().is_some() => 0,
         (Mode::Replicated(replicas), Slot::Replica(number)) => {

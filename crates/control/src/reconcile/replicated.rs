@@ -6,7 +6,8 @@
 //! that have most. Which slots stay is [written down](Decision::KeepSlots) before anything stops: a
 //! replica that was kept and fails a moment later is still the one that is wanted. Services that
 //! keep data in volumes give up their highest slots, as a StatefulSet does: the same replicas, and
-//! the same data, are there after scaling down and up again.
+//! the same data, are there after scaling down and up again. Only their replicas that wait and
+//! have no data to come back to go before those.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -39,7 +40,7 @@ pub(crate) fn choose(store: &Store, service: &Service) -> Option<Decision> {
     }
     let is_left = |task: &Task| task.is_active() && is_surplus(service, task.slot);
     let best = match keeps_data(service) {
-        true => with_data(store, service)?,
+        true => waiting_last(store, service).or_else(|| with_data(store, service))?,
         false if store.tasks_of_service(service.id).any(is_left) => best_first(store, service, replicas),
         false => return None,
     };
@@ -56,6 +57,29 @@ pub(crate) fn choose(store: &Store, service: &Service) -> Option<Decision> {
 
 fn keeps_data(service: &Service) -> bool {
     service.spec.template.container.volumes().next().is_some()
+}
+
+/// The slots of a service with volumes that is being scaled down, if one is to go before a higher
+/// one: last those that wait for a removed node, before them those that wait for their first.
+fn waiting_last(store: &Store, service: &Service) -> Option<Vec<u32>> {
+    let order = |number: &u32| {
+        let slot = Slot::Replica(*number);
+        let waits = store.tasks_of_slot(service.id, slot).any(|task| task.is_active() && task.node.is_none());
+        (home::waits_for_removed(store, service, slot), waits && !home::has_data(store, service, slot))
+    };
+    let mut leaving: BTreeSet<u32> = BTreeSet::new();
+    for task in store.replicas_of_service(service.id).filter(|task| task.is_active()) {
+        if let Slot::Replica(number) = task.slot
+            && is_surplus(service, task.slot)
+        {
+            leaving.insert(number);
+        }
+    }
+    let best = leaving.iter().map(order).min()?;
+    service.slots().find(|number| order(number) > best)?;
+    let mut all: Vec<u32> = service.slots().chain(leaving).collect();
+    all.sort_by_key(order);
+    Some(all)
 }
 
 /// Whether a slot has no replica, and the next one would begin with empty volumes.

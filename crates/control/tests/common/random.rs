@@ -437,9 +437,9 @@ impl Run {
 /// Data on a removed node, a port of two services, a need without replicas, and a volume that a way
 /// back has brought to several replicas.
 fn wants_a_person(why: &str) -> bool {
-    ["volume set-home", "has volume", "/tcp taken", "waits for service", "--replicas-max-per-node"]
-        .iter()
-        .any(|word| why.contains(word))
+    let data = ["volume set-home", "has volume", "give that copy up"];
+    let others = ["/tcp taken", "waits for service", "--replicas-max-per-node"];
+    data.iter().chain(&others).any(|word| why.contains(word))
 }
 
 fn is_good(store: &Store, task: &Task) -> bool {
