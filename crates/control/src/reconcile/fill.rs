@@ -57,7 +57,13 @@ pub(crate) fn slot(pass: &mut Pass<'_>, service: &Service, slot: Slot) -> bool {
 }
 
 fn clear(pass: &mut Pass<'_>, service: &Service, slot: Slot, tasks: &SlotTasks<'_>) {
-    for task in tasks.active.iter().chain(&tasks.replaced).chain(&tasks.standby) {
+    // Only its tasks tell which node has which replica's data.
+    let has_own_data = (service.spec.mode != Mode::Global && slot != Slot::HOOK)
+        && service.spec.template.container.has_exclusive_volume()
+        && home::has_data(pass.store, service, slot);
+    // Told to stop, one that has ended for good no longer keeps the slot from its next replica.
+    let ended = tasks.occupant().filter(|_| has_own_data);
+    for task in tasks.active.iter().chain(&tasks.replaced).chain(&tasks.standby).chain(&ended) {
         let reason = match (service.spec.mode, node_of(pass.store, task)) {
             _ if slot == Slot::HOOK => "its release is not coming any more".to_owned(),
             (Mode::Global, Some(node)) => enforce::must_leave(pass.store, service, task)
@@ -76,13 +82,10 @@ fn clear(pass: &mut Pass<'_>, service: &Service, slot: Slot, tasks: &SlotTasks<'
         // Its data is given up, in the plan that stops it: afterwards nothing tells that it waited.
         (Mode::Replicated(1..), _) if home::waits_for_removed(pass.store, service, slot) => 0,
         // The next replica with this number begins anew, and does not count as ended already.
-        (Mode::Replicated(_), _) if tasks.occupant().is_some() => 0,
+        (Mode::Replicated(_), _) if tasks.occupant().is_some() && !has_own_data => 0,
         (Mode::Replicated(replicas), Slot::Replica(number)) => {
             // An empty slot of a paused release has to know which of them ran last.
             let tasks = if slots::is_paused(service) { reap::MAX_ENDED_PER_SLOT } else { 1 };
-            // Nothing else tells which node has which replica's data; there is one on each at most.
-            let has_own_data = service.spec.template.container.has_exclusive_volume()
-                && home::has_data(pass.store, service, slot);
             if has_own_data { tasks } else { replicated::kept_of_surplus(replicas, number) * tasks }
         }
         // Clients would take it for a slot that is wanted and has failed, at each later change.
