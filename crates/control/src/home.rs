@@ -21,7 +21,10 @@ use store::Store;
 
 use crate::{
     failover,
-    reconcile::{replicated::is_surplus, slot::is_on_lost_node},
+    reconcile::{
+        replicated::{is_surplus, next_slot},
+        slot::is_on_lost_node,
+    },
     words::node_name,
     writers::share_a_node,
 };
@@ -48,7 +51,10 @@ fn volumes(template: &TaskTemplate) -> impl Iterator<Item = &str> {
 pub(crate) fn of(store: &Store, service: &Service, template: &TaskTemplate, slot: Slot) -> Home {
     let open = Home::Open { avoid: Vec::new() };
     let (Slot::Replica(_), Some(volume)) = (slot, volumes(template).next()) else { return open };
-    let first = Slot::Replica(service.slots().next().unwrap_or(1));
+    let first = match service.slots().next() {
+        None if slot == Slot::HOOK && service.spec.mode != Mode::Global => next_slot(store, service),
+        number => Slot::Replica(number.unwrap_or(1)),
+    };
     // Elsewhere a hook would migrate an empty volume: of the two, the one that is placed first decides.
     let partner = match slot {
         Slot::HOOK if service.spec.mode == Mode::Global => return open,

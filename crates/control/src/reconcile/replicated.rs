@@ -82,11 +82,28 @@ fn waiting_last(store: &Store, service: &Service) -> Option<Vec<u32>> {
     Some(all)
 }
 
-/// Whether a slot has no replica, and the next one would begin with empty volumes.
+/// Whether a slot has no replica, and the next one would begin with empty volumes, or with a copy
+/// that is no slot's although a surplus one with data was in use later.
 pub(crate) fn is_unused(store: &Store, service: &Service, slot: Slot) -> bool {
-    keeps_data(service)
-        && !store.tasks_of_slot(service.id, slot).any(Task::is_active)
-        && matches!(home::of(store, service, &service.spec.template, slot), Home::Open { .. })
+    let tasks = || store.tasks_of_slot(service.id, slot);
+    if !keeps_data(service) || tasks().any(Task::is_active) || home::has_data(store, service, slot) {
+        return false;
+    }
+    let ended = tasks().map(|task| task.since).max();
+    let is_later = |task: &Task| {
+        (ended.is_some_and(|ended| ended < task.since) && is_surplus(service, task.slot))
+            && home::has_data(store, service, task.slot)
+    };
+    store.replicas_of_service(service.id).any(is_later)
+        || matches!(home::of(store, service, &service.spec.template, slot), Home::Open { .. })
+}
+
+/// The slot that a service without replicas would fill first.
+pub(crate) fn next_slot(store: &Store, service: &Service) -> Slot {
+    let first = Slot::Replica(1);
+    let slots = store.replicas_of_service(service.id).map(|task| task.slot);
+    let with_data = slots.filter(|slot| home::has_data(store, service, *slot)).min();
+    with_data.filter(|_| is_unused(store, service, first)).unwrap_or(first)
 }
 
 /// The slots in use, then the surplus ones with data, if one of those can stand for an unused one.
