@@ -54,7 +54,13 @@ pub(crate) fn held(
     // The only replica may have another number than before a scale to 0.
     let is_only = service.spec.mode == Mode::Replicated(1) && slot != Slot::HOOK;
     let former = is_only.then(|| store.replicas_of_service(service.id)).into_iter().flatten();
+    // One that this slot's replica has outlasted ran beside it, and is no predecessor.
+    let is_outlasted = |task: &Task| {
+        let mut ran = store.tasks_of_slot(service.id, slot).filter(|it| it.node.is_some());
+        ran.any(|it| has_one(service, it) && (it.is_active() || it.generation > task.generation))
+    };
     let former = former.filter(|task| task.slot != slot && !task.is_active() && has_one(service, task));
+    let former = former.filter(|task| !is_outlasted(task));
     let held = others.chain(former).filter_map(|task| by(store, service, task, began));
     let lasting = held.filter(|held| held.until.is_none_or(|until| until > now));
     // The one that lasts longest: without an end, or with the last.
