@@ -21,10 +21,7 @@ use store::Store;
 
 use crate::{
     failover,
-    reconcile::{
-        replicated::{is_surplus, next_slot},
-        slot::is_on_lost_node,
-    },
+    reconcile::slot::{is_on_lost_node, is_surplus},
     words::node_name,
     writers::share_a_node,
 };
@@ -440,6 +437,31 @@ pub(crate) fn is_known_by(store: &Store, task: &Task) -> bool {
 /// Whether a slot has had a container with one of its service's volumes, as far as its tasks tell.
 pub(crate) fn has_data(store: &Store, service: &Service, slot: Slot) -> bool {
     last_of(store, service, &service.spec.template, slot).is_some()
+}
+
+/// Whether a slot has no replica, and the next one would begin with empty volumes, or with a copy
+/// that is no slot's although a surplus one with data was in use later.
+pub(crate) fn is_unused(store: &Store, service: &Service, slot: Slot) -> bool {
+    let tasks = || store.tasks_of_slot(service.id, slot);
+    let has_no_volume = volumes(&service.spec.template).next().is_none();
+    if has_no_volume || tasks().any(Task::is_active) || has_data(store, service, slot) {
+        return false;
+    }
+    let ended = tasks().map(|task| task.since).max();
+    let is_later = |task: &Task| {
+        (ended.is_some_and(|ended| ended < task.since) && is_surplus(service, task.slot))
+            && has_data(store, service, task.slot)
+    };
+    store.replicas_of_service(service.id).any(is_later)
+        || matches!(of(store, service, &service.spec.template, slot), Home::Open { .. })
+}
+
+/// The slot that a service without replicas would fill first.
+fn next_slot(store: &Store, service: &Service) -> Slot {
+    let first = Slot::Replica(1);
+    let slots = store.replicas_of_service(service.id).map(|task| task.slot);
+    let with_data = slots.filter(|slot| has_data(store, service, *slot)).min();
+    with_data.filter(|_| is_unused(store, service, first)).unwrap_or(first)
 }
 
 /// The removed node that had a replica's own copy of its volumes.

@@ -21,7 +21,7 @@ use model::{
 use store::Store;
 
 use crate::{
-    claims, order,
+    claims, home, order,
     pass::{Key, Pass},
     reap, reports,
     slots::{self, wanted, wants},
@@ -98,9 +98,9 @@ pub(crate) fn service(pass: &mut Pass<'_>, id: ServiceId, resume: u32) -> Option
 pub(crate) fn slot(pass: &mut Pass<'_>, id: ServiceId, slot: Slot) -> bool {
     match pass.store.service(id) {
         Some(service) if !service.removing && service.job.is_none() => {
-            let gives_way = replicated::is_unused(pass.store, service, slot)
+            let gives_way = home::is_unused(pass.store, service, slot)
                 && replicated::choose(pass.store, service).is_some();
-            if gives_way || replicated::is_surplus(service, slot) {
+            if gives_way || slot::is_surplus(service, slot) {
                 return true;
             }
             if fill::slot(pass, service, slot) {

@@ -19,8 +19,8 @@ use model::{
 };
 use store::Store;
 
-use super::slot::is_healthy;
-use crate::home::{self, Home};
+use super::slot::{is_healthy, is_surplus};
+use crate::home;
 
 /// Ended tasks of slots that were scaled away stay visible for the first few of them.
 const KEPT_BEYOND: u32 = 5;
@@ -39,7 +39,7 @@ pub(crate) fn choose(store: &Store, service: &Service) -> Option<Decision> {
         return None;
     }
     let is_left = |task: &Task| task.is_active() && is_surplus(service, task.slot);
-    let best = match keeps_data(service) {
+    let best = match service.spec.template.container.volumes().next().is_some() {
         true => waiting_last(store, service).or_else(|| with_data(store, service))?,
         false if store.tasks_of_service(service.id).any(is_left) => best_first(store, service, replicas),
         false => return None,
@@ -53,10 +53,6 @@ pub(crate) fn choose(store: &Store, service: &Service) -> Option<Decision> {
     let is_new = vacant != service.vacant;
     let (service, expected) = (service.id, service.generation);
     is_new.then_some(Decision::KeepSlots { service, expected, vacant })
-}
-
-fn keeps_data(service: &Service) -> bool {
-    service.spec.template.container.volumes().next().is_some()
 }
 
 /// The slots of a service with volumes that is being scaled down, if one is to go before a higher
@@ -82,30 +78,6 @@ fn waiting_last(store: &Store, service: &Service) -> Option<Vec<u32>> {
     Some(all)
 }
 
-/// Whether a slot has no replica, and the next one would begin with empty volumes, or with a copy
-/// that is no slot's although a surplus one with data was in use later.
-pub(crate) fn is_unused(store: &Store, service: &Service, slot: Slot) -> bool {
-    let tasks = || store.tasks_of_slot(service.id, slot);
-    if !keeps_data(service) || tasks().any(Task::is_active) || home::has_data(store, service, slot) {
-        return false;
-    }
-    let ended = tasks().map(|task| task.since).max();
-    let is_later = |task: &Task| {
-        (ended.is_some_and(|ended| ended < task.since) && is_surplus(service, task.slot))
-            && home::has_data(store, service, task.slot)
-    };
-    store.replicas_of_service(service.id).any(is_later)
-        || matches!(home::of(store, service, &service.spec.template, slot), Home::Open { .. })
-}
-
-/// The slot that a service without replicas would fill first.
-pub(crate) fn next_slot(store: &Store, service: &Service) -> Slot {
-    let first = Slot::Replica(1);
-    let slots = store.replicas_of_service(service.id).map(|task| task.slot);
-    let with_data = slots.filter(|slot| home::has_data(store, service, *slot)).min();
-    with_data.filter(|_| is_unused(store, service, first)).unwrap_or(first)
-}
-
 /// The slots in use, then the surplus ones with data, if one of those can stand for an unused one.
 /// Slots may have been vacant before the service got its volume, and scaling to 0 forgets that.
 fn with_data(store: &Store, service: &Service) -> Option<Vec<u32>> {
@@ -121,13 +93,8 @@ fn with_data(store: &Store, service: &Service) -> Option<Vec<u32>> {
         return None;
     }
     let (unused, used): (Vec<u32>, Vec<u32>) =
-        service.slots().partition(|number| is_unused(store, service, Slot::Replica(*number)));
+        service.slots().partition(|number| home::is_unused(store, service, Slot::Replica(*number)));
     (!unused.is_empty()).then(|| used.into_iter().chain(surplus).collect())
-}
-
-/// Whether a replica's slot is none of its service's any more.
-pub(crate) fn is_surplus(service: &Service, slot: Slot) -> bool {
-    matches!(slot, Slot::Replica(number) if slot != Slot::HOOK && service.rank(number).is_none())
 }
 
 /// A slot that has a replica, as far as it matters for who stays: the least of several stays longest.

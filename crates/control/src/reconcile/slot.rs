@@ -146,3 +146,8 @@ pub(crate) fn is_coming_back(task: &Task) -> bool {
 pub(crate) fn fits_nowhere(task: &Task) -> bool {
     task.node.is_none() && task.pending.as_ref().is_some_and(|reason| !reason.filters.is_empty())
 }
+
+/// Whether a replica's slot is none of its service's any more.
+pub(crate) fn is_surplus(service: &Service, slot: Slot) -> bool {
+    matches!(slot, Slot::Replica(number) if slot != Slot::HOOK && service.rank(number).is_none())
+}
