@@ -202,7 +202,7 @@ async fn remove(session: &Session, client: &Client, nodes: &[String], force: boo
             output::warn(format!(
                 "volume {volume} was on {name}, whose disk still has it. What mounts it waits for orchctl volume set-home \
                  {volume} NODE, and then starts with what that node has; to bring its files there first: orchctl \
-                 volume restore {volume} --to NODE"
+                 volume restore {volume} --to NODE. Not so where each replica has its own copy: orchctl why SERVICE"
             ));
         }
         if view.tasks.iter().any(Task::may_have_container) && view.node.state == NodeState::Ready {
