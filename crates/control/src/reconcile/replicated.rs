@@ -94,7 +94,9 @@ fn with_data(store: &Store, service: &Service) -> Option<Vec<u32>> {
     }
     let (unused, used): (Vec<u32>, Vec<u32>) =
         service.slots().partition(|number| home::is_unused(store, service, Slot::Replica(*number)));
-    (!unused.is_empty()).then(|| used.into_iter().chain(surplus).collect())
+    // Of a volume that is shared or only read, one slot with the data is enough.
+    let is_needed = used.is_empty() || service.spec.template.container.has_exclusive_volume();
+    (is_needed && !unused.is_empty()).then(|| used.into_iter().chain(surplus).collect())
 }
 
 /// A slot that has a replica, as far as it matters for who stays: the least of several stays longest.
