@@ -464,28 +464,29 @@ fn next_slot(store: &Store, service: &Service) -> Slot {
     with_data.filter(|_| is_unused(store, service, first)).unwrap_or(first)
 }
 
-/// The removed node that had a replica's own copy of its volumes.
+/// The removed node that had a replica's volumes.
 fn removed_home(store: &Store, service: &Service, slot: Slot) -> Option<NodeId> {
     let template = &service.spec.template;
-    let has_own = template.container.has_exclusive_volume() || template.placement.max_per_node == 1;
     let is_replica = matches!(slot, Slot::Replica(_)) && slot != Slot::HOOK && service.job.is_none();
-    if !has_own || !is_replica || declared(store, template).next().is_some() {
+    if !is_replica || declared(store, template).next().is_some() {
         return None;
     }
     last_of(store, service, template, slot)?.node.filter(|node| store.node(*node).is_none())
 }
 
-/// Whether a replica waits for its own data, which was on a removed node. Whoever scales it away
-/// then, and keeps others, gives that data up: a home for the volume would stop those.
+/// Whether a replica waits for its data, which was on a removed node. Whoever scales it away then,
+/// and keeps others, gives that data up: a home for the volume would stop or move those.
 pub(crate) fn waits_for_removed(store: &Store, service: &Service, slot: Slot) -> bool {
     store.tasks_of_slot(service.id, slot).any(|task| task.is_active() && task.node.is_none())
         && removed_home(store, service, slot).is_some()
 }
 
-/// That one of several replicas had its data on a removed node.
+/// That one of several replicas had its own copy on a removed node.
 pub(crate) fn removed(store: &Store, service: &Service, slot: Slot) -> Option<String> {
-    service.slots().nth(1)?;
-    let (node, volume) = (removed_home(store, service, slot)?, volumes(&service.spec.template).next()?);
+    let template = &service.spec.template;
+    let has_own = template.container.has_exclusive_volume() || template.placement.max_per_node == 1;
+    service.slots().nth(1).filter(|_| has_own)?;
+    let (node, volume) = (removed_home(store, service, slot)?, volumes(template).next()?);
     Some(format!("volume {volume} was on node {node}, which was removed"))
 }
 
