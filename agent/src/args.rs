@@ -34,7 +34,7 @@ pub enum Command {
         #[arg(long)]
         leases: PathBuf,
     },
-    /// Mount a place for a container, or release it, where the agent's service manager does not let it; started by that.
+    /// Mount a place for a container or a backup, or release it, where the agent's service manager does not let it; started by that.
     #[command(hide = true)]
     Hold(Hold),
     /// Write manual pages into a directory; packages bring them.

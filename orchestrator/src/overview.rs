@@ -152,9 +152,8 @@ impl Seen {
 
     /// What is wrong with a run is its cron's problem: alerts and silences name that.
     fn of_cron<'a>(&self, (kind, name): (&'a str, &'a str)) -> (&'a str, &'a str) {
-        let is_it = |ServiceRow { service, .. }: &ServiceRow| service.spec.name == name && is_run(service);
-        let cron = name.rsplit_once('-').filter(|_| kind == "job" && self.rows.iter().any(is_it));
-        cron.map_or((kind, name), |(cron, _)| ("cron", cron))
+        let is_it = |row: &ServiceRow| row.service.spec.name == name && is_run(&row.service);
+        if kind == "job" && self.rows.iter().any(is_it) { ("cron", cron_of_run(name)) } else { (kind, name) }
     }
 
     /// `None`: it goes on by itself.
@@ -309,8 +308,7 @@ fn line(row: &ServiceRow, mut tasks: Vec<&TaskRow>, nodes: &[NodeView], rights: 
     };
     let spec = &row.service.spec;
     // Teams know a run by its cron's name.
-    let cron = spec.name.rsplit_once('-').filter(|_| is_run(&row.service));
-    let name = cron.map_or(spec.name.as_str(), |(cron, _)| cron);
+    let name = if is_run(&row.service) { cron_of_run(&spec.name) } else { &spec.name };
     let covers = |role: &UserRole| matches!(role, UserRole::Team(scope) if scope.covers(name, &spec.labels));
     let verbs: &[Verb] = match row.service.job {
         // A job never changes.
@@ -346,6 +344,11 @@ fn line(row: &ServiceRow, mut tasks: Vec<&TaskRow>, nodes: &[NodeView], rights: 
         may: allowed(rights, verbs, covers),
         replicas,
     }
+}
+
+/// The name of the cron, from that of one of its runs.
+fn cron_of_run(run: &str) -> &str {
+    run.rsplit_once('-').map_or(run, |(cron, _)| cron)
 }
 
 /// Whether a cron has made it.
