@@ -43,7 +43,7 @@ impl Store {
         ensure(rebuilt.pending == self.index.pending, || "pending tasks differ".into())?;
         ensure(rebuilt.unready == self.index.unready, || "unready tasks differ".into())?;
         ensure(rebuilt.template_uses == self.index.template_uses, || "template uses differ".into())?;
-        ensure(rebuilt.usage == self.index.usage, || "reservations or ports differ".into())?;
+        ensure(rebuilt.usage == self.index.usage, || "reservations differ".into())?;
         self.audit.verify_newest().map_err(|broken| Inconsistency(broken.to_string()))?;
         let is_current = self.cluster_hash.get().is_none_or(|hash| *hash == self.rebuilt_cluster_hash());
         ensure(is_current, || "the hash of the cluster differs".into())?;

@@ -5,7 +5,6 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use imbl::{OrdMap, OrdSet};
 use model::{
-    container::Protocol,
     id::{NodeId, ServiceId, TaskId},
     node::Node,
     service::{Service, Slot, TaskTemplate, TemplateVersion},
@@ -19,8 +18,6 @@ pub(crate) struct Usage {
     cpu_millis: u128,
     /// Bytes reserved.
     memory: u128,
-    /// Published host ports, sorted, with the number of tasks that hold each.
-    pub ports: Vec<(u16, Protocol, u32)>,
 }
 
 impl Usage {
@@ -28,11 +25,6 @@ impl Usage {
     pub fn reserved(&self) -> (u64, u64) {
         let narrow = |sum: u128| u64::try_from(sum).unwrap_or(u64::MAX);
         (narrow(self.cpu_millis), narrow(self.memory))
-    }
-
-    /// Whether a port is held.
-    pub fn holds(&self, port: u16, protocol: Protocol) -> bool {
-        self.find(port, protocol).is_ok()
     }
 
     fn is_empty(&self) -> bool {
@@ -43,36 +35,13 @@ impl Usage {
         let resources = &template.container.resources;
         self.cpu_millis += u128::from(resources.cpu_reserve_millis);
         self.memory += u128::from(resources.memory_reserve);
-        for (port, protocol) in published(template) {
-            match self.find(port, protocol) {
-                Ok(found) => self.ports[found].2 += 1,
-                Err(place) => self.ports.insert(place, (port, protocol, 1)),
-            }
-        }
     }
 
     fn release(&mut self, template: &TaskTemplate) {
         let resources = &template.container.resources;
         self.cpu_millis = self.cpu_millis.saturating_sub(resources.cpu_reserve_millis.into());
         self.memory = self.memory.saturating_sub(resources.memory_reserve.into());
-        for (port, protocol) in published(template) {
-            if let Ok(found) = self.find(port, protocol) {
-                self.ports[found].2 -= 1;
-                if self.ports[found].2 == 0 {
-                    self.ports.remove(found);
-                }
-            }
-        }
     }
-
-    fn find(&self, port: u16, protocol: Protocol) -> Result<usize, usize> {
-        self.ports.binary_search_by_key(&(port, protocol), |held| (held.0, held.1))
-    }
-}
-
-fn published(template: &TaskTemplate) -> impl Iterator<Item = (u16, Protocol)> {
-    let ports = template.container.ports.iter();
-    ports.filter(|port| port.published != 0).map(|port| (port.published, port.protocol))
 }
 
 /// All derived tables.

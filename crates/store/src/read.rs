@@ -5,7 +5,6 @@ use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 use model::{
     access::User,
     cluster::{Cluster, Member, Token},
-    container::Protocol,
     cron::Cron,
     event::{Event, Revision},
     external::External,
@@ -349,17 +348,6 @@ impl Store {
     /// What the tasks that may have a container on a node reserve there: thousandths of a core, bytes.
     pub fn reserved_on(&self, node: NodeId) -> (u64, u64) {
         self.index.usage.get(&node).map_or((0, 0), |usage| usage.reserved())
-    }
-
-    /// The host ports that tasks which may have a container on a node publish there, each once, in order.
-    pub fn ports_on(&self, node: NodeId) -> impl Iterator<Item = (u16, Protocol)> {
-        let usage = self.index.usage.get(&node);
-        usage.into_iter().flat_map(|usage| usage.ports.iter().map(|held| (held.0, held.1)))
-    }
-
-    /// Whether a host port is published on a node by a task that may have a container there.
-    pub fn is_port_taken(&self, node: NodeId, port: u16, protocol: Protocol) -> bool {
-        self.index.usage.get(&node).is_some_and(|usage| usage.holds(port, protocol))
     }
 
     /// How many tasks, ended ones included, carry a template.

@@ -3,7 +3,6 @@
 use crate::common::{SERVICE, World, create_task, observed, spec};
 use model::{
     command::{Command, Decision, Rejection},
-    container::{PortSpec, Protocol},
     id::{NodeId, TaskId},
     node::{Availability, Incarnation, NodeSpec},
     service::{Mode, Slot, TemplateVersion, UpdateOrder},
@@ -363,27 +362,18 @@ fn what_an_agent_says_is_cut_to_a_size() {
 }
 
 #[test]
-fn reservations_and_host_ports_are_held_until_the_container_is_surely_gone() {
+fn reservations_are_held_until_the_container_is_surely_gone() {
     let mut world = World::with_nodes(&[1]);
     let mut web = spec("web", "web:1", 2);
     web.template.container.resources.memory_reserve = 1 << 30;
     web.template.container.resources.cpu_reserve_millis = 500;
-    web.template.container.ports = vec![
-        PortSpec { target: 80, published: 8080, protocol: Protocol::Tcp },
-        PortSpec { target: 81, published: 0, protocol: Protocol::Tcp },
-    ];
     world.create(web);
     world.fill(11, 1, Some(1)).expect("fills");
-    let held = |world: &World| {
-        (world.store.reserved_on(NodeId(1)), world.store.ports_on(NodeId(1)).collect::<Vec<_>>())
-    };
-    assert_eq!(held(&world), ((500, 1 << 30), vec![(8080, Protocol::Tcp)]));
+    assert_eq!(world.store.reserved_on(NodeId(1)), (500, 1 << 30));
     world.stop(11);
-    assert_eq!(held(&world).0, (500, 1 << 30), "it may still run");
-    assert!(world.store.is_port_taken(NodeId(1), 8080, Protocol::Tcp));
-    assert!(!world.store.is_port_taken(NodeId(1), 8080, Protocol::Udp));
+    assert_eq!(world.store.reserved_on(NodeId(1)), (500, 1 << 30), "it may still run");
     world.report(11, observed(TaskState::Stopped, 1));
-    assert_eq!(held(&world), ((0, 0), vec![]));
+    assert_eq!(world.store.reserved_on(NodeId(1)), (0, 0));
 }
 
 #[test]
