@@ -92,6 +92,11 @@ impl Directory {
     }
 }
 
+/// The result of removing or renaming a file, where it is no error that there was none.
+pub fn ignore_missing(result: io::Result<()>) -> io::Result<()> {
+    result.or_else(|error| if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error) })
+}
+
 /// The directories of managers that run on this machine, wherever they lie: each has a socket there for root.
 ///
 /// Every user can have the kernel list any bytes as a socket's name, so the file has to be there,

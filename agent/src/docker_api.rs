@@ -31,7 +31,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::task::AbortOnDropHandle;
 use tonic::Streaming;
 
-use crate::{files::Files, renew::Addresses};
+use crate::{directory::ignore_missing, files::Files, renew::Addresses};
 
 /// The socket's name in its directory.
 pub const SOCKET: &str = "docker.sock";
@@ -157,10 +157,7 @@ impl DockerApi {
 fn listen(directory: &Path) -> io::Result<UnixListener> {
     DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
     let socket = directory.join(SOCKET);
-    match fs::remove_file(&socket) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
+    ignore_missing(fs::remove_file(&socket))?;
     let listener = UnixListener::bind(&socket)?;
     fs::set_permissions(directory, Permissions::from_mode(0o755))?;
     fs::set_permissions(&socket, Permissions::from_mode(0o666))?;

@@ -30,6 +30,8 @@ use model::{
 };
 use rustix::{fs::statfs, process::geteuid};
 
+use crate::directory::ignore_missing;
+
 /// Where the kernel keeps files in memory: the one name of a tmpfs.
 const TMPFS_MAGIC: i64 = 0x0102_1994;
 /// The directory below each place.
@@ -159,10 +161,8 @@ impl Files {
     /// # Errors
     /// It cannot be removed.
     pub fn wipe_certificate(&self, secret: &str) -> io::Result<()> {
-        self.homes_called(self.certificates()).try_for_each(|home| match fs::remove_file(home.join(secret)) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-            _ => Ok(()),
-        })
+        self.homes_called(self.certificates())
+            .try_for_each(|home| ignore_missing(fs::remove_file(home.join(secret))))
     }
 
     /// The secrets whose certificates are there.
@@ -303,10 +303,7 @@ fn write(directory: &Path, file: &KeptFile) -> io::Result<()> {
 }
 
 fn remove(path: &Path) -> io::Result<()> {
-    match fs::remove_dir_all(path) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    }
+    ignore_missing(fs::remove_dir_all(path))
 }
 
 #[cfg(test)]

@@ -1,6 +1,6 @@
 //! Leaving: this node's containers are stopped and removed, then its identity and memory. Nothing else is touched.
 
-use std::{fs, io};
+use std::fs;
 
 use agent_core::{
     engine::{EngineCall, EngineErrorKind},
@@ -13,7 +13,7 @@ use crate::{
     args::Leave,
     attempts,
     config::Config,
-    directory::Directory,
+    directory::{Directory, ignore_missing},
     engine::Engine,
     exec,
     files::Files,
@@ -97,16 +97,13 @@ async fn remove(engine: &Engine, container: String) -> Result<()> {
 }
 
 fn forget(directory: &Directory) -> Result<()> {
-    let absent = |result: io::Result<()>| match result {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
-        _ => Ok(()),
-    };
     mesh::forget(directory.path()).context("the routes")?;
-    absent(fs::remove_dir_all(directory.join(attempts::DIRECTORY))).context("what was kept of attempts")?;
-    absent(fs::remove_dir_all(directory.join(resolver::DIRECTORY)))
+    ignore_missing(fs::remove_dir_all(directory.join(attempts::DIRECTORY)))
+        .context("what was kept of attempts")?;
+    ignore_missing(fs::remove_dir_all(directory.join(resolver::DIRECTORY)))
         .context("what containers asked for names")?;
-    absent(fs::remove_dir_all(directory.join(exec::UPLOADS))).context("images that somebody sent")?;
-    absent(fs::remove_dir_all(directory.join("ledger"))).context("the ledger")?;
-    absent(fs::remove_dir_all(directory.join("ledger.damaged"))).context("the damaged ledger")?;
+    ignore_missing(fs::remove_dir_all(directory.join(exec::UPLOADS))).context("images that somebody sent")?;
+    ignore_missing(fs::remove_dir_all(directory.join("ledger"))).context("the ledger")?;
+    ignore_missing(fs::remove_dir_all(directory.join("ledger.damaged"))).context("the damaged ledger")?;
     Identity::remove(directory).context("the identity")
 }

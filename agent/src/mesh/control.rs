@@ -27,7 +27,7 @@ use super::{
     addresses::Redirected, cookies::Cookies, dns::Names, http::HttpState, peers::Listener, ports::Ports,
     proxy::ProxyState, storage::Storage,
 };
-use crate::frame;
+use crate::{directory::ignore_missing, frame};
 
 /// Between two looks whether a socket's file is still there.
 const LOOK: Duration = Duration::from_secs(1);
@@ -227,10 +227,7 @@ fn unpublished(path: &Path) -> PathBuf {
 
 fn bind(path: &Path) -> io::Result<UnixListener> {
     let fresh = unpublished(path);
-    match std::fs::remove_file(&fresh) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
+    ignore_missing(std::fs::remove_file(&fresh))?;
     // Bound under another name, so that nobody finds it before it is closed to others.
     let listener = UnixListener::bind(&fresh)?;
     rustix::fs::chmod(&fresh, Mode::RUSR | Mode::WUSR)?;

@@ -25,7 +25,10 @@ use rustix::{
 use tokio::net::UnixListener;
 
 use super::{handover, last_config};
-use crate::identity::{FILE, TRAFFIC, load, share_identity};
+use crate::{
+    directory::ignore_missing,
+    identity::{FILE, TRAFFIC, load, share_identity},
+};
 
 /// The user, unless the admin names another. A machine without it leaves the process to the agent's.
 const USER: &str = "orch-traffic";
@@ -137,10 +140,7 @@ pub fn forget(agent: &Path) -> io::Result<()> {
     for path in
         [agent.join("mesh.table"), agent.join(TRAFFIC).join("mesh.table"), agent.join(TRAFFIC).join(FILE)]
     {
-        match fs::remove_file(path) {
-            Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-            _ => {}
-        }
+        ignore_missing(fs::remove_file(path))?;
     }
     Ok(())
 }
@@ -154,10 +154,7 @@ pub fn listen_for_images(agent: &Path) -> io::Result<UnixListener> {
     let owner = fs::metadata(&home)?;
     // Made where that user cannot put a link in its place.
     let fresh = agent.join("images.fresh");
-    match fs::remove_file(&fresh) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => {}
-    }
+    ignore_missing(fs::remove_file(&fresh))?;
     let listener = UnixListener::bind(&fresh)?;
     fs::set_permissions(&fresh, Permissions::from_mode(0o600))?;
     lchown(&fresh, Some(owner.uid()), Some(owner.gid()))?;
@@ -195,10 +192,8 @@ fn symlink_anew(target: &Path, link: &Path) -> io::Result<()> {
         return Ok(());
     }
     let fresh = link.with_extension("link");
-    match fs::remove_file(&fresh) {
-        Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-        _ => symlink(target, &fresh)?,
-    }
+    ignore_missing(fs::remove_file(&fresh))?;
+    symlink(target, &fresh)?;
     fs::rename(&fresh, link)
 }
 

@@ -11,6 +11,7 @@ use std::{
 };
 
 use super::Place;
+use crate::directory::ignore_missing;
 
 /// The files of one log.
 #[derive(Debug)]
@@ -90,10 +91,7 @@ impl Files {
     fn rotate(&mut self) -> io::Result<()> {
         self.open = None;
         for number in (1..self.place.files).rev() {
-            match fs::rename(self.numbered(number - 1), self.numbered(number)) {
-                Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
-                _ => {}
-            }
+            ignore_missing(fs::rename(self.numbered(number - 1), self.numbered(number)))?;
         }
         if self.place.files <= 1 {
             fs::remove_file(&self.place.path)?;
