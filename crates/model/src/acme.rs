@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     alert::is_https,
     declared::{Declaration, Declared},
-    problems::{MAX_AUTHORITY, Problems},
+    problems::Problems,
     route::IngressPort,
     sealed::Clear,
     text,
@@ -111,12 +111,7 @@ impl Declaration for AcmeSpec {
         for host in &self.hosts {
             problems.judge("hosts", text::host_name(host.strip_prefix("*.").unwrap_or(host)));
         }
-        if let Some(authority) = &self.authority {
-            let right = authority.len() <= MAX_AUTHORITY && authority.contains("-----BEGIN CERTIFICATE-----");
-            problems.ensure(right, "authority", || {
-                format!("no PEM certificates, or more than {MAX_AUTHORITY} bytes of them")
-            });
-        }
+        problems.authority("authority", self.authority.as_deref());
     }
 }
 

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     container::HIDDEN,
     declared::{Declaration, Declared, Unit},
-    problems::{MAX_AUTHORITY, Problems},
+    problems::Problems,
     text,
     time::ClusterTime,
 };
@@ -127,12 +127,7 @@ impl Declaration for AlertSpec {
         self.to.iter().for_each(|to| problems.line("to", to, MAX_URL));
         check_names(problems, &self.about);
         problems.ensure(self.after <= MAX_AFTER, "after", || "it is at most 24h".into());
-        if let Some(authority) = &self.authority {
-            let right = authority.len() <= MAX_AUTHORITY && authority.contains("-----BEGIN CERTIFICATE-----");
-            problems.ensure(right, "authority", || {
-                format!("no PEM certificates, or more than {MAX_AUTHORITY} bytes of them")
-            });
-        }
+        problems.authority("authority", self.authority.as_deref());
     }
 }
 

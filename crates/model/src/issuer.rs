@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 use crate::{
     declared::{Declaration, Declared},
     identity::Identity,
-    problems::{MAX_AUTHORITY, Problems},
+    problems::Problems,
     text,
     time::ClusterTime,
 };
@@ -48,12 +48,7 @@ impl Declaration for IssuerSpec {
             )
         });
         problems.line("audience", &self.audience, MAX_URL);
-        if let Some(authority) = &self.authority {
-            let right = authority.len() <= MAX_AUTHORITY && authority.contains("-----BEGIN CERTIFICATE-----");
-            problems.ensure(right, "authority", || {
-                format!("no PEM certificates, or more than {MAX_AUTHORITY} bytes of them")
-            });
-        }
+        problems.authority("authority", self.authority.as_deref());
     }
 }
 

@@ -15,8 +15,8 @@ pub const MAX_LABEL_VALUE: usize = 4096;
 pub const DOCKER_LABEL: &str = "orch.docker";
 /// Bytes of a short text that is reported, such as a version or a kernel's release.
 pub(crate) const MAX_FACT: usize = 256;
-/// Bytes of the certificates of a registry's or issuer's authorities: a chain or two.
-pub(crate) const MAX_AUTHORITY: usize = 32 << 10;
+/// Bytes of the certificates of a server's authorities: a chain or two.
+const MAX_AUTHORITY: usize = 32 << 10;
 /// Bytes of a sentence, or of what brought a release: a URL, or a few words.
 pub(crate) const MAX_JOB: usize = 512;
 
@@ -64,6 +64,14 @@ impl Problems {
     pub(crate) fn line(&mut self, path: &str, text: &str, most: usize) {
         let right = (1..=most).contains(&text.len()) && !text.contains(char::is_control);
         self.ensure(right, path, || format!("it has 1 to {most} bytes on one line"));
+    }
+
+    /// The certificates that vouch for a server, if any are declared.
+    pub(crate) fn authority(&mut self, path: &str, pem: Option<&str>) {
+        let is_right = |pem: &str| pem.len() <= MAX_AUTHORITY && pem.contains("-----BEGIN CERTIFICATE-----");
+        self.ensure(pem.is_none_or(is_right), path, || {
+            format!("no PEM certificates, or more than {MAX_AUTHORITY} bytes of them")
+        });
     }
 
     pub(crate) fn at_most(&mut self, count: usize, bound: usize, path: impl fmt::Display, what: &str) {

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 pub use crate::text::{HUB, canonical_host};
 use crate::{
     declared::{Declaration, Declared},
-    problems::{MAX_AUTHORITY, MAX_FACT, Problems},
+    problems::{MAX_FACT, Problems},
     sealed::{Clear, KeyId, Sealed},
     text,
 };
@@ -174,15 +174,10 @@ impl Declaration for RegistrySpec {
             Some(Login::Token(token)) => secret(problems, "login.token", token),
             None => {}
         }
-        if let Some(authority) = &self.authority {
-            let right = authority.len() <= MAX_AUTHORITY && authority.contains("-----BEGIN CERTIFICATE-----");
-            problems.ensure(right, "authority", || {
-                format!("no PEM certificates, or more than {MAX_AUTHORITY} bytes of them")
-            });
-            problems.ensure(!self.plain_http, "authority", || {
-                "plain HTTP has no certificates: choose one of the two".into()
-            });
-        }
+        problems.authority("authority", self.authority.as_deref());
+        problems.ensure(self.authority.is_none() || !self.plain_http, "authority", || {
+            "plain HTTP has no certificates: choose one of the two".into()
+        });
     }
 }
 

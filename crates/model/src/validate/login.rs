@@ -20,8 +20,6 @@ const MAX_METHOD: usize = 24;
 const MAX_PASSWORD: usize = 1_024;
 /// An ID token that names hundreds of groups.
 const MAX_TOKEN: usize = 32 << 10;
-/// Certificates of authorities: a chain or two.
-const MAX_AUTHORITY: usize = 32 << 10;
 /// Scopes to ask for.
 const MAX_SCOPES: usize = 16;
 /// Where a name goes.
@@ -81,7 +79,7 @@ fn directory(problems: &mut Problems, spec: &Directory) {
             text::quote(&spec.url)
         )
     });
-    authority(problems, spec.authority.as_deref());
+    problems.authority("provider.authority", spec.authority.as_deref());
     match &spec.people {
         People::At(template) => {
             short(problems, "provider.user_dn", template);
@@ -132,7 +130,7 @@ fn issuer(problems: &mut Problems, spec: &Oidc) {
     problems.ensure(named && plain, "provider.url", || {
         format!("{} is no issuer; write https://HOST[:PORT][/PATH] as its tokens say", text::quote(&spec.url))
     });
-    authority(problems, spec.authority.as_deref());
+    problems.authority("provider.authority", spec.authority.as_deref());
     let words = [
         ("provider.client", &spec.client),
         ("provider.groups_claim", &spec.groups_claim),
@@ -147,14 +145,6 @@ fn issuer(problems: &mut Problems, spec: &Oidc) {
         let good = !scope.is_empty() && scope.bytes().all(|byte| byte.is_ascii_graphic());
         problems.ensure(good, "provider.scopes", || format!("{} is no scope", text::quote(scope)));
     }
-}
-
-fn authority(problems: &mut Problems, authority: Option<&str>) {
-    let Some(authority) = authority else { return };
-    let right = authority.len() <= MAX_AUTHORITY && authority.contains("-----BEGIN CERTIFICATE-----");
-    problems.ensure(right, "provider.authority", || {
-        format!("no PEM certificates, or more than {MAX_AUTHORITY} bytes of them")
-    });
 }
 
 fn short(problems: &mut Problems, path: &str, text: &str) {
