@@ -158,14 +158,8 @@ impl Contexts {
     /// It cannot be written; the old one is intact.
     pub fn save(&self, path: &Path) -> Result<(), Failure> {
         let text = toml::to_string(self).expect("contexts are plain strings");
-        let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-        fs::DirBuilder::new()
-            .recursive(true)
-            .mode(0o700)
-            .create(parent)
-            .map_err(|error| Failure::file("create", parent, &error))?;
-        let partial = parent.join(format!(".config.toml.{}", std::process::id()));
-        write_secret(&partial, &text).map_err(|error| Failure::file("write", &partial, &error))?;
+        let partial = path.with_file_name(format!(".config.toml.{}", std::process::id()));
+        write_private(&partial, &text).map_err(|error| Failure::file("write", &partial, &error))?;
         fs::rename(&partial, path).map_err(|error| Failure::file("replace", path, &error))
     }
 
@@ -365,10 +359,6 @@ pub fn write_private(path: &Path, text: &str) -> io::Result<()> {
     if let Some(parent) = path.parent() {
         fs::DirBuilder::new().recursive(true).mode(0o700).create(parent)?;
     }
-    write_secret(path, text)
-}
-
-fn write_secret(path: &Path, text: &str) -> io::Result<()> {
     // What has that name may be another user's file, or a link.
     drop(fs::remove_file(path));
     let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;

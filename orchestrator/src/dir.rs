@@ -14,11 +14,12 @@
 use std::{
     fs,
     io::Write,
-    os::unix::fs::{DirBuilderExt, OpenOptionsExt},
+    os::unix::fs::DirBuilderExt,
     path::{Path, PathBuf},
 };
 
 use anyhow::{Context, Result, bail, ensure};
+use backup::file::NewFile;
 use model::id::{ClusterId, MemberId};
 use rpc::tls::Credentials;
 use serde::{Deserialize, Serialize};
@@ -301,17 +302,10 @@ impl DataDir {
 /// Writes a file so that after a crash either the old or the new contents are there: temporary file, sync, rename,
 /// directory sync.
 pub fn write_durably(path: &Path, contents: &[u8], mode: u32) -> Result<()> {
-    let parent = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    let name = path.file_name().and_then(|name| name.to_str()).context("a file needs a name")?;
-    let temporary = parent.join(format!(".{name}.new"));
-    let write = || -> std::io::Result<()> {
-        // What has that name may be another user's file, or a link.
-        drop(fs::remove_file(&temporary));
-        let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;
+    let write = || {
+        let mut file = NewFile::with_mode(path, mode)?;
         file.write_all(contents)?;
-        file.sync_all()?;
-        fs::rename(&temporary, path)?;
-        fs::File::open(parent)?.sync_all()
+        file.keep()
     };
     write().with_context(|| format!("cannot write {}", path.display()))
 }

@@ -37,11 +37,19 @@ impl NewFile {
         if is_special || (path.starts_with("/dev") && path.is_symlink()) {
             return Err(io::Error::other("it is no regular file; - means standard output"));
         }
+        Self::with_mode(path, 0o600)
+    }
+
+    /// The same with any mode, and in place of whatever has that name.
+    ///
+    /// # Errors
+    /// The directory cannot be written.
+    pub fn with_mode(path: &Path, mode: u32) -> io::Result<Self> {
         let name = path.file_name().ok_or_else(|| io::Error::other("a file needs a name"))?;
         let temporary = path.with_file_name(format!(".{}.new", name.to_string_lossy()));
         // What has that name may be another user's file, or a link.
         drop(fs::remove_file(&temporary));
-        let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&temporary)?;
+        let file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;
         Ok(Self { path: path.to_owned(), temporary: Temporary(temporary), file })
     }
 
