@@ -38,7 +38,7 @@ pub async fn run(session: &Session, events: Events) -> Result<Code, Failure> {
         let item = tokio::select! {
             item = watch.next() => item?,
             () = crate::terminal::interrupted() => return Ok(Code::INTERRUPTED),
-            () = deadline(&client) => {
+            () = wait::sleep_until(client.deadline()) => {
                 let cut = Failure::new(Code::DEADLINE, "not all events came in time");
                 return if has_end { Err(cut) } else { Ok(Code::DONE) };
             }
@@ -84,12 +84,4 @@ fn resync(session: &Session, at: Revision) {
 async fn present(client: &Client) -> Result<u64, Failure> {
     // What everybody may ask.
     Ok(client.call(Request::Whoami).await?.index)
-}
-
-/// `--timeout` ends the printing.
-async fn deadline(client: &Client) {
-    match client.deadline() {
-        Some(deadline) => tokio::time::sleep_until(deadline.into()).await,
-        None => std::future::pending().await,
-    }
 }

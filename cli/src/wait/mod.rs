@@ -55,6 +55,14 @@ pub struct Target {
     pub expected: Expected,
 }
 
+/// Returns at that time; without one, never.
+pub async fn sleep_until(end: Option<Instant>) {
+    match end {
+        Some(end) => tokio::time::sleep_until(end.into()).await,
+        None => std::future::pending().await,
+    }
+}
+
 /// Runs `work` until it is done, the time is over, or Ctrl-C. `what` names the change that goes on.
 ///
 /// # Errors
@@ -79,19 +87,13 @@ pub async fn bounded_by<T>(
 ) -> Result<T, Failure> {
     client.wait_longer();
     let end = client.deadline().or_else(|| limit.map(|limit| Instant::now() + limit));
-    let over = async {
-        match end {
-            Some(end) => tokio::time::sleep_until(end.into()).await,
-            None => std::future::pending().await,
-        }
-    };
     tokio::select! {
         biased;
         () = crate::terminal::interrupted() => Err(Failure::new(
             Code::INTERRUPTED,
             format!("no longer waiting; {what} goes on"),
         )),
-        () = over => Err(Failure::new(
+        () = sleep_until(end) => Err(Failure::new(
             Code::DEADLINE,
             format!("not finished in time; {what} goes on (orchctl status and orchctl why NAME say what it waits for)"),
         )),

@@ -27,7 +27,7 @@ use crate::{
     args::Logs,
     client::LogStream,
     exit::{Code, Failure},
-    output,
+    output, wait,
 };
 
 /// Prints logs.
@@ -79,12 +79,7 @@ pub async fn run(session: &Session, logs: Logs) -> Result<Code, Failure> {
             }
         }
     };
-    let over = async {
-        match client.deadline().filter(|_| logs.follow) {
-            Some(deadline) => tokio::time::sleep_until(deadline.into()).await,
-            None => std::future::pending().await,
-        }
-    };
+    let over = wait::sleep_until(client.deadline().filter(|_| logs.follow));
     tokio::select! {
         code = printing => code,
         () = crate::terminal::interrupted() => Ok(Code::INTERRUPTED),
