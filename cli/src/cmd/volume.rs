@@ -81,9 +81,7 @@ pub async fn run(session: &Session, command: VolumeCommand) -> Result<Code, Fail
                 Some(typed) => typed,
                 None => terminal::line("the volume's name, to go on: ", "--confirm NAME")?,
             };
-            if typed != name {
-                return Err(Failure::invalid(format!("\"{typed}\" is not {name}: nothing was changed")));
-            }
+            check_confirmation(Some(&typed), &name)?;
             let mut settings = network::settings(&client).await?;
             settings.volume_homes.insert(name.clone(), home.id);
             client.change(Request::SetSettings(settings)).await?;
@@ -139,6 +137,11 @@ pub async fn run(session: &Session, command: VolumeCommand) -> Result<Code, Fail
         }
     }
     Ok(Code::DONE)
+}
+
+fn check_confirmation(typed: Option<&str>, name: &str) -> Result<(), Failure> {
+    let Some(typed) = typed.filter(|typed| *typed != name) else { return Ok(()) };
+    Err(Failure::invalid(format!("\"{typed}\" is not {name}: nothing was changed")))
 }
 
 /// That a service has a copy of a volume for each replica, and one home would end that.

@@ -13,7 +13,7 @@ use model::{
 };
 use serde::de::DeserializeOwned;
 
-use super::Session;
+use super::{Session, check_confirmation};
 use crate::{
     args::{ListFlags, VolumeBackup, VolumeCreate, VolumeRestore, VolumeSet},
     client::Client,
@@ -102,9 +102,7 @@ pub(super) async fn remove(
     (name, node): (String, Option<String>),
     confirm: Option<String>,
 ) -> Result<(), Failure> {
-    if let Some(typed) = confirm.as_ref().filter(|typed| **typed != name) {
-        return Err(Failure::invalid(format!("\"{typed}\" is not {name}: nothing was changed")));
-    }
+    check_confirmation(confirm.as_deref(), &name)?;
     let task = DataTask::Remove { with_data: confirm.is_some() };
     let work = DataWork { task, node, ..DataWork::default() };
     let (facts, place): (VolumeFacts, _) = ask(session, client, &name, work, None).await?;
@@ -139,9 +137,7 @@ pub(super) async fn restore(
     restore: VolumeRestore,
 ) -> Result<(), Failure> {
     let VolumeRestore { name, snapshot, to, hook, confirm, despite_freeze } = restore;
-    if let Some(typed) = confirm.as_ref().filter(|typed| **typed != name) {
-        return Err(Failure::invalid(format!("\"{typed}\" is not {name}: nothing was changed")));
-    }
+    check_confirmation(confirm.as_deref(), &name)?;
     let mut replace = confirm.is_some();
     if replace && hook.is_some() {
         // Once confirmed, managers take the volume for changed and suspend its backups. So one that

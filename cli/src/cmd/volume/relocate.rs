@@ -11,7 +11,7 @@ use model::{
     volume::{MoveStep, Volume, VolumeMove, copy_of, set_aside_of},
 };
 
-use super::Session;
+use super::{Session, check_confirmation};
 use crate::{
     client::Client,
     cmd::{cron::crons, get_node},
@@ -31,9 +31,7 @@ pub(super) struct Move {
 
 pub(super) async fn run(session: &Session, client: &Client, wanted: Move) -> Result<(), Failure> {
     let Move { name, to, confirm } = wanted;
-    if let Some(typed) = confirm.as_ref().filter(|typed| **typed != name) {
-        return Err(Failure::invalid(format!("\"{typed}\" is not {name}: nothing was changed")));
-    }
+    check_confirmation(confirm.as_deref(), &name)?;
     let target = get_node(client, to.clone()).await?.node;
     let host = &target.facts.hostname;
     let request = |to| Request::MoveVolume { volume: name.clone(), to, replace: confirm.is_some() };
