@@ -21,7 +21,7 @@ use std::{
 use model::{
     command::Command,
     id::{NodeId, ServiceId},
-    registry::{DefaultRegistry, ImageName, tells_registry},
+    registry::{DefaultRegistry, ImageName, is_digest, tells_registry},
     service::{ImagePin, Service, TaskTemplate, TemplateVersion},
     session::ManagerMessage,
     task::{Task, TaskState},
@@ -397,11 +397,6 @@ fn repository_of(image: &str) -> &str {
         Some((repository, tag)) if !tag.contains('/') => repository,
         _ => image,
     }
-}
-
-fn is_digest(text: &str) -> bool {
-    let digits = text.strip_prefix("sha256:");
-    digits.is_some_and(|digits| digits.len() == 64 && digits.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
 /// An image that means the same everywhere: named by digest or by id.

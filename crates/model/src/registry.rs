@@ -303,6 +303,12 @@ impl<'a> ImageName<'a> {
     }
 }
 
+/// Whether a text is `sha256:` and 64 hex digits.
+pub fn is_digest(text: &str) -> bool {
+    let digits = text.strip_prefix("sha256:");
+    digits.is_some_and(|digits| digits.len() == 64 && digits.bytes().all(|byte| byte.is_ascii_hexdigit()))
+}
+
 /// Whether a declared image is what somebody names: letter by letter, or without the digest that it was found to have.
 pub fn is_named(image: &str, name: &str) -> bool {
     image.strip_prefix(name).is_some_and(|rest| rest.is_empty() || rest.starts_with("@sha256:"))

@@ -25,7 +25,7 @@ use manager_core::{
 };
 use model::{
     audit::Digest,
-    registry::{HUB, Login, RegistrySpec},
+    registry::{HUB, Login, RegistrySpec, is_digest},
 };
 use serde::Deserialize;
 
@@ -268,11 +268,6 @@ fn is_no_page(answer: &Answer) -> Result<(), Refusal> {
 
 fn is_manifest(body: &[u8]) -> bool {
     serde_json::from_slice::<serde_json::Value>(body).is_ok_and(|tree| tree.get("schemaVersion").is_some())
-}
-
-fn is_digest(text: &str) -> bool {
-    let digits = text.strip_prefix("sha256:");
-    digits.is_some_and(|digits| digits.len() == 64 && digits.bytes().all(|byte| byte.is_ascii_hexdigit()))
 }
 
 fn digest_of(body: &[u8]) -> String {
