@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use model::{
-    access::{User, UserChange, UserRole, UserSpec},
+    access::{User, UserChange, UserRole, UserSpec, find_user},
     cluster::Token,
     command::Answer,
     deployer::DeployTokenView,
@@ -68,7 +68,7 @@ pub async fn run(session: &Session, command: UserCommand) -> Result<Code, Failur
             let mut warnings = Vec::new();
             // Who may not list them is refused the removal, and that is recorded.
             let all = list(&client).await.unwrap_or_default();
-            for user in users.iter().filter_map(|reference| named(&all, reference)) {
+            for user in users.iter().filter_map(|reference| find_user(&all, reference).ok()?) {
                 warnings.extend(what_stays(&client, user).await.unwrap_or_default());
                 warnings.extend(lifted_ban(user));
             }
@@ -104,14 +104,6 @@ pub(super) fn lifted_ban(user: &User) -> Option<String> {
     (user.disabled && user.origin.is_some()).then(|| {
         format!("{name} was disabled, and is kept out of logins no more; again: orchctl user update {name} --disable")
     })
-}
-
-/// Whom the managers take a reference for.
-fn named<'u>(users: &'u [User], reference: &str) -> Option<&'u User> {
-    let exact = users.iter().find(|user| user.spec.name == reference || user.id.to_string() == reference);
-    let is_alike = |user: &&User| user.origin.is_some() && user.spec.name.eq_ignore_ascii_case(reference);
-    let mut alike = users.iter().filter(is_alike);
-    exact.or_else(|| alike.next().filter(|_| alike.next().is_none()))
 }
 
 async fn create(session: &Session, client: &Client, flags: UserCreate) -> Result<(), Failure> {
@@ -191,6 +183,6 @@ pub(super) async fn list(client: &Client) -> Result<Vec<User>, Failure> {
 
 async fn find(client: &Client, reference: &str) -> Result<User, Failure> {
     let users = list(client).await?;
-    let found = named(&users, reference).cloned();
+    let found = find_user(&users, reference).ok().flatten().cloned();
     found.ok_or_else(|| Failure::error(format!("user \"{reference}\" does not exist")))
 }

@@ -208,6 +208,21 @@ impl User {
     }
 }
 
+/// The user of this name or whole id.
+///
+/// # Errors
+/// Several differ from it in capitals only.
+pub fn find_user<'a>(users: &'a [User], reference: &str) -> Result<Option<&'a User>, String> {
+    let named = users.iter().find(|user| user.spec.name == reference);
+    // Logins write a directory's names in lower case, and an issuer's with capitals of its own.
+    let is_alike = |user: &&User| user.origin.is_some() && user.spec.name.eq_ignore_ascii_case(reference);
+    if named.is_none() && users.iter().filter(is_alike).count() > 1 {
+        return Err(format!("several users are called like \"{reference}\": orchctl user ls"));
+    }
+    let id = reference.parse::<UserId>().ok();
+    Ok(named.or(users.iter().find(is_alike)).or(users.iter().find(|user| Some(user.id) == id)))
+}
+
 macro_rules! verbs {
     ($($(#[$doc:meta])* $name:ident $word:literal,)*) => {
         /// What one asks about with `can-i`.

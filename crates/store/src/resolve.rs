@@ -3,9 +3,9 @@
 use std::ops::RangeInclusive;
 
 use model::{
-    access::User,
+    access::{User, find_user},
     command::Rejection,
-    id::{NetworkId, NodeId, ServiceId, TaskId, UserId},
+    id::{NetworkId, NodeId, ServiceId, TaskId},
     network::Network,
     node::Node,
     service::{Service, Slot},
@@ -79,17 +79,8 @@ impl Store {
     /// # Errors
     /// [`Rejection::Missing`], or [`Rejection::Conflict`] when several differ from it in capitals only.
     pub fn resolve_user(&self, reference: &str) -> Result<&User, Rejection> {
-        let id = reference.parse::<UserId>().ok();
-        let named = self.users().iter().find(|user| user.spec.name == reference);
-        // Logins write a directory's names in lower case, and an issuer's with capitals of its own.
-        let is_alike = |user: &&User| user.origin.is_some() && user.spec.name.eq_ignore_ascii_case(reference);
-        let mut alike = self.users().iter().filter(is_alike);
-        let first = alike.next();
-        if named.is_none() && alike.next().is_some() {
-            let message = format!("several users are called like \"{reference}\": orchctl user ls");
-            return Err(Rejection::Conflict(message));
-        }
-        named.or(first).or_else(|| self.user(id?)).ok_or_else(|| missing("user", reference))
+        let found = find_user(self.users(), reference).map_err(Rejection::Conflict)?;
+        found.ok_or_else(|| missing("user", reference))
     }
 
     /// The task of this id or unambiguous beginning of an id, or the newest one of `SERVICE.SLOT`, where a global
