@@ -8,6 +8,7 @@ use futures_util::future::join_all;
 use model::{
     access::{Extent, Right, UserRole, Verb, Whoami},
     cluster::ObjectKind,
+    cron::cron_of_run,
     freeze::FreezeView,
     id::NodeId,
     node::{NodeClass, NodeState, unfit_certificate},
@@ -344,11 +345,6 @@ fn line(row: &ServiceRow, mut tasks: Vec<&TaskRow>, nodes: &[NodeView], rights: 
         may: allowed(rights, verbs, covers),
         replicas,
     }
-}
-
-/// The name of the cron, from that of one of its runs.
-fn cron_of_run(run: &str) -> &str {
-    run.rsplit_once('-').map_or(run, |(cron, _)| cron)
 }
 
 /// Whether a cron has made it.

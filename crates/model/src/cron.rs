@@ -118,6 +118,18 @@ impl CronSpec {
     }
 }
 
+/// The name of the cron, from that of one of its runs.
+pub fn cron_of_run(run: &str) -> &str {
+    run.rsplit_once('-').map_or(run, |(cron, _)| cron)
+}
+
+/// The cron that would give a scheduled run this name. Minutes since 1970 have eight digits, and
+/// since 2025 more of them have passed than a date such as 20270102 says.
+pub fn cron_of_scheduled(name: &str) -> Option<&str> {
+    let (cron, minutes) = name.rsplit_once('-')?;
+    (29_000_000..100_000_000).contains(&minutes.parse::<u32>().ok()?).then_some(cron)
+}
+
 /// What became of one time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -8,7 +8,7 @@ use std::{borrow::Cow, collections::BTreeMap};
 use model::{
     access::UserRole,
     command::{Command, Rejection},
-    cron::Cron,
+    cron::{Cron, cron_of_run},
     id::ServiceId,
     identity::{Identity, Role},
     job::JobStatus,
@@ -402,11 +402,8 @@ impl Store {
     pub fn declared_name<'a>(&'a self, service: &'a Service) -> &'a str {
         let name = service.spec.name.as_str();
         let Some(run) = service.job.as_ref().and_then(|job| job.cron) else { return name };
-        match self.cron(run.cron) {
-            Some(cron) => cron.spec.name.as_str(),
-            // A run outlives the removal of its cron, whose name is before the last hyphen.
-            None => name.rsplit_once('-').map_or(name, |(cron, _)| cron),
-        }
+        // A run outlives the removal of its cron.
+        self.cron(run.cron).map_or(cron_of_run(name), |cron| cron.spec.name.as_str())
     }
 }
 

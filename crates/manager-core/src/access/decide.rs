@@ -10,7 +10,7 @@ use model::{
     access::{Label, Scope, UserRole, Verb},
     alert::Alert,
     cluster::ObjectKind,
-    cron::Cron,
+    cron::{Cron, cron_of_scheduled},
     id::MemberId,
     identity::{Identity, Role},
     item::ItemKind,
@@ -152,7 +152,7 @@ impl<'a> Person<'a> {
                     self.owns(NAMESAKE, Owner::of_cron(&cron.spec))?;
                 }
                 // The run of that minute could not be made.
-                if let Some(cron) = cron_of_run(&spec.name).and_then(|name| self.store.cron_by_name(name)) {
+                if let Some(cron) = cron_of_scheduled(&spec.name).and_then(|it| self.store.cron_by_name(it)) {
                     self.owns("use the name of a run of cron", Owner::of_cron(&cron.spec))?;
                 }
                 self.inherits(&spec.name)?;
@@ -559,13 +559,6 @@ impl<'a> Person<'a> {
         );
         Err(ApiError::new(ErrorCode::Denied, message))
     }
-}
-
-/// The cron that would give a scheduled run this name. Minutes since 1970 have eight digits, and
-/// since 2025 more of them have passed than a date such as 20270102 says.
-fn cron_of_run(name: &str) -> Option<&str> {
-    let (cron, minutes) = name.rsplit_once('-')?;
-    (29_000_000..100_000_000).contains(&minutes.parse::<u32>().ok()?).then_some(cron)
 }
 
 /// The declaration that a way back leads to.
