@@ -27,11 +27,6 @@ impl<T> Secret<T> {
     pub const fn expose(&self) -> &T {
         &self.0
     }
-
-    /// Unwraps the value.
-    pub fn into_exposed(self) -> T {
-        self.0
-    }
 }
 
 impl Secret<String> {
@@ -117,6 +112,6 @@ mod tests {
     #[test]
     fn the_value_is_there_for_who_asks() {
         let secret = Secret::from("hunter2");
-        assert_eq!((*secret.expose(), secret.clone().into_exposed()), ("hunter2", "hunter2"));
+        assert_eq!(*secret.expose(), "hunter2");
     }
 }
