@@ -507,3 +507,14 @@ fn a_socket_that_nothing_can_link_to_has_a_directory_of_its_own() {
     assert_eq!([problems(usual, true, None), problems(own, true, None)], [1, 0]);
     assert_eq!([problems(usual, false, Some("/run")), problems(own, false, Some("/run"))], [1, 0]);
 }
+
+#[test]
+fn a_log_driver_names_no_socket_of_the_node_in_any_case() {
+    for address in ["unix:///run/x.sock", "UNIX:///run/x.sock"] {
+        check("template.container.runtime.log_driver.options.fluentd-address", "file of the node", |spec| {
+            let options = [("fluentd-address".to_owned(), address.to_owned())].into();
+            spec.template.container.runtime.log_driver =
+                Some(model::runtime::LogDriver { name: "fluentd".into(), options });
+        });
+    }
+}

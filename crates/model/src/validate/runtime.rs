@@ -76,7 +76,9 @@ fn log_driver(problems: &mut Problems, path: &str, driver: &LogDriver) {
     });
     problems.at_most(driver.options.len(), MAX_LIST, format!("{path}.options"), "options");
     for (key, value) in &driver.options {
-        let is_path = key != "tag" && (value.starts_with("unix") || value.starts_with('/'));
+        // Engines read a scheme in any case.
+        let is_path =
+            key != "tag" && (value.to_ascii_lowercase().starts_with("unix") || value.starts_with('/'));
         let is_local = is_path || key.contains("tls-c");
         problems.ensure(!is_local, format!("{path}.options.{key}"), || {
             format!("{} names a file of the node; only addresses can be named", quote(value))
