@@ -5,7 +5,7 @@ use model::{
     id::TaskId,
     registry::DefaultRegistry,
     session::{AgentMessage, Assignment, AssignmentSet, Fence, ManagerMessage, PROTOCOL, TaskReport},
-    task::DesiredState,
+    task::{DesiredState, Observed, TaskState},
     time::Instant,
 };
 
@@ -246,6 +246,14 @@ impl Agent {
                         task.observed.message.clear();
                     }
                 }
+            }
+            // Nothing has followed from an end while it was leaving, and the removal may fail. It
+            // begins anew, as one that was forgotten does.
+            let has_ended = task.current().is_some_and(|(_, container)| container.phase == Phase::Ended);
+            if task.leaving && has_ended && !task.observed.state.is_terminal() {
+                let attempt = task.observed.attempt;
+                task.observed = Observed { state: TaskState::Assigned, attempt, ..Observed::default() };
+                task.attempt = task.attempt.saturating_add(1);
             }
             task.leaving = false;
             task.gate = gate;
