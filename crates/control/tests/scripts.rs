@@ -26,7 +26,7 @@ use model::{
     },
     stack::{DEPLOYED, NAMESPACE},
     task::{DesiredState, Exit, Health, Task, TaskState},
-    volume::{DataNote, VolumeSpec},
+    volume::{DataNote, MoveStep, VolumeFailover, VolumeMove, VolumeSpec},
 };
 
 #[test]
@@ -54,6 +54,30 @@ fn every_script_prints_what_it_says() {
         }
     }
     assert!(wrong.is_empty(), "{}\nUPDATE=1 writes what is printed now", wrong.join("\n"));
+}
+
+#[test]
+fn a_release_outlasts_the_failover_to_a_secondary_and_can_go_back() {
+    let (mut world, mut output) = (World::new(), String::new());
+    let mut play = |world: &mut World, script: &str| {
+        for line in script.split("; ") {
+            operate(world, &Vec::from_iter(line.split(' ')), line, line, &mut output);
+        }
+    };
+    play(&mut world, "node a volume=data files=kept; node b files=kept; data data restoring");
+    play(&mut world, "data data restored; service db volume=data lease=30s on-failure=rollback; settle");
+    play(&mut world, "down a; settle; update db image=crashes:2; settle; advance 70s; settle");
+    let (db, from, to) = (service(&world, "db"), node(&world, "a"), node(&world, "b"));
+    let secondary = Some("copy".to_owned());
+    let failover = VolumeFailover { service: db, lost: world.now, backup: None, secondary };
+    for step in [MoveStep::Promote, MoveStep::Done] {
+        let (services, failover) = (vec![(db, 1)], Some(failover.clone()));
+        let (problem, last_try) = (String::new(), String::new());
+        let moving = VolumeMove { from, to, replace: true, step, services, problem, last_try, failover };
+        world.must(Command::MoveVolume { volume: "data".into(), moving: Box::new(moving) });
+        play(&mut world, "settle; advance 3600s; settle");
+    }
+    assert!(output.contains("rollout db: RolledBack: slot 1 on b ends again and again"), "{output}");
 }
 
 #[test]

@@ -7,6 +7,7 @@ use model::{
     service::{Canary, FailureAction, Mode, Promotion, Rollout, RolloutState, Service, Slot},
     task::Task,
     time::ClusterTime,
+    volume::VolumeMove,
 };
 use planted::Bug;
 use store::Store;
@@ -60,7 +61,7 @@ pub(super) fn next(store: &Store, service: &Service, standings: &[Standing<'_>],
     let remaining = counted().any(|standing| standing.goes.is_some() || standing.ended_outdated);
     if settled && !remaining {
         let frozen = standings.iter().filter_map(|standing| standing.frozen).max();
-        return match (frozen, rollout.holding()) {
+        return match (frozen.or_else(|| after_failover(store, service, now)), rollout.holding()) {
             (Some(until), _) => thaw(service, rollout, standings.len(), until),
             (None, Some(_)) => hold(store, service, rollout, standings, now),
             // Done, it would come to that node later without a fetch before and a way back after.
@@ -92,6 +93,20 @@ pub(super) fn next(store: &Store, service: &Service, standings: &[Standing<'_>],
         // With a delay the batches are strict: the next one begins when all of this one is good.
         false => Next::Wait(None),
     }
+}
+
+/// Until when a primary's release waits while it is stopped to get the data of its secondary.
+/// Done, it would start on that data untried and without a way back.
+fn after_failover(store: &Store, service: &Service, now: ClusterTime) -> Option<ClusterTime> {
+    let stops_it = |moving: &VolumeMove| {
+        (moving.is_under_way() && moving.secondary().is_some())
+            && moving.failover.as_ref().is_some_and(|failover| failover.service == service.id)
+    };
+    let volumes = &store.cluster().filter(|_| service.spec.mode == Mode::Replicated(0))?.volumes;
+    // A failover has no deadline: the wait is renewed, and shortened at its end.
+    let known = service.rollout.as_ref()?.counts_from.filter(|until| *until > now);
+    let is_stopped = volumes.iter().any(|volume| volume.spec.moving.as_deref().is_some_and(stops_it));
+    is_stopped.then(|| known.unwrap_or(now + model::exec::MAX_LIFE))
 }
 
 /// Whether no replica has been healthy with the release: all are on nodes that are paused or on
