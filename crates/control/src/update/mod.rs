@@ -83,8 +83,9 @@ pub(crate) fn advance(pass: &mut Pass<'_>, service: &Service) {
     }
     let slots = standing::slots(pass, service);
     let may_skip = standing::may_skip_unplaced(pass, service);
+    let waited = standing::waited_until(pass, service, &slots);
     let mut standings: Vec<Standing<'_>> =
-        slots.into_iter().map(|slot| Standing::judge(pass, service, slot, may_skip)).collect();
+        slots.into_iter().map(|slot| Standing::judge(pass, service, slot, may_skip, waited)).collect();
     fetch::judge(pass, service, &mut standings);
     keep_on_old_agents(pass, service, &mut standings);
     keep_on_paused_nodes(pass, service, &mut standings);

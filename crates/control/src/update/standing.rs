@@ -149,8 +149,14 @@ pub(super) struct Standing<'a> {
 }
 
 impl<'a> Standing<'a> {
-    /// `may_skip`: see [`may_skip_unplaced`].
-    pub(super) fn judge(pass: &Pass<'a>, service: &Service, slot: Slot, may_skip: bool) -> Self {
+    /// `may_skip`: see [`may_skip_unplaced`]; `waited`: [`waited_until`].
+    pub(super) fn judge(
+        pass: &Pass<'a>,
+        service: &Service,
+        slot: Slot,
+        may_skip: bool,
+        waited: Option<ClusterTime>,
+    ) -> Self {
         let acted = pass.has_acted(service.id, slot);
         let tasks = slots::read(pass, service, slot);
         let (goes, stays): (Vec<&Task>, Vec<&Task>) =
@@ -209,7 +215,7 @@ impl<'a> Standing<'a> {
             old_failure: false,
             next_look: None,
         };
-        standing.watch(pass, service, &tasks, arrived);
+        standing.watch(pass, service, &tasks, arrived, waited);
         // Canaries by number cannot be done without.
         let is_canary = matches!(slot, Slot::Replica(_))
             && !standing.held
@@ -228,7 +234,14 @@ impl<'a> Standing<'a> {
     }
 
     /// Judges the task that is to stay: good, failed, or still being watched until when.
-    fn watch(&mut self, pass: &Pass<'_>, service: &Service, tasks: &SlotTasks<'_>, arrived: Option<&Task>) {
+    fn watch(
+        &mut self,
+        pass: &Pass<'_>,
+        service: &Service,
+        tasks: &SlotTasks<'_>,
+        arrived: Option<&Task>,
+        waited: Option<ClusterTime>,
+    ) {
         let Some(task) = arrived else {
             let stuck = tasks.stopping.filter(|task| task.observed.state == TaskState::Stopping);
             if let Some(task) = stuck.filter(|_| tasks.active.is_empty()) {
@@ -296,7 +309,8 @@ impl<'a> Standing<'a> {
         // Without managers it may not have got its image, or its secrets.
         let led = Some(pass.began).filter(|_| pass.after_outage && rollout.is_some());
         let job_ended = order::jobs_ended(pass.store, service);
-        let begun = begun.max(back.max(led).max(job_ended).unwrap_or_default());
+        let waited = waited.filter(|_| rollout.is_some_and(|it| is_brought(pass.store, it, task)));
+        let begun = begun.max(back.max(led).max(job_ended).max(waited).unwrap_or_default());
         self.expect_by(pass, begun + service.spec.healthy_within());
         // The time of one that waits for the old replica's room has not begun, and this very plan
         // may have given a node to one that waited.
@@ -573,6 +587,13 @@ pub(super) fn may_skip_unplaced(pass: &Pass<'_>, service: &Service) -> bool {
     let is_any_enough = service.spec.mode == Mode::Global || rollout.state == RolloutState::RollingBack;
     let stopped = if is_any_enough { 0 } else { service.spec.update.parallelism.max(1) as usize };
     slots.nth(stopped).is_some()
+}
+
+/// The end of a rollout's wait, as for a dump: its replicas have their whole time from then. Not of
+/// a freeze that still holds a slot, since the others are judged meanwhile.
+pub(super) fn waited_until(pass: &Pass<'_>, service: &Service, slots: &[Slot]) -> Option<ClusterTime> {
+    let until = service.rollout.as_ref().filter(|_| is_under_way(service))?.counts_from?;
+    (until <= pass.now || slots.iter().all(|slot| frozen(pass, service, *slot).is_none())).then_some(until)
 }
 
 /// When a replica that was stopped to make room for this one was gone, or will be at the latest.
