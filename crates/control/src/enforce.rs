@@ -26,19 +26,22 @@ pub(crate) fn must_leave(store: &Store, service: &Service, task: &Task) -> Optio
     if home::keeps(service, task) {
         return None;
     }
-    // A release that has dropped one may have replaced no task, and lie several releases back.
-    let is_dropped = |constraint: &Constraint| {
-        let own = template(store, service, task);
-        let done = service.releases.iter().rfind(|it| it.result == ReleaseResult::Done);
-        done.is_some_and(|it| it.number > own && !it.spec.template.placement.constraints.contains(constraint))
-    };
-    let broken = constraints(store, service, task)?.iter().find(|it| !it.admits(node) && !is_dropped(it))?;
+    let broken = constraints(store, service, task)?.find(|it| !it.admits(node))?;
     Some(format!("node {} no longer meets {broken}", node.facts.hostname))
 }
 
 /// Those that a task is held to: the new ones, if it was let stay when they changed.
-pub(crate) fn constraints<'s>(store: &Store, service: &'s Service, task: &Task) -> Option<&'s [Constraint]> {
-    Some(&service.template_of(template(store, service, task))?.placement.constraints)
+pub(crate) fn constraints<'s>(
+    store: &Store,
+    service: &'s Service,
+    task: &Task,
+) -> Option<impl Iterator<Item = &'s Constraint> + use<'s>> {
+    let own = template(store, service, task);
+    // A release that has dropped one may have replaced no task, and lie several releases back.
+    let done = service.releases.iter().rfind(|it| it.result == ReleaseResult::Done);
+    let later = done.filter(|it| it.number > own).map(|it| &it.spec.template.placement.constraints);
+    let all = service.template_of(own)?.placement.constraints.iter();
+    Some(all.filter(move |constraint| later.is_none_or(|later| later.contains(constraint))))
 }
 
 /// The template whose placement counts for a task, and for its successor on another node.

@@ -498,7 +498,7 @@ fn needs_what_is_gone(store: &Store, service: &Service) -> Vec<String> {
 fn misplaced(store: &Store, service: &Service) -> Vec<String> {
     let line = |task: &Task| {
         let node = node_of(store, task).filter(|_| task.is_active() && home::keeps(service, task))?;
-        let broken = enforce::constraints(store, service, task)?.iter().find(|it| !it.admits(node))?;
+        let broken = enforce::constraints(store, service, task)?.find(|it| !it.admits(node))?;
         Some(format!(
             "slot {} stays with its volume on node {}, which no longer meets {broken}: no successor could start",
             slot_name(store, task.slot),

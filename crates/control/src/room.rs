@@ -268,7 +268,7 @@ pub fn disturbed(store: &Store, node: &Node, spec: &NodeSpec) -> Option<String> 
 /// The constraint of a task that its node meets now and would not after a change.
 fn broken(store: &Store, task: &Task, node: &Node, changed: &Node) -> Option<String> {
     let service = store.service(task.service)?;
-    let mut constraints = enforce::constraints(store, service, task)?.iter();
+    let mut constraints = enforce::constraints(store, service, task)?;
     let broken = constraints.find(|constraint| constraint.admits(node) && !constraint.admits(changed))?;
     Some(format!("service {} needs {broken}", service.spec.name))
 }

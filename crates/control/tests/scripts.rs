@@ -305,6 +305,13 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
                 writeln!(output, "  {}: {}", stuck.replica, stuck.why).expect("text");
             }
         }
+        ["unlabel?", name, key] => {
+            let old = world.store.node(node(world, name)).expect(at);
+            let mut spec = old.spec.clone();
+            spec.labels.remove(*key);
+            let why = control::disturbed(&world.store, old, &spec);
+            writeln!(output, "  {}", why.as_deref().unwrap_or("accepted")).expect("text");
+        }
         ["takeover"] => {
             for lost in control::failover::lost(&world.store) {
                 let node = control::failover::successor(&world.store, &lost, &[]).expect(at);
