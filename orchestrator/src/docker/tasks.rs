@@ -79,7 +79,7 @@ pub async fn find(caller: &Caller, reference: &str) -> Result<(Value, ServiceId,
     let scene = Scene::of(caller, &[]).await?;
     let mut found = Vec::new();
     for (service, tasks) in scene.services.values() {
-        for task in tasks {
+        for task in tasks.iter().filter(|task| has_id(task.id, &task.observed.attempts, reference)) {
             let is_meant = |row: &Value| row["ID"].as_str().is_some_and(|id| id.starts_with(reference));
             let meant = rows(service, task, &scene).into_iter().filter(is_meant);
             found.extend(meant.map(|row| (row, service.id, task.id)));
@@ -89,6 +89,12 @@ pub async fn find(caller: &Caller, reference: &str) -> Result<(Value, ServiceId,
         1 => Ok(found.remove(0)),
         _ => Err(Refusal::missing("task", reference)),
     }
+}
+
+/// Whether the id of a task, or of one of its containers that ended, begins so.
+fn has_id(task: TaskId, attempts: &[Attempt], beginning: &str) -> bool {
+    let ended = attempts.iter().map(|attempt| id_of(task, attempt.number));
+    ended.chain([task]).any(|id| id.to_string().starts_with(beginning))
 }
 
 fn is_of(service: &Service, reference: &str) -> bool {
@@ -350,6 +356,14 @@ fn error(task: &Task) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_task_is_known_by_the_ids_that_are_shown_of_it_and_no_others() {
+        let (task, attempts) = (TaskId(7), [Attempt { number: 2, ..Attempt::default() }]);
+        let has = |id: TaskId| has_id(task, &attempts, json!(id).as_str().unwrap());
+        assert!(has(task) && has(id_of(task, 2)));
+        assert!(!has(TaskId(8)) && !has(id_of(task, 1)));
+    }
 
     #[test]
     fn a_task_that_has_ended_is_not_to_run() {
