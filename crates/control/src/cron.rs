@@ -19,7 +19,7 @@ use planted::Bug;
 
 use crate::{
     pass::{Key, Pass},
-    reconcile::job::is_ending,
+    reconcile::job::{STAYS, is_ending},
     reports,
     schedule::Schedule,
 };
@@ -126,6 +126,11 @@ fn forget_jobs(pass: &mut Pass<'_>, cron: &Cron) {
         let ended: Vec<_> = ended.collect();
         let excess = ended.len().saturating_sub(usize::try_from(kept).unwrap_or(usize::MAX));
         for service in ended.into_iter().take(excess) {
+            let goes = service.job.as_ref().and_then(|job| job.ended).map(|ended| ended + STAYS);
+            if let Some(at) = goes.filter(|at| *at > pass.now) {
+                pass.wake(at, Key::Cron(cron.id));
+                continue;
+            }
             let (service, expected) = (service.id, service.generation);
             pass.decisions.push(Decision::RemoveJob { service, expected });
         }

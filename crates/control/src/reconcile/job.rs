@@ -46,6 +46,9 @@ const NAMED_NODES: usize = 5;
 /// job's answer as for a replica's, and hours of work must not end with a link cut for seconds.
 const SILENCE: Duration = Duration::from_secs(30);
 
+/// An ended job stays at least so long: whoever waits for it has yet to read how it ended.
+pub(crate) const STAYS: Duration = Duration::from_secs(5);
+
 /// When a job's task on a node that is down is given up, if that is after `now`. One that has not
 /// begun to run and can go elsewhere is not waited for.
 pub(crate) fn given_up_at(store: &Store, task: &Task, now: ClusterTime) -> Option<ClusterTime> {
@@ -290,12 +293,11 @@ fn clear(pass: &mut Pass<'_>, service: &Service, policy: &JobPolicy, status: &Jo
         }
     }
     // Those of a cron are kept by number, see there; a cron that is gone keeps none.
-    let goes = match (status.cron, policy.keep, status.ended) {
-        (Some(run), ..) => pass.store.cron(run.cron).is_none().then_some(pass.now),
-        (None, Some(keep), Some(ended)) => Some(ended + keep),
-        (None, ..) => None,
+    let keep = match status.cron {
+        Some(run) => pass.store.cron(run.cron).is_none().then_some(Duration::ZERO),
+        None => policy.keep,
     };
-    match goes {
+    match status.ended.zip(keep).map(|(ended, keep)| ended + keep.max(STAYS)) {
         Some(at) if at <= pass.now => {
             let (service, expected) = (service.id, service.generation);
             pass.decisions.push(Decision::RemoveJob { service, expected });
