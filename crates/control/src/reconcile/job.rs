@@ -73,6 +73,12 @@ pub(crate) fn job(pass: &mut Pass<'_>, service: &Service, policy: &JobPolicy, st
     if pass.now < overdue {
         pass.wake(overdue, Key::Service(service.id));
     }
+    if !slots.is_empty()
+        && slots.iter().all(|(_, tasks)| completed(tasks))
+        && let Some(at) = awaited_until(pass, service, &slots, status)
+    {
+        pass.wake(at, Key::Service(service.id));
+    }
     // A node that cannot take its task now does not use up the turn of one that can.
     slots.sort_by_cached_key(|(slot, _)| {
         let Slot::Node(id) = *slot else { return false };
@@ -145,7 +151,8 @@ fn end(
     status: &JobStatus,
 ) -> Option<(JobState, String)> {
     if !slots.is_empty() && slots.iter().all(|(_, tasks)| completed(tasks)) {
-        return Some((JobState::Complete, left_out(pass.store, service, slots)));
+        let is_whole = awaited_until(pass, service, slots, status).is_none();
+        return is_whole.then(|| (JobState::Complete, left_out(pass.store, service, slots)));
     }
     for (slot, tasks) in slots {
         if let Some(why) = failed(pass, service, tasks, policy) {
@@ -185,14 +192,31 @@ fn overdue_at(store: &Store, slots: &[(Slot, SlotTasks<'_>)], status: &JobStatus
     known.unwrap_or_default().clamp(status.deadline, status.deadline + SILENCE)
 }
 
-/// The nodes that a global job is for and on which it has not run; empty if there is none.
-fn left_out(store: &Store, service: &Service, slots: &[(Slot, SlotTasks<'_>)]) -> String {
+/// The nodes that a global job is for and on which it has no slot.
+fn without_slot<'s>(store: &'s Store, service: &Service, slots: &[(Slot, SlotTasks<'_>)]) -> Vec<&'s Node> {
     let is_left_out = |node: &&Node| {
         service.spec.template.placement.admits(node)
             && slots.binary_search_by_key(&Slot::Node(node.id), |(slot, _)| *slot).is_err()
     };
-    let nodes = store.nodes().filter(|_| service.spec.mode == Mode::Global).filter(is_left_out);
-    let mut names: Vec<&str> = nodes.map(|node| &*node.facts.hostname).collect();
+    store.nodes().filter(|_| service.spec.mode == Mode::Global).filter(is_left_out).collect()
+}
+
+/// Until when a global job waits for nodes that went down before their turn, if that is after now.
+fn awaited_until(
+    pass: &Pass<'_>,
+    service: &Service,
+    slots: &[(Slot, SlotTasks<'_>)],
+    status: &JobStatus,
+) -> Option<ClusterTime> {
+    let nodes = without_slot(pass.store, service, slots);
+    let since = nodes.iter().filter(|node| node.state == NodeState::Down).map(|node| node.since);
+    since.map(|since| (since + SILENCE).min(status.deadline)).filter(|at| *at > pass.now).min()
+}
+
+/// Names the nodes on which a global job has not run; empty if there is none.
+fn left_out(store: &Store, service: &Service, slots: &[(Slot, SlotTasks<'_>)]) -> String {
+    let nodes = without_slot(store, service, slots);
+    let mut names: Vec<&str> = nodes.iter().map(|node| &*node.facts.hostname).collect();
     names.sort_unstable();
     let more = names.split_off(names.len().min(NAMED_NODES));
     match (names.join(", "), more.len()) {
