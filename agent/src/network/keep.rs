@@ -19,7 +19,7 @@ use tokio::{
     time::timeout,
 };
 
-use super::{Networks, REMEDY, kernel, plan, rules};
+use super::{Networks, REMEDY, firewall::Firewall, kernel, plan, rules};
 use crate::{engine::Engine, resolvers::Resolvers};
 
 /// An engine that is not there yet is no reason to wait.
@@ -148,7 +148,8 @@ impl Networks {
         mut is_heir: bool,
         events: mpsc::Sender<Event>,
     ) {
-        let mut last = Ok(());
+        let mut last: Vec<String> = Vec::new();
+        let mut firewall = Firewall::default();
         let mut busy = false;
         loop {
             // That agent may have ended before it had removed the last one.
@@ -158,13 +159,21 @@ impl Networks {
             }
             let networks = wanted.borrow_and_update().clone();
             if busy || !networks.is_empty() {
+                // Before the table is replaced, and its counters with it.
+                firewall.note(&rules::list(self.0.ours.node).await);
                 let made = self.make(&engine, &networks).await;
                 // What is left of before may be what stands in the way.
                 let mended = made.and(self.tidy(&engine, &networks).await);
                 busy = mended != Ok(false);
-                let outcome = mended.and_then(|_| if networks.is_empty() { Ok(()) } else { forwards() });
-                if outcome != last {
-                    let problems: Vec<String> = outcome.clone().err().into_iter().collect();
+                let mut problems: Vec<String> = mended.err().into_iter().collect();
+                if networks.is_empty() {
+                    firewall = Firewall::default();
+                } else if problems.is_empty() {
+                    problems.extend(forwards().err());
+                    problems.extend(firewall.problem());
+                }
+                if problems != last {
+                    last.clone_from(&problems);
                     for problem in &problems {
                         tracing::error!(problem, "a network of this node is not whole");
                     }
@@ -172,7 +181,6 @@ impl Networks {
                         return;
                     }
                 }
-                last = outcome;
             }
             tokio::select! {
                 changed = wanted.changed() => if changed.is_err() { return },

@@ -7,8 +7,10 @@
 //! are in tables that the engine replaces as it likes, ours are in one of their own, replaced as a whole.
 //!
 //! Read in this order: `plan` (names and addresses), `kernel` (links and routes), `rules` (nftables),
-//! `resolver` (where containers ask for names), this file, then `keep`.
+//! `firewall` (what the host's own rules break), `resolver` (where containers ask for names), this
+//! file, then `keep`.
 
+mod firewall;
 pub mod keep;
 mod kernel;
 pub mod plan;

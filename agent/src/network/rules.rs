@@ -20,7 +20,12 @@ pub async fn replace(
     mesh_port: u16,
     networks: impl Iterator<Item = &NetworkRoute>,
 ) -> Result<(), String> {
-    nft(&table(node, mesh_port, networks)).await.map_err(|error| error.to_string())
+    nft(&table(node, mesh_port, networks)).await.map(drop).map_err(|error| error.to_string())
+}
+
+/// The table with what it has counted since it was replaced; empty if it cannot be read.
+pub async fn list(node: NodeId) -> String {
+    nft(&format!("list table ip {}\n", name(node))).await.unwrap_or_default()
 }
 
 /// Removes the table, if there is one.
@@ -34,7 +39,7 @@ pub async fn remove(node: NodeId) -> Result<(), String> {
             tracing::debug!(why, "no packet rules of ours can be here");
             Ok(())
         }
-        other => other.map_err(|error| error.to_string()),
+        other => other.map(drop).map_err(|error| error.to_string()),
     }
 }
 
@@ -87,19 +92,30 @@ fn table<'a>(node: NodeId, mesh_port: u16, networks: impl Iterator<Item = &'a Ne
              ct original protocol 6 ct original proto-dst {port} drop\n"
         );
     }
+    // For `firewall`. Those of hosts have priorities from 0 (iptables, ufw) to 10 (firewalld).
+    let gateways = all(|network| network.gateway().to_string());
+    let counters = |chain: &str, priority: i32| {
+        format!(
+            "  chain {chain} {{\n    type filter hook input priority {priority}; policy accept;\n\
+             \x20   iifname {{ {bridges} }} ip daddr {{ {gateways} }} udp dport 53 counter\n\
+             \x20   iifname {{ {bridges} }} tcp dport {VIRTUAL_PORT} ct state new counter\n  }}\n"
+        )
+    };
+    let (before, after) = (counters("before_firewall", -9), counters("after_firewall", 1000));
     format!(
         "add table ip {name}\ndelete table ip {name}\ntable ip {name} {{\n\
          \x20 chain to_services {{\n    type nat hook prerouting priority -110; policy accept;\n{redirects}  }}\n\
          \x20 chain guard {{\n    type filter hook input priority -10; policy accept;\n\
-         \x20   tcp dport {VIRTUAL_PORT} ct status & dnat == 0 drop\n{guards}  }}\n}}\n"
+         \x20   tcp dport {VIRTUAL_PORT} ct status & dnat == 0 drop\n{guards}  }}\n{before}{after}}}\n"
     )
 }
 
-async fn nft(script: &str) -> Result<(), Failure> {
+/// What it prints.
+async fn nft(script: &str) -> Result<String, Failure> {
     let child = Command::new("nft")
         .args(["-f", "-"])
         .stdin(Stdio::piped())
-        .stdout(Stdio::null())
+        .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .kill_on_drop(true)
         .spawn();
@@ -112,7 +128,7 @@ async fn nft(script: &str) -> Result<(), Failure> {
     let output = child.wait_with_output().await.map_err(refused)?;
     let said = String::from_utf8_lossy(&output.stderr).trim().to_owned();
     match output.status.success() {
-        true => Ok(()),
+        true => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
         false if said.contains("Operation not permitted") => Err(Failure::Unusable(said)),
         false => Err(Failure::Refused(said)),
     }
@@ -136,6 +152,7 @@ mod tests {
             "ip daddr { 10.130.0.0/16 } ip daddr != { 10.130.3.0/24 } meta l4proto tcp redirect to :7422"
         ));
         assert!(text.starts_with("add table ip orch_0000000000007\ndelete table ip orch_0000000000007\n"));
+        assert_eq!(text.matches(" counter\n").count(), 4);
         assert_eq!(text.matches('{').count(), text.matches('}').count());
     }
 

@@ -1,0 +1,65 @@
+//! What a firewall of the host does to containers. It is only told: no rule of ours can undo
+//! another table's drop, and the firewall is the admin's.
+
+/// What containers send to their node, in the order of the counters in our table.
+const PORTS: [&str; 2] = ["UDP port 53", "TCP port 7422"];
+
+/// A single packet may be between its two counters when they are read.
+const ENOUGH: u64 = 2;
+
+/// Which of [`PORTS`] the firewall closes. While no container tries one, the last finding stays.
+#[derive(Debug, Default)]
+pub struct Firewall {
+    is_closed: [bool; 2],
+}
+
+impl Firewall {
+    /// Takes note of our table as `nft` lists it, with its counters before and after the firewall.
+    pub fn note(&mut self, table: &str) {
+        let count = |rest: &str| rest.split(' ').next()?.parse::<u64>().ok();
+        let counts: Vec<u64> = table.split("counter packets ").skip(1).filter_map(count).collect();
+        let [udp, tcp, udp_passed, tcp_passed] = counts[..] else { return };
+        for (is_closed, (came, passed)) in
+            self.is_closed.iter_mut().zip([(udp, udp_passed), (tcp, tcp_passed)])
+        {
+            *is_closed = passed == 0 && (*is_closed || came >= ENOUGH);
+        }
+    }
+
+    /// What the admin is told.
+    pub fn problem(&self) -> Option<String> {
+        let closed: Vec<&str> = PORTS
+            .into_iter()
+            .zip(self.is_closed)
+            .filter_map(|(port, is_closed)| is_closed.then_some(port))
+            .collect();
+        (!closed.is_empty()).then(|| {
+            format!(
+                "its firewall keeps containers from services: allow input to {} from the bridges or*",
+                closed.join(" and ")
+            )
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn port_is_closed_from_when_no_packet_passes_until_one_does() {
+        let mut firewall = Firewall::default();
+        let mut after = |counts: &[u64]| {
+            let rule =
+                |count: &u64| format!("\t\tiifname \"or1\" udp dport 53 counter packets {count} bytes 58\n");
+            firewall.note(&counts.iter().map(rule).collect::<String>());
+            firewall.problem().unwrap_or_default()
+        };
+        assert_eq!(after(&[9, 1, 3, 0]), "");
+        assert!(after(&[2, 2, 0, 0]).contains("to UDP port 53 and TCP port 7422 from"));
+        assert!(after(&[1, 0, 1, 0]).contains("to TCP port 7422 from"));
+        // The table was flushed.
+        assert!(after(&[]).contains("to TCP port 7422 from"));
+        assert_eq!(after(&[0, 1, 0, 1]), "");
+    }
+}
