@@ -1,6 +1,8 @@
 //! What a firewall of the host does to containers. It is only told: no rule of ours can undo
 //! another table's drop, and the firewall is the admin's.
 
+use super::rules;
+
 /// What containers send to their node, in the order of the counters in our table.
 const PORTS: [&str; 2] = ["UDP port 53", "TCP port 7422"];
 
@@ -42,9 +44,35 @@ impl Firewall {
     }
 }
 
+/// That the engine's rules are gone, as after `nft flush ruleset`. Only its start makes them.
+pub async fn engine_problem() -> Option<String> {
+    let chains = rules::chains().await?;
+    let legacy = std::fs::read_to_string("/proc/net/ip_tables_names").unwrap_or_default();
+    lacks_engine_rules(&chains, &legacy).then(|| {
+        "the engine's packet rules are gone, so containers reach no other machine and networks are not \
+         kept apart: restart the engine, and take `flush ruleset` out of the firewall's configuration"
+            .to_owned()
+    })
+}
+
+/// `legacy`: the tables of iptables-legacy, which `nft` neither shows nor flushes.
+fn lacks_engine_rules(chains: &str, legacy: &str) -> bool {
+    let is_engines = |line: &str| ["chain DOCKER {", "table ip docker-bridges {"].contains(&line.trim());
+    !chains.lines().any(is_engines) && !legacy.lines().any(|table| table == "nat")
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn engine_lacks_its_rules_when_no_backend_has_them() {
+        let ours = "table ip orch_1 {\n\tchain guard {\n\t}\n}\n";
+        assert!(lacks_engine_rules(ours, "") && lacks_engine_rules(ours, "filter\n"));
+        assert!(!lacks_engine_rules(ours, "filter\nnat\n"));
+        assert!(!lacks_engine_rules("table ip nat {\n\tchain DOCKER {\n\t}\n}\n", ""));
+        assert!(!lacks_engine_rules("table ip docker-bridges {\n}\n", ""));
+    }
 
     #[test]
     fn port_is_closed_from_when_no_packet_passes_until_one_does() {

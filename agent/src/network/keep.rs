@@ -19,7 +19,11 @@ use tokio::{
     time::timeout,
 };
 
-use super::{Networks, REMEDY, firewall::Firewall, kernel, plan, rules};
+use super::{
+    Networks, REMEDY,
+    firewall::{Firewall, engine_problem},
+    kernel, plan, rules,
+};
 use crate::{engine::Engine, resolvers::Resolvers};
 
 /// An engine that is not there yet is no reason to wait.
@@ -171,6 +175,7 @@ impl Networks {
                 } else if problems.is_empty() {
                     problems.extend(forwards().err());
                     problems.extend(firewall.problem());
+                    problems.extend(engine_problem().await);
                 }
                 if problems != last {
                     last.clone_from(&problems);

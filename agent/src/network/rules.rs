@@ -1,4 +1,5 @@
-//! Packet rules: one table of our own for all networks, replaced as a whole. Another program's tables are never looked at.
+//! Packet rules: one table of our own for all networks, replaced as a whole. Another program's
+//! tables are never changed.
 
 use std::{collections::BTreeSet, process::Stdio};
 
@@ -26,6 +27,11 @@ pub async fn replace(
 /// The table with what it has counted since it was replaced; empty if it cannot be read.
 pub async fn list(node: NodeId) -> String {
     nft(&format!("list table ip {}\n", name(node))).await.unwrap_or_default()
+}
+
+/// All tables for IPv4 with the names of their chains; `None` if they cannot be read.
+pub async fn chains() -> Option<String> {
+    nft("list chains ip\n").await.ok()
 }
 
 /// Removes the table, if there is one.
