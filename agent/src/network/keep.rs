@@ -176,6 +176,7 @@ impl Networks {
                     problems.extend(forwards().err());
                     problems.extend(firewall.problem());
                     problems.extend(engine_problem().await);
+                    problems.extend(hidden_resolver(&networks, &RESOLV_CONFS.map(Path::new)));
                 }
                 if problems != last {
                     last.clone_from(&problems);
@@ -235,6 +236,14 @@ fn refuse_resolvers(network: &NetworkRoute, files: &[&Path]) -> Result<(), Strin
     })
 }
 
+/// A name server that DHCP or a VPN has brought since its network was made. It is only told:
+/// tasks that need no outside names still work.
+fn hidden_resolver(networks: &[NetworkRoute], files: &[&Path]) -> Option<String> {
+    networks.iter().find_map(|network| {
+        refuse_resolvers(network, files).err().map(|error| format!("network {}: {error}", network.name))
+    })
+}
+
 /// The engine turns forwarding on when it starts; `sysctl --system` may turn it off again.
 fn forwards() -> Result<(), String> {
     match std::fs::read_to_string("/proc/sys/net/ipv4/ip_forward") {
@@ -282,5 +291,7 @@ mod tests {
         let refusal = refuse_resolvers(&at(130), &[file.path()]).unwrap_err();
         assert!(refusal.contains("the name server 10.130.0.53"), "{refusal}");
         assert_eq!(refuse_resolvers(&at(129), &[file.path()]), Ok(()));
+        let later = hidden_resolver(&[at(129), at(130)], &[file.path()]);
+        assert_eq!(later, Some(format!("network shop: {refusal}")));
     }
 }
