@@ -180,6 +180,7 @@ impl<'a> Standing<'a> {
             let since = task.healthy_since.unwrap_or(task.since);
             task.observed.is_healthy() && watched_again(pass.store, task, since, Duration::ZERO).is_some()
         };
+        let quit = arrived.is_some_and(|task| has_quit(service, task));
         let mut standing = Self {
             slot,
             acted,
@@ -193,8 +194,8 @@ impl<'a> Standing<'a> {
             is_unwatched: false,
             ended_outdated: occupant.is_some_and(|task| !current(&task)),
             failed_for_good: occupant
-                .is_some_and(|task| task.observed.state == TaskState::Failed && current(&task)),
-            completed: arrived.is_some_and(|task| task.observed.state == TaskState::Completed),
+                .is_some_and(|task| (task.observed.state == TaskState::Failed || quit) && current(&task)),
+            completed: !quit && arrived.is_some_and(|task| task.observed.state == TaskState::Completed),
             surplus: if acted { Vec::new() } else { surplus },
             newest: tasks.newest,
             stopping: tasks.stopping.is_some() || leaving,
@@ -402,6 +403,7 @@ impl<'a> Standing<'a> {
         match (task.observed.state, task.observed.health) {
             (TaskState::CrashLoop, _) => Some(format!("{} ends again and again{message}", place())),
             (TaskState::Failed, _) => Some(format!("{} failed{message}", place())),
+            (TaskState::Completed, _) => Some(format!("{} has ended and serves no port{message}", place())),
             (TaskState::Running, Health::Unhealthy) => Some(format!("{} is unhealthy{message}", place())),
             (TaskState::Running, Health::Unready) if self.overdue || !has_proved_itself(service, task) => {
                 Some(format!("{} is not ready{message}", place()))
@@ -630,6 +632,15 @@ fn is_brought(store: &Store, rollout: &Rollout, task: &Task) -> bool {
     let is_forward = matches!(rollout.state, RolloutState::Updating | RolloutState::AwaitingPromotion);
     task.created >= rollout.started
         || (is_forward && rollout.from.is_some_and(|from| task.template > from) && store.is_current(task))
+}
+
+/// Whether a release has brought a server that ended with code 0 and is not restarted. Unlike a
+/// program that runs once, it has not done its work by that.
+fn has_quit(service: &Service, task: &Task) -> bool {
+    let spec = &service.spec;
+    let serves = !spec.ports.is_empty() || spec.template.container.ports.iter().any(|it| it.published > 0);
+    let brought = |it: &Rollout| it.is_unfinished() && it.from.is_some() && task.created >= it.started;
+    task.observed.state == TaskState::Completed && serves && service.rollout.as_ref().is_some_and(brought)
 }
 
 fn needs_its_room(pass: &Pass<'_>, service: &Service, (old, new): (&Task, &Task)) -> bool {
