@@ -17,6 +17,17 @@ use model::{
 
 use crate::{Store, objects::Rules};
 
+/// Whether one has port 80 and the other 443, and the first answers for a host and path that the
+/// second names. Browsers choose between the two by themselves, and send their cookies to both.
+fn takes_other_scheme(port: &IngressPort, other: &IngressPort) -> bool {
+    let (Some(own), Some(theirs)) = (&port.http, &other.http) else { return false };
+    if !matches!((port.published, other.published), (80, 443) | (443, 80)) || theirs.hosts.is_empty() {
+        return false;
+    }
+    let is_same = own.path == theirs.path && own.hosts.iter().any(|host| theirs.hosts.contains(host));
+    is_same || IngressPort { published: other.published, ..port.clone() }.takes_from(other)
+}
+
 /// Whose something is: a [scope](Scope) covers a service, cron, network, secret or config by its name and labels.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Owner<'a> {
@@ -137,7 +148,9 @@ impl Store {
 
     /// The services that would lose requests to a published port.
     pub fn losing_to<'a>(&'a self, port: &'a IngressPort) -> impl Iterator<Item = &'a ServiceSpec> {
-        let loses = |spec: &&ServiceSpec| spec.ports.iter().any(|own| port.takes_from(own));
+        let loses = |spec: &&ServiceSpec| {
+            spec.ports.iter().any(|own| port.takes_from(own) || takes_other_scheme(port, own))
+        };
         self.services().filter(|service| !service.removing).map(|service| &*service.spec).filter(loses)
     }
 

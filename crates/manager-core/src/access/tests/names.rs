@@ -64,3 +64,28 @@ fn what_was_set_aside_of_a_volume_does_not_go_to_the_next_of_its_name() {
     };
     assert_eq!(["wiki", "wik"].map(mounting), ['-', 'y']);
 }
+
+#[test]
+fn a_host_on_port_80_is_its_teams_on_443_too() {
+    let mut world = World::new();
+    let (mx, shop) = (world.user(&["team:app=mx"]), world.user(&["team:app=shop"]));
+    let at = |name: &str, app: &str, published: u16, host: &str, path: &str| {
+        let http = HttpPort { hosts: vec![host.into()], path: path.into(), ..HttpPort::default() };
+        let mut spec = (*service(name, app)).clone();
+        spec.ports = vec![IngressPort { published, target: 80, http: Some(http), proxy_protocol: false }];
+        Arc::new(spec)
+    };
+    let spec = at("lims", "shop", 80, "lims.example", "/app");
+    world.apply(Command::CreateService { id: ServiceId(7), spec });
+    for (published, host, path, verdict) in [
+        (443, "lims.example", "/app", '-'),
+        (443, "lims.example", "/app/login", '-'),
+        (443, "mx.example", "/app", 'y'),
+        (8080, "lims.example", "/app", 'y'),
+    ] {
+        let request = Request::CreateService(at("guest", "mx", published, host, path));
+        assert_eq!(world.verdict(&mx, &request), verdict, "{host}:{published}{path}");
+    }
+    let own = Request::CreateService(at("secure", "shop", 443, "lims.example", "/app"));
+    assert_eq!(world.verdict(&shop, &own), 'y');
+}
