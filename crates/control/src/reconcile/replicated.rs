@@ -106,11 +106,13 @@ struct Place {
     unfit: bool,
     /// It has a release that is held, and is beyond the share of the canaries.
     is_ahead: bool,
-    /// Its replica is the third one, say, of this service on its node.
+    /// Its replica is the third one, say, of this service on its node; at last in its rack, if
+    /// it is spread over those.
     count: usize,
     /// Tasks of other services on its node.
     others: usize,
     number: u32,
+    node: Option<NodeId>,
 }
 
 /// The slots with a release that is paused or not promoted, except for the canaries that `wanted`
@@ -156,8 +158,21 @@ fn best_first(store: &Store, service: &Service, wanted: u32) -> Vec<u32> {
             count: if node.is_none() { 0 } else { count },
             others,
             number,
+            node,
         }));
     }
     places.sort_unstable();
+    // The first preference counts most, so it sorts last.
+    let spread = &service.spec.template.placement.spread;
+    for depth in (1..=spread.len()).rev() {
+        let mut counts: BTreeMap<Vec<Option<String>>, usize> = BTreeMap::new();
+        for place in &mut places {
+            let Some(node) = place.node.and_then(|id| store.node(id)) else { continue };
+            let count = counts.entry(spread[..depth].iter().map(|it| it.of(node)).collect()).or_default();
+            *count += 1;
+            place.count = *count;
+        }
+        places.sort_by_key(|place| (place.has_no_node, place.unfit, place.is_ahead, place.count));
+    }
     places.into_iter().map(|place| place.number).collect()
 }
