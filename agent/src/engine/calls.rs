@@ -1,6 +1,6 @@
 //! One call of the agent, carried out. Each has a time limit that says when its outcome counts as unknown.
 
-use std::{collections::HashMap, path::Path, time::Duration};
+use std::{collections::HashMap, path::Path, sync::atomic::Ordering, time::Duration};
 
 use agent_core::{
     engine::{
@@ -23,6 +23,7 @@ use model::{
     service::ImagePin,
     session::ImageSource,
 };
+use rustix::fs::{XattrFlags, setxattr};
 use time::OffsetDateTime;
 
 use super::{
@@ -48,6 +49,8 @@ const START: Duration = Duration::from_secs(120);
 const STOP_MARGIN: Duration = Duration::from_secs(30);
 /// The engine's own default.
 const DEFAULT_GRACE: Duration = Duration::from_secs(10);
+/// What SELinux lets containers read, as `docker run -v …:z` labels it.
+const CONTAINER_FILE: &[u8] = b"system_u:object_r:container_file_t:s0";
 /// A large image over a slow line.
 const PULL: Duration = Duration::from_secs(3_600);
 /// An engine says nothing while layers wait for those of other pulls, or a large one is unpacked.
@@ -232,7 +235,7 @@ impl Engine {
                 message: format!("writing the container's {RESOLV_CONF}: {error}"),
             }
         })?;
-        Ok(Some(create::file(&file, RESOLV_CONF.to_owned())))
+        Ok(Some(self.own_file(&file, RESOLV_CONF.to_owned())))
     }
 
     /// The request with the places of this machine that its container is to get, held for it until it has started.
@@ -305,9 +308,20 @@ impl Engine {
                     message: format!("{kind} {} cannot be given to its owner: {error}", mount.name),
                 })?;
             }
-            Ok(create::file(&path, mount.path(kind)))
+            Ok(self.own_file(&path, mount.path(kind)))
         });
         mounts.collect()
+    }
+
+    /// The mount of a file that the agent has written. The engine labels no mount of this kind for
+    /// SELinux. A failure stops nothing: the machine may be permissive.
+    fn own_file(&self, path: &Path, target: String) -> DockerMount {
+        if self.0.has_selinux.load(Ordering::Relaxed)
+            && let Err(error) = setxattr(path, "security.selinux", CONTAINER_FILE, XattrFlags::empty())
+        {
+            tracing::warn!(path = %path.display(), %error, "SELinux may keep its container from reading a file");
+        }
+        create::file(path, target)
     }
 
     async fn start(&self, container: &str) -> Outcome {
@@ -546,7 +560,53 @@ fn with_tag(image: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::{collections::BTreeMap, sync::Arc};
+
+    use agent_core::action::KeptFile;
+    use model::{
+        container::ContainerSpec,
+        id::{NodeId, TaskId},
+        item::{FileMode, FileMount},
+        sealed::Clear,
+    };
+
     use super::*;
+    use crate::{engine::Parts, files::Files};
+
+    #[test]
+    fn a_secret_is_labelled_for_containers_where_the_engine_has_selinux() {
+        if !rustix::process::geteuid().is_root() {
+            eprintln!("not run as root: nothing is labelled");
+            return;
+        }
+        let memory = tempfile::tempdir_in("/dev/shm").unwrap();
+        let (files, task) = (Files::new(Some(memory.path()), NodeId(7)), TaskId(9));
+        let value = Clear::new(b"secret".to_vec());
+        files
+            .keep(task, &[KeptFile { place: 0, value, uid: None, gid: None, mode: FileMode(0o444) }])
+            .unwrap();
+        let path = files.path(task, 0).unwrap();
+        let engine = Engine::of_node("unix:///nowhere", Parts { files: Some(files), ..Parts::default() });
+        let secrets = vec![FileMount { name: "password".into(), ..FileMount::default() }];
+        let request = ContainerRequest {
+            name: "web".into(),
+            image: "web:1".into(),
+            hostname: None,
+            env: BTreeMap::new(),
+            labels: BTreeMap::new(),
+            files: Some(task),
+            devices: Vec::new(),
+            networks: Vec::new(),
+            spec: Arc::new(ContainerSpec { secrets, ..ContainerSpec::default() }),
+        };
+        for has_selinux in [false, true] {
+            engine.0.has_selinux.store(has_selinux, Ordering::Relaxed);
+            engine.files(&request).unwrap();
+            let mut label = [0u8; 64];
+            let length = rustix::fs::getxattr(&path, "security.selinux", &mut label[..]).unwrap_or(0);
+            assert_eq!(label[..length].starts_with(CONTAINER_FILE), has_selinux);
+        }
+    }
 
     #[test]
     fn a_repository_is_the_reference_without_tag_and_digest() {

@@ -105,6 +105,8 @@ struct Inner {
     /// Where the engine keeps what is its, once it has said so.
     root: Mutex<Option<String>>,
     remaps_users: AtomicBool,
+    /// It runs with `selinux-enabled`.
+    has_selinux: AtomicBool,
     /// Its images and the containers' own files are containerd's.
     has_snapshotter: AtomicBool,
     refused: Refused,
@@ -159,6 +161,7 @@ impl Engine {
             devices,
             root: Mutex::new(None),
             remaps_users: AtomicBool::new(false),
+            has_selinux: AtomicBool::new(false),
             has_snapshotter: AtomicBool::new(false),
             refused: Refused::default(),
             images,

@@ -186,8 +186,9 @@ impl Engine {
         self.knows_root(info.docker_root_dir.as_deref());
         let mut store = info.driver_status.iter().flatten().flatten();
         self.0.has_snapshotter.store(store.any(|it| it == "io.containerd.snapshotter.v1"), Ordering::Relaxed);
-        let remaps_users = info.security_options.iter().flatten().any(|option| option == "name=userns");
-        self.0.remaps_users.store(remaps_users, Ordering::Relaxed);
+        let has = |wanted: &str| info.security_options.iter().flatten().any(|option| option == wanted);
+        self.0.remaps_users.store(has("name=userns"), Ordering::Relaxed);
+        self.0.has_selinux.store(has("name=selinux"), Ordering::Relaxed);
         let mut changes = subscribe(&client, &info, ("container", &ACTIONS), ours.filters());
         // Docker 20.10 tells of no volume that it prunes (findings/docker-prune-tells-no-destroy.sh).
         let volumes = subscribe(&client, &info, ("volume", &["create", "destroy", "prune"]), HashMap::new());
