@@ -10,9 +10,11 @@ use std::{
 
 use bollard::models::ContainerInspectResponse;
 use rustix::{
-    fs::{CWD, FileType, Mode, OFlags, ResolveFlags, fstat, openat2, readlinkat},
+    fs::{FileType, OFlags, fstat, readlinkat},
     io::Result,
 };
+
+use crate::kept::file::open_without_links;
 
 /// Links on the way, as the kernel bounds them.
 const MAX_LINKS: u32 = 40;
@@ -101,10 +103,7 @@ fn names(path: &Path) -> impl Iterator<Item = OsString> {
 
 /// What a layer has there: a link, or something else. On the way there no link of this layer is followed.
 fn look(layer: &Path, path: &Path) -> Result<Option<PathBuf>> {
-    let way = OFlags::PATH | OFlags::CLOEXEC;
-    let root = openat2(CWD, layer, way | OFlags::DIRECTORY, Mode::empty(), ResolveFlags::empty())?;
-    let bounds = ResolveFlags::BENEATH | ResolveFlags::NO_SYMLINKS;
-    let found = openat2(&root, path, way | OFlags::NOFOLLOW, Mode::empty(), bounds)?;
+    let found = open_without_links(layer, path, OFlags::PATH)?;
     if FileType::from_raw_mode(fstat(&found)?.st_mode) != FileType::Symlink {
         return Ok(None);
     }

@@ -11,10 +11,13 @@ use std::{
         fd::{AsRawFd as _, OwnedFd},
         unix::fs::MetadataExt as _,
     },
-    path::{Path, PathBuf},
+    path::{Component, Path, PathBuf},
 };
 
-use rustix::fs::{CWD, Dir, DirEntry, Mode, OFlags, ResolveFlags, openat2};
+use rustix::{
+    fs::{Dir, DirEntry, Mode, OFlags, ResolveFlags, open, openat, openat2},
+    io::Errno,
+};
 
 /// Read at once.
 const PIECE: u64 = 256 << 10;
@@ -32,17 +35,15 @@ pub struct Place {
 
 impl Place {
     fn open(&self, path: &Path, flags: OFlags) -> io::Result<OwnedFd> {
-        let root = openat2(
-            CWD,
-            &self.root,
-            OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC,
-            Mode::empty(),
-            ResolveFlags::empty(),
-        )?;
+        let root = open(&self.root, OFlags::PATH | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
         let path = if path.as_os_str().is_empty() { Path::new(".") } else { path };
         let flags = flags | OFlags::RDONLY | OFlags::CLOEXEC;
         let bounds = ResolveFlags::IN_ROOT | ResolveFlags::NO_MAGICLINKS;
-        Ok(openat2(&root, path, flags, Mode::empty(), bounds)?)
+        match openat2(&root, path, flags, Mode::empty(), bounds) {
+            // Linux before 5.6, as that of Ubuntu 20.04.
+            Err(Errno::NOSYS) => Ok(open_without_links(&self.root, path, flags)?),
+            opened => Ok(opened?),
+        }
     }
 
     /// The regular file at a path.
@@ -56,7 +57,7 @@ impl Place {
         }
         // A lease on the file would otherwise be waited for.
         let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::CLOEXEC;
-        let file = rustix::fs::open(format!("/proc/self/fd/{}", inode.as_raw_fd()), flags, Mode::empty())?;
+        let file = open(format!("/proc/self/fd/{}", inode.as_raw_fd()), flags, Mode::empty())?;
         Ok((File::from(file), meta.ino(), meta.len()))
     }
 
@@ -83,6 +84,25 @@ impl Place {
         let (file, found, length) = self.file(&parent.join(entry.file_name().to_str().ok()?)).ok()?;
         (found == inode).then_some((file, length))
     }
+}
+
+/// Opens a path below `root` name by name. With [`OFlags::PATH`] a link at its end is opened itself.
+///
+/// # Errors
+/// It is not there, or a link or `..` is on the way.
+pub fn open_without_links(root: &Path, path: &Path, flags: OFlags) -> rustix::io::Result<OwnedFd> {
+    let way = OFlags::PATH | OFlags::DIRECTORY;
+    let mut opened = open(root, way | OFlags::CLOEXEC, Mode::empty())?;
+    let mut names = path.components().peekable();
+    while let Some(name) = names.next() {
+        if !matches!(name, Component::Normal(_) | Component::CurDir) {
+            return Err(Errno::INVAL);
+        }
+        let flags = if names.peek().is_some() { way } else { flags };
+        opened =
+            openat(&opened, name.as_os_str(), flags | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?;
+    }
+    Ok(opened)
 }
 
 /// How far a file was read.
@@ -134,7 +154,7 @@ impl Position {
         // it was.
         match rustix::fs::seek(&file, rustix::fs::SeekFrom::Data(self.offset)) {
             Ok(data) => self.offset = data,
-            Err(rustix::io::Errno::NXIO) => return Ok(Vec::new()),
+            Err(Errno::NXIO) => return Ok(Vec::new()),
             Err(_) => drop(file.seek(SeekFrom::Start(self.offset))?),
         }
         let mut bytes = Vec::new();
@@ -152,6 +172,8 @@ impl std::fmt::Display for Position {
 #[cfg(test)]
 mod tests {
     use std::{fs, io::Write as _, os::unix::fs::symlink};
+
+    use rustix::fs::CWD;
 
     use super::*;
 
@@ -238,6 +260,22 @@ mod tests {
         fs::remove_file(&file).unwrap();
         rustix::fs::mknodat(CWD, &file, rustix::fs::FileType::Fifo, Mode::RUSR | Mode::WUSR, 0).unwrap();
         assert!(Position::default().read(&place).is_err());
+    }
+
+    #[test]
+    fn an_older_kernel_opens_a_file_and_nothing_outside_of_the_root() {
+        let (root, place, file) = world();
+        write(&file, "one\n");
+        symlink("log", root.path().join("link")).unwrap();
+        symlink("log/server.log", root.path().join("link.log")).unwrap();
+        let read = |path: &Path| {
+            let opened = open_without_links(&place.root, path, OFlags::RDONLY).ok()?;
+            io::read_to_string(File::from(opened)).ok()
+        };
+        assert_eq!(read(&place.path).as_deref(), Some("one\n"));
+        for path in ["link/server.log", "link.log", "log/../log/server.log", file.to_str().unwrap()] {
+            assert_eq!(read(Path::new(path)), None, "{path}");
+        }
     }
 
     #[test]
