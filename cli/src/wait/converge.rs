@@ -7,7 +7,7 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
-    time::Instant,
+    time::{Duration, Instant},
 };
 
 use model::{
@@ -19,13 +19,17 @@ use model::{
     service::{
         Mode, Promotion, ReleaseResult, Rollout, RolloutState, Service, ServiceSpec, Slot, TemplateVersion,
     },
-    task::{DesiredState, Task, TaskState},
+    task::{DesiredState, Health, Task, TaskState},
 };
 
 use crate::output::{event, progress::Line, rows};
 
 /// Failed tasks that are named: a few are enough to see the cause.
 const FAILURES_TOLD: usize = 3;
+
+/// A new service without a health check has to run so long. That shows a wrong command or a missing
+/// variable; the monitor time would be more than all the rest of most deployments.
+const FIRST_WATCH: Duration = Duration::from_millis(300);
 
 /// Part of the reason of a task whose volume's home is unknown.
 const BEFORE_RESTORE: &str = "before the managers' restore";
@@ -48,6 +52,8 @@ pub struct Expected {
     pub made: Option<TemplateVersion>,
     /// The count that the change asked for, where another one must not pass for it.
     pub replicas: Option<u32>,
+    /// The change has made the service, so no rollout watches its replicas.
+    pub first: bool,
 }
 
 impl Expected {
@@ -99,20 +105,29 @@ pub struct Judgement {
     pub lines: Vec<Line>,
 }
 
-/// Replicas that have ended since their service was changed: each with its attempt, and since when
-/// that is seen. One that only crashes is running most of the time.
+/// Replicas of a new service, and those that have ended since their service was changed: each with
+/// its attempt, and until when that has to run. One that only crashes is running most of the time.
 #[derive(Debug, Default)]
-pub struct Restarted(BTreeMap<(TaskId, u32), Instant>);
+pub struct Watched(BTreeMap<(TaskId, u32), Instant>);
 
-impl Restarted {
-    /// Whether all of them have been running again for the service's monitor time.
-    pub fn is_steady(&mut self, view: &ServiceView, now: Instant) -> bool {
-        let Service { updated, spec, .. } = &view.service;
-        let is_new = |task: &&Task| task.is_active() && task.created >= *updated;
-        let again = view.tasks.iter().filter(is_new).filter(|task| task.observed.restarts > 0);
-        let running = again.filter(|task| task.observed.state == TaskState::Running);
-        let since = running.map(|task| *self.0.entry((task.id, task.observed.attempt)).or_insert(now));
-        since.max().is_none_or(|since| now >= since + spec.update.monitor)
+impl Watched {
+    /// When the last of them will have run for long enough, if that is after `now`.
+    pub fn until(&mut self, view: &ServiceView, expected: &Expected, now: Instant) -> Option<Instant> {
+        let Service { updated, spec, job, .. } = &view.service;
+        let time = |task: &Task| {
+            if task.created >= *updated && task.observed.restarts > 0 {
+                return Some(spec.update.monitor);
+            }
+            let is_unchecked = job.is_none() && task.observed.health != Health::Healthy;
+            (expected.first && is_unchecked).then(|| spec.update.monitor.min(FIRST_WATCH))
+        };
+        let running =
+            view.tasks.iter().filter(|task| task.is_active() && task.observed.state == TaskState::Running);
+        let ends = running.filter_map(|task| {
+            let end = now + time(task)?;
+            Some(*self.0.entry((task.id, task.observed.attempt)).or_insert(end))
+        });
+        ends.max().filter(|end| now < *end)
     }
 }
 

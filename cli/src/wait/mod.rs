@@ -118,40 +118,38 @@ pub async fn services(
 ) -> Result<Vec<ServiceView>, Failure> {
     let ids: BTreeSet<ServiceId> = targets.iter().map(|target| target.id).collect();
     let mut nodes = Nodes::new();
-    let mut restarted = converge::Restarted::default();
+    let mut watched = converge::Watched::default();
     let mut warned = BTreeSet::new();
-    until(
-        client,
-        index,
-        |event| concerns(event, &ids),
-        async || {
-            let mut views = Vec::new();
-            let mut lines = Vec::new();
-            let mut verdicts = Vec::new();
-            let mut seen = u64::MAX;
-            for target in targets.iter_mut() {
-                let (view, at) = get(client, target).await?;
-                seen = seen.min(at);
-                refresh_nodes(client, &mut nodes, &view).await?;
-                if view.service.spec.mode == Mode::Global {
-                    target.expected.global_tasks = wanted_tasks(client, &view).await?;
-                }
-                let Judgement { verdict, lines: more } = converge::judge(&view, &target.expected, &nodes);
-                let is_steady = restarted.is_steady(&view, Instant::now());
-                let verdict =
-                    if verdict == Verdict::Converged && !is_steady { Verdict::Working } else { verdict };
-                if let Some(warning) = converge::unpinned(&view).filter(|_| warned.insert(target.id)) {
-                    progress.warn(warning);
-                }
-                lines.extend(more);
-                verdicts.push((target.name.clone(), verdict));
-                views.push(view);
+    let mut look = async || {
+        let mut views = Vec::new();
+        let mut lines = Vec::new();
+        let mut verdicts = Vec::new();
+        let (mut seen, mut steady) = (u64::MAX, None);
+        for target in targets.iter_mut() {
+            let (view, at) = get(client, target).await?;
+            seen = seen.min(at);
+            refresh_nodes(client, &mut nodes, &view).await?;
+            if view.service.spec.mode == Mode::Global {
+                target.expected.global_tasks = wanted_tasks(client, &view).await?;
             }
-            progress.show(&lines);
-            Ok((conclude(verdicts)?.then_some(views), seen))
-        },
-    )
-    .await
+            let Judgement { verdict, lines: more } = converge::judge(&view, &target.expected, &nodes);
+            steady = steady.max(watched.until(&view, &target.expected, Instant::now()));
+            if let Some(warning) = converge::unpinned(&view).filter(|_| warned.insert(target.id)) {
+                progress.warn(warning);
+            }
+            lines.extend(more);
+            verdicts.push((target.name.clone(), verdict));
+            views.push(view);
+        }
+        progress.show(&lines);
+        Ok((conclude(verdicts)?.then_some((views, steady)), seen))
+    };
+    loop {
+        match until(client, index, |event| concerns(event, &ids), &mut look).await? {
+            (views, None) => return Ok(views),
+            (_, Some(steady)) => sleep_until(Some(steady.min(Instant::now() + REFRESH))).await,
+        }
+    }
 }
 
 /// Waits until no rollout of a service is under way; `or_held`: or until it awaits a person.

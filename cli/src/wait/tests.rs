@@ -14,7 +14,7 @@ use model::{
     time::ClusterTime,
 };
 
-use super::converge::{Expected, Judgement, Nodes, Restarted, Verdict, judge, moved, unpinned};
+use super::converge::{Expected, Judgement, Nodes, Verdict, Watched, judge, moved, unpinned};
 
 fn service(replicas: u32) -> Service {
     let spec =
@@ -340,15 +340,27 @@ fn canaries_that_awaited_a_person_before_hold_no_other_change_up() {
 
 #[test]
 fn a_new_replica_that_has_crashed_has_to_run_for_the_monitor_time() {
-    let (began, mut restarted) = (std::time::Instant::now(), Restarted::default());
+    let (began, mut watched) = (std::time::Instant::now(), Watched::default());
     let mut is_steady = |attempt: u32, seconds| {
         let mut task = running(1, 1);
         (task.observed.attempt, task.observed.restarts) = (attempt, attempt - 1);
         let view = ServiceView { service: service(1), tasks: vec![task], nodes: Vec::new(), wanted: None };
-        restarted.is_steady(&view, began + std::time::Duration::from_secs(seconds))
+        watched.until(&view, &Expected::default(), began + std::time::Duration::from_secs(seconds)).is_none()
     };
     let seen = [(1, 0), (2, 0), (3, 4), (3, 8), (3, 9)].map(|(attempt, seconds)| is_steady(attempt, seconds));
     assert_eq!(seen, [true, false, false, false, true]);
+}
+
+#[test]
+fn the_first_attempt_of_a_new_service_is_watched_for_a_moment_unless_a_check_has_passed() {
+    let (began, first) = (std::time::Instant::now(), Expected { first: true, ..Expected::default() });
+    let watched = |health| {
+        let mut task = running(1, 1);
+        task.observed.health = health;
+        let view = ServiceView { service: service(1), tasks: vec![task], nodes: Vec::new(), wanted: None };
+        Watched::default().until(&view, &first, began).map(|end| (end - began).as_millis())
+    };
+    assert_eq!([Health::default(), Health::Healthy].map(watched), [Some(300), None]);
 }
 
 #[test]

@@ -150,10 +150,11 @@ async fn make_true(
                 }
                 let (status, _) = put.map_err(|failure| of(document, failure, all - place - 1))?;
                 if let Some(before) = before {
+                    let first = status == StatusCode::CREATED;
                     // It may have made a release, whose way back is a failure.
                     awaited.push((
                         document.name.clone(),
-                        Expected { rollback: false, ..Expected::again(before) },
+                        Expected { rollback: false, first, ..Expected::again(before) },
                     ));
                 }
                 if status == StatusCode::CREATED { "created" } else { "changed" }

@@ -32,7 +32,8 @@ pub async fn create(session: &Session, create: &Create) -> Result<Code, Failure>
     let name = spec.name.clone();
     let client = session.client()?;
     let (answer, index) = client.change(Request::CreateService(spec.into())).await?;
-    let target = Target { id: made(&answer)?, name, expected: Expected::default() };
+    let expected = Expected { first: true, ..Expected::default() };
+    let target = Target { id: made(&answer)?, name, expected };
     scale::finish(session, &client, vec![target], index, &create.wait).await
 }
 

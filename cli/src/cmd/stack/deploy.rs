@@ -233,6 +233,10 @@ pub(super) async fn run(
             is_not_overtaken(&client, stack, &plan, &present, prune).await?;
         }
     }
+    // Only now: the waits in between do not watch a new service once more each.
+    for target in &mut targets {
+        target.expected.first = present.service(&target.name).is_none();
+    }
     let is_same = targets.is_empty();
     if !is_same && let Err(failure) = scale::finish(session, &client, targets, index, flags).await {
         let failure = go_back(session, &client, stack, &changed, flags, failure).await;
