@@ -167,7 +167,7 @@ async fn stay(
             // One that only crashes is running most of the time.
             let has_failed = service.rollout.as_ref().is_some_and(Rollout::has_gone_past_failures);
             let is_whole = view.wanted.is_none_or(|all| moved(&view).1 >= all as usize);
-            if flags.detach || (is_whole && !has_failed) {
+            if flags.detach || (is_whole && !has_failed && !wait::converge::is_between_crashes(&view)) {
                 return Ok(finished(session, flags, service, "already"));
             }
             // A deployment that is repeated has arrived no more than the first.

@@ -8,7 +8,8 @@ use time::{OffsetDateTime, format_description::BorrowedFormatItem, macros::forma
 const RFC_3339_MILLIS: &[BorrowedFormatItem<'_>] =
     format_description!("[year]-[month]-[day]T[hour]:[minute]:[second].[subsecond digits:3]Z");
 
-/// The wall clock, as the cluster writes times. Clocks that differ show in ages and nowhere else.
+/// The wall clock, as the cluster writes times. Clocks that differ show in ages, and in whether a
+/// replica that has crashed is still watched.
 pub fn now() -> ClusterTime {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     ClusterTime(u64::try_from(since.as_micros()).unwrap_or(u64::MAX))

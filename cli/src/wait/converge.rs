@@ -22,7 +22,7 @@ use model::{
     task::{DesiredState, Health, Task, TaskState},
 };
 
-use crate::output::{event, progress::Line, rows};
+use crate::output::{age, event, progress::Line, rows};
 
 /// Failed tasks that are named: a few are enough to see the cause.
 const FAILURES_TOLD: usize = 3;
@@ -30,6 +30,8 @@ const FAILURES_TOLD: usize = 3;
 /// A new service without a health check has to run so long. That shows a wrong command or a missing
 /// variable; the monitor time would be more than all the rest of most deployments.
 const FIRST_WATCH: Duration = Duration::from_millis(300);
+/// Of a replica that crashed before the wait began: a monitor time of hours must not outlast the wait.
+const LONGEST_WATCH: Duration = Duration::from_secs(60);
 
 /// Part of the reason of a task whose volume's home is unknown.
 const BEFORE_RESTORE: &str = "before the managers' restore";
@@ -118,6 +120,9 @@ impl Watched {
             if task.created >= *updated && task.observed.restarts > 0 {
                 return Some(spec.update.monitor);
             }
+            if has_just_crashed(&view.service, task) {
+                return Some(spec.update.monitor.min(LONGEST_WATCH));
+            }
             let is_unchecked = job.is_none() && task.observed.health != Health::Healthy;
             (expected.first && is_unchecked).then(|| spec.update.monitor.min(FIRST_WATCH))
         };
@@ -129,6 +134,20 @@ impl Watched {
         });
         ends.max().filter(|end| now < *end)
     }
+}
+
+/// Whether a service that has had no rollout is healthy only between two crashes, for all one knows.
+pub fn is_between_crashes(view: &ServiceView) -> bool {
+    view.tasks.iter().any(|task| task.is_active() && has_just_crashed(&view.service, task))
+}
+
+/// A clock that is wrong here costs one watch too many, or too few.
+fn has_just_crashed(service: &Service, task: &Task) -> bool {
+    let (time, last) = (service.spec.update.monitor.min(LONGEST_WATCH), task.observed.attempts.last());
+    service.rollout.is_none()
+        && service.job.is_none()
+        && last.is_some_and(|last| last.ran < time && !last.exit.is_from_outside())
+        && task.healthy_since.is_some_and(|since| age::now() < since + time)
 }
 
 /// How far one slot has come.

@@ -364,6 +364,25 @@ fn the_first_attempt_of_a_new_service_is_watched_for_a_moment_unless_a_check_has
 }
 
 #[test]
+fn a_first_deployment_that_is_repeated_between_two_crashes_has_not_arrived() {
+    let seen = |ran: u64, healthy_since: ClusterTime| {
+        let mut task = Task { healthy_since: Some(healthy_since), ..running(1, 1) };
+        let ran = std::time::Duration::from_secs(ran);
+        task.observed.attempts.push(model::task::Attempt { ran, ..Default::default() });
+        let service = Service { updated: ClusterTime(2), ..service(1) };
+        let view = ServiceView { service, tasks: vec![task], nodes: Vec::new(), wanted: None };
+        let is_steady =
+            Watched::default().until(&view, &Expected::default(), std::time::Instant::now()).is_none();
+        (super::converge::is_between_crashes(&view), is_steady)
+    };
+    // Ahead, so that a slow machine changes nothing.
+    let just_now = crate::output::age::now() + std::time::Duration::from_secs(600);
+    assert_eq!(seen(3, just_now), (true, false));
+    assert_eq!(seen(3, ClusterTime(1)), (false, true), "it has run well since");
+    assert_eq!(seen(60, just_now), (false, true), "it had run well before");
+}
+
+#[test]
 fn replica_that_began_before_its_tag_was_resolved_is_warned_of() {
     let warns = |image: &str, runs: &str, pin: Option<ImagePin>| {
         let (mut service, mut task) = (service(1), running(1, 1));

@@ -92,9 +92,11 @@ async fn make_true(
                     let lacks =
                         view.service.job.is_none() && view.wanted.is_some_and(|all| healthy < all as usize);
                     let shrinks = wait::converge::is_scaling_down(&view);
+                    let crashes = wait::converge::is_between_crashes(&view);
                     let before = view.service.rollout;
                     if lacks
                         || shrinks
+                        || crashes
                         || before.as_ref().is_some_and(|it| it.state.is_open() || it.has_gone_past_failures())
                     {
                         awaited.push((document.name.clone(), Expected::again(before)));

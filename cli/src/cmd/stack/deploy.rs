@@ -38,7 +38,10 @@ use crate::{
     compose::{Stack, StackFile},
     exit::{Code, Failure},
     output::{self, progress::Progress},
-    wait::{self, Target, converge::Expected},
+    wait::{
+        self, Target,
+        converge::{Expected, is_between_crashes, is_scaling_down},
+    },
 };
 
 /// The cluster may touch a service between our reading and our writing; so often we look again.
@@ -73,7 +76,7 @@ pub(super) async fn run(
     are_newest(stack, &stored, &present)?;
     let mut plan = Plan::new(stack, &present, now);
     plan.note_removals(&present);
-    present.unsettled.extend(scaling_down(&client, &plan).await?);
+    present.unsettled.extend(restless(&client, &plan).await?);
     for cron in present.suspended(stack) {
         output::warn(format!("cron {cron} stays suspended: orchctl cron resume {cron}"));
     }
@@ -294,12 +297,12 @@ pub(super) async fn run(
     Ok(Code::DONE)
 }
 
-/// The unchanged services that still scale down. Their list does not count replicas that stop.
-async fn scaling_down(client: &Client, plan: &Plan) -> Result<Vec<String>, Failure> {
+/// The unchanged services that still scale down, or keep crashing. Their list shows neither.
+async fn restless(client: &Client, plan: &Plan) -> Result<Vec<String>, Failure> {
     let mut names = Vec::new();
     for service in plan.services.iter().filter(|service| service.change == Change::Same) {
         let seen = if_there(wait::view(client, service.name.clone()).await)?;
-        if seen.is_some_and(|(view, _)| wait::converge::is_scaling_down(&view)) {
+        if seen.is_some_and(|(view, _)| is_scaling_down(&view) || is_between_crashes(&view)) {
             names.push(service.name.clone());
         }
     }
