@@ -7,8 +7,8 @@ use std::borrow::Cow;
 pub enum HostMatch {
     /// The route takes any host.
     Any,
-    /// By `*.example.org`.
-    Child,
+    /// By `*.example.org`, with the length of that parent: `*.org` is less particular.
+    Child(usize),
     /// By its name.
     Exact,
 }
@@ -20,7 +20,7 @@ pub fn host_match(host: &str, hosts: &[String]) -> Option<HostMatch> {
     }
     let host = host.strip_suffix('.').unwrap_or(host);
     let rank = |pattern: &String| match pattern.strip_prefix("*.") {
-        Some(parent) => is_child(host, parent).then_some(HostMatch::Child),
+        Some(parent) => is_child(host, parent).then_some(HostMatch::Child(parent.len())),
         None => host.eq_ignore_ascii_case(pattern).then_some(HostMatch::Exact),
     };
     hosts.iter().filter_map(rank).max()
@@ -175,10 +175,17 @@ mod tests {
         let hosts = ["*.example.org".to_owned(), "www.example.org".to_owned()];
         assert_eq!(host_match("WWW.example.org", &hosts), Some(HostMatch::Exact));
         assert_eq!(host_match("www.example.org.", &hosts), Some(HostMatch::Exact));
-        assert_eq!(host_match("x.example.org", &hosts), Some(HostMatch::Child));
+        assert_eq!(host_match("x.example.org", &hosts), Some(HostMatch::Child(11)));
         assert_eq!(host_match("example.org", &hosts), None);
         assert_eq!(host_match("badexample.org", &hosts), None);
         assert_eq!(host_match("anything", &[]), Some(HostMatch::Any));
+    }
+
+    #[test]
+    fn a_narrower_wildcard_is_more_than_a_wider_one() {
+        let rank = |pattern: &str| host_match("x.lab.example.org", &[pattern.to_owned()]).unwrap();
+        assert!(rank("*.example.org") < rank("*.lab.example.org"));
+        assert!(rank("*.lab.example.org") < rank("x.lab.example.org"));
     }
 
     #[test]
