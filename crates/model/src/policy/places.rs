@@ -124,19 +124,25 @@ pub fn remote(name: &str, driver: &str, options: &BTreeMap<String, String>) -> S
         return format!("{}:{}", driver.trim_start_matches('/'), clean(name));
     }
     let option = |key: &str| options.get(key).map(String::as_str).unwrap_or_default();
+    // As the kernel reads it, which goes by the type and not by what it looks like.
     let device = option("device");
-    let (server, path) = match (device.strip_prefix("//"), device.split_once(':')) {
-        // CIFS: //HOST/SHARE
-        (Some(share), _) => share.split_once('/').unwrap_or((share, "")),
-        (None, Some(whole)) => whole,
-        (None, None) => ("", device),
+    let share = device.replace('\\', "/");
+    let (server, path) = match (share.strip_prefix("//"), device.find("]:")) {
+        (Some(share), _) if option("type") == "cifs" => share.split_once('/').unwrap_or((share, "")),
+        (_, Some(end)) if device.starts_with('[') => (&device[..=end], &device[end + 2..]),
+        _ => device.split_once(':').unwrap_or(("", device)),
     };
     // The kernel connects to an address among the options, whatever the device says. Of several,
-    // file systems choose differently: no grant for one of them fits then.
-    let flags = option("o").split(',');
-    let named: BTreeSet<&str> =
-        flags.filter_map(|it| it.strip_prefix("addr=").or(it.strip_prefix("ip="))).collect();
-    let server = if named.is_empty() { server.to_owned() } else { Vec::from_iter(named).join("+") };
+    // file systems choose differently: no grant for one of them fits then. Nor does it where an
+    // option replaces the share, or has another server say which directory the path is.
+    let flags = option("o").split(',').filter_map(|flag| flag.split_once('='));
+    let addresses = flags.clone().filter(|(key, _)| matches!(*key, "addr" | "ip"));
+    let mut named: BTreeSet<&str> = addresses.map(|(_, value)| value).collect();
+    if named.is_empty() {
+        named.insert(server);
+    }
+    named.extend(flags.filter(|(key, _)| matches!(*key, "source" | "mountaddr")).map(|(_, value)| value));
+    let server = Vec::from_iter(named).join("+");
     format!("{}:{}", server.replace('/', "%2F"), clean(path))
 }
 
@@ -192,6 +198,24 @@ mod tests {
             ("/var/running", "/var/running"),
         ] {
             assert_eq!(clean(written), clean_path);
+        }
+    }
+
+    #[test]
+    fn a_directory_of_a_server_is_the_one_that_the_kernel_mounts() {
+        for (kind, device, flags, place) in [
+            ("nfs", ":/mx", "addr=nas,mountaddr=nas", "nas:/mx"),
+            ("nfs", "[fd00::1]:/mx", "", "[fd00::1]:/mx"),
+            ("nfs", "//nas/mx/x:/shop", "addr=nas", "nas:/shop"),
+            ("nfs", "[:/mx/]:/shop", "addr=nas", "nas:/shop"),
+            ("nfs", ":/mx", "addr=nas,mountaddr=other", "nas+other:/mx"),
+            ("cifs", "//nas/mx", "", "nas:/mx"),
+            ("cifs", r"//nas/data/mx/..\shop", "", "nas:/data/shop"),
+            ("cifs", "//nas/mx", "source=//nas/shop", "%2F%2Fnas%2Fshop+nas:/mx"),
+        ] {
+            let options = [("type", kind), ("device", device), ("o", flags)];
+            let options = options.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
+            assert_eq!(remote("mx", "local", &options), place, "{device} {flags}");
         }
     }
 
