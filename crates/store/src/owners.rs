@@ -9,7 +9,7 @@ use model::{
     item::{Item, ItemSpec},
     network::NetworkSpec,
     node::Node,
-    route::IngressPort,
+    route::{HttpPort, IngressPort},
     service::{Service, ServiceSpec},
     share::{Resource, ResourceKind, Share, ShareSpec},
     volume::{Volume, VolumeSpec, origin_of},
@@ -26,6 +26,19 @@ fn takes_other_scheme(port: &IngressPort, other: &IngressPort) -> bool {
     }
     let is_same = own.path == theirs.path && own.hosts.iter().any(|host| theirs.hosts.contains(host));
     is_same || IngressPort { published: other.published, ..port.clone() }.takes_from(other)
+}
+
+/// Whether the first brings another certificate for a host that the second names. One is chosen
+/// before the path is known, so it would be presented for all paths.
+fn replaces_certificate(port: &IngressPort, other: &IngressPort) -> bool {
+    let (Some(own), Some(theirs)) = (&port.http, &other.http) else { return false };
+    let is_another = port.certificate().is_some() && port.certificate() != other.certificate();
+    if !is_another || port.published != other.published || theirs.hosts.is_empty() {
+        return false;
+    }
+    let http = Some(HttpPort { path: theirs.path.clone(), ..own.clone() });
+    let is_same = own.hosts.iter().any(|host| theirs.hosts.contains(host));
+    is_same || IngressPort { http, ..port.clone() }.takes_from(other)
 }
 
 /// Whose something is: a [scope](Scope) covers a service, cron, network, secret or config by its name and labels.
@@ -149,7 +162,9 @@ impl Store {
     /// The services that would lose requests to a published port.
     pub fn losing_to<'a>(&'a self, port: &'a IngressPort) -> impl Iterator<Item = &'a ServiceSpec> {
         let loses = |spec: &&ServiceSpec| {
-            spec.ports.iter().any(|own| port.takes_from(own) || takes_other_scheme(port, own))
+            spec.ports.iter().any(|own| {
+                port.takes_from(own) || takes_other_scheme(port, own) || replaces_certificate(port, own)
+            })
         };
         self.services().filter(|service| !service.removing).map(|service| &*service.spec).filter(loses)
     }

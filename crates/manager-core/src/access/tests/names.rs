@@ -89,3 +89,25 @@ fn a_host_on_port_80_is_its_teams_on_443_too() {
     let own = Request::CreateService(at("secure", "shop", 443, "lims.example", "/app"));
     assert_eq!(world.verdict(&shop, &own), 'y');
 }
+
+#[test]
+fn a_team_brings_no_certificate_for_the_host_of_another() {
+    let mut world = World::new();
+    let mx = world.user(&["team:app=mx"]);
+    let at = |name: &str, app: &str, host: &str, path: &str, secret: &str| {
+        let tls = Some(PortTls::of_secret(secret));
+        let http = HttpPort { hosts: vec![host.into()], path: path.into(), tls, ..HttpPort::default() };
+        let mut spec = (*service(name, app)).clone();
+        spec.ports =
+            vec![IngressPort { published: 443, target: 80, http: Some(http), proxy_protocol: false }];
+        Arc::new(spec)
+    };
+    let spec = at("lims", "shop", "lims.example", "/app", "auto");
+    world.apply(Command::CreateService { id: ServiceId(7), spec });
+    for (host, secret, verdict) in
+        [("lims.example", "mx-tls", '-'), ("lims.example", "auto", 'y'), ("mx.example", "mx-tls", 'y')]
+    {
+        let request = Request::CreateService(at("guest", "mx", host, "/other", secret));
+        assert_eq!(world.verdict(&mx, &request), verdict, "{host} with {secret}");
+    }
+}
