@@ -89,7 +89,7 @@ fn in_container(container: &ContainerSpec) -> Vec<Name<'_>> {
         resources: _,
         // Devices take grants or count to quotas; resources are whoever's comes first.
         counted: _,
-        // Addresses that anything in a container could use by itself.
+        // Addresses of collectors and name servers, which are nobody's (docs/security.md).
         runtime: _,
         // The container's own.
         pull: _,
