@@ -145,9 +145,12 @@ pub(crate) fn restart(pass: &mut Pass<'_>, service: &Service) -> bool {
         return true;
     }
     // One that is on its way up may be the one that does better; not one that has no node, or a
-    // lost one.
+    // lost one. One that ends again and again is waited for only if it may be such a successor.
+    let first_unready = unready.iter().map(|task| since(task)).min().unwrap_or_default();
     let is_changing = |task: &Task| {
-        let is_judged = is_unready(pass, task) || (task.is_active() && is_healthy(pass.store, task));
+        let is_hopeless = task.observed.state == TaskState::CrashLoop && task.created < first_unready;
+        let is_judged =
+            is_unready(pass, task) || (task.is_active() && (is_hopeless || is_healthy(pass.store, task)));
         task.may_have_container() && !task.stands_by() && !is_judged && !is_on_lost_node(pass.store, task)
     };
     if pass.store.replicas_of_service(service.id).any(is_changing)

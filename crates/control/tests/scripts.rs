@@ -81,6 +81,23 @@ fn a_release_outlasts_the_failover_to_a_secondary_and_can_go_back() {
 }
 
 #[test]
+fn a_replica_that_keeps_crashing_holds_up_unready_ones_only_as_their_successor() {
+    let mut world = World::new();
+    let mut play = |script: &str| {
+        let mut output = String::new();
+        for line in script.split("; ") {
+            operate(&mut world, &Vec::from_iter(line.split(' ')), line, line, &mut output);
+        }
+        output
+    };
+    play("node a; node b; node c; service web replicas=3; settle; advance 400s; settle");
+    let output = play("report t3 crash-loop; report t1 unready; report t2 unready; advance 10s; decide");
+    assert!(output.contains("stop t2: not ready for 10 s"), "{output}");
+    let output = play("report t2 stopped; decide; report t4 crash-loop; advance 600s; decide");
+    assert!(!output.contains("stop t1"), "{output}");
+}
+
+#[test]
 fn events_add_no_passes_while_a_stack_waits_for_its_migration() {
     let mut world = World::new();
     let script = include_str!("scripts/stack_back_in_migration.txt");
