@@ -298,12 +298,14 @@ fn last_lines(view: &ServiceView, release: TemplateVersion, kept: &logs::Kept) -
     let kept = kept.borrow();
     let mut tasks: Vec<_> = view.tasks.iter().filter(|task| task.template == release).collect();
     tasks.sort_by_key(|task| (task.observed.exit.is_none(), std::cmp::Reverse(task.since)));
-    let rollout = view.service.rollout.as_ref();
-    let returned =
-        rollout.filter(|r| matches!(r.state, RolloutState::RollingBack | RolloutState::RolledBack));
+    let failed = view.service.rollout.as_ref().and_then(|rollout| match rollout.state {
+        RolloutState::RollingBack | RolloutState::RolledBack => Some(rollout.started),
+        RolloutState::Paused if rollout.target == release => Some(rollout.since),
+        _ => None,
+    });
     let lines = |task: &&model::task::Task| {
         let lines = kept.get(&task.id.to_string()).filter(|lines| !lines.is_empty())?;
-        let lines = logs::telling(lines, returned.map(|rollout| rollout.started));
+        let lines = logs::telling(lines, failed);
         let name = event::task_name(&view.service.spec.name, task.slot);
         let text: Vec<String> = lines.iter().map(|line| format!("\n  | {line}")).collect();
         Some(format!("\nlast lines of {name} ({}):{}", task.id, text.concat()))

@@ -23,8 +23,15 @@ pub fn keep(kept: &Kept, task: &str, line: &[u8]) {
     let lines = kept.entry(task.to_owned()).or_default();
     lines.push_back(String::from_utf8_lossy(line).into_owned());
     if lines.len() > KEPT {
-        lines.pop_front();
+        // The latest errors stay: a thread dump (`--diagnose`) is longer than all that is kept.
+        let oldest = lines.iter().take(ERRORS + 1).position(|line| !is_error(line));
+        lines.remove(oldest.unwrap_or(0));
     }
+}
+
+/// Not a frame of a stack trace: many a class has `Exception` in its name.
+fn is_error(line: &str) -> bool {
+    !line.contains("\tat ") && WORDS.iter().any(|word| line.contains(word))
 }
 
 /// The lines that say most: those before the task was asked to stop, errors that stand further up first. `stopped`: when that was.
@@ -40,14 +47,13 @@ pub fn telling(lines: &VecDeque<String>, stopped: Option<ClusterTime>) -> Vec<&s
     if before.is_empty() {
         before = lines.iter().map(|line| &line[text(line)..]).collect();
     }
-    let last = before.split_off(before.len().saturating_sub(SHOWN));
-    let is_error = |line: &&str| WORDS.iter().any(|word| line.contains(word));
-    let errors: Vec<&str> = before.into_iter().filter(is_error).collect();
-    let errors = &errors[errors.len().saturating_sub(ERRORS)..];
-    if errors.is_empty() {
-        return last;
+    let first = before.len().saturating_sub(SHOWN);
+    if !before[..first].iter().any(|line| is_error(line)) {
+        return before.split_off(first);
     }
-    [errors, &["…"], &last[errors.len().min(last.len())..]].concat()
+    let last = before.split_off(first + ERRORS);
+    before.retain(|line| is_error(line));
+    [&before[before.len().saturating_sub(ERRORS)..], &["…"], &last[..]].concat()
 }
 
 #[cfg(test)]
@@ -73,5 +79,21 @@ mod tests {
         assert!(told.len() <= SHOWN + 1 && !told.contains(&"stopped something"));
         assert_eq!(telling(&said, None).last(), Some(&"stopped something"));
         assert_eq!(telling(&said, Some(ClusterTime(0))).len(), 1, "the first line alone was before that");
+    }
+
+    #[test]
+    fn neither_stack_frames_nor_a_thread_dump_hide_the_cause() {
+        let kept = Kept::default();
+        let say = |text: &str| keep(&kept, "t", format!("1970-01-01T00:00:00Z {text}").as_bytes());
+        let told = |text: &str| telling(&kept.borrow()["t"], None).contains(&text);
+        say("SEVERE no datasource");
+        (0..SHOWN * 2).for_each(|_| say("\tat org.hibernate.SqlExceptionHelper.convert"));
+        assert!(told("SEVERE no datasource"));
+        (0..KEPT * 2).for_each(|_| say("   java.lang.Thread.State: WAITING"));
+        assert!(told("SEVERE no datasource"));
+        say("Caused by: java.sql.SQLException");
+        (1..SHOWN).for_each(|_| say("waiting"));
+        assert!(told("Caused by: java.sql.SQLException"));
+        assert_eq!(kept.borrow()["t"].len(), KEPT);
     }
 }
