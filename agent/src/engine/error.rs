@@ -107,6 +107,8 @@ fn of_status(doing: Doing, status: u16, message: &str) -> Kind {
     match (doing, status) {
         // Of a pull it is the registry's status, not the engine's.
         (Doing::Pull, 404) if !says(message, &DENIED) => Kind::ImageMissing,
+        // Docker 29 hands on a registry's own words, whatever they are.
+        (Doing::Pull, 401 | 403) if !says(message, &NO_SUCH_IMAGE) => Kind::ImageDenied,
         (Doing::Pull, _) => of_stream(doing, message),
         (_, 503) => Kind::Unavailable,
         _ if lacks_containerd(message) => Kind::Unavailable,
@@ -128,6 +130,15 @@ fn of_stream(doing: Doing, message: &str) -> Kind {
     match doing {
         Doing::Pull if says(message, &DENIED) => Kind::ImageDenied,
         Doing::Pull if says(message, &NO_SUCH_IMAGE) || is_unresolved(message) => Kind::ImageMissing,
+        // All that GitHub's registry says.
+        Doing::Pull
+            if matches!(
+                message.rsplit([':', '\n']).next().map(str::trim),
+                Some("unauthorized" | "denied")
+            ) =>
+        {
+            Kind::ImageDenied
+        }
         Doing::Pull if says(message, &BLOCKED) => Kind::PullBlocked,
         Doing::Pull if says(message, &INVALID) => Kind::Invalid,
         Doing::Pull => Kind::ImagePullFailed,
@@ -249,6 +260,11 @@ mod tests {
             (404, format!("{may}: authorization failed: no basic auth credentials"), Kind::ImageDenied),
             (404, format!("{may}: server message: insufficient_scope: authorization failed"), Kind::ImageDenied),
             (500, "unauthorized: authentication required".to_owned(), Kind::ImageDenied),
+            (401, "error from registry: Not Authorized".to_owned(), Kind::ImageDenied),
+            (403, "denied: requested access to the resource is denied".to_owned(), Kind::ImageMissing),
+            (500, "error from registry: denied\ndenied".to_owned(), Kind::ImageDenied),
+            (500, "Head \"https://ghcr.io/v2/a/manifests/1\": unauthorized".to_owned(), Kind::ImageDenied),
+            (500, "open /var/lib/docker/tmp/x: permission denied".to_owned(), Kind::ImagePullFailed),
             (
                 500,
                 "unexpected status from HEAD request to https://reg.example/v2/: 401 Unauthorized".to_owned(),
