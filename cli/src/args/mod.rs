@@ -34,7 +34,10 @@ mod volume;
 
 use std::{path::PathBuf, time::Duration};
 
-use clap::{Args, Parser, Subcommand};
+use clap::{
+    Args, Parser, Subcommand,
+    error::{ContextKind, ContextValue},
+};
 use model::event::Revision;
 
 pub use acme::{AcmeCommand, AcmeSet};
@@ -95,7 +98,7 @@ impl Cli {
     /// # Errors
     /// They are not valid, or ask for help.
     pub fn read() -> Result<Self, clap::Error> {
-        let matches = <Self as clap::CommandFactory>::command().try_get_matches()?;
+        let matches = <Self as clap::CommandFactory>::command().try_get_matches().map_err(with_tip)?;
         let is_typed = |flag| matches.value_source(flag) == Some(clap::parser::ValueSource::CommandLine);
         let mut cli = <Self as clap::FromArgMatches>::from_arg_matches(&matches)?;
         if let Some(flag) = flag_after_image(&matches) {
@@ -115,6 +118,26 @@ impl Cli {
         let matches = <Self as clap::CommandFactory>::command().ignore_errors(true).try_get_matches();
         matches.is_ok_and(|matches| matches.subcommand_name() == Some(name))
     }
+}
+
+/// Names `--env-add` to who gives `service update` the `-e` or `--env` of `service create`, and so
+/// for the other lists. The most similar flag would be the one that removes.
+pub(crate) fn with_tip(mut error: clap::Error) -> clap::Error {
+    let said = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
+    let (typed, usage) = (said(ContextKind::InvalidArg), said(ContextKind::Usage));
+    let lists = <CreateLists as Args>::augment_args(clap::Command::new(""));
+    let meant = lists.get_arguments().find_map(|flag| {
+        let long = format!("--{}", flag.get_long()?);
+        let is_short = flag.get_short().is_some_and(|short| typed == format!("-{short}"));
+        (typed == long || is_short).then(|| long + "-add")
+    });
+    let adding = <UpdateLists as Args>::augment_args(clap::Command::new(""));
+    let exists = |meant: &str| adding.get_arguments().any(|flag| flag.get_long() == meant.strip_prefix("--"));
+    if let Some(meant) = meant.filter(|meant| usage.contains(" service update ") && exists(meant)) {
+        error.remove(ContextKind::Suggested);
+        error.insert(ContextKind::SuggestedArg, ContextValue::String(meant));
+    }
+    error
 }
 
 /// A setting of the service that follows the image, where Docker would hand it to the container.

@@ -726,3 +726,13 @@ fn what_is_typed_as_for_docker_is_understood_or_warned_of() {
     assert_eq!(late("orchctl service update web --image app:2 -u app"), None);
     assert!(crate::value::window::age("2020-01-01T00:00:00Z", 0).unwrap().as_secs() > 86_400);
 }
+
+#[test]
+fn an_update_with_a_list_of_create_is_told_the_flag_that_adds() {
+    let told =
+        |line: &str| crate::args::with_tip(Cli::try_parse_from(line.split(' ')).unwrap_err()).to_string();
+    assert!(told("orchctl service update web -e A=1").contains("'--env-add'"));
+    assert!(told("orchctl service update web --mount x").contains("'--mount-add'"));
+    assert!(!told("orchctl service update web --tmpfs /x").contains("--tmpfs-add"));
+    assert!(!told("orchctl scale -e A=1").contains("--env-add"));
+}
