@@ -104,7 +104,7 @@ pub(super) struct Standing<'a> {
     is_unwatched: bool,
     /// The slot is kept by an ended task of an older template.
     pub(super) ended_outdated: bool,
-    /// The slot is kept by a task of the wanted template that failed and is not restarted.
+    /// A task of the wanted template failed and is not restarted, alone or beside the old replica.
     failed_for_good: bool,
     /// The newest task completed on the wanted template.
     pub(super) completed: bool,
@@ -181,6 +181,10 @@ impl<'a> Standing<'a> {
             task.observed.is_healthy() && watched_again(pass.store, task, since, Duration::ZERO).is_some()
         };
         let quit = arrived.is_some_and(|task| has_quit(service, task));
+        let is_beside_old = |task: &Task| {
+            goes.is_some_and(|old| !current(&old))
+                && service.rollout.as_ref().is_some_and(|it| task.created >= it.started)
+        };
         let mut standing = Self {
             slot,
             acted,
@@ -193,8 +197,10 @@ impl<'a> Standing<'a> {
             was_interrupted: goes.is_none() && stays.is_some_and(was_interrupted),
             is_unwatched: false,
             ended_outdated: occupant.is_some_and(|task| !current(&task)),
-            failed_for_good: occupant
-                .is_some_and(|task| (task.observed.state == TaskState::Failed || quit) && current(&task)),
+            failed_for_good: arrived.is_some_and(|task| {
+                (task.observed.state == TaskState::Failed || quit)
+                    && (occupant.is_some() || is_beside_old(task))
+            }),
             completed: !quit && arrived.is_some_and(|task| task.observed.state == TaskState::Completed),
             surplus: if acted { Vec::new() } else { surplus },
             newest: tasks.newest,
@@ -639,7 +645,9 @@ fn is_brought(store: &Store, rollout: &Rollout, task: &Task) -> bool {
 fn has_quit(service: &Service, task: &Task) -> bool {
     let spec = &service.spec;
     let serves = !spec.ports.is_empty() || spec.template.container.ports.iter().any(|it| it.published > 0);
-    let brought = |it: &Rollout| it.is_unfinished() && it.from.is_some() && task.created >= it.started;
+    let brought = |it: &Rollout| {
+        (it.is_unfinished() || it.has_gone_past_failures()) && it.from.is_some() && task.created >= it.started
+    };
     task.observed.state == TaskState::Completed && serves && service.rollout.as_ref().is_some_and(brought)
 }
 
