@@ -180,7 +180,7 @@ impl<'a> Standing<'a> {
             let since = task.healthy_since.unwrap_or(task.since);
             task.observed.is_healthy() && watched_again(pass.store, task, since, Duration::ZERO).is_some()
         };
-        let quit = arrived.is_some_and(|task| has_quit(service, task));
+        let quit = arrived.is_some_and(|task| has_quit(service, task) && !runs_to_its_end(service, &tasks));
         let is_beside_old = |task: &Task| {
             goes.is_some_and(|old| !current(&old))
                 && service.rollout.as_ref().is_some_and(|it| task.created >= it.started)
@@ -649,6 +649,15 @@ fn has_quit(service: &Service, task: &Task) -> bool {
         (it.is_unfinished() || it.has_gone_past_failures()) && it.from.is_some() && task.created >= it.started
     };
     task.observed.state == TaskState::Completed && serves && service.rollout.as_ref().is_some_and(brought)
+}
+
+/// Whether the slot had completed in the release before too: its port is that of a program that
+/// runs once, as for its metrics, and no server is lost.
+fn runs_to_its_end(service: &Service, tasks: &SlotTasks<'_>) -> bool {
+    let before = service.rollout.as_ref().and_then(|rollout| service.release(rollout.from?));
+    let before = before.filter(|it| it.result == ReleaseResult::Done).map(|it| it.number);
+    let completed = |old: &&Task| Some(old.template) == before && old.observed.state == TaskState::Completed;
+    tasks.active.is_empty() && tasks.ended.iter().any(completed)
 }
 
 fn needs_its_room(pass: &Pass<'_>, service: &Service, (old, new): (&Task, &Task)) -> bool {
