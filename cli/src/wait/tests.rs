@@ -383,6 +383,27 @@ fn a_first_deployment_that_is_repeated_between_two_crashes_has_not_arrived() {
 }
 
 #[test]
+fn short_work_that_is_repeated_after_its_delay_has_arrived_once_it_has_ended_well() {
+    let has_arrived = |state, code| {
+        let mut service = service(1);
+        let spec = Arc::make_mut(&mut service.spec);
+        spec.template.restart.delay = std::time::Duration::from_secs(60);
+        let mut task = Task { healthy_since: Some(crate::output::age::now()), ..task(1, 1, 2, state) };
+        let exit = Exit { code, ..Exit::default() };
+        task.observed.attempts.push(model::task::Attempt { exit, ..Default::default() });
+        task.observed.restarts = 1;
+        let view = ServiceView { service, tasks: vec![task], nodes: Vec::new(), wanted: None };
+        let first = Expected { first: true, ..Expected::default() };
+        judge(&view, &first, &Nodes::new()).verdict == Verdict::Converged
+            && Watched::default().until(&view, &first, std::time::Instant::now()).is_none()
+            && !super::converge::is_between_crashes(&view)
+    };
+    for state in [TaskState::Restarting, TaskState::Running] {
+        assert!(has_arrived(state, 0) && !has_arrived(state, 1), "{state}");
+    }
+}
+
+#[test]
 fn replica_that_began_before_its_tag_was_resolved_is_warned_of() {
     let warns = |image: &str, runs: &str, pin: Option<ImagePin>| {
         let (mut service, mut task) = (service(1), running(1, 1));
