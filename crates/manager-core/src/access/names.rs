@@ -42,6 +42,15 @@ enum Name<'a> {
     Port(&'a IngressPort),
 }
 
+impl Name<'_> {
+    /// Where a port's requests go, and how long they may take, is nobody else's business.
+    fn is_same(&self, other: &Name<'_>) -> bool {
+        let (Name::Port(one), Name::Port(two)) = (self, other) else { return self == other };
+        let (Some(a), Some(b)) = (&one.http, &two.http) else { return one == two };
+        (one.published, &a.hosts, &a.path, &a.tls) == (two.published, &b.hosts, &b.path, &b.tls)
+    }
+}
+
 fn names(spec: &ServiceSpec) -> Vec<Name<'_>> {
     let ServiceSpec {
         name,
@@ -168,7 +177,8 @@ impl Person<'_> {
         let mut all = names(new);
         let default = self.store.default_network(new, old);
         all.extend(default.map(|network| Name::Host { network: &network.spec.name, name: &new.name }));
-        all.into_iter().filter(|name| !had.contains(name)).try_for_each(|name| match name {
+        all.retain(|name| !had.iter().any(|old| old.is_same(name)));
+        all.into_iter().try_for_each(|name| match name {
             Name::File(kind, name) => self.uses_item("mount", kind, name),
             Name::Certificate(name) => self.uses_item("present", ItemKind::Secret, name),
             // It would go before the name server's answer, for all who are in the network.

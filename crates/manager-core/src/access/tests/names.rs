@@ -111,3 +111,22 @@ fn a_team_brings_no_certificate_for_the_host_of_another() {
         assert_eq!(world.verdict(&mx, &request), verdict, "{host} with {secret}");
     }
 }
+
+#[test]
+fn a_team_that_has_a_host_beside_another_may_change_where_its_port_leads() {
+    let mut world = World::new();
+    let mx = world.user(&["team:app=mx"]);
+    let at = |name: &str, app: &str, published: u16, target: u16, path: &str| {
+        let http = HttpPort { hosts: vec!["lims.example".into()], path: path.into(), ..HttpPort::default() };
+        let mut spec = (*service(name, app)).clone();
+        spec.ports = vec![IngressPort { published, target, http: Some(http), proxy_protocol: false }];
+        Arc::new(spec)
+    };
+    world.apply(Command::CreateService { id: ServiceId(7), spec: at("door", "shop", 80, 80, "/app") });
+    world.apply(Command::CreateService { id: ServiceId(8), spec: at("lims", "mx", 443, 80, "/app") });
+    let verdict = |path: &str| {
+        let spec = at("lims", "mx", 443, 8080, path);
+        world.verdict(&mx, &Request::UpdateService { service: "lims".into(), expected: Generation(1), spec })
+    };
+    assert_eq!(["/app", "/app/login"].map(verdict), ['y', '-']);
+}
