@@ -378,7 +378,6 @@ impl Store {
     fn differs_in_place(&self, task: &Task, own: &TaskTemplate, wanted: &TaskTemplate) -> bool {
         let TaskTemplate { container, placement, .. } = own;
         let same = own.differs_in_placement_at_most(wanted);
-        let narrower = wanted.placement.max_per_node != placement.max_per_node;
         let constraints = &wanted.placement.constraints;
         let node = task.node.and_then(|node| self.node(node));
         // No constraint takes a replica away from its data.
@@ -388,7 +387,24 @@ impl Store {
         // What has completed does not run again for what becomes of its node after the release.
         let has_completed = task.observed.state == TaskState::Completed
             && self.service(task.service).is_some_and(Service::is_rolled_out);
-        same && !narrower && (is_admitted || has_completed)
+        // With data, the limit in a replica's own template says whose the volume is.
+        let most = wanted.placement.max_per_node;
+        let is_within = || {
+            !has_data && (most == 0 || !task.is_active() || self.before_on_node(task, most) < most as usize)
+        };
+        same && (is_admitted || has_completed) && (most == placement.max_per_node || is_within())
+    }
+
+    /// How many replicas of its service stay on a task's node rather than it, where `most` may: those
+    /// that were placed under this limit, and those of lower slots.
+    fn before_on_node(&self, task: &Task, most: u32) -> usize {
+        let (Some(service), Some(node)) = (self.service(task.service), task.node) else { return 0 };
+        let has_limit = |it: &Task| {
+            service.template_of(it.template).is_some_and(|own| own.placement.max_per_node == most)
+        };
+        let others = self.tasks_on_node(node).filter(|it| it.service == task.service && it.is_active());
+        let others = others.filter(|it| it.slot != task.slot && it.slot != Slot::HOOK);
+        others.filter(|it| it.slot < task.slot || has_limit(it)).count()
     }
 
     /// The newest event's revision; zero before the first. A watch that begins now resumes after it.

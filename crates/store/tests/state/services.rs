@@ -165,6 +165,26 @@ fn a_task_of_the_older_number_is_current_after_a_rollback_to_its_contents() {
 }
 
 #[test]
+fn another_limit_per_node_outdates_only_the_replicas_beyond_it() {
+    let mut world = world();
+    let limit = |world: &mut World, most: u32| {
+        let mut limited = spec("web", "web:1", 3);
+        limited.template.placement.max_per_node = most;
+        world.update(limited);
+    };
+    let current = |world: &World| [11, 12, 13].map(|id| world.store.is_current(world.task(id)));
+    world.fill(11, 1, Some(2)).expect("fills");
+    world.fill(13, 3, Some(1)).expect("fills");
+    limit(&mut world, 2);
+    world.fill(12, 2, Some(1)).expect("fills");
+    assert_eq!(current(&world), [true, true, true]);
+    limit(&mut world, 1);
+    assert_eq!(current(&world), [true, true, false]);
+    limit(&mut world, 0);
+    assert_eq!(current(&world), [true, true, true]);
+}
+
+#[test]
 fn the_first_meaning_of_a_tag_holds() {
     let mut world = world();
     world.done(Command::PinImage { service: SERVICE, template: V1, pin: pin("web@sha256:aa") });
