@@ -80,6 +80,8 @@ pub struct Client {
     /// While no manager can be reached.
     patience: Cell<Duration>,
     stale_said: Cell<bool>,
+    /// What a wait has last seen unfinished, for the message when its time is over.
+    pub unfinished: Cell<String>,
     /// For the audit: the CI job that this runs in.
     job: String,
 }
@@ -178,6 +180,7 @@ impl Client {
             deadline: timeout.map(|timeout| Instant::now() + timeout),
             patience: Cell::new(REACH_PATIENCE),
             stale_said: Cell::new(false),
+            unfinished: Cell::default(),
             job: job(),
         }
     }

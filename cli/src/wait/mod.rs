@@ -19,6 +19,7 @@ use model::{
     event::{Event, EventKind, Revision},
     id::{NodeId, ServiceId, TaskId},
     node::{Availability, NodeState},
+    printable::on_one_line,
     request::{ErrorCode, NodeView, Request, ServiceRow, ServiceView, TaskFilter, TaskRow},
     service::{Mode, Slot},
     task::Task,
@@ -43,6 +44,8 @@ const SLOW_DRAIN: Duration = Duration::from_secs(10);
 const KILLED: i64 = 137;
 /// Reasons of pending tasks change without an event; the picture follows them at this pace.
 const REFRESH: Duration = Duration::from_secs(2);
+/// So many of what is unfinished are named when the time is over.
+const UNFINISHED_TOLD: usize = 3;
 
 /// One service that is waited for.
 #[derive(Debug, Clone)]
@@ -86,6 +89,7 @@ pub async fn bounded_by<T>(
     work: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {
     client.wait_longer();
+    client.unfinished.set(String::new());
     let end = client.deadline().or_else(|| limit.map(|limit| Instant::now() + limit));
     tokio::select! {
         biased;
@@ -95,7 +99,7 @@ pub async fn bounded_by<T>(
         )),
         () = sleep_until(end) => Err(Failure::new(
             Code::DEADLINE,
-            format!("not finished in time; {what} goes on (orchctl status and orchctl why NAME say what it waits for)"),
+            format!("not finished in time; {what} goes on (orchctl status and orchctl why NAME say what it waits for){}", client.unfinished.take()),
         )),
         done = work => done.map_err(|mut failure| {
             if failure.api == Some(ErrorCode::Unauthenticated) {
@@ -103,6 +107,20 @@ pub async fn bounded_by<T>(
             }
             failure
         }),
+    }
+}
+
+/// Shows the lines, and keeps some that are not done for [`bounded`]. They outlast a look at which
+/// all is well: a replica that only crashes is running most of the time.
+fn show(client: &Client, progress: &mut Progress, lines: &[Line]) {
+    progress.show(lines);
+    let mut open: Vec<&Line> = lines.iter().filter(|line| !line.done).collect();
+    // First those that give a reason.
+    open.sort_by_key(|line| !line.text.contains(": "));
+    let text = |line: &Line| format!("{}: {}", line.label, on_one_line(&line.text));
+    let told: Vec<String> = open.into_iter().take(UNFINISHED_TOLD).map(text).collect();
+    if !told.is_empty() {
+        client.unfinished.set(format!("\nlast seen: {}", told.join("\nlast seen: ")));
     }
 }
 
@@ -141,7 +159,7 @@ pub async fn services(
             verdicts.push((target.name.clone(), verdict));
             views.push(view);
         }
-        progress.show(&lines);
+        show(client, progress, &lines);
         Ok((conclude(verdicts)?.then_some((views, steady)), seen))
     };
     loop {
@@ -235,7 +253,7 @@ pub async fn job(
         async || {
             let (view, seen) = get(client, &target).await?;
             refresh_nodes(client, &mut nodes, &view).await?;
-            progress.show(&converge::job(&view, &nodes));
+            show(client, progress, &converge::job(&view, &nodes));
             if speaks && view.tasks.iter().any(|task| task.observed.attempt > 0) {
                 progress.retire();
             }
@@ -320,7 +338,7 @@ pub async fn removal(
                     Err(failure) => return Err(failure),
                 }
             }
-            progress.show(&lines);
+            show(client, progress, &lines);
             Ok(((left == 0).then_some(()), if left == 0 { index } else { seen }))
         },
     )
@@ -386,7 +404,7 @@ pub async fn drained(
                 done: false,
             })
             .collect();
-        progress.show(&lines);
+        show(client, progress, &lines);
         Ok(((tasks.is_empty() || (or_down && heard.elapsed() > STAYS_DOWN)).then_some(()), index))
     })
     .await?;
@@ -451,7 +469,7 @@ pub async fn moved(client: &Client, index: u64, progress: &mut Progress) -> Resu
                 done: false,
             })
             .collect();
-        progress.show(&lines);
+        show(client, progress, &lines);
         Ok((lines.is_empty().then_some(()), index))
     })
     .await

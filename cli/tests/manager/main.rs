@@ -345,6 +345,19 @@ async fn a_drain_asks_for_room_elsewhere_unless_it_is_forced() {
 }
 
 #[tokio::test]
+async fn a_timeout_names_the_crash_also_without_progress() {
+    let crashing = || {
+        let mut view = view(TaskState::Restarting);
+        view.tasks[0].observed.message = "exited with code 3".into();
+        view
+    };
+    let site = Site::new();
+    let manager = site.manager(Vec::new(), standing(crashing)).await;
+    let says = ["last seen: ispyb.1", "exited with code 3"];
+    late(&site, &manager, &format!("--json {CREATE}"), &says).await.check(7, &says);
+}
+
+#[tokio::test]
 async fn a_timeout_exits_7_and_says_that_the_change_goes_on() {
     let site = Site::new();
     let manager = site.manager(Vec::new(), standing(|| view(TaskState::Starting))).await;
