@@ -4,7 +4,7 @@ use model::{
     id::NodeId,
     node::{Availability, Node, NodeClass, NodeState, Patience},
     request::{ClusterStatus, NodeChange, NodeView, Request, ServiceRow},
-    service::Mode,
+    service::{Mode, Slot},
     task::Task,
 };
 
@@ -108,12 +108,20 @@ async fn change(
     change: NodeChange,
     flags: &WaitFlags,
 ) -> Result<Code, Failure> {
-    let Node { id, state, spec, facts, .. } = get_node(client, node).await?.node;
+    let NodeView { node: Node { id, state, spec, facts, .. }, tasks, .. } = get_node(client, node).await?;
     for label in change.remove_labels.iter().filter(|label| !spec.labels.contains_key(*label)) {
         output::warn(format!("{} has no label {label}", facts.hostname));
     }
     let drains = change.availability == Some(Availability::Drain);
+    let is_unchecked = drains && !change.if_room && flags.detach;
     let (_, index) = client.change(Request::UpdateNode { node: id.to_string(), change }).await?;
+    let is_replica = |task: &Task| task.is_active() && matches!(task.slot, Slot::Replica(_));
+    if is_unchecked && tasks.iter().any(is_replica) {
+        output::warn(format!(
+            "the replicas on {} stop even if no other node has room for them; orchctl status names those that wait",
+            facts.hostname
+        ));
+    }
     if drains && state != NodeState::Down && !flags.detach {
         wait_until_empty(session, client, id, index, flags).await?;
     }

@@ -345,6 +345,24 @@ async fn a_drain_asks_for_room_elsewhere_unless_it_is_forced() {
 }
 
 #[tokio::test]
+async fn a_drain_that_neither_asks_nor_waits_warns_of_the_replicas() {
+    let site = Site::new();
+    let manager = site
+        .manager(Vec::new(), |request, _| match request {
+            Request::GetNode(_) => {
+                let mut node = node();
+                node.tasks = view(TaskState::Running).tasks;
+                Ok(Response::Node(Box::new(node)))
+            }
+            Request::UpdateNode { .. } => Ok(changed()),
+            request => unexpected(request),
+        })
+        .await;
+    let drained = site.run(&manager, "node update --availability drain h1").await;
+    drained.check(0, &["the replicas on h1 stop even if no other node has room"]);
+}
+
+#[tokio::test]
 async fn a_timeout_names_the_crash_also_without_progress() {
     let crashing = || {
         let mut view = view(TaskState::Restarting);
