@@ -211,8 +211,10 @@ fn parse(
             Ok(documents) => return documents.into_iter().map(mapping).collect(),
             Err(error) => error,
         };
-        text = with_quotes(&text, &error)
-            .ok_or_else(|| Failure::invalid(format!("{}: {error}", file.display())))?;
+        text = with_quotes(&text, &error).ok_or_else(|| {
+            let why = lacking(&error).unwrap_or_else(|| error.to_string());
+            Failure::invalid(format!("{}: {why}", file.display()))
+        })?;
     }
 }
 
@@ -236,7 +238,24 @@ pub fn fill(text: &str, variables: &BTreeMap<String, String>, notes: &Notes) -> 
     note_unset(&text.replace('#', " "), variables, notes);
     // A text of JSON is one of YAML, so that one reader puts all variables in.
     let quoted = Value::String(text.to_owned()).to_string();
-    serde_saphyr::from_str_with_options(&quoted, yaml(variables)).map_err(|error| error.to_string())
+    // The parser's own messages quote the text, which may be a password.
+    serde_saphyr::from_str_with_options(&quoted, yaml(variables)).map_err(|error| {
+        lacking(&error).unwrap_or_else(|| {
+            "a $ in the value begins no variable; write ${NAME}, or put the value in single quotes".to_owned()
+        })
+    })
+}
+
+/// What to do about a variable that `${NAME:?}` asks for, if that is the error.
+fn lacking(error: &serde_saphyr::Error) -> Option<String> {
+    use serde_saphyr::Error::{PropertyRequiredButEmpty, PropertyRequiredButUnset};
+    let (PropertyRequiredButUnset { name, message, .. } | PropertyRequiredButEmpty { name, message, .. }) =
+        error.without_snippet()
+    else {
+        return None;
+    };
+    let hint = if message.is_empty() { String::new() } else { format!(" ({message})") };
+    Some(format!("variable {name} needs a value{hint}: set it in the environment or in .env"))
 }
 
 fn yaml(variables: &BTreeMap<String, String>) -> serde_saphyr::Options {

@@ -596,3 +596,20 @@ services:
     assert_ne!(verdict(&stack, "${CUT}"), &Verdict::Honoured);
     assert!(stack.remarks.iter().all(|remark| !remark.path.ends_with("required")));
 }
+
+#[test]
+fn a_wrong_variable_is_told_without_the_value_around_it() {
+    let told = |image: &str, env: &str| {
+        let text = format!("services: {{ web: {{ image: '{image}' }} }}");
+        let failure = stack(&["c.yaml"], &[("c.yaml", text.as_str()), (".env", env)]).unwrap_err();
+        failure.to_string()
+    };
+    for (image, env, says) in [
+        ("web:1", "PW=hunter${x hunter\n", "single quotes"),
+        ("web:1", "URL=hunter@${HOST:?}\n", "variable HOST needs a value: set it"),
+        ("hunter:${NEXT:?a tag}", "", "variable NEXT needs a value (a tag): set it"),
+    ] {
+        let text = told(image, env);
+        assert!(text.contains(says) && !text.contains("hunter"), "{text}");
+    }
+}
