@@ -21,7 +21,7 @@ use super::{
     flags::{own_flags, scheduled},
     port,
     section::{Section, Verdict, scalar},
-    short, volume,
+    short, template, volume,
 };
 use crate::{spec, value, value::Published};
 
@@ -58,6 +58,7 @@ pub(super) fn convert(name: &str, mut section: Section<'_>, known: &Known, said:
     // As Docker has it: what reads labels on the nodes, such as a collector of logs, knows the stack by it.
     spec.template.container.labels.insert(NAMESPACE.to_owned(), known.stack.clone());
     container(&mut section, &mut spec, known);
+    template::fill(&mut spec);
     platform(&mut section, &mut spec);
     networks(name, &mut section, &mut spec, known);
     runtime(&mut section, &mut spec.template.container.runtime);

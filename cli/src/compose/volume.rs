@@ -134,6 +134,16 @@ fn named(source: &str, path: &str, service: &Section<'_>, known: &Known) -> Opti
     if volume.is_none() {
         service.notes.problem(path, format!("there is no volume {source} below volumes:"));
     }
+    if let Some((MountSource::Volume(name) | MountSource::Remote { name, .. }, _)) = &volume
+        && name.contains("{{")
+    {
+        let text = format!(
+            "templates in the name of volume {source} are not filled in; for a volume of each replica's \
+             own write a plain name and max_replicas_per_node: 1, or one service for each"
+        );
+        service.notes.problem(path, text);
+        return None;
+    }
     volume
 }
 

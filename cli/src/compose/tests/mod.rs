@@ -613,3 +613,25 @@ fn a_wrong_variable_is_told_without_the_value_around_it() {
         assert!(text.contains(says) && !text.contains("hunter"), "{text}");
     }
 }
+
+#[test]
+fn a_service_knows_its_stack_by_the_template_of_swarm() {
+    let text = r#"
+services:
+  web:
+    image: web:1
+    hostname: "web-{{ .Task.Slot }}"
+    environment:
+      DB: '{{ index .Service.Labels "com.docker.stack.namespace" }}_db:{{index .Service.Labels "port"}}'
+      OWN: '{{ index .Values "port" }} {{ .Task.Slot }} {{'
+    deploy: { labels: { port: 5432 } }
+"#;
+    let stack = one(text);
+    let container = &service(&stack, "lab_web").template.container;
+    assert_eq!(container.env["DB"], "lab_db:5432");
+    assert_eq!(container.env["OWN"], r#"{{ index .Values "port" }} {{ .Task.Slot }} {{"#);
+    assert_eq!(container.hostname.as_deref(), Some("web-{{.Task.Slot}}"));
+    let slots =
+        "services: { db: { image: 'db:1', volumes: ['d:/d'] } }\nvolumes: { d: { name: 'd{{.Task.Slot}}' } }";
+    assert!(stack_of(slots).unwrap_err().to_string().contains("max_replicas_per_node"));
+}
