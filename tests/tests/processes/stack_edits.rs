@@ -404,3 +404,21 @@ fn rollback_warns_of_a_port_that_keeps_its_new_target() {
     let said = cluster.ctl().say(&["service", "rollback", "s_web", "--to", "1"]);
     ends(said, 0, "port 9090 still leads to 81, and the older release was published as 8080:80");
 }
+
+#[test]
+fn what_is_external_and_not_there_is_named_before_anything_changes() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let ctl = cluster.ctl();
+    let text = "networks: { edge: { external: true } }\nsecrets: { key: { external: true } }\nservices:\n  \
+                db: { image: 'app:1' }\n  web: { image: 'app:1', networks: [edge], secrets: [key] }\n";
+    let file = cluster.dir().join("compose.yaml");
+    std::fs::write(&file, text).expect("written");
+    let file = file.to_str().expect("text");
+    let deploy = || ctl.say(&["stack", "deploy", "--detach", "-c", file, "s"]);
+    ends(ctl.say(&["stack", "diff", "-c", file, "s"]), 0, "orchctl network create edge");
+    ends(deploy(), 2, "orchctl secret create key");
+    assert!(!ctl.ok(&["network", "ls"]).expect("a list").contains("s_default"));
+    ctl.ok(&["network", "create", "edge"]).expect("a network");
+    assert_eq!(ctl.say_to(&["secret", "create", "key", "-"], "one").code, 0);
+    ends(deploy(), 0, "");
+}

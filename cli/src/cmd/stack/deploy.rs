@@ -504,6 +504,10 @@ async fn prepare(client: &Client, stack: &Stack, now: u64) -> Result<(u64, Vec<u
         present = super::present(client, &stack.name).await?;
     }
     present.keeps_networks(stack)?;
+    let lacking = Vec::from_iter(present.lacking(stack));
+    if !lacking.is_empty() {
+        return Err(Failure::invalid(format!("{}\nnothing was changed", lacking.join("\n"))));
+    }
     for other in crate::cmd::cron::crons(client).await? {
         let name = &other.spec.name;
         if !is_of(&stack.name, &other.spec.job.labels) && stack.crons.iter().any(|own| own.name == *name) {

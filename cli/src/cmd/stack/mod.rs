@@ -270,6 +270,8 @@ async fn diff(session: &Session, stack: &Stack, exit_code: bool) -> Result<Code,
     let client = session.client()?;
     let mut present = present_with_tags(&client, stack).await?;
     present.keeps_networks(stack)?;
+    // No refusal: a pipeline may make them between this and the deployment.
+    present.lacking(stack).into_iter().for_each(output::warn);
     for known in &mut present.services {
         let declared = stack.services.iter().find(|spec| spec.name == known.spec.name);
         if declared.is_some_and(|declared| assume_hidden(known, declared)) {

@@ -160,6 +160,31 @@ impl Present {
         self.crons.iter().filter(|own| own.suspended).filter(is_wanted).map(|own| &own.name)
     }
 
+    /// The external networks, secrets and configs that services name and the cluster does not have,
+    /// each with what makes it.
+    pub fn lacking(&self, stack: &Stack) -> BTreeSet<String> {
+        let mut lacking = BTreeSet::new();
+        for container in stack.services.iter().map(|spec| &spec.template.container) {
+            for name in &container.networks {
+                if self.networks.iter().chain(&stack.networks).all(|network| network.name != *name) {
+                    lacking.insert(format!("there is no network {name}: orchctl network create {name}"));
+                }
+            }
+            for (kind, mounts) in
+                [(ItemKind::Secret, &container.secrets), (ItemKind::Config, &container.configs)]
+            {
+                for FileMount { name, .. } in mounts {
+                    let is_own = stack.files.iter().any(|file| file.kind == kind && file.name == *name);
+                    if !is_own && self.newest(kind, name).is_none() {
+                        lacking
+                            .insert(format!("there is no {kind} {name}: orchctl {kind} create {name} FILE"));
+                    }
+                }
+            }
+        }
+        lacking
+    }
+
     /// Whether the networks that are there can stay as they are.
     ///
     /// # Errors
