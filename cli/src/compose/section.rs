@@ -41,10 +41,11 @@ pub struct Notes {
 }
 
 impl Notes {
-    /// Notes what became of a key, in place of what was noted before.
+    /// Notes what became of a key. One that is not honoured may have several remarks.
     pub fn remark(&self, path: &str, verdict: Verdict) {
         let mut remarks = self.remarks.borrow_mut();
-        remarks.retain(|remark| remark.path != path);
+        let is_replaced = |before: &Verdict| *before == Verdict::Honoured || *before == verdict;
+        remarks.retain(|remark| remark.path != path || !is_replaced(&remark.verdict));
         remarks.push(Remark { path: path.to_owned(), verdict });
     }
 

@@ -182,6 +182,7 @@ fn limit_of_pids(section: &mut Section<'_>, key: &str) -> u32 {
 
 fn deploy(mut section: Section<'_>, spec: &mut ServiceSpec) {
     let mode = section.text("mode").unwrap_or_else(|| "replicated".into());
+    let has_count = section.has("replicas");
     if let Some(count) = section.count("replicas") {
         spec.mode = Mode::Replicated(count);
     }
@@ -196,6 +197,10 @@ fn deploy(mut section: Section<'_>, spec: &mut ServiceSpec) {
             }
         }
         other => section.notes.problem(&section.at("mode"), format!("\"{other}\" is no mode")),
+    }
+    if has_count && spec.mode == Mode::Global {
+        let text = "a global service has one on each node; write mode: replicated, or constraints";
+        section.notes.remark(&section.at("replicas"), Verdict::Ignored(text.to_owned()));
     }
     spec.labels.extend(section.labels("labels"));
     if let Some(mut resources) = section.section("resources") {

@@ -635,3 +635,14 @@ services:
         "services: { db: { image: 'db:1', volumes: ['d:/d'] } }\nvolumes: { d: { name: 'd{{.Task.Slot}}' } }";
     assert!(stack_of(slots).unwrap_err().to_string().contains("max_replicas_per_node"));
 }
+
+#[test]
+fn no_remark_hides_another_and_no_mode_is_dropped() {
+    let text = "services: { web: { image: 'web:1', volumes: ['/a:/b:z,rslave'], \
+                ports: [{ target: 80, published: 80, mode: Host }], deploy: { mode: global, replicas: 2 } } }";
+    let stack = one(text);
+    assert_eq!(stack.remarks.iter().filter(|remark| remark.path == "services.web.volumes[0]").count(), 2);
+    assert!(matches!(verdict(&stack, "services.web.deploy.replicas"), Verdict::Ignored(_)));
+    assert!(service(&stack, "lab_web").ports.is_empty(), "it is not on every node");
+    assert!(stack_of(&text.replace("Host", "hots")).unwrap_err().to_string().contains("host or ingress"));
+}
