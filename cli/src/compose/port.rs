@@ -125,7 +125,9 @@ fn range(text: &str) -> Result<Vec<u16>, String> {
     let (first, last) = text.split_once('-').unwrap_or((text, text));
     let (first, last) = (port(first)?, port(last)?);
     if last < first || last - first >= MAX_RANGE {
-        return Err(format!("{text} is no range of at most {MAX_RANGE} ports"));
+        return Err(format!(
+            "{text} is no range of at most {MAX_RANGE} ports; write a smaller one, or network_mode: host"
+        ));
     }
     Ok((first..=last).collect())
 }

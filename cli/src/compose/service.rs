@@ -285,7 +285,7 @@ fn placement(mut section: Section<'_>, spec: &mut ServiceSpec) {
     let (path, notes) = (section.at("constraints"), section.notes);
     for text in section.texts("constraints") {
         let plain: String = text.chars().filter(|letter| *letter != ' ').collect();
-        match plain.as_str() {
+        match plain.to_ascii_lowercase().as_str() {
             "node.role==manager" | "node.role!=worker" => {
                 placement.constraints.extend("node.class==server".parse::<Constraint>().ok());
                 notes.remark(
@@ -300,7 +300,8 @@ fn placement(mut section: Section<'_>, spec: &mut ServiceSpec) {
                 );
             }
             _ => {
-                let read = Constraint::of_swarm(&text).map_err(|error| error.to_string());
+                let read =
+                    Constraint::of_swarm(&with_lower_attribute(&text)).map_err(|error| error.to_string());
                 placement.constraints.extend(notes.check(&path, read));
             }
         }
@@ -311,11 +312,21 @@ fn placement(mut section: Section<'_>, spec: &mut ServiceSpec) {
             .get("spread")
             .and_then(scalar)
             .ok_or_else(|| "write spread: node.labels.KEY".to_owned());
-        let read = spread.and_then(|text| text.parse::<Attribute>().map_err(|error| error.to_string()));
+        let read = spread.and_then(|text| {
+            with_lower_attribute(&text).parse::<Attribute>().map_err(|error| error.to_string())
+        });
         placement.spread.extend(notes.check(&path, read));
     }
     placement.max_per_node = section.count("max_replicas_per_node").unwrap_or_default();
     section.finish();
+}
+
+/// Swarm takes `node.Labels.Rack` too; only the label's own key and the value keep their case.
+fn with_lower_attribute(text: &str) -> String {
+    let name = text.split(['=', '!']).next().unwrap_or_default();
+    let lower = name.to_ascii_lowercase();
+    let end = lower.find(".labels.").map_or(name.len(), |at| at + ".labels.".len());
+    format!("{}{}", &lower[..end], &text[end..])
 }
 
 /// Nodes of the kind that the image is for, such as `linux/arm64/v8`.
@@ -580,6 +591,10 @@ fn networks(name: &str, section: &mut Section<'_>, spec: &mut ServiceSpec, known
             let how = "it is in no network of the stack, so it finds no service by name, links or not";
             return notes.remark(&section.at("network_mode"), Verdict::Mapped(how.into()));
         }
+        Some("none") => notes.problem(
+            &section.at("network_mode"),
+            "\"none\": write networks: with one of its own that has internal: true",
+        ),
         Some(other) => notes.problem(
             &section.at("network_mode"),
             format!("\"{other}\": write host, or networks: with one that both services are in"),

@@ -646,3 +646,15 @@ fn no_remark_hides_another_and_no_mode_is_dropped() {
     assert!(service(&stack, "lab_web").ports.is_empty(), "it is not on every node");
     assert!(stack_of(&text.replace("Host", "hots")).unwrap_err().to_string().contains("host or ingress"));
 }
+
+#[test]
+fn attributes_of_nodes_may_have_capitals_and_no_network_is_not_the_hosts() {
+    let text = "services: { db: { image: 'db:1', deploy: { placement: { preferences: [{ spread: node.Labels.Room }], \
+                constraints: ['node.Labels.Rack == A', 'Node.Hostname != B', 'node.role == Manager'] } } } }";
+    let stack = one(text);
+    let constraints = &service(&stack, "lab_db").template.placement.constraints;
+    let read: Vec<String> = constraints.iter().map(ToString::to_string).collect();
+    assert_eq!(read, ["node.labels.Rack==A", "node.hostname!=B", "node.class==server"]);
+    let alone = stack_of("services: { db: { image: 'db:1', network_mode: none } }");
+    assert!(alone.unwrap_err().to_string().contains("internal: true"));
+}
