@@ -54,6 +54,23 @@ fn bind(source: &str) -> MountSource {
 }
 
 #[test]
+fn volume_driver_is_named_as_a_plugin_is() {
+    let set = |driver: &'static str| {
+        move |spec: &mut ServiceSpec| {
+            let source =
+                MountSource::Remote { name: "data".into(), driver: driver.into(), options: [].into() };
+            spec.template.container.mounts = vec![mount(source, "/data")];
+        }
+    };
+    for driver in ["glusterfs", "maker/sshfs", "registry.example.org/maker/ceph:1.2"] {
+        assert_eq!(with(set(driver)), [], "{driver}");
+    }
+    for driver in ["", "/run/x", "maker/../x", "../x"] {
+        check("template.container.mounts[0].source.driver", "docker plugin ls", set(driver));
+    }
+}
+
+#[test]
 fn failover_needs_a_lease_and_one_replica_with_one_volume() {
     let whole = |spec: &mut ServiceSpec| {
         spec.failover = Some(Failover::default());

@@ -96,7 +96,11 @@ fn log_driver(problems: &mut Problems, path: &str, driver: &LogDriver) {
 pub(super) fn remote_volume(problems: &mut Problems, path: &str, source: &MountSource) {
     let MountSource::Remote { name, driver, options } = source else { return };
     problems.judge(format!("{path}.name"), text::volume_name(name));
-    problems.judge(format!("{path}.driver"), text::volume_name(driver));
+    // Plugins are named as images are.
+    let is_driver = text::volume_name(driver).is_ok() || text::image(driver).is_ok();
+    problems.ensure(is_driver, format!("{path}.driver"), || {
+        format!("{} is no driver; write local, or a plugin as `docker plugin ls` names it", quote(driver))
+    });
     problems.at_most(options.len(), MAX_LIST, format!("{path}.options"), "options");
     problems.ensure(!source.is_concealed(), format!("{path}.options"), || {
         format!("{HIDDEN} stands for a password that you may not see; write the password")
