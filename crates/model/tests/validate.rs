@@ -477,6 +477,10 @@ fn a_heap_beyond_the_memory_limit_is_told_and_so_is_a_missing_end() {
     for heap in ["2g", "2048M", "2147483648", "3T"] {
         assert_eq!(paths(&java(&format!("{exits} \"-Xmx{heap}\""), 2 << 30)), [path], "{heap}");
     }
+    for option in ["-XX:MaxHeapSize=2g", "-XX:MaxRAMPercentage=100.0"] {
+        assert_eq!(paths(&java(&format!("{exits} {option}"), 2 << 30)), [path], "{option}");
+    }
+    assert_eq!(java("-XX:MaxRAMPercentage=75", 2 << 30), []);
     assert_eq!(paths(&java("-Xmx1g", 2 << 30)), ["template.container"]);
 }
 

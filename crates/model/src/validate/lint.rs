@@ -127,7 +127,16 @@ fn java(problems: &mut Problems, container: &ContainerSpec) {
     let limit = container.resources.memory_limit;
     let mut heap = false;
     for (path, word) in words(container) {
-        let Some(size) = word.strip_prefix("-Xmx").and_then(java_size) else { continue };
+        let share = word.strip_prefix("-XX:MaxRAMPercentage=").and_then(|it| it.parse::<f64>().ok());
+        if limit != 0 && share.is_some_and(|percent| percent > 80.0) {
+            problems.add(
+                path.clone(),
+                "-XX:MaxRAMPercentage gives the heap nearly all of the memory limit: the kernel kills it before Java \
+                 collects; leave a quarter of the limit to the rest of the process",
+            );
+        }
+        let size = word.strip_prefix("-Xmx").or_else(|| word.strip_prefix("-XX:MaxHeapSize="));
+        let Some(size) = size.and_then(java_size) else { continue };
         heap = true;
         if limit != 0 && size >= limit {
             let message = format!(
