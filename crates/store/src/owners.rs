@@ -6,7 +6,7 @@ use model::{
     access::{Scope, UserRole},
     cluster::Ownership,
     cron::{Cron, CronSpec},
-    item::{Item, ItemSpec},
+    item::{Item, ItemKind, ItemSpec},
     network::NetworkSpec,
     node::Node,
     route::{HttpPort, IngressPort},
@@ -162,11 +162,32 @@ impl Store {
     /// The services that would lose requests to a published port.
     pub fn losing_to<'a>(&'a self, port: &'a IngressPort) -> impl Iterator<Item = &'a ServiceSpec> {
         let loses = |spec: &&ServiceSpec| {
-            spec.ports.iter().any(|own| {
-                port.takes_from(own) || takes_other_scheme(port, own) || replaces_certificate(port, own)
-            })
+            spec.ports.iter().any(|own| port.takes_from(own) || takes_other_scheme(port, own))
         };
         self.services().filter(|service| !service.removing).map(|service| &*service.spec).filter(loses)
+    }
+
+    /// The services for whose hosts a port would bring another certificate. Not where a secret of
+    /// the same people is presented already: they can give that any value.
+    pub fn losing_certificate_to(
+        &self,
+        port: &IngressPort,
+        is_theirs: impl Fn(Owner<'_>) -> bool,
+    ) -> Vec<&ServiceSpec> {
+        let specs = || self.services().filter(|service| !service.removing).map(|service| &*service.spec);
+        let has_their_secret = |other: &IngressPort| {
+            let secret = other.certificate().and_then(|name| self.item(ItemKind::Secret, name));
+            other.published == port.published && secret.is_some_and(|it| is_theirs(Owner::of_item(&it.spec)))
+        };
+        let mut rest = port.clone();
+        for other in specs().flat_map(|spec| &spec.ports) {
+            if let (Some(own), Some(had)) = (&mut rest.http, &other.http)
+                && has_their_secret(other)
+            {
+                own.hosts.retain(|host| !had.hosts.contains(host));
+            }
+        }
+        specs().filter(|spec| spec.ports.iter().any(|own| replaces_certificate(&rest, own))).collect()
     }
 
     /// Every team that somebody is in, or would be after a login.

@@ -130,3 +130,29 @@ fn a_team_that_has_a_host_beside_another_may_change_where_its_port_leads() {
     };
     assert_eq!(["/app", "/app/login"].map(verdict), ['y', '-']);
 }
+
+#[test]
+fn a_guest_on_its_host_does_not_keep_a_team_from_another_certificate() {
+    let at = |name: &str, app: &str, path: &str, secret: &str| {
+        let (hosts, tls) = (vec!["lims.example".into()], Some(PortTls::of_secret(secret)));
+        let http = HttpPort { hosts, path: path.into(), tls, ..HttpPort::default() };
+        let mut spec = (*service(name, app)).clone();
+        spec.ports =
+            vec![IngressPort { published: 443, target: 80, http: Some(http), proxy_protocol: false }];
+        Arc::new(spec)
+    };
+    for of_guest in ["auto", "shop"] {
+        let mut world = World::new();
+        let (mx, shop) = (world.user(&["team:app=mx"]), world.user(&["team:app=shop"]));
+        world.apply(Command::CreateService { id: ServiceId(7), spec: at("lims", "shop", "/app", "shop") });
+        world.apply(Command::CreateService { id: ServiceId(8), spec: at("guest", "mx", "/other", of_guest) });
+        let renewed = |name: &str, app: &str, path: &str| Request::UpdateService {
+            service: name.into(),
+            expected: Generation(1),
+            spec: at(name, app, path, "tls-2"),
+        };
+        assert_eq!(world.verdict(&shop, &renewed("lims", "shop", "/app")), 'y', "{of_guest}");
+        assert_eq!(world.verdict(&shop, &Request::CreateService(at("api", "shop", "/api", "shop"))), 'y');
+        assert_eq!(world.verdict(&mx, &renewed("guest", "mx", "/other")), '-', "{of_guest}");
+    }
+}
