@@ -16,7 +16,7 @@ use model::{
     node::{Node, NodeClass, Patience},
     registry::{DefaultRegistry, ImageName, Registry},
     service::{Service, ServiceSpec, Slot, TaskTemplate, TemplateVersion},
-    task::{Task, TaskState},
+    task::{DesiredState, Task, TaskState},
     time::ClusterTime,
 };
 
@@ -389,9 +389,10 @@ impl Store {
             && self.service(task.service).is_some_and(Service::is_rolled_out);
         // With data, the limit in a replica's own template says whose the volume is.
         let most = wanted.placement.max_per_node;
-        let is_within = || {
-            !has_data && (most == 0 || !task.is_active() || self.before_on_node(task, most) < most as usize)
-        };
+        // One that stands by would need its place again.
+        let has_ended = task.desired == DesiredState::Running && task.observed.state.is_terminal();
+        let is_within =
+            || !has_data && (most == 0 || has_ended || self.before_on_node(task, most) < most as usize);
         same && (is_admitted || has_completed) && (most == placement.max_per_node || is_within())
     }
 

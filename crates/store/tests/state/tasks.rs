@@ -400,3 +400,20 @@ fn a_global_task_is_found_by_a_node_with_dots_in_its_name() {
     world.decide(create_task(11, Slot::Node(NodeId(2)), TemplateVersion(1), Some(2), None)).expect("there");
     assert_eq!(world.store.resolve_task("probe.n2.example.org").map(|task| task.id), Ok(TaskId(11)));
 }
+
+#[test]
+fn a_replica_beyond_the_limit_per_node_stays_outdated_while_it_stands_by() {
+    let mut world = world();
+    world.fill(11, 1, Some(1)).expect("fills");
+    world.fill(12, 2, Some(1)).expect("fills");
+    let mut limited = spec("web", "web:1", 3);
+    limited.update.order = UpdateOrder::StartFirst;
+    limited.template.placement.max_per_node = 1;
+    world.update(limited);
+    let beside = create_task(13, Slot::Replica(2), TemplateVersion(2), Some(2), Some(12));
+    world.decide(beside).expect("a second one beside it");
+    let service = world.store.service(SERVICE).expect("a service").generation;
+    let (id, expected) = (TaskId(12), world.task(12).generation);
+    world.decide(Decision::ParkTask { id, expected, service, successor: TaskId(13) }).expect("parked");
+    assert_eq!([11, 12].map(|id| world.store.is_current(world.task(id))), [true, false]);
+}
