@@ -417,6 +417,9 @@ fn what_is_external_and_not_there_is_named_before_anything_changes() {
     let deploy = || ctl.say(&["stack", "deploy", "--detach", "-c", file, "s"]);
     ends(ctl.say(&["stack", "diff", "-c", file, "s"]), 0, "orchctl network create edge");
     ends(deploy(), 2, "orchctl secret create key");
+    std::fs::write(file, text.replace("[key]", "[key], x-orch: { schedule: '0 3 * * *' }")).expect("written");
+    ends(deploy(), 2, "orchctl secret create key");
+    std::fs::write(file, text).expect("written");
     assert!(!ctl.ok(&["network", "ls"]).expect("a list").contains("s_default"));
     ctl.ok(&["network", "create", "edge"]).expect("a network");
     assert_eq!(ctl.say_to(&["secret", "create", "key", "-"], "one").code, 0);

@@ -160,11 +160,12 @@ impl Present {
         self.crons.iter().filter(|own| own.suspended).filter(is_wanted).map(|own| &own.name)
     }
 
-    /// The external networks, secrets and configs that services name and the cluster does not have,
-    /// each with what makes it.
+    /// The external networks, secrets and configs that services or crons name and the cluster does
+    /// not have, each with what makes it.
     pub fn lacking(&self, stack: &Stack) -> BTreeSet<String> {
         let mut lacking = BTreeSet::new();
-        for container in stack.services.iter().map(|spec| &spec.template.container) {
+        let jobs = stack.crons.iter().map(|cron| &*cron.job);
+        for container in stack.services.iter().chain(jobs).map(|spec| &spec.template.container) {
             for name in &container.networks {
                 if self.networks.iter().chain(&stack.networks).all(|network| network.name != *name) {
                     lacking.insert(format!("there is no network {name}: orchctl network create {name}"));
