@@ -425,3 +425,23 @@ fn what_is_external_and_not_there_is_named_before_anything_changes() {
     assert_eq!(ctl.say_to(&["secret", "create", "key", "-"], "one").code, 0);
     ends(deploy(), 0, "");
 }
+
+#[test]
+fn diff_foretells_what_is_refused_of_new_services_and_crons() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let (ctl, file) = (cluster.ctl(), cluster.dir().join("compose.yaml"));
+    let diff = |fields: &str| {
+        let services = format!("a: {{ image: 'app:1' }}, b: {{ image: 'app:1', configs: [c], {fields} }}");
+        let text = format!("configs: {{ c: {{ content: x }} }}\nservices: {{ {services} }}");
+        std::fs::write(&file, text).expect("written");
+        ctl.say(&["stack", "diff", "-c", file.to_str().expect("text"), "s"])
+    };
+    let nightly = "x-orch: { schedule: '0 3 * * *' }";
+    for fields in ["init: true", nightly] {
+        let said = diff(fields);
+        assert!(said.code == 0 && !said.out.contains("refused"), "{said:?}");
+        ends(diff(&format!("privileged: true, {fields}")), 0, "needs a grant");
+    }
+    ctl.ok(&["policy", "set", "few", "--service", "s_*", "--quota-services", "1"]).expect("a quota");
+    ends(diff("init: true"), 0, "quota.services");
+}

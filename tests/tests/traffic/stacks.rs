@@ -175,6 +175,11 @@ fn a_migration_that_fails_stops_no_replica_and_no_deployment_loses_its_job() {
     // In beam time the migration would run days before the service gets its release.
     site.ok(&["freeze", "set", "beam", "--until", "2099-01-01T00:00"]);
     assert!(ends(6, &[("VERSION", "2")]).contains("job app_migrate would run now"));
+    let mut diff =
+        site.cluster.ctl().command(&["stack", "diff", "-c", compose.to_str().expect("text"), "app"]);
+    diff.envs([("CODE", "0"), ("VERSION", "2"), ("IMAGE", MIMIC_1)]);
+    let said = Said::from(finish(&mut diff).expect("orchctl starts"));
+    assert!(said.code == 0 && said.out.contains("refused: job app_migrate would run now"), "{said:?}");
     site.ok(&["freeze", "rm", "beam"]);
     assert!(ends(0, &[]).contains("is as declared"));
 

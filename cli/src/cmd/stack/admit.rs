@@ -6,6 +6,8 @@ use std::{collections::BTreeMap, sync::Arc};
 use futures_util::future::join_all;
 use model::{
     cluster::ObjectKind,
+    cron::CronSpec,
+    item::ItemKind,
     policy::{Breach, Policy, Quota, quota},
     request::{ApiError, ErrorCode, NodeView, Preview, Request},
     service::{Mode, Service, ServiceSpec},
@@ -88,11 +90,7 @@ pub(super) async fn ask_ahead(
         known.is_some_and(|known| (known.spec.mode == Mode::Global) != (service.spec.mode == Mode::Global))
     };
     let previews = changing(plan).map(async |service| {
-        let spec = Arc::new(service.spec.clone());
-        let request = match present.service(&service.name).filter(|_| service.change == Change::Update) {
-            Some(it) => Request::UpdateService { service: it.id.to_string(), expected: it.generation, spec },
-            None => Request::CreateService(spec),
-        };
+        let request = declaring(service.spec.clone(), service.change, present);
         let preview = client.ask::<Preview>(Request::Preview(Box::new(request.clone()))).await;
         let lacks_quota = excess.as_ref().is_some_and(|excess| excess.service == service.name);
         preview.is_err_and(|refusal| stays(&refusal, lacks_quota)).then_some((&service.name, request))
@@ -118,6 +116,91 @@ pub(super) async fn ask_ahead(
     };
     let message = format!("service {name}: {failure}\nno service was changed");
     Err(Failure { message, problems: Vec::new(), ..failure })
+}
+
+/// For `stack diff`, by name: what updates would do, and why a service or cron would be refused.
+///
+/// # Errors
+/// The managers do not answer.
+pub(super) async fn effects(
+    client: &Client,
+    plan: &Plan,
+    present: &Present,
+) -> Result<BTreeMap<String, Result<Preview, String>>, Failure> {
+    let frees_nothing =
+        plan.surplus.services.is_empty() && changing(plan).all(|it| it.change == Change::Create);
+    let mut effects = BTreeMap::new();
+    for service in changing(plan) {
+        let (spec, is_update) = (without_new_files(&service.spec, plan), service.change == Change::Update);
+        let is_whole = spec == service.spec;
+        let effect = match preview(client, declaring(spec, service.change, present), plan).await? {
+            Some(Ok(preview)) if is_update && is_whole => Ok(preview),
+            Some(Err(refusal)) if is_update || frees_nothing || stays(&refusal, false) => {
+                Err(refusal.to_string())
+            }
+            _ => continue,
+        };
+        effects.insert(service.name.clone(), effect);
+    }
+    for (cron, _) in &plan.crons {
+        let spec = CronSpec { job: Arc::new(without_new_files(&cron.job, plan)), ..cron.clone() };
+        if let Some(Err(refusal)) = preview(client, Request::SetCron(Arc::new(spec)), plan).await? {
+            effects.insert(cron.name.clone(), Err(refusal.to_string()));
+        }
+    }
+    // Each may fit by itself, and not all of them.
+    if frees_nothing
+        && plan.changes_services()
+        && let Some(Excess { service, breaches }) = Quotas::read(client).await?.excess(plan, &[])
+    {
+        let breaches: Vec<String> = breaches.iter().map(ToString::to_string).collect();
+        effects.entry(service).or_insert(Err(breaches.join("; ")));
+    }
+    Ok(effects)
+}
+
+fn declaring(spec: ServiceSpec, change: Change, present: &Present) -> Request {
+    let spec = Arc::new(spec);
+    match present.service(&spec.name).filter(|_| change == Change::Update) {
+        Some(it) => Request::UpdateService { service: it.id.to_string(), expected: it.generation, spec },
+        None => Request::CreateService(spec),
+    }
+}
+
+/// The managers look for secrets and configs before they ask the policies.
+fn without_new_files(spec: &ServiceSpec, plan: &Plan) -> ServiceSpec {
+    let is_new = |kind: ItemKind, name: &str| {
+        plan.files.iter().any(|(file, is_new)| *is_new && file.kind == kind && file.name == name)
+    };
+    let mut spec = spec.clone();
+    spec.template.container.secrets.retain(|mount| !is_new(ItemKind::Secret, &mount.name));
+    spec.template.container.configs.retain(|mount| !is_new(ItemKind::Config, &mount.name));
+    spec
+}
+
+/// What the managers say of a change; `None`: it only lacks what the deployment makes first.
+async fn preview(
+    client: &Client,
+    change: Request,
+    plan: &Plan,
+) -> Result<Option<Result<Preview, Failure>>, Failure> {
+    match client.ask::<Preview>(Request::Preview(Box::new(change))).await {
+        Err(failure) if failure.api.is_none() => Err(failure),
+        Err(refusal) if names_what_is_new(&refusal, plan) => Ok(None),
+        answer => Ok(Some(answer)),
+    }
+}
+
+/// Whether a refusal is for a secret, config or network that the plan is yet to make.
+fn names_what_is_new(refusal: &Failure, plan: &Plan) -> bool {
+    let files = plan.files.iter().filter(|(_, is_new)| *is_new).map(|(file, _)| &file.name);
+    let mut new = files.chain(plan.networks.iter().map(|network| &network.name));
+    let text = refusal.to_string();
+    let is_missing = text.contains("there is no ") || text.contains("does not exist");
+    is_missing
+        && new.any(|name| {
+            refusal.names(name) || refusal.problems.iter().any(|it| it.path.ends_with(&format!(".{name}")))
+        })
 }
 
 /// Whether a refusal will be the same when other services of the stack have changed. A port, a

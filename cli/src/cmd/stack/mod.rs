@@ -282,23 +282,11 @@ async fn diff(session: &Session, stack: &Stack, exit_code: bool) -> Result<Code,
         }
     }
     let plan = Plan::new(stack, &present, 0);
-    let mut effects: BTreeMap<String, Result<Preview, String>> = BTreeMap::new();
-    for service in plan.services.iter().filter(|service| service.change == Change::Update) {
-        let Some(known) = present.service(&service.name) else { continue };
-        let change = Request::UpdateService {
-            service: known.id.to_string(),
-            expected: known.generation,
-            spec: service.spec.clone().into(),
-        };
-        let effect = match client.ask::<Preview>(Request::Preview(Box::new(change))).await {
-            Ok(preview) => Ok(preview),
-            // The deployment makes that first.
-            Err(refusal) if refusal.api.is_some() && names_what_is_new(&refusal, &plan) => continue,
-            Err(refusal) if refusal.api.is_some() => Err(refusal.to_string()),
-            Err(failure) => return Err(failure),
-        };
-        effects.insert(service.name.clone(), effect);
-    }
+    let effects = admit::effects(&client, &plan, &present).await?;
+    let frozen = match migrations::no_job_runs_ahead(&client, &plan, &present, None).await {
+        Err(refusal) if refusal.api == Some(ErrorCode::Frozen) => Some(refusal.to_string()),
+        other => other.map(|()| None)?,
+    };
     let mut values = Vec::new();
     for (file, _) in plan.files.iter().filter(|(_, is_new)| !is_new) {
         let what = format!("{} {}", file.kind, file.name);
@@ -316,21 +304,11 @@ async fn diff(session: &Session, stack: &Stack, exit_code: bool) -> Result<Code,
     let changes = plan.changes_services() || !plan.networks.is_empty() || !values.is_empty();
     let told = serde_json::json!({
         "changes": changes, "services": plan.services, "crons": plan.crons, "values": values, "effects": effects, "surplus": plan.surplus,
+        "refusal": frozen,
     });
-    session.print(&told, || planned(stack, &plan, &values, &effects));
+    let last = frozen.map(|why| format!("\nthe deployment would be refused: {why}")).unwrap_or_default();
+    session.print(&told, || format!("{}{last}", planned(stack, &plan, &values, &effects)));
     Ok(if exit_code && changes { Code::ERROR } else { Code::DONE })
-}
-
-/// Whether a refusal is for a secret, config or network that the plan is yet to make.
-fn names_what_is_new(refusal: &Failure, plan: &Plan) -> bool {
-    let files = plan.files.iter().filter(|(_, is_new)| *is_new).map(|(file, _)| &file.name);
-    let mut new = files.chain(plan.networks.iter().map(|network| &network.name));
-    let text = refusal.to_string();
-    let is_missing = text.contains("there is no ") || text.contains("does not exist");
-    is_missing
-        && new.any(|name| {
-            refusal.names(name) || refusal.problems.iter().any(|it| it.path.ends_with(&format!(".{name}")))
-        })
 }
 
 /// Takes values that are hidden from this user to be as declared; whether there are such variables.
@@ -384,6 +362,7 @@ fn planned(
     for (cron, fields) in &plan.crons {
         lines.push(format!("{} cron {}", if fields.is_empty() { '+' } else { '~' }, cron.name));
         lines.extend(fields.iter().map(|field| format!("    {}", changed(field))));
+        lines.extend(effects.get(&cron.name).map(|effect| format!("    {}", effect_of(effect))));
     }
     lines.extend(
         plan.surplus.names().map(|what| format!("- {what}: no longer declared; stays unless deploy --prune")),
