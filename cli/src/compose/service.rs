@@ -331,7 +331,11 @@ fn with_lower_attribute(text: &str) -> String {
 
 /// Nodes of the kind that the image is for, such as `linux/arm64/v8`.
 fn platform(section: &mut Section<'_>, spec: &mut ServiceSpec) {
-    let Some(platform) = section.text("platform") else { return };
+    let Some(mut platform) = section.text("platform").filter(|text| !text.is_empty()) else { return };
+    // Docker takes an architecture alone too.
+    if !platform.contains('/') && !["linux", "windows"].contains(&&*platform.to_ascii_lowercase()) {
+        platform.insert_str(0, "linux/");
+    }
     let constraints = &mut spec.template.placement.constraints;
     let before = constraints.len();
     for (part, attribute) in platform.split('/').zip(["os", "arch"]) {

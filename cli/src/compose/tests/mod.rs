@@ -658,3 +658,12 @@ fn attributes_of_nodes_may_have_capitals_and_no_network_is_not_the_hosts() {
     let alone = stack_of("services: { db: { image: 'db:1', network_mode: none } }");
     assert!(alone.unwrap_err().to_string().contains("internal: true"));
 }
+
+#[test]
+fn platform_may_be_an_architecture_alone_or_empty() {
+    let stack = one("services: { a: { image: 'a:1', platform: amd64 }, b: { image: 'b:1', platform: '' } }");
+    let constraints = &service(&stack, "lab_a").template.placement.constraints;
+    let read: Vec<String> = constraints.iter().map(ToString::to_string).collect();
+    assert_eq!(read, ["node.platform.os==linux", "node.platform.arch==x86_64"]);
+    assert_eq!(verdict(&stack, "services.b.platform"), &Verdict::Honoured);
+}
