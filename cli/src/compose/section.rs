@@ -230,7 +230,11 @@ impl<'n> Section<'n> {
     }
 
     /// Nothing may be left: a key that Compose does not know is a slip of the pen.
-    pub fn finish(self) {
+    pub fn finish(mut self) {
+        // At the top it may hold an anchor.
+        if !self.path.is_empty() {
+            self.ignore(&[("x-orch", "it is read only in a service, beside image")]);
+        }
         for key in self.keys.keys().filter(|key| !key.starts_with("x-")) {
             self.notes.problem(&self.at(key), "there is no such key in the Compose specification");
         }

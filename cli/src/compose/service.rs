@@ -29,6 +29,8 @@ use crate::{spec, value, value::Published};
 const OWN: &str = "x-orch";
 /// Its key that makes a cron of a service.
 const SCHEDULE: &str = "schedule";
+/// What a command with `: ` in it is told when YAML has made a mapping of it.
+const NO_COMMAND: &str = "a text or a list is expected here; put it in quotes";
 
 /// What services say of others, by their names in the cluster.
 #[derive(Default)]
@@ -76,7 +78,9 @@ pub(super) fn convert(name: &str, mut section: Section<'_>, known: &Known, said:
         }
     }
     needs(&mut section, &mut spec, known, said);
-    section.take("profiles");
+    if section.take("profiles").is_some_and(|profiles| !profiles.is_array()) {
+        section.notes.problem(&section.at("profiles"), "a list is expected here; write [NAME]");
+    }
     section.ignore(&IGNORED);
     let own = section.take(OWN);
     let (path, notes) = (section.at(OWN), section.notes);
@@ -443,7 +447,9 @@ fn command(section: &mut Section<'_>, key: &str) -> Vec<String> {
         None => Vec::new(),
         Some(Value::Array(words)) => section.all_texts(key, &words),
         Some(text) => {
-            let (path, text) = (section.at(key), scalar(&text).unwrap_or_default());
+            let path = section.at(key);
+            let text = scalar(&text).ok_or_else(|| NO_COMMAND.to_owned());
+            let text = section.notes.check(&path, text).unwrap_or_default();
             let words = value::words_with(&text, |escaped| match escaped {
                 'n' => '\n',
                 't' => '\t',
@@ -485,7 +491,11 @@ fn healthcheck(mut section: Section<'_>) -> Healthcheck {
     let mut test = match section.take("test") {
         Some(Value::String(line)) => vec!["CMD-SHELL".to_owned(), line],
         Some(Value::Array(words)) => section.all_texts("test", &words),
-        _ => Vec::new(),
+        None => Vec::new(),
+        Some(_) => {
+            section.notes.problem(&section.at("test"), NO_COMMAND);
+            Vec::new()
+        }
     };
     if test.len() > 2 && test[0] == "CMD-SHELL" {
         // As the engine runs it.

@@ -667,3 +667,17 @@ fn platform_may_be_an_architecture_alone_or_empty() {
     assert_eq!(read, ["node.platform.os==linux", "node.platform.arch==x86_64"]);
     assert_eq!(verdict(&stack, "services.b.platform"), &Verdict::Honoured);
 }
+
+#[test]
+fn key_in_a_wrong_shape_or_place_is_not_dropped_in_silence() {
+    let web = |fields: &str| stack_of(&format!("services: {{ web: {{ image: 'web:1', {fields} }} }}"));
+    for (fields, advice) in [
+        ("profiles: debug", "write [NAME]"),
+        ("command: { echo ready: now }", "in quotes"),
+        ("healthcheck: { test: { curl -H Host: web } }", "in quotes"),
+    ] {
+        assert!(web(fields).unwrap_err().to_string().contains(advice), "{fields}");
+    }
+    let stack = web("deploy: { x-orch: { update-monitor: 20s } }").unwrap();
+    assert!(matches!(verdict(&stack, "services.web.deploy.x-orch"), Verdict::Ignored(_)));
+}
