@@ -445,3 +445,10 @@ fn diff_foretells_what_is_refused_of_new_services_and_crons() {
     ctl.ok(&["policy", "set", "few", "--service", "s_*", "--quota-services", "1"]).expect("a quota");
     ends(diff("init: true"), 0, "quota.services");
 }
+
+#[test]
+fn check_warns_as_a_deployment_does() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let text = "services: { web: { image: 'app:1', environment: { ID: '{{ .Service.ID }}' } } }";
+    ends(cluster.ctl().say_to(&["stack", "check", "-c", "-"], text), 0, "is not filled in");
+}

@@ -26,6 +26,7 @@ use model::{
     },
     service::{RolloutState, Service, ServiceSpec},
     stack::DIGEST,
+    validate::lint_service,
 };
 
 use super::{Session, deploy::is_exact, ps, service};
@@ -56,6 +57,9 @@ pub async fn run(session: &Session, command: StackCommand) -> Result<Code, Failu
         StackCommand::Check { files, all } => {
             let (mut stack, problems) = compose::check(&options(&files))?;
             let code = if problems.is_empty() { Code::DONE } else { Code::INVALID };
+            if problems.is_empty() {
+                advise(&stack);
+            }
             let refused = problems
                 .into_iter()
                 .map(|problem| Remark { path: problem.path, verdict: Verdict::Refused(problem.message) });
@@ -127,6 +131,15 @@ fn tell(remarks: &[Remark]) {
             Verdict::Mapped(how) => output::note(format!("{}: {how}", remark.path)),
             Verdict::Ignored(instead) => output::warn(format!("{} has no effect: {instead}", remark.path)),
         }
+    }
+}
+
+/// Warns as a first deployment does.
+fn advise(stack: &Stack) {
+    let services = stack.services.iter().map(|spec| ("service", &spec.name, spec));
+    for (kind, name, spec) in services.chain(stack.crons.iter().map(|cron| ("cron", &cron.name, &*cron.job)))
+    {
+        lint_service(spec).iter().for_each(|advice| output::warn(format!("{kind} {name}: {advice}")));
     }
 }
 
