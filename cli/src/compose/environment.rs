@@ -59,7 +59,12 @@ fn env_entry(
         entry.finish();
     }
     let file = PathBuf::from(file.unwrap_or_default());
-    if !is_needed && !super::may_exist(&file) {
+    if !super::may_exist(&file) {
+        if is_needed {
+            let text =
+                format!("there is no file {}; make it, or write path: with required: false", file.display());
+            notes.problem(path, text);
+        }
         return Vec::new();
     }
     let read = if is_raw { raw(&file, variables) } else { env_file(&file, variables, earlier, notes) };

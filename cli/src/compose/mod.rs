@@ -385,7 +385,10 @@ fn convert(mut tree: Section<'_>, mut known: Known) -> Stack {
         let is_told = |problem: &Problem| {
             spec.template.container.image.is_empty() && problem.path == "template.container.image"
         };
-        for problem in validate_service(spec).into_iter().filter(|problem| !is_told(problem)) {
+        for mut problem in validate_service(spec).into_iter().filter(|problem| !is_told(problem)) {
+            if problem.path == "name" {
+                problem.message.push_str("; the stack's name is part of it");
+            }
             notes.problem(
                 &format!("services.{}: {}", short(&spec.name, &known.stack), problem.path),
                 problem.message,

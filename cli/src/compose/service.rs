@@ -611,7 +611,10 @@ fn networks(name: &str, section: &mut Section<'_>, spec: &mut ServiceSpec, known
         ),
         Some(other) => notes.problem(
             &section.at("network_mode"),
-            format!("\"{other}\": write host, or networks: with one that both services are in"),
+            format!(
+                "\"{other}\": write networks: with one that both are in, and call the other by name; \
+                 they share neither localhost nor a tunnel"
+            ),
         ),
     }
     if container.security.network_host {

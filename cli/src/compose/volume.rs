@@ -132,7 +132,13 @@ pub(super) fn bind(source: String, path: &str, service: &Section<'_>) -> MountSo
 fn named(source: &str, path: &str, service: &Section<'_>, known: &Known) -> Option<Source> {
     let volume = known.volumes.get(source).cloned();
     if volume.is_none() {
-        service.notes.problem(path, format!("there is no volume {source} below volumes:"));
+        let text = match source {
+            "" => "nothing stands before the colon; set its variable, or write a volume or a path".to_owned(),
+            _ => format!(
+                "there is no volume {source} below volumes: (declare it, or write ./{source} for a path)"
+            ),
+        };
+        service.notes.problem(path, text);
     }
     if let Some((MountSource::Volume(name) | MountSource::Remote { name, .. }, _)) = &volume
         && name.contains("{{")

@@ -53,7 +53,9 @@ pub fn env_file(path: &Path, problems: &mut Problems, fill: Option<Fill<'_>>) ->
     let text = match std::fs::read_to_string(path) {
         Ok(text) => text,
         Err(error) => {
-            problems.add("--env-file", format!("cannot read {}: {error}", path.display()));
+            // A Compose file has its own place for it.
+            let flag = if fill.is_none() { "--env-file" } else { "" };
+            problems.add(flag, format!("cannot read {}: {error}", path.display()));
             return Vec::new();
         }
     };

@@ -681,3 +681,19 @@ fn key_in_a_wrong_shape_or_place_is_not_dropped_in_silence() {
     let stack = web("deploy: { x-orch: { update-monitor: 20s } }").unwrap();
     assert!(matches!(verdict(&stack, "services.web.deploy.x-orch"), Verdict::Ignored(_)));
 }
+
+#[test]
+fn refusals_of_what_compose_projects_have_say_what_to_write() {
+    let long = "a".repeat(60);
+    for (name, fields, advice) in [
+        ("web", "env_file: gone.env", "required: false"),
+        ("web", "label_file: gone.labels", "label_file: cannot read"),
+        ("web", "volumes: ['${UNSET}:/data']", "set its variable"),
+        ("web", "volumes: ['conf/web:/data']", "./conf/web"),
+        ("web", "network_mode: 'container:vpn'", "nor a tunnel"),
+        (long.as_str(), "init: true", "the stack's name"),
+    ] {
+        let said = stack_of(&format!("services: {{ {name}: {{ image: 'web:1', {fields} }} }}")).unwrap_err();
+        assert!(said.to_string().contains(advice), "{said}");
+    }
+}
