@@ -31,19 +31,24 @@ pub fn due(store: &Store) -> Vec<Due<'_>> {
     if store.is_rehearsal() {
         return Vec::new();
     }
-    let mut wanted: BTreeMap<String, BTreeSet<String>> = BTreeMap::new();
+    let mut wanted: BTreeMap<(String, &String), BTreeSet<String>> = BTreeMap::new();
     for service in store.services().filter(|service| !service.removing) {
         for port in &service.spec.ports {
-            let (Some(secret), Some(http)) = (port.ordered(), &port.http) else { continue };
-            wanted.entry(secret).or_default().extend(http.hosts.iter().cloned());
+            let (Some(key), Some(http)) = (ordered(port), &port.http) else { continue };
+            wanted.entry(key).or_default().extend(http.hosts.iter().cloned());
         }
     }
-    let due = wanted.into_iter().filter_map(|(secret, hosts)| {
-        let authority = authority_for(store.acme(), hosts.first()?)?;
+    let due = wanted.into_iter().filter_map(|((secret, first), hosts)| {
+        let authority = authority_for(store.acme(), first)?;
         let at = store.certificate(&secret).map_or(ClusterTime(0), |known| next(known, &hosts, authority));
         Some(Due { secret, hosts, authority, at })
     });
     due.collect()
+}
+
+/// The secret of a port's ordered certificate, and the host whose authority is asked for it.
+fn ordered(port: &IngressPort) -> Option<(String, &String)> {
+    Some((port.ordered()?, port.http.as_ref()?.hosts.first()?))
 }
 
 /// The secret that a port presents while its `own` one is not there: that of the certificate which
@@ -68,9 +73,7 @@ fn next(known: &Certificate, hosts: &BTreeSet<String>, authority: &Acme) -> Clus
 
 /// What of a service's ports has no certificate yet, or no new one.
 pub(crate) fn waiting(store: &Store, service: &Service) -> Vec<Waiting> {
-    let ports = service.spec.ports.iter().filter_map(|port| Some((port.ordered()?, port.http.as_ref()?)));
-    let wanted: BTreeMap<String, &String> =
-        ports.filter_map(|(secret, http)| Some((secret, http.hosts.first()?))).collect();
+    let wanted: BTreeMap<String, &String> = service.spec.ports.iter().filter_map(ordered).collect();
     let late = |(secret, host): (String, &String)| {
         let (why, since) = match (authority_for(store.acme(), host), store.certificate(&secret)) {
             (None, _) => {

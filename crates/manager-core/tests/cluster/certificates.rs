@@ -198,3 +198,19 @@ fn rehearsal_orders_no_certificate() {
     world.run_for(LIFE);
     assert!(world.orders.is_empty());
 }
+
+#[test]
+fn certificate_of_several_hosts_is_ordered_from_the_authority_of_the_first() {
+    let mut world = World::new(99);
+    world.join_node();
+    authority(&mut world, "it@site.example");
+    let (name, directory) = ("lab".into(), "https://ca.lab.example/dir".into());
+    let lab = AcmeSpec { name, directory, hosts: vec!["*.lab.example".into()], ..AcmeSpec::default() };
+    world.admin(Request::put(Object::AcmeAuthority(Box::new(lab))));
+    let Request::CreateService(mut spec) = web() else { panic!("a service") };
+    let http = std::sync::Arc::make_mut(&mut spec).ports[0].http.as_mut().expect("HTTP");
+    http.hosts.push("a.lab.example".into());
+    world.admin(Request::CreateService(spec));
+    world.until("an order", |world| !world.orders.is_empty());
+    assert_eq!(world.orders[0].authority.name, "site");
+}
