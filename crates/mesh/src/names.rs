@@ -60,16 +60,14 @@ pub fn resolve(
         return Reply::Refused;
     }
     let others = table.networks.iter().filter(|other| table.is_member(asker, &other.route));
-    let mut networks = std::iter::once(network).chain(others);
+    let networks = std::iter::once(network).chain(others);
     let is_inside = networks.clone().all(|network| network.route.internal);
     let name = name.strip_suffix('.').unwrap_or(name).to_ascii_lowercase();
-    let found = match name.strip_prefix("tasks.") {
-        Some(service) => networks
-            .find_map(|network| network.names.get(service))
-            .map(|name| (rotated(&name.tasks, random), TASKS_TTL)),
-        None => networks
-            .find_map(|network| network.names.get(&name))
-            .map(|name| (name.address.into_iter().collect(), SERVICE_TTL)),
+    let find = |name: &str| networks.clone().find_map(|network| network.names.get(name));
+    let found = match name.strip_prefix("tasks.").and_then(find) {
+        Some(service) => Some((rotated(&service.tasks, random), TASKS_TTL)),
+        // A name or an alias may begin with `tasks.` itself.
+        None => find(&name).map(|service| (service.address.into_iter().collect(), SERVICE_TTL)),
     };
     match found {
         Some((addresses, ttl)) if kind == Kind::A && !addresses.is_empty() => {
@@ -150,6 +148,14 @@ mod tests {
             other => panic!("{other:?}"),
         };
         assert_eq!([first(0), first(1), first(2), first(3)], [2, 3, 4, 2]);
+    }
+
+    #[test]
+    fn a_name_that_begins_like_a_list_of_tasks_is_found() {
+        let (mut network, address) = (network(false), Ipv4Addr::new(10, 20, 255, 2));
+        network.names.insert("tasks.site.example".into(), Name { address: Some(address), tasks: Vec::new() });
+        let reply = resolve(&Table::default(), &network, HERE.into(), "tasks.site.example", Kind::A, 0);
+        assert_eq!(reply, Reply::Addresses { addresses: vec![address], ttl: SERVICE_TTL });
     }
 
     #[test]
