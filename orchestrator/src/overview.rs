@@ -193,8 +193,10 @@ impl Seen {
             }
             _ => first.why.clone(),
         };
-        let of_slot =
-            tasks.of(own).iter().filter(|row| slot.is_some_and(|slot| *slot == *row.task.slot.to_string()));
+        let of_slot = tasks
+            .of(own)
+            .iter()
+            .filter(|row| slot.is_some_and(|slot| is_slot(slot, row.task.slot, &row.node)));
         let restarts = of_slot.map(|row| row.task.observed.restarts).max();
         let is_refused = reasons.iter().any(|reason| reason.why.contains(Waiting::IS_REFUSED));
         let level = self.level(kind, name, row).min(if is_refused { Level::Degraded } else { Level::Waits });
@@ -250,6 +252,12 @@ impl Seen {
             _ => Level::Waits,
         }
     }
+}
+
+/// Whether a sentence means this slot, whose task is on `node`: it calls that of a global service
+/// by its node's name.
+fn is_slot(said: &str, slot: Slot, node: &str) -> bool {
+    said == slot.to_string() || (matches!(slot, Slot::Node(_)) && said == node)
 }
 
 /// Whether all that a slot waits for is the first success of a replica's probes.
@@ -509,6 +517,14 @@ mod tests {
         let rights =
             [Verb::Logs, Verb::Scale].map(|verb| Right { verb, extent: Extent::Only(vec![team.clone()]) });
         assert_eq!(line(&row, Vec::new(), &[], &rights).may, [Verb::Logs]);
+    }
+
+    #[test]
+    fn the_slot_of_a_global_service_is_known_by_its_nodes_name() {
+        assert!(is_slot("n1", Slot::Node(NodeId(1)), "n1"));
+        assert!(!is_slot("n2", Slot::Node(NodeId(1)), "n1"));
+        assert!(is_slot("2", Slot::Replica(2), "n1"));
+        assert!(!is_slot("2", Slot::Replica(1), "2"));
     }
 
     #[test]
