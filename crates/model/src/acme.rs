@@ -118,9 +118,9 @@ impl Declaration for AcmeSpec {
 impl AcmeSpec {
     /// How particularly it is for a host: by the host itself, or else by its longest parent. `None`: it is not.
     fn rank(&self, host: &str) -> Option<usize> {
-        let rank = |pattern: &String| match pattern.strip_prefix('*') {
+        let rank = |pattern: &String| match pattern.to_ascii_lowercase().strip_prefix('*') {
             Some(parent) => host.strip_suffix(parent).filter(|rest| !rest.is_empty()).map(|_| parent.len()),
-            None => (pattern == host).then_some(usize::MAX),
+            None => pattern.eq_ignore_ascii_case(host).then_some(usize::MAX),
         };
         if self.hosts.is_empty() { Some(0) } else { self.hosts.iter().filter_map(rank).max() }
     }
@@ -242,7 +242,7 @@ mod tests {
         let declared =
             |spec| Acme { spec, generation: Generation(0), by: Identity::Anonymous, set: ClusterTime(0) };
         let all =
-            [spec("a", &[]), spec("b", &["*.site.example"]), spec("c", &["x.site.example"])].map(declared);
+            [spec("a", &[]), spec("b", &["*.Site.example"]), spec("c", &["X.site.example"])].map(declared);
         let chosen = |host| authority_for(&all, host).map(|authority| &*authority.spec.name);
         assert_eq!(
             ["x.site.example", "y.site.example", "site.example"].map(chosen),
