@@ -190,6 +190,18 @@ impl Store {
         specs().filter(|spec| spec.ports.iter().any(|own| replaces_certificate(&rest, own))).collect()
     }
 
+    /// The services whose ordered certificate would be for a further host of this port too. Ports
+    /// with the same first host have one, whatever their numbers, and one bad host fails its order.
+    pub fn ordering_with(&self, port: &IngressPort) -> Vec<&ServiceSpec> {
+        let (Some(secret), Some(http)) = (port.ordered(), &port.http) else { return Vec::new() };
+        let services = self.certified_by(&secret).filter(|service| !service.removing);
+        let all: Vec<&ServiceSpec> = services.map(|service| &*service.spec).collect();
+        let ports = || all.iter().flat_map(|spec| &spec.ports).filter(|own| own.presents(&secret));
+        let is_ordered =
+            |host: &String| ports().flat_map(|own| &own.http).any(|own| own.hosts.contains(host));
+        if http.hosts.iter().all(is_ordered) { Vec::new() } else { all }
+    }
+
     /// Every team that somebody is in, or would be after a login.
     pub fn teams(&self) -> impl Iterator<Item = &Scope> {
         let of_users = self.users().iter().flat_map(|user| &user.spec.roles);

@@ -302,13 +302,18 @@ impl Person<'_> {
             }
             Name::Port(port) => {
                 let doing = format!("take requests on port {} from", port.published);
-                beside(doing, Box::new(self.store.losing_to(port))).or_else(|| {
-                    let others = self.store.losing_certificate_to(port, |owner| self.has(owner));
-                    others.into_iter().find_map(|other| {
-                        let service = Resource::new(ResourceKind::Service, &other.name);
-                        self.of_others("present another certificate for a host of", service)
+                beside(doing, Box::new(self.store.losing_to(port)))
+                    .or_else(|| {
+                        let others = self.store.losing_certificate_to(port, |owner| self.has(owner));
+                        others.into_iter().find_map(|other| {
+                            let service = Resource::new(ResourceKind::Service, &other.name);
+                            self.of_others("present another certificate for a host of", service)
+                        })
                     })
-                })
+                    .or_else(|| {
+                        let doing = "add a host to the certificate of".to_owned();
+                        beside(doing, Box::new(self.store.ordering_with(port).into_iter()))
+                    })
             }
         }
     }

@@ -156,3 +156,24 @@ fn a_guest_on_its_host_does_not_keep_a_team_from_another_certificate() {
         assert_eq!(world.verdict(&mx, &renewed("guest", "mx", "/other")), '-', "{of_guest}");
     }
 }
+
+#[test]
+fn a_team_adds_no_host_to_the_certificate_that_is_ordered_for_another() {
+    let mut world = World::new();
+    let (mx, shop) = (world.user(&["team:app=mx"]), world.user(&["team:app=shop"]));
+    let at = |name: &str, app: &str, published: u16, hosts: &[&str]| {
+        let hosts = hosts.iter().map(ToString::to_string).collect();
+        let http = HttpPort { hosts, tls: Some(PortTls::of_secret("auto")), ..HttpPort::default() };
+        let mut spec = (*service(name, app)).clone();
+        spec.ports = vec![IngressPort { published, target: 80, http: Some(http), proxy_protocol: false }];
+        Arc::new(spec)
+    };
+    world
+        .apply(Command::CreateService { id: ServiceId(7), spec: at("lims", "shop", 443, &["lims.example"]) });
+    let guest = |hosts: &[&str]| Request::CreateService(at("guest", "mx", 8443, hosts));
+    assert_eq!(world.verdict(&mx, &guest(&["lims.example", "nowhere.example"])), '-');
+    assert_eq!(world.verdict(&mx, &guest(&["lims.example"])), 'y');
+    assert_eq!(world.verdict(&mx, &guest(&["nowhere.example", "lims.example"])), 'y', "one of its own");
+    let own = Request::CreateService(at("secure", "shop", 8443, &["lims.example", "www.example"]));
+    assert_eq!(world.verdict(&shop, &own), 'y');
+}
