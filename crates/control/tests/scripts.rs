@@ -98,6 +98,25 @@ fn a_replica_that_keeps_crashing_holds_up_unready_ones_only_as_their_successor()
 }
 
 #[test]
+fn a_move_whose_successors_end_for_good_has_pauses_and_an_end() {
+    let mut world = World::new();
+    let mut play = |script: &str| {
+        let mut output = String::new();
+        for line in script.split("; ") {
+            operate(&mut world, &Vec::from_iter(line.split(' ')), line, line, &mut output);
+        }
+        output
+    };
+    play("node a; service web replicas=2 start-first; settle; node b; balance; decide");
+    let output = play("report t3 failed; settle");
+    assert!(output.contains("cancel the move of t1") && !output.contains("create"), "{output}");
+    let output = play("drain a; decide; settle; advance 60s; decide; report t5 failed; settle");
+    assert!(output.contains("stop t2") && !output.contains("t6") && !output.contains("stop t1"), "{output}");
+    let output = play("advance 60s; decide; report t6 failed; settle");
+    assert!(output.contains("stop t1: node a is drained") && !output.contains("t7"), "{output}");
+}
+
+#[test]
 fn events_add_no_passes_while_a_stack_waits_for_its_migration() {
     let mut world = World::new();
     let script = include_str!("scripts/stack_back_in_migration.txt");

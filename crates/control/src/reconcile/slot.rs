@@ -75,7 +75,8 @@ impl<'a> SlotTasks<'a> {
     }
 }
 
-fn has_ended_for_good(task: &Task) -> bool {
+/// Whether a task has ended by itself, and its policy does not restart it.
+pub(crate) fn has_ended_for_good(task: &Task) -> bool {
     task.desired == DesiredState::Running
         && matches!(task.observed.state, TaskState::Completed | TaskState::Failed)
 }

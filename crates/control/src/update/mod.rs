@@ -61,7 +61,7 @@ use crate::{
     pass::{Fill, Key, Pass},
     reconcile::{
         global,
-        slot::{is_coming_back, is_on_lost_node, node_of},
+        slot::{has_ended_for_good, is_coming_back, is_on_lost_node, node_of},
     },
     room,
     slots::{self, is_under_way},
@@ -73,6 +73,10 @@ use standing::Standing;
 
 /// Between two looks at a replica that waits for room on a drained node.
 const LOOK_FOR_ROOM: Duration = Duration::from_secs(30);
+/// Between two successors of a replica that is to move, when the first has ended for good.
+const RETRY_AFTER: Duration = Duration::from_secs(60);
+/// After so many of them the replica leaves its node all the same.
+const MAX_TRIES: usize = 3;
 
 /// Takes the next step of a service: at most one change of the cursor, or as many replacements as the budget allows.
 pub(crate) fn advance(pass: &mut Pass<'_>, service: &Service) {
@@ -92,6 +96,7 @@ pub(crate) fn advance(pass: &mut Pass<'_>, service: &Service) {
     keep_without_room(pass, service, &mut standings);
     keep_with_data(pass, service, &mut standings);
     keep_for_lease(pass, service, &mut standings);
+    keep_between_tries(pass, service, &mut standings);
     tolerate(service, &mut standings);
     for at in standings.iter().flat_map(|standing| [standing.next_look, standing.frozen]).flatten() {
         pass.wake(at, Key::Service(service.id));
@@ -242,6 +247,24 @@ fn keep_for_lease(pass: &Pass<'_>, service: &Service, standings: &mut [Standing<
     }
 }
 
+/// A successor that is not restarted leaves its slot as it was before the move: without a pause the
+/// next one would be made at once, and so on without end.
+fn keep_between_tries(pass: &mut Pass<'_>, service: &Service, standings: &mut [Standing<'_>]) {
+    for standing in standings.iter_mut().filter(|it| it.healthy && it.stays.is_none() && !it.completed) {
+        let old = standing.goes.filter(|old| standing.leaves || old.moves);
+        let Some((old, new)) = old.zip(standing.newest) else { continue };
+        let version = slots::version_for(pass, service, standing.slot, Some(old));
+        let is_try =
+            |task: &&Task| has_ended_for_good(task) && task.template == version && task.created > old.created;
+        let retry = new.since + RETRY_AFTER;
+        if is_try(&new) && retry > pass.now {
+            standing.awaits_node = true;
+            standing.tries = pass.store.tasks_of_slot(service.id, standing.slot).filter(is_try).count();
+            pass.wake(retry, Key::Service(service.id));
+        }
+    }
+}
+
 /// As many failed slots as the policy allows are given up, and neither fail the rollout nor hold it.
 fn tolerate(service: &Service, standings: &mut [Standing<'_>]) {
     let slots = u32::try_from(standings.len()).unwrap_or(u32::MAX);
@@ -293,7 +316,8 @@ fn finish_pairs(pass: &mut Pass<'_>, service: &Service, standings: &[Standing<'_
         // A completed successor is as good as a healthy one; it is no active task any more.
         let succeeded = standing.good && (standing.stays.is_some() || standing.completed);
         let leaves = enforce::must_leave(pass.store, service, old);
-        let overdue = leaves.is_some() && standing.stays.is_some() && standing.overdue;
+        let is_hopeless = (standing.stays.is_some() && standing.overdue) || standing.tries >= MAX_TRIES;
+        let overdue = leaves.is_some() && is_hopeless;
         let idle = old.node.is_none() && standing.stays.is_some();
         // Whatever its parallelism, `auto` keeps the last replica until another one serves.
         let is_last = standing.healthy && serving == 1 && is_coming;

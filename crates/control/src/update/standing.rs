@@ -140,6 +140,8 @@ pub(super) struct Standing<'a> {
     pub(super) given_up: bool,
     /// The successor has had its time.
     pub(super) overdue: bool,
+    /// The successors that have ended for good in its move, during the pause after the last one.
+    pub(super) tries: usize,
     /// Why the new template failed here.
     pub(super) failure: Option<String>,
     /// What is not healthy is no product of this rollout: it neither fails it nor is it in flight.
@@ -218,6 +220,7 @@ impl<'a> Standing<'a> {
             awaits_room: false,
             given_up: false,
             overdue: false,
+            tries: 0,
             failure: None,
             old_failure: false,
             next_look: None,
@@ -530,7 +533,8 @@ impl<'a> Standing<'a> {
     /// Why a replica that a rebalance was to move is better off where it is. Its successor would
     /// wait for ever, and hold up the drains and releases of its service.
     pub(super) fn useless_move(&self) -> Option<String> {
-        let (old, new) = self.goes.filter(|old| old.moves).zip(self.stays)?;
+        let old = self.goes.filter(|old| old.moves)?;
+        let Some(new) = self.stays else { return self.failure.clone().filter(|_| self.tries > 0) };
         if self.is_refused() || (new.node.is_some() && new.node == old.node) {
             return Some("no other node suits it any more".to_owned());
         }
