@@ -182,11 +182,11 @@ impl<'a> Standing<'a> {
             let since = task.healthy_since.unwrap_or(task.since);
             task.observed.is_healthy() && watched_again(pass.store, task, since, Duration::ZERO).is_some()
         };
-        let quit = arrived.is_some_and(|task| has_quit(service, task) && !runs_to_its_end(service, &tasks));
-        let is_beside_old = |task: &Task| {
-            goes.is_some_and(|old| !current(&old))
-                && service.rollout.as_ref().is_some_and(|it| task.created >= it.started)
-        };
+        let has_old = goes.is_some_and(|old| !current(&old));
+        let quit =
+            arrived.is_some_and(|task| has_quit(service, task, has_old) && !runs_to_its_end(service, &tasks));
+        let is_beside_old =
+            |task: &Task| has_old && service.rollout.as_ref().is_some_and(|it| task.created >= it.started);
         let mut standing = Self {
             slot,
             acted,
@@ -645,14 +645,17 @@ fn is_brought(store: &Store, rollout: &Rollout, task: &Task) -> bool {
 }
 
 /// Whether a release has brought a server that ended with code 0 and is not restarted. Unlike a
-/// program that runs once, it has not done its work by that.
-fn has_quit(service: &Service, task: &Task) -> bool {
+/// program that runs once, it has not done its work by that. `has_old`: it would take the place of
+/// an outdated replica, so it does not matter which release has brought it.
+fn has_quit(service: &Service, task: &Task, has_old: bool) -> bool {
     let spec = &service.spec;
     let serves = !spec.ports.is_empty() || spec.template.container.ports.iter().any(|it| it.published > 0);
     let brought = |it: &Rollout| {
         (it.is_unfinished() || it.has_gone_past_failures()) && it.from.is_some() && task.created >= it.started
     };
-    task.observed.state == TaskState::Completed && serves && service.rollout.as_ref().is_some_and(brought)
+    task.observed.state == TaskState::Completed
+        && serves
+        && (has_old || service.rollout.as_ref().is_some_and(brought))
 }
 
 /// Whether the slot had completed in the release before too: its port is that of a program that
