@@ -1,5 +1,6 @@
 //! Published ports.
 
+use declaration::swarm;
 use model::{
     container::{PortSpec, Protocol},
     route::IngressPort,
@@ -25,7 +26,7 @@ pub(super) fn entry(value: Value, service: &Section<'_>, position: usize) -> Vec
                 published: section.text("published").unwrap_or_default(),
                 target: section.text("target").unwrap_or_default(),
                 protocol: section.text("protocol").unwrap_or_default(),
-                on_host: section.read("mode", is_host_mode).unwrap_or_default(),
+                on_host: section.read("mode", swarm::is_host_mode).unwrap_or_default(),
             };
             section.ignore(&[
                 ("name", "ports have no names"),
@@ -63,14 +64,6 @@ struct Port {
     target: String,
     protocol: String,
     on_host: bool,
-}
-
-fn is_host_mode(text: &str) -> Result<bool, String> {
-    match text.to_ascii_lowercase().as_str() {
-        "host" => Ok(true),
-        "ingress" | "" => Ok(false),
-        _ => Err(format!("\"{text}\" is no mode; write host or ingress")),
-    }
 }
 
 fn short(text: &str) -> Result<Port, String> {

@@ -5,6 +5,7 @@
 //! field is tried alone in an otherwise empty declaration. What equals the default is not printed.
 
 mod problems;
+pub mod swarm;
 pub mod units;
 
 use std::time::Duration;

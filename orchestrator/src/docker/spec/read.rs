@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use declaration::swarm;
 use model::{
     container::{ContainerSpec, Healthcheck, Mount, MountSource, PortSpec, Protocol, Tmpfs, Ulimit},
     counted::generic,
@@ -455,7 +456,7 @@ fn ports(given: &Fields<'_>, spec: &mut ServiceSpec, (known, present): (&Known, 
             port.notes.check(&port.path(name), number).unwrap_or_default()
         };
         let (target, published) = (number("TargetPort"), number("PublishedPort"));
-        let protocol = match port.text("Protocol").as_deref() {
+        let protocol = match port.text("Protocol").map(|text| text.to_ascii_lowercase()).as_deref() {
             None | Some("tcp") => Protocol::Tcp,
             Some("udp") => Protocol::Udp,
             Some(other) => {
@@ -463,7 +464,8 @@ fn ports(given: &Fields<'_>, spec: &mut ServiceSpec, (known, present): (&Known, 
                 continue;
             }
         };
-        let on_host = port.text("PublishMode").as_deref() == Some("host");
+        let on_host = swarm::is_host_mode(&port.text("PublishMode").unwrap_or_default());
+        let Some(on_host) = port.notes.check(&port.path("PublishMode"), on_host) else { continue };
         if protocol == Protocol::Tcp && !on_host {
             let published =
                 if published > 0 { published } else { free_port(target, spec, &named, known, present) };

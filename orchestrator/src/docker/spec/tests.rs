@@ -622,3 +622,18 @@ fn terraform_finds_its_ports_and_no_resources_that_it_has_not_asked_for() {
     let of_docker = shown(&create(&given, &known()).expect("valid").0, &known());
     assert!(of_docker["TaskTemplate"]["Resources"]["Reservations"].is_object());
 }
+
+#[test]
+fn mode_and_protocol_of_a_port_may_have_capitals() {
+    let read = |protocol: &str, mode: &str| {
+        let port =
+            json!({ "Protocol": protocol, "TargetPort": 53, "PublishedPort": 53, "PublishMode": mode });
+        create(&with_ports(json!([port])), &known()).map(|(spec, _)| spec)
+    };
+    for protocol in ["tcp", "TCP", "udp"] {
+        let spec = read(protocol, "Host").expect("valid");
+        assert_eq!((spec.ports.len(), spec.template.container.ports.len()), (0, 1), "{protocol}");
+        assert_eq!(shown(&spec, &known())["EndpointSpec"]["Ports"][0]["PublishMode"], "host");
+    }
+    assert!(read("tcp", "hots").is_err());
+}

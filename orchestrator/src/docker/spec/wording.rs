@@ -201,7 +201,7 @@ fn chosen_ports(given: &Value, shown: &Value, kept: &mut Map<String, Value>) {
         given.iter().any(|given| {
             let said = |name| field(given, name).filter(|it| !says_nothing(it)).unwrap_or(&Value::Null);
             ["Protocol", "TargetPort", "PublishedPort"].into_iter().all(|name| *said(name) == port[name])
-                && *said("PublishMode") != "host"
+                && !said("PublishMode").as_str().is_some_and(|mode| mode.eq_ignore_ascii_case("host"))
         })
     };
     let udp = shown.iter().filter(|port| port["Protocol"] == "udp").filter(is_given_so);
