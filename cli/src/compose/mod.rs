@@ -9,7 +9,7 @@
 //! services of its networks. So two stacks may both have a `db`.
 //!
 //! Read in this order: this file, `load` (files to a tree), `section` (a tree's keys, and what became of
-//! them), `service`, `environment`, `volume`, `port`, `device`, `template`.
+//! them), `service`, `environment`, `volume`, `port`, `device`.
 
 mod device;
 mod environment;
@@ -19,7 +19,6 @@ mod port;
 mod section;
 mod service;
 mod tags;
-mod template;
 #[cfg(test)]
 mod tests;
 mod volume;

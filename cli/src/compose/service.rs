@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use declaration::swarm;
 use model::{
     container::{ContainerSpec, Healthcheck, Mount, MountSource, PullPolicy, Ulimit},
     cron::CronSpec,
@@ -21,7 +22,7 @@ use super::{
     flags::{own_flags, scheduled},
     port,
     section::{Section, Verdict, scalar},
-    short, template, volume,
+    short, volume,
 };
 use crate::{spec, value, value::Published};
 
@@ -60,7 +61,7 @@ pub(super) fn convert(name: &str, mut section: Section<'_>, known: &Known, said:
     // As Docker has it: what reads labels on the nodes, such as a collector of logs, knows the stack by it.
     spec.template.container.labels.insert(NAMESPACE.to_owned(), known.stack.clone());
     container(&mut section, &mut spec, known);
-    template::fill(&mut spec);
+    swarm::fill_templates(&mut spec);
     platform(&mut section, &mut spec);
     networks(name, &mut section, &mut spec, known);
     runtime(&mut section, &mut spec.template.container.runtime);

@@ -1,6 +1,12 @@
 //! What Swarm's words mean here. They come in Compose files and through Docker's API, and have to
 //! mean the same both ways.
 
+use model::service::ServiceSpec;
+
+/// Bytes of a label that is filled in. Managers do that before they judge sizes, and a long one that
+/// is named many times would take their memory.
+const MAX_FILLED: usize = 256;
+
 /// Whether a port's mode, in any case, is `host`.
 ///
 /// # Errors
@@ -11,4 +17,33 @@ pub fn is_host_mode(text: &str) -> Result<bool, String> {
         "ingress" | "" => Ok(false),
         _ => Err(format!("\"{text}\" is no mode; write host or ingress")),
     }
+}
+
+/// Fills in `{{index .Service.Labels "KEY"}}`, by which files name their own stack; agents do not.
+pub fn fill_templates(spec: &mut ServiceSpec) {
+    let labels = &spec.labels;
+    let label = |inside: &str| match inside.split_whitespace().collect::<Vec<_>>()[..] {
+        ["index", ".Service.Labels", key] => {
+            labels.get(key.trim_matches(['"', '`'])).filter(|value| value.len() <= MAX_FILLED).cloned()
+        }
+        _ => None,
+    };
+    let container = &mut spec.template.container;
+    for value in container.env.values_mut() {
+        *value = replaced(value, label);
+    }
+    if let Some(name) = &mut container.hostname {
+        // Managers know the other ones in a host name only without spaces.
+        let tight = |inside: &str| ["{{", inside.trim(), "}}"].concat();
+        *name = replaced(name, |inside| label(inside).or_else(|| Some(tight(inside))));
+    }
+}
+
+/// The text with the value of each `{{…}}` that has one.
+fn replaced(text: &str, value: impl Fn(&str) -> Option<String>) -> String {
+    let one = |part: &str| {
+        let (before, inside) = part.strip_suffix("}}")?.rsplit_once("{{")?;
+        Some(format!("{before}{}", value(inside)?))
+    };
+    text.split_inclusive("}}").map(|part| one(part).unwrap_or_else(|| part.to_owned())).collect()
 }

@@ -39,6 +39,7 @@ pub fn spec(given: &Value, known: &Known, present: Option<&ServiceSpec>, notes: 
     };
     let task = given.section("TaskTemplate");
     spec.template = template(&task, &spec.name);
+    swarm::fill_templates(&mut spec);
     mode(&given.section("Mode"), &mut spec, task.has("RestartPolicy"));
     if given.has("UpdateConfig") {
         spec.update = update(&given.section("UpdateConfig"));

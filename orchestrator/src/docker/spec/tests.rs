@@ -637,3 +637,17 @@ fn mode_and_protocol_of_a_port_may_have_capitals() {
     }
     assert!(read("tcp", "hots").is_err());
 }
+
+#[test]
+fn templates_are_filled_in_as_those_of_a_compose_file() {
+    let long = r#"{{index .Service.Labels "long"}}"#;
+    let env = [r#"DB={{ index .Service.Labels "stack" }}_db"#.to_owned(), format!("LONG={long}")];
+    let container = json!({ "Image": "web:1", "Hostname": "{{ .Node.Hostname }}", "Env": env });
+    let labels = json!({ "stack": "shop", "long": "x".repeat(257) });
+    let given = json!({ "Name": "web", "Labels": labels, "TaskTemplate": { "ContainerSpec": container } });
+    let (spec, _) = create(&given, &known()).expect("valid");
+    assert_eq!(model::validate::validate_service(&spec), []);
+    assert_eq!(spec.template.container.env["DB"], "shop_db");
+    assert_eq!(spec.template.container.env["LONG"], long);
+    assert_eq!(change(&spec, &given, &known()).expect("valid").0, spec);
+}
