@@ -6,6 +6,7 @@
 
 use std::{collections::BTreeMap, path::Path};
 
+use declaration::swarm::{self, Role};
 use http_body_util::{BodyExt as _, Empty};
 use hyper_util::rt::TokioIo;
 use model::{
@@ -139,7 +140,7 @@ impl Swarm {
 
     /// A constraint with its value as the nodes spell it: a Swarm compares without case.
     fn spelled(&self, text: &str) -> Option<String> {
-        let constraint = Constraint::of_swarm(text).ok()?;
+        let constraint = swarm::constraint(text).ok()?;
         let values = self.nodes.iter().filter_map(|node| match &constraint.attribute {
             Attribute::Hostname => node["Description"]["Hostname"].as_str(),
             Attribute::Label(key) => node["Spec"]["Labels"][key].as_str(),
@@ -351,8 +352,7 @@ impl Import {
                 continue;
             }
             let keeps_off_managers = entries(&mut spec, "/TaskTemplate/Placement/Constraints")
-                .filter_map(|constraint| Some(constraint.as_str()?.replace(' ', "")))
-                .any(|text| text == "node.role==worker" || text == "node.role!=manager");
+                .any(|constraint| constraint.as_str().and_then(swarm::role) == Some(Role::Worker));
             if self.dry_run
                 && let Some(Value::Object(template)) = spec.get_mut("TaskTemplate")
             {

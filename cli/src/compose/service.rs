@@ -3,12 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use declaration::swarm;
+use declaration::swarm::{self, Role};
 use model::{
     container::{ContainerSpec, Healthcheck, Mount, MountSource, PullPolicy, Ulimit},
     cron::CronSpec,
     item::{FileMode, FileMount},
-    placement::{Attribute, Constraint},
+    placement::Constraint,
     runtime::{LogDriver, Runtime},
     security::{Device, capability_name},
     service::{
@@ -289,24 +289,22 @@ fn placement(mut section: Section<'_>, spec: &mut ServiceSpec) {
     let placement = &mut spec.template.placement;
     let (path, notes) = (section.at("constraints"), section.notes);
     for text in section.texts("constraints") {
-        let plain: String = text.chars().filter(|letter| *letter != ' ').collect();
-        match plain.to_ascii_lowercase().as_str() {
-            "node.role==manager" | "node.role!=worker" => {
+        match swarm::role(&text) {
+            Some(Role::Manager) => {
                 placement.constraints.extend("node.class==server".parse::<Constraint>().ok());
                 notes.remark(
                     &path,
                     Verdict::Mapped(format!("{text}: a node of the data centre (node.class==server)")),
                 );
             }
-            "node.role==worker" | "node.role!=manager" => {
+            Some(Role::Worker) => {
                 notes.remark(
                     &path,
                     Verdict::Mapped(format!("{text}: managers run no services, so that it always holds")),
                 );
             }
-            _ => {
-                let read =
-                    Constraint::of_swarm(&with_lower_attribute(&text)).map_err(|error| error.to_string());
+            None => {
+                let read = swarm::constraint(&text).map_err(|error| error.to_string());
                 placement.constraints.extend(notes.check(&path, read));
             }
         }
@@ -317,21 +315,11 @@ fn placement(mut section: Section<'_>, spec: &mut ServiceSpec) {
             .get("spread")
             .and_then(scalar)
             .ok_or_else(|| "write spread: node.labels.KEY".to_owned());
-        let read = spread.and_then(|text| {
-            with_lower_attribute(&text).parse::<Attribute>().map_err(|error| error.to_string())
-        });
+        let read = spread.and_then(|text| swarm::attribute(&text).map_err(|error| error.to_string()));
         placement.spread.extend(notes.check(&path, read));
     }
     placement.max_per_node = section.count("max_replicas_per_node").unwrap_or_default();
     section.finish();
-}
-
-/// Swarm takes `node.Labels.Rack` too; only the label's own key and the value keep their case.
-fn with_lower_attribute(text: &str) -> String {
-    let name = text.split(['=', '!']).next().unwrap_or_default();
-    let lower = name.to_ascii_lowercase();
-    let end = lower.find(".labels.").map_or(name.len(), |at| at + ".labels.".len());
-    format!("{}{}", &lower[..end], &text[end..])
 }
 
 /// Nodes of the kind that the image is for, such as `linux/arm64/v8`.

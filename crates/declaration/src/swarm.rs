@@ -1,11 +1,56 @@
 //! What Swarm's words mean here. They come in Compose files and through Docker's API, and have to
 //! mean the same both ways.
 
-use model::service::ServiceSpec;
+use model::{
+    placement::{Attribute, Constraint, ParsePlacementError},
+    service::ServiceSpec,
+};
 
 /// Bytes of a label that is filled in. Managers do that before they judge sizes, and a long one that
 /// is named many times would take their memory.
 const MAX_FILLED: usize = 256;
+
+/// What a node is in a Swarm.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Role {
+    /// Here a node of the data centre.
+    Manager,
+    /// Here any node: managers run no services.
+    Worker,
+}
+
+/// The role that a constraint asks for, if it is about that.
+pub fn role(constraint: &str) -> Option<Role> {
+    match constraint.replace(' ', "").to_ascii_lowercase().as_str() {
+        "node.role==manager" | "node.role!=worker" => Some(Role::Manager),
+        "node.role==worker" | "node.role!=manager" => Some(Role::Worker),
+        _ => None,
+    }
+}
+
+/// Reads a constraint that asks for no [`role`].
+///
+/// # Errors
+/// The text is none.
+pub fn constraint(text: &str) -> Result<Constraint, ParsePlacementError> {
+    Constraint::of_swarm(&with_lower_attribute(text))
+}
+
+/// Reads what replicas are spread over.
+///
+/// # Errors
+/// Nodes have no such attribute.
+pub fn attribute(text: &str) -> Result<Attribute, ParsePlacementError> {
+    with_lower_attribute(text).parse()
+}
+
+/// Swarm takes `node.Labels.Rack` too; only the label's own key and the value keep their case.
+fn with_lower_attribute(text: &str) -> String {
+    let name = text.split(['=', '!']).next().unwrap_or_default();
+    let lower = name.to_ascii_lowercase();
+    let end = lower.find(".labels.").map_or(name.len(), |at| at + ".labels.".len());
+    format!("{}{}", &lower[..end], &text[end..])
+}
 
 /// Whether a port's mode, in any case, is `host`.
 ///

@@ -14,7 +14,7 @@ fn list(path: &str) -> Value {
         json!({ "Spec": { "Name": name, "Labels": labels, "Mode": mode, "TaskTemplate": template } })
     };
     let secret = json!({ "SecretID": "s1", "SecretName": "pw", "File": { "Name": "pw" } });
-    let placement = json!({ "Constraints": ["node.hostname != H1", "node.role == worker"] });
+    let placement = json!({ "Constraints": ["node.Hostname != H1", "node.role == Worker"] });
     let mut web = service(
         "shop_web",
         json!({ "ContainerSpec": { "Image": "web:1" }, "Networks": [{ "Target": "n1" }], "Placement": placement }),

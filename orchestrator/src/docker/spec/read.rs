@@ -6,13 +6,13 @@ use std::{
     time::Duration,
 };
 
-use declaration::swarm;
+use declaration::swarm::{self, Role};
 use model::{
     container::{ContainerSpec, Healthcheck, Mount, MountSource, PortSpec, Protocol, Tmpfs, Ulimit},
     counted::generic,
     item::{FileMode, FileMount},
     job::JobPolicy,
-    placement::{Attribute, Constraint, Placement},
+    placement::{Constraint, Placement},
     route::IngressPort,
     runtime::{LogDriver, Runtime},
     security::{Security, capability_name},
@@ -188,25 +188,24 @@ fn placement(given: &Fields<'_>) -> Placement {
     let mut placement = Placement { max_per_node: given.count("MaxReplicas"), ..Placement::default() };
     let path = given.path("Constraints");
     for text in given.texts("Constraints") {
-        let plain: String = text.chars().filter(|letter| *letter != ' ').collect();
-        match plain.as_str() {
-            "node.role==manager" | "node.role!=worker" => {
+        match swarm::role(&text) {
+            Some(Role::Manager) => {
                 given.notes.warn(format!(
                     "{text}: managers run no services; it is a node of the data centre (node.class==server). To choose certain nodes, \
                      label them and write node.labels.KEY==VALUE"
                 ));
                 placement.constraints.extend("node.class==server".parse::<Constraint>().ok());
             }
-            "node.role==worker" | "node.role!=manager" => {}
-            _ if plain.starts_with("node.ip") => {
+            Some(Role::Worker) => {}
+            None if text.trim_start().starts_with("node.ip") => {
                 given.notes.problem(&path, format!("\"{text}\": write node.hostname or node.labels.KEY"));
             }
-            _ => placement.constraints.extend(given.notes.check(&path, Constraint::of_swarm(&text))),
+            None => placement.constraints.extend(given.notes.check(&path, swarm::constraint(&text))),
         }
     }
     for preference in given.sections("Preferences") {
         let spread = preference.section("Spread").text("SpreadDescriptor").unwrap_or_default();
-        placement.spread.extend(given.notes.check(&given.path("Preferences"), spread.parse::<Attribute>()));
+        placement.spread.extend(given.notes.check(&given.path("Preferences"), swarm::attribute(&spread)));
     }
     placement
 }

@@ -651,3 +651,16 @@ fn templates_are_filled_in_as_those_of_a_compose_file() {
     assert_eq!(spec.template.container.env["LONG"], long);
     assert_eq!(change(&spec, &given, &known()).expect("valid").0, spec);
 }
+
+#[test]
+fn attributes_and_roles_of_nodes_may_have_capitals() {
+    let mut given = with_ports(json!([]));
+    given["TaskTemplate"]["Placement"] = json!({
+        "Constraints": ["node.Labels.Rack == A", "node.role == Manager"],
+        "Preferences": [{ "Spread": { "SpreadDescriptor": "node.Labels.Room" } }],
+    });
+    let (spec, _) = create(&given, &known()).expect("valid");
+    let read: Vec<String> = spec.template.placement.constraints.iter().map(ToString::to_string).collect();
+    assert_eq!(read, ["node.labels.Rack==A", "node.class==server"]);
+    contains(&shown(&spec, &known()), &given, "");
+}
