@@ -361,7 +361,7 @@ fn convert(mut tree: Section<'_>, mut known: Known) -> Stack {
     for spec in specs.iter_mut().filter(|spec| complete.contains(&spec.name)) {
         // Others wait for its end, so that it has one.
         spec.job.get_or_insert_with(JobPolicy::default);
-        spec.template.restart = service::restart_of_job(&spec.template.restart);
+        spec.template.restart = declaration::swarm::restart_of_job(&spec.template.restart);
         spec.ports.clear();
     }
     let all = || specs.iter().chain(crons.iter().map(|cron| &*cron.job));

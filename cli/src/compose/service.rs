@@ -157,14 +157,6 @@ fn restart(section: &mut Section<'_>, restart: &mut RestartPolicy) {
     }
 }
 
-/// How often a job is tried again, by what its file `said`; three times where that is no number.
-pub(super) fn restart_of_job(said: &RestartPolicy) -> RestartPolicy {
-    RestartPolicy::retries(match said.condition {
-        RestartCondition::None => 0,
-        _ => said.max_attempts.unwrap_or(3),
-    })
-}
-
 /// What older files say of resources beside the image.
 fn resources(section: &mut Section<'_>, spec: &mut ServiceSpec) {
     if let Some(count) = section.count("scale") {
@@ -196,7 +188,7 @@ fn deploy(mut section: Section<'_>, spec: &mut ServiceSpec) {
         "global" => spec.mode = Mode::Global,
         "replicated-job" | "global-job" => {
             spec.job = Some(model::job::JobPolicy::default());
-            spec.template.restart = restart_of_job(&spec.template.restart);
+            spec.template.restart = swarm::restart_of_job(&spec.template.restart);
             if mode == "global-job" {
                 spec.mode = Mode::Global;
             }
@@ -243,7 +235,7 @@ fn deploy(mut section: Section<'_>, spec: &mut ServiceSpec) {
         restart.max_attempts = policy.count("max_attempts").filter(|count| *count > 0);
         restart.window = policy.duration("window").unwrap_or_default();
         if spec.job.is_some() && restart.condition != RestartCondition::None {
-            let RestartPolicy { condition, max_attempts, .. } = restart_of_job(restart);
+            let RestartPolicy { condition, max_attempts, .. } = swarm::restart_of_job(restart);
             (restart.condition, restart.max_attempts) = (condition, max_attempts);
         }
         policy.finish();

@@ -3,7 +3,7 @@
 
 use model::{
     placement::{Attribute, Constraint, ParsePlacementError},
-    service::ServiceSpec,
+    service::{RestartCondition, RestartPolicy, ServiceSpec},
 };
 
 /// Bytes of a label that is filled in. Managers do that before they judge sizes, and a long one that
@@ -50,6 +50,14 @@ fn with_lower_attribute(text: &str) -> String {
     let lower = name.to_ascii_lowercase();
     let end = lower.find(".labels.").map_or(name.len(), |at| at + ".labels.".len());
     format!("{}{}", &lower[..end], &text[end..])
+}
+
+/// How often a job is tried again, by what was `said`; three times where that is no number.
+pub fn restart_of_job(said: &RestartPolicy) -> RestartPolicy {
+    RestartPolicy::retries(match said.condition {
+        RestartCondition::None => 0,
+        _ => said.max_attempts.unwrap_or(3),
+    })
 }
 
 /// Whether a port's mode, in any case, is `host`.

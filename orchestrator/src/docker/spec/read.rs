@@ -40,7 +40,7 @@ pub fn spec(given: &Value, known: &Known, present: Option<&ServiceSpec>, notes: 
     let task = given.section("TaskTemplate");
     spec.template = template(&task, &spec.name);
     swarm::fill_templates(&mut spec);
-    mode(&given.section("Mode"), &mut spec, task.has("RestartPolicy"));
+    mode(&given.section("Mode"), &mut spec);
     if given.has("UpdateConfig") {
         spec.update = update(&given.section("UpdateConfig"));
     }
@@ -54,7 +54,7 @@ pub fn spec(given: &Value, known: &Known, present: Option<&ServiceSpec>, notes: 
     spec
 }
 
-fn mode(given: &Fields<'_>, spec: &mut ServiceSpec, says_restart: bool) {
+fn mode(given: &Fields<'_>, spec: &mut ServiceSpec) {
     let count = |section: Fields<'_>, name| if section.has(name) { section.count(name) } else { 1 };
     if given.has("Global") {
         spec.mode = Mode::Global;
@@ -67,9 +67,9 @@ fn mode(given: &Fields<'_>, spec: &mut ServiceSpec, says_restart: bool) {
             concurrency: if at_once >= total { 0 } else { at_once },
             ..JobPolicy::default()
         });
-        if !says_restart {
-            spec.template.restart = RestartPolicy::retries(3);
-        }
+        let restart = &mut spec.template.restart;
+        let RestartPolicy { condition, max_attempts, .. } = swarm::restart_of_job(restart);
+        (restart.condition, restart.max_attempts) = (condition, max_attempts);
     } else {
         spec.mode = Mode::Replicated(count(given.section("Replicated"), "Replicas"));
     }

@@ -664,3 +664,20 @@ fn attributes_and_roles_of_nodes_may_have_capitals() {
     assert_eq!(read, ["node.labels.Rack==A", "node.class==server"]);
     contains(&shown(&spec, &known()), &given, "");
 }
+
+#[test]
+fn a_job_may_say_a_part_of_its_restart_policy() {
+    for (policy, attempts) in [
+        (Value::Null, Some(3)),
+        (json!({ "Condition": "on-failure" }), Some(3)),
+        (json!({ "Condition": "any", "MaxAttempts": 2 }), Some(2)),
+        (json!({ "Condition": "none" }), None),
+    ] {
+        let template = json!({ "ContainerSpec": { "Image": "db:1" }, "RestartPolicy": policy });
+        let given = json!({ "Name": "seed", "Mode": { "ReplicatedJob": {} }, "TaskTemplate": template });
+        let (spec, _) = create(&given, &known()).expect("valid");
+        assert_eq!(model::validate::validate_service(&spec), []);
+        assert_eq!(spec.template.restart.max_attempts, attempts);
+        assert_eq!(change(&spec, &given, &known()).expect("valid").0, spec);
+    }
+}
