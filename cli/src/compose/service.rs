@@ -478,9 +478,7 @@ fn healthcheck(mut section: Section<'_>) -> Healthcheck {
             Vec::new()
         }
     };
-    if test.len() > 2 && test[0] == "CMD-SHELL" {
-        // As the engine runs it.
-        test.splice(..1, ["CMD", "/bin/sh", "-c"].map(str::to_owned));
+    if swarm::spell_out_shell(&mut test) {
         let how = "the shell runs only the word after CMD-SHELL, as with Compose; write one line to pass the others";
         section.notes.remark(&section.at("test"), Verdict::Mapped(how.into()));
     }

@@ -60,6 +60,16 @@ pub fn restart_of_job(said: &RestartPolicy) -> RestartPolicy {
     })
 }
 
+/// Writes a health check with more than one word after `CMD-SHELL` as the engine runs it. Returns
+/// whether it was one.
+pub fn spell_out_shell(test: &mut Vec<String>) -> bool {
+    let has_more = test.len() > 2 && test[0] == "CMD-SHELL";
+    if has_more {
+        test.splice(..1, ["CMD", "/bin/sh", "-c"].map(str::to_owned));
+    }
+    has_more
+}
+
 /// Whether a port's mode, in any case, is `host`.
 ///
 /// # Errors

@@ -235,6 +235,10 @@ fn container(given: &Fields<'_>, service: &str) -> ContainerSpec {
         configs: given.sections("Configs").iter().filter_map(|file| self::file(file, "ConfigName")).collect(),
         ..ContainerSpec::default()
     };
+    // This takes the image's entry point away, so that the arguments are all.
+    if container.command == [""] && !container.args.is_empty() {
+        container.command = std::mem::take(&mut container.args);
+    }
     for limit in given.sections("Ulimits") {
         // What is too large is "unlimited", written without a sign.
         let number =
@@ -246,8 +250,12 @@ fn container(given: &Fields<'_>, service: &str) -> ContainerSpec {
 }
 
 fn healthcheck(given: &Fields<'_>) -> Healthcheck {
+    let mut test = given.texts("Test");
+    if swarm::spell_out_shell(&mut test) {
+        given.notes.warn("the shell runs only the word after CMD-SHELL; write one line to pass the others");
+    }
     Healthcheck {
-        test: given.texts("Test"),
+        test,
         interval: given.duration("Interval").unwrap_or_default(),
         timeout: given.duration("Timeout").unwrap_or_default(),
         start_period: given.duration("StartPeriod").unwrap_or_default(),

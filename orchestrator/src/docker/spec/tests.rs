@@ -681,3 +681,15 @@ fn a_job_may_say_a_part_of_its_restart_policy() {
         assert_eq!(change(&spec, &given, &known()).expect("valid").0, spec);
     }
 }
+
+#[test]
+fn an_empty_entry_point_and_a_shell_check_of_several_words_are_taken() {
+    let check = json!({ "Test": ["CMD-SHELL", "pg_isready", "-q"] });
+    let container = json!({ "Image": "db:1", "Command": [""], "Args": ["run", "it"], "Healthcheck": check });
+    let given = json!({ "Name": "db", "TaskTemplate": { "ContainerSpec": container } });
+    let (spec, _) = create(&given, &known()).expect("valid");
+    assert_eq!(model::validate::validate_service(&spec), []);
+    assert_eq!(spec.template.container.command, ["run", "it"]);
+    contains(&shown(&spec, &known()), &given, "");
+    assert_eq!(change(&spec, &given, &known()).expect("valid").0, spec);
+}
