@@ -16,7 +16,7 @@ use super::{
     section::{Notes, Verdict, pair, scalar},
     tags::{self, OVERRIDE, RESET, Tree, at, untagged},
 };
-use crate::exit::Failure;
+use crate::exit::{Failure, without_excerpt};
 
 /// Files that include files, and services that extend services.
 const MAX_DEPTH: usize = 16;
@@ -212,7 +212,7 @@ fn parse(
             Err(error) => error,
         };
         text = with_quotes(&text, &error).ok_or_else(|| {
-            let why = lacking(&error).unwrap_or_else(|| error.to_string());
+            let why = lacking(&error).unwrap_or_else(|| without_values(&error));
             Failure::invalid(format!("{}: {why}", file.display()))
         })?;
     }
@@ -244,6 +244,16 @@ pub fn fill(text: &str, variables: &BTreeMap<String, String>, notes: &Notes) -> 
             "a $ in the value begins no variable; write ${NAME}, or put the value in single quotes".to_owned()
         })
     })
+}
+
+/// The parser's message without the text of the file, which may have passwords.
+fn without_values(error: &serde_saphyr::Error) -> String {
+    match error.without_snippet() {
+        serde_saphyr::Error::InvalidPropertyName { location, .. } => {
+            format!("line {}: a $ begins no variable; write ${{NAME}}, or $$ for a $", location.line())
+        }
+        _ => without_excerpt(error),
+    }
 }
 
 /// What to do about a variable that `${NAME:?}` asks for, if that is the error.

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 pub use declaration::{Loaded, tree};
 
-use crate::exit::Failure;
+use crate::exit::{Failure, without_excerpt};
 
 /// Reads a declaration; `-` is standard input. JSON when the text begins with `{`, TOML otherwise.
 ///
@@ -35,7 +35,8 @@ pub(super) fn tree_of_text(text: &str) -> Result<Value, Failure> {
     if text.trim_start().starts_with('{') {
         serde_json::from_str(text).map_err(|error| Failure::invalid(format!("is no JSON: {error}")))
     } else {
-        toml::from_str(text).map_err(|error| Failure::invalid(format!("is no TOML: {error}")))
+        toml::from_str(text)
+            .map_err(|error| Failure::invalid(format!("is no TOML: {}", without_excerpt(error))))
     }
 }
 

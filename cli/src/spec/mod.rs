@@ -85,7 +85,11 @@ pub fn env_file(path: &Path, problems: &mut Problems, fill: Option<Fill<'_>>) ->
                 }
                 (Some(value), _) => plain_value(value, "$").map(Some),
                 (None, Some(fill)) => fill(&pairs, Written::Name(key)),
-                (None, None) => env_pair(key).map(|(_, value)| Some(value)),
+                // What looks like a name may be the next line of a key.
+                (None, None) => std::env::var(key).map(Some).map_err(|_| {
+                    "no variable of this name is set here; write NAME=VALUE, and several lines in quotes"
+                        .to_owned()
+                }),
             };
             pairs.extend(problems.take(&place, value).flatten().map(|value| (key.to_owned(), value)));
         }

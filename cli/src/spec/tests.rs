@@ -496,6 +496,17 @@ fn a_file_that_is_neither_toml_nor_json_says_where() {
 }
 
 #[test]
+fn a_wrong_line_of_a_file_is_told_by_its_number_and_not_quoted() {
+    let dir = tempfile::tempdir().unwrap();
+    let path = dir.path().join("env");
+    std::fs::write(&path, "KEY=first\nhunter2\n").unwrap();
+    let told = created(&["--name", "a", "--env-file", path.to_str().unwrap(), "a"]).unwrap_err().to_string();
+    assert!(told.contains("env:2") && !told.contains("hunter"), "{told}");
+    let told = file::parse("env = { PW = 'hunter2' B = '1' }").unwrap_err().to_string();
+    assert!(told.contains("line 1") && !told.contains("hunter"), "{told}");
+}
+
+#[test]
 fn an_empty_command_brings_the_health_check_of_the_image_back() {
     let plain = created(&["--name", "web", "web:1"]).unwrap();
     for flag in ["--health-cmd=false", "--no-healthcheck"] {

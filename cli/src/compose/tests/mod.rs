@@ -697,3 +697,12 @@ fn refusals_of_what_compose_projects_have_say_what_to_write() {
         assert!(said.to_string().contains(advice), "{said}");
     }
 }
+
+#[test]
+fn a_mistake_in_the_yaml_is_told_by_its_line_without_the_passwords_there() {
+    for wrong in ["X: @1", "X: *hunter", "X: a${hunter 2"] {
+        let text = format!("services:\n  db:\n    environment:\n      PW: hunter\n      {wrong}\n");
+        let told = stack_of(&text).unwrap_err().to_string();
+        assert!(told.contains("line 5") && !told.contains("hunter"), "{told}");
+    }
+}
