@@ -7,7 +7,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Result, anyhow};
 use serde::Deserialize;
 
 use crate::{
@@ -89,10 +89,23 @@ impl Config {
     pub fn read(asked: Option<&Path>, default: &Path) -> Result<Self> {
         let path = asked.unwrap_or(default);
         match fs::read_to_string(path) {
-            Ok(text) => toml::from_str(&text).with_context(|| format!("configuration {}", path.display())),
+            Ok(text) => toml::from_str(&text).map_err(|error| {
+                anyhow!("configuration {}: {}", path.display(), without_values(&text, &error))
+            }),
             Err(error) if error.kind() == io::ErrorKind::NotFound && asked.is_none() => Ok(Self::default()),
             Err(error) => Err(error).with_context(|| format!("configuration {}", path.display())),
         }
+    }
+}
+
+/// What is wrong and in which line. The parser's own message quotes that line and the value, which
+/// may be the login of `logs_to`, and this goes to the journal.
+fn without_values(text: &str, error: &toml::de::Error) -> String {
+    let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+    let (line, why) = (before.split('\n').count(), error.message());
+    match why.rsplit_once(", expected ").filter(|_| why.starts_with("invalid type")) {
+        Some((_, expected)) => format!("line {line}: expected {expected}"),
+        None => format!("line {line}: {why}"),
     }
 }
 
@@ -104,6 +117,21 @@ mod tests {
     fn an_unknown_key_is_named() {
         let error = toml::from_str::<Config>("engin = \"unix:///x\"").unwrap_err().to_string();
         assert!(error.contains("engin"), "{error}");
+    }
+
+    #[test]
+    fn a_mistake_is_told_by_its_line_without_the_login_in_it() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("agent.toml");
+        for (wrong, says) in [
+            ("header = { Authorization = 'hunter2' }", "line 3: unknown field `header`"),
+            ("headers = { Authorization: 'hunter2' }", "line 3: "),
+            ("headers = 'Authorization: hunter2'", "line 3: expected a map"),
+        ] {
+            fs::write(&path, format!("[logs_to]\nurl = 'http://a/'\n{wrong}\n")).unwrap();
+            let told = format!("{:#}", Config::read(None, &path).unwrap_err());
+            assert!(told.contains(says) && !told.contains("hunter"), "{told}");
+        }
     }
 
     #[test]
