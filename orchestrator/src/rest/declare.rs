@@ -123,7 +123,7 @@ impl Kind {
             Ok(whole) => whole,
             Err(error) => {
                 if !self.wrong_fields(&tree, &|part| part, "", &mut problems) {
-                    problems.add("", error.to_string());
+                    problems.add("", self.without_secret(&error));
                 }
                 return problems.finish(Value::Null);
             }
@@ -197,7 +197,7 @@ impl Kind {
             let alone = |part: Value| around(json!({ key: part }));
             let Err(error) = self.whole(alone(field.clone())) else { continue };
             // What is missing is so because it was left out here.
-            let error = error.to_string();
+            let error = self.without_secret(&error);
             if error.starts_with("missing field") {
                 continue;
             }
@@ -208,6 +208,17 @@ impl Kind {
             found = true;
         }
         found
+    }
+
+    /// The reader's message quotes what it found. Of the kinds that have passwords, only what it
+    /// expected is told.
+    fn without_secret(&self, error: &serde_json::Error) -> String {
+        let has_secrets = matches!(self.is, Is::Item(ItemKind::Secret) | Is::Object(ObjectKind::Registry));
+        let error = error.to_string();
+        match error.rsplit_once(", expected ").filter(|_| has_secrets) {
+            Some((_, expected)) => format!("expected {expected}"),
+            None => error,
+        }
     }
 
     /// The whole declaration of something that is there, without the values that nobody is shown.
@@ -459,5 +470,24 @@ fn without_empty(value: Value) -> Value {
             Value::Object(fields.filter(|(_, value)| !is_empty(value)).collect())
         }
         other => other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_password_in_a_wrong_shape_is_not_quoted() {
+        for (kind, tree, path) in [
+            ("secrets", json!({ "value": 4711 }), "value"),
+            ("registries", json!({ "login": "ci:4711" }), "login"),
+            ("registries", json!({ "login": { "username": "ci", "password": "4711" } }), "login.password"),
+        ] {
+            let Ok(kind) = Kind::of(kind) else { panic!("there are {kind}") };
+            let problems = kind.read("a.example", tree).unwrap_err();
+            assert!(problems.iter().any(|problem| problem.path == path), "{problems:?}");
+            assert!(problems.iter().all(|problem| !problem.message.contains("4711")), "{problems:?}");
+        }
     }
 }
