@@ -61,6 +61,9 @@ pub enum SealError {
     /// A public key that is none.
     #[error("\"{0}\" is no public key of age: age-keygen prints one, age1…")]
     Recipient(String),
+    /// The private key in place of the public one; it is not repeated.
+    #[error("this is a private key of age: give its public key, which `age-keygen -y FILE` prints")]
+    PrivateKey,
     /// A passphrase that is no text.
     #[error("the passphrase is not UTF-8")]
     Passphrase,
@@ -203,6 +206,9 @@ fn recipients(to: &SealTo) -> Result<Vec<Box<dyn Recipient>>, SealError> {
         }
         SealTo::Recipients(keys) => {
             let key = |key: &String| -> Result<Box<dyn Recipient>, SealError> {
+                if key.contains("AGE-SECRET-KEY-") {
+                    return Err(SealError::PrivateKey);
+                }
                 let read: Result<age::x25519::Recipient, _> = key.parse();
                 read.map(|read| Box::new(read) as _).map_err(|_| SealError::Recipient(key.clone()))
             };
@@ -321,5 +327,12 @@ mod tests {
     fn who_is_to_open_it_is_checked_before_anything_is_written() {
         let to = SealTo::Recipients(vec!["age1nobody".into()]);
         assert!(matches!(check(&to), Err(SealError::Recipient(key)) if key == "age1nobody"));
+    }
+
+    #[test]
+    fn a_private_key_in_place_of_the_public_one_is_not_repeated() {
+        let to = SealTo::Recipients(vec!["# public key: age1x\nAGE-SECRET-KEY-1HUNTER".into()]);
+        let told = check(&to).unwrap_err().to_string();
+        assert!(told.contains("private key") && !told.contains("HUNTER"), "{told}");
     }
 }
