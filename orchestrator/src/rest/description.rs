@@ -43,8 +43,8 @@ pub mod tests {
     fn every_path_of_the_router_is_described() {
         let routes = include_str!("mod.rs").split(".route(\"/").skip(1);
         let routes = routes.filter_map(|rest| rest.split_once('"')).map(|(path, _)| path);
-        // The dashboard's own, and what each kind has.
-        let routes = routes.filter(|path| !["session", "v1/"].contains(path));
+        // It is `/v1` once more.
+        let routes = routes.filter(|path| *path != "v1/");
         let paths: Vec<String> = routes.map(|path| path.replace("{kind}", "services")).collect();
         assert!(paths.len() > 10, "{paths:?}");
         for path in paths {

@@ -106,6 +106,8 @@ fn no_request_that_the_description_allows_gets_an_answer_outside_it() {
         command.args([
             "--exclude-path-regex",
             "/(events|logs)$",
+            "--exclude-operation-id",
+            "openSession",
             "--generation-with-security-parameters",
             "false",
         ]);

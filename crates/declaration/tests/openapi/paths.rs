@@ -343,6 +343,7 @@ pub fn all(schemas: &mut Schemas) -> Map<String, Value> {
     services(schemas, &mut paths);
     some_kinds(&mut paths);
     test_of_alerts(&mut paths);
+    session(schemas, &mut paths);
     paths
 }
 
@@ -407,6 +408,51 @@ fn test_of_alerts(paths: &mut Map<String, Value>) {
     );
     let test = json!({ "parameters": parameters, "post": test.refused(&["404", "409"]) });
     paths.insert("/v1/alerts/{name}/test".into(), test);
+}
+
+/// What programs ask of `/v1/session`. How browsers log in and out is the dashboard's own.
+fn session(schemas: &mut Schemas, paths: &mut Map<String, Value>) {
+    let text = |about: &str| json!({ "type": "string", "description": about });
+    let right = json!({
+        "type": "object",
+        "required": ["verb", "extent"],
+        "properties": {
+            "verb": text("As `orchctl can-i` takes it."),
+            "extent": { "description": "`all`, `nothing`, or an object with the roles for which it holds in `only`." },
+        },
+    });
+    let me = json!({
+        "type": "object",
+        "required": ["identity"],
+        "properties": {
+            "identity": { "type": ["string", "null"], "description": "Who you are; null: nobody." },
+            "roles": { "type": "array", "items": schemas.shown::<UserRole>() },
+            "rights": { "type": "array", "items": right },
+        },
+    });
+    let read = Call::new("cluster", "readSession", "Read who you are, and what you may do").answer(
+        "200",
+        "You.",
+        Some(me),
+    );
+    let given = json!({
+        "type": "object",
+        "required": ["id_token"],
+        "properties": {
+            "id_token": text("The job's ID token."),
+            "binding": text("The deploy binding to ask by, where several let the job in."),
+        },
+        "additionalProperties": false,
+    });
+    let token = text("For `Authorization: Bearer`; good for an hour at most.");
+    let token = json!({ "type": "object", "required": ["token"], "properties": { "token": token } });
+    let mut open = Call::new("cluster", "openSession", "Get a deploy token for the ID token of a job")
+        .describe("Ask without a certificate: with one it is refused.")
+        .body(given, json!({ "id_token": "eyJ…" }), true)
+        .answer("200", "The deploy token.", Some(token));
+    open.0["security"] = json!([]);
+    let calls = json!({ "get": read.refused(&[]), "post": open.refused(&["404", "413", "429"]) });
+    paths.insert("/v1/session".into(), calls);
 }
 
 fn cluster(schemas: &mut Schemas, paths: &mut Map<String, Value>) {
