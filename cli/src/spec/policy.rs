@@ -168,7 +168,8 @@ fn each_alone(tree: &Value, problems: &mut Problems) {
                     // Zeros are left out of it, and known all the same.
                     spec.quota =
                         Quota { services: 1, replicas: 1, memory: 1, devices: 1, connections: 1, state: 1 };
-                    find_unknown(&part, &plain(&spec), &mut String::new(), problems);
+                    let read = |tree: Value| serde_json::from_value::<PolicySpec>(tree).map(|it| plain(&it));
+                    find_unknown(&part, &plain(&spec), &read, &mut String::new(), problems);
                 }
             }
         }

@@ -301,23 +301,34 @@ fn try_alone(
 ) {
     let Some((last, parents)) = place.split_last() else { return };
     let parent: String = parents.iter().map(|key| format!("/{key}")).collect();
-    let mut alone = default.clone();
-    let fields = alone.pointer_mut(&parent).and_then(Value::as_object_mut);
-    let said = if is_item { Value::Array(vec![value.clone()]) } else { value.clone() };
-    fields.expect("its parent was found in the default").insert(last.clone(), said);
-    let tree = match serde_json::from_value::<ServiceSpec>(alone) {
-        Ok(spec) => tree_of(&spec),
+    let read = |part: Value| {
+        let mut alone = default.clone();
+        let fields = alone.pointer_mut(&parent).and_then(Value::as_object_mut);
+        let said = if is_item { Value::Array(vec![part]) } else { part };
+        fields.expect("its parent was found in the default").insert(last.clone(), said);
+        serde_json::from_value::<ServiceSpec>(alone).map(|spec| tree_of(&spec))
+    };
+    let tree = match read(value.clone()) {
+        Ok(tree) => tree,
         Err(error) => return problems.add(&path, error.to_string()),
     };
     let Some(Value::Object(kept)) = tree.pointer(&parent) else { return };
     match kept.get(last) {
-        Some(kept) => find_unknown(value, if is_item { &kept[0] } else { kept }, &mut path, problems),
+        Some(kept) => find_unknown(value, if is_item { &kept[0] } else { kept }, &read, &mut path, problems),
+        None if is_field(&read) => find_unknown(value, &json!({}), &read, &mut path, problems),
         None => problems.add(&path, unknown(kept)),
     }
 }
 
-/// Fields that reading and writing again has lost were not understood.
-pub fn find_unknown(given: &Value, kept: &Value, path: &mut String, problems: &mut Problems) {
+/// Fields that reading and writing again has lost were not understood, or are left out for being
+/// empty. `read` tells which: it reads a declaration with a value in the place of `given`.
+pub fn find_unknown(
+    given: &Value,
+    kept: &Value,
+    read: &dyn Fn(Value) -> serde_json::Result<Value>,
+    path: &mut String,
+    problems: &mut Problems,
+) {
     let length = path.len();
     match (given, kept) {
         (Value::Object(given), Value::Object(kept)) => {
@@ -326,8 +337,10 @@ pub fn find_unknown(given: &Value, kept: &Value, path: &mut String, problems: &m
                     path.push('.');
                 }
                 path.push_str(key);
+                let below = |part: Value| read(json!({ key: part }));
                 match kept.get(key) {
-                    Some(kept) => find_unknown(field, kept, path, problems),
+                    Some(kept) => find_unknown(field, kept, &below, path, problems),
+                    None if is_field(&below) => find_unknown(field, &json!({}), &below, path, problems),
                     None => problems.add(path, unknown(kept)),
                 }
                 path.truncate(length);
@@ -336,7 +349,7 @@ pub fn find_unknown(given: &Value, kept: &Value, path: &mut String, problems: &m
         (Value::Array(given), Value::Array(kept)) => {
             for (number, (given, kept)) in given.iter().zip(kept).enumerate() {
                 path.push_str(&format!("[{number}]"));
-                find_unknown(given, kept, path, problems);
+                find_unknown(given, kept, &|item| read(json!([item])), path, problems);
                 path.truncate(length);
             }
         }
@@ -344,7 +357,15 @@ pub fn find_unknown(given: &Value, kept: &Value, path: &mut String, problems: &m
     }
 }
 
+/// No field holds a fraction, so one that is known refuses it, and others are passed over.
+fn is_field(read: &dyn Fn(Value) -> serde_json::Result<Value>) -> bool {
+    read(json!(0.5)).is_err_and(|error| !error.to_string().starts_with("missing field"))
+}
+
 fn unknown(known: &Map<String, Value>) -> String {
+    if known.is_empty() {
+        return "unknown field".to_owned();
+    }
     let names: Vec<&str> = known.keys().map(String::as_str).collect();
     format!("unknown field; known here are {}", names.join(", "))
 }
@@ -360,4 +381,18 @@ pub fn prune(value: &mut Value, default: &Value) {
         prune(field, default);
         true
     });
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn field_that_is_not_stored_when_empty_is_known() {
+        let with = |container: Value| read(json!({ "template": { "container": container } }));
+        let mount = json!({ "source": { "volume": "data" }, "target": "/data", "cache": false });
+        with(json!({ "mounts": [mount], "runtime": { "tty": false }, "log_files": [] })).unwrap();
+        let problems = with(json!({ "runtime": { "ttty": false } })).unwrap_err();
+        assert_eq!(problems[0].path, "template.container.runtime.ttty");
+    }
 }

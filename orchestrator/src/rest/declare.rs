@@ -128,8 +128,7 @@ impl Kind {
                 return problems.finish(Value::Null);
             }
         };
-        // Empty fields are left out of what is stored, and known all the same.
-        declaration::find_unknown(&without_empty(tree), &whole, &mut String::new(), &mut problems);
+        declaration::find_unknown(&tree, &whole, &|part| self.whole(part), &mut String::new(), &mut problems);
         match job.map(declaration::read) {
             Some(Ok(loaded)) => whole["job"] = json!(loaded.spec),
             Some(Err(wrong)) => {
@@ -453,24 +452,6 @@ fn put_value(item: &mut Value, bytes: &[u8]) {
 fn value(item: &DeclaredItem) -> Option<Clear> {
     let bytes = item.value_base64.as_ref().and_then(|text| STANDARD.decode(text).ok());
     item.value.clone().map(String::into_bytes).or(bytes).map(Clear::new)
-}
-
-fn without_empty(value: Value) -> Value {
-    let is_empty = |value: &Value| match value {
-        Value::Null | Value::Bool(false) => true,
-        Value::Number(number) => number.as_f64() == Some(0.0),
-        Value::String(text) => text.is_empty(),
-        Value::Array(items) => items.is_empty(),
-        Value::Object(fields) => fields.is_empty(),
-        Value::Bool(true) => false,
-    };
-    match value {
-        Value::Object(fields) => {
-            let fields = fields.into_iter().map(|(key, value)| (key, without_empty(value)));
-            Value::Object(fields.filter(|(_, value)| !is_empty(value)).collect())
-        }
-        other => other,
-    }
 }
 
 #[cfg(test)]

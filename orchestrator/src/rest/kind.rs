@@ -222,6 +222,17 @@ mod tests {
     }
 
     #[test]
+    fn misspelt_field_is_refused_also_when_it_is_empty() {
+        let wrong = |path: &str, tree: Value| -> Vec<String> {
+            let kind = kinds().find(|kind| kind.path == path).unwrap();
+            kind.read("a", tree).err().into_iter().flatten().map(|problem| problem.path).collect()
+        };
+        assert_eq!(wrong("users", json!({ "disable": false })), ["disable"]);
+        assert_eq!(wrong("policies", json!({ "quota": { "replica": 5 } })), ["quota.replica"]);
+        assert!(wrong("policies", json!({ "quota": { "replicas": 0 } })).is_empty());
+    }
+
+    #[test]
     fn no_two_kinds_share_a_word() {
         let mut words: Vec<&str> = kinds()
             .flat_map(|kind| [kind.word, kind.path].into_iter().chain(kind.short.iter().copied()))
