@@ -94,16 +94,18 @@ fn document(
 ) -> Result<Value, Failure> {
     let mut whole = Value::Object(Map::new());
     for (position, included) in as_list(tree.remove("include")).into_iter().enumerate() {
-        let of = |key: &str| as_list(included.get(key).cloned());
-        let paths = if included.is_object() { of("path") } else { vec![included.clone()] };
-        let paths: Vec<PathBuf> = paths.iter().filter_map(scalar).map(|path| directory.join(path)).collect();
         let wrong = |why: String| Failure::invalid(format!("include[{position}]: {why}"));
         only_keys(&included, &INCLUDE).map_err(wrong)?;
+        let of = |key: &str, value: Option<&Value>| {
+            let texts: Option<Vec<String>> = as_list(value.cloned()).iter().map(scalar).collect();
+            let texts = texts.ok_or_else(|| wrong(format!("{key}: a path is expected here")))?;
+            Ok::<Vec<PathBuf>, Failure>(texts.iter().map(|path| directory.join(path)).collect())
+        };
+        let paths = of("path", if included.is_object() { included.get("path") } else { Some(&included) })?;
         let first = paths.first().ok_or_else(|| wrong("it names no path".to_owned()))?;
-        let home = of("project_directory").first().and_then(scalar).map(|path| directory.join(path));
+        let home = of("project_directory", included.get("project_directory"))?.into_iter().next();
         let home = home.as_deref().or(first.parent());
-        let mut env_files: Vec<PathBuf> =
-            of("env_file").iter().filter_map(scalar).map(|path| directory.join(path)).collect();
+        let mut env_files = of("env_file", included.get("env_file"))?;
         if env_files.is_empty() {
             let usual = home.map(|directory| directory.join(".env"));
             env_files.extend(usual.filter(|path| super::may_exist(path)));
@@ -335,6 +337,9 @@ fn extend(
         return Err("services extend each other in a circle".into());
     }
     only_keys(&base, &["service", "file"])?;
+    if base["file"].is_array() || base["file"].is_object() {
+        return Err("file: one path is expected here".into());
+    }
     let (name, file) = match &base {
         Value::Object(base) => (base.get("service").and_then(scalar), base.get("file").and_then(scalar)),
         other => (scalar(other), None),

@@ -321,7 +321,7 @@ fn leave_out(
 
 fn convert(mut tree: Section<'_>, mut known: Known) -> Stack {
     let notes = tree.notes;
-    tree.take("name");
+    tree.text("name");
     tree.ignore(&[("version", "nobody needs it any more")]);
     let services = tree.sections("services");
     if services.is_empty() {
@@ -447,7 +447,12 @@ fn networks(sections: Vec<(String, Section<'_>)>, known: &mut Known) -> Vec<Netw
 fn named(name: &str, section: &mut Section<'_>, known: &Known) -> (String, bool) {
     let own_name = section.text("name");
     let (is_external, old_name) = match section.take("external") {
-        Some(Value::Object(old)) => (true, old.get("name").and_then(section::scalar)),
+        Some(old @ Value::Object(_)) => {
+            let mut old = Section::new(&section.at("external"), old, section.notes);
+            let name = old.text("name");
+            old.finish();
+            (true, name)
+        }
         None | Some(Value::Null) => (false, None),
         Some(other) => {
             let text = section::scalar(&other).unwrap_or_else(|| other.to_string());

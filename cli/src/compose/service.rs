@@ -79,8 +79,10 @@ pub(super) fn convert(name: &str, mut section: Section<'_>, known: &Known, said:
         }
     }
     needs(&mut section, &mut spec, known, said);
-    if section.take("profiles").is_some_and(|profiles| !profiles.is_array()) {
-        section.notes.problem(&section.at("profiles"), "a list is expected here; write [NAME]");
+    match section.take("profiles") {
+        None => {}
+        Some(Value::Array(names)) => drop(section.all_texts("profiles", &names)),
+        Some(_) => section.notes.problem(&section.at("profiles"), "a list is expected here; write [NAME]"),
     }
     section.ignore(&IGNORED);
     let own = section.take(OWN);
@@ -267,10 +269,11 @@ fn update(mut section: Section<'_>, update: &mut UpdatePolicy) {
         ("rollback", FailureAction::Rollback),
     ];
     update.failure_action = section.choice("failure_action", &actions).unwrap_or(update.failure_action);
-    if let Some(ratio) =
-        section.read("max_failure_ratio", |text| text.parse::<f64>().map_err(|error| error.to_string()))
-    {
-        update.max_failures = Share::Percent((ratio.clamp(0.0, 1.0) * 100.0) as u32);
+    if let Some(ratio) = section.read("max_failure_ratio", |text| {
+        let ratio = text.parse::<f64>().ok().filter(|ratio| (0.0..=1.0).contains(ratio));
+        ratio.ok_or_else(|| format!("\"{text}\" is not between 0 and 1; 30% is 0.3"))
+    }) {
+        update.max_failures = Share::Percent((ratio * 100.0) as u32);
     }
     let orders = [("stop-first", UpdateOrder::StopFirst), ("start-first", UpdateOrder::StartFirst)];
     update.order = section.choice("order", &orders).unwrap_or(update.order);
@@ -511,9 +514,9 @@ fn file(
                 uid: section.count("uid"),
                 gid: section.count("gid"),
                 // As a number it was octal in the file; as a text it still is.
-                mode: section.take("mode").and_then(|mode| match mode {
-                    Value::String(text) => notes.check(&path, text.parse()),
-                    mode => mode.as_u64().and_then(|mode| u32::try_from(mode).ok()).map(FileMode),
+                mode: section.take("mode").and_then(|mode| match mode.as_u64().map(u32::try_from) {
+                    Some(Ok(number)) => Some(FileMode(number)),
+                    _ => notes.check(&path, scalar(&mode).unwrap_or_else(|| mode.to_string()).parse()),
                 }),
                 ..FileMount::default()
             };
@@ -539,15 +542,11 @@ fn networks(name: &str, section: &mut Section<'_>, spec: &mut ServiceSpec, known
         notes.remark(&section.at("hostname"), Verdict::Mapped(how.into()));
     }
     let mut also = vec![name.to_owned()];
-    also.extend(
-        section
-            .take_mapped(
-                "container_name",
-                "another name in the service's networks; replicas have names of their own",
-            )
-            .as_ref()
-            .and_then(scalar),
-    );
+    if let Some(other) = section.text("container_name") {
+        let how = "another name in the service's networks; replicas have names of their own";
+        notes.remark(&section.at("container_name"), Verdict::Mapped(how.into()));
+        also.push(other);
+    }
     let mut wanted: Vec<(String, Vec<String>)> = Vec::new();
     match section.take("networks") {
         None => {}
@@ -577,7 +576,11 @@ fn networks(name: &str, section: &mut Section<'_>, spec: &mut ServiceSpec, known
             }
         }
     }
-    match section.text("network_mode").as_deref() {
+    let mode = section.text("network_mode");
+    if matches!(mode.as_deref(), Some("host" | "bridge")) && !wanted.is_empty() {
+        notes.remark(&path, Verdict::Ignored("with network_mode it is in none; write one of them".into()));
+    }
+    match mode.as_deref() {
         None | Some("") => {}
         Some("host") => container.security.network_host = true,
         Some("bridge") => {
@@ -688,8 +691,11 @@ fn security(section: &mut Section<'_>, spec: &mut ServiceSpec) {
             }
             Some(text) => spec::security::device(&text),
             None => {
-                let of = |key: &str| entry.get(key).and_then(scalar).unwrap_or_default();
-                Ok(Device { host: of("source"), container: of("target"), permissions: of("permissions") })
+                let mut entry = Section::new(&path, entry, notes);
+                let [host, container, permissions] =
+                    ["source", "target", "permissions"].map(|key| entry.text(key).unwrap_or_default());
+                entry.finish();
+                Ok(Device { host, container, permissions })
             }
         };
         security.devices.extend(notes.check(&path, device));

@@ -44,7 +44,11 @@ pub(super) fn entry(value: Value, service: &Section<'_>, position: usize, known:
     let (mut size, mut mode) = (0, 0);
     if let Some(mut tmpfs) = section.section("tmpfs") {
         size = tmpfs.bytes("size").unwrap_or_default();
-        mode = tmpfs.count("mode").unwrap_or_default();
+        if let Some(given) = tmpfs.take("mode") {
+            let number = given.as_u64().and_then(|number| u32::try_from(number).ok());
+            let number = number.ok_or_else(|| "write it in octal and without quotes: 01777".to_owned());
+            mode = notes.check(&tmpfs.at("mode"), number).unwrap_or_default();
+        }
         tmpfs.finish();
     }
     if let Some(mut bind) = section.section("bind") {

@@ -706,3 +706,28 @@ fn a_mistake_in_the_yaml_is_told_by_its_line_without_the_passwords_there() {
         assert!(told.contains("line 5") && !told.contains("hunter"), "{told}");
     }
 }
+
+#[test]
+fn wrong_shape_deeper_in_a_key_is_not_dropped_in_silence() {
+    let file = |fields: &str, top: &str| {
+        stack_of(&format!("services: {{ web: {{ image: 'web:1', {fields} }} }}\n{top}"))
+    };
+    let external = "secrets: { key: { external: true } }";
+    for (fields, top, said) in [
+        ("devices: [{ source: /dev/sda, target: /dev/sda, permission: r }]", "", "devices.permission:"),
+        ("secrets: [{ source: key, mode: [0400] }]", external, "is no mode of a file"),
+        ("secrets: [key]", "secrets: { key: { external: { nam: other } } }", "external.nam:"),
+        ("volumes: [{ type: tmpfs, target: /t, tmpfs: { mode: '1777' } }]", "", "without quotes"),
+        ("deploy: { update_config: { max_failure_ratio: 30 } }", "", "between 0 and 1"),
+        ("profiles: [[debug]]", "", "profiles[0]:"),
+        ("container_name: [shop]", "", "container_name: a text"),
+        ("extends: { service: base, file: [other.yaml] }", "", "one path"),
+        ("init: true", "name: [shop]", "name: a text"),
+        ("init: true", "include: [{ path: a.yaml, env_file: [{ path: a.env }] }]", "env_file: a path"),
+    ] {
+        let error = file(fields, top).unwrap_err().to_string();
+        assert!(error.contains(said), "{fields} {top}: {error}");
+    }
+    let stack = file("network_mode: host, networks: [back]", "networks: { back: {} }").unwrap();
+    assert!(matches!(verdict(&stack, "services.web.networks"), Verdict::Ignored(_)));
+}
