@@ -93,6 +93,11 @@ impl FileConfig {
         ensure!((5..=1000).contains(&election), "raft.election_ticks: {election} is outside of 5 to 1000");
         let entries = self.snapshot.entries.unwrap_or(10_000);
         ensure!(entries >= 100, "snapshot.entries: {entries} is below 100");
+        if let Some(address) = &self.address {
+            let whole = with_port(address);
+            let host = whole.rsplit_once(':').map_or("", |(host, _)| host).trim_matches(['[', ']']);
+            ensure!(ServerName::try_from(host).is_ok(), "address: \"{address}\" is not HOST[:PORT]");
+        }
         for alias in &self.aliases {
             let is_host = ServerName::try_from(alias.as_str()).is_ok();
             ensure!(is_host, "aliases: \"{alias}\" is no host name or IP address; write it without a port");
@@ -141,6 +146,14 @@ mod tests {
     #[test]
     fn it_listens_in_the_family_of_its_address() {
         assert_eq!(["m1:99", "[fd00::1]:99"].map(listen_for), ["0.0.0.0:99", "[::]:99"]);
+    }
+
+    #[test]
+    fn address_that_nobody_can_dial_is_refused() {
+        let check =
+            |address: &str| FileConfig { address: Some(address.into()), ..FileConfig::default() }.check();
+        assert!(["m_1", "fd00::1", "10.0.0.1:99"].into_iter().all(|address| check(address).is_ok()));
+        assert!(check("https://m1:7420").unwrap_err().to_string().starts_with("address: "));
     }
 
     #[test]
