@@ -7,7 +7,8 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use anyhow::{Context, Result, anyhow};
+use anyhow::{Context, Result, anyhow, bail};
+use model::{node::Facts, validate::validate_facts};
 use serde::Deserialize;
 
 use crate::{
@@ -82,6 +83,27 @@ impl Config {
         Settings { log, listen_address: self.listen_address, user: self.traffic_user.clone() }
     }
 
+    /// Tells at the start what the managers would refuse the node for.
+    ///
+    /// # Errors
+    /// Names the key.
+    pub fn check(&self) -> Result<()> {
+        let is_name = |host: &&String| self.mesh_port != Some(0) && host.parse::<IpAddr>().is_err();
+        let facts = Facts {
+            hostname: self.hostname.clone().unwrap_or_else(|| "node".to_owned()),
+            labels: self.labels.clone(),
+            mesh: self.mesh_address.as_ref().filter(is_name).map(|host| format!("{host}:{MESH_PORT}")),
+            ..Facts::default()
+        };
+        match validate_facts(&facts).first() {
+            None => Ok(()),
+            Some(problem) if problem.path == "facts.mesh" => {
+                bail!("mesh_address: write a host name or IP address alone; the port is mesh_port")
+            }
+            Some(problem) => bail!("{}: {}", problem.path.trim_start_matches("facts."), problem.message),
+        }
+    }
+
     /// Reads a file. A file that was not asked for by name may be missing.
     ///
     /// # Errors
@@ -131,6 +153,18 @@ mod tests {
             fs::write(&path, format!("[logs_to]\nurl = 'http://a/'\n{wrong}\n")).unwrap();
             let told = format!("{:#}", Config::read(None, &path).unwrap_err());
             assert!(told.contains(says) && !told.contains("hunter"), "{told}");
+        }
+    }
+
+    #[test]
+    fn value_that_the_managers_would_refuse_is_named() {
+        let check = |text: &str| toml::from_str::<Config>(text).unwrap().check();
+        check("mesh_address = 'fd00::7'\nhostname = 'n1'\nlabels = { rack = 'b3' }").unwrap();
+        for (key, value) in
+            [("mesh_address", "'n1:7421'"), ("hostname", "'n 1'"), ("labels", "{ 'a b' = 'c' }")]
+        {
+            let error = check(&format!("{key} = {value}")).unwrap_err().to_string();
+            assert!(error.starts_with(key), "{error}");
         }
     }
 

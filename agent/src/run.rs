@@ -64,6 +64,7 @@ const GRACE: Duration = Duration::from_secs(2);
 pub async fn run(args: Run) -> Result<()> {
     let default = args.dir.join("agent.toml");
     let config = Config::read(args.config.as_deref(), &default)?;
+    config.check().map_err(|error| error.context("the configuration is not valid"))?;
     start_log(&config)?;
     let directory = Arc::new(Directory::take(&args.dir)?);
     let Some(identity) = Identity::load(&directory)? else {
