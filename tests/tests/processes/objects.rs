@@ -385,8 +385,17 @@ fn a_viewer_is_told_of_no_change_in_variables_that_it_cannot_see() {
     std::fs::write(&file, compose).expect("written");
     ctl.ok(&["stack", "deploy", "--detach", "-c", &file, "shop"]).expect("declared");
     ctl.ok(&["user", "create", "vera", "--role", "viewer", "--out", &out]).expect("a user");
-    let said = ctl.with_config(out.into()).say(&["stack", "diff", "-c", &file, "shop"]);
+    let viewer = ctl.with_config(out.into());
+    let said = viewer.say(&["stack", "diff", "-c", &file, "shop"]);
     assert!(said.out == "nothing to change" && said.err.contains("not compared"), "{said:?}");
+
+    // What a merge request adds is neither refused nor an attempt.
+    let more = "services: { a: { image: 'a:1' }, b: { image: 'b:1', x-orch: { schedule: '0 3 * * *' } } }";
+    std::fs::write(&file, more).expect("written");
+    let said = viewer.say(&["stack", "diff", "-c", &file, "lab"]);
+    assert!(said.out.contains("+ cron lab-b") && !said.out.contains("refused"), "{said:?}");
+    let audit = ctl.ok(&["audit", "ls"]).expect("the audit");
+    assert!(!audit.contains("lab_a") && !audit.contains("lab-b"), "{audit}");
 }
 
 #[test]

@@ -5,6 +5,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use futures_util::future::join_all;
 use model::{
+    access::{UserRole, Whoami},
     cluster::ObjectKind,
     cron::CronSpec,
     item::ItemKind,
@@ -18,6 +19,7 @@ use crate::{
     client::Client,
     cmd::{cron, service},
     exit::Failure,
+    output,
 };
 
 /// The cluster's quotas, and what they count.
@@ -127,10 +129,18 @@ pub(super) async fn effects(
     plan: &Plan,
     present: &Present,
 ) -> Result<BTreeMap<String, Result<Preview, String>>, Failure> {
+    let mut effects = BTreeMap::new();
+    if !plan.changes_services() {
+        return Ok(effects);
+    }
     let frees_nothing =
         plan.surplus.services.is_empty() && changing(plan).all(|it| it.change == Change::Create);
-    let mut effects = BTreeMap::new();
-    for service in changing(plan) {
+    // Each preview would be refused to a viewer, and stand in the audit as an attempt.
+    let asks = client.ask::<Whoami>(Request::Whoami).await?.roles != [UserRole::Viewer];
+    if !asks {
+        output::note("a viewer is not told which replicas are replaced, nor what policies would refuse");
+    }
+    for service in changing(plan).filter(|_| asks) {
         let (spec, is_update) = (without_new_files(&service.spec, plan), service.change == Change::Update);
         let is_whole = spec == service.spec;
         let effect = match preview(client, declaring(spec, service.change, present), plan).await? {
@@ -142,16 +152,14 @@ pub(super) async fn effects(
         };
         effects.insert(service.name.clone(), effect);
     }
-    for (cron, _) in &plan.crons {
+    for (cron, _) in plan.crons.iter().filter(|_| asks) {
         let spec = CronSpec { job: Arc::new(without_new_files(&cron.job, plan)), ..cron.clone() };
         if let Some(Err(refusal)) = preview(client, Request::SetCron(Arc::new(spec)), plan).await? {
             effects.insert(cron.name.clone(), Err(refusal.to_string()));
         }
     }
     // Each may fit by itself, and not all of them.
-    if frees_nothing
-        && plan.changes_services()
-        && let Some(Excess { service, breaches }) = Quotas::read(client).await?.excess(plan, &[])
+    if frees_nothing && let Some(Excess { service, breaches }) = Quotas::read(client).await?.excess(plan, &[])
     {
         let breaches: Vec<String> = breaches.iter().map(ToString::to_string).collect();
         effects.entry(service).or_insert(Err(breaches.join("; ")));
