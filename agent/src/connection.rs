@@ -121,10 +121,18 @@ async fn converse(dialled: Dialled, events: &mpsc::Sender<Event>) -> String {
             frame = frames.message() => match frame {
                 Ok(Some(frame)) => match ManagerMessage::from_bytes(&frame.message) {
                     Ok(message) => {
-                        errors.forget(&address);
+                        let refusal = match &message {
+                            ManagerMessage::Refused { message, .. } => Some(message.clone()),
+                            _ => None,
+                        };
                         let event = Event::ManagerMessage { connection: number, message: Box::new(message) };
                         if events.send(event).await.is_err() {
                             return "the agent ends".to_owned();
+                        }
+                        // Nothing follows a refusal but the end of the stream, which has no reason.
+                        match refusal {
+                            Some(why) => return format!("it refused this node: {why}"),
+                            None => errors.forget(&address),
                         }
                     }
                     Err(error) => return format!("a message of the manager: {error}"),

@@ -115,7 +115,8 @@ fn machine_with_a_copy_of_a_nodes_directory_is_refused_until_the_node_is_gone() 
     let later = cluster.ask("a while", PATIENCE, || refused_for().and_then(long(5_000_000))).expect("still");
     assert!(later < before + 3, "the log grows: {before}, {later}");
     let log = other.agent().log_text();
-    assert!(log.contains("orch-agent join with a fresh token"), "{log}");
+    let mut warnings = log.lines().filter(|line| line.contains("no session with this manager"));
+    assert!(warnings.any(|line| line.contains("orch-agent join with a fresh token")), "{log}");
     assert!(containers::on(other.engine(), "web").expect("its engine").is_empty(), "nothing runs twice");
     assert_eq!(cluster.wait_healthy("web", 2, PATIENCE).expect("undisturbed").len(), 2);
 
