@@ -102,7 +102,7 @@ pub(super) struct Standing<'a> {
     pub(super) was_interrupted: bool,
     /// Its successor is on trial, and its engine does not answer.
     is_unwatched: bool,
-    /// The slot is kept by an ended task of an older template.
+    /// The slot is kept by an ended task of an older template, or by one that is tried again.
     pub(super) ended_outdated: bool,
     /// A task of the wanted template failed and is not restarted, alone or beside the old replica.
     failed_for_good: bool,
@@ -185,6 +185,10 @@ impl<'a> Standing<'a> {
         let has_old = goes.is_some_and(|old| !current(&old));
         let quit =
             arrived.is_some_and(|task| has_quit(service, task, has_old) && !runs_to_its_end(service, &tasks));
+        let has_failed = |task: &Task| task.observed.state == TaskState::Failed || quit;
+        let is_retried =
+            arrived.is_some_and(|task| has_failed(task) && is_resumed_since(pass, service, task));
+        let arrived = arrived.filter(|_| !is_retried);
         let is_beside_old =
             |task: &Task| has_old && service.rollout.as_ref().is_some_and(|it| task.created >= it.started);
         let mut standing = Self {
@@ -198,11 +202,9 @@ impl<'a> Standing<'a> {
                 .is_some_and(|node| node.spec.class == NodeClass::Server),
             was_interrupted: goes.is_none() && stays.is_some_and(was_interrupted),
             is_unwatched: false,
-            ended_outdated: occupant.is_some_and(|task| !current(&task)),
-            failed_for_good: arrived.is_some_and(|task| {
-                (task.observed.state == TaskState::Failed || quit)
-                    && (occupant.is_some() || is_beside_old(task))
-            }),
+            ended_outdated: occupant.is_some_and(|task| !current(&task) || is_retried),
+            failed_for_good: arrived
+                .is_some_and(|task| has_failed(task) && (occupant.is_some() || is_beside_old(task))),
             completed: !quit && arrived.is_some_and(|task| task.observed.state == TaskState::Completed),
             surplus: if acted { Vec::new() } else { surplus },
             newest: tasks.newest,
@@ -642,6 +644,14 @@ fn is_brought(store: &Store, rollout: &Rollout, task: &Task) -> bool {
     let is_forward = matches!(rollout.state, RolloutState::Updating | RolloutState::AwaitingPromotion);
     task.created >= rollout.started
         || (is_forward && rollout.from.is_some_and(|from| task.template > from) && store.is_current(task))
+}
+
+/// Whether the rollout that brought a task was resumed after its end. Whoever resumes has mended
+/// the cause, so the slot gets another try.
+fn is_resumed_since(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
+    let rollout = service.rollout.as_ref().filter(|_| is_under_way(service));
+    rollout.is_some_and(|it| it.resumed > Some(task.since) && is_brought(pass.store, it, task))
+        && !keeps_its_own(pass, service, task.slot)
 }
 
 /// Whether a release has brought a server that ended with code 0 and is not restarted. Unlike a
