@@ -41,7 +41,7 @@ pub(crate) struct Container {
     pub stopped_for: String,
     /// Its log was searched for that since it was last well.
     pub examined: bool,
-    /// Its health changed since the last look at it began: the answer may be older.
+    /// Its health changed, or a list lacked it, since the last look began: the answer may be older.
     pub overtaken: bool,
     /// It must be looked at before anything is concluded about it.
     pub doubted: bool,

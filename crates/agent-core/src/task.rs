@@ -311,7 +311,9 @@ impl Task {
     /// made it after the list was taken.
     pub(crate) fn listed(&mut self, views: &[ContainerView], context: &mut Context<'_>) {
         for (id, container) in &mut self.containers {
-            container.doubted |= !views.iter().any(|view| view.id == *id);
+            if !views.iter().any(|view| view.id == *id) {
+                (container.doubted, container.overtaken) = (true, true);
+            }
         }
         // The newest attempt first: what ended before it has been dealt with.
         let mut newest_first: Vec<_> = views.iter().collect();

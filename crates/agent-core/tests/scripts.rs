@@ -66,6 +66,17 @@ fn events_add_no_timers_to_a_task_that_waits() {
     assert!((10..30).contains(&wakes), "woken {wakes} times in 2 s");
 }
 
+#[test]
+fn an_answer_that_is_older_than_a_list_brings_no_container_back() {
+    let mut world = World::new(1);
+    let start = "engine up,session,want 1,assign,stored,answer,carry-out";
+    let loss = "engine down,lose-containers,engine up,hear,run";
+    for line in start.split(',').chain(loss.split(',')) {
+        command(&mut world, &Vec::from_iter(line.split(' ')));
+    }
+    assert_eq!(world.container_of(1).as_deref(), Some("c2"));
+}
+
 /// Lines that begin with a space are what happened; they are written anew. `#` and empty lines stay.
 fn play(script: &str) -> String {
     let mut world = World::new(1);
