@@ -46,13 +46,14 @@ pub fn apply(flags: &RuntimeFlags, runtime: &mut Runtime, problems: &mut Problem
 /// A warning for each list that has lost entries by getting others: Docker's `--dns-add` and its
 /// like keep them.
 pub fn dropped(flags: &RuntimeFlags, before: &Runtime, after: &Runtime) -> Vec<String> {
-    let entries = |of: &Runtime| -> [Vec<String>; 6] {
+    let entries = |of: &Runtime| -> [Vec<String>; 7] {
         let (dns, hosts) =
             (of.dns.iter().map(ToString::to_string).collect(), of.hosts.keys().cloned().collect());
         let sysctls = of.sysctls.keys().cloned().collect();
-        [dns, of.dns_search.clone(), of.dns_options.clone(), of.groups.clone(), hosts, sysctls]
+        let options = of.log_driver.iter().flat_map(|driver| driver.options.keys().cloned()).collect();
+        [dns, of.dns_search.clone(), of.dns_options.clone(), of.groups.clone(), hosts, sysctls, options]
     };
-    let RuntimeFlags { dns, dns_search, dns_option, group, host, sysctl, .. } = flags;
+    let RuntimeFlags { dns, dns_search, dns_option, group, host, sysctl, log_opt, .. } = flags;
     let given = [
         ("dns", dns),
         ("dns-search", dns_search),
@@ -60,6 +61,7 @@ pub fn dropped(flags: &RuntimeFlags, before: &Runtime, after: &Runtime) -> Vec<S
         ("group", group),
         ("host", host),
         ("sysctl", sysctl),
+        ("log-opt", log_opt),
     ];
     let mut warnings = Vec::new();
     for (((flag, texts), mut had), has) in given.into_iter().zip(entries(before)).zip(entries(after)) {

@@ -354,6 +354,14 @@ fn the_start_interval_of_a_check_is_changed_alone() {
 }
 
 #[test]
+fn options_of_the_log_driver_that_go_for_others_are_named() {
+    let line = "--name web --log-driver syslog --log-opt syslog-address=udp://logs:514 web:1";
+    let spec = created(&line.split(' ').collect::<Vec<_>>()).unwrap();
+    let (_, warnings) = updated(&spec, &["--log-driver", "syslog", "--log-opt", "tag=web"]).unwrap();
+    assert_eq!(warnings, ["--log-opt gives the whole list, so this is gone: syslog-address"]);
+}
+
+#[test]
 fn removing_what_is_not_there_is_a_warning() {
     let spec = created(&["--name", "ispyb", "a"]).unwrap();
     let (after, warnings) = updated(&spec, &["--env-rm", "X", "--mount-rm", "/x"]).unwrap();
