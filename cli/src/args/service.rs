@@ -317,10 +317,11 @@ pub struct SpecFlags {
     /// The signal that asks it to stop
     #[arg(long, value_name = "SIGNAL")]
     pub stop_signal: Option<String>,
-    /// How long connections and requests that are under way may last before it is asked to stop
+    /// How long connections and requests that are under way may last before it is asked to stop;
+    /// "" = the default, 10s
     #[arg(long, value_name = "DURATION")]
     pub drain: Option<String>,
-    /// How long it may take to stop before it is killed
+    /// How long it may take to stop before it is killed; "" = the default, 10s
     #[arg(long, value_name = "DURATION")]
     pub stop_grace_period: Option<String>,
     /// At most one container of a replica runs in the whole cluster: it ends so long after its node was last heard, then another

@@ -61,19 +61,10 @@ fn container(flags: &SpecFlags, container: &mut ContainerSpec, problems: &mut Pr
     set(&mut container.init, flags.init);
     set(&mut container.read_only, flags.read_only);
     set_text(&mut container.stop_signal, flags.stop_signal.as_ref());
+    let or_default = |text: &str| (!text.is_empty()).then(|| value::duration(text)).transpose();
     let grace = flags.stop_grace_period.as_deref();
-    read.field(
-        "--stop-grace-period",
-        grace,
-        |text| value::duration(text).map(Some),
-        &mut container.stop_grace,
-    );
-    read.field(
-        "--drain",
-        flags.drain.as_deref(),
-        |text| value::duration(text).map(Some),
-        &mut container.drain,
-    );
+    read.field("--stop-grace-period", grace, or_default, &mut container.stop_grace);
+    read.field("--drain", flags.drain.as_deref(), or_default, &mut container.drain);
     read.field(
         "--lease",
         flags.lease.as_deref(),

@@ -362,6 +362,13 @@ fn options_of_the_log_driver_that_go_for_others_are_named() {
 }
 
 #[test]
+fn the_times_of_a_stop_are_taken_back() {
+    let plain = created(&["--name", "web", "web:1"]).unwrap();
+    let (slow, _) = updated(&plain, &["--drain", "1m", "--stop-grace-period", "1m"]).unwrap();
+    assert_eq!(updated(&slow, &["--drain", "", "--stop-grace-period", ""]).unwrap().0, plain);
+}
+
+#[test]
 fn removing_what_is_not_there_is_a_warning() {
     let spec = created(&["--name", "ispyb", "a"]).unwrap();
     let (after, warnings) = updated(&spec, &["--env-rm", "X", "--mount-rm", "/x"]).unwrap();
