@@ -11,14 +11,16 @@ use std::{
 
 use axum::{Json, extract::Path};
 use model::{
+    cluster::ObjectKind,
     container::Protocol,
     hash::Fnv,
     id::{NodeId, ServiceId, TaskId},
     node::NodeState,
     request::{ErrorCode, NodeView, Request, ServiceRow, TaskFilter, TaskRow},
-    service::{Mode, Service, Slot},
-    task::{Attempt, DesiredState, Exit, Health, Task, TaskState},
+    service::{Mode, Service, ServiceSpec, Slot},
+    task::{Attempt, DesiredState, Exit, Health, Observed, Task, TaskState},
     time::ClusterTime,
+    volume::{MoveStep, Volume},
 };
 use serde_json::{Value, json};
 
@@ -156,6 +158,26 @@ impl Scene {
 
     /// Of one service, if that is all that is asked for, as those do who wait for it; else of all.
     async fn of(caller: &Caller, wanted: &[String]) -> Result<Self, Refusal> {
+        let mut scene = Self::as_reported(caller, wanted).await?;
+        if scene.services.values().all(|(service, _)| service.spec.failover.is_none()) {
+            return Ok(scene);
+        }
+        let volumes: Vec<Volume> = match caller.look(Request::List(ObjectKind::Volume)).await {
+            Err(error) if error.code == ErrorCode::Denied => Vec::new(),
+            answer => answer?.try_into()?,
+        };
+        let is_filling =
+            |volume: &&Volume| volume.spec.moving.as_ref().is_some_and(|it| it.step == MoveStep::Fill);
+        let filling: Vec<&str> = volumes.iter().filter(is_filling).map(|it| it.spec.name.as_str()).collect();
+        for (service, tasks) in scene.services.values_mut() {
+            for task in tasks {
+                hold_back(&mut task.observed, &service.spec, &filling);
+            }
+        }
+        Ok(scene)
+    }
+
+    async fn as_reported(caller: &Caller, wanted: &[String]) -> Result<Self, Refusal> {
         let known = Known { networks: networks::all(caller).await?, ..Known::default() };
         let mut services = BTreeMap::new();
         if let [only] = wanted {
@@ -192,6 +214,16 @@ impl Scene {
             }
         }
         Ok(Self { services, known, down })
+    }
+}
+
+/// A replica that reads its backup into one of the volumes `filling` passes its checks, but must
+/// get no requests.
+fn hold_back(observed: &mut Observed, spec: &ServiceSpec, filling: &[&str]) {
+    let is_filling = spec.template.container.volumes().any(|name| filling.contains(&name));
+    if is_filling && spec.failover.is_some() && observed.is_healthy() {
+        observed.health = Health::Unready;
+        observed.message = "its data is still being read from a backup".into();
     }
 }
 
@@ -276,7 +308,7 @@ fn row(service: &Service, task: &Task, known: &Known, created: ClusterTime) -> V
         "DesiredState": desired(task.desired, observed.state),
         "Status": {
             "Timestamp": time(task.since),
-            "State": state(task),
+            "State": state(observed),
             "Message": observed.state.to_string(),
             "Err": error(task),
             // Also before there is one: Ansible's modules look into it.
@@ -316,14 +348,14 @@ fn desired(desired: DesiredState, state: TaskState) -> &'static str {
     }
 }
 
-fn state(task: &Task) -> &'static str {
-    match task.observed.state {
+fn state(observed: &Observed) -> &'static str {
+    match observed.state {
         TaskState::Pending => "pending",
         TaskState::Assigned => "assigned",
         TaskState::Preparing => "preparing",
         TaskState::Starting => "starting",
         // Swarm has no word for one that is not ready, and routers send requests to what runs.
-        TaskState::Running if !task.observed.is_healthy() => "starting",
+        TaskState::Running if !observed.is_healthy() => "starting",
         TaskState::Running | TaskState::Stopping => "running",
         TaskState::Restarting | TaskState::CrashLoop => "ready",
         TaskState::Completed => "complete",
@@ -355,6 +387,8 @@ fn error(task: &Task) -> String {
 
 #[cfg(test)]
 mod tests {
+    use model::container::{Mount, MountSource};
+
     use super::*;
 
     #[test]
@@ -371,5 +405,18 @@ mod tests {
             assert_eq!(desired(DesiredState::Running, state), "shutdown", "{state}");
         }
         assert_eq!(desired(DesiredState::Running, TaskState::CrashLoop), "running");
+    }
+
+    #[test]
+    fn a_replica_that_reads_its_backup_is_still_starting() {
+        let mut spec = ServiceSpec { failover: Some(Default::default()), ..ServiceSpec::default() };
+        let (source, target) = (MountSource::Volume("data".into()), "/data".to_owned());
+        spec.template.container.mounts =
+            vec![Mount { source, target, read_only: false, cache: false, shared: false }];
+        for (filling, shown) in [("data", "starting"), ("other", "running")] {
+            let mut observed = Observed { state: TaskState::Running, ..Observed::default() };
+            hold_back(&mut observed, &spec, &[filling]);
+            assert_eq!(state(&observed), shown);
+        }
     }
 }
