@@ -30,7 +30,7 @@ pub async fn list(caller: Caller, params: Params) -> Answered {
     let filters = params.filters(&FILTERS)?;
     let networks = all(&caller).await?.into_iter().filter(|network| {
         filters.begins("id", &network.id.to_string())
-            && filters.admits("name", |part| network.spec.name.contains(part))
+            && filters.is_in("name", &network.spec.name)
             && filters.labels("label", &network.spec.labels)
             && filters.is("driver", "overlay")
             && filters.is("scope", "swarm")
@@ -52,7 +52,7 @@ fn host(scope: &str) -> Value {
 /// As in Swarm, who asks for the networks of the cluster or for unused ones does not get it.
 pub fn admits_host(filters: &Filters) -> bool {
     filters.begins("id", "host")
-        && filters.admits("name", |part| "host".contains(part))
+        && filters.is_in("name", "host")
         && filters.of("label").is_empty()
         && filters.is("driver", "host")
         && filters.is("scope", "local")

@@ -210,8 +210,8 @@ impl Machine {
         let none = Default::default();
         filters.begins("id", &self.id())
             && filters.begins("name", self.name())
-            && filters.is("role", self.role())
-            && filters.is("membership", "accepted")
+            && filters.is_word("role", self.role())
+            && filters.is_word("membership", "accepted")
             && filters.labels("label", facts.map_or(&none, |facts| &facts.labels))
             && filters.labels("node.label", spec.map_or(&none, |spec| &spec.labels))
     }

@@ -101,6 +101,18 @@ impl Filters {
         self.admits(name, |value| value == text)
     }
 
+    /// The same in any case, as in Swarm: docker prints states with a capital.
+    pub fn is_word(&self, name: &str, word: &str) -> bool {
+        self.admits(name, |value| value.eq_ignore_ascii_case(word))
+    }
+
+    /// Whether one of the values is a part of a text. Docker takes regular expressions there, of
+    /// which scripts use `^` and `$`.
+    pub fn is_in(&self, name: &str, text: &str) -> bool {
+        let anchored = format!("^{text}$");
+        self.admits(name, |part| anchored.contains(part))
+    }
+
     /// Whether a text begins with one of the values.
     pub fn begins(&self, name: &str, text: &str) -> bool {
         self.admits(name, |value| text.starts_with(value))
@@ -163,5 +175,13 @@ mod tests {
         let flag = |text: &str| Params([("follow".to_owned(), text.to_owned())].into()).flag("follow");
         assert!(flag("1") && flag("true") && flag("True"));
         assert!(!flag("0") && !flag("false") && !flag("False") && !flag(""));
+    }
+
+    #[test]
+    fn a_word_may_have_capitals_and_a_part_may_have_anchors() {
+        let of = |value: &str| Filters([("name".to_owned(), vec![value.to_owned()])].into());
+        assert!(of("Running").is_word("name", "running") && !of("run").is_word("name", "running"));
+        assert!(["ron", "^fr", "^front$"].iter().all(|part| of(part).is_in("name", "front")));
+        assert!(!of("^front$").is_in("name", "front2") && !of("^ron").is_in("name", "front"));
     }
 }

@@ -58,7 +58,8 @@ pub async fn list(caller: Caller, params: Params) -> Answered {
             continue;
         }
         for task in tasks.iter().filter(|task| is_asked_for(task, service, &filters, &scene)) {
-            shown.extend(rows(service, task, &scene));
+            let is_named = |row: &Value| filters.begins("name", &name_of(&service.spec.name, row));
+            shown.extend(rows(service, task, &scene).into_iter().filter(is_named));
         }
         if filters.of("_up-to-date") == ["true"] {
             shown.extend(to_come(service, tasks, &scene));
@@ -66,7 +67,7 @@ pub async fn list(caller: Caller, params: Params) -> Answered {
     }
     shown.retain(|task| {
         let text = |name: &str| task[name].as_str().unwrap_or_default();
-        filters.begins("id", text("ID")) && filters.is("desired-state", text("DesiredState"))
+        filters.begins("id", text("ID")) && filters.is_word("desired-state", text("DesiredState"))
     });
     Ok(Json(Value::Array(shown)))
 }
@@ -99,17 +100,24 @@ fn has_id(task: TaskId, attempts: &[Attempt], beginning: &str) -> bool {
     ended.chain([task]).any(|id| id.to_string().starts_with(beginning))
 }
 
+/// The name of a task that is `shown`, as `docker service ps --no-trunc` prints it.
+fn name_of(service: &str, shown: &Value) -> String {
+    let text = |name: &str| shown[name].as_str().unwrap_or_default();
+    match shown["Slot"].as_u64() {
+        Some(slot @ 1..) => format!("{service}.{slot}.{}", text("ID")),
+        _ => format!("{service}.{}.{}", text("NodeID"), text("ID")),
+    }
+}
+
 fn is_of(service: &Service, reference: &str) -> bool {
     service.spec.name == reference || service.id.to_string().starts_with(reference)
 }
 
 fn is_asked_for(task: &Task, service: &Service, filters: &Filters, scene: &Scene) -> bool {
     let node = task.node.map(|node| node.to_string()).unwrap_or_default();
-    let name = format!("{}.{}", service.spec.name, task.slot);
     // The pre-deploy hook is no replica.
     task.slot != Slot::HOOK
         && filters.begins("node", &node)
-        && filters.begins("name", &name)
         && filters.is("runtime", "container")
         && filters.admits("_up-to-date", |wanted| (wanted == "true") == is_up_to_date(service, task, scene))
 }
@@ -418,5 +426,11 @@ mod tests {
             hold_back(&mut observed, &spec, &[filling]);
             assert_eq!(state(&observed), shown);
         }
+    }
+
+    #[test]
+    fn the_name_of_a_task_ends_with_its_id() {
+        assert_eq!(name_of("web", &json!({ "ID": "t", "NodeID": "n", "Slot": 2 })), "web.2.t");
+        assert_eq!(name_of("web", &json!({ "ID": "t", "NodeID": "n" })), "web.n.t");
     }
 }
