@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeMap, path::Path};
 
-use declaration::swarm::{self, Role};
+use declaration::swarm;
 use http_body_util::{BodyExt as _, Empty};
 use hyper_util::rt::TokioIo;
 use model::{
@@ -351,8 +351,6 @@ impl Import {
                 steps.push(Step { kind: "service", name, what: "skipped", remarks });
                 continue;
             }
-            let keeps_off_managers = entries(&mut spec, "/TaskTemplate/Placement/Constraints")
-                .any(|constraint| constraint.as_str().and_then(swarm::role) == Some(Role::Worker));
             if self.dry_run
                 && let Some(Value::Object(template)) = spec.get_mut("TaskTemplate")
             {
@@ -381,10 +379,7 @@ impl Import {
                 };
                 *count = json!(0);
             }
-            let mut step = self.create("service", &there, name, &spec).await?;
-            if keeps_off_managers && step.what == "create" {
-                step.remarks.push("node.role is dropped: it may run on the Swarm's managers too".to_owned());
-            }
+            let step = self.create("service", &there, name, &spec).await?;
             replicas.extend(count.filter(|_| waits && step.what != "refused"));
             steps.push(step);
         }

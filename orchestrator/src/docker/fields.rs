@@ -5,6 +5,18 @@ use std::{cell::RefCell, collections::BTreeMap, time::Duration};
 use model::{request::ApiError, validate::Problem};
 use serde_json::{Map, Value};
 
+/// What Go leaves out, or could as well.
+pub fn says_nothing(value: &Value) -> bool {
+    match value {
+        Value::Null => true,
+        Value::Bool(flag) => !flag,
+        Value::Number(number) => number.as_f64() == Some(0.0),
+        Value::String(text) => text.is_empty() || text == "default",
+        Value::Array(list) => list.is_empty(),
+        Value::Object(map) => map.values().all(says_nothing),
+    }
+}
+
 /// What is to be said of a declaration.
 #[derive(Debug, Default)]
 pub struct Notes {
@@ -84,7 +96,7 @@ impl<'a> Fields<'a> {
 
     /// Whether it says anything at all.
     pub fn is_empty(&self) -> bool {
-        self.object.is_none_or(|object| object.values().all(Value::is_null))
+        self.object.is_none_or(|object| object.values().all(says_nothing))
     }
 
     /// An object in it.

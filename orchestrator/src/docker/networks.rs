@@ -14,7 +14,7 @@ use serde_json::{Map, Value, json};
 
 use super::{
     Answered, Refusal, change, declaration,
-    fields::{Fields, Notes},
+    fields::{Fields, Notes, says_nothing},
     query::{Filters, Params},
     spec, time, unexpected,
 };
@@ -138,11 +138,11 @@ fn read(given: &Value) -> Result<(NetworkSpec, Vec<String>), ApiError> {
     };
     let said = SAID.iter().filter_map(|name| Some(((*name).to_owned(), given.get(name)?.clone())));
     // An option may be one by its name alone, such as `encrypted`.
-    let says_nothing = |name: &str, value: &Value| match name {
+    let is_default = |name: &str, value: &Value| match name {
         "Options" => value == &json!({}),
-        _ => spec::says_nothing(value),
+        _ => says_nothing(value),
     };
-    let said: Map<String, Value> = said.filter(|(name, value)| !says_nothing(name, value)).collect();
+    let said: Map<String, Value> = said.filter(|(name, value)| !is_default(name, value)).collect();
     if !said.is_empty() {
         spec.labels.insert(spec::LABEL.to_owned(), Value::Object(said).to_string());
     }

@@ -28,7 +28,7 @@ use serde_json::Value;
 
 use super::fields::Notes;
 pub use show::template;
-pub use wording::{LABEL, says_nothing};
+pub use wording::LABEL;
 
 /// What Docker's declarations name by id.
 #[derive(Debug, Default)]

@@ -196,12 +196,20 @@ fn placement(given: &Fields<'_>) -> Placement {
                 ));
                 placement.constraints.extend("node.class==server".parse::<Constraint>().ok());
             }
-            Some(Role::Worker) => {}
+            Some(Role::Worker) => {
+                given.notes.warn("node.role is dropped: it may run on nodes that have a manager too");
+            }
             None if text.trim_start().starts_with("node.ip") => {
                 given.notes.problem(&path, format!("\"{text}\": write node.hostname or node.labels.KEY"));
             }
             None => placement.constraints.extend(given.notes.check(&path, swarm::constraint(&text))),
         }
+    }
+    // A Swarm's client lists those of the image: most have both, which rules out nothing.
+    let platforms = given.sections("Platforms");
+    let has = |name: &str| platforms.iter().any(|it| it.text("Architecture").as_deref() == Some(name));
+    if !(platforms.is_empty() || (has("amd64") && has("arm64"))) {
+        given.notes.warn("Platforms has no effect: where nodes differ, constrain node.platform.arch");
     }
     for preference in given.sections("Preferences") {
         let spread = preference.section("Spread").text("SpreadDescriptor").unwrap_or_default();
@@ -273,6 +281,9 @@ fn runtime(given: &Fields<'_>) -> Runtime {
     };
     let mut hosts = BTreeMap::new();
     for line in given.texts("Hosts") {
+        if line.split_whitespace().count() < 2 {
+            notes.warn(format!("Hosts: \"{line}\" has no effect; write ADDRESS NAME"));
+        }
         let mut words = line.split_whitespace();
         let address = words.next().unwrap_or_default().to_owned();
         for name in words {
@@ -280,6 +291,9 @@ fn runtime(given: &Fields<'_>) -> Runtime {
                 notes.warn(format!("host {name} has one address here, the last one: {address}"));
             }
         }
+    }
+    if given.text("Isolation").is_some_and(|kind| kind != "default") {
+        notes.warn("Isolation has no effect: it is for Windows");
     }
     let adjust = given.get("OomScoreAdj").and_then(Value::as_i64).unwrap_or_default();
     if adjust < 0 {
@@ -353,7 +367,29 @@ fn mount(given: &Fields<'_>, service: &str) -> Option<Mount> {
         }
     };
     let shared = matches!(source, MountSource::Volume(_));
+    warn_of_options(given, &target);
     Some(Mount { source, target, read_only: given.flag("ReadOnly") || is_read_only, cache: false, shared })
+}
+
+/// Options of a mount that are only given back.
+fn warn_of_options(given: &Fields<'_>, target: &str) {
+    let warn = |name: &str, why: &str| given.notes.warn(format!("{target}: {name} has no effect: {why}"));
+    let bind = given.section("BindOptions");
+    if bind.flag("CreateMountpoint") {
+        warn("CreateMountpoint", "make the directory on the nodes");
+    }
+    for name in ["ReadOnlyNonRecursive", "ReadOnlyForceRecursive"] {
+        if bind.flag(name) {
+            warn(name, "what is mounted below it is read-only where the node's kernel can do that");
+        }
+    }
+    // docker puts this one on every volume of a stack.
+    if given.section("VolumeOptions").map("Labels").keys().any(|key| key != "com.docker.stack.namespace") {
+        warn("VolumeOptions.Labels", "volumes get the cluster's labels");
+    }
+    if given.section("TmpfsOptions").list("Options").iter().any(|option| option[0] != "noexec") {
+        warn("TmpfsOptions.Options", "orchctl's --tmpfs takes exec, uid and gid");
+    }
 }
 
 fn bind(given: &Fields<'_>, source: String) -> MountSource {

@@ -15,6 +15,7 @@ use model::{
 use serde_json::json;
 
 use super::*;
+use crate::docker::fields::says_nothing;
 
 fn known() -> Known {
     let network = |number: u64, name: &str| Network {
@@ -253,7 +254,11 @@ fn what_cannot_be_had_is_refused_by_its_field_and_the_rest_is_told() {
         ]
     );
     let (_, warnings) = create(&everything(), &known()).expect("valid");
-    assert_eq!(warnings.len(), 3, "the role, how a rollback goes, and dnsrr: {warnings:?}");
+    assert_eq!(
+        warnings.len(),
+        4,
+        "a volume's labels, the role, how a rollback goes, and dnsrr: {warnings:?}"
+    );
 }
 
 #[test]
@@ -692,4 +697,27 @@ fn an_empty_entry_point_and_a_shell_check_of_several_words_are_taken() {
     assert_eq!(spec.template.container.command, ["run", "it"]);
     contains(&shown(&spec, &known()), &given, "");
     assert_eq!(change(&spec, &given, &known()).expect("valid").0, spec);
+}
+
+#[test]
+fn what_has_no_effect_is_named() {
+    let said = |container: Value, placement: Value| {
+        let template = json!({ "ContainerSpec": container, "Placement": placement });
+        create(&json!({ "Name": "web", "TaskTemplate": template }), &known()).expect("valid").1.concat()
+    };
+    let volume = |label: &str| json!({ "Source": "data", "Target": "/d", "VolumeOptions": { "Labels": { label: "x" } } });
+    let options = json!({ "CreateMountpoint": true, "ReadOnlyForceRecursive": true });
+    let bind = json!({ "Type": "bind", "Source": "/srv", "Target": "/s", "BindOptions": options });
+    let tmpfs = json!({ "Type": "tmpfs", "Target": "/t", "TmpfsOptions": { "Options": [["exec"]] } });
+    let (amd, arm) = (json!({ "Architecture": "amd64" }), json!({ "Architecture": "arm64" }));
+    let all = said(
+        json!({ "Isolation": "hyperv", "Hosts": ["db:1.2.3.4"], "Mounts": [volume("a"), bind, tmpfs] }),
+        json!({ "Constraints": ["node.role==worker"], "Platforms": [arm] }),
+    );
+    let names = "Isolation Hosts Labels CreateMountpoint ForceRecursive TmpfsOptions node.role Platforms";
+    assert!(names.split(' ').all(|name| all.contains(name)), "{all}");
+
+    let zeros = json!({ "CredentialSpec": { "File": "" }, "SELinuxContext": { "Disable": false } });
+    let usual = json!({ "Privileges": zeros, "Mounts": [volume("com.docker.stack.namespace")] });
+    assert_eq!(said(usual, json!({ "Platforms": [amd, arm] })), "");
 }

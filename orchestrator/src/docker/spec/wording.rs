@@ -7,6 +7,8 @@ pub use model::validate::DOCKER_LABEL as LABEL;
 use model::validate::MAX_LABEL_VALUE;
 use serde_json::{Map, Value};
 
+use crate::docker::fields::says_nothing;
+
 /// Everybody reads labels, so of the environment only the order of its names is kept.
 const ENV: &str = "/TaskTemplate/ContainerSpec/Env";
 
@@ -218,18 +220,6 @@ fn numbers(port: &Value) -> Value {
 /// A field as Go finds it.
 fn field<'a>(value: &'a Value, name: &str) -> Option<&'a Value> {
     value.as_object()?.iter().find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value)
-}
-
-/// What Go leaves out, or could as well.
-pub fn says_nothing(value: &Value) -> bool {
-    match value {
-        Value::Null => true,
-        Value::Bool(flag) => !flag,
-        Value::Number(number) => number.as_f64() == Some(0.0),
-        Value::String(text) => text.is_empty() || text == "default",
-        Value::Array(list) => list.is_empty(),
-        Value::Object(map) => map.values().all(says_nothing),
-    }
 }
 
 /// Puts a value to its path; the last object on the way there may lack it.
