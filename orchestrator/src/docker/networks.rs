@@ -115,11 +115,27 @@ fn read(given: &Value) -> Result<(NetworkSpec, Vec<String>), ApiError> {
             "networks of the cluster are of the driver overlay; others belong to single engines",
         );
     }
-    if given.flag("ConfigOnly") || given.flag("Ingress") {
-        notes.problem("ConfigOnly", "there are no such networks here; published ports need none");
+    for name in ["ConfigOnly", "Ingress"] {
+        if given.flag(name) {
+            notes.problem(name, "there are no such networks here; published ports need none");
+        }
     }
-    if given.section("IPAM").sections("Config").iter().any(|config| !config.is_empty()) {
+    if given.text("Scope").is_some_and(|scope| scope != "swarm") {
+        notes.warn("Scope has no effect: a network spans the cluster");
+    }
+    let ipam = given.section("IPAM");
+    if ipam.sections("Config").iter().any(|config| !config.is_empty())
+        || ipam.text("Driver").is_some_and(|driver| driver != "default")
+        || !ipam.section("Options").is_empty()
+    {
         notes.warn("IPAM has no effect: addresses come from the cluster's pool");
+    }
+    if !given.section("ConfigFrom").is_empty() {
+        notes.warn("ConfigFrom has no effect: addresses come from the cluster's pool");
+    }
+    // Nodes always talk over TLS.
+    if given.map("Options").keys().any(|name| name != "encrypted") {
+        notes.warn("Options have no effect: networks of the cluster have no drivers");
     }
     if given.has("EnableIPv4") && !given.flag("EnableIPv4") {
         notes.problem("EnableIPv4", "networks have IPv4 addresses; leave it out");
@@ -215,5 +231,22 @@ mod tests {
             created: model::time::ClusterTime(1),
         };
         assert_eq!(shown(&network)["EnableIPv4"], true);
+    }
+
+    #[test]
+    fn what_has_no_effect_is_named() {
+        let with =
+            |name: &str, value: Value| read(&json!({ "Name": "front", "Driver": "overlay", name: value }));
+        for (name, value, usual) in [
+            ("Scope", json!("local"), json!("swarm")),
+            ("IPAM", json!({ "Driver": "dhcp" }), json!({ "Driver": "default", "Config": [{}] })),
+            ("IPAM", json!({ "Options": { "a": "b" } }), json!({ "Options": {} })),
+            ("ConfigFrom", json!({ "Network": "base" }), json!({ "Network": "" })),
+            ("Options", json!({ "mtu": "1300" }), json!({ "encrypted": "" })),
+        ] {
+            assert!(with(name, value).expect("valid").1.concat().starts_with(name), "{name}");
+            assert!(with(name, usual).expect("valid").1.is_empty(), "{name}");
+        }
+        assert!(with("Ingress", json!(true)).expect_err("refused").message.starts_with("Ingress"));
     }
 }
