@@ -116,7 +116,11 @@ fn read(kind: ItemKind, given: &Value) -> Result<(ItemSpec, Clear), ApiError> {
     if given.has("Driver") {
         notes.problem("Driver", "values lie in the cluster; there are no drivers");
     }
-    let template = given.section("Templating").has("Name");
+    let language = given.section("Templating").text("Name");
+    if language.as_deref().is_some_and(|name| name != "golang") {
+        notes.problem("Templating.Name", "write golang, or leave it out");
+    }
+    let template = language.is_some();
     let spec = ItemSpec {
         kind,
         name: given.text("Name").unwrap_or_default(),
@@ -131,6 +135,9 @@ fn read(kind: ItemKind, given: &Value) -> Result<(ItemSpec, Clear), ApiError> {
 fn unchanged(spec: &ItemSpec, given: &Value) -> Result<Option<Clear>, ApiError> {
     let notes = Notes::default();
     let given = Fields::new(given, &notes);
+    if given.text("Name").is_some_and(|name| name != spec.name) {
+        notes.problem("Name", format!("a {} keeps its name", spec.kind));
+    }
     // `orchctl stack deploy` adds labels that `docker stack deploy` does not know of.
     if given.map("Labels").iter().any(|(key, value)| spec.labels.get(key) != Some(value)) {
         notes.problem(
@@ -192,4 +199,21 @@ async fn shown(caller: &Caller, item: ItemView) -> Result<Value, ApiError> {
         shown["Spec"]["Data"] = json!(value.unwrap_or_default());
     }
     Ok(shown)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_golang_makes_a_template_and_a_name_stays() {
+        let config = |language: &str| {
+            let given = json!({ "Name": "conf", "Templating": { "Name": language } });
+            read(ItemKind::Config, &given).ok().map(|(spec, _)| spec)
+        };
+        let plain = config("").expect("valid");
+        assert!(!plain.template && config("golang").expect("valid").template && config("jinja").is_none());
+        assert!(unchanged(&plain, &json!({ "Name": "conf" })).is_ok());
+        assert!(unchanged(&plain, &json!({ "Name": "other" })).is_err());
+    }
 }
