@@ -50,8 +50,7 @@ const MAX_WAIT: f64 = 1e9;
 /// `GET /events`
 pub async fn watch(caller: Caller, params: Params) -> Result<Response, Refusal> {
     let filters = params.filters(&FILTERS)?;
-    let [since, until] = [params.text("since"), params.text("until")]
-        .map(|text| text.and_then(|text| text.parse::<f64>().ok()).filter(|time| time.is_finite()));
+    let (since, until) = (params.seconds("since")?, params.seconds("until")?);
     let after = since.map(|_| Revision::default());
     let left = until.map(|until| Duration::from_secs_f64((until - seconds_now()).clamp(0.0, MAX_WAIT)));
     // What has happened until now is all that there is to tell then.

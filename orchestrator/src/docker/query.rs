@@ -33,6 +33,31 @@ impl Params {
         self.text(name).is_some_and(|text| !["0", "false", "no", "none"].contains(&&*text.to_lowercase()))
     }
 
+    /// One of some words.
+    ///
+    /// # Errors
+    /// There is another one.
+    pub fn one_of(&self, name: &str, words: &[&str]) -> Result<Option<&str>, ApiError> {
+        match self.text(name) {
+            Some(text) if !words.contains(&text) => {
+                Err(invalid(format!("{name}: \"{text}\" is none; write {}", words.join(" or "))))
+            }
+            text => Ok(text),
+        }
+    }
+
+    /// A time, in seconds since 1970 with or without a fraction.
+    ///
+    /// # Errors
+    /// There is something else.
+    pub fn seconds(&self, name: &str) -> Result<Option<f64>, ApiError> {
+        let read = |text: &str| {
+            let seconds = text.parse::<f64>().ok().filter(|seconds| seconds.is_finite());
+            seconds.ok_or_else(|| invalid(format!("{name}: \"{text}\" is no number of seconds since 1970")))
+        };
+        self.text(name).map(read).transpose()
+    }
+
     /// A number.
     ///
     /// # Errors
@@ -183,5 +208,14 @@ mod tests {
         assert!(of("Running").is_word("name", "running") && !of("run").is_word("name", "running"));
         assert!(["ron", "^fr", "^front$"].iter().all(|part| of(part).is_in("name", "front")));
         assert!(!of("^front$").is_in("name", "front2") && !of("^ron").is_in("name", "front"));
+    }
+
+    #[test]
+    fn a_word_or_a_time_that_is_none_is_refused() {
+        let of = |text: &str| Params([("it".to_owned(), text.to_owned())].into());
+        assert_eq!(of("previous").one_of("it", &["previous"]).ok(), Some(Some("previous")));
+        assert!(of("true").one_of("it", &["previous"]).is_err());
+        assert_eq!(of("1.5").seconds("it").ok(), Some(Some(1.5)));
+        assert!(of("2027-01-01").seconds("it").is_err() && of("inf").seconds("it").is_err());
     }
 }

@@ -120,6 +120,7 @@ async fn create_with(
 pub async fn update(caller: Caller, Path(id): Path<String>, params: Params, body: Body) -> Answered {
     let given = declaration(&caller, body).await?;
     let version = params.number("version")?;
+    let goes_back = params.one_of("rollback", &["previous", "none"])? == Some("previous");
     for _ in 0..ATTEMPTS {
         let service = current(&caller, &id).await?;
         if version != Some(service.updated.0) {
@@ -127,7 +128,7 @@ pub async fn update(caller: Caller, Path(id): Path<String>, params: Params, body
         }
         let reference = service.id.to_string();
         let mut avoided = None;
-        let (request, warnings) = if params.text("rollback") == Some("previous") {
+        let (request, warnings) = if goes_back {
             // The client sends the present declaration with it.
             if service.previous.is_none() {
                 let message = format!("service {} does not have a previous spec", service.spec.name);
