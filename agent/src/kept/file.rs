@@ -86,7 +86,8 @@ impl Place {
     }
 }
 
-/// Opens a path below `root` name by name. With [`OFlags::PATH`] a link at its end is opened itself.
+/// Opens a path below `root` name by name. With [`OFlags::PATH`] a link at its end is opened
+/// itself.
 ///
 /// # Errors
 /// It is not there, or a link or `..` is on the way.

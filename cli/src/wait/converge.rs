@@ -30,7 +30,8 @@ const FAILURES_TOLD: usize = 3;
 /// A new service without a health check has to run so long. That shows a wrong command or a missing
 /// variable; the monitor time would be more than all the rest of most deployments.
 const FIRST_WATCH: Duration = Duration::from_millis(300);
-/// Of a replica that crashed before the wait began: a monitor time of hours must not outlast the wait.
+/// Of a replica that crashed before the wait began: a monitor time of hours must not outlast the
+/// wait.
 const LONGEST_WATCH: Duration = Duration::from_secs(60);
 
 /// Part of the reason of a task whose volume's home is unknown.
@@ -139,7 +140,8 @@ impl Watched {
     }
 }
 
-/// Whether a service that has had no rollout is healthy only between two crashes, for all one knows.
+/// Whether a service that has had no rollout is healthy only between two crashes, for all one
+/// knows.
 pub fn is_between_crashes(view: &ServiceView) -> bool {
     view.tasks.iter().any(|task| task.is_active() && has_just_crashed(&view.service, task))
 }

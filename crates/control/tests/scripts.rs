@@ -56,14 +56,19 @@ fn every_script_prints_what_it_says() {
     assert!(wrong.is_empty(), "{}\nUPDATE=1 writes what is printed now", wrong.join("\n"));
 }
 
+/// What is printed for steps that are separated by semicolons.
+fn steps(world: &mut World, script: &str) -> String {
+    let mut output = String::new();
+    for line in script.split("; ") {
+        operate(world, &Vec::from_iter(line.split(' ')), line, line, &mut output);
+    }
+    output
+}
+
 #[test]
 fn a_release_outlasts_the_failover_to_a_secondary_and_can_go_back() {
     let (mut world, mut output) = (World::new(), String::new());
-    let mut play = |world: &mut World, script: &str| {
-        for line in script.split("; ") {
-            operate(world, &Vec::from_iter(line.split(' ')), line, line, &mut output);
-        }
-    };
+    let mut play = |world: &mut World, script: &str| output.push_str(&steps(world, script));
     play(&mut world, "node a volume=data files=kept; node b files=kept; data data restoring");
     play(&mut world, "data data restored; service db volume=data lease=30s on-failure=rollback; settle");
     play(&mut world, "down a; settle; update db image=crashes:2; settle; advance 70s; settle");
@@ -83,13 +88,7 @@ fn a_release_outlasts_the_failover_to_a_secondary_and_can_go_back() {
 #[test]
 fn a_replica_that_keeps_crashing_holds_up_unready_ones_only_as_their_successor() {
     let mut world = World::new();
-    let mut play = |script: &str| {
-        let mut output = String::new();
-        for line in script.split("; ") {
-            operate(&mut world, &Vec::from_iter(line.split(' ')), line, line, &mut output);
-        }
-        output
-    };
+    let mut play = |script: &str| steps(&mut world, script);
     play("node a; node b; node c; service web replicas=3; settle; advance 400s; settle");
     let output = play("report t3 crash-loop; report t1 unready; report t2 unready; advance 10s; decide");
     assert!(output.contains("stop t2: not ready for 10 s"), "{output}");
@@ -100,13 +99,7 @@ fn a_replica_that_keeps_crashing_holds_up_unready_ones_only_as_their_successor()
 #[test]
 fn a_move_whose_successors_end_for_good_has_pauses_and_an_end() {
     let mut world = World::new();
-    let mut play = |script: &str| {
-        let mut output = String::new();
-        for line in script.split("; ") {
-            operate(&mut world, &Vec::from_iter(line.split(' ')), line, line, &mut output);
-        }
-        output
-    };
+    let mut play = |script: &str| steps(&mut world, script);
     play("node a; service web replicas=2 start-first; settle; node b; balance; decide");
     let output = play("report t3 failed; settle");
     assert!(output.contains("cancel the move of t1") && !output.contains("create"), "{output}");

@@ -6,8 +6,8 @@ use model::{
     service::{RestartCondition, RestartPolicy, ServiceSpec},
 };
 
-/// Bytes of a label that is filled in. Managers do that before they judge sizes, and a long one that
-/// is named many times would take their memory.
+/// Bytes of a label that is filled in. Managers do that before they judge sizes, and a long one
+/// that is named many times would take their memory.
 const MAX_FILLED: usize = 256;
 
 /// What a node is in a Swarm.

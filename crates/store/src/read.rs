@@ -396,8 +396,8 @@ impl Store {
         same && (is_admitted || has_completed) && (most == placement.max_per_node || is_within())
     }
 
-    /// How many replicas of its service stay on a task's node rather than it, where `most` may: those
-    /// that were placed under this limit, and those of lower slots.
+    /// How many replicas of its service stay on a task's node rather than it, where `most` may:
+    /// those that were placed under this limit, and those of lower slots.
     fn before_on_node(&self, task: &Task, most: u32) -> usize {
         let (Some(service), Some(node)) = (self.service(task.service), task.node) else { return 0 };
         let has_limit = |it: &Task| {

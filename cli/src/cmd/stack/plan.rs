@@ -32,7 +32,8 @@ const MAX_NOTED: usize = 16;
 pub struct Present {
     /// Its services.
     pub services: Vec<Service>,
-    /// The names of those that lack replicas, crash or scale down, or whose release or work is not done.
+    /// The names of those that lack replicas, crash or scale down, or whose release or work is not
+    /// done.
     pub unsettled: BTreeSet<String>,
     /// The names of those whose tag means another image by now.
     pub outdated: BTreeSet<String>,
