@@ -1,5 +1,7 @@
 # Made by `cargo xtask package`, which says where the files are (orch_files) and which version they have (orch_version).
 %global debug_package %{nil}
+# They lead to debug packages, and rpm may leave their directories behind if packages share one.
+%global _build_id_links none
 # The programs are stripped and the pages compressed already.
 %global __os_install_post %{nil}
 %global use_source_date_epoch_as_buildtime 1

@@ -1,5 +1,6 @@
 //! The packages for systems with RPM, by Debian's `rpm`: what they ask for, and what their scripts do.
 
+use std::collections::BTreeSet;
 use std::process::Command;
 
 use tests::command::run;
@@ -29,6 +30,13 @@ fn rpm_packages_come_and_go() {
         needs.expect("a package").contains("libc.so.6(GLIBC_2."),
         "the C library that it was linked with"
     );
+
+    // Whether rpm removes a directory of several packages depends on their order.
+    let listed = run(Command::new("rpm").args(["--query", "--package", "--list"]).args(files(VERSIONS[0])));
+    let listed = listed.expect("packages");
+    let mut seen = BTreeSet::new();
+    let shared: Vec<&str> = listed.lines().filter(|path| !seen.insert(*path)).collect();
+    assert_eq!(shared, [""; 0]);
 
     let before = system.files();
     let install = |how: &str, version: &str| {
