@@ -76,8 +76,9 @@ fn everything_done_or_refused_is_on_record_and_the_same_on_every_manager() {
     assert!(scaled["request"].is_string());
 
     let text = Value::from(found).to_string();
-    for secret in CANARIES.iter().copied().chain([token.as_str(), token.rsplit('-').next().unwrap_or(&token)])
-    {
+    // The last part is six check digits, which any digest may hold by chance.
+    let of_token = token.rsplit('-').nth(1).expect("a secret");
+    for secret in CANARIES.iter().copied().chain([of_token]) {
         assert!(!text.contains(secret), "a secret is on record");
     }
 
