@@ -54,7 +54,10 @@ impl Installation {
     fn new(site: &Site, manager: &Manager) -> Self {
         let dir = site.dir.path().join("bin");
         std::fs::create_dir(&dir).expect("made");
-        std::fs::copy(env!("CARGO_BIN_EXE_orchctl"), dir.join("orchctl")).expect("copied");
+        // Not by this process: a child that another test is starting would have the copy open for
+        // writing until its `exec`, and such a file cannot be run.
+        let copied = Command::new("cp").arg(env!("CARGO_BIN_EXE_orchctl")).arg(dir.join("orchctl")).status();
+        assert!(copied.expect("cp starts").success());
         std::fs::copy(site.context(&[&manager.address]), dir.join("context.toml")).expect("copied");
         let (engine, removed) = engine(&dir);
         let here = Self { dir, engine, removed };
