@@ -269,6 +269,8 @@ async fn without_an_engine_dev_up_goes_on_with_a_preview_that_dev_down_ends() {
     assert!(config.contains("home/docker.sock") && config.contains("listen_address"), "{config}");
     here.run("dev status").await.check(0, &["preview  runs"]);
     here.run("dev down --keep-data").await.check(0, &["containers end"]);
+    // The socket of an engine that has ended does not answer: `dev up` has to wait for the next.
+    std::fs::remove_file(here.home().join("docker.sock")).expect("the link of the first one");
     // It stays a preview, also when Docker is there again.
     here.engine = docker;
     here.run("dev up --json").await.check(0, &["\"preview\": true"]);
