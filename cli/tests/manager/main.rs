@@ -32,6 +32,8 @@ use objects::{changed, failed, node, service, source, view, with_migration, with
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 const CREATE: &str = "service create --name ispyb ispyb:1.2";
+/// Nobody listens there. A port that was free a moment ago may go to the manager of another test.
+const NOBODY: &str = "127.0.0.1:1";
 
 fn unexpected(request: &Request) -> Result<Response, ApiError> {
     Err(ApiError::new(ErrorCode::Internal, format!("not in the script: {request:?}")))
@@ -484,8 +486,7 @@ async fn a_stale_answer_is_marked_as_such() {
 async fn a_manager_that_is_away_is_passed_over() {
     let site = Site::new();
     let manager = site.manager(Vec::new(), standing(|| view(TaskState::Running))).await;
-    let nobody = free_address();
-    let orchctl = site.start_with(&[&nobody, &manager.address], CREATE);
+    let orchctl = site.start_with(&[NOBODY, &manager.address], CREATE);
     orchctl.end().await.check(0, &["1 task healthy"]);
 }
 
@@ -514,9 +515,8 @@ async fn a_manager_that_is_frozen_costs_a_moment() {
 #[tokio::test]
 async fn when_no_manager_can_be_reached_each_address_is_named_with_the_cause() {
     let site = Site::new();
-    let nobody = free_address();
-    let ended = site.start_with(&[&nobody], "status --timeout 1s").end().await;
-    ended.check(1, &["no manager of context \"test\" can be reached", &nobody, "refused"]);
+    let ended = site.start_with(&[NOBODY], "status --timeout 1s").end().await;
+    ended.check(1, &["no manager of context \"test\" can be reached", NOBODY, "refused"]);
 }
 
 #[tokio::test]
@@ -716,10 +716,4 @@ async fn late(site: &Site, manager: &Manager, line: &str, says: &[&str]) -> Ende
         }
     }
     site.run(manager, &format!("{line} --timeout 30s")).await
-}
-
-/// An address that nobody listens on: it was free a moment ago.
-fn free_address() -> String {
-    let listener = std::net::TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
-    listener.expect("a port").to_string()
 }
