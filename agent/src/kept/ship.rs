@@ -550,7 +550,9 @@ mod tests {
         server.stop();
         let shipper = collector.shipper(store.clone(), place.path(), "n1", mpsc::channel(1).0).unwrap();
         let sending = tokio::spawn(shipper.run());
-        server.resume().unwrap();
+        // A process that another test is starting has the old socket too, until its `exec`.
+        ::tests::wait::until_true("the port to be free", Duration::from_secs(60), || server.resume().is_ok())
+            .unwrap();
         let comes = async |expected: &[&str]| {
             let come = async {
                 while texts(&server) != expected {
