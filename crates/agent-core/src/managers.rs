@@ -236,6 +236,8 @@ impl Agent {
             }
             // The next agent has to know its container, since none follows it.
             task.unsaved |= assignment.desired == DesiredState::Standby && !task.stands_by();
+            // Its record was removed with its assignment.
+            task.unsaved |= task.leaving && task.assignment.is_some();
             task.assignment = Some(assignment);
             // This direction has no hook; the other's is due again.
             let stands_by = task.stands_by();

@@ -77,6 +77,18 @@ fn an_answer_that_is_older_than_a_list_brings_no_container_back() {
     assert_eq!(world.container_of(1).as_deref(), Some("c2"));
 }
 
+#[test]
+fn a_task_that_was_dropped_and_brought_back_stays_ended_after_a_restart() {
+    let mut world = World::new(1);
+    let end = "engine up,session,want 1 restart=none,assign,run,die 1 0,run";
+    let back = "drop 1,assign,want 1 restart=none,assign,run";
+    let restart = "lose-containers,restart,engine up,session,assign,run";
+    for line in [end, back, restart].into_iter().flat_map(|lines| lines.split(',')) {
+        command(&mut world, &Vec::from_iter(line.split(' ')));
+    }
+    assert_eq!(world.container_of(1), None);
+}
+
 /// Lines that begin with a space are what happened; they are written anew. `#` and empty lines stay.
 fn play(script: &str) -> String {
     let mut world = World::new(1);
