@@ -8,7 +8,10 @@ use std::{
 };
 
 use anyhow::{Context, Result, anyhow, bail};
-use model::{node::Facts, validate::validate_facts};
+use model::{
+    node::Facts,
+    validate::{validate_address, validate_facts},
+};
 use serde::Deserialize;
 
 use crate::{
@@ -104,6 +107,20 @@ impl Config {
         }
     }
 
+    /// Mistakes that the agent runs with. They are not refused: a node that has them must come
+    /// back after an upgrade.
+    pub fn warnings(&self) -> Vec<String> {
+        let percent = self.images_max_disk_percent.filter(|percent| *percent > 100).map(|percent| {
+            format!("images_max_disk_percent: {percent} is above 100, so no image is ever removed")
+        });
+        // They are dialled all the same: a resolver takes more names than the managers do.
+        let is_wrong = |manager: &&String| !validate_address("", &rpc::tls::with_port(manager)).is_empty();
+        let managers = self.managers.iter().filter(is_wrong);
+        let managers =
+            managers.map(|manager| format!("managers: {manager:?} does not look like HOST[:PORT]"));
+        percent.into_iter().chain(managers).collect()
+    }
+
     /// Reads a file. A file that was not asked for by name may be missing.
     ///
     /// # Errors
@@ -165,6 +182,27 @@ mod tests {
         {
             let error = check(&format!("{key} = {value}")).unwrap_err().to_string();
             assert!(error.starts_with(key), "{error}");
+        }
+    }
+
+    #[test]
+    fn a_mistake_that_the_agent_can_run_with_is_named_and_not_refused() {
+        let warnings = |text: &str| {
+            let config = toml::from_str::<Config>(text).unwrap();
+            config.check().unwrap();
+            config.warnings()
+        };
+        let right = "images_max_disk_percent = 100\nmanagers = ['m1', 'm2:1', 'fd00::7', '[fd00::7]:1']";
+        assert_eq!(warnings(right), Vec::<String>::new());
+        for (key, value) in [
+            ("images_max_disk_percent", "200"),
+            ("managers", "['https://m1:7420']"),
+            ("managers", "['m1,m2']"),
+            ("managers", "['m1:74200']"),
+            ("managers", "['']"),
+        ] {
+            let told = warnings(&format!("{key} = {value}"));
+            assert!(told.len() == 1 && told[0].starts_with(key), "{value}: {told:?}");
         }
     }
 

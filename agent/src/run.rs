@@ -66,6 +66,9 @@ pub async fn run(args: Run) -> Result<()> {
     let config = Config::read(args.config.as_deref(), &default)?;
     config.check().map_err(|error| error.context("the configuration is not valid"))?;
     start_log(&config)?;
+    for problem in config.warnings() {
+        tracing::warn!(problem, "the configuration has a mistake; the agent goes on");
+    }
     let directory = Arc::new(Directory::take(&args.dir)?);
     let Some(identity) = Identity::load(&directory)? else {
         bail!(
