@@ -31,7 +31,7 @@ const MAX_STEM: usize = 50;
 /// Everything that is wrong with the flags, the file, or the whole.
 pub fn created(job: &JobCreate) -> Result<ServiceSpec, Failure> {
     let (mut spec, mut problems) = create::draft(&job.create, ServiceSpec::default())?;
-    flags(&job.job, &mut spec, &mut problems);
+    flags(&job.job, &job.create, &mut spec, &mut problems);
     Ok(problems.finish_spec(spec)?)
 }
 
@@ -50,7 +50,7 @@ pub fn run(run: &Run, like: Option<&ServiceSpec>, tail: &str) -> Result<ServiceS
     let stem = like.map(|like| stem(&like.name)).or_else(|| create.image.as_deref().map(stem));
     create.name.get_or_insert_with(|| format!("{}-{tail}", stem.as_deref().unwrap_or("run")));
     let (mut spec, mut problems) = create::draft(&create, base)?;
-    flags(&run.job, &mut spec, &mut problems);
+    flags(&run.job, &run.create, &mut spec, &mut problems);
     if let Some(policy) = &mut spec.job {
         policy.keep = match run.rm {
             true => Some(RUN_REMOVED),
@@ -96,7 +96,7 @@ fn stem(image: &str) -> String {
 pub fn cron(set: &CronSet, base: ServiceSpec) -> Result<CronSpec, Failure> {
     let Create { name, .. } = &set.create;
     let (mut job, mut problems) = create::draft(&set.create, base)?;
-    flags(&set.job, &mut job, &mut problems);
+    flags(&set.job, &set.create, &mut job, &mut problems);
     let missed = match set.missed.as_str() {
         "skip" => Missed::Skip,
         late => problems.take("--missed", value::duration(late)).map_or(Missed::Skip, Missed::RunOnce),
@@ -118,7 +118,7 @@ pub fn cron(set: &CronSet, base: ServiceSpec) -> Result<CronSpec, Failure> {
 }
 
 /// Writes the job's flags into a declaration, and makes it a job's where they say nothing.
-fn flags(flags: &JobFlags, spec: &mut ServiceSpec, problems: &mut Problems) {
+fn flags(flags: &JobFlags, create: &Create, spec: &mut ServiceSpec, problems: &mut Problems) {
     let mut policy = spec.job.take().unwrap_or_default();
     match (flags.completions, &mut spec.mode) {
         (Some(completions), Mode::Replicated(count)) => *count = completions,
@@ -141,8 +141,8 @@ fn flags(flags: &JobFlags, spec: &mut ServiceSpec, problems: &mut Problems) {
     let off = || Healthcheck { test: vec!["NONE".into()], ..Healthcheck::default() };
     spec.template.container.healthcheck.get_or_insert_with(off);
     let restart = &mut spec.template.restart;
-    // A service's own default would never let a job end.
-    let is_any = restart.condition == RestartCondition::Any;
+    // A service's own default would never let a job end. Who asks for it is refused, and told why.
+    let is_any = restart.condition == RestartCondition::Any && create.flags.restart_condition.is_none();
     let retries = flags.retries.or(is_any.then(|| restart.max_attempts.unwrap_or(0)));
     if let Some(retries) = retries {
         let RestartPolicy { condition, max_attempts, .. } = RestartPolicy::retries(retries);
@@ -212,6 +212,16 @@ mod tests {
         let words = Run { like: Some("db".into()), ..Run::default() };
         let files = run(&words, Some(&service), "x1").expect("valid").template.container.log_files;
         assert_eq!(files, ["/tmp/own.log"]);
+    }
+
+    #[test]
+    fn a_job_that_is_to_be_restarted_after_any_end_is_refused() {
+        let create = Create { name: Some("a".into()), image: Some("a:1".into()), ..Create::default() };
+        let mut job = JobCreate { create, ..JobCreate::default() };
+        assert_eq!(created(&job).expect("valid").template.restart.condition, RestartCondition::None);
+        job.create.flags.restart_condition = Some(crate::args::ConditionArg::Any);
+        let problems = created(&job).expect_err("it would never end").problems;
+        assert_eq!(problems[0].path, "template.restart.condition");
     }
 
     #[test]
