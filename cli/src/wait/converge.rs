@@ -118,7 +118,7 @@ impl Watched {
     pub fn until(&mut self, view: &ServiceView, expected: &Expected, now: Instant) -> Option<Instant> {
         let Service { updated, spec, job, .. } = &view.service;
         let time = |task: &Task| {
-            if is_repeated(&view.service, task) {
+            if task.is_repeated(&view.service) {
                 return None;
             }
             if task.created >= *updated && task.observed.restarts > 0 {
@@ -151,19 +151,9 @@ fn has_just_crashed(service: &Service, task: &Task) -> bool {
     let (time, last) = (service.spec.update.monitor.min(LONGEST_WATCH), task.observed.attempts.last());
     service.rollout.is_none()
         && service.job.is_none()
-        && !is_repeated(service, task)
+        && !task.is_repeated(service)
         && last.is_some_and(|last| last.ran < time && !last.exit.is_from_outside())
         && task.healthy_since.is_some_and(|since| age::now() < since + time)
-}
-
-/// Whether it is work that has ended well and is repeated after its restart delay, which the
-/// managers count as good too. What has ports or checks is a server.
-fn is_repeated(service: &Service, task: &Task) -> bool {
-    let (spec, last) = (&service.spec, task.observed.attempts.last());
-    let container = &spec.template.container;
-    let is_server = !spec.ports.is_empty() || !container.ports.is_empty() || container.is_checked();
-    (spec.template.restart.is_periodic() && !is_server)
-        && last.is_some_and(|it| it.exit.code == 0 && !it.exit.oom && !it.exit.is_from_outside())
 }
 
 /// How far one slot has come.
@@ -415,7 +405,7 @@ fn standing(task: &Task, service: &Service, old: Option<Standing>) -> Standing {
     }
     match task.observed.state {
         TaskState::Completed => Standing::Done,
-        TaskState::Restarting if is_repeated(service, task) => Standing::Done,
+        TaskState::Restarting if task.is_repeated(service) => Standing::Done,
         TaskState::Failed => Standing::Failed,
         // Its rollout has counted it as failed, and is over.
         TaskState::CrashLoop if old == Some(Standing::Failed) => Standing::Failed,

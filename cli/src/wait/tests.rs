@@ -386,8 +386,9 @@ fn a_first_deployment_that_is_repeated_between_two_crashes_has_not_arrived() {
 fn short_work_that_is_repeated_after_its_delay_has_arrived_once_it_has_ended_well() {
     let has_arrived = |state, code| {
         let mut service = service(1);
-        let spec = Arc::make_mut(&mut service.spec);
-        spec.template.restart.delay = std::time::Duration::from_secs(60);
+        let mut template = TaskTemplate::default();
+        template.restart.delay = std::time::Duration::from_secs(60);
+        service.templates.insert(service.template, Arc::new(template));
         let mut task = Task { healthy_since: Some(crate::output::age::now()), ..task(1, 1, 2, state) };
         let exit = Exit { code, ..Exit::default() };
         task.observed.attempts.push(model::task::Attempt { exit, ..Default::default() });

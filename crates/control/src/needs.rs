@@ -14,7 +14,7 @@ use store::Store;
 
 use crate::{
     failover, loads,
-    reconcile::slot::{is_between_runs, is_healthy, is_on_lost_node, is_repeated},
+    reconcile::slot::{is_between_runs, is_healthy, is_on_lost_node},
 };
 
 /// What of it is not there, in words; `None` when a task may start.
@@ -77,7 +77,7 @@ fn since(store: &Store, needed: &Service, of: impl Fn(&Task) -> ClusterTime) -> 
     }
     let tasks = working(store, needed);
     // A new run of repeated work is no return after an outage.
-    tasks.map(|task| if is_repeated(needed, task) { task.created } else { of(task) }).min()
+    tasks.map(|task| if task.is_repeated(needed) { task.created } else { of(task) }).min()
 }
 
 /// The replicas that are healthy or have completed a run.

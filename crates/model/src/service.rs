@@ -152,6 +152,13 @@ pub struct ServiceSpec {
 }
 
 impl ServiceSpec {
+    /// Whether its replicas of this template are work that is repeated after the restart delay.
+    /// What has ports or checks is a server, which is not meant to end.
+    pub fn repeats(&self, template: &TaskTemplate) -> bool {
+        let has_ports = !template.container.ports.is_empty() || !self.ports.is_empty();
+        template.restart.is_periodic() && !has_ports && !template.container.is_checked()
+    }
+
     /// What it is called in one of its networks: its name, then its aliases there.
     pub fn names_in(&self, network: &str) -> impl Iterator<Item = &String> {
         std::iter::once(&self.name).chain(self.aliases.get(network).into_iter().flatten())

@@ -310,6 +310,13 @@ impl Task {
         self.desired == DesiredState::Running && !self.observed.state.is_terminal()
     }
 
+    /// Whether it is [repeated work](crate::service::ServiceSpec::repeats) whose last run ended well.
+    pub fn is_repeated(&self, service: &Service) -> bool {
+        let last = self.observed.attempts.last().map(|attempt| &attempt.exit);
+        last.is_some_and(|exit| exit.code == 0 && !exit.oom && !exit.is_from_outside())
+            && service.template_of(self.template).is_some_and(|template| service.spec.repeats(template))
+    }
+
     /// The migration of its service that it runs: its container has been started, and is to go on.
     pub fn running_migration<'s>(&self, service: &'s Service) -> Option<&'s Hook> {
         let has_begun = matches!(self.observed.state, TaskState::Starting | TaskState::Running);

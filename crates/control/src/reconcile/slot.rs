@@ -117,20 +117,9 @@ pub(crate) fn is_healthy(store: &Store, task: &Task) -> bool {
     known || planted::is(Bug::UnknownIsHealthy)
 }
 
-/// Whether a task is work that has ended well, and is repeated after its restart delay. What has
-/// ports or checks is a server, which is not meant to end.
-pub(crate) fn is_repeated(service: &Service, task: &Task) -> bool {
-    let last = task.observed.attempts.last().map(|attempt| &attempt.exit);
-    last.is_some_and(|exit| exit.code == 0 && !exit.oom && !exit.is_from_outside())
-        && service.template_of(task.template).is_some_and(|template| {
-            let has_ports = !template.container.ports.is_empty() || !service.spec.ports.is_empty();
-            template.restart.is_periodic() && !has_ports && !template.container.is_checked()
-        })
-}
-
 /// Whether repeated work waits out its delay.
 pub(crate) fn is_between_runs(service: &Service, task: &Task) -> bool {
-    task.observed.state == TaskState::Restarting && is_repeated(service, task)
+    task.observed.state == TaskState::Restarting && task.is_repeated(service)
 }
 
 /// Whether a task is starting again after its engine or machine went down, which says nothing
