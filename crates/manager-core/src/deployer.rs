@@ -341,10 +341,18 @@ pub(crate) fn narrowed(view: ServiceView) -> ServiceView {
     let release =
         |release: Arc<Release>| Arc::new(Release { spec: plain(&release.spec), ..(*release).clone() });
     let rollout = |rollout: Rollout| Rollout { hook: rollout.hook.map(silent), ..rollout };
-    let templates = service.templates.iter();
+    // Who waits for the deployment must know that such replicas are well between their runs.
+    let shown = |template: &TaskTemplate| {
+        let mut shown = bare(template);
+        if service.spec.repeats(template) {
+            shown.restart.delay = template.restart.delay;
+        }
+        Arc::new(shown)
+    };
+    let templates = service.templates.iter().map(|(number, it)| (*number, shown(it))).collect();
     let service = Service {
         spec: plain(&service.spec),
-        templates: templates.map(|(number, template)| (*number, Arc::new(bare(template)))).collect(),
+        templates,
         previous: service.previous.as_ref().map(plain),
         rollout: service.rollout.map(rollout),
         releases: service.releases.into_iter().map(release).collect(),

@@ -533,3 +533,18 @@ fn token_for_a_name_without_a_registry_deploys_no_image_of_docker_hub() {
     assert!(brings("docker.io/mx/web").expect_err("another owner's").contains("another registry's"));
     brings("mx/web").expect("its own");
 }
+
+#[test]
+fn a_pipeline_is_shown_that_its_service_is_repeated_work() {
+    let mut world = World::new(78);
+    let mut web = service("web", "reg.example/web:1");
+    web.template.restart.delay = Duration::from_secs(60);
+    web.template.restart.max_delay = Duration::from_secs(60);
+    world.admin(Request::CreateService(web.into()));
+    let ci = token(&mut world, TTL);
+    let Response::Service(view) = world.insist(ci, Request::GetService("web".into())).expect("shown") else {
+        panic!("no service")
+    };
+    let shown = &view.service;
+    assert!(shown.spec.repeats(&shown.templates[&shown.template]));
+}
