@@ -237,7 +237,7 @@ pub(crate) fn stopped_in_freeze<'a>(pass: &Pass<'a>, service: &Service, slot: Sl
 /// How long it may take until a replica that was told to stop is known to be gone.
 pub(crate) fn stops_within(template: &TaskTemplate) -> Duration {
     let container = &template.container;
-    container.stop_grace() + container.drain.unwrap_or_default() + SLACK
+    container.stop_grace() + container.drain() + SLACK
 }
 
 /// Whether a slot is among the first of its service: those that have the release, then the lowest
@@ -374,4 +374,16 @@ fn wants_hook(service: &Service) -> bool {
         let held = rollout.state == RolloutState::Paused && rollout.hook.is_some();
         rollout.awaited_hook().is_some() || held
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_drain_that_is_not_declared_takes_as_long_as_the_default() {
+        let (undeclared, mut declared) = (TaskTemplate::default(), TaskTemplate::default());
+        declared.container.drain = Some(undeclared.container.drain());
+        assert_eq!(stops_within(&undeclared), stops_within(&declared));
+    }
 }

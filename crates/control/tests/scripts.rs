@@ -473,6 +473,7 @@ fn plain(name: &str) -> ServiceSpec {
     spec.update.monitor = Duration::ZERO;
     spec.update.order = UpdateOrder::StopFirst;
     spec.template.container.image = "app:1".into();
+    spec.template.container.drain = Some(Duration::ZERO);
     spec
 }
 
