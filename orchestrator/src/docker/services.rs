@@ -7,7 +7,7 @@ use model::{
     id::Generation,
     network::Network,
     registry::HUB,
-    request::{ApiError, ClusterStatus, ErrorCode, Request, Response, ServiceRow, ServiceView},
+    request::{ApiError, ClusterStatus, ErrorCode, NodeView, Request, Response, ServiceRow, ServiceView},
     service::{Mode, Rollout, RolloutState, Service, ServiceSpec},
 };
 use serde_json::{Value, json};
@@ -92,6 +92,7 @@ async fn create_with(
         (spec, warnings) = spec::create(&given, known)?;
     }
     warnings.extend(images::unused_login(caller, headers, &spec.template.container.image).await?);
+    warnings.extend(unheeded_platforms(caller, &given, &spec).await);
     let name = spec.name.clone();
     let clashes = |old: &Service| {
         old.spec.name == name
@@ -144,6 +145,7 @@ pub async fn update(caller: Caller, Path(id): Path<String>, params: Params, body
             let known = known(&caller, Some(&service)).await?;
             let (mut spec, mut warnings) = spec::change(&service.spec, &given, &known)?;
             avoided = Some(known.taken);
+            warnings.extend(unheeded_platforms(&caller, &given, &spec).await);
             warnings.extend(spec::stack::after_orchctl(
                 &service.spec,
                 service.pins.get(&service.template),
@@ -232,6 +234,19 @@ async fn known(caller: &Caller, of: Option<&Service>) -> Result<Known, ApiError>
     let status: ClusterStatus = caller.look(Request::GetStatus).await?.try_into()?;
     let has_own_default = status.settings.default_registry.host().is_some_and(|host| host != HUB);
     Ok(Known { networks: networks::all(caller).await?, taken: taken(caller, of).await?, has_own_default })
+}
+
+/// Warns where `Platforms` would have kept a service from a node that it may get here.
+async fn unheeded_platforms(caller: &Caller, given: &Value, declared: &ServiceSpec) -> Option<String> {
+    let allowed = spec::architectures(given)?;
+    let views: Vec<NodeView> = caller.look(Request::ListNodes).await.ok()?.try_into().ok()?;
+    let admitted = views.iter().filter(|view| declared.template.placement.admits(&view.node));
+    let mut facts = admitted.map(|view| &view.node.facts);
+    let other = facts.find(|it| !it.arch.is_empty() && !allowed.contains(&it.arch))?;
+    Some(format!(
+        "Platforms has no effect, and node {} is {}, which it does not list: constrain node.platform.arch",
+        other.hostname, other.arch
+    ))
 }
 
 /// The ports that other services publish, as the leader has them.

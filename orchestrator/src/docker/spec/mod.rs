@@ -19,6 +19,7 @@ use std::collections::BTreeMap;
 use model::{
     container::Mount,
     network::Network,
+    placement::Constraint,
     registry::is_named,
     request::{ApiError, ErrorCode},
     route::IngressPort,
@@ -26,7 +27,7 @@ use model::{
 };
 use serde_json::Value;
 
-use super::fields::Notes;
+use super::fields::{Fields, Notes};
 pub use show::template;
 pub use wording::LABEL;
 
@@ -74,6 +75,20 @@ pub fn served(spec: &ServiceSpec, shown: &Value) -> Vec<Value> {
         }
     }
     ports
+}
+
+/// The architectures that `Platforms` allows, as nodes call them; `None`: all. Docker's client
+/// fills the list from the image by itself.
+pub fn architectures(given: &Value) -> Option<Vec<String>> {
+    let notes = Notes::default();
+    let placement = Fields::new(given, &notes).section("TaskTemplate").section("Placement");
+    // To a Swarm, a platform without an architecture fits every node.
+    let of_nodes = |platform: &Fields<'_>| {
+        let constraint = format!("node.platform.arch=={}", platform.text("Architecture")?);
+        Constraint::of_swarm(&constraint).ok().map(|it| it.value)
+    };
+    let all: Vec<String> = placement.sections("Platforms").iter().map(of_nodes).collect::<Option<_>>()?;
+    (!all.is_empty()).then_some(all)
 }
 
 /// A new service, and what it does without.

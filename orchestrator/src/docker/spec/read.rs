@@ -205,12 +205,6 @@ fn placement(given: &Fields<'_>) -> Placement {
             None => placement.constraints.extend(given.notes.check(&path, swarm::constraint(&text))),
         }
     }
-    // A Swarm's client lists those of the image: most have both, which rules out nothing.
-    let platforms = given.sections("Platforms");
-    let has = |name: &str| platforms.iter().any(|it| it.text("Architecture").as_deref() == Some(name));
-    if !(platforms.is_empty() || (has("amd64") && has("arm64"))) {
-        given.notes.warn("Platforms has no effect: where nodes differ, constrain node.platform.arch");
-    }
     for preference in given.sections("Preferences") {
         let spread = preference.section("Spread").text("SpreadDescriptor").unwrap_or_default();
         placement.spread.extend(given.notes.check(&given.path("Preferences"), swarm::attribute(&spread)));

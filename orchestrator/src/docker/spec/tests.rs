@@ -709,15 +709,22 @@ fn what_has_no_effect_is_named() {
     let options = json!({ "CreateMountpoint": true, "ReadOnlyForceRecursive": true });
     let bind = json!({ "Type": "bind", "Source": "/srv", "Target": "/s", "BindOptions": options });
     let tmpfs = json!({ "Type": "tmpfs", "Target": "/t", "TmpfsOptions": { "Options": [["exec"]] } });
-    let (amd, arm) = (json!({ "Architecture": "amd64" }), json!({ "Architecture": "arm64" }));
     let all = said(
         json!({ "Isolation": "hyperv", "Hosts": ["db:1.2.3.4"], "Mounts": [volume("a"), bind, tmpfs] }),
-        json!({ "Constraints": ["node.role==worker"], "Platforms": [arm] }),
+        json!({ "Constraints": ["node.role==worker"] }),
     );
-    let names = "Isolation Hosts Labels CreateMountpoint ForceRecursive TmpfsOptions node.role Platforms";
+    let names = "Isolation Hosts Labels CreateMountpoint ForceRecursive TmpfsOptions node.role";
     assert!(names.split(' ').all(|name| all.contains(name)), "{all}");
 
     let zeros = json!({ "CredentialSpec": { "File": "" }, "SELinuxContext": { "Disable": false } });
     let usual = json!({ "Privileges": zeros, "Mounts": [volume("com.docker.stack.namespace")] });
-    assert_eq!(said(usual, json!({ "Platforms": [amd, arm] })), "");
+    assert_eq!(said(usual, json!({ "Platforms": [{ "Architecture": "amd64" }] })), "");
+}
+
+#[test]
+fn platforms_are_read_as_nodes_call_them() {
+    let of = |all: Value| architectures(&json!({ "TaskTemplate": { "Placement": { "Platforms": all } } }));
+    assert_eq!(of(json!([{ "Architecture": "amd64" }])).expect("one"), ["x86_64"]);
+    assert_eq!(of(json!([{ "Architecture": "amd64" }, { "OS": "linux" }])), None);
+    assert_eq!(of(json!([])), None);
 }
