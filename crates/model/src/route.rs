@@ -164,6 +164,25 @@ impl IngressPort {
         self.published == other.published
             && of_own.iter().any(|host| of_theirs.iter().any(|from| takes(*host, *from)))
     }
+
+    /// Whether it has port 80 and would answer there for a host that another one names on 443: by
+    /// a `*`, a shorter path, or for all hosts. Not where one of `present` goes before it.
+    pub fn covers_plain_side_of(&self, other: &Self, present: &[&Self]) -> bool {
+        let theirs = other.http.as_ref().filter(|_| (self.published, other.published) == (80, 443));
+        let Some(theirs) = theirs else { return false };
+        // Plain TCP gets all requests.
+        let own = Self { http: Some(self.http.clone().unwrap_or_default()), ..self.clone() };
+        theirs.hosts.iter().any(|host| {
+            let http = Some(HttpPort { hosts: vec![host.clone()], ..theirs.clone() });
+            let plain = Self { http, ..self.clone() };
+            let answers = |http: &HttpPort| {
+                is_under(&theirs.path, http.path.trim_end_matches('/'))
+                    && http.host_patterns().into_iter().any(|pattern| covers(pattern, Some(host.as_str())))
+            };
+            plain.takes_from(&own)
+                && !present.iter().any(|it| it.takes_from(&own) && it.http.as_ref().is_some_and(answers))
+        })
+    }
 }
 
 /// A port of `now` with a target that `earlier` lacked, and one of `earlier` whose target is gone:

@@ -161,10 +161,12 @@ impl Store {
 
     /// The services that would lose requests to a published port.
     pub fn losing_to<'a>(&'a self, port: &'a IngressPort) -> impl Iterator<Item = &'a ServiceSpec> {
-        let loses = |spec: &&ServiceSpec| {
-            spec.ports.iter().any(|own| port.takes_from(own) || takes_other_scheme(port, own))
+        let specs = move || self.services().filter(|service| !service.removing).map(|service| &*service.spec);
+        let present: Vec<&IngressPort> = specs().flat_map(|spec| &spec.ports).collect();
+        let takes = move |own: &IngressPort| {
+            port.takes_from(own) || takes_other_scheme(port, own) || port.covers_plain_side_of(own, &present)
         };
-        self.services().filter(|service| !service.removing).map(|service| &*service.spec).filter(loses)
+        specs().filter(move |spec| spec.ports.iter().any(&takes))
     }
 
     /// The services for whose hosts a port would bring another certificate. Not where a secret of

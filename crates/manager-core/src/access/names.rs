@@ -46,7 +46,9 @@ impl Name<'_> {
     /// Where a port's requests go, and how long they may take, is nobody else's business.
     fn is_same(&self, other: &Name<'_>) -> bool {
         let (Name::Port(one), Name::Port(two)) = (self, other) else { return self == other };
-        let (Some(a), Some(b)) = (&one.http, &two.http) else { return one == two };
+        let (Some(a), Some(b)) = (&one.http, &two.http) else {
+            return (one.published, &one.http) == (two.published, &two.http);
+        };
         (one.published, &a.hosts, &a.path, &a.tls) == (two.published, &b.hosts, &b.path, &b.tls)
     }
 }

@@ -91,6 +91,30 @@ fn a_host_on_port_80_is_its_teams_on_443_too() {
 }
 
 #[test]
+fn a_team_covers_on_port_80_no_host_that_another_has_on_443() {
+    let mut world = World::new();
+    let mx = world.user(&["team:app=mx"]);
+    let at = |name: &str, app: &str, published: u16, hosts: Option<&str>| {
+        let hosts = hosts.map(|all| all.split_whitespace().map(str::to_owned).collect());
+        let http = hosts.map(|hosts| HttpPort { hosts, ..HttpPort::default() });
+        let mut spec = (*service(name, app)).clone();
+        spec.ports = vec![IngressPort { published, target: 80, http, proxy_protocol: false }];
+        Arc::new(spec)
+    };
+    let guest = |hosts: Option<&str>| Request::CreateService(at("guest", "mx", 80, hosts));
+    let spec = at("lims", "shop", 443, Some("lims.example"));
+    world.apply(Command::CreateService { id: ServiceId(7), spec });
+    for (hosts, verdict) in
+        [(Some("*.example"), '-'), (Some(""), '-'), (None, '-'), (Some("*.mx.example"), 'y')]
+    {
+        assert_eq!(world.verdict(&mx, &guest(hosts)), verdict, "{hosts:?}");
+    }
+    let spec = at("door", "shop", 80, Some("lims.example"));
+    world.apply(Command::CreateService { id: ServiceId(8), spec });
+    assert_eq!(world.verdict(&mx, &guest(Some("*.example"))), 'y', "the owner's own route goes before");
+}
+
+#[test]
 fn a_team_brings_no_certificate_for_the_host_of_another() {
     let mut world = World::new();
     let mx = world.user(&["team:app=mx"]);
