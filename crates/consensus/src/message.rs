@@ -1,7 +1,7 @@
 //! What members say to each other and what lies in the log, as our own serde values; checked before the library sees it.
 
 use bytes::Bytes;
-use model::id::MemberId;
+use model::{id::MemberId, time::ClusterTime};
 use protobuf::Message as _;
 use raft::eraftpb::{self, ConfChangeV2, EntryType, MessageType};
 use serde::{Deserialize, Serialize};
@@ -164,6 +164,9 @@ pub struct RaftMessage {
     /// A read's number, or the word that forces a vote.
     #[serde(default)]
     pub context: Bytes,
+    /// The cluster's time, in a heartbeat. It is the caller's to write and to read.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub time: Option<ClusterTime>,
 }
 
 /// What members say to each other.
@@ -260,6 +263,7 @@ impl RaftMessage {
             reject: message.get_reject(),
             reject_hint: message.get_reject_hint(),
             context: message.context.clone(),
+            time: None,
         })
     }
 

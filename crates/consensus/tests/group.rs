@@ -206,6 +206,7 @@ fn a_vote_is_not_sent_before_it_is_durable() {
         reject: false,
         reject_hint: 0,
         context: Bytes::new(),
+        time: None,
     };
     node.step(B, Message::Raft(ask)).expect("in range");
     let output = node.poll().expect("a write");
@@ -317,6 +318,7 @@ fn a_message_that_would_panic_the_library_is_refused() {
         reject: false,
         reject_hint: 0,
         context: Bytes::new(),
+        time: None,
     };
     let far = RaftMessage { commit: 9, ..good.clone() };
     assert_eq!(node.step(B, Message::Raft(far)).err(), Some(Refused::LostEntries { committed: 9, last: 1 }));

@@ -34,14 +34,22 @@ impl Stamps {
         }
     }
 
+    /// The time in a leader's heartbeat. One that is behind the slowest pace has waited somewhere.
+    pub(crate) fn hear_time(&mut self, time: ClusterTime, now: Now) {
+        if time >= self.last + now.mono.since(self.at) * 9 / 10 {
+            self.hear(time, now);
+        }
+    }
+
     /// The stamp that an entry would get now: later than every one before.
     pub(crate) fn peek(&self, now: Now) -> ClusterTime {
+        let next = self.last.0.saturating_add(1);
         if !self.heard || planted::is(Bug::WallClockInStamps) {
-            return ClusterTime(now.wall.0.max(self.last.0 + 1));
+            return ClusterTime(now.wall.0.max(next));
         }
         let passed = now.mono.since(self.at);
         let (slow, fast) = (self.last + passed * 9 / 10, self.last + passed * 11 / 10);
-        ClusterTime(now.wall.0.clamp(slow.0, fast.0).max(self.last.0 + 1))
+        ClusterTime(now.wall.0.clamp(slow.0, fast.0).max(next))
     }
 
     /// Gives out a stamp.
@@ -114,6 +122,15 @@ mod tests {
         stamps.hear(ClusterTime(1_000_000_000), now(10, 900_000));
         let mut stamps = stamps.begin(ClusterTime(1_000_000_000), now(20, 900_010));
         assert_eq!(stamps.take(now(20, 900_010)), ClusterTime(1_011_000_000));
+    }
+
+    #[test]
+    fn a_heartbeat_makes_up_for_a_suspension_and_a_late_one_sets_nothing_back() {
+        let mut stamps = Stamps::default();
+        stamps.hear_time(ClusterTime(1_000_000_000), now(10, 1_000));
+        stamps.hear_time(ClusterTime(9_000_000_000), now(11, 9_000));
+        stamps.hear_time(ClusterTime(9_001_000_000), now(71, 9_060));
+        assert_eq!(stamps.peek(now(71, 9_060)), ClusterTime(9_060_000_000));
     }
 
     #[test]

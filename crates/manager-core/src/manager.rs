@@ -401,7 +401,7 @@ impl Manager {
             self.persist(records::persist(&write));
         }
         for (to, message) in output.messages {
-            self.send_peer(to, &crate::peer::PeerMessage::Raft(Box::new(message)));
+            self.send_raft(to, message);
         }
         if let Some(index) = output.compact {
             self.act(Action::Compact { index });

@@ -1,6 +1,7 @@
 //! What members say to each other: Raft's messages, and a few words of our own.
 
 use bytes::Bytes;
+use consensus::message::Kind;
 use model::{
     id::MemberId,
     sealed::{Clear, KeyId},
@@ -58,6 +59,18 @@ impl Manager {
         self.act(Action::SendPeer { to, bytes: proto::codec::encode(message) });
     }
 
+    /// Heartbeats tell the time: a quiet cluster writes no entry for days, and a member that was
+    /// started or woken meanwhile would lead by its own clock.
+    pub(crate) fn send_raft(&mut self, to: MemberId, mut message: consensus::Message) {
+        if let consensus::Message::Raft(raft) = &mut message
+            && raft.kind == Kind::Heartbeat
+            && self.lead.is_some()
+        {
+            raft.time = Some(self.stamps.take(self.now));
+        }
+        self.send_peer(to, &PeerMessage::Raft(Box::new(message)));
+    }
+
     pub(crate) fn on_peer(&mut self, from: MemberId, bytes: &Bytes) {
         if self.is_gone(from) {
             return;
@@ -81,6 +94,13 @@ impl Manager {
     }
 
     fn on_raft(&mut self, from: MemberId, message: consensus::Message) {
+        if let consensus::Message::Raft(raft) = &message
+            && let Some(time) = raft.time
+            && raft.term >= self.node.term()
+            && self.lead.is_none()
+        {
+            self.stamps.hear_time(time, self.now);
+        }
         let had = self.node.last_index();
         let stepped = self.node.step(from, message);
         // What comes committed already was missed, nobody knows how long ago.

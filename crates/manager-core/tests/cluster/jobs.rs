@@ -196,6 +196,26 @@ fn a_manager_that_catches_up_and_then_leads_has_the_right_time() {
 }
 
 #[test]
+fn a_manager_that_was_started_in_a_quiet_cluster_does_not_lead_by_its_own_clock() {
+    let mut world = World::of_three(28);
+    world.run_for(Duration::from_secs(3));
+    let leader = world.leader().expect("a leader");
+    let followers: Vec<_> = world.hosts.keys().copied().filter(|id| *id != leader).collect();
+    for follower in followers {
+        world.crash(follower);
+        world.restart(follower);
+        world.run_for(Duration::from_secs(3));
+    }
+    let before = ClusterTime(world.now.wall.0);
+    world.crash(leader);
+    world.now.wall.0 += 86_400_000_000;
+    world.until("another one leads", |world| world.leader().is_some());
+    world.create("last", 0);
+    let passed = world.store(world.leader().expect("a leader")).time().since(before);
+    assert!(passed < Duration::from_secs(60), "{passed:?}");
+}
+
+#[test]
 fn runs_that_may_overlap_do_not_write_to_one_volume() {
     let mut world = World::new(27);
     let declared = |overlap, shared| {
