@@ -105,6 +105,8 @@ impl ClusterCa {
         self.certificate.validity().check(now).map_err(IssueError::Authority)?;
         let key = PrivateKey::generate()?;
         let mut params = authority_params(&key, self.cluster(), now)?;
+        // Dated by a clock that is ahead, it would sign nothing once the clock is set.
+        params.not_before = utc(self.certificate.validity().not_before);
         let nth = self.certificate.nth().saturating_add(1);
         params.distinguished_name = named(&format!("{} {nth}", authority_name(self.cluster())));
         let failed = |error: rcgen::Error| IssueError::Sign(error.to_string());

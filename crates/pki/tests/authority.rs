@@ -215,6 +215,12 @@ fn nothing_is_issued_for_another_cluster_or_without_a_serial() {
 }
 
 #[test]
+fn a_successor_made_while_the_clock_was_ahead_signs_after_it_was_set() {
+    let (next, _) = ca(1).successor(after(now(), DAY)).expect("a successor");
+    next.certificate().verify(&issue(&next, &node(), 1), now()).expect("it counts");
+}
+
+#[test]
 fn no_certificate_outlives_its_authority() {
     let ca = ca(1);
     let end = ca.certificate().validity().not_after;
