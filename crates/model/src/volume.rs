@@ -237,7 +237,8 @@ pub fn copy_of(volume: &str) -> String {
 
 /// The name under which a volume's data is set aside, at so many seconds since 1970.
 pub fn former_of(volume: &str, at: u64) -> String {
-    format!("{volume}.before-{at}")
+    // `replaced_of` knows it by ten digits, also where the clock has begun anew in 1970.
+    format!("{volume}.before-{at:010}")
 }
 
 /// Ends the name of a volume that has files of a restore which has not come to its end.
@@ -632,6 +633,7 @@ mod tests {
     fn a_copy_that_somebody_has_named_is_not_one_that_was_set_aside() {
         let own = former_of("db", 1_800_000_000);
         assert_eq!([&*own, &unfinished_of(&own)].map(replaced_of), [Some("db"); 2]);
+        assert_eq!(replaced_of(&former_of("db", 2024)), Some("db"));
         assert_eq!(["db.before-upgrade", "db.before-2024"].map(replaced_of), [None; 2]);
     }
 }
