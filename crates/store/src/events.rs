@@ -23,9 +23,9 @@ pub const INDEX_GAP: u64 = 1_000_000_000;
 
 /// The events between the wanted revision and now are not all kept: read the objects again, then watch from `at`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-#[error("the events after that revision are no longer kept; the stream stands at {at}")]
+#[error("the events after that revision are no longer kept; the stream goes on after {at}")]
 pub struct Resync {
-    /// Where the stream stands now.
+    /// Where the stream stands now; for a watch from zero, the newest event that is no longer kept.
     pub at: Revision,
 }
 
@@ -65,6 +65,10 @@ impl EventRing {
     ) -> Result<impl Iterator<Item = &Event>, Resync> {
         let start = match after {
             None => 0,
+            // Zero asks for all that is kept: the stream goes on with the oldest, not at its end.
+            Some(seen) if seen == Revision::default() && self.has_dropped(seen) => {
+                return Err(Resync { at: self.dropped.unwrap_or_default() });
+            }
             Some(seen) if seen.index > applied || self.has_dropped(seen) => {
                 return Err(Resync { at: self.newest() });
             }

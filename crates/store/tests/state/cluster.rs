@@ -275,6 +275,8 @@ fn a_watcher_misses_nothing_or_is_told_to_start_again() {
     assert_eq!(resync.at, world.store.revision());
     assert_eq!(world.store.events_after(Some(resync.at)).expect("kept").count(), 0);
     assert_eq!(world.store.events_after(None).expect("kept").count(), MAX_EVENTS);
+    let oldest = world.store.events_after(Some(Revision::default())).err().expect("some are missing").at;
+    assert_eq!(world.store.events_after(Some(oldest)).expect("kept").count(), MAX_EVENTS);
     let beyond = Revision { index: world.store.applied() + 1, ordinal: 0 };
     assert!(world.store.events_after(Some(beyond)).is_err(), "from a manager that was ahead");
 }
