@@ -319,7 +319,10 @@ impl Manager {
 }
 
 fn verb(token: &DeployToken, wanted: DeployVerb) -> Result<(), ApiError> {
-    if token.spec.allow.contains(&wanted) {
+    let has = |verb| token.spec.allow.contains(&verb);
+    // Whoever brings a release has to see what becomes of it, also where a declaration omits that.
+    if has(wanted) || (wanted == DeployVerb::Status && (has(DeployVerb::Deploy) || has(DeployVerb::Rollback)))
+    {
         return Ok(());
     }
     Err(denied(token, &format!("it does not allow {wanted}")))

@@ -293,11 +293,23 @@ fn each_verb_is_needed_for_what_it_is_for() {
         (DeployVerb::Logs, logs("web")),
     ];
     for (needed, request) in wishes {
-        let others: Vec<_> = DeployVerb::ALL.into_iter().filter(|verb| *verb != needed).collect();
+        let others: Vec<_> = match needed {
+            DeployVerb::Status => vec![DeployVerb::Logs],
+            _ => DeployVerb::ALL.into_iter().filter(|verb| *verb != needed).collect(),
+        };
         let mut world = with_services(World::new(52));
         let without = token_of(&mut world, grant(&others), TTL);
         let error = world.insist(without, request.clone()).expect_err("refused");
         assert!(error.message.contains(&format!("does not allow {needed}")), "{error}");
+    }
+}
+
+#[test]
+fn status_comes_with_deploy_and_with_rollback() {
+    for verb in [DeployVerb::Deploy, DeployVerb::Rollback] {
+        let mut world = with_services(World::new(52));
+        let bearer = token_of(&mut world, grant(&[verb]), TTL);
+        world.insist(bearer, Request::GetService("web".into())).expect("shown");
     }
 }
 
