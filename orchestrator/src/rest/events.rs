@@ -33,8 +33,13 @@ pub async fn watch(
     let mut answers = Box::pin(caller.events(after, None).await?);
     // The first answer comes at once, and says whether there will be others.
     let first = answers.next().await.transpose()?;
-    let all = stream::iter(first.map(Ok)).chain(answers);
-    Ok(Sse::new(all.flat_map(|answer| stream::iter(told(answer)).map(Ok))).keep_alive(KeepAlive::default()))
+    // Who is cut off before the first event needs a place to go on from, too.
+    let begun = first.as_ref().filter(|_| after.is_none()).map(|reply| {
+        let now = Revision { index: reply.index, ordinal: u32::MAX };
+        Event::default().id(now.to_string())
+    });
+    let all = stream::iter(first.map(Ok)).chain(answers).flat_map(|answer| stream::iter(told(answer)));
+    Ok(Sse::new(stream::iter(begun).chain(all).map(Ok)).keep_alive(KeepAlive::default()))
 }
 
 fn told(answer: Result<Reply, ApiError>) -> Vec<Event> {

@@ -233,14 +233,21 @@ fn a_service_is_declared_read_changed_and_removed_over_http() {
     let mistaken = site.ask(Method::GET, "/services?labell=team", &[], &Value::Null);
     assert_eq!(mistaken.0, 400, "a filter with a mistake in its name does not list everything");
 
-    let history = site.runtime.block_on(async {
-        let url = format!("https://{}/v1/events?after=0.0", site.cluster.address(0));
-        let mut answer = site.client.get(url).send().await.expect("events");
-        String::from_utf8(answer.chunk().await.expect("a part").expect("events").to_vec()).expect("text")
-    });
+    let events = |query: &str| {
+        site.runtime.block_on(async {
+            let url = format!("https://{}/v1/events{query}", site.cluster.address(0));
+            let mut answer = site.client.get(url).send().await.expect("events");
+            String::from_utf8(answer.chunk().await.expect("a part").expect("events").to_vec()).expect("text")
+        })
+    };
+    let history = events("?after=0.0");
     assert!(history.lines().any(|line| line.starts_with("id:")), "{history}");
+    let begun = events("");
+    let place = begun.lines().find_map(|line| line.strip_prefix("id: ")).expect("a place to go on from");
 
     assert_eq!(site.ask(Method::DELETE, "/services/web", &[], &Value::Null).0, 202);
+    let missed = events(&format!("?after={place}"));
+    assert!(missed.contains("data:") && !missed.contains("resync"), "{missed}");
     for path in ["/services/nothing", "/services/web/frobnicate", "/nothing"] {
         let missing = site.ask(Method::GET, path, &[], &Value::Null);
         assert_eq!((missing.0, &missing.2["code"]), (StatusCode::NOT_FOUND, &json!("not-found")), "{path}");
