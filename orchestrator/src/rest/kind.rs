@@ -174,11 +174,16 @@ impl Kind {
 
     /// `fresh`: with what was changed through other managers until now.
     pub async fn find(&self, caller: &Caller, name: &str, fresh: bool) -> Result<Option<Value>, Refusal> {
-        let mut answer =
-            if fresh { caller.ask(self.list()).await? } else { caller.look(self.list()).await? };
+        let question = match self.is {
+            // Who follows a task wants to see how it has ended.
+            Is::Task => Question::ListTasks(TaskFilter { all: true, ..TaskFilter::default() }),
+            _ => self.list(),
+        };
+        let mut answer = if fresh { caller.ask(question).await? } else { caller.look(question).await? };
         match &mut answer {
             // `apply` asks for each of hundreds, so the others are not turned into JSON each time.
             Response::Services(rows) => rows.retain(|row| row.service.spec.name == name),
+            Response::Tasks(rows) => rows.retain(|row| row.task.id.to_string() == name),
             // Of a machine that has joined anew, the newer node counts.
             Response::Nodes(views) => {
                 let named = views.drain(..).filter(|view| view.node.facts.hostname == name);

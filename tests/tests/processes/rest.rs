@@ -567,6 +567,22 @@ fn no_way_back_leads_past_a_migration_unasked() {
 }
 
 #[test]
+fn a_task_is_read_also_when_it_has_ended() {
+    let site = Site::of(Plan::preview(1, 1));
+    // The preview engine has no such image.
+    let template = json!({ "restart": { "condition": "none" }, "container": { "image": "nothing:1" } });
+    assert_eq!(site.put("/services/once", &json!({ "job": {}, "template": template })).0, 201);
+    let ended = || {
+        let list = site.get("/tasks?all=true");
+        let row =
+            list["items"].as_array()?.iter().find(|row| row["task"]["observed"]["state"] == "rejected")?;
+        row["task"]["id"].as_str().map(str::to_owned)
+    };
+    let id = site.cluster.ask("a task to end", PATIENCE, ended).expect("one has");
+    assert_eq!(site.get(&format!("/tasks/{id}"))["service"], "once");
+}
+
+#[test]
 fn what_a_person_has_halted_is_not_let_go_in_passing() {
     let site = Site::start();
     assert_eq!(site.put("/services/web", &web("registry.example/web:1")).0, 201);
