@@ -277,13 +277,19 @@ pub async fn restart((mut caller, Path(name), _, headers): Verb, given: Body) ->
         .map_err(|error| invalid(format!("the body: {error}")))?;
     let view = find(&caller, &name, true).await?.ok_or_else(|| missing("services", &name))?;
     if let Err(refusal) = check(&headers, &name, Some(declared_at(&view.service))) {
-        return if is_done(&caller, view.service).await {
+        return if is_done(&caller, &view.service, None).await {
             accepted(&caller, &name).await
         } else {
             Err(refusal)
         };
     }
     if view.service.rollout.as_ref().is_some_and(Rollout::is_held) {
+        // That release may be this very restart.
+        let force = view.service.spec.template.force;
+        let is_restart = view.service.previous.as_ref().is_some_and(|before| before.template.force != force);
+        if is_restart && is_done(&caller, &view.service, None).await {
+            return accepted(&caller, &name).await;
+        }
         let message = format!(
             "release {} of {name} is paused or with its canaries, and a restart would be part of it: first abort, \
              promote or resume it",
@@ -316,10 +322,23 @@ steps! {
     resume Resume,
 }
 
-/// Whether this is a repetition of something that was done: then `If-Match` names the generation before that. The cluster answers what
-/// it is asked under a key as it did the first time; otherwise it refuses this change, whose generation is none.
-async fn is_done(caller: &Caller, Service { spec, .. }: Service) -> bool {
-    let change = Question::UpdateService { service: spec.name.clone(), expected: Generation(0), spec };
+/// Whether this is a repetition of something that was done, and is in its own way now. The cluster
+/// answers what it is asked under a key as it did the first time; otherwise it refuses this change,
+/// whose release or generation is none.
+async fn is_done(caller: &Caller, service: &Service, mut wish: Option<Question>) -> bool {
+    // A deploy token may ask for these, and for no update.
+    match &mut wish {
+        Some(Question::Deploy { note, .. } | Question::ReturnTo { note, .. }) => {
+            note.after = Some(TemplateVersion(0));
+        }
+        Some(Question::SteerRollout { release, .. }) => *release = Some(TemplateVersion(0)),
+        _ => wish = None,
+    }
+    let change = wish.unwrap_or_else(|| Question::UpdateService {
+        service: service.spec.name.clone(),
+        expected: Generation(0),
+        spec: service.spec.clone(),
+    });
     caller.has_key() && caller.ask(change).await.is_ok()
 }
 
@@ -335,10 +354,13 @@ async fn act<T: DeserializeOwned>(
     let fields = serde_json::from_value(body(&mut caller, given).await?);
     let fields = fields.map_err(|error| invalid(format!("the body: {error}")))?;
     let view = find(&caller, &name, true).await?.ok_or_else(|| missing("services", &name))?;
-    match check(&headers, &name, Some(declared_at(&view.service))) {
-        Ok(()) => drop(caller.ask(question(&view.service, fields)?).await?),
-        Err(refusal) if !is_done(&caller, view.service).await => return Err(refusal),
-        Err(_) => {}
+    let wish = question(&view.service, fields);
+    if let Err(refusal) = check(&headers, &name, Some(declared_at(&view.service))) {
+        if !is_done(&caller, &view.service, wish.ok()).await {
+            return Err(refusal);
+        }
+    } else {
+        caller.ask(wish?).await?;
     }
     accepted(&caller, &name).await
 }

@@ -441,8 +441,14 @@ fn a_pipeline_deploys_with_its_token_and_does_nothing_else() {
         site.say(&nobody, (Method::POST, path), &[("authorization", token)], &body)
     };
     let image = json!({ "image": format!("registry.example/web@sha256:{}", "a".repeat(64)) });
-    let deployed = post("/services/web/deploy", &token, image.clone());
-    assert_eq!(deployed.0, 202, "{deployed:?}");
+    let tag = site.ask(Method::GET, "/services/web", &[], &Value::Null).1;
+    let once = |key: &str, body: &Value| {
+        let headers = [("authorization", &*token), ("idempotency-key", key), ("if-match", &*tag)];
+        site.say(&nobody, (Method::POST, "/services/web/deploy"), &headers, body).0
+    };
+    assert_eq!([(); 2].map(|()| once("job-1", &image)), [202; 2], "it happened once");
+    let other = json!({ "image": format!("registry.example/web@sha256:{}", "b".repeat(64)) });
+    assert_eq!(once("job-2", &other), 412);
     assert_eq!(post("/services/web/scale", &token, json!({ "replicas": 9 })).0, 403);
     assert_eq!(post("/services/web/deploy", "Bearer none", image.clone()).0, 401);
     assert_eq!(site.say(&nobody, (Method::POST, "/services/web/deploy"), &[], &image).0, 401);
@@ -590,6 +596,17 @@ fn what_a_person_has_halted_is_not_let_go_in_passing() {
     assert_eq!(post("deploy", json!({ "image": "registry.example/web:2" })), 202);
     assert_eq!(post("pause", json!({})), 202);
     assert_eq!(post("restart", json!({})), 409);
+
+    assert_eq!(site.put("/services/api", &web("registry.example/api:1")).0, 201);
+    let api = |verb: &str, key: &str| {
+        site.ask(Method::POST, &format!("/services/api/{verb}"), &[("idempotency-key", key)], &Value::Null).0
+    };
+    assert_eq!(
+        [api("restart", "r1"), api("pause", "p1"), api("restart", "r1")],
+        [202; 3],
+        "it happened once"
+    );
+    assert_eq!(api("restart", "r2"), 409);
 
     let job = json!({ "job": {}, "template": { "restart": { "condition": "none" }, "container": { "image": "registry.example/web:1" } } });
     let mut cron = json!({ "schedule": "0 3 * * *", "job": job });
