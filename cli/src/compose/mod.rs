@@ -77,6 +77,10 @@ pub struct Stack {
     pub networks: Vec<NetworkSpec>,
     /// Secrets and configs that it brings along.
     pub files: Vec<StackFile>,
+    /// The names of all networks that the files declare, also of external ones.
+    pub declared_networks: BTreeSet<String>,
+    /// The same of secrets and configs, also of those whose value cannot be read.
+    pub declared_files: BTreeSet<(ItemKind, String)>,
     /// Services, each behind those that it needs.
     pub services: Vec<ServiceSpec>,
     /// Services with a schedule: each time makes a job.
@@ -402,7 +406,21 @@ fn convert(mut tree: Section<'_>, mut known: Known) -> Stack {
         Vec::new()
     });
     let left_out = known.left_out.iter().map(|name| known.scoped(name)).collect();
-    Stack { name: known.stack, labels, networks, files, services, crons, left_out, remarks: Vec::new() }
+    let own = networks.iter().map(|network| network.name.clone());
+    let secrets = known.secrets.into_values().map(|name| (ItemKind::Secret, name));
+    let configs = known.configs.into_values().map(|name| (ItemKind::Config, name));
+    Stack {
+        name: known.stack,
+        labels,
+        declared_networks: known.networks.into_values().flatten().chain(own).collect(),
+        declared_files: secrets.chain(configs).collect(),
+        networks,
+        files,
+        services,
+        crons,
+        left_out,
+        remarks: Vec::new(),
+    }
 }
 
 /// What a service is called in the files.

@@ -426,6 +426,26 @@ fn what_is_external_and_not_there_is_named_before_anything_changes() {
     ends(deploy(), 0, "");
 }
 
+/// Deploys a stack with a service that has `fields`, below the keys of the `top` level.
+fn deploy_below(cluster: &Cluster, stack: &str, top: &str, fields: &str) -> Said {
+    let file = cluster.dir().join("compose.yaml");
+    let service = format!("web: {{ image: 'app:1', deploy: {{ replicas: 0 }}, {fields} }}");
+    std::fs::write(&file, format!("{top}\nservices:\n  {service}\n")).expect("written");
+    cluster.ctl().say(&["stack", "deploy", "--prune", "-c", file.to_str().expect("text"), stack])
+}
+
+#[test]
+fn what_has_become_external_or_cannot_be_read_is_not_pruned() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let own = "networks: { edge: }\nsecrets: { key: { content: a } }\nconfigs: { page: { content: b } }";
+    ends(deploy_below(&cluster, "s", own, ""), 0, "");
+    let others = "networks: { edge: { external: true, name: s_edge } }\n\
+                  secrets: { key: { external: true, name: s_key } }\nconfigs: { page: { file: absent } }";
+    let said = deploy_below(&cluster, "s", others, "");
+    assert!(said.code == 0 && !said.all().contains("not declared any more"), "{said:?}");
+    ends(deploy_below(&cluster, "s", "", ""), 0, "secret s_key is not declared any more and was removed");
+}
+
 #[test]
 fn diff_foretells_what_is_refused_of_new_services_and_crons() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");

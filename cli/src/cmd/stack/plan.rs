@@ -314,11 +314,8 @@ fn is_left_out(stack: &Stack, cron: &CronSpec) -> bool {
 
 fn surplus(stack: &Stack, present: &Present) -> Surplus {
     let services: BTreeSet<&str> = stack.services.iter().map(|spec| spec.name.as_str()).collect();
-    let networks: BTreeSet<&str> = stack.networks.iter().map(|network| network.name.as_str()).collect();
     let is_ours = |item: &&ItemView| is_of(&stack.name, &item.spec.labels);
-    let stays = |item: &ItemView| {
-        stack.files.iter().any(|file| (file.kind, &file.name) == (item.spec.kind, &item.spec.name))
-    };
+    let stays = |item: &ItemView| stack.declared_files.contains(&(item.spec.kind, item.spec.name.clone()));
     let gone = present.services.iter().map(|service| &service.spec.name);
     let own = present.networks_of(&stack.name);
     let items = present.items.iter().filter(is_ours).filter(|item| !stays(item));
@@ -334,7 +331,7 @@ fn surplus(stack: &Stack, present: &Present) -> Surplus {
             .filter(|cron| !is_left_out(stack, cron))
             .map(|cron| cron.name.clone())
             .collect(),
-        networks: own.filter(|name| !networks.contains(name.as_str())).cloned().collect(),
+        networks: own.filter(|name| !stack.declared_networks.contains(*name)).cloned().collect(),
         items: items.map(|item| (item.spec.kind, item.spec.name.clone())).collect(),
     }
 }
