@@ -447,6 +447,18 @@ fn what_has_become_external_or_cannot_be_read_is_not_pruned() {
 }
 
 #[test]
+fn secret_that_another_stack_mounts_keeps_nothing_else_of_a_removed_one() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let ctl = cluster.ctl();
+    ends(deploy_below(&cluster, "s", "secrets: { key: { content: a }, own: { content: b } }", ""), 0, "");
+    ends(deploy_below(&cluster, "t", "secrets: { s_key: { external: true } }", "secrets: [s_key]"), 0, "");
+    ends(ctl.say(&["stack", "rm", "s"]), 5, "\"t_web\" mounts it");
+    assert!(!ctl.ok(&["secret", "ls"]).expect("a list").contains("s_own"));
+    assert!(!ctl.ok(&["network", "ls"]).expect("a list").contains("s_default"));
+    ends(ctl.say(&["stack", "rm", "t", "s"]), 0, "");
+}
+
+#[test]
 fn diff_foretells_what_is_refused_of_new_services_and_crons() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
     let (ctl, file) = (cluster.ctl(), cluster.dir().join("compose.yaml"));

@@ -36,7 +36,7 @@ use crate::{
     client::{Client, unexpected},
     cmd::{Session, item::if_there, logs, made, scale},
     compose::{Stack, StackFile},
-    exit::{Code, Failure},
+    exit::{Code, Failure, Failures},
     output::{self, progress::Progress},
     wait::{
         self, Target,
@@ -710,10 +710,14 @@ async fn remove_one(client: &Client, stack: &str) -> Result<(), Failure> {
         remove_services(client, &runs.map(|run| run.spec.name.clone()).collect::<Vec<_>>()).await?;
         await_ended_runs(client, stack).await?;
     }
+    // What another stack holds must not keep the rest, whose turn would never come.
+    let mut failures = Failures::default();
     for other in removals {
-        remove(other).await?;
+        if remove(other).await.is_err_and(|failure| !failures.goes_on_after(failure)) {
+            break;
+        }
     }
-    Ok(())
+    failures.into_result()
 }
 
 /// Ended runs go some moments after their cron, and hold its secrets and networks so long.
