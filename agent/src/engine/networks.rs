@@ -21,7 +21,10 @@ use tokio::sync::mpsc;
 
 use super::{Engine, error::chain, view::NETWORKS};
 use crate::{
-    network::plan::{self, bridge_name, engine_name},
+    network::{
+        STILL_TAKEN,
+        plan::{self, bridge_name, engine_name},
+    },
     ours::Ours,
 };
 
@@ -45,7 +48,7 @@ impl Engine {
     /// Makes the engine's network of this name, unless it is there as it should be.
     ///
     /// # Errors
-    /// It is there and somebody else's, or the engine refuses; in words.
+    /// It is there and somebody else's or a former one, or the engine refuses; in words.
     pub async fn make_network(&self, network: &NetworkRoute, ours: Ours) -> Result<(), String> {
         let client = self.client().await.map_err(|error| chain(&error))?;
         let name = engine_name(network);
@@ -58,6 +61,10 @@ impl Engine {
             // Two at once: newer engines refuse the second, Docker 20.10 makes it, and then no
             // container can use either.
             same = named(&client, &name).await.map_err(|error| chain(&error))?;
+        }
+        // One that was removed and declared again while this node was away. It goes by itself.
+        if same.iter().any(|found| is_ours(found, ours) && !is_right(found, network, ours)) {
+            return Err(STILL_TAKEN.to_owned());
         }
         if same.is_empty() || !same.iter().all(|found| is_right(found, network, ours)) {
             return Err(format!(
@@ -254,22 +261,39 @@ fn labels(ours: Ours) -> HashMap<String, String> {
     HashMap::from([(CLUSTER.to_owned(), ours.cluster.to_string()), (NODE.to_owned(), ours.node.to_string())])
 }
 
-fn is_right(found: &Network, network: &NetworkRoute, ours: Ours) -> bool {
-    let labelled = found
+fn is_ours(found: &Network, ours: Ours) -> bool {
+    found
         .labels
         .as_ref()
-        .is_some_and(|own| labels(ours).iter().all(|(key, value)| own.get(key) == Some(value)));
+        .is_some_and(|own| labels(ours).iter().all(|(key, value)| own.get(key) == Some(value)))
+}
+
+fn is_right(found: &Network, network: &NetworkRoute, ours: Ours) -> bool {
     let bridge = found.options.as_ref().and_then(|options| options.get(BRIDGE));
-    labelled && bridge == Some(&bridge_name(network))
+    is_ours(found, ours) && bridge == Some(&bridge_name(network))
 }
 
 #[cfg(test)]
 mod tests {
-    use model::id::{ClusterId, NodeId};
+    use model::id::{ClusterId, NetworkId, NodeId};
     use serde_json::json;
 
     use super::*;
     use crate::engine::testing::scripted;
+
+    #[tokio::test]
+    async fn a_former_network_of_the_same_name_is_waited_for_and_that_of_others_is_not() {
+        let ours = Ours { cluster: ClusterId(1), node: NodeId(2) };
+        let (network, name, base) = (NetworkId(1), "shop".into(), [10, 128, 0, 0].into());
+        let wanted = NetworkRoute { network, name, base, number: 1, internal: false };
+        for (labels, waits) in [(labels(ours), true), (HashMap::new(), false)] {
+            let options = json!({ BRIDGE: "or1aaaaaaaaa" });
+            let found = json!([{ "Name": "orch-shop.1", "Labels": labels, "Options": options }]);
+            let engine = scripted(move |_| (200, found.clone()));
+            let refusal = engine.make_network(&wanted, ours).await.unwrap_err();
+            assert_eq!(refusal == STILL_TAKEN, waits, "{refusal}");
+        }
+    }
 
     #[tokio::test]
     async fn a_container_on_the_default_bridge_is_a_problem_for_as_long_as_it_runs() {

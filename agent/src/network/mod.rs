@@ -30,7 +30,8 @@ use tokio::sync::Mutex;
 use crate::{ours::Ours, renew::Addresses};
 
 /// Ends what is said of a network that waits for the end of a former one.
-pub const STILL_TAKEN: &str = "a network that was removed has its addresses until its containers are gone";
+pub const STILL_TAKEN: &str =
+    "a network that was removed has its name or addresses until its containers are gone";
 
 /// For a network whose addresses have another use.
 const REMEDY: &str = "choose others with `orchctl network pool set` and create the network anew";

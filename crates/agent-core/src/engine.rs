@@ -274,7 +274,7 @@ pub enum EngineErrorKind {
     /// A bind mount's source does not exist.
     MountMissing,
     /// Another orchestrator's container of the same service still writes to a volume, or a network
-    /// that was removed still has the addresses; that is waited for.
+    /// that was removed still has the name or the addresses; that is waited for.
     InUse,
     /// The engine cannot make a container of this declaration; trying again will not help.
     Invalid,
