@@ -5,7 +5,7 @@
 //! decision on the token and the state alone, asked when the request comes, again when a read is answered, and in
 //! other words (`store::welcome`) when a change is applied.
 
-use std::sync::Arc;
+use std::{iter::once, sync::Arc};
 
 use model::{
     cluster::ObjectKind,
@@ -14,6 +14,7 @@ use model::{
     hook::Hook,
     id::DeployTokenId,
     identity::Identity,
+    placement::Placement,
     registry::{HUB, ImageName, tells_registry},
     release::{Release, ReleaseResult},
     request::{ApiError, ErrorCode, Request, ServiceView},
@@ -340,45 +341,53 @@ fn denied(token: &DeployToken, why: &str) -> ApiError {
 /// A service as its pipeline needs it: which images, how many, how far. Environment, commands, mounts and labels are none of
 /// its business: passwords lie there.
 pub(crate) fn narrowed(view: ServiceView) -> ServiceView {
-    let service = view.service;
-    let release =
-        |release: Arc<Release>| Arc::new(Release { spec: plain(&release.spec), ..(*release).clone() });
-    let rollout = |rollout: Rollout| Rollout { hook: rollout.hook.map(silent), ..rollout };
-    // Who waits for the deployment must know that such replicas are well between their runs.
-    let shown = |template: &TaskTemplate| {
-        let mut shown = bare(template);
-        if service.spec.repeats(template) {
+    let whole = &view.service;
+    let specs = whole.releases.iter().map(|release| &release.spec).chain(&whole.previous);
+    let others = whole.templates.values().map(|it| &**it).chain(specs.map(|spec| &spec.template));
+    let kinds: Vec<TaskTemplate> = once(&whole.spec.template).chain(others).map(beside_image).collect();
+    let bare = |template: &TaskTemplate| {
+        let container = ContainerSpec { image: template.container.image.clone(), ..ContainerSpec::default() };
+        // Readers compare templates to tell old replicas from new ones and to find the way back.
+        // So what differs unseen differs in this number, which is 0 for what is declared now.
+        let own = beside_image(template);
+        let force = kinds.iter().take_while(|kind| **kind != own).count() as u64;
+        let mut shown = TaskTemplate { container, force, ..TaskTemplate::default() };
+        // Who waits for the deployment must know that such replicas are well between their runs.
+        if whole.spec.repeats(template) {
             shown.restart.delay = template.restart.delay;
         }
-        Arc::new(shown)
+        shown
     };
-    let templates = service.templates.iter().map(|(number, it)| (*number, shown(it))).collect();
+    let plain = |spec: &ServiceSpec| {
+        let pre_deploy = spec.update.pre_deploy.clone().map(silent);
+        Arc::new(ServiceSpec {
+            name: spec.name.clone(),
+            mode: spec.mode,
+            template: bare(&spec.template),
+            update: UpdatePolicy { pre_deploy, ..spec.update.clone() },
+            job: spec.job.clone(),
+            ..ServiceSpec::default()
+        })
+    };
+    let release =
+        |release: &Arc<Release>| Arc::new(Release { spec: plain(&release.spec), ..(**release).clone() });
+    let rollout = |rollout: Rollout| Rollout { hook: rollout.hook.map(silent), ..rollout };
     let service = Service {
-        spec: plain(&service.spec),
-        templates,
-        previous: service.previous.as_ref().map(plain),
-        rollout: service.rollout.map(rollout),
-        releases: service.releases.into_iter().map(release).collect(),
-        ..service
+        spec: plain(&whole.spec),
+        templates: whole.templates.iter().map(|(number, it)| (*number, Arc::new(bare(it)))).collect(),
+        previous: whole.previous.as_deref().map(plain),
+        rollout: whole.rollout.clone().map(rollout),
+        releases: whole.releases.iter().map(release).collect(),
+        ..whole.clone()
     };
     ServiceView { service, ..view }
 }
 
-fn plain(spec: &Arc<ServiceSpec>) -> Arc<ServiceSpec> {
-    let pre_deploy = spec.update.pre_deploy.clone().map(silent);
-    Arc::new(ServiceSpec {
-        name: spec.name.clone(),
-        mode: spec.mode,
-        template: bare(&spec.template),
-        update: UpdatePolicy { pre_deploy, ..spec.update.clone() },
-        job: spec.job.clone(),
-        ..ServiceSpec::default()
-    })
-}
-
-fn bare(template: &TaskTemplate) -> TaskTemplate {
-    let container = ContainerSpec { image: template.container.image.clone(), ..ContainerSpec::default() };
-    TaskTemplate { container, ..TaskTemplate::default() }
+/// What else than another image makes a replica an old one; its placement does not, in the end.
+fn beside_image(template: &TaskTemplate) -> TaskTemplate {
+    let container =
+        ContainerSpec { image: String::new(), signatures: Vec::new(), ..template.container.clone() };
+    TaskTemplate { container, placement: Placement::default(), ..template.clone() }
 }
 
 fn silent(hook: Hook) -> Hook {

@@ -560,3 +560,20 @@ fn a_pipeline_is_shown_that_its_service_is_repeated_work() {
     let shown = &view.service;
     assert!(shown.spec.repeats(&shown.templates[&shown.template]));
 }
+
+#[test]
+fn a_pipeline_tells_releases_apart_that_differ_in_what_it_is_not_shown() {
+    let mut world = with_services(World::new(79));
+    let mut web = service("web", "reg.example/web:1");
+    web.template.container.env.insert("A".into(), "b".into());
+    let expected = world.store(ONE).service_by_name("web").expect("it").generation;
+    world.admin(Request::UpdateService { service: "web".into(), expected, spec: web.into() });
+    let ci = token(&mut world, TTL);
+    let Response::Service(view) = world.insist(ci, Request::GetService("web".into())).expect("shown") else {
+        panic!("no service")
+    };
+    let (shown, first) = (&view.service, TemplateVersion(1));
+    assert!(!shown.is_current(first));
+    assert_eq!(shown.previous_template(), Some(first));
+    assert_eq!(shown.spec.template.force, 0);
+}
