@@ -346,7 +346,9 @@ pub(crate) fn narrowed(view: ServiceView) -> ServiceView {
     let others = whole.templates.values().map(|it| &**it).chain(specs.map(|spec| &spec.template));
     let kinds: Vec<TaskTemplate> = once(&whole.spec.template).chain(others).map(beside_image).collect();
     let bare = |template: &TaskTemplate| {
-        let container = ContainerSpec { image: template.container.image.clone(), ..ContainerSpec::default() };
+        // Its signatures tell that a tag with a digest is the tag that was deployed.
+        let (image, signatures) = (template.container.image.clone(), template.container.signatures.clone());
+        let container = ContainerSpec { image, signatures, ..ContainerSpec::default() };
         // Readers compare templates to tell old replicas from new ones and to find the way back.
         // So what differs unseen differs in this number, which is 0 for what is declared now.
         let own = beside_image(template);

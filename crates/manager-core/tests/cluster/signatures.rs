@@ -5,7 +5,10 @@ use std::time::Duration;
 use manager_core::{RegistryAnswer, RegistryQuestion, RegistryRefusal, RegistryRequest, RegistryResponse};
 use model::{
     cluster::{Object, ObjectKind},
+    command::Answer,
     cron::CronSpec,
+    deployer::{DeployTokenSpec, DeployVerb, TokenDigest},
+    identity::Identity,
     job::JobPolicy,
     policy::PolicySpec,
     registry::RegistrySpec,
@@ -416,4 +419,19 @@ fn agent_of_before_gets_no_signed_image_until_it_is_upgraded() {
     assert!(reason.contains("do not verify signatures yet"), "{reason}");
     program(&mut world, PROTOCOL);
     settled(&mut world);
+}
+
+#[test]
+fn a_pipeline_knows_its_signed_tag_again() {
+    let mut world = site(good);
+    create(&mut world, TAG).expect("signed");
+    let (name, allow) = ("ci".to_owned(), DeployVerb::ALL.into_iter().collect());
+    let spec =
+        DeployTokenSpec { name: name.clone(), service: "web".into(), image: "reg.example/app".into(), allow };
+    let (ttl, digest) = (Duration::from_secs(3_600), TokenDigest([7; 32]));
+    let made = world.admin(Request::CreateDeployToken { spec: Box::new(spec), ttl, digest });
+    let Response::Changed { answer: Answer::DeployToken { id, .. }, .. } = made else { panic!("{made:?}") };
+    let seen = world.insist(Identity::Deployer { id, name, job: None }, Request::GetService("web".into()));
+    let Ok(Response::Service(view)) = seen else { panic!("{seen:?}") };
+    assert!(view.service.spec.template.container.has_image(TAG));
 }
