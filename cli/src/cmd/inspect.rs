@@ -17,8 +17,8 @@ use crate::{
     wait::converge::{self, Nodes},
 };
 
-/// A service.
-pub fn service(view: &ServiceView, nodes: &Nodes, now: ClusterTime) -> String {
+/// A service. `is_narrowed`: as a deploy token sees it, without what decides the order of updates.
+pub fn service(view: &ServiceView, nodes: &Nodes, now: ClusterTime, is_narrowed: bool) -> String {
     let service = &view.service;
     let spec = &service.spec;
     let mut lines = vec![
@@ -56,7 +56,7 @@ pub fn service(view: &ServiceView, nodes: &Nodes, now: ClusterTime) -> String {
         lines.push(field(&kind.to_string(), format!("{}{version} at {}", mount.name, mount.path(kind))));
     }
     lines.push(field("template", format!("{} (generation {})", service.template.0, service.generation)));
-    if spec.job.is_none() {
+    if spec.job.is_none() && !is_narrowed {
         let order = spec.order();
         let first = if order.start_first { "start-first" } else { "stop-first" };
         lines.push(field("order", format!("{first} ({})", order.why)));

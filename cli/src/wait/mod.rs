@@ -595,7 +595,10 @@ async fn wanted_tasks(client: &Client, view: &ServiceView) -> Result<u32, Failur
 
 /// Takes the nodes from the view. Managers of before do not say them there: then they are read again, since states matter where
 /// a task is to go.
-async fn refresh_nodes(client: &Client, nodes: &mut Nodes, view: &ServiceView) -> Result<(), Failure> {
+///
+/// # Errors
+/// Those of the call.
+pub async fn refresh_nodes(client: &Client, nodes: &mut Nodes, view: &ServiceView) -> Result<(), Failure> {
     if view.wanted.is_some() {
         for node in &view.nodes {
             nodes.insert(node.id, (node.name.clone(), node.state == NodeState::Down || node.engine_lost));

@@ -88,6 +88,8 @@ fn pipeline_with_a_token_brings_an_image_by_any_manager_and_sees_its_own_service
     assert!(history.code == 0 && history.out.contains("deploy token ci"), "{history:?}");
     let inspected = door.say(&token, &["service", "inspect", "ispyb", "--json"]);
     assert!(inspected.code == 0 && !inspected.out.contains("hunter2"), "{inspected:?}");
+    let page = door.say(&token, &["service", "inspect", "ispyb"]);
+    assert!(page.code == 0 && !page.out.contains("side by side"), "{page:?}");
     let events = door.say(&token, &["events", "--after", "0.0", "--json"]);
     assert_eq!(events.code, 0, "{events:?}");
     assert!(events.out.contains("ispyb") && !events.out.contains("shop"), "{}", events.out);

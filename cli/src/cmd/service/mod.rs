@@ -96,8 +96,11 @@ pub async fn inspect_all(session: &Session, services: &[String], spec: bool) -> 
         (_, false, true) => json::print(&views),
         (_, false, false) => {
             let now = age::now();
-            let nodes = wait::nodes(&client).await?;
-            let texts: Vec<String> = views.iter().map(|view| inspect::service(view, &nodes, now)).collect();
+            let (mut nodes, mut texts) = (wait::converge::Nodes::new(), Vec::new());
+            for view in &views {
+                wait::refresh_nodes(&client, &mut nodes, view).await?;
+                texts.push(inspect::service(view, &nodes, now, client.is_bearer()));
+            }
             print(texts.join("\n\n"));
         }
     }
