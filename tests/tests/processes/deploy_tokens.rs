@@ -99,6 +99,11 @@ fn pipeline_with_a_token_brings_an_image_by_any_manager_and_sees_its_own_service
     assert!(list[0]["used"].is_number() || list[0]["used"].is_string(), "{list}");
     assert!(list[0].get("digest").is_none(), "{list}");
 
+    // There is no node to read from, but it may ask.
+    let reader = door.token("reader", &["--allow", "logs"]);
+    let followed = door.say(&reader, &["logs", "--follow", "ispyb", "--timeout", "5s"]);
+    assert_ne!(followed.code, DENIED, "{followed:?}");
+
     // A pipeline that knew one manager only would fail with that one.
     let told =
         door.cluster.ctl().say(&["deploy-token", "create", "b", "--service", "shop", "--image", REPOSITORY]);

@@ -67,7 +67,8 @@ pub async fn subject(client: &Client, of: &str) -> Result<Option<Subject>, Failu
     let replica = of.rmatch_indices('.').map(|(at, _)| (&of[..at], Some(&of[at + 1..])));
     for (service, slot) in [(of, None)].into_iter().chain(replica) {
         let (view, index) = match wait::view(client, service.to_owned()).await {
-            Err(failure) if failure.api == Some(ErrorCode::NotFound) => continue,
+            // A deploy token is refused every other name, whether there is such a service or not.
+            Err(failure) if matches!(failure.api, Some(ErrorCode::NotFound | ErrorCode::Denied)) => continue,
             other => other?,
         };
         let is_job = view.service.job.is_some();
