@@ -381,7 +381,8 @@ fn a_viewer_is_told_of_no_change_in_variables_that_it_cannot_see() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("a manager");
     let path = |name: &str| cluster.dir().join(name).display().to_string();
     let (ctl, file, out) = (cluster.ctl(), path("compose.yaml"), path("viewer.toml"));
-    let compose = "services: { web: { image: registry.example/web:1, environment: { A: b } } }";
+    let compose = "services: { web: { image: registry.example/web:1, environment: { A: b } }, \
+        sum: { image: registry.example/sum:1, environment: { A: b }, x-orch: { schedule: '0 3 * * *' } } }";
     std::fs::write(&file, compose).expect("written");
     ctl.ok(&["stack", "deploy", "--detach", "-c", &file, "shop"]).expect("declared");
     ctl.ok(&["user", "create", "vera", "--role", "viewer", "--out", &out]).expect("a user");

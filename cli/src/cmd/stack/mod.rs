@@ -286,12 +286,13 @@ async fn diff(session: &Session, stack: &Stack, exit_code: bool) -> Result<Code,
     // No refusal: a pipeline may make them between this and the deployment.
     present.lacking(stack).into_iter().for_each(output::warn);
     for known in &mut present.services {
-        let declared = stack.services.iter().find(|spec| spec.name == known.spec.name);
-        if declared.is_some_and(|declared| assume_hidden(known, declared)) {
-            output::note(format!(
-                "the values of {}'s variables are not compared: you may not see them",
-                known.spec.name
-            ));
+        if let Some(declared) = stack.services.iter().find(|spec| spec.name == known.spec.name) {
+            assume_hidden(&declared.name, Arc::make_mut(&mut known.spec), declared);
+        }
+    }
+    for known in &mut present.crons {
+        if let Some(declared) = stack.crons.iter().find(|cron| cron.name == known.name) {
+            assume_hidden(&declared.name, Arc::make_mut(&mut known.job), &declared.job);
         }
     }
     let plan = Plan::new(stack, &present, 0);
@@ -324,22 +325,23 @@ async fn diff(session: &Session, stack: &Stack, exit_code: bool) -> Result<Code,
     Ok(if exit_code && changes { Code::ERROR } else { Code::DONE })
 }
 
-/// Takes values that are hidden from this user to be as declared; whether there are such variables.
-fn assume_hidden(known: &mut Service, declared: &ServiceSpec) -> bool {
-    let container = &mut Arc::make_mut(&mut known.spec).template.container;
+/// Takes values that are hidden from this user to be as declared, and says so of variables.
+fn assume_hidden(of: &str, known: &mut ServiceSpec, declared: &ServiceSpec) {
+    let container = &mut known.template.container;
     for (known, declared) in container.mounts.iter_mut().zip(&declared.template.container.mounts) {
         if known.source == declared.source.concealed() {
             known.source = declared.source.clone();
         }
     }
     let mut hidden = container.env.iter_mut().filter(|(_, value)| *value == HIDDEN).peekable();
-    let has_hidden = hidden.peek().is_some();
+    if hidden.peek().is_some() {
+        output::note(format!("the values of {of}'s variables are not compared: you may not see them"));
+    }
     for (name, value) in hidden {
         if let Some(declared) = declared.template.container.env.get(name) {
             value.clone_from(declared);
         }
     }
-    has_hidden
 }
 
 /// `values`: secrets and configs that get another one.
