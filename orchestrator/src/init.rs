@@ -14,6 +14,7 @@ use model::{
     registry::DefaultRegistry,
     request::{Consistency, Request, Response},
     sealed::KeyId,
+    time::WallTime,
 };
 use pki::{ClusterCa, KeyAndCsr, Subject};
 use rpc::tls::with_port;
@@ -37,6 +38,8 @@ const ADMIN_LIFE: Duration = Duration::from_secs(365 * 24 * 3600);
 const TOKEN_LIFE: Duration = Duration::from_secs(3600);
 /// Serial numbers of the certificates made before the log exists: far above those that the log counts.
 const FIRST_OFFLINE_SERIAL: u64 = 1 << 62;
+/// The beginning of 2025: a clock that is before it was never set.
+const EARLIEST: WallTime = WallTime(1_735_689_600_000_000);
 
 /// What `init` is told.
 pub struct InitArgs {
@@ -56,8 +59,9 @@ pub struct InitArgs {
 pub fn init(args: &InitArgs) -> Result<()> {
     let address = with_port(&args.address);
     let dir = DataDir::new(&args.dir);
-    dir.create()?;
     let origin = std::time::Instant::now();
+    check_clock(now(origin).wall)?;
+    dir.create()?;
     let cluster = ClusterId(entropy::number()?);
     let member = MemberId(1);
     let ca = ClusterCa::generate(cluster, now(origin).wall)?;
@@ -140,6 +144,17 @@ pub fn init(args: &InitArgs) -> Result<()> {
     println!("    {}\n", ca.join_token(JoinRole::Agent, agent_token).reveal());
     println!("Another manager (three or five are right) needs one too: orchctl token create --role manager");
     println!("More tokens: orchctl token create");
+    Ok(())
+}
+
+/// An authority of 1970 has ended as soon as the clock is set, and cannot be replaced then.
+fn check_clock(wall: WallTime) -> Result<()> {
+    if wall < EARLIEST {
+        bail!(
+            "this machine's clock says a year before 2025, and would date the cluster's authority: set it \
+             first (timedatectl set-ntp true, or timedatectl set-time)"
+        );
+    }
     Ok(())
 }
 
@@ -229,5 +244,16 @@ impl Founding {
             }
         }
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn no_cluster_is_founded_by_a_clock_that_was_never_set() {
+        assert!(check_clock(WallTime(500_000_000)).is_err());
+        assert!(check_clock(WallTime(1_800_000_000_000_000)).is_ok());
     }
 }

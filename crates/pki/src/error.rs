@@ -87,7 +87,10 @@ pub enum IssueError {
     #[error("a certificate's serial number must not be zero")]
     ZeroSerial,
     /// The authority itself is outside of its validity.
-    #[error("the cluster's authority cannot issue now: {0}")]
+    #[error(
+        "the cluster's authority cannot issue now: {0}. If this clock is right, and was wrong at \
+         `orch-manager init`, found the cluster anew in an empty directory"
+    )]
     Authority(ClockProblem),
     /// The identity has no name that a certificate could carry.
     #[error(transparent)]
