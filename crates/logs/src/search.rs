@@ -87,6 +87,8 @@ pub struct Search {
     has_anchors: bool,
     /// When the last lines of each slot begin.
     tails: BTreeMap<String, Stamp>,
+    /// The same among lines that are dated after now, as they are once the clock was set back.
+    tails_ahead: BTreeMap<String, Stamp>,
     /// How far each segment was read.
     read: BTreeMap<PathBuf, (u64, bool)>,
     pending: VecDeque<Segment>,
@@ -119,6 +121,7 @@ impl Search {
             query,
             has_anchors,
             tails: BTreeMap::new(),
+            tails_ahead: BTreeMap::new(),
             read: BTreeMap::new(),
             pending: VecDeque::new(),
             open: Vec::new(),
@@ -181,11 +184,13 @@ impl Search {
             Some(grep) if !self.has_anchors => grep.find(lines).map(|found| found.start()),
             _ => Some(0),
         };
+        let ahead = self.tails_ahead.get(&of.segment.source.slot).copied();
         let is_wanted = |line: &[u8]| {
             let at = Stamp::of(line);
             !is_mark(line)
                 && since.is_none_or(|since| at >= Some(since))
                 && until.is_none_or(|until| at <= Some(until))
+                && ahead.is_none_or(|ahead| at >= Some(ahead) || at <= Some(now()))
                 && grep.as_ref().is_none_or(|grep| grep.is_match(&line[HEAD..]))
         };
         if let Ok(Some(line)) = of.lines.next_that(find, is_wanted) {
@@ -227,38 +232,63 @@ impl Search {
         self.query.since.max(self.tails.get(&of.slot).copied())
     }
 
-    /// Finds where the last lines of each slot begin: in its newest segments, or in twice as many until there are enough.
+    /// Finds where the last lines of each slot begin.
     fn find_tails(&mut self, tail: usize) -> io::Result<()> {
         let mut starts: BTreeMap<String, Vec<Stamp>> = BTreeMap::new();
         for segment in self.segments()? {
             starts.entry(segment.source.slot).or_default().push(segment.start);
         }
         for (slot, starts) in starts {
-            let mut segments = 1;
-            let from = loop {
-                let start = starts.len().saturating_sub(segments);
-                let since = self.query.since.max(Some(starts[start]).filter(|_| start > 0));
-                let query = Query { slot: Some(slot.clone()), since, tail: None, ..self.query.clone() };
-                let mut search = Self::new(self.store.clone(), query)?;
-                let mut last = VecDeque::new();
-                while let Some(step) = search.step()? {
-                    if let Step::Line { at, .. } = step {
-                        last.push_back(at);
-                        if last.len() > tail {
-                            last.pop_front();
-                        }
-                    }
-                }
-                if last.len() == tail || start == 0 {
-                    break last.pop_front();
-                }
-                segments *= 2;
-            };
+            let mut from = self.find_tail(&slot, &starts, tail, None)?;
+            let now = now();
+            // Those may be older or newer than the rest: both have their last lines.
+            if let Some(ahead) = from.filter(|from| *from > now) {
+                self.tails_ahead.insert(slot.clone(), ahead);
+                from = self.find_tail(&slot, &starts, tail, Some(now))?;
+            }
             // Nothing that is there is wanted where no line is.
-            self.tails.insert(slot, from.unwrap_or_else(|| SystemTime::now().into()));
+            self.tails.insert(slot, from.unwrap_or(now));
         }
         Ok(())
     }
+
+    /// Where a slot's last lines up to a time begin: in its newest segments, or in twice as many
+    /// until there are enough.
+    fn find_tail(
+        &self,
+        slot: &str,
+        starts: &[Stamp],
+        tail: usize,
+        until: Option<Stamp>,
+    ) -> io::Result<Option<Stamp>> {
+        let mut segments = 1;
+        loop {
+            let start = starts.len().saturating_sub(segments);
+            let since = self.query.since.max(Some(starts[start]).filter(|_| start > 0));
+            let query = Query { slot: Some(slot.to_owned()), since, tail: None, ..self.query.clone() };
+            let mut search = Self::new(self.store.clone(), query)?;
+            let mut last = VecDeque::new();
+            while let Some(step) = search.step()? {
+                // Not by the query, which leaves out a segment whose first line is later.
+                if let Step::Line { at, .. } = step
+                    && until.is_none_or(|until| at <= until)
+                {
+                    last.push_back(at);
+                    if last.len() > tail {
+                        last.pop_front();
+                    }
+                }
+            }
+            if last.len() == tail || start == 0 {
+                return Ok(last.pop_front());
+            }
+            segments *= 2;
+        }
+    }
+}
+
+fn now() -> Stamp {
+    SystemTime::now().into()
 }
 
 fn has_anchors(grep: &Regex) -> bool {

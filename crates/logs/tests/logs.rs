@@ -203,6 +203,24 @@ fn segments_are_compressed_and_read_on_where_a_search_ended() {
 }
 
 #[test]
+fn last_lines_of_a_clock_that_was_ahead_hide_no_newer_ones() {
+    let world = World::new();
+    let mut ahead = Batch::default();
+    for (year, text) in [(3000, "a"), (3001, "b")] {
+        let at = Stamp::of(format!("{year}-01-01T00:00:00.000000000Z").as_bytes()).unwrap();
+        ahead.push(at, false, text.as_bytes());
+    }
+    world.writer(&source(1, 1)).append(&ahead).unwrap();
+    let mut writer = world.writer(&source(1, 2));
+    writer.append(&lines(1, &["c", "d"])).unwrap();
+    let mut search = Search::new(world.store.clone(), Query { tail: Some(1), ..all() }).unwrap();
+    assert_eq!(rest(&mut search), ["1 d", "1 b"]);
+    writer.append(&lines(3, &["e"])).unwrap();
+    search.again().unwrap();
+    assert_eq!(rest(&mut search), ["1 e"]);
+}
+
+#[test]
 fn a_search_that_goes_on_reads_only_what_is_new() {
     let bytes_read = || {
         let counts = fs::read_to_string("/proc/thread-self/io").unwrap();
