@@ -154,7 +154,8 @@ fn rows(node: &str, earlier: &[Usage], used: Vec<Usage>) -> Vec<Row> {
 
 /// What a task had of a core between two readings. One that was restarted counts anew.
 fn percent(before: &Usage, now: &Usage) -> f64 {
-    let span = now.at_ns.saturating_sub(before.at_ns).max(1);
+    // The node's clock may have been set back.
+    let Some(span) = now.at_ns.checked_sub(before.at_ns).filter(|span| *span > 0) else { return 0.0 };
     now.cpu_ns.saturating_sub(before.cpu_ns) as f64 * 100.0 / span as f64
 }
 
@@ -198,5 +199,6 @@ mod tests {
         let rows = rows("n1", &[read(1_000, 10_000)], vec![read(2_500, 11_000)]);
         assert_eq!((rows[0].cpu_percent, rows[0].node.as_str()), (150.0, "n1"));
         assert_eq!(percent(&read(9_000, 10_000), &read(5, 11_000)), 0.0, "it was restarted");
+        assert_eq!(percent(&read(5, 11_000), &read(9_000, 10_000)), 0.0, "the clock was set back");
     }
 }
