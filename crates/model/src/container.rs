@@ -154,7 +154,7 @@ impl ContainerSpec {
     /// bring a check of its own, which is not known here.
     pub fn is_checked(&self) -> bool {
         let check = self.healthcheck.as_ref().is_some_and(|check| check.test != ["NONE"]);
-        check || self.probes != Default::default()
+        check || !self.probes.is_empty()
     }
 
     /// The named volumes that hold its data, without its caches.

@@ -261,6 +261,16 @@ mod tests {
     use super::*;
 
     #[test]
+    fn a_diagnosis_alone_checks_nothing() {
+        let mut container = crate::container::ContainerSpec::default();
+        let by = DiagnosisBy::Signal("SIGQUIT".into());
+        container.probes.diagnosis = Some(Diagnosis { by, within: Duration::ZERO });
+        assert!(!container.is_checked());
+        container.probes.liveness = Some(Probe::of(Check::Tcp(80)));
+        assert!(container.is_checked());
+    }
+
+    #[test]
     fn status_codes_are_listed_or_the_usual_ones() {
         let usual = HttpCheck::default();
         assert!(usual.accepts(200) && usual.accepts(302) && !usual.accepts(404) && !usual.accepts(199));
