@@ -52,12 +52,14 @@ fn with_lower_attribute(text: &str) -> String {
     format!("{}{}", &lower[..end], &text[end..])
 }
 
-/// How often a job is tried again, by what was `said`; three times where that is no number.
+/// How often a job is tried again, by what was `said`; three times where that is no number. The
+/// pauses between the tries stay.
 pub fn restart_of_job(said: &RestartPolicy) -> RestartPolicy {
-    RestartPolicy::retries(match said.condition {
+    let retries = RestartPolicy::retries(match said.condition {
         RestartCondition::None => 0,
         _ => said.max_attempts.unwrap_or(3),
-    })
+    });
+    RestartPolicy { delay: said.delay, max_delay: said.max_delay, ..retries }
 }
 
 /// Writes a health check with more than one word after `CMD-SHELL` as the engine runs it. Returns

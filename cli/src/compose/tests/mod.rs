@@ -467,6 +467,15 @@ fn a_job_runs_as_often_as_its_restart_says() {
 }
 
 #[test]
+fn a_job_that_others_wait_for_keeps_the_pause_between_its_tries() {
+    let web = "{ image: 'web:1', depends_on: { job: { condition: service_completed_successfully } } }";
+    let job = "{ image: 'job:1', deploy: { restart_policy: { delay: 90s } } }";
+    let stack = one(&format!("services: {{ web: {web}, job: {job} }}"));
+    let restart = &service(&stack, "lab_job").template.restart;
+    assert_eq!((restart.delay.as_secs(), restart.max_delay.as_secs()), (90, 90));
+}
+
+#[test]
 fn a_mapping_in_place_of_a_flags_text_is_refused() {
     for flags in ["{ probe-readiness: { http: 8080 } }", "{ env: [{ A: b }] }", "{ nonsense: { a: b } }"] {
         let refused = stack_of(&format!("services: {{ web: {{ image: 'web:1', x-orch: {flags} }} }}"));
