@@ -3,7 +3,7 @@
 use clap::Args;
 use model::{
     cron::CronSpec,
-    service::{RestartPolicy, ServiceSpec},
+    service::{RestartCondition, ServiceSpec},
 };
 use serde_json::Value;
 
@@ -25,7 +25,11 @@ pub(super) fn own_flags(flags: Value, spec: &ServiceSpec) -> Result<ServiceSpec,
 pub(super) fn scheduled(flags: Value, spec: &ServiceSpec) -> Result<CronSpec, String> {
     let set: CronSet = parsed(flags)?;
     let mut base = ServiceSpec { ports: Vec::new(), ..spec.clone() };
-    base.template.restart = RestartPolicy::retries(0);
+    let restart = &mut base.template.restart;
+    // What is to run for ever asks for no retries: as with `cron set`, it gets none.
+    if restart.condition != RestartCondition::Any || restart.max_attempts.is_some() {
+        *restart = declaration::swarm::restart_of_job(restart);
+    }
     let cron = spec::job::cron(&set, base).map_err(|failure| failure.to_string())?;
     Ok(CronSpec { name: super::cron_name(&spec.name), ..cron })
 }

@@ -476,6 +476,15 @@ fn a_job_that_others_wait_for_keeps_the_pause_between_its_tries() {
 }
 
 #[test]
+fn a_cron_is_tried_again_as_its_restart_says() {
+    for (restart, retries) in [("no", 0), ("always", 0), ("on-failure", 3), ("on-failure:4", 4)] {
+        let night = format!("{{ image: 'a:1', restart: '{restart}', x-orch: {{ schedule: '0 3 * * *' }} }}");
+        let stack = one(&format!("services: {{ n: {night} }}"));
+        assert_eq!(stack.crons[0].job.template.restart, model::service::RestartPolicy::retries(retries));
+    }
+}
+
+#[test]
 fn a_mapping_in_place_of_a_flags_text_is_refused() {
     for flags in ["{ probe-readiness: { http: 8080 } }", "{ env: [{ A: b }] }", "{ nonsense: { a: b } }"] {
         let refused = stack_of(&format!("services: {{ web: {{ image: 'web:1', x-orch: {flags} }} }}"));
