@@ -154,8 +154,9 @@ fn restart(section: &mut Section<'_>, restart: &mut RestartPolicy) {
         }
     };
     if !count.is_empty() {
-        let read = count.parse().map_err(|_| format!("\"{count}\" is no whole number"));
-        restart.max_attempts = section.notes.check(&section.at("restart"), read);
+        let read = count.parse::<u32>().map_err(|_| format!("\"{count}\" is no whole number"));
+        // To Docker 0 is no limit.
+        restart.max_attempts = section.notes.check(&section.at("restart"), read).filter(|count| *count > 0);
     }
 }
 

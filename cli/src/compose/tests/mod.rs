@@ -485,6 +485,12 @@ fn a_cron_is_tried_again_as_its_restart_says() {
 }
 
 #[test]
+fn a_limit_of_no_restarts_is_no_limit() {
+    let stack = one("services: { a: { image: 'a:1', restart: 'on-failure:0' } }");
+    assert_eq!(stack.services[0].template.restart.max_attempts, None);
+}
+
+#[test]
 fn a_mapping_in_place_of_a_flags_text_is_refused() {
     for flags in ["{ probe-readiness: { http: 8080 } }", "{ env: [{ A: b }] }", "{ nonsense: { a: b } }"] {
         let refused = stack_of(&format!("services: {{ web: {{ image: 'web:1', x-orch: {flags} }} }}"));
