@@ -274,7 +274,7 @@ fn update(mut section: Section<'_>, update: &mut UpdatePolicy) {
         let ratio = text.parse::<f64>().ok().filter(|ratio| (0.0..=1.0).contains(ratio));
         ratio.ok_or_else(|| format!("\"{text}\" is not between 0 and 1; 30% is 0.3"))
     }) {
-        update.max_failures = Share::Percent((ratio * 100.0) as u32);
+        update.max_failures = Share::Percent((ratio * 100.0).round() as u32);
     }
     let orders = [("stop-first", UpdateOrder::StopFirst), ("start-first", UpdateOrder::StartFirst)];
     update.order = section.choice("order", &orders).unwrap_or(update.order);

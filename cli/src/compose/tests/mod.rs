@@ -491,6 +491,13 @@ fn a_limit_of_no_restarts_is_no_limit() {
 }
 
 #[test]
+fn a_ratio_of_failures_is_the_percentage_that_was_written() {
+    let stack =
+        one("services: { a: { image: 'a:1', deploy: { update_config: { max_failure_ratio: 0.58 } } } }");
+    assert_eq!(stack.services[0].update.max_failures.to_string(), "58%");
+}
+
+#[test]
 fn a_mapping_in_place_of_a_flags_text_is_refused() {
     for flags in ["{ probe-readiness: { http: 8080 } }", "{ env: [{ A: b }] }", "{ nonsense: { a: b } }"] {
         let refused = stack_of(&format!("services: {{ web: {{ image: 'web:1', x-orch: {flags} }} }}"));
