@@ -63,7 +63,6 @@ pub fn run(run: &Run, like: Option<&ServiceSpec>, tail: &str) -> Result<ServiceS
 /// A service's template without what makes sense for a service only.
 fn alike(service: &ServiceSpec) -> ServiceSpec {
     let mut template = service.template.clone();
-    template.restart.max_attempts = None;
     template.container.ports.clear();
     template.container.probes = Probes::default();
     template.container.healthcheck = None;
@@ -75,7 +74,7 @@ fn alike(service: &ServiceSpec) -> ServiceSpec {
         .log_files
         .retain(|file| !mounts.iter().any(|it| Path::new(file).starts_with(&it.target)));
     template.placement.max_per_node = 0;
-    template.restart = RestartPolicy::retries(0);
+    template.restart = RestartPolicy::default();
     ServiceSpec { template, ..ServiceSpec::default() }
 }
 
@@ -190,6 +189,16 @@ mod tests {
         assert_eq!(container.env["DB"], "db:3306");
         assert_eq!(spec.template.restart.condition, RestartCondition::None);
         assert_eq!(spec.job.expect("a job").keep, Some(RUN_KEPT));
+    }
+
+    #[test]
+    fn a_run_like_a_service_is_tried_again_as_often_as_its_flags_say() {
+        let mut service = ServiceSpec { name: "db".into(), ..ServiceSpec::default() };
+        service.template.container.image = "db:1".into();
+        let mut words = Run { like: Some("db".into()), ..Run::default() };
+        words.create.flags.restart_max_attempts = Some(2);
+        let spec = run(&words, Some(&service), "x1").expect("valid");
+        assert_eq!(spec.template.restart, RestartPolicy::retries(2));
     }
 
     #[test]
