@@ -124,7 +124,7 @@ pub(crate) fn confirmed(
 ) -> ClusterTime {
     let is_given_up = |task: &&Task| task.created > old.created && new.created < task.since + FLAPS_WITHIN;
     let flaps = tasks.ended.iter().chain(&tasks.stopping).any(is_given_up);
-    let has_time = if flaps { service.spec.update.progress_deadline } else { Duration::ZERO };
+    let has_time = if flaps { service.spec.healthy_within() } else { Duration::ZERO };
     (node.since + CONFIRMED_AFTER).max(new.created + has_time)
 }
 
