@@ -190,6 +190,13 @@ mod tests {
     }
 
     #[test]
+    fn a_directory_that_is_made_is_closed_to_other_users() {
+        let place = tempfile::tempdir().unwrap();
+        let directory = Directory::take(&place.path().join("agent")).unwrap();
+        assert_eq!(fs::metadata(directory.path()).unwrap().permissions().mode() & 0o777, 0o700);
+    }
+
+    #[test]
     fn a_replaced_file_is_for_its_owner_only() {
         let place = tempfile::tempdir().unwrap();
         let directory = Directory::take(place.path()).unwrap();

@@ -4,8 +4,9 @@
 //! mark is left before each try and taken away after it: who finds many marks knows that opening kills, and sets aside.
 
 use std::{
-    fs::{self, File, OpenOptions},
+    fs::{self, File, OpenOptions, Permissions},
     io,
+    os::unix::fs::PermissionsExt,
     panic::{self, AssertUnwindSafe},
     path::{Path, PathBuf},
 };
@@ -73,6 +74,10 @@ fn leave_mark(mark: &Path, tries: u8) -> io::Result<()> {
 }
 
 fn try_open(directory: &Path) -> Result<Ledger, LedgerError> {
+    // sled's files are for everybody to read, and the directory above may be open too. A failure
+    // here is no reason to set a ledger aside: sled tells whether the directory can be used.
+    drop(fs::create_dir_all(directory));
+    drop(fs::set_permissions(directory, Permissions::from_mode(0o700)));
     // What an opening has left that a full disk or a power cut has ended; sled would take it for
     // damage (findings/sled-reads-its-unfinished-snapshot.sh).
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {

@@ -2,7 +2,7 @@
 
 #![expect(clippy::unwrap_used, reason = "a test that cannot go on has failed")]
 
-use std::{collections::BTreeMap, fs, path::Path, time::Duration};
+use std::{collections::BTreeMap, fs, os::unix::fs::PermissionsExt, path::Path, time::Duration};
 
 use ledger::{Batch, Ledger, LedgerError, MAX_VALUE, Opened, Table};
 
@@ -36,6 +36,17 @@ fn write(ledger: &Ledger, values: &[(u64, &str)]) {
 
 fn read(ledger: &Ledger) -> Vec<(u64, String)> {
     ledger.read(NAMES).unwrap().values
+}
+
+#[test]
+fn no_other_user_reads_a_ledger_nor_one_that_was_open_before() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("ledger");
+    for _ in 0..2 {
+        drop(open(directory.path()));
+        assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o700);
+        fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
+    }
 }
 
 #[test]
