@@ -54,12 +54,27 @@ pub struct Search {
 }
 
 impl Canaries {
-    /// One more: looked for as it is, in hex and in base64.
+    /// One more: looked for as it is, in hex, in base64 and as a list of numbers.
     pub fn plant(&mut self, what: &'static str, value: &[u8]) {
         let mut shapes =
             vec![value.to_vec(), hex(value).into_bytes(), hex(value).to_uppercase().into_bytes()];
         shapes.extend((0..3).map(|lead| within_base64(value, lead)));
+        // What `[u8; 32]` and `Vec<u8>` become in `Debug`, in JSON and in MessagePack.
+        let numbers: Vec<String> = value.iter().map(u8::to_string).collect();
+        shapes.extend([", ", ","].map(|between| numbers.join(between).into_bytes()));
+        let packed = |byte: &u8| if byte.is_ascii() { vec![*byte] } else { vec![0xcc, *byte] };
+        shapes.push(value.iter().flat_map(packed).collect());
         self.0.push(Canary { what, shapes });
+    }
+
+    /// The secret of a join token or a deploy token, which the managers get as bytes.
+    ///
+    /// # Panics
+    /// The text is no such token.
+    pub fn plant_token(&mut self, what: &'static str, token: &str) {
+        let secret = token.rsplit('-').nth(1).expect("a secret before the check digits");
+        let byte = |at: usize| u8::from_str_radix(&secret[2 * at..2 * at + 2], 16).expect("hex");
+        self.plant(what, &std::array::from_fn::<u8, 32, _>(byte));
     }
 
     /// One more that is looked for as it is only.
@@ -79,6 +94,7 @@ impl Canaries {
     pub fn look(&self, search: &mut Search, place: &str, bytes: &[u8]) {
         search.files += 1;
         search.bytes += bytes.len() as u64;
+        let bytes = without_reserve(bytes);
         for canary in &self.0 {
             if canary.shapes.iter().any(|shape| Finder::new(shape).find(bytes).is_some()) {
                 search.finds.push(Find { what: canary.what, place: place.to_owned() });
@@ -118,6 +134,16 @@ impl Search {
     }
 }
 
+/// Nearly all of a manager's disk is zeros at the ends of files, which each shape would go through.
+/// One block of them stays, for a value that ends in zeros.
+fn without_reserve(mut bytes: &[u8]) -> &[u8] {
+    const BLOCK: usize = 4096;
+    while bytes.ends_with(&[0; 2 * BLOCK]) {
+        bytes = &bytes[..bytes.len() - BLOCK];
+    }
+    bytes
+}
+
 /// The part of a text in base64 that a value gives it, whatever stands around it; `lead` says where in a group of three bytes it begins.
 fn within_base64(value: &[u8], lead: usize) -> Vec<u8> {
     let whole = STANDARD.encode([&vec![0; lead][..], value].concat());
@@ -151,6 +177,20 @@ mod tests {
             }
         }
         assert!(!finds("canary-9123") && !finds(&STANDARD.encode("canary-9123")));
+    }
+
+    #[test]
+    fn a_tokens_secret_is_found_as_the_programs_would_write_it() {
+        let secret: [u8; 32] = std::array::from_fn(|at| [0xf0, 0][at % 2]);
+        let mut canaries = Canaries::default();
+        canaries.plant_token("token", &format!("ORCHD1-ab-7-{}-c0ffee", hex(&secret)));
+        let mut search = Search::default();
+        let packed = [&proto::codec::encode(&secret)[..], &vec![0; 20_000][..]].concat();
+        let json = serde_json::to_vec(&secret).expect("JSON");
+        for bytes in [packed, json, format!("{secret:?}").into_bytes(), hex(&secret).into_bytes()] {
+            canaries.look(&mut search, "here", &bytes);
+        }
+        assert_eq!(search.leaks().count(), 4);
     }
 
     #[test]

@@ -289,9 +289,7 @@ pub(super) fn deploy_token(cluster: &Cluster, name: &str, more: &[&str]) -> Resu
 
 /// Its secret must lie nowhere.
 pub(super) fn plant_deploy_token(canaries: &mut Canaries, token: &DeployToken) {
-    let text = token.reveal();
-    let secret = text.split('-').nth(3).expect("a token's text holds its secret in hex");
-    canaries.plant_text("deploy token", secret);
+    canaries.plant_token("deploy token", &token.reveal());
 }
 
 /// The private part of a key in PEM: as bytes in every shape, and a line of the text.

@@ -6,8 +6,8 @@ use pki::{DeploySecret, DeployToken};
 use tests::cluster::ctl::Said;
 use tests::cluster::{Cluster, Plan};
 use tests::command::finish;
-use tests::files;
 use tests::trust::attacks::deploys::{BEYOND, Beyond};
+use tests::trust::canaries::{CONTROL, Canaries, Search};
 
 use super::PATIENCE;
 
@@ -232,9 +232,9 @@ fn tokens_outlive_leaders_and_their_secrets_lie_nowhere() {
         (said.code == 0).then_some(())
     });
     asked.expect("it is in the state");
-    let secret = token.split('-').nth(3).expect("a secret");
-    assert!(
-        secret.len() == 64 && files::holding(door.cluster.dir(), secret).is_empty(),
-        "the secret was written down"
-    );
+    let (mut canaries, mut search) = (Canaries::default(), Search::default());
+    canaries.plant_token("its secret", &token);
+    canaries.plant_text(CONTROL, REPOSITORY);
+    canaries.look_below(&mut search, door.cluster.dir(), &|_| false).expect("the managers' files");
+    assert!(search.can_find() && search.leaks().next().is_none(), "{:?}", search.finds);
 }
