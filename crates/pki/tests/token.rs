@@ -91,6 +91,5 @@ fn an_authority_read_back_composes_the_same_token() {
 #[test]
 fn no_secret_shows_in_debug_output() {
     let made = token(JoinRole::Agent);
-    let shown = format!("{made:?}");
-    assert!(!shown.contains(&made.reveal()) && shown.contains("<redacted>"), "{shown}");
+    assert_eq!(format!("{made:?}"), format!("JoinToken(agent {}, <redacted>)", made.id()));
 }

@@ -23,7 +23,8 @@ fn node_that_was_away_while_the_authority_was_replaced_comes_back_by_proof_of_it
     site.cluster.wait_node(site.node().name(), "down", PATIENCE).expect("down");
     let said = ctl.say(&["authority", "rotate", "--timeout", "60s"]);
     assert!(said.code == 0 && said.out.contains("come back by themselves"), "{said:?}");
-    assert_ne!(ctl.say(&["authority", "finish"]).code, 0, "a node would be left behind");
+    let said = ctl.say(&["authority", "finish"]);
+    assert!(said.code != 0 && said.err.contains("cut them off with --leave-behind"), "{said:?}");
     ctl.ok(&["authority", "finish", "--leave-behind"]).expect("finished");
     agent.start().expect("started");
     site.cluster

@@ -95,7 +95,11 @@ fn job_that_fails_says_why_after_its_retries_and_one_that_is_late_is_stopped() {
     let flags = ["job", "create", "--name", "bad", "--retries", "2", "--restart-delay", "100ms"];
     let said = site.say(&[&flags[..], &[MIMIC_1, "work", "0", "3"]].concat());
     assert_eq!(said.code, 1, "{}", said.all());
-    assert!(said.err.contains("job bad has failed") && said.err.contains('3'), "{}", said.all());
+    assert!(
+        said.err.contains("job bad has failed") && said.err.contains("failed: exited with code 3"),
+        "{}",
+        said.all()
+    );
     let task = &site.cluster.history("bad").expect("tasks")[0];
     assert_eq!(task.restarts, 2, "{task:?}");
 

@@ -89,5 +89,6 @@ fn node_that_was_off_for_longer_than_its_certificate_lives_re_enrols_unless_it_w
         Some(agent.log_text()).filter(|log| log.contains("with a fresh token"))
     });
     refused.unwrap_or_else(|error| panic!("{error:#}\n{}", agent.log_text()));
-    assert!(!say(&["node", "ls"]).out.contains(node), "it stays away");
+    let nodes = say(&["node", "ls", "--json"]);
+    assert_eq!((nodes.code, nodes.out.as_str()), (0, "[]"), "it stays away: {nodes:?}");
 }

@@ -101,8 +101,9 @@ fn each_change_of_a_backup_plan_and_of_the_settings_holds() {
         "policy ownership off",
     ];
     thread::scope(|scope| lines.into_iter().for_each(|line| drop(scope.spawn(move || run(line)))));
-    let plan = run("get volume rows --json");
-    assert!(["11", "Europe/Paris", "dump"].iter().all(|value| plan.contains(value)), "{plan}");
+    let volume = cluster.ctl().json(&["get", "volume", "rows"]).expect("a volume");
+    let plan = &volume["backup"];
+    assert!(plan["keep"] == 11 && plan["zone"] == "Europe/Paris" && plan["hook"] == "dump", "{plan}");
     let now =
         ["manager approval", "registry pulls", "policy ownership"].map(|it| run(&format!("{it} --json")));
     assert_eq!(now.map(|said| said.trim().to_owned()), ["true", "5", "\"off\""]);

@@ -52,7 +52,7 @@ fn backup_is_refused_where_it_would_do_harm_and_else_makes_the_same_cluster_agai
     let audit = ctl.ok(&["audit", "ls"]).expect("the audit");
     assert!(audit.contains("back up") && audit.contains("sealed to a passphrase"), "{audit}");
     let short = ctl.say_to(&["backup", "--password-stdin", &file.to_string_lossy()], "short");
-    assert!(short.code == 2 && short.err.contains("12"), "{short:?}");
+    assert!(short.code == 2 && short.err.contains("a passphrase has 12 to"), "{short:?}");
     let inspect = ["backup", "inspect", "--password-stdin", "--json", &file.to_string_lossy()];
     let shown = ctl.say_to(&inspect, PASSPHRASE);
     assert!(shown.code == 0 && shown.out.contains("\"services\": 1"), "{shown:?}");

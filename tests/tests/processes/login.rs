@@ -179,6 +179,7 @@ fn whoever_is_not_let_in_learns_nothing_and_no_secret_is_written_down_anywhere()
     assert_ne!(site.log_in("ann", "").1.code, 0);
     let binds = |site: &Site| site.directory.log_text().matches(" BIND dn=").count();
     let before = binds(&site);
+    assert_ne!(before, 0, "the directory's log tells who is asked about");
     for name in ["*", "ann)(uid=*", "ann,ou=people", "uid=ann", "a\\2a", "ann+cn=x"] {
         let said = site.log_in(name, CANARY).1;
         assert_ne!(said.code, 0, "{name}: {said:?}");
@@ -225,8 +226,10 @@ fn a_login_ends_with_its_user_its_method_or_its_time_everywhere_at_once() {
     assert_eq!(ann.say(&["service", "ls"]).code, DENIED);
 
     let ann = site.let_in("ann", CANARY);
-    assert_ne!(ann.say(&["context", "renew"]).code, 0, "another certificate takes another login");
-    assert_ne!(admin.say(&["user", "update", "ldap:ann", "--role", "admin"]).code, 0);
+    let said = ann.say(&["context", "renew"]);
+    assert!(said.code != 0 && said.err.contains("another certificate takes another login"), "{said:?}");
+    let said = admin.say(&["user", "update", "ldap:ann", "--role", "admin"]);
+    assert!(said.code != 0 && said.err.contains("its method says which roles"), "{said:?}");
     admin.ok(&["user", "update", "ldap:ann", "--disable"]).expect("disabled");
     assert_eq!(site.log_in("ann", CANARY).1.code, DENIED, "the directory does not overrule an admin");
     admin.ok(&["user", "update", "ldap:ann", "--enable"]).expect("enabled");

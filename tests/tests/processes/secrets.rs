@@ -162,8 +162,9 @@ fn a_support_bundle_tells_all_but_what_is_secret() {
         "{:?}",
         text.lines().filter(|line| line.contains(CANARY)).collect::<Vec<_>>()
     );
-    for word in tokens.iter().flat_map(|token| token.split_whitespace()).filter(|word| word.len() > 40) {
-        assert!(!text.contains(word), "a token is in it");
+    for token in &tokens {
+        let secret = token.rsplit('-').nth(1).expect("a secret before the check digits");
+        assert!(secret.len() == 64 && !text.contains(secret), "a token is in it");
     }
     assert_eq!(ctl.say(&["support-bundle", "-o", &file]).code, 1, "no file is replaced");
 }

@@ -48,7 +48,7 @@ fn token_admits_once_and_not_in_another_role() {
     assert_eq!(first.code, 0, "{first:?}");
     let second = door.agent("second", &token);
     assert_ne!(second.code, 0);
-    assert!(second.err.contains("token"), "{}", second.err);
+    assert!(second.err.contains("is not accepted: it is used up"), "{}", second.err);
     let twice = door.agent("first", &token);
     assert!(twice.code != 0 && twice.err.contains("already"), "{}", twice.err);
     assert!(twice.err.contains("orch-agent run"), "it need not leave: {}", twice.err);
