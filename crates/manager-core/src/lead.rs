@@ -262,8 +262,10 @@ impl Manager {
         self.tell_managers();
         self.grant_pulls();
         self.dispatch_fetches();
-        self.dispatch_dirty();
+        // Routes first: assignments name their networks, and a node that was away may still know a
+        // removed one by such a name.
         self.dispatch_routes();
+        self.dispatch_dirty();
         self.meet_challenges();
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use model::{
-    id::{NodeId, ServiceId, TaskId},
+    id::{NetworkId, NodeId, ServiceId, TaskId},
     node::{Facts, Incarnation},
     registry::{DefaultRegistry, Login},
     route::{RouteVersion, ServiceRoute},
@@ -66,6 +66,10 @@ pub struct Agent {
     pub removed: Vec<NodeId>,
     /// The nodes that it was told of.
     pub peers: Vec<NodeId>,
+    /// The networks that it was told of.
+    networks: Vec<NetworkId>,
+    /// Those that it knew when it last started a container.
+    pub started_with: Vec<NetworkId>,
     /// It answers to routes.
     pub routes_at_once: bool,
     /// Parts of a change of the routes that is arriving.
@@ -110,6 +114,8 @@ impl Agent {
             routed: None,
             removed: Vec::new(),
             peers: Vec::new(),
+            networks: Vec::new(),
+            started_with: Vec::new(),
             routes_at_once: true,
             routes_arriving: Vec::new(),
             protocol: PROTOCOL,
@@ -246,6 +252,9 @@ impl Agent {
             if let Some(peers) = part.peers {
                 self.peers = peers.iter().map(|peer| peer.node).collect();
             }
+            if let Some(networks) = part.networks {
+                self.networks = networks.iter().map(|network| network.network).collect();
+            }
             part.remove.iter().for_each(|id| drop(self.routes.remove(id)));
             self.routes.extend(part.upsert.into_iter().map(|route| (route.service, route)));
         }
@@ -291,6 +300,7 @@ impl Agent {
             let next = match assignment.desired {
                 DesiredState::Running | DesiredState::Standby if state.is_none() => {
                     *self.starts.entry(*id).or_default() += 1;
+                    self.started_with.clone_from(&self.networks);
                     TaskState::Running
                 }
                 DesiredState::Stopped if state != Some(TaskState::Stopped) => TaskState::Stopped,

@@ -155,6 +155,21 @@ fn a_node_sees_the_services_that_it_may_reach_and_no_others() {
 }
 
 #[test]
+fn a_node_hears_which_network_a_name_means_before_it_hears_of_a_task_in_it() {
+    let mut world = World::new(37);
+    let first = world.join_node();
+    world.admin(Request::CreateNetwork(NetworkSpec { name: "shop".into(), ..NetworkSpec::default() }));
+    create(&mut world, "web", 1, |spec| spec.template.container.networks = vec!["shop".into()]);
+    // From then on no assignment waits for what the image's tag means.
+    world.until("it runs", |world| world.agents[&first].running() == 1);
+    let second = world.join_node();
+    world.admin(Request::ScaleServices(vec![("web".into(), 2)]));
+    world.until("it runs there too", |world| world.agents[&second].running() == 1);
+    let shop = world.store(crate::world::ONE).network_by_name("shop").expect("declared").id;
+    assert_eq!(world.agents[&second].started_with, [shop]);
+}
+
+#[test]
 fn a_workstation_hears_of_an_ingress_node_that_is_back() {
     let mut world = World::new(35);
     let [server, workstation] = [world.join_node(), world.join_node()];
