@@ -55,7 +55,6 @@ pub fn recover(root: &Path, address: Option<&str>) -> Result<()> {
     if fresh.exists() {
         fs::remove_dir_all(&fresh).with_context(|| format!("cannot remove {}", fresh.display()))?;
     }
-    fs::create_dir(&fresh).with_context(|| format!("cannot make {}", fresh.display()))?;
     storage::write_first(&fresh, recovery.recovered, entropy::number()?)?;
 
     let key = KeyAndCsr::for_key(PrivateKey::from_pem(&key_file.identity(&dir, &ring)?)?)?;

@@ -66,7 +66,6 @@ pub fn finish(dir: &DataDir) -> Result<Option<Identity>> {
     if !dir.raft().exists() {
         let fresh = dir.root().join("raft.fresh");
         remove(&fresh)?;
-        fs::create_dir(&fresh).with_context(|| format!("cannot make {}", fresh.display()))?;
         drop(storage::open(&fresh, true, entropy::number()?)?);
         fs::rename(&fresh, dir.raft()).with_context(|| format!("cannot rename {}", fresh.display()))?;
     }

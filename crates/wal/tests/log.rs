@@ -2,7 +2,7 @@
 
 mod common;
 
-use std::sync::Arc;
+use std::{os::unix::fs::PermissionsExt, sync::Arc};
 
 use bytes::Bytes;
 use common::*;
@@ -179,6 +179,14 @@ fn a_directory_is_opened_once_at_a_time() {
     assert!(!report.intact && report.in_use, "{report}");
     drop(wal);
     Wal::open(disk(), small()).expect("the lock is free again");
+}
+
+#[test]
+fn a_directory_that_is_made_is_closed_to_other_users() {
+    let directory = tempfile::tempdir().expect("a directory for the test");
+    let root = directory.path().join("raft");
+    FileDisk::open(&root).expect("it opens");
+    assert_eq!(root.metadata().expect("it is there").permissions().mode() & 0o777, 0o700);
 }
 
 #[test]
