@@ -2,6 +2,7 @@
 
 use std::{
     fs, io,
+    os::unix::fs::PermissionsExt as _,
     path::{Path, PathBuf},
 };
 
@@ -74,7 +75,7 @@ impl Home {
         self.mark().exists()
     }
 
-    /// Makes the directory and marks it as ours.
+    /// Makes the directory, closes it to other users and marks it as ours.
     ///
     /// # Errors
     /// It holds something else, or cannot be made.
@@ -96,6 +97,9 @@ impl Home {
             }
             Err(error) => return Err(Failure::file("read", &self.0, &error)),
         }
+        // The daemons' logs and the agent's settings are in it. One that is another user's stays as
+        // that user made it.
+        drop(fs::set_permissions(&self.0, fs::Permissions::from_mode(0o700)));
         self.write(&self.mark(), "made by orchctl dev up; orchctl dev down removes this directory\n")
     }
 
@@ -164,6 +168,14 @@ mod tests {
         assert!(home.make().unwrap_err().message.contains("not made by"));
         home.remove().unwrap();
         assert!(dir.path().join("thesis.tex").exists());
+    }
+
+    #[test]
+    fn a_directory_that_was_open_to_other_users_is_closed() {
+        let dir = tempfile::tempdir().unwrap();
+        fs::set_permissions(dir.path(), fs::Permissions::from_mode(0o755)).unwrap();
+        Home::new(Some(dir.path().into()), |_| None).unwrap().make().unwrap();
+        assert_eq!(dir.path().metadata().unwrap().permissions().mode() & 0o777, 0o700);
     }
 
     #[test]
