@@ -77,7 +77,10 @@ fn try_open(directory: &Path) -> Result<Ledger, LedgerError> {
     // sled's files are for everybody to read, and the directory above may be open too. A failure
     // here is no reason to set a ledger aside: sled tells whether the directory can be used.
     drop(fs::create_dir_all(directory));
-    drop(fs::set_permissions(directory, Permissions::from_mode(0o700)));
+    // An earlier release may have set one aside that is still open.
+    for closed in [directory, &directory.with_extension("damaged")] {
+        drop(fs::set_permissions(closed, Permissions::from_mode(0o700)));
+    }
     // What an opening has left that a full disk or a power cut has ended; sled would take it for
     // damage (findings/sled-reads-its-unfinished-snapshot.sh).
     for entry in fs::read_dir(directory).into_iter().flatten().flatten() {

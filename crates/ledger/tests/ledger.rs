@@ -41,11 +41,14 @@ fn read(ledger: &Ledger) -> Vec<(u64, String)> {
 #[test]
 fn no_other_user_reads_a_ledger_nor_one_that_was_open_before() {
     let directory = tempfile::tempdir().unwrap();
-    let path = directory.path().join("ledger");
+    let paths = ["ledger", "ledger.damaged"].map(|name| directory.path().join(name));
+    fs::create_dir(&paths[1]).unwrap();
     for _ in 0..2 {
         drop(open(directory.path()));
-        assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o700);
-        fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).unwrap();
+        for path in &paths {
+            assert_eq!(fs::metadata(path).unwrap().permissions().mode() & 0o777, 0o700);
+            fs::set_permissions(path, fs::Permissions::from_mode(0o755)).unwrap();
+        }
     }
 }
 
