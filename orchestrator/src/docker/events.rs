@@ -16,7 +16,6 @@ use model::{
     item::ItemKind,
     request::{ClusterStatus, Reply, Request, Response as Answer},
     service::RolloutState,
-    time::ClusterTime,
 };
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep_until};
@@ -60,8 +59,7 @@ pub async fn watch(caller: Caller, params: Params) -> Result<Response, Refusal> 
     };
     let answers = Box::pin(caller.events(after, last).await?);
     let end = left.filter(|left| !left.is_zero()).map(|left| Instant::now() + left);
-    let teller =
-        Teller { caller, filters, times: (since, until), changed: BTreeMap::new(), removed: Vec::new() };
+    let teller = Teller { filters, times: (since, until), removed: Vec::new() };
     Ok(([("content-type", "application/json")], Body::from_stream(lines(answers, teller, end)))
         .into_response())
 }
@@ -94,7 +92,7 @@ fn lines(
             };
             let mut text = Vec::new();
             for event in &events {
-                if let Some(told) = teller.told(event).await {
+                if let Some(told) = teller.told(event) {
                     text.extend_from_slice(told.to_string().as_bytes());
                     text.push(b'\n');
                 }
@@ -108,21 +106,18 @@ fn lines(
 
 /// Puts events of ours in Docker's words.
 struct Teller {
-    caller: Caller,
     filters: Filters,
     /// From when to when, in seconds since 1970.
     times: (Option<f64>, Option<f64>),
-    /// When each service's declaration was last changed, as far as it was told.
-    changed: BTreeMap<ServiceId, ClusterTime>,
     /// Services whose removal was told, and that are still there.
     removed: Vec<ServiceId>,
 }
 
 impl Teller {
-    async fn told(&mut self, event: &Event) -> Option<Value> {
+    fn told(&mut self, event: &Event) -> Option<Value> {
         let (kind, action, id, name, more) = match &event.kind {
             EventKind::Service { id, name, change } => {
-                ("service", self.of_service(*id, *change, event.at).await?, id.to_string(), name, None)
+                ("service", self.of_service(*id, *change, &event.message)?, id.to_string(), name, None)
             }
             EventKind::Rollout { service, name, state } => {
                 ("service", "update", service.to_string(), name, Some(("updatestate.new", word(*state))))
@@ -163,37 +158,22 @@ impl Teller {
         }))
     }
 
-    /// Ours also tell of what managers note in a service, and twice of its removal: when its tasks stop, and when they have.
-    async fn of_service(
-        &mut self,
-        id: ServiceId,
-        change: ObjectChange,
-        at: ClusterTime,
-    ) -> Option<&'static str> {
+    /// Ours also tell of what managers note in a service, and twice of its removal: when its tasks
+    /// stop, and when they have. Only the message says which it was: the service may have changed
+    /// again since, or be gone. A way back is told by the event of its rollout.
+    fn of_service(&mut self, id: ServiceId, change: ObjectChange, message: &str) -> Option<&'static str> {
         match change {
-            ObjectChange::Created => {
-                self.changed.insert(id, at);
-                Some("create")
-            }
+            ObjectChange::Created => Some("create"),
             ObjectChange::Removed => {
-                self.changed.remove(&id);
                 let told = self.removed.iter().position(|removed| *removed == id);
                 told.map(|told| self.removed.swap_remove(told)).is_none().then_some("remove")
             }
+            ObjectChange::Updated if message.starts_with("is being removed") => {
+                self.removed.push(id);
+                Some("remove")
+            }
             ObjectChange::Updated => {
-                let Ok(Answer::Service(view)) = self.caller.look(Request::GetService(id.to_string())).await
-                else {
-                    return None;
-                };
-                let service = view.service;
-                if service.removing {
-                    let is_new = !self.removed.contains(&id);
-                    self.removed.extend(is_new.then_some(id));
-                    return is_new.then_some("remove");
-                }
-                let known = self.changed.insert(id, service.updated);
-                let is_new = known.map_or(service.updated >= at, |known| service.updated > known);
-                is_new.then_some("update")
+                (message.starts_with("updated ") || message.starts_with("scaled from ")).then_some("update")
             }
         }
     }

@@ -731,3 +731,22 @@ fn services_that_docker_makes_at_once_get_a_port_each() {
     };
     std::thread::scope(|scope| (0..8).for_each(|number| drop(scope.spawn(move || create(number)))));
 }
+
+#[test]
+fn dockers_past_events_have_each_change_of_a_service_also_of_one_that_is_gone() {
+    let site = Site::start();
+    let mut declared = web("registry.example/web:1");
+    assert_eq!(site.put("/services/web", &declared).0, 201);
+    declared["labels"]["team"] = json!("saxs");
+    assert_eq!(site.put("/services/web", &declared).0, 200);
+    assert_eq!(site.ask(Method::POST, "/services/web/scale", &[], &json!({ "replicas": 3 })).0, 202);
+    assert_eq!(site.ask(Method::DELETE, "/services/web", &[], &Value::Null).0, 202);
+    let now = std::time::UNIX_EPOCH.elapsed().expect("a clock").as_secs_f64();
+    let url = format!("https://{}/events?since=1&until={now}", site.cluster.address(0));
+    let told = site.runtime.block_on(async { site.client.get(url).send().await?.text().await });
+    let told = told.expect("events");
+    let events = told.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
+    let of_web = events.filter(|event| event["Actor"]["Attributes"] == json!({ "name": "web" }));
+    let actions: Value = of_web.map(|event| event["Action"].clone()).collect();
+    assert_eq!(actions, json!(["create", "update", "update", "remove"]), "{told}");
+}
