@@ -5,7 +5,7 @@ use axum::{Json, body::Body, response::IntoResponse};
 use model::{
     cluster::ObjectKind,
     node::Availability,
-    request::{NodeChange, Preview, Request as Question, TaskFilter},
+    request::{ErrorCode, NodeChange, NodeView, Preview, Request as Question, TaskFilter},
 };
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -131,10 +131,21 @@ pub struct Declaring {
 /// `GET /v1/{kind}/{name}/why`: why a service, node or task is as it is, the most telling sentence
 /// first.
 pub async fn why(caller: Caller, Path((kind, name)): Path<(String, String)>, _: Params<Nothing>) -> Answered {
-    if !matches!(&*kind, "services" | "nodes" | "tasks") {
-        return Err(missing(&kind, "explanations"));
-    }
-    let sentences: Vec<String> = caller.ask(Question::Explain(name.clone())).await?.try_into()?;
+    // The cluster explains whatever has the name, a service before a node.
+    let reference = match &*kind {
+        "services" => {
+            caller.ask(Question::GetService(name.clone())).await?;
+            name.clone()
+        }
+        "nodes" => match caller.ask(Question::GetNode(name.clone())).await {
+            // Nodes that share the name are explained together.
+            Err(error) if error.code == ErrorCode::Conflict => name.clone(),
+            answer => NodeView::try_from(answer?)?.node.id.to_string(),
+        },
+        "tasks" => name.clone(),
+        _ => return Err(missing(&kind, "explanations")),
+    };
+    let sentences: Vec<String> = caller.ask(Question::Explain(reference)).await?.try_into()?;
     if sentences.is_empty() {
         return Err(missing(&kind, &name));
     }

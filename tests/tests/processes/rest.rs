@@ -128,6 +128,7 @@ fn a_declaration_leaves_versions_and_labels_of_secrets_to_the_cluster() {
     let headers = [("idempotency-key", "r1"), ("if-match", &*tag)];
     assert_eq!([(); 2].map(|()| post("/services/web/restart", &headers)), [202; 2], "it happened once");
     assert_eq!(site.ask(Method::GET, "/services/nobody/why", &[], &Value::Null).0, 404);
+    assert_eq!(site.ask(Method::GET, "/nodes/web/why", &[], &Value::Null).0, 404, "it is no node");
 }
 
 #[test]
