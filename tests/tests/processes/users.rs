@@ -89,6 +89,9 @@ fn each_role_may_do_its_own_and_nothing_else_on_every_manager() {
     }
     let said = ann.say(&["service", "update", "shop", "--label-add", "app=mx", "--detach"]);
     assert_eq!(said.code, DENIED, "nobody takes what is not theirs: {said:?}");
+    ops.ok(&["service", "update", "shop", "--env-add", "A=b", "--detach"]).expect("a variable");
+    let said = eve.say(&["service", "update", "shop", "--force", "--detach"]);
+    assert_eq!((said.code, said.err.contains("role viewer")), (DENIED, true), "{said:?}");
     let said = ann.say(&["can-i", "deploy", "ispyb"]);
     assert_eq!((said.code, said.out.starts_with("yes")), (0, true), "{said:?}");
     let said = ann.say(&["can-i", "deploy", "shop"]);

@@ -3,6 +3,8 @@
 use std::sync::Arc;
 
 use model::{
+    access::{Verb, Verdict},
+    container::HIDDEN,
     id::ServiceId,
     request::{ErrorCode, Request, ServiceView},
     route::changed_target,
@@ -41,6 +43,7 @@ pub async fn create(session: &Session, create: &Create) -> Result<Code, Failure>
 pub async fn update(session: &Session, update: &Update) -> Result<Code, Failure> {
     let client = session.client()?;
     let (seen, _) = wait::view(&client, update.service.clone()).await?;
+    may_update(&client, &seen.service.spec).await?;
     let (spec, warnings) = spec::update::spec(update, &seen.service.spec)?;
     warnings.iter().for_each(output::warn);
     advise(&spec);
@@ -51,6 +54,21 @@ pub async fn update(session: &Session, update: &Update) -> Result<Code, Failure>
     let expected = Expected::declared(before, Expected::release_of(&seen.service, &spec));
     let target = Target { id: seen.service.id, name: seen.service.spec.name.clone(), expected };
     scale::finish(session, &client, vec![target], index, &update.wait).await
+}
+
+/// Who may not change a service is not shown its values. What is made of that view is invalid and
+/// would never reach the managers, who know what is really missing: a role.
+async fn may_update(client: &Client, spec: &ServiceSpec) -> Result<(), Failure> {
+    let container = &spec.template.container;
+    let is_concealed = container.mounts.iter().any(|mount| mount.source.is_concealed());
+    if is_concealed || container.env.values().any(|value| value == HIDDEN) {
+        let question = Request::CanI { verb: Verb::Update, object: Some(spec.name.clone()) };
+        let Verdict { allowed, reason } = client.ask(question).await?;
+        if !allowed {
+            return Err(Failure::new(Code::DENIED, reason));
+        }
+    }
+    Ok(())
 }
 
 /// Sends the declaration until it meets the version that it was made from. A conflict with another person's change is
