@@ -348,7 +348,9 @@ pub(crate) fn narrowed(view: ServiceView) -> ServiceView {
     let bare = |template: &TaskTemplate| {
         // Its signatures tell that a tag with a digest is the tag that was deployed.
         let (image, signatures) = (template.container.image.clone(), template.container.signatures.clone());
-        let container = ContainerSpec { image, signatures, ..ContainerSpec::default() };
+        // Of an image that is never pulled nobody misses what its registry says.
+        let pull = template.container.pull;
+        let container = ContainerSpec { image, signatures, pull, ..ContainerSpec::default() };
         // Readers compare templates to tell old replicas from new ones and to find the way back.
         // So what differs unseen differs in this number, which is 0 for what is declared now.
         let own = beside_image(template);

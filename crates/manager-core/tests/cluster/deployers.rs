@@ -6,6 +6,7 @@ use manager_core::{RegistryAnswer, RegistryQuestion, RegistryResponse};
 use model::{
     cluster::{Object, ObjectKind},
     command::Answer,
+    container::PullPolicy,
     deployer::{DeployTokenSpec, DeployVerb, TokenDigest},
     event::EventKind,
     freeze::FreezeSpec,
@@ -576,4 +577,17 @@ fn a_pipeline_tells_releases_apart_that_differ_in_what_it_is_not_shown() {
     assert!(!shown.is_current(first));
     assert_eq!(shown.previous_template(), Some(first));
     assert_eq!(shown.spec.template.force, 0);
+}
+
+#[test]
+fn a_pipeline_is_shown_that_its_image_is_never_pulled() {
+    let mut world = World::new(80);
+    let mut web = service("web", "reg.example/web:1");
+    web.template.container.pull = PullPolicy::Never;
+    world.admin(Request::CreateService(web.into()));
+    let ci = token(&mut world, TTL);
+    let Response::Service(view) = world.insist(ci, Request::GetService("web".into())).expect("shown") else {
+        panic!("no service")
+    };
+    assert_eq!(view.service.spec.template.container.pull, PullPolicy::Never);
 }
