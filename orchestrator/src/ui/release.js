@@ -41,12 +41,14 @@ function draw({ of, seen, told, isCurrent }) {
     ["Why", release.message],
   ];
   const rows = changes(before, declaration);
+  const isHidden = leaves(declaration).some(([, value]) => value.includes("(hidden)"));
+  const nothing = isHidden ? "Nothing that you may see: values of variables and passwords are hidden." : "Nothing: it replaced all replicas.";
   return [
     h("h1", {}, h("a", { href: `#/services/${encodeURIComponent(name)}` }, name), `, release ${number} `, image(declaration.template.container.image)),
     h("dl", {}, facts.filter(([, value]) => value).map(([term, value]) => h("div", {}, h("dt", {}, term), h("dd", {}, value)))),
     !isCurrent && row?.may.includes("rollback") && h("p.buttons", {}, button(returnTo(name, Number(number)))),
     h("section", { "aria-labelledby": "changes" },
       h("h2", { id: "changes" }, before ? "What it changed" : "What it declared"),
-      rows.length ? table(["Field", "Before", "Since then"], rows) : h("p.none", {}, "Nothing: it replaced all replicas.")),
+      rows.length ? table(["Field", "Before", "Since then"], rows) : h("p.none", {}, nothing)),
   ];
 }
