@@ -29,6 +29,7 @@ use std::{
 };
 
 use model::{
+    container::Healthcheck,
     cron::CronSpec,
     item::ItemKind,
     job::JobPolicy,
@@ -367,6 +368,10 @@ fn convert(mut tree: Section<'_>, mut known: Known) -> Stack {
         spec.job.get_or_insert_with(JobPolicy::default);
         spec.template.restart = declaration::swarm::restart_of_job(&spec.template.restart);
         spec.ports.clear();
+    }
+    for spec in specs.iter_mut().filter(|spec| spec.job.is_some()) {
+        // The image's check asks a server: a long migration with that image would be stopped.
+        spec.template.container.healthcheck.get_or_insert_with(Healthcheck::off);
     }
     let all = || specs.iter().chain(crons.iter().map(|cron| &*cron.job));
     let uses_default = all().any(|spec| spec.template.container.networks.contains(&known.scoped(DEFAULT)));

@@ -203,7 +203,7 @@ fn canary(flags: &SpecFlags, policy: &mut UpdatePolicy, problems: &mut Problems)
 
 fn health(flags: &SpecFlags, container: &mut ContainerSpec, problems: &mut Problems) {
     if flags.no_healthcheck {
-        container.healthcheck = Some(Healthcheck { test: vec!["NONE".into()], ..Healthcheck::default() });
+        container.healthcheck = Some(Healthcheck::off());
         return;
     }
     let said = flags.health_cmd.is_some()

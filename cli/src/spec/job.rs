@@ -137,8 +137,7 @@ fn flags(flags: &JobFlags, create: &Create, spec: &mut ServiceSpec, problems: &m
     }
     spec.job = Some(policy);
     // An image's own check is that of a server; what ends by itself is not restarted because it does not answer.
-    let off = || Healthcheck { test: vec!["NONE".into()], ..Healthcheck::default() };
-    spec.template.container.healthcheck.get_or_insert_with(off);
+    spec.template.container.healthcheck.get_or_insert_with(Healthcheck::off);
     let restart = &mut spec.template.restart;
     // A service's own default would never let a job end. Who asks for it is refused, and told why.
     let is_any = restart.condition == RestartCondition::Any && create.flags.restart_condition.is_none();

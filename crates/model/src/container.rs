@@ -436,6 +436,13 @@ pub struct Healthcheck {
     pub start_interval: Duration,
 }
 
+impl Healthcheck {
+    /// No check, whatever the image has.
+    pub fn off() -> Self {
+        Self { test: vec!["NONE".into()], ..Self::default() }
+    }
+}
+
 /// One ulimit.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

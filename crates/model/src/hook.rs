@@ -52,7 +52,7 @@ impl Hook {
             args: Vec::new(),
             ports: Vec::new(),
             counted: Counts::new(),
-            healthcheck: Some(Healthcheck { test: vec!["NONE".into()], ..Healthcheck::default() }),
+            healthcheck: Some(Healthcheck::off()),
             probes: Probes::default(),
             on_standby: None,
             on_resume: None,
