@@ -9,13 +9,14 @@ use serde_json::Value;
 
 use super::section::scalar;
 use crate::{
-    args::{Create, CronSet},
+    args::{Create, CronSet, SpecFlags},
     spec,
 };
 
 /// `x-orch` has the flags of `service create`, which go on top of what the file says otherwise.
 pub(super) fn own_flags(flags: Value, spec: &ServiceSpec) -> Result<ServiceSpec, String> {
-    let create: Create = parsed(flags)?;
+    let mut create: Create = parsed(flags)?;
+    keep_needs(&mut create.flags, spec);
     let (changed, problems) =
         spec::create::draft(&create, spec.clone()).map_err(|failure| failure.to_string())?;
     problems.finish(changed).map_err(|problems| crate::exit::Failure::from(problems).to_string())
@@ -23,7 +24,8 @@ pub(super) fn own_flags(flags: Value, spec: &ServiceSpec) -> Result<ServiceSpec,
 
 /// With a schedule it has the flags of `cron set`.
 pub(super) fn scheduled(flags: Value, spec: &ServiceSpec) -> Result<CronSpec, String> {
-    let set: CronSet = parsed(flags)?;
+    let mut set: CronSet = parsed(flags)?;
+    keep_needs(&mut set.create.flags, spec);
     let mut base = ServiceSpec { ports: Vec::new(), ..spec.clone() };
     let restart = &mut base.template.restart;
     // What is to run for ever asks for no retries: as with `cron set`, it gets none.
@@ -32,6 +34,15 @@ pub(super) fn scheduled(flags: Value, spec: &ServiceSpec) -> Result<CronSpec, St
     }
     let cron = spec::job::cron(&set, base).map_err(|failure| failure.to_string())?;
     Ok(CronSpec { name: super::cron_name(&spec.name), ..cron })
+}
+
+/// `needs` is the only way to name what is outside the stack, and would replace `depends_on`.
+fn keep_needs(flags: &mut SpecFlags, spec: &ServiceSpec) {
+    let Some(given) = flags.needs.as_deref().filter(|given| !given.is_empty()) else { return };
+    let named: Vec<&str> = given.split(',').map(str::trim).collect();
+    let others = spec.needs.iter().map(String::as_str).filter(|name| !named.contains(name));
+    let all = named.iter().copied().chain(others).collect::<Vec<_>>().join(",");
+    flags.needs = Some(all);
 }
 
 fn parsed<T: Args>(flags: Value) -> Result<T, String> {

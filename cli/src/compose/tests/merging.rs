@@ -233,3 +233,13 @@ fn a_secret_of_an_included_file_has_the_variables_of_that_project() {
     assert_eq!(stack(&["c.yaml"], &files).unwrap().files[0].value, b"abc");
     assert_eq!(stack(&["c.yaml"], &files[..2]).unwrap_err().problems[0].path, "secrets.pw.environment");
 }
+
+#[test]
+fn needs_of_flags_come_beside_depends_on() {
+    for flags in ["needs: 'tcp:ldap:636'", "needs: 'tcp:ldap:636, lab_db', schedule: '0 3 * * *'"] {
+        let web = format!("{{ image: 'web:1', depends_on: [db], x-orch: {{ {flags} }} }}");
+        let stack = one(&format!("services: {{ db: {{ image: 'db:1' }}, web: {web} }}"));
+        let web = stack.crons.first().map_or_else(|| service(&stack, "lab_web"), |cron| &*cron.job);
+        assert_eq!(web.needs, ["tcp:ldap:636", "lab_db"]);
+    }
+}
