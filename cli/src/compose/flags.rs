@@ -7,23 +7,31 @@ use model::{
 };
 use serde_json::Value;
 
-use super::section::scalar;
+use super::section::{Section, Verdict, scalar};
 use crate::{
     args::{Create, CronSet, SpecFlags},
     spec,
 };
 
+/// The section for what Compose cannot say.
+pub(super) const OWN: &str = "x-orch";
+
 /// `x-orch` has the flags of `service create`, which go on top of what the file says otherwise.
-pub(super) fn own_flags(flags: Value, spec: &ServiceSpec) -> Result<ServiceSpec, String> {
+pub(super) fn own_flags(
+    flags: Value,
+    spec: &ServiceSpec,
+    service: &Section<'_>,
+) -> Result<ServiceSpec, String> {
     let mut create: Create = parsed(flags)?;
     keep_needs(&mut create.flags, spec);
     let (changed, problems) =
         spec::create::draft(&create, spec.clone()).map_err(|failure| failure.to_string())?;
+    note_dropped(&create.flags, spec, &changed, service);
     problems.finish(changed).map_err(|problems| crate::exit::Failure::from(problems).to_string())
 }
 
 /// With a schedule it has the flags of `cron set`.
-pub(super) fn scheduled(flags: Value, spec: &ServiceSpec) -> Result<CronSpec, String> {
+pub(super) fn scheduled(flags: Value, spec: &ServiceSpec, service: &Section<'_>) -> Result<CronSpec, String> {
     let mut set: CronSet = parsed(flags)?;
     keep_needs(&mut set.create.flags, spec);
     let mut base = ServiceSpec { ports: Vec::new(), ..spec.clone() };
@@ -33,6 +41,11 @@ pub(super) fn scheduled(flags: Value, spec: &ServiceSpec) -> Result<CronSpec, St
         *restart = declaration::swarm::restart_of_job(restart);
     }
     let cron = spec::job::cron(&set, base).map_err(|failure| failure.to_string())?;
+    note_dropped(&set.create.flags, spec, &cron.job, service);
+    if !spec.ports.is_empty() {
+        let text = "it runs by a schedule, and a job publishes no port";
+        service.notes.remark(&service.at("ports"), Verdict::Ignored(text.to_owned()));
+    }
     Ok(CronSpec { name: super::cron_name(&spec.name), ..cron })
 }
 
@@ -43,6 +56,14 @@ fn keep_needs(flags: &mut SpecFlags, spec: &ServiceSpec) {
     let others = spec.needs.iter().map(String::as_str).filter(|name| !named.contains(name));
     let all = named.iter().copied().chain(others).collect::<Vec<_>>().join(",");
     flags.needs = Some(all);
+}
+
+/// Tells what flags have taken out of the file's lists, such as `extra_hosts`.
+fn note_dropped(flags: &SpecFlags, before: &ServiceSpec, after: &ServiceSpec, service: &Section<'_>) {
+    let (before, after) = (&before.template.container.runtime, &after.template.container.runtime);
+    for text in spec::runtime::dropped(&flags.runtime, before, after) {
+        service.notes.remark(&service.at(OWN), Verdict::Mapped(text));
+    }
 }
 
 fn parsed<T: Args>(flags: Value) -> Result<T, String> {

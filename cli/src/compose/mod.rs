@@ -367,7 +367,11 @@ fn convert(mut tree: Section<'_>, mut known: Known) -> Stack {
         // Others wait for its end, so that it has one.
         spec.job.get_or_insert_with(JobPolicy::default);
         spec.template.restart = declaration::swarm::restart_of_job(&spec.template.restart);
-        spec.ports.clear();
+        if !std::mem::take(&mut spec.ports).is_empty() {
+            let path = format!("services.{}.ports", short(&spec.name, &known.stack));
+            let text = "others wait for its end, and a job publishes no port";
+            notes.remark(&path, Verdict::Ignored(text.to_owned()));
+        }
     }
     for spec in specs.iter_mut().filter(|spec| spec.job.is_some()) {
         // The image's check asks a server: a long migration with that image would be stopped.

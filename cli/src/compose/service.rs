@@ -19,16 +19,14 @@ use serde_json::Value;
 
 use super::{
     Known, NAMESPACE, device, env_file, environment,
-    flags::{own_flags, scheduled},
+    flags::{OWN, own_flags, scheduled},
     port,
     section::{Section, Verdict, scalar},
     short, volume,
 };
 use crate::{spec, value, value::Published};
 
-/// The section for what Compose cannot say.
-const OWN: &str = "x-orch";
-/// Its key that makes a cron of a service.
+/// The key of `x-orch` that makes a cron of a service.
 const SCHEDULE: &str = "schedule";
 /// What a command with `: ` in it is told when YAML has made a mapping of it.
 const NO_COMMAND: &str = "a text or a list is expected here; put it in quotes";
@@ -55,8 +53,13 @@ pub(super) fn convert(name: &str, mut section: Section<'_>, known: &Known, said:
     }
     restart(&mut section, &mut spec.template.restart);
     resources(&mut section, &mut spec);
+    let tries = spec.template.restart.max_attempts;
     if let Some(deploy) = section.section("deploy") {
         self::deploy(deploy, &mut spec);
+    }
+    if tries.is_some() && tries != spec.template.restart.max_attempts {
+        let text = "restart_policy replaces its number, as with Compose; write max_attempts there";
+        section.notes.remark(&section.at("restart"), Verdict::Mapped(text.to_owned()));
     }
     // As Docker has it: what reads labels on the nodes, such as a collector of logs, knows the stack by it.
     spec.template.container.labels.insert(NAMESPACE.to_owned(), known.stack.clone());
@@ -87,16 +90,17 @@ pub(super) fn convert(name: &str, mut section: Section<'_>, known: &Known, said:
     section.ignore(&IGNORED);
     let own = section.take(OWN);
     let (path, notes) = (section.at(OWN), section.notes);
+    let service = Section::new(&section.path, Value::Null, notes);
     section.finish();
     let Some(flags) = own else { return spec };
     if flags.get(SCHEDULE).is_none() {
-        let mut spec = notes.check(&path, own_flags(flags, &spec)).unwrap_or(spec);
+        let mut spec = notes.check(&path, own_flags(flags, &spec, &service)).unwrap_or(spec);
         if let Some(failover) = spec.failover.as_mut().filter(|it| known.services.contains(&it.peer)) {
             failover.peer = known.scoped(&failover.peer);
         }
         return spec;
     }
-    match notes.check(&path, scheduled(flags, &spec)) {
+    match notes.check(&path, scheduled(flags, &spec, &service)) {
         None => spec,
         Some(mut cron) => {
             let job = ServiceSpec { name: spec.name, ..(*cron.job).clone() };

@@ -243,3 +243,18 @@ fn needs_of_flags_come_beside_depends_on() {
         assert_eq!(web.needs, ["tcp:ldap:636", "lab_db"]);
     }
 }
+
+#[test]
+fn a_key_that_another_one_overrules_is_told() {
+    let web = "{ image: 'web:1', depends_on: { a: { condition: service_completed_successfully } } }";
+    for (name, key, fields) in [
+        ("a", "ports", "ports: ['80:80']"),
+        ("b", "ports", "ports: ['80:80'], x-orch: { schedule: '0 3 * * *' }"),
+        ("b", "restart", "restart: 'on-failure:1', deploy: { restart_policy: { delay: 5s } }"),
+        ("b", "x-orch", "extra_hosts: ['db:192.0.2.1'], x-orch: { host: 'ldap:192.0.2.2' }"),
+    ] {
+        let other = if name == "a" { web } else { "{ image: 'web:1' }" };
+        let stack = one(&format!("services: {{ web: {other}, {name}: {{ image: 'a:1', {fields} }} }}"));
+        assert_ne!(verdict(&stack, &format!("services.{name}.{key}")), &Verdict::Honoured, "{fields}");
+    }
+}
