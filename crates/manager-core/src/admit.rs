@@ -732,10 +732,13 @@ pub(crate) fn keeps_options(old: &ServiceSpec, new: &ServiceSpec) -> Result<(), 
         if before.iter().any(|it| local_name(it) == Some(name))
             && before.iter().all(|it| it.source != mount.source)
         {
-            let message = format!(
-                "nodes that have volume {name} would keep its former options; give it another name, such as \
-                 {name}-2: its files stay where they lie"
-            );
+            let advice = if matches!(mount.source, MountSource::Volume(_)) {
+                "write them again (driver_opts, volume-opt): without them another name is an empty volume"
+                    .to_owned()
+            } else {
+                format!("give it another name, such as {name}-2: its files stay where they lie")
+            };
+            let message = format!("nodes that have volume {name} would keep its former options; {advice}");
             let path = format!("template.container.mounts[{position}].source");
             return Err(vec![Problem { path, message }].into());
         }

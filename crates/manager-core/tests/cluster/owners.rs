@@ -537,7 +537,7 @@ fn a_share_with_other_options_takes_another_name() {
     assert!(told(&update(on("raw", "nas2")).expect_err("refused")).contains("would keep its former options"));
     let mut plain = with_volume("web", "mx");
     plain.template.container.mounts[0].source = MountSource::Volume("raw".into());
-    update(plain).expect_err("it would still be the share");
+    assert!(told(&update(plain).expect_err("it would still be the share")).contains("write them again"));
     update(on("raw-2", "nas2")).expect("nodes make it anew");
 }
 
