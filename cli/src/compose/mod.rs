@@ -29,7 +29,6 @@ use std::{
 };
 
 use model::{
-    container::Healthcheck,
     cron::CronSpec,
     item::ItemKind,
     job::JobPolicy,
@@ -372,10 +371,6 @@ fn convert(mut tree: Section<'_>, mut known: Known) -> Stack {
             let text = "others wait for its end, and a job publishes no port";
             notes.remark(&path, Verdict::Ignored(text.to_owned()));
         }
-    }
-    for spec in specs.iter_mut().filter(|spec| spec.job.is_some()) {
-        // The image's check asks a server: a long migration with that image would be stopped.
-        spec.template.container.healthcheck.get_or_insert_with(Healthcheck::off);
     }
     let all = || specs.iter().chain(crons.iter().map(|cron| &*cron.job));
     let uses_default = all().any(|spec| spec.template.container.networks.contains(&known.scoped(DEFAULT)));

@@ -136,7 +136,8 @@ fn flags(flags: &JobFlags, create: &Create, spec: &mut ServiceSpec, problems: &m
         *keep = problems.take("--keep", value::duration(text)).or(*keep);
     }
     spec.job = Some(policy);
-    // An image's own check is that of a server; what ends by itself is not restarted because it does not answer.
+    // Managers do this for every job, but not those of 0.2. And a cron that is set again as it was
+    // must be no change.
     spec.template.container.healthcheck.get_or_insert_with(Healthcheck::off);
     let restart = &mut spec.template.restart;
     // A service's own default would never let a job end. Who asks for it is refused, and told why.

@@ -9,7 +9,7 @@ use std::{
 
 use model::{
     compat::unknown_to_old_agent,
-    container::{ContainerSpec, Mount, MountSource},
+    container::{ContainerSpec, Healthcheck, Mount, MountSource},
     hook::Hook,
     id::{NodeId, ServiceId, TaskId},
     service::{ImagePin, Rollout, RolloutState, Service, Slot},
@@ -76,7 +76,11 @@ pub(crate) struct Shared {
 }
 
 impl Shared {
-    fn new(store: &Store, service: &Service, spec: ContainerSpec) -> Self {
+    fn new(store: &Store, service: &Service, mut spec: ContainerSpec) -> Self {
+        if service.job.is_some() {
+            // The image's check asks a server: a long migration with that image would be stopped.
+            spec.healthcheck.get_or_insert_with(Healthcheck::off);
+        }
         let previous = service.previous.as_ref().map(|spec| (service.previous_template(), spec));
         let previous = previous.or_else(|| service.earlier().map(|it| (Some(it.number), &it.spec)));
         let previous_image = previous.and_then(|(number, spec)| match service.pins.get(&number?) {

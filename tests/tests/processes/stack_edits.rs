@@ -180,23 +180,6 @@ fn second_deployment_knows_what_the_managers_have_added_and_says_what_stays() {
 }
 
 #[test]
-fn no_job_runs_again_only_to_turn_its_images_check_off() {
-    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
-    let (ctl, job) = (cluster.ctl(), "network_mode: bridge, deploy: { mode: replicated-job }");
-    ends(deploy(&cluster, &[("new", job)], &["--detach"]), 0, "");
-    let mut declared = ctl.json(&["get", "service", "s_new"]).expect("a declaration");
-    declared["name"] = "s_old".into();
-    let container = declared["template"]["container"].as_object_mut().expect("a container");
-    assert_eq!(container.remove("healthcheck").expect("turned off")["test"][0], "NONE");
-    let file = cluster.dir().join("old.json");
-    std::fs::write(&file, declared.to_string()).expect("written");
-    ctl.ok(&["apply", "-f", file.to_str().expect("text")]).expect("as an earlier version did");
-    let old = id(&cluster, "s_old");
-    ends(deploy(&cluster, &[("new", job), ("old", job)], &["--detach"]), 0, "");
-    assert_eq!(id(&cluster, "s_old"), old);
-}
-
-#[test]
 fn apply_and_delete_warn_as_the_commands_of_a_service_do() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
     let ctl = cluster.ctl();

@@ -6,7 +6,6 @@ use std::{
 };
 
 use model::{
-    container::Healthcheck,
     cron::CronSpec,
     hash::Fnv,
     item::{FileMount, ItemKind},
@@ -362,13 +361,6 @@ fn service(
     };
     let mut spec = on_top(wanted, &present.spec);
     let mut fields = differences(&present.spec, &spec);
-    // Earlier versions left the image's check of a job on: no migration runs again for that alone.
-    if present.job.is_some()
-        && present.spec.template.container.healthcheck.is_none()
-        && spec.template.container.healthcheck == Some(Healthcheck::off())
-    {
-        fields.retain(|field| !field.path.starts_with("template.container.healthcheck"));
-    }
     if is_outdated {
         let (container, image) = (&mut spec.template.container, &wanted.template.container.image);
         (container.image, container.signatures) = (image.clone(), Default::default());

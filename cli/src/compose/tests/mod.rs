@@ -130,7 +130,6 @@ fn a_file_becomes_services_in_the_order_in_which_they_start() {
 
     let schema = service(&stack, "lab_schema");
     assert!(schema.job.is_some(), "others wait for its end");
-    assert_eq!(schema.template.container.healthcheck, Some(Healthcheck::off()), "it is no server");
     assert_eq!(schema.template.container.args, ["flyway", "-url=jdbc:mysql://db/x y", "migrate"]);
     assert_eq!(stack.networks.iter().filter(|network| network.internal).count(), 1);
     assert_eq!(stack.files.len(), 1);

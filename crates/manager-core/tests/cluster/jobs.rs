@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use manager_core::Knobs;
 use model::{
-    container::{Mount, MountSource},
+    container::{Healthcheck, Mount, MountSource},
     cron::{CronSpec, Overlap, RunState},
     item::{FileMount, ItemKind, ItemSpec},
     job::{JobPolicy, JobState},
@@ -95,6 +95,29 @@ fn job_is_judged_as_soon_as_its_node_has_reported_to_a_leader_that_was_away() {
         world.run_for(Duration::from_secs(2));
         let job = world.store(ONE).service_by_name("sums").and_then(|job| job.job.as_ref());
         assert_eq!(job.map(|job| job.state), Some(expected));
+    }
+}
+
+#[test]
+fn images_health_check_counts_for_a_service_and_not_for_a_job() {
+    let mut world = World::new(30);
+    let node = world.join_node();
+    let own = Healthcheck { test: vec!["CMD".into(), "true".into()], ..Healthcheck::default() };
+    let cases = [
+        (job("plain"), None, Some(Healthcheck::off())),
+        (job("checked"), Some(own.clone()), Some(own)),
+        (spec("web", 1), None, None),
+    ];
+    for (mut spec, declared, expected) in cases {
+        let name = spec.name.clone();
+        spec.template.container.healthcheck = declared;
+        world.admin(Request::CreateService(spec.into()));
+        let told = |world: &World| {
+            let assignment = world.agents[&node].held.values().find(|it| it.service_name == name);
+            assignment.map(|it| it.container.healthcheck.clone())
+        };
+        world.until("its node is told", |world| told(world).is_some());
+        assert_eq!(told(&world), Some(expected), "{name}");
     }
 }
 

@@ -4,7 +4,7 @@ use std::{net::Ipv4Addr, sync::Arc};
 
 use agent_core::{engine::ContainerRequest, labels::Labels};
 use model::{
-    container::{ContainerSpec, PortSpec},
+    container::{ContainerSpec, Healthcheck, PortSpec},
     task::{Exit, Health},
 };
 
@@ -42,12 +42,17 @@ pub(crate) struct Container {
 
 impl Container {
     pub(crate) fn new(id: String, address: Ipv4Addr, image: String, request: &ContainerRequest) -> Self {
+        let mut spec = request.spec.clone();
+        // Images have no check here, so that one which is turned off is none.
+        if spec.healthcheck == Some(Healthcheck::off()) {
+            Arc::make_mut(&mut spec).healthcheck = None;
+        }
         Self {
             id,
             name: request.name.clone(),
             labels: Labels::parse(|key| request.labels.get(key).map(String::as_str)),
             image,
-            spec: request.spec.clone(),
+            spec,
             ports: request.spec.ports.iter().filter(|port| port.published != 0).copied().collect(),
             devices: request.devices.clone(),
             address,
