@@ -11,7 +11,7 @@ use model::{
 };
 use pki::{CaCertificate, JoinToken, KeyAndCsr};
 use rpc::tls::ClientTls;
-use telemetry::Secret;
+use telemetry::{Secret, note, say};
 
 use crate::{
     args::Join,
@@ -93,10 +93,10 @@ pub async fn join(args: Join) -> Result<()> {
     identity.hostname = args.hostname;
     identity.credentials()?;
     identity.save(&directory)?;
-    println!("joined cluster {cluster} as node {node}");
+    say!("joined cluster {cluster} as node {node}");
     let others = engine_of(&args.dir).other_nodes(Ours { cluster, node }).await.unwrap_or_default();
     for other in &others {
-        eprintln!(
+        note!(
             "warning: the engine has containers or networks of node {other}. If this machine was that node, they \
              are in the way. Remove them (volumes stay), and reboot, which ends that node's bridges and the \
              process that holds its ports:\n  \
@@ -107,7 +107,7 @@ pub async fn join(args: Join) -> Result<()> {
     if let Some(pool) = pool {
         warn_of_overlaps(&pool, &args.dir).await;
     }
-    println!("start the agent with: orch-agent run --dir {}", args.dir.display());
+    say!("start the agent with: orch-agent run --dir {}", args.dir.display());
     Ok(())
 }
 
@@ -117,11 +117,11 @@ async fn warn_of_overlaps(pool: &AddressPool, directory: &Path) {
     if overlaps.is_empty() {
         return;
     }
-    eprintln!(
+    note!(
         "warning: networks of this cluster get their addresses out of {pool}, and this machine has other uses for some of them:"
     );
-    overlaps.iter().for_each(|overlap| eprintln!("  {overlap}"));
-    eprintln!(
+    overlaps.iter().for_each(|overlap| note!("  {overlap}"));
+    note!(
         "tasks of networks with such addresses will wait and say so; change that here, or the pool: orchctl network pool set ADDRESSES"
     );
 }

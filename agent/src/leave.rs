@@ -8,6 +8,7 @@ use agent_core::{
 };
 use anyhow::{Context, Result, anyhow, bail};
 use futures_util::{StreamExt, TryStreamExt, stream};
+use telemetry::say;
 
 use crate::{
     args::Leave,
@@ -57,18 +58,18 @@ pub async fn leave(args: Leave) -> Result<()> {
     }
     files.wipe_all().context("the secrets of containers")?;
     forget(&directory)?;
-    println!("this machine is no longer node {} of cluster {}", ours.node, ours.cluster);
+    say!("this machine is no longer node {} of cluster {}", ours.node, ours.cluster);
     match count {
-        Some(count) => println!(
+        Some(count) => say!(
             "removed {count} containers; volumes stay, with their data, also for the services of another cluster"
         ),
-        None => println!(
+        None => say!(
             "should its engine come back, see what it still has: docker ps --all --filter label={}={}",
             labels::NODE,
             ours.node
         ),
     }
-    println!("unless this machine was a copy of that node, forget it: orchctl node rm --force {}", ours.node);
+    say!("unless this machine was a copy of that node, forget it: orchctl node rm --force {}", ours.node);
     Ok(())
 }
 

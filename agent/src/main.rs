@@ -4,6 +4,9 @@
 //! (Docker), `connection` and `logs` (managers), `kept` (logs of containers that are gone), `docker_api` (containers that ask managers),
 //! `memory` (the ledger), `renew`; `mesh` and `watchdog` are processes of their own.
 
+// They panic when nobody can read them: `telemetry::output` has others.
+#![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]
+
 mod act;
 mod args;
 mod ask;
@@ -48,6 +51,7 @@ use std::{process::ExitCode, time::Duration};
 use anyhow::{Context, Result};
 use clap::{CommandFactory as _, Parser};
 use model::printable::printable;
+use telemetry::{note, output, say};
 
 use crate::args::{Cli, Command};
 
@@ -56,9 +60,9 @@ const _: () = assert!(!planted::COMPILED_IN);
 
 fn main() -> ExitCode {
     match start(Cli::parse()) {
-        Ok(()) => ExitCode::SUCCESS,
+        Ok(()) => output::exit_code("orch-agent"),
         Err(error) => {
-            eprintln!("orch-agent: {}", printable(&format!("{error:#}")));
+            note!("orch-agent: {}", printable(&format!("{error:#}")));
             ExitCode::FAILURE
         }
     }
@@ -92,7 +96,7 @@ fn start(cli: Cli) -> Result<()> {
         // They have no use for this runtime.
         Command::Mesh(_) | Command::Watchdog { .. } | Command::Hold(_) | Command::Man { .. } => Ok(()),
         Command::Version => {
-            println!("orch-agent {}", env!("CARGO_PKG_VERSION"));
+            say!("orch-agent {}", env!("CARGO_PKG_VERSION"));
             Ok(())
         }
     };

@@ -5,7 +5,7 @@ use std::{path::PathBuf, sync::Arc};
 use anyhow::{Context, Result, bail};
 use clap::{Args, CommandFactory as _, Parser, Subcommand};
 use model::{id::MemberId, request::ApiError};
-use telemetry::Secret;
+use telemetry::{Secret, output, say};
 
 use crate::{init, join, keyring::Lock, membership, recover, restore, run, unlock};
 
@@ -256,13 +256,13 @@ fn block_on<T>(work: impl Future<Output = Result<T>>) -> Result<T> {
 fn check(root: &std::path::Path) -> Result<()> {
     let dir = crate::dir::DataDir::new(root);
     let identity = dir.identity()?;
-    println!("Manager {} ({}) of cluster {}.", identity.member, identity.name, identity.cluster);
+    say!("Manager {} ({}) of cluster {}.", identity.member, identity.name, identity.cluster);
     let disk = wal::FileDisk::existing(dir.raft())
         .with_context(|| format!("cannot open {}", dir.raft().display()))?;
     let report = wal::check(Arc::new(disk));
     if report.in_use {
         bail!("the log of a manager that runs cannot be checked: stop it first");
     }
-    print!("{report}");
+    output::out(&report);
     if report.intact { Ok(()) } else { bail!("the log in {} is not usable", dir.raft().display()) }
 }

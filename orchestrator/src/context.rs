@@ -8,6 +8,7 @@ use std::{
 
 use anyhow::{Context, Result};
 use model::id::ClusterId;
+use telemetry::note;
 use toml::{Table, Value};
 
 use crate::dir::write_durably;
@@ -64,7 +65,7 @@ impl AdminContext {
                 return false;
             };
             let name = format!("{}-{other}", self.name);
-            eprintln!("note: context {} was of another cluster, and is called {name} now", self.name);
+            note!("note: context {} was of another cluster, and is called {name} now", self.name);
             context["name"] = name.into();
             true
         });

@@ -19,6 +19,7 @@ use model::{
 use pki::{ClusterCa, KeyAndCsr, Subject};
 use rpc::tls::with_port;
 use seal::{DataKey, Keyring};
+use telemetry::say;
 
 use crate::{
     config::listen_for,
@@ -132,18 +133,18 @@ pub fn init(args: &InitArgs) -> Result<()> {
         )
     })?;
 
-    println!("Cluster {cluster} is founded; its authority has the fingerprint {}.", ca.fingerprint());
-    println!("The admin's identity is in {} (context \"{}\").\n", context_file.display(), args.name);
-    println!("Start this manager:\n\n    orch-manager run --dir {}\n", args.dir.display());
-    println!(
+    say!("Cluster {cluster} is founded; its authority has the fingerprint {}.", ca.fingerprint());
+    say!("The admin's identity is in {} (context \"{}\").\n", context_file.display(), args.name);
+    say!("Start this manager:\n\n    orch-manager run --dir {}\n", args.dir.display());
+    say!(
         "It listens on {}; others reach it at {address}.\n",
         args.listen.clone().unwrap_or_else(|| listen_for(&address))
     );
-    println!("Join a node, and give it this token, which works once, within an hour:\n");
-    println!("    orch-agent join --manager {address} --token-file -\n");
-    println!("    {}\n", ca.join_token(JoinRole::Agent, agent_token).reveal());
-    println!("Another manager (three or five are right) needs one too: orchctl token create --role manager");
-    println!("More tokens: orchctl token create");
+    say!("Join a node, and give it this token, which works once, within an hour:\n");
+    say!("    orch-agent join --manager {address} --token-file -\n");
+    say!("    {}\n", ca.join_token(JoinRole::Agent, agent_token).reveal());
+    say!("Another manager (three or five are right) needs one too: orchctl token create --role manager");
+    say!("More tokens: orchctl token create");
     Ok(())
 }
 

@@ -10,7 +10,7 @@ use model::{
 };
 use pki::{JoinToken, KeyAndCsr};
 use rpc::tls::{ClientTls, with_port};
-use telemetry::Secret;
+use telemetry::{Secret, say};
 use tokio::net::TcpListener;
 
 use crate::{
@@ -92,9 +92,9 @@ pub async fn join(args: &JoinArgs) -> Result<()> {
         .map(|m| Seed { member: m.id, address: m.address })
         .collect();
     dir.write_identity(&Identity::new(cluster, member, &args.name, &address, seeds))?;
-    println!("This is manager {member} of cluster {cluster}. Start it:\n");
-    println!("    orch-manager run --dir {}\n", args.dir.display());
-    println!("It starts as a learner and votes once it has caught up and an odd number of voters results.");
+    say!("This is manager {member} of cluster {cluster}. Start it:\n");
+    say!("    orch-manager run --dir {}\n", args.dir.display());
+    say!("It starts as a learner and votes once it has caught up and an odd number of voters results.");
     Ok(())
 }
 
@@ -108,9 +108,9 @@ async fn admitted(managers: &[String], tls: &ClientTls, join: JoinRequest) -> Re
             Response::Waits { .. } if told => {}
             Response::Waits { .. } => {
                 told = true;
-                println!("Waiting for an administrator, who should see the same fingerprint as here:\n");
-                println!("    {fingerprint}\n");
-                println!("    orchctl manager pending\n    orchctl manager approve {name}\n");
+                say!("Waiting for an administrator, who should see the same fingerprint as here:\n");
+                say!("    {fingerprint}\n");
+                say!("    orchctl manager pending\n    orchctl manager approve {name}\n");
             }
             answer => return Ok(answer),
         }

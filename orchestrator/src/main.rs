@@ -7,6 +7,9 @@
 //! [`metrics`]; then the one-time commands [`init`], [`join`], [`reach`], [`recover`], [`restore`],
 //! [`membership`].
 
+// They panic when nobody can read them: `telemetry::output` has others.
+#![cfg_attr(not(test), warn(clippy::print_stdout, clippy::print_stderr))]
+
 mod acme;
 mod alerts;
 mod api;
@@ -51,6 +54,7 @@ use std::process::ExitCode;
 
 use anyhow::Context as _;
 use model::printable::printable;
+use telemetry::{note, output};
 
 /// This program's version.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -62,9 +66,9 @@ const _: () = assert!(!planted::COMPILED_IN);
 
 fn main() -> ExitCode {
     match start() {
-        Ok(()) => ExitCode::SUCCESS,
+        Ok(()) => output::exit_code("orch-manager"),
         Err(error) => {
-            eprintln!("orch-manager: {}", printable(&format!("{error:#}")));
+            note!("orch-manager: {}", printable(&format!("{error:#}")));
             ExitCode::from(args::exit_code(&error))
         }
     }

@@ -8,6 +8,7 @@ use model::{
     request::{Reply, Request, Response},
 };
 use rpc::tls::{CertReloader, ClientTls};
+use telemetry::say;
 
 use crate::{
     client,
@@ -21,8 +22,8 @@ pub async fn leave(root: &Path) -> Result<()> {
     let identity = dir.identity()?;
     ask(&dir, &identity, &Request::RemoveMember(identity.member)).await?;
     let kept = dir.retire()?;
-    println!("Manager {} left cluster {}.", identity.member, identity.cluster);
-    println!("Its data stays in {} until you remove it ({}).", root.display(), kept.display());
+    say!("Manager {} left cluster {}.", identity.member, identity.cluster);
+    say!("Its data stays in {} until you remove it ({}).", root.display(), kept.display());
     Ok(())
 }
 
@@ -31,7 +32,7 @@ pub async fn transfer(root: &Path, to: Option<MemberId>) -> Result<()> {
     let dir = DataDir::new(root);
     let identity = dir.identity()?;
     ask(&dir, &identity, &Request::TransferLeader { to }).await?;
-    println!("The lead was handed over.");
+    say!("The lead was handed over.");
     Ok(())
 }
 

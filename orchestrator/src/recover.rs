@@ -15,6 +15,7 @@ use model::{
 use pki::{ClusterCa, KeyAndCsr, PrivateKey, Subject};
 use rpc::tls::with_port;
 use seal::Keyring;
+use telemetry::say;
 
 use crate::{
     config::FileConfig,
@@ -73,14 +74,16 @@ pub fn recover(root: &Path, address: Option<&str>) -> Result<()> {
         &address,
         Vec::new(),
     ))?;
-    println!(
+    say!(
         "Manager {} was recovered as {}, the only member of cluster {}.",
-        identity.member, recovery.member, cluster.id
+        identity.member,
+        recovery.member,
+        cluster.id
     );
-    println!("The old log is kept in {}. Start it:\n", kept.display());
-    println!("    orch-manager run --dir {}\n", root.display());
-    recovery.held.iter().for_each(|held| println!("note: {held}"));
-    println!(
+    say!("The old log is kept in {}. Start it:\n", kept.display());
+    say!("    orch-manager run --dir {}\n", root.display());
+    recovery.held.iter().for_each(|held| say!("note: {held}"));
+    say!(
         "Then join new managers (`orchctl token create --role manager`); never start the old ones again with their data."
     );
     Ok(())

@@ -14,6 +14,7 @@ use anyhow::{Context, Result, bail, ensure};
 use model::{id::ClusterId, time::ClusterTime};
 use pki::KeyAndCsr;
 use rpc::tls::{ClientTls, TlsError, with_port};
+use telemetry::say;
 use tokio::time::timeout;
 use zeroize::Zeroizing;
 
@@ -101,29 +102,27 @@ pub async fn restore(args: &RestoreArgs) -> Result<()> {
         }
     })?;
 
-    println!(
+    say!(
         "Manager {member} has the state of cluster {} of {}, and is its only member. Start it:\n",
         cluster.id,
         declaration::units::time_text(ClusterTime(view.made.0))
     );
-    println!("    orch-manager run --dir {}\n", root.display());
-    recovery.held.iter().for_each(|held| println!("note: {held}"));
+    say!("    orch-manager run --dir {}\n", root.display());
+    recovery.held.iter().for_each(|held| say!("note: {held}"));
     if cluster.rehearsal {
-        println!(
+        say!(
             "It is a rehearsal: it has no alerts, backs up no volume and orders no certificate. Nodes that \
              join it run the real services with the real secrets. Lead no real node to it."
         );
         return Ok(());
     }
-    println!(
+    say!(
         "note: a backup has neither manager.toml ([backup], aliases) nor what `orch-manager lock` has set: \
          bring them back before the start."
     );
-    println!(
-        "Then join new managers (`orchctl token create --role manager`); never start the old ones again."
-    );
+    say!("Then join new managers (`orchctl token create --role manager`); never start the old ones again.");
     if !view.managers.contains(&address) {
-        println!(
+        say!(
             "No manager was at {address} before. Nodes that are not led there by a name need it in agent.toml, \
              before this manager starts: managers = [\"{address}\"]; people need it in orchctl's config.toml."
         );

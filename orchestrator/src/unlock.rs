@@ -5,7 +5,7 @@
 
 use std::{
     fs,
-    io::{BufRead as _, IsTerminal as _, Write as _},
+    io::{BufRead as _, IsTerminal as _},
     os::unix::fs::PermissionsExt as _,
     path::Path,
     time::Duration,
@@ -14,6 +14,7 @@ use std::{
 use anyhow::{Context, Result, bail, ensure};
 use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
 use seal::Keyring;
+use telemetry::{output, say};
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
     net::{UnixListener, UnixStream},
@@ -92,7 +93,7 @@ pub async fn unlock(root: &Path) -> Result<()> {
     let mut answer = String::new();
     BufReader::new(stream).read_line(&mut answer).await?;
     ensure!(answer.trim() == "unlocked", "this is not the passphrase");
-    println!("unlocked");
+    say!("unlocked");
     Ok(())
 }
 
@@ -110,12 +111,12 @@ pub async fn relock(root: &Path, lock: Lock) -> Result<()> {
     drop(log);
     match lock {
         Lock::Passphrase => {
-            println!("Locked. After each start: orch-manager unlock --dir {}", root.display())
+            say!("Locked. After each start: orch-manager unlock --dir {}", root.display())
         }
-        Lock::Credential => println!("From now on the service manager's credential opens the keyring."),
-        Lock::File => println!("From now on a new key file beside the keyring opens it."),
+        Lock::Credential => say!("From now on the service manager's credential opens the keyring."),
+        Lock::File => say!("From now on a new key file beside the keyring opens it."),
     }
-    println!(
+    say!(
         "What opened it before may lie in backups of this directory: orchctl secret rotate-key makes that worthless."
     );
     Ok(())
@@ -165,8 +166,7 @@ pub fn ask(prompt: &str) -> Result<Zeroizing<Vec<u8>>> {
     let stdin = std::io::stdin();
     let shown = stdin.is_terminal().then(|| tcgetattr(&stdin)).transpose()?;
     if let Some(shown) = &shown {
-        eprint!("{prompt}");
-        std::io::stderr().flush()?;
+        output::err(prompt);
         let mut hidden = shown.clone();
         hidden.local_modes.remove(LocalModes::ECHO);
         tcsetattr(&stdin, OptionalActions::Flush, &hidden)?;
@@ -175,7 +175,7 @@ pub fn ask(prompt: &str) -> Result<Zeroizing<Vec<u8>>> {
     let read = stdin.lock().read_line(&mut line);
     if let Some(shown) = &shown {
         tcsetattr(&stdin, OptionalActions::Flush, shown)?;
-        eprintln!();
+        output::err("\n");
     }
     read.context("cannot read the passphrase")?;
     let line = Zeroizing::new(line.trim_end_matches(['\r', '\n']).as_bytes().to_vec());

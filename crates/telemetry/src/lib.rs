@@ -5,13 +5,15 @@
 //! crash leaves; [`metrics`] writes what Prometheus reads. Not here: what is worth logging and counting.
 //!
 //! Reading order: `config` decides the layout, `logging` sets it up, `key_value` writes the
-//! one-line form and `stderr` sends it; `panic`, `secret` and `core_dump` stand alone.
+//! one-line form and `stderr` sends it; `panic`, `secret`, `core_dump` and `output` (what
+//! commands print) stand alone.
 
 mod config;
 mod core_dump;
 mod key_value;
 mod logging;
 pub mod metrics;
+pub mod output;
 mod panic;
 mod secret;
 mod stderr;

@@ -3,7 +3,7 @@
 use std::{
     fmt,
     fs::File,
-    io::{self, BufRead as _, BufReader, IsTerminal as _, Read, Write as _},
+    io::{self, BufRead as _, BufReader, IsTerminal as _, Read},
     path::Path,
 };
 
@@ -37,7 +37,7 @@ impl Secret<String> {
     /// The file cannot be read, or there is no secret.
     pub fn told(what: &str, file: Option<&Path>, argument: Option<String>) -> io::Result<Self> {
         let Some(path) = file else {
-            eprintln!(
+            crate::note!(
                 "warning: others on this machine can read a {what} that is an argument or a variable; name a file with --token-file, or - \
                  for standard input"
             );
@@ -46,8 +46,7 @@ impl Secret<String> {
         let named = |error: io::Error| io::Error::new(error.kind(), format!("{}: {error}", path.display()));
         let line = if path == Path::new("-") {
             if io::stdin().is_terminal() {
-                eprint!("{what}: ");
-                io::stderr().flush()?;
+                crate::output::err(format_args!("{what}: "));
             }
             first_line(io::stdin().lock())
         } else {

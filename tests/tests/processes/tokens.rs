@@ -1,7 +1,7 @@
 //! Join tokens that must not admit anybody.
 
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use tests::binaries::Binaries;
 use tests::cluster::ctl::Said;
@@ -78,6 +78,27 @@ fn init_shows_a_nodes_token_and_no_managers() {
     let said: Said = finish(&mut init).expect("it ends").into();
     assert_eq!(said.code, 0, "{said:?}");
     assert!(said.out.contains("ORCHJ1-agent-") && !said.out.contains("ORCHJ1-manager-"), "{}", said.out);
+}
+
+#[test]
+fn output_that_cannot_be_written_stops_no_command_half_way_and_is_no_success() {
+    let (programs, place) = (Binaries::get().expect("programs"), tempfile::tempdir().expect("a directory"));
+    let full = || Stdio::from(std::fs::File::create("/dev/full").expect("a device"));
+    let code =
+        |run: &mut Command, out: Stdio| run.stdout(out).stderr(full()).status().expect("it ends").code();
+    let config = place.path().join("config.toml");
+    let init = |dir: &str, out| {
+        let mut init = Command::new(&programs.manager);
+        init.args(["init", "--name", "m", "--address", "127.0.0.1:1", "--dir"]).arg(place.path().join(dir));
+        code(init.env("ORCH_CONFIG", &config), out)
+    };
+    assert_eq!(init("first", full()), Some(1));
+    // This one says that it renames the first one's context before it writes its own.
+    let (_, closed) = std::io::pipe().expect("a pipe");
+    assert_eq!(init("second", closed.into()), Some(141));
+    let contexts = std::fs::read_to_string(&config).expect("contexts");
+    assert_eq!(contexts.lines().filter(|line| line.starts_with("cluster = ")).count(), 2);
+    assert_eq!(code(Command::new(&programs.agent).arg("version"), full()), Some(1));
 }
 
 #[test]
