@@ -24,23 +24,31 @@ use crate::http::Caller;
 pub async fn of_service(caller: Caller, Path(id): Path<String>, params: Params) -> Result<Response, Refusal> {
     let view = services::view(&caller, &id).await?;
     let of = view.service.id.to_string();
-    read(&caller, of, &view, &params).await
+    read(&caller, of, view.service.spec.template.container.runtime.tty, &view, &params).await
 }
 
 /// `GET /tasks/{id}/logs`
 pub async fn of_task(caller: Caller, Path(id): Path<String>, params: Params) -> Result<Response, Refusal> {
-    let (_, service, task) = tasks::find(&caller, &id).await?;
+    let (shown, service, task) = tasks::find(&caller, &id).await?;
     let view = services::view(&caller, &service.to_string()).await?;
-    read(&caller, task.to_string(), &view, &params).await
+    // The client expects frames by what the task says, which may be of an earlier release.
+    let tty = shown["Spec"]["ContainerSpec"]["TTY"] == true;
+    read(&caller, task.to_string(), tty, &view, &params).await
 }
 
-async fn read(caller: &Caller, of: String, view: &ServiceView, params: &Params) -> Result<Response, Refusal> {
+async fn read(
+    caller: &Caller,
+    of: String,
+    tty: bool,
+    view: &ServiceView,
+    params: &Params,
+) -> Result<Response, Refusal> {
     let shape = Shape {
         stdout: params.flag("stdout"),
         stderr: params.flag("stderr"),
         details: params.flag("details"),
         timestamps: params.flag("timestamps"),
-        framed: !view.service.spec.template.container.runtime.tty,
+        framed: !tty,
     };
     if !shape.stdout && !shape.stderr {
         let message = "Bad parameters: you must choose at least one stream";

@@ -590,6 +590,20 @@ fn a_task_is_read_also_when_it_has_ended() {
 }
 
 #[test]
+fn dockers_log_of_a_task_keeps_its_frames_when_its_service_gets_a_terminal() {
+    let site = Site::of(Plan::preview(1, 1));
+    let ctl = |line: &str| site.cluster.ctl().ok(&line.split(' ').collect::<Vec<_>>()).expect("accepted");
+    ctl("service create --detach --name web --update-order start-first orch/mimic:1");
+    let runs = || site.cluster.tasks("web").ok()?.into_iter().find(|task| task.state == "running");
+    let task = site.cluster.ask("a task to run", PATIENCE, runs).expect("one does");
+    // The preview engine has no such image, so the task stays.
+    ctl("service update --detach --tty --update-failure-action pause --image nothing:1 web");
+    let url = format!("https://{}/tasks/{}/logs?stdout=1", site.cluster.address(0), task.id);
+    let answer = site.runtime.block_on(async { site.client.get(url).send().await }).expect("an answer");
+    assert_eq!(answer.headers()["content-type"], "application/vnd.docker.multiplexed-stream");
+}
+
+#[test]
 fn what_a_person_has_halted_is_not_let_go_in_passing() {
     let site = Site::start();
     assert_eq!(site.put("/services/web", &web("registry.example/web:1")).0, 201);
