@@ -160,13 +160,13 @@ impl Store {
     }
 
     /// The services that would lose requests to a published port.
-    pub fn losing_to<'a>(&'a self, port: &'a IngressPort) -> impl Iterator<Item = &'a ServiceSpec> {
-        let specs = move || self.services().filter(|service| !service.removing).map(|service| &*service.spec);
+    pub fn losing_to(&self, port: &IngressPort) -> Vec<&ServiceSpec> {
+        let specs = || self.services().filter(|service| !service.removing).map(|service| &*service.spec);
         let present: Vec<&IngressPort> = specs().flat_map(|spec| &spec.ports).collect();
-        let takes = move |own: &IngressPort| {
+        let takes = |own: &IngressPort| {
             port.takes_from(own) || takes_other_scheme(port, own) || port.covers_plain_side_of(own, &present)
         };
-        specs().filter(move |spec| spec.ports.iter().any(&takes))
+        specs().filter(|spec| spec.ports.iter().any(takes)).collect()
     }
 
     /// The services for whose hosts a port would bring another certificate. Not where a secret of

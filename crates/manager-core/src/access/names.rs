@@ -280,8 +280,8 @@ impl Person<'_> {
     }
 
     fn foreign(&self, name: &Name<'_>) -> Option<Foreign> {
-        let beside = |doing: String, mut others: Box<dyn Iterator<Item = &ServiceSpec> + '_>| {
-            others.find_map(|other| self.of_others(&doing, Resource::new(ResourceKind::Service, &other.name)))
+        let beside = |doing: &str, others: Vec<&ServiceSpec>| {
+            others.iter().find_map(|it| self.of_others(doing, Resource::new(ResourceKind::Service, &it.name)))
         };
         match name {
             // Judged by who may change them.
@@ -300,22 +300,14 @@ impl Person<'_> {
                     .map(String::as_str)
                     .collect();
                 networks.insert(network);
-                beside(doing, Box::new(networks.into_iter().flat_map(|it| self.store.found_as(it, name))))
+                beside(&doing, networks.into_iter().flat_map(|it| self.store.found_as(it, name)).collect())
             }
             Name::Port(port) => {
                 let doing = format!("take requests on port {} from", port.published);
-                beside(doing, Box::new(self.store.losing_to(port)))
-                    .or_else(|| {
-                        let others = self.store.losing_certificate_to(port, |owner| self.has(owner));
-                        others.into_iter().find_map(|other| {
-                            let service = Resource::new(ResourceKind::Service, &other.name);
-                            self.of_others("present another certificate for a host of", service)
-                        })
-                    })
-                    .or_else(|| {
-                        let doing = "add a host to the certificate of".to_owned();
-                        beside(doing, Box::new(self.store.ordering_with(port).into_iter()))
-                    })
+                let replaced = || self.store.losing_certificate_to(port, |owner| self.has(owner));
+                beside(&doing, self.store.losing_to(port))
+                    .or_else(|| beside("present another certificate for a host of", replaced()))
+                    .or_else(|| beside("add a host to the certificate of", self.store.ordering_with(port)))
             }
         }
     }
