@@ -127,18 +127,12 @@ fn of_status(doing: Doing, status: u16, message: &str) -> Kind {
 }
 
 fn of_stream(doing: Doing, message: &str) -> Kind {
+    let last_part = message.rsplit([':', '\n']).next().unwrap_or_default().trim();
     match doing {
         Doing::Pull if says(message, &DENIED) => Kind::ImageDenied,
         Doing::Pull if says(message, &NO_SUCH_IMAGE) || is_unresolved(message) => Kind::ImageMissing,
         // All that GitHub's registry says.
-        Doing::Pull
-            if matches!(
-                message.rsplit([':', '\n']).next().map(str::trim),
-                Some("unauthorized" | "denied")
-            ) =>
-        {
-            Kind::ImageDenied
-        }
+        Doing::Pull if matches!(last_part, "unauthorized" | "denied") => Kind::ImageDenied,
         Doing::Pull if says(message, &BLOCKED) => Kind::PullBlocked,
         Doing::Pull if says(message, &INVALID) => Kind::Invalid,
         Doing::Pull => Kind::ImagePullFailed,
