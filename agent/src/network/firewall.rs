@@ -3,13 +3,11 @@
 
 use super::rules;
 
-/// What containers send to their node, in the order of the counters in our table.
-const PORTS: [&str; 2] = ["UDP port 53", "TCP port 7422"];
-
 /// A single packet may be between its two counters when they are read.
 const ENOUGH: u64 = 2;
 
-/// Which of [`PORTS`] the firewall closes. While no container tries one, the last finding stays.
+/// Whether the firewall closes the node's ports for names (UDP) and for services (TCP) to
+/// containers. While no container tries one, the last finding stays.
 #[derive(Debug, Default)]
 pub struct Firewall {
     is_closed: [bool; 2],
@@ -21,26 +19,23 @@ impl Firewall {
         let count = |rest: &str| rest.split(' ').next()?.parse::<u64>().ok();
         let counts: Vec<u64> = table.split("counter packets ").skip(1).filter_map(count).collect();
         let [udp, tcp, udp_passed, tcp_passed] = counts[..] else { return };
-        for (is_closed, (came, passed)) in
-            self.is_closed.iter_mut().zip([(udp, udp_passed), (tcp, tcp_passed)])
-        {
+        let packets = [(udp, udp_passed), (tcp, tcp_passed)];
+        for (is_closed, (came, passed)) in self.is_closed.iter_mut().zip(packets) {
             *is_closed = passed == 0 && (*is_closed || came >= ENOUGH);
         }
     }
 
     /// What the admin is told.
     pub fn problem(&self) -> Option<String> {
-        let closed: Vec<&str> = PORTS
-            .into_iter()
-            .zip(self.is_closed)
-            .filter_map(|(port, is_closed)| is_closed.then_some(port))
-            .collect();
-        (!closed.is_empty()).then(|| {
-            format!(
-                "its firewall keeps containers from services: allow input to {} from the bridges or*",
-                closed.join(" and ")
-            )
-        })
+        let ports = match self.is_closed {
+            [false, false] => return None,
+            [true, false] => "UDP port 53",
+            [false, true] => "TCP port 7422",
+            [true, true] => "UDP port 53 and TCP port 7422",
+        };
+        Some(format!(
+            "its firewall keeps containers from services: allow input to {ports} from the bridges or*"
+        ))
     }
 }
 
