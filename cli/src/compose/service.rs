@@ -289,25 +289,19 @@ fn placement(mut section: Section<'_>, spec: &mut ServiceSpec) {
     let placement = &mut spec.template.placement;
     let (path, notes) = (section.at("constraints"), section.notes);
     for text in section.texts("constraints") {
-        match swarm::role(&text) {
+        let how = match swarm::role(&text) {
             Some(Role::Manager) => {
                 placement.constraints.extend("node.class==server".parse::<Constraint>().ok());
-                notes.remark(
-                    &path,
-                    Verdict::Mapped(format!("{text}: a node of the data centre (node.class==server)")),
-                );
+                "a node of the data centre (node.class==server)"
             }
-            Some(Role::Worker) => {
-                notes.remark(
-                    &path,
-                    Verdict::Mapped(format!("{text}: managers run no services, so that it always holds")),
-                );
-            }
+            Some(Role::Worker) => "managers run no services, so that it always holds",
             None => {
                 let read = swarm::constraint(&text).map_err(|error| error.to_string());
                 placement.constraints.extend(notes.check(&path, read));
+                continue;
             }
-        }
+        };
+        notes.remark(&path, Verdict::Mapped(format!("{text}: {how}")));
     }
     let (path, notes) = (section.at("preferences"), section.notes);
     for preference in section.list("preferences") {
