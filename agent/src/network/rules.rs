@@ -98,7 +98,7 @@ fn table<'a>(node: NodeId, mesh_port: u16, networks: impl Iterator<Item = &'a Ne
              ct original protocol 6 ct original proto-dst {port} drop\n"
         );
     }
-    // For `firewall`. Those of hosts have priorities from 0 (iptables, ufw) to 10 (firewalld).
+    // Read by `firewall`. A host's firewall has priority 0 (iptables, ufw) to 10 (firewalld).
     let gateways = all(|network| network.gateway().to_string());
     let counters = |chain: &str, priority: i32| {
         format!(

@@ -120,8 +120,8 @@ impl Cli {
     }
 }
 
-/// Names `--env-add` to who gives `service update` the `-e` or `--env` of `service create`, and so
-/// for the other lists. The most similar flag would be the one that removes.
+/// Suggests `--env-add` when `service update` is given the `-e` or `--env` of `service create`, and
+/// likewise for the other lists. By itself clap would suggest the flag that removes.
 pub(crate) fn with_tip(mut error: clap::Error) -> clap::Error {
     let said = |kind| error.get(kind).map(ToString::to_string).unwrap_or_default();
     let (typed, usage) = (said(ContextKind::InvalidArg), said(ContextKind::Usage));

@@ -30,8 +30,7 @@ const FAILURES_TOLD: usize = 3;
 /// A new service without a health check has to run so long. That shows a wrong command or a missing
 /// variable; the monitor time would be more than all the rest of most deployments.
 const FIRST_WATCH: Duration = Duration::from_millis(300);
-/// Of a replica that crashed before the wait began: a monitor time of hours must not outlast the
-/// wait.
+/// Caps the monitor time, which may be hours, for a replica that crashed before the wait began.
 const LONGEST_WATCH: Duration = Duration::from_secs(60);
 
 /// Part of the reason of a task whose volume's home is unknown.
@@ -140,13 +139,12 @@ impl Watched {
     }
 }
 
-/// Whether a service that has had no rollout is healthy only between two crashes, for all one
-/// knows.
+/// Whether a service without a rollout has a replica that crashed too lately to count as healthy.
 pub fn is_between_crashes(view: &ServiceView) -> bool {
     view.tasks.iter().any(|task| task.is_active() && has_just_crashed(&view.service, task))
 }
 
-/// A clock that is wrong here costs one watch too many, or too few.
+/// Goes by this machine's clock: if that is wrong, a replica is watched needlessly, or not at all.
 fn has_just_crashed(service: &Service, task: &Task) -> bool {
     let (time, last) = (service.spec.update.monitor.min(LONGEST_WATCH), task.observed.attempts.last());
     service.rollout.is_none()

@@ -241,7 +241,7 @@ impl Search {
         for (slot, starts) in starts {
             let mut from = self.find_tail(&slot, &starts, tail, None)?;
             let now = now();
-            // Those may be older or newer than the rest: both have their last lines.
+            // Lines dated after now may be the older or the newer ones: each kind gets a tail.
             if let Some(ahead) = from.filter(|from| *from > now) {
                 self.tails_ahead.insert(slot.clone(), ahead);
                 from = self.find_tail(&slot, &starts, tail, Some(now))?;

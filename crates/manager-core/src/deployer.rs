@@ -387,7 +387,7 @@ pub(crate) fn narrowed(view: ServiceView) -> ServiceView {
     ServiceView { service, ..view }
 }
 
-/// What else than another image makes a replica an old one; its placement does not, in the end.
+/// A template without its image and placement: the rest, whose change replaces every replica.
 fn beside_image(template: &TaskTemplate) -> TaskTemplate {
     let container =
         ContainerSpec { image: String::new(), signatures: Vec::new(), ..template.container.clone() };

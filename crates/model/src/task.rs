@@ -310,7 +310,7 @@ impl Task {
         self.desired == DesiredState::Running && !self.observed.state.is_terminal()
     }
 
-    /// Whether it is [repeated work](crate::service::ServiceSpec::repeats) whose last run ended well.
+    /// Whether it is [repeated work](crate::service::ServiceSpec::repeats) that last ended well.
     pub fn is_repeated(&self, service: &Service) -> bool {
         let last = self.observed.attempts.last().map(|attempt| &attempt.exit);
         last.is_some_and(|exit| exit.code == 0 && !exit.oom && !exit.is_from_outside())

@@ -322,9 +322,8 @@ steps! {
     resume Resume,
 }
 
-/// Whether this is a repetition of something that was done, and is in its own way now. The cluster
-/// answers what it is asked under a key as it did the first time; otherwise it refuses this change,
-/// whose release or generation is none.
+/// Whether the request repeats one that has succeeded. It asks under the same idempotency key for a
+/// change that names release or generation 0: the cluster repeats its first answer, or refuses.
 async fn is_done(caller: &Caller, service: &Service, mut wish: Option<Question>) -> bool {
     // A deploy token may ask for these, and for no update.
     match &mut wish {

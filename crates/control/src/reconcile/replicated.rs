@@ -106,8 +106,8 @@ struct Place {
     unfit: bool,
     /// It has a release that is held, and is beyond the share of the canaries.
     is_ahead: bool,
-    /// Its replica is the third one, say, of this service on its node; at last in its rack, if
-    /// it is spread over those.
+    /// Its replica is the third one, say, of this service on its node. With `spread`, later
+    /// rounds of sorting count in its rack or zone instead.
     count: usize,
     /// Tasks of other services on its node.
     others: usize,

@@ -29,7 +29,8 @@ pub struct Options {
     /// Where the packages go
     #[arg(long, value_name = "DIR", default_value = "target/package")]
     pub out: PathBuf,
-    /// The packages' version, such as 0.3.0+site1 for one with changes of your own [default: that of the sources]
+    /// The packages' version, such as 0.3.0+site1 for one with changes of your own
+    /// [default: that of the sources]
     #[arg(long)]
     pub version: Option<String>,
     /// Package the programs as tests use them: nothing is optimised, and little compressed
