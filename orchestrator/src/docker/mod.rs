@@ -28,7 +28,7 @@ use std::{sync::Arc, time::Duration};
 
 use ::http::{StatusCode, Uri};
 use axum::{
-    Json, Router,
+    Extension, Json, Router,
     body::Body,
     extract::Request,
     response::{IntoResponse, Response},
@@ -47,7 +47,7 @@ use model::{
     time::ClusterTime,
 };
 use serde_json::{Value, json};
-use tokio::time::Instant;
+use tokio::{sync::Mutex, time::Instant};
 use tower::ServiceExt as _;
 
 use crate::{
@@ -71,6 +71,7 @@ type Answered = Result<Json<Value>, Refusal>;
 
 /// Everything that it answers, with a version before the path and without.
 pub fn router(control: Arc<Control>) -> Router {
+    let listed = Arc::new(Mutex::new(services::Listed::default()));
     let api: Router = Router::new()
         .route("/_ping", get(system::ping))
         .route("/version", get(system::version))
@@ -82,7 +83,7 @@ pub fn router(control: Arc<Control>) -> Router {
         .route("/nodes", get(nodes::list))
         .route("/nodes/{id}", get(nodes::inspect).delete(nodes::remove))
         .route("/nodes/{id}/update", post(nodes::update))
-        .route("/services", get(services::list))
+        .route("/services", get(services::list).layer(Extension(listed)))
         .route("/services/create", post(services::create))
         .route("/services/{id}", get(services::inspect).delete(services::remove))
         .route("/services/{id}/update", post(services::update))

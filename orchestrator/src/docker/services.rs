@@ -1,16 +1,19 @@
 //! `/services`
 
-use ::http::{HeaderMap, StatusCode};
-use axum::{Json, body::Body, extract::Path};
+use std::{collections::BTreeMap, sync::Arc};
+
+use ::http::{HeaderMap, StatusCode, header::CONTENT_TYPE};
+use axum::{Extension, Json, body::Body, extract::Path, response::IntoResponse};
 use model::{
     command::Answer as Outcome,
-    id::Generation,
+    id::{Generation, ServiceId},
     network::Network,
     registry::HUB,
     request::{ApiError, ClusterStatus, ErrorCode, NodeView, Request, Response, ServiceRow, ServiceView},
     service::{Mode, Rollout, RolloutState, Service, ServiceSpec},
 };
 use serde_json::{Value, json};
+use tokio::sync::Mutex;
 
 use super::{
     Answered, Refusal, change, declaration, images, networks,
@@ -23,11 +26,48 @@ use crate::http::{Caller, passes_no_migration};
 /// Managers may touch a service between our reading and our writing; so often we look again.
 const ATTEMPTS: usize = 10;
 
+/// The JSON of the services as they were last listed. Clients list several times a second, and
+/// making it anew is most of what that costs.
+#[derive(Default)]
+pub struct Listed {
+    known: Known,
+    texts: BTreeMap<ServiceId, (Service, String)>,
+}
+
+impl Listed {
+    /// Forgets each text that was made of something else. Callers differ in what they may see, so
+    /// whole services are compared, and not their generations.
+    fn keep_for(&mut self, rows: &[ServiceRow], networks: Vec<Network>) {
+        if self.known.networks != networks {
+            *self = Self { known: Known { networks, ..Known::default() }, ..Self::default() };
+        }
+        let now: BTreeMap<ServiceId, &Service> =
+            rows.iter().map(|row| (row.service.id, &row.service)).collect();
+        self.texts.retain(|id, (was, _)| now.get(id).is_some_and(|is| *is == was));
+    }
+
+    /// A service's object without its closing brace, so that fields can follow.
+    fn fields(&mut self, of: Service) -> &str {
+        let (_, text) = self.texts.entry(of.id).or_insert_with(|| {
+            let mut text = service(&of, &self.known).to_string();
+            text.pop();
+            (of, text)
+        });
+        text
+    }
+}
+
 /// `GET /services`
-pub async fn list(caller: Caller, params: Params) -> Answered {
+pub async fn list(
+    caller: Caller,
+    params: Params,
+    Extension(listed): Extension<Arc<Mutex<Listed>>>,
+) -> Result<impl IntoResponse, Refusal> {
     let filters = params.filters(&["id", "label", "mode", "name", "runtime"])?;
-    let known = Known { networks: networks::all(&caller).await?, ..Known::default() };
-    let shown = rows(&caller).await?.into_iter().filter(|row| {
+    let (networks, rows) = (networks::all(&caller).await?, rows(&caller).await?);
+    let mut listed = listed.lock().await;
+    listed.keep_for(&rows, networks);
+    let shown = rows.into_iter().filter(|row| {
         let (id, spec) = (row.service.id.to_string(), &row.service.spec);
         filters.begins("id", &id)
             && filters.begins("name", &spec.name)
@@ -36,15 +76,21 @@ pub async fn list(caller: Caller, params: Params) -> Answered {
             && filters.is("runtime", "container")
     });
     let with_status = params.flag("status");
-    let one = |row: ServiceRow| {
-        let mut shown = service(&row.service, &known);
-        if with_status {
-            let desired = row.wanted + if mode(&row.service) == "replicated" { row.completed } else { 0 };
-            shown["ServiceStatus"] = json!({ "RunningTasks": row.healthy, "DesiredTasks": desired, "CompletedTasks": row.completed });
+    let mut body = String::from("[");
+    for (position, row) in shown.enumerate() {
+        let desired = row.wanted + if mode(&row.service) == "replicated" { row.completed } else { 0 };
+        if position > 0 {
+            body.push(',');
         }
-        shown
-    };
-    Ok(Json(shown.map(one).collect()))
+        body += listed.fields(row.service);
+        if with_status {
+            let status = json!({ "RunningTasks": row.healthy, "DesiredTasks": desired, "CompletedTasks": row.completed });
+            body += r#","ServiceStatus":"#;
+            body += &status.to_string();
+        }
+        body.push('}');
+    }
+    Ok(([(CONTENT_TYPE, "application/json")], body + "]"))
 }
 
 /// `GET /services/{id}`

@@ -765,3 +765,34 @@ fn dockers_past_events_have_each_change_of_a_service_also_of_one_that_is_gone() 
     let actions: Value = of_web.map(|event| event["Action"].clone()).collect();
     assert_eq!(actions, json!(["create", "update", "update", "remove"]), "{told}");
 }
+
+#[test]
+fn dockers_list_of_services_is_of_now_and_of_what_its_caller_may_see() {
+    let site = Site::start();
+    let path = |name: &str| site.cluster.dir().join(name);
+    let (file, certificates) = (path("ann.out.toml").display().to_string(), path("ann"));
+    site.cluster.ctl().ok(&["user", "create", "ann", "--role", "viewer", "--out", &file]).expect("a user");
+    let ann = site.cluster.ctl().with_config(path("ann.toml"));
+    ann.ok(&["context", "import", &file]).expect("imported");
+    ann.ok(&["context", "docker", "--dir", &certificates.display().to_string()]).expect("a certificate");
+    let viewer = client(&certificates, true);
+    let listed = |client: &Client| {
+        let request = client.get(format!("https://{}/services?status=1", site.cluster.address(0)));
+        let text = site.runtime.block_on(async { request.send().await?.text().await });
+        let all: Vec<Value> = serde_json::from_str(&text.expect("a list")).expect("JSON");
+        assert!(all.iter().all(|service| service["ServiceStatus"]["DesiredTasks"] == 2), "{all:?}");
+        all.iter().map(|it| it["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"][0].clone()).collect::<Value>()
+    };
+    assert_eq!(listed(&site.client), json!([]));
+    for value in ["1", "2"] {
+        let mut declared = web("registry.example/web:1");
+        declared["template"]["container"]["env"] = json!({ "A": value });
+        for name in ["/services/one", "/services/two"] {
+            assert!(site.put(name, &declared).0.is_success());
+        }
+        let shown = format!("A={value}");
+        assert_eq!(listed(&site.client), json!([shown, shown]));
+        assert_eq!(listed(&viewer), json!(["A=(hidden)", "A=(hidden)"]));
+        assert_eq!(listed(&site.client), json!([shown, shown]));
+    }
+}
