@@ -52,14 +52,12 @@ pub(super) fn convert(name: &str, mut section: Section<'_>, known: &Known, said:
         said.may_end.push(spec.name.clone());
     }
     restart(&mut section, &mut spec.template.restart);
+    let has_scale = section.has("scale");
     resources(&mut section, &mut spec);
-    let tries = spec.template.restart.max_attempts;
     if let Some(deploy) = section.section("deploy") {
+        let before = spec.clone();
         self::deploy(deploy, &mut spec);
-    }
-    if tries.is_some() && tries != spec.template.restart.max_attempts {
-        let text = "restart_policy replaces its number, as with Compose; write max_attempts there";
-        section.notes.remark(&section.at("restart"), Verdict::Mapped(text.to_owned()));
+        note_overruled(&section, has_scale, &before, &spec);
     }
     // As Docker has it: what reads labels on the nodes, such as a collector of logs, knows the stack by it.
     spec.template.container.labels.insert(NAMESPACE.to_owned(), known.stack.clone());
@@ -177,6 +175,28 @@ fn resources(section: &mut Section<'_>, spec: &mut ServiceSpec) {
     device::devices(section, "gpus", &mut spec.template.container.counted);
 }
 
+/// Tells which keys beside the image `deploy` has replaced.
+fn note_overruled(section: &Section<'_>, has_scale: bool, before: &ServiceSpec, after: &ServiceSpec) {
+    let tries = before.template.restart.max_attempts;
+    if tries.is_some() && tries != after.template.restart.max_attempts {
+        let text = "restart_policy replaces its number, as with Compose; write max_attempts there";
+        section.notes.remark(&section.at("restart"), Verdict::Mapped(text.to_owned()));
+    }
+    let (old, new) = (before.template.container.resources, after.template.container.resources);
+    let differs = |old: u64, new: u64| old != 0 && old != new;
+    for (key, is_replaced, by) in [
+        ("scale", has_scale && before.mode != after.mode, "mode or replicas"),
+        ("cpus", differs(old.cpu_limit_millis, new.cpu_limit_millis), "resources"),
+        ("mem_limit", differs(old.memory_limit, new.memory_limit), "resources"),
+        ("mem_reservation", differs(old.memory_reserve, new.memory_reserve), "resources"),
+    ] {
+        if is_replaced {
+            let text = format!("deploy says otherwise with {by}, and that holds; write one of them");
+            section.notes.remark(&section.at(key), Verdict::Ignored(text));
+        }
+    }
+}
+
 fn limit_of_pids(section: &mut Section<'_>, key: &str) -> u32 {
     let limit =
         section.read(key, |text| text.parse::<i64>().map_err(|_| format!("\"{text}\" is no whole number")));
@@ -212,7 +232,12 @@ fn deploy(mut section: Section<'_>, spec: &mut ServiceSpec) {
         if let Some(mut limits) = resources.section("limits") {
             own.cpu_limit_millis = limits.read("cpus", value::cores).unwrap_or(own.cpu_limit_millis);
             own.memory_limit = limits.bytes("memory").unwrap_or(own.memory_limit);
-            own.pids_limit = own.pids_limit.max(limit_of_pids(&mut limits, "pids"));
+            let pids = limit_of_pids(&mut limits, "pids");
+            if pids.min(own.pids_limit) != 0 && pids != own.pids_limit {
+                let text = "the higher of this and pids_limit holds; write one of them";
+                limits.notes.remark(&limits.at("pids"), Verdict::Mapped(text.to_owned()));
+            }
+            own.pids_limit = own.pids_limit.max(pids);
             limits.finish();
         }
         if let Some(mut kept) = resources.section("reservations") {

@@ -251,6 +251,15 @@ fn a_key_that_another_one_overrules_is_told() {
         ("a", "ports", "ports: ['80:80']"),
         ("b", "ports", "ports: ['80:80'], x-orch: { schedule: '0 3 * * *' }"),
         ("b", "restart", "restart: 'on-failure:1', deploy: { restart_policy: { delay: 5s } }"),
+        ("b", "scale", "scale: 3, deploy: { mode: global }"),
+        ("b", "scale", "scale: 1, deploy: { replicas: 2 }"),
+        ("b", "cpus", "cpus: 1, deploy: { resources: { limits: { cpus: 2 } } }"),
+        ("b", "mem_limit", "mem_limit: 1g, deploy: { resources: { limits: { memory: 2g } } }"),
+        (
+            "b",
+            "deploy.resources.limits.pids",
+            "pids_limit: 99, deploy: { resources: { limits: { pids: 50 } } }",
+        ),
         ("b", "x-orch", "extra_hosts: ['db:192.0.2.1'], x-orch: { host: 'ldap:192.0.2.2' }"),
     ] {
         let other = if name == "a" { web } else { "{ image: 'web:1' }" };
