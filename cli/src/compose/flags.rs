@@ -38,7 +38,7 @@ pub(super) fn scheduled(flags: Value, spec: &ServiceSpec, service: &Section<'_>)
     let restart = &mut base.template.restart;
     // What is to run for ever asks for no retries: as with `cron set`, it gets none.
     if restart.condition != RestartCondition::Any || restart.max_attempts.is_some() {
-        *restart = declaration::swarm::restart_of_job(restart);
+        super::retry_as_job(restart, &service.path, service.notes);
     }
     let cron = spec::job::cron(&set, base).map_err(|failure| failure.to_string())?;
     note_dropped(&set.create.flags, spec, &cron.job, service);

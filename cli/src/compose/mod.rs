@@ -33,7 +33,7 @@ use model::{
     item::ItemKind,
     job::JobPolicy,
     network::NetworkSpec,
-    service::ServiceSpec,
+    service::{RestartPolicy, ServiceSpec},
     validate::{Problem, validate_cron, validate_network, validate_service},
 };
 use serde_json::Value;
@@ -365,11 +365,11 @@ fn convert(mut tree: Section<'_>, mut known: Known) -> Stack {
     for spec in specs.iter_mut().filter(|spec| complete.contains(&spec.name)) {
         // Others wait for its end, so that it has one.
         spec.job.get_or_insert_with(JobPolicy::default);
-        spec.template.restart = declaration::swarm::restart_of_job(&spec.template.restart);
+        let path = format!("services.{}", short(&spec.name, &known.stack));
+        retry_as_job(&mut spec.template.restart, &path, notes);
         if !std::mem::take(&mut spec.ports).is_empty() {
-            let path = format!("services.{}.ports", short(&spec.name, &known.stack));
             let text = "others wait for its end, and a job publishes no port";
-            notes.remark(&path, Verdict::Ignored(text.to_owned()));
+            notes.remark(&format!("{path}.ports"), Verdict::Ignored(text.to_owned()));
         }
     }
     let all = || specs.iter().chain(crons.iter().map(|cron| &*cron.job));
@@ -425,6 +425,15 @@ fn convert(mut tree: Section<'_>, mut known: Known) -> Stack {
         left_out,
         remarks: Vec::new(),
     }
+}
+
+/// Makes the restarts of the service at `path` those of a job.
+fn retry_as_job(restart: &mut RestartPolicy, path: &str, notes: &Notes) {
+    if !restart.window.is_zero() {
+        let text = "it runs as a job, whose retries count for its whole life";
+        notes.remark(&format!("{path}.deploy.restart_policy.window"), Verdict::Ignored(text.to_owned()));
+    }
+    *restart = declaration::swarm::restart_of_job(restart);
 }
 
 /// What a service is called in the files.

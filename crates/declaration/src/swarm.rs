@@ -59,7 +59,7 @@ pub fn restart_of_job(said: &RestartPolicy) -> RestartPolicy {
         RestartCondition::None => 0,
         _ => said.max_attempts.unwrap_or(3),
     });
-    RestartPolicy { delay: said.delay, max_delay: said.max_delay, ..retries }
+    RestartPolicy { delay: said.delay, max_delay: said.max_delay, stable_after: said.stable_after, ..retries }
 }
 
 /// Writes a health check with more than one word after `CMD-SHELL` as the engine runs it. Returns

@@ -267,3 +267,17 @@ fn a_key_that_another_one_overrules_is_told() {
         assert_ne!(verdict(&stack, &format!("services.{name}.{key}")), &Verdict::Honoured, "{fields}");
     }
 }
+
+#[test]
+fn what_becomes_a_job_keeps_its_stable_time_and_is_told_of_its_window() {
+    let web = "web: { image: 'web:1', depends_on: { a: { condition: service_completed_successfully } } }";
+    let job = "image: 'a:1', deploy: { restart_policy: { max_attempts: 2, window: 1m } }";
+    let awaited = format!("a: {{ {job}, x-orch: {{ restart-stable-after: 5s }} }}");
+    let night = format!("b: {{ {job}, x-orch: {{ schedule: '0 3 * * *' }} }}");
+    let stack = one(&format!("services: {{ {web}, {awaited}, {night} }}"));
+    assert_eq!(service(&stack, "lab_a").template.restart.stable_after, Duration::from_secs(5));
+    for name in ["a", "b"] {
+        let path = format!("services.{name}.deploy.restart_policy.window");
+        assert!(matches!(verdict(&stack, &path), Verdict::Ignored(_)), "{name}");
+    }
+}
