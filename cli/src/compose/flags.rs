@@ -10,7 +10,7 @@ use serde_json::Value;
 use super::section::{Section, Verdict, scalar};
 use crate::{
     args::{Create, CronSet, SpecFlags},
-    spec,
+    spec, value,
 };
 
 /// The section for what Compose cannot say.
@@ -24,6 +24,7 @@ pub(super) fn own_flags(
 ) -> Result<ServiceSpec, String> {
     let mut create: Create = parsed(flags)?;
     keep_needs(&mut create.flags, spec);
+    keep_names(&mut create, spec);
     let (changed, problems) =
         spec::create::draft(&create, spec.clone()).map_err(|failure| failure.to_string())?;
     note_dropped(&create.flags, spec, &changed, service);
@@ -34,6 +35,7 @@ pub(super) fn own_flags(
 pub(super) fn scheduled(flags: Value, spec: &ServiceSpec, service: &Section<'_>) -> Result<CronSpec, String> {
     let mut set: CronSet = parsed(flags)?;
     keep_needs(&mut set.create.flags, spec);
+    keep_names(&mut set.create, spec);
     let mut base = ServiceSpec { ports: Vec::new(), ..spec.clone() };
     let restart = &mut base.template.restart;
     // What is to run for ever asks for no retries: as with `cron set`, it gets none.
@@ -56,6 +58,17 @@ fn keep_needs(flags: &mut SpecFlags, spec: &ServiceSpec) {
     let others = spec.needs.iter().map(String::as_str).filter(|name| !named.contains(name));
     let all = named.iter().copied().chain(others).collect::<Vec<_>>().join(",");
     flags.needs = Some(all);
+}
+
+/// `alias=` of a network would replace the names by which the stack's other services call this one.
+fn keep_names(create: &mut Create, spec: &ServiceSpec) {
+    for text in &mut create.lists.network {
+        let (network, given) = value::network_use(text);
+        let Some(names) = spec.aliases.get(&network).filter(|_| !given.is_empty()) else { continue };
+        for name in names.iter().filter(|name| !given.contains(name)) {
+            text.extend([",alias=", name.as_str()]);
+        }
+    }
 }
 
 /// Tells what flags have taken out of the file's lists, such as `extra_hosts`.

@@ -281,3 +281,9 @@ fn what_becomes_a_job_keeps_its_stable_time_and_is_told_of_its_window() {
         assert!(matches!(verdict(&stack, &path), Verdict::Ignored(_)), "{name}");
     }
 }
+
+#[test]
+fn an_alias_of_flags_comes_beside_the_name_of_the_service() {
+    let stack = one("services: { db: { image: 'db:1', x-orch: { network: 'name=lab_default,alias=sql' } } }");
+    assert_eq!(service(&stack, "lab_db").aliases["lab_default"], ["sql", "db"]);
+}
