@@ -27,7 +27,7 @@ pub(super) fn own_flags(
     keep_names(&mut create, spec);
     let (changed, problems) =
         spec::create::draft(&create, spec.clone()).map_err(|failure| failure.to_string())?;
-    note_dropped(&create.flags, spec, &changed, service);
+    note_dropped(&create, spec, &changed, service);
     problems.finish(changed).map_err(|problems| crate::exit::Failure::from(problems).to_string())
 }
 
@@ -43,7 +43,7 @@ pub(super) fn scheduled(flags: Value, spec: &ServiceSpec, service: &Section<'_>)
         super::retry_as_job(restart, &service.path, service.notes);
     }
     let cron = spec::job::cron(&set, base).map_err(|failure| failure.to_string())?;
-    note_dropped(&set.create.flags, spec, &cron.job, service);
+    note_dropped(&set.create, spec, &cron.job, service);
     if !spec.ports.is_empty() {
         let text = "it runs by a schedule, and a job publishes no port";
         service.notes.remark(&service.at("ports"), Verdict::Ignored(text.to_owned()));
@@ -72,9 +72,13 @@ fn keep_names(create: &mut Create, spec: &ServiceSpec) {
 }
 
 /// Tells what flags have taken out of the file's lists, such as `extra_hosts`.
-fn note_dropped(flags: &SpecFlags, before: &ServiceSpec, after: &ServiceSpec, service: &Section<'_>) {
+fn note_dropped(create: &Create, before: &ServiceSpec, after: &ServiceSpec, service: &Section<'_>) {
+    if create.file.is_some() {
+        let text = "file is the whole declaration, with name and networks: keys beside x-orch have no effect";
+        service.notes.remark(&service.at(OWN), Verdict::Mapped(text.to_owned()));
+    }
     let (before, after) = (&before.template.container.runtime, &after.template.container.runtime);
-    for text in spec::runtime::dropped(&flags.runtime, before, after) {
+    for text in spec::runtime::dropped(&create.flags.runtime, before, after) {
         service.notes.remark(&service.at(OWN), Verdict::Mapped(text));
     }
 }

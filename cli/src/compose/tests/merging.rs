@@ -287,3 +287,13 @@ fn an_alias_of_flags_comes_beside_the_name_of_the_service() {
     let stack = one("services: { db: { image: 'db:1', x-orch: { network: 'name=lab_default,alias=sql' } } }");
     assert_eq!(service(&stack, "lab_db").aliases["lab_default"], ["sql", "db"]);
 }
+
+#[test]
+fn a_file_of_flags_tells_that_it_replaces_the_other_keys() {
+    let directory = tempfile::tempdir().unwrap();
+    let path = directory.path().join("db.toml");
+    std::fs::write(&path, "name = 'lab_db'\n[template.container]\nimage = 'db:2'\n").unwrap();
+    let db = format!("{{ image: 'db:1', x-orch: {{ file: '{}' }} }}", path.display());
+    let stack = one(&format!("services: {{ db: {db} }}"));
+    assert!(matches!(verdict(&stack, "services.db.x-orch"), Verdict::Mapped(_)));
+}
