@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use http::{Method, StatusCode};
 use model::{
     item::ItemKind,
+    placement::Constraint,
     request::{ErrorCode, ItemView, PreviewedTask, Request},
     service::{RolloutState, ServiceSpec, Slot},
 };
@@ -357,7 +358,7 @@ async fn plan<'a>(
         let kind = &kinds[place];
         let query = together(&document, &mounts);
         let told = foretell(client, kind, &document, &query).await?;
-        for warning in told.iter().flat_map(|told| &told.warnings) {
+        for warning in told.iter().flat_map(|told| &told.warnings).chain(&misspelt(&document)) {
             output::warn(format!("{}/{}: {warning}", kind.kind, document.name));
         }
         planned.push(Step { kind, document, query, told });
@@ -388,6 +389,25 @@ async fn plan<'a>(
     let mut ordered: Vec<_> = is_last.into_iter().zip(planned).collect();
     ordered.sort_by_key(|(is_last, _)| *is_last);
     Ok(ordered.into_iter().map(|(_, step)| step).collect())
+}
+
+/// Warnings about constraints that flags and Compose files would translate, such as `amd64`. A
+/// declaration is taken as it is.
+fn misspelt(document: &Document) -> Vec<String> {
+    let tree = document.tree();
+    // A cron has them in its job.
+    let lists = [&tree, &tree["job"]].map(|spec| &spec["template"]["placement"]["constraints"]);
+    let warning = |text: &str| {
+        let (given, meant) = (text.parse::<Constraint>().ok()?, Constraint::of_swarm(text).ok()?);
+        (given != meant).then(|| format!("constraint {given}: no node says {}; write {meant}", given.value))
+    };
+    lists
+        .into_iter()
+        .filter_map(Value::as_array)
+        .flatten()
+        .filter_map(Value::as_str)
+        .filter_map(warning)
+        .collect()
 }
 
 /// What the managers say of a declaration: what it would do, or their refusal.
@@ -633,6 +653,19 @@ mod tests {
         let missing =
             refused(ErrorCode::Invalid, "template.container.secrets.db: there is no secret of this name");
         assert!(may_end(&missing, "secret", "db") && !may_end(&missing, "config", "db"));
+    }
+
+    #[test]
+    fn a_platform_that_nodes_call_otherwise_is_warned_of() {
+        let constraints = ["node.platform.arch==amd64", "node.platform.os==linux", "node.labels.a==amd64"];
+        let template = json!({ "placement": { "constraints": constraints } });
+        for tree in [
+            json!({ "kind": "service", "name": "a", "template": template }),
+            json!({ "kind": "cron", "name": "a", "job": { "template": template } }),
+        ] {
+            let said = misspelt(&Document::new(tree).expect("a declaration"));
+            assert!(said.len() == 1 && said[0].ends_with("write node.platform.arch==x86_64"), "{said:?}");
+        }
     }
 
     #[test]
