@@ -142,15 +142,21 @@ impl Engine {
         let all = ListContainersOptionsBuilder::new().all(true).build();
         let containers = client.list_containers(Some(all)).await?;
         let mut in_use = for_rollbacks(&containers);
+        // It may have been fetched under another name: with a tag, or with its registry left out.
+        let digests: BTreeSet<String> =
+            in_use.iter().filter_map(|name| Some(name.split_once('@')?.1.to_owned())).collect();
+        let is_way_back = |name: &String| name.split_once('@').is_some_and(|(_, it)| digests.contains(it));
         let ids: BTreeSet<String> =
             containers.into_iter().filter_map(|container| container.image_id).collect();
         let known: Vec<String> = images.wanted().keys().cloned().collect();
         for image in known {
             match client.inspect_image(&image).await {
-                Ok(found) if found.id.as_ref().is_some_and(|id| ids.contains(id)) => {
-                    in_use.insert(image);
+                Ok(found) => {
+                    let has_container = found.id.as_ref().is_some_and(|id| ids.contains(id));
+                    if has_container || found.repo_digests.iter().flatten().any(is_way_back) {
+                        in_use.insert(image);
+                    }
                 }
-                Ok(_) => {}
                 // Somebody else removed it.
                 Err(DockerError::DockerResponseServerError { status_code: 404, .. }) => {
                     images.forget(&image).await
@@ -249,7 +255,10 @@ pub fn repository(image: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+    use crate::engine::testing::scripted;
 
     #[test]
     fn images_of_containerds_store_lie_where_that_says_unless_the_engine_runs_its_own() {
@@ -276,6 +285,24 @@ mod tests {
         let wanted = wanted.map(|(image, when)| (image.to_owned(), when)).into();
         assert_eq!(unneeded(&wanted, &BTreeSet::new()), ["r/web:1", "r/web:2", "r/web:3"]);
         assert_eq!(unneeded(&wanted, &["r/web:2".to_owned()].into()), ["r/web:1", "r/web:3"]);
+    }
+
+    #[tokio::test]
+    async fn the_image_of_a_rollback_stays_whatever_name_it_was_fetched_by() {
+        for (previous, removed) in [("docker.io/library/web:1@sha256:1", 0), ("web@sha256:2", 1)] {
+            let place = tempfile::tempdir().unwrap();
+            let images = Images::new(place.path(), MAX_USED);
+            for image in ["web@sha256:1", "web@sha256:2", "web@sha256:3"] {
+                images.fetched(image).await;
+            }
+            let containers = json!([{ "Labels": { SERVICE_NAME: "web", PREVIOUS_IMAGE: previous } }]);
+            let engine = scripted(move |call| match call.strip_prefix("GET /images/") {
+                Some(rest) => (200, json!({ "RepoDigests": [rest.split('/').next()] })),
+                None if call.starts_with("GET /containers/json") => (200, containers.clone()),
+                None => (200, json!([])),
+            });
+            assert_eq!(engine.remove_unneeded(&images, "/nowhere").await.unwrap(), removed, "{previous}");
+        }
     }
 
     #[tokio::test]
