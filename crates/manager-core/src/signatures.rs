@@ -13,7 +13,7 @@ use model::{
         Policy, Refusal, Require,
         signing::{choose, is_signed, signers, why_not},
     },
-    registry::{ImageName, is_named},
+    registry::{HUB, ImageName, is_named, tells_registry},
     request::{ApiError, Request},
     service::{ImagePin, Service, ServiceSpec},
     signature::{FoundSignature, ImageSignature},
@@ -160,6 +160,11 @@ impl Manager {
         let Some(name) = ImageName::parse(image) else {
             return "an engine's own image is of no registry, which could have one; name the image".into();
         };
+        // Signatures take such a name for Docker Hub's, and nobody looks for it there.
+        if !tells_registry(image) && self.store.default_registry().host() != Some(HUB) {
+            return "its name tells no registry, and signatures go by the full name: write it with its host"
+                .into();
+        }
         if self.store.registry_of(image).is_none() {
             let host = name.host;
             return format!(

@@ -11,7 +11,7 @@ use model::{
     identity::Identity,
     job::JobPolicy,
     policy::PolicySpec,
-    registry::RegistrySpec,
+    registry::{DefaultRegistry, RegistrySpec},
     request::{ApiError, ErrorCode, Request, Response},
     service::{ReleaseNote, RestartPolicy, Service, ServiceSpec, TemplateVersion},
     session::PROTOCOL,
@@ -224,6 +224,18 @@ fn what_is_not_signed_as_the_policy_says_is_refused_with_the_reason_and_whom_to_
     world.registry = None;
     let text = refusal(&mut world, TAG);
     assert!(text.contains("did not answer within"), "{text}");
+}
+
+#[test]
+fn signed_image_that_is_refused_for_its_short_name_is_told_to_name_its_registry() {
+    for default in [DefaultRegistry::Disabled, DefaultRegistry::Host("reg.example".into())] {
+        let mut world = site(good);
+        let mut settings = world.store(ONE).cluster().expect("a cluster").settings.clone();
+        settings.default_registry = default;
+        world.admin(Request::SetSettings(settings));
+        let text = refusal(&mut world, "app:1");
+        assert!(text.contains("write it with its host"), "{text}");
+    }
 }
 
 #[test]
