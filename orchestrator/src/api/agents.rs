@@ -1,8 +1,12 @@
 //! The agents' sessions and the log streams that they push.
 
-use std::{pin::Pin, time::Duration};
+use std::{
+    pin::Pin,
+    time::{Duration, Instant},
+};
 
-use axum::{Extension, Router};
+use ::http::{HeaderValue, header::CONNECTION};
+use axum::{Extension, Router, middleware::map_response};
 use hyper::server::conn::http1;
 use hyper_util::{
     rt::{TokioIo, TokioTimer},
@@ -43,6 +47,8 @@ const STREAM_PATIENCE: Duration = Duration::from_secs(5);
 const BUFFER: usize = 64 << 10;
 /// Pieces of an answer that wait for the agent.
 const PIECES: usize = 4;
+/// For how long a container's connection is kept for further requests.
+const KEPT: Duration = Duration::from_secs(60);
 
 /// The service.
 pub struct Agents {
@@ -162,7 +168,8 @@ impl agents_server::Agents for Agents {
         let (served, carried) = duplex(BUFFER);
         let (from_api, mut to_api) = split(carried);
         let (answers, frames) = mpsc::channel(PIECES);
-        let docker = TowerToHyperService::new(self.docker.clone().layer(Extension(peer)));
+        let docker = kept_until(self.docker.clone().layer(Extension(peer)), Instant::now() + KEPT);
+        let docker = TowerToHyperService::new(docker);
         tokio::spawn(async move {
             let _held = place;
             let serving = async {
@@ -210,4 +217,34 @@ async fn receive(
         inputs.send(Input::Core(event)).await.map_err(|_| "the manager is shutting down".to_owned())?;
     }
     Ok(())
+}
+
+/// From then on an answer is the last one of its connection. The leader is shown the node's
+/// certificate of the handshake, and refuses one that has ended: a program that asks every few
+/// seconds would never come to the renewed one.
+fn kept_until(docker: Router, end: Instant) -> Router {
+    docker.layer(map_response(move |mut answer: axum::response::Response| {
+        if Instant::now() >= end {
+            answer.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
+        }
+        std::future::ready(answer)
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use axum::body::Body;
+    use tower::ServiceExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_container_is_told_to_connect_again_once_its_connection_is_old() {
+        for (left, closes) in [(KEPT * 60, false), (Duration::ZERO, true)] {
+            let docker = Router::new().fallback(async || "OK");
+            let request = ::http::Request::new(Body::empty());
+            let answer = kept_until(docker, Instant::now() + left).oneshot(request).await.unwrap();
+            assert_eq!(answer.headers().get(CONNECTION).is_some_and(|value| value == "close"), closes);
+        }
+    }
 }
