@@ -3,7 +3,7 @@
 use model::{
     id::{ClusterId, MemberId, NodeId},
     node::Availability,
-    request::{ClusterStatus, Request, Response},
+    request::{ApiError, ClusterStatus, Request, Response},
     time::ClusterTime,
 };
 
@@ -47,6 +47,20 @@ fn status() -> ClusterStatus {
     }
 }
 
+/// A cluster with one node and nothing else.
+fn one_node(request: &Request) -> Result<Response, ApiError> {
+    match request {
+        Request::ListNodes => Ok(Response::Nodes(vec![node()])),
+        Request::ListMembers => Ok(Response::Members(Vec::new())),
+        Request::List(_) => Ok(Response::Freezes(Vec::new())),
+        Request::ListServices => Ok(Response::Services(Vec::new())),
+        Request::ListTasks(_) => Ok(Response::Tasks(Vec::new())),
+        Request::GetStatus => Ok(Response::Status(Box::new(status()))),
+        Request::UpdateNode { .. } => Ok(changed()),
+        request => unexpected(request),
+    }
+}
+
 #[tokio::test]
 async fn a_node_that_is_activated_during_its_patch_is_not_rebooted() {
     let site = Site::new();
@@ -57,13 +71,6 @@ async fn a_node_that_is_activated_during_its_patch_is_not_rebooted() {
     host(&site, &format!("*uname*) echo node={} ;; {arms}", NodeId(1)));
     let patched = site.dir.path().join("patched");
     let script = move |request: &Request, _| match request {
-        Request::ListNodes => Ok(Response::Nodes(vec![node()])),
-        Request::ListMembers => Ok(Response::Members(Vec::new())),
-        Request::List(_) => Ok(Response::Freezes(Vec::new())),
-        Request::ListServices => Ok(Response::Services(Vec::new())),
-        Request::ListTasks(_) => Ok(Response::Tasks(Vec::new())),
-        Request::GetStatus => Ok(Response::Status(Box::new(status()))),
-        Request::UpdateNode { .. } => Ok(changed()),
         Request::GetNode(_) => {
             let mut view = node();
             if !patched.exists() {
@@ -71,12 +78,25 @@ async fn a_node_that_is_activated_during_its_patch_is_not_rebooted() {
             }
             Ok(Response::Node(Box::new(view)))
         }
-        request => unexpected(request),
+        request => one_node(request),
     };
     let manager = site.manager(Vec::new(), script).await;
     let ended = site.run(&manager, "node maintain h1 --reboot --run my-patch").await;
     ended.check(1, &["h1: somebody has ended its drain; its reboot is still due"]);
     assert!(!ended.out.contains("takes no tasks"), "{ended:?}");
+}
+
+#[tokio::test]
+async fn a_node_that_is_removed_before_its_turn_is_not_patched() {
+    let site = Site::new();
+    host(&site, "*my-patch*) : >patched ;;");
+    let script = |request: &Request, call: usize| match request {
+        Request::ListNodes if call > 0 => Ok(Response::Nodes(Vec::new())),
+        request => one_node(request),
+    };
+    let manager = site.manager(Vec::new(), script).await;
+    site.run(&manager, "node maintain --all --run my-patch").await.check(0, &["h1: left alone"]);
+    assert!(!site.dir.path().join("patched").exists());
 }
 
 #[tokio::test]

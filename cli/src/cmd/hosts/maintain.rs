@@ -159,7 +159,9 @@ impl Maintenance<'_> {
 
     async fn care(&self, name: &str) -> Result<Report, Failure> {
         // Anew: it may have changed since the first host's turn.
-        let machine = machines(self.client).await?.remove(name).unwrap_or_default();
+        let Some(machine) = machines(self.client).await?.remove(name) else {
+            return Ok(Report::new(name, Outcome::Unchanged, "left alone: nothing has this name any more"));
+        };
         let node = machine.node.as_ref().map(|view| &view.node);
         let is_off = node.is_some_and(|node| node.state != NodeState::Ready);
         if is_off && node.is_some_and(|node| node.spec.class == NodeClass::Workstation) {
