@@ -3,7 +3,7 @@
 use model::{
     id::{ClusterId, MemberId, NodeId},
     node::Availability,
-    request::{ApiError, ClusterStatus, Request, Response},
+    request::{ApiError, ClusterStatus, ErrorCode, Request, Response},
     time::ClusterTime,
 };
 
@@ -97,6 +97,22 @@ async fn a_node_that_is_removed_before_its_turn_is_not_patched() {
     let manager = site.manager(Vec::new(), script).await;
     site.run(&manager, "node maintain --all --run my-patch").await.check(0, &["h1: left alone"]);
     assert!(!site.dir.path().join("patched").exists());
+}
+
+#[tokio::test]
+async fn a_node_that_is_removed_before_its_turn_does_not_end_an_upgrade() {
+    let site = Site::new();
+    for package in ["orch-manager_9.0.0_amd64.deb", "orch-agent_9.0.0_amd64.deb"] {
+        std::fs::write(site.dir.path().join(package), "").expect("written");
+    }
+    host(&site, "");
+    let script = |request: &Request, _| match request {
+        Request::GetNode(_) => Err(ApiError::new(ErrorCode::NotFound, "there is no such node")),
+        request => one_node(request),
+    };
+    let manager = site.manager(Vec::new(), script).await;
+    let ended = site.run(&manager, &format!("upgrade --packages {}", site.dir.path().display())).await;
+    ended.check(0, &["h1: left alone: it was removed"]);
 }
 
 #[tokio::test]

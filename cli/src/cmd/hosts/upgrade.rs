@@ -8,7 +8,7 @@ use std::cell::Cell;
 
 use model::{
     node::{NodeClass, NodeState},
-    request::{MemberStatus, NodeView},
+    request::{ErrorCode, MemberStatus, NodeView},
 };
 use semver::Version;
 
@@ -171,7 +171,11 @@ impl Upgrade<'_> {
         }
         let id = view.node.id.to_string();
         let work = async {
-            // Anew for each: a freeze may have begun since the upgrade did.
+            // Anew for each: since the upgrade began, it may have been removed or frozen.
+            let known = get_node(self.client, id.clone()).await;
+            if known.is_err_and(|failure| failure.api == Some(ErrorCode::NotFound)) {
+                return Ok(Some(Report::new(name, Outcome::Unchanged, "left alone: it was removed")));
+            }
             if let Some(report) = frozen(&freeze::views(self.client).await?, view) {
                 return Ok(Some(report));
             }
