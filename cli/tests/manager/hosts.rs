@@ -116,6 +116,26 @@ async fn a_node_that_is_removed_before_its_turn_does_not_end_an_upgrade() {
 }
 
 #[tokio::test]
+async fn a_node_that_is_paused_during_its_patch_stays_so() {
+    let site = Site::new();
+    host(&site, &format!("*uname*) echo node={} ;; *my-patch*) : >patched ;;", NodeId(1)));
+    let patched = site.dir.path().join("patched");
+    let script = move |request: &Request, _| match request {
+        Request::GetNode(_) => {
+            let mut view = node();
+            view.node.facts.engine_ok = true;
+            view.node.spec.availability =
+                if patched.exists() { Availability::Pause } else { Availability::Drain };
+            Ok(Response::Node(Box::new(view)))
+        }
+        Request::UpdateNode { .. } if patched.exists() => unexpected(request),
+        request => one_node(request),
+    };
+    let manager = site.manager(Vec::new(), script).await;
+    site.run(&manager, "node maintain h1 --run my-patch").await.check(0, &["h1: patched"]);
+}
+
+#[tokio::test]
 async fn an_installation_passes_on_the_warnings_of_the_join() {
     let site = Site::new();
     std::fs::write(site.dir.path().join("orch-agent_9.0.0_amd64.deb"), "").expect("written");

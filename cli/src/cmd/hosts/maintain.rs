@@ -222,7 +222,11 @@ impl Maintenance<'_> {
             treated => treated.map_err(unfinished)?,
         };
         if let Some(node) = takes_tasks {
-            self.set(node.id, node.spec.availability).await.map_err(unfinished)?;
+            // Whoever has paused it meanwhile has the last word.
+            let now = get_node(self.client, node.id.to_string()).await.map_err(unfinished)?;
+            if now.node.spec.availability == Availability::Drain {
+                self.set(node.id, node.spec.availability).await.map_err(unfinished)?;
+            }
         }
         self.drained.set(None);
         self.until(name, "every service is as well as before", async || {
