@@ -5,6 +5,7 @@ use model::{
     node::Availability,
     request::{ApiError, ClusterStatus, ErrorCode, Request, Response},
     time::ClusterTime,
+    validate::Problem,
 };
 
 use crate::{
@@ -133,6 +134,26 @@ async fn a_node_that_is_paused_during_its_patch_stays_so() {
     };
     let manager = site.manager(Vec::new(), script).await;
     site.run(&manager, "node maintain h1 --run my-patch").await.check(0, &["h1: patched"]);
+}
+
+#[tokio::test]
+async fn force_stops_nothing_that_a_paused_node_would_not_start_again() {
+    let site = Site::new();
+    host(&site, &format!("*uname*) echo node={} ;;", NodeId(1)));
+    let script = |request: &Request, _| match request {
+        Request::ListNodes => {
+            let mut view = node();
+            view.node.spec.availability = Availability::Pause;
+            Ok(Response::Nodes(vec![view]))
+        }
+        Request::UpdateNode { change, .. } if change.if_room => {
+            let problems = vec![Problem { path: "db.1".into(), message: "its volume is here".into() }];
+            Err(ApiError { problems, ..ApiError::new(ErrorCode::Conflict, "it is not drained") })
+        }
+        request => one_node(request),
+    };
+    let manager = site.manager(Vec::new(), script).await;
+    site.run(&manager, "node maintain h1 --reboot --force").await.check(1, &["h1: it is paused", "db.1"]);
 }
 
 #[tokio::test]

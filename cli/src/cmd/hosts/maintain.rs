@@ -11,7 +11,7 @@ use std::{
 
 use model::{
     id::NodeId,
-    node::{Availability, NodeClass, NodeState},
+    node::{Availability, Node, NodeClass, NodeState},
     request::{ClusterStatus, MemberStatus, NodeChange, NodeView, Request, ServiceRow, Waiting},
 };
 
@@ -206,7 +206,7 @@ impl Maintenance<'_> {
         // Also one that is drained already: its replicas may still be stopping. Not if its engine
         // hangs, which the reboot is to cure.
         let drained = match takes_tasks.or(node.filter(|node| node.facts.engine_ok || !self.flags.reboot)) {
-            Some(node) => Some((node.id, self.set(node.id, Availability::Drain).await?)),
+            Some(node) => Some((node.id, self.set(node, Availability::Drain).await?)),
             None => None,
         };
         self.drained.set(takes_tasks.map(|node| node.facts.hostname.clone()));
@@ -225,7 +225,7 @@ impl Maintenance<'_> {
             // Whoever has paused it meanwhile has the last word.
             let now = get_node(self.client, node.id.to_string()).await.map_err(unfinished)?;
             if now.node.spec.availability == Availability::Drain {
-                self.set(node.id, node.spec.availability).await.map_err(unfinished)?;
+                self.set(node, node.spec.availability).await.map_err(unfinished)?;
             }
         }
         self.drained.set(None);
@@ -329,15 +329,27 @@ impl Maintenance<'_> {
     }
 
     /// Returns the index of the change.
-    async fn set(&self, node: NodeId, availability: Availability) -> Result<u64, Failure> {
+    async fn set(&self, node: &Node, availability: Availability) -> Result<u64, Failure> {
         let drains = availability == Availability::Drain;
+        // It is paused afterwards too, so what is stopped by force would not start again.
+        let is_paused = node.spec.availability == Availability::Pause;
         let change = NodeChange {
             availability: Some(availability),
-            if_room: drains && !self.flags.force,
+            if_room: drains && (is_paused || !self.flags.force),
             ..NodeChange::default()
         };
-        let (_, index) = self.client.change(Request::UpdateNode { node: node.to_string(), change }).await?;
-        Ok(index)
+        match self.client.change(Request::UpdateNode { node: node.id.to_string(), change }).await {
+            Ok((_, index)) => Ok(index),
+            Err(failure) if is_paused && !failure.problems.is_empty() => {
+                let message = format!(
+                    "it is paused, so what has no other place would not start there again: orchctl node \
+                     activate {}, then run this with --force",
+                    node.facts.hostname
+                );
+                Err(Failure { message, ..failure })
+            }
+            Err(failure) => Err(failure),
+        }
     }
 
     /// The services that have all that they are to have, or those that lack something. Jobs come
