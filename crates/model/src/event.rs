@@ -150,3 +150,54 @@ pub enum ObjectChange {
     /// It is gone.
     Removed,
 }
+
+/// What somebody did to a service, where its event says [`ObjectChange::Updated`].
+///
+/// Events count in the hash of the state, so managers of all versions must write the same: this is
+/// kept as the first words of the message, which must not change, and not as a field.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ServiceChange {
+    /// It has another declaration.
+    Updated,
+    /// It has another number of replicas.
+    Scaled,
+    /// It is removed once its tasks have stopped.
+    Removing,
+}
+
+impl ServiceChange {
+    /// The message of its event.
+    pub fn message(self, rest: &str) -> String {
+        format!("{}{rest}", self.words())
+    }
+
+    /// Reads it from a message; `None`: a way back, or something that managers have noted.
+    pub fn of(message: &str) -> Option<Self> {
+        [Self::Updated, Self::Scaled, Self::Removing].into_iter().find(|it| message.starts_with(it.words()))
+    }
+
+    fn words(self) -> &'static str {
+        match self {
+            Self::Updated => "updated ",
+            Self::Scaled => "scaled from ",
+            Self::Removing => "is being removed: ",
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn changes_of_services_are_read_from_events_that_older_managers_wrote() {
+        for (message, change) in [
+            ("updated to template 2", Some(ServiceChange::Updated)),
+            ("scaled from 1 replica to 3", Some(ServiceChange::Scaled)),
+            ("is being removed: its tasks are stopped first", Some(ServiceChange::Removing)),
+            ("scaling down keeps slots 2", None),
+        ] {
+            assert_eq!(ServiceChange::of(message), change, "{message}");
+        }
+    }
+}

@@ -11,7 +11,7 @@ use axum::{
 };
 use futures_util::{Stream, StreamExt as _};
 use model::{
-    event::{Event, EventKind, ObjectChange, Revision},
+    event::{Event, EventKind, ObjectChange, Revision, ServiceChange},
     id::ServiceId,
     item::ItemKind,
     request::{ClusterStatus, Reply, Request, Response as Answer},
@@ -168,13 +168,13 @@ impl Teller {
                 let told = self.removed.iter().position(|removed| *removed == id);
                 told.map(|told| self.removed.swap_remove(told)).is_none().then_some("remove")
             }
-            ObjectChange::Updated if message.starts_with("is being removed") => {
-                self.removed.push(id);
-                Some("remove")
-            }
-            ObjectChange::Updated => {
-                (message.starts_with("updated ") || message.starts_with("scaled from ")).then_some("update")
-            }
+            ObjectChange::Updated => match ServiceChange::of(message)? {
+                ServiceChange::Updated | ServiceChange::Scaled => Some("update"),
+                ServiceChange::Removing => {
+                    self.removed.push(id);
+                    Some("remove")
+                }
+            },
         }
     }
 }

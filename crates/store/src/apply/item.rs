@@ -10,7 +10,7 @@ use model::{
     command::{Answer, Rejection},
     container::ContainerSpec,
     cron::{Cron, CronSpec},
-    event::{EventKind, ObjectChange},
+    event::{EventKind, ObjectChange, ServiceChange},
     item::{Item, ItemKind, ItemSpec, ItemVersion, MAX_ALL_VALUES, MAX_ITEMS, MAX_VERSIONS, NewVersion},
     route::IngressPort,
     sealed::{DataKeys, KeyId, KeyRecord, Sealed},
@@ -165,7 +165,8 @@ impl Writer<'_> {
             service.previous = left_behind(old, &note);
             self.supersede(&mut service);
             self.begin_rollout(&mut service, RolloutState::Updating, &note, None, "");
-            let message = format!("updated to template {}: {what}", service.template.0);
+            let message =
+                ServiceChange::Updated.message(&format!("to template {}: {what}", service.template.0));
             self.rollout_event(&service, message.clone());
             self.finish(service, message);
         }

@@ -12,7 +12,7 @@ use model::{
     access::Scope,
     cluster::FormerOwner,
     command::{Answer, Rejection},
-    event::ObjectChange,
+    event::{ObjectChange, ServiceChange},
     id::{Generation, ServiceId},
     job::{CronRunRef, JobStatus},
     route::IngressPort,
@@ -122,7 +122,7 @@ impl Writer<'_> {
                 }
                 service.previous = service.previous.map(|previous| with_ports(&previous, &ports));
             }
-            self.finish(service, "updated without a change of its template".into());
+            self.finish(service, ServiceChange::Updated.message("without a change of its template"));
         } else {
             service.previous = left_behind(&old, note);
             self.supersede(&mut service);
@@ -130,7 +130,7 @@ impl Writer<'_> {
             if note.keeps_targets {
                 note_former_ports(&mut service, &old);
             }
-            let message = format!("updated to template {}", service.template.0);
+            let message = ServiceChange::Updated.message(&format!("to template {}", service.template.0));
             self.rollout_event(&service, message.clone());
             self.finish(service, message);
         }
@@ -174,7 +174,7 @@ impl Writer<'_> {
         fill_vacant(&mut service, old.spec.mode);
         service.previous = old.previous.as_ref().map(|previous| with_mode(previous, mode));
         service.updated = self.at;
-        let message = format!("scaled from {} to {replicas}", describe(&old.spec));
+        let message = ServiceChange::Scaled.message(&format!("{} to {replicas}", describe(&old.spec)));
         self.finish(service, message);
     }
 
@@ -192,7 +192,7 @@ impl Writer<'_> {
         }
         if !old.removing {
             let service = Service { removing: true, updated: self.at, ..(*old).clone() };
-            self.finish(service, "is being removed: its tasks are stopped first".into());
+            self.finish(service, ServiceChange::Removing.message("its tasks are stopped first"));
         }
         Ok(self.answer(id))
     }
