@@ -11,6 +11,7 @@ use model::{
     container::ContainerSpec,
     cron::Cron,
     item::{Item, ItemKind, ItemSpec, NewVersion},
+    obstacle,
     policy::host,
     request::{ApiError, ErrorCode, ItemVersionView, ItemView, Response},
     sealed::{Clear, DataKeys, KeyId},
@@ -212,8 +213,8 @@ impl Manager {
             let path = format!("ports[{position}].http.tls.secret");
             match self.store.item(ItemKind::Secret, name) {
                 None => {
-                    let message = format!("there is no secret \"{name}\"; {}", host::make_certificate(name));
-                    problems.push(Problem { path, message });
+                    let what = format!("secret \"{name}\"");
+                    problems.push(obstacle::missing(path, &what, &host::make_certificate(name)));
                 }
                 Some(item) => {
                     let value = self.unseal(item, item.newest().number);
@@ -241,8 +242,8 @@ impl Manager {
         for (kind, mount) in spec.template.container.files_mut() {
             let path = format!("template.container.{kind}s.{}", mount.name);
             let Some(item) = self.store.item(kind, &mount.name) else {
-                let message = format!("there is no {kind} of this name; `orchctl {kind} create` makes one");
-                problems.push(Problem { path, message });
+                let advice = format!("`orchctl {kind} create` makes one");
+                problems.push(obstacle::missing(path, &format!("{kind} of this name"), &advice));
                 continue;
             };
             let number = *mount.version.get_or_insert(item.newest().number);

@@ -49,6 +49,7 @@ pub mod job;
 pub mod login;
 pub mod network;
 pub mod node;
+pub mod obstacle;
 pub mod overview;
 pub mod placement;
 pub mod policy;

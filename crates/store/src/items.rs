@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use model::{
     item::{Item, ItemKind},
     login::LoginMethod,
+    obstacle::{SETTLE, TASK_OR_WAY_BACK},
     sealed::{DataKeys, KeyId},
     service::Service,
 };
@@ -105,13 +106,13 @@ fn user(service: &Service, kind: ItemKind, name: &str) -> Option<String> {
     match kept {
         Some(release) => Some(format!(
             "service \"{of}\" keeps release {} that mounts it, so that it can be brought back; it is forgotten as further \
-             releases come, or with all others to return to by: orchctl deploy settle {of}",
+             releases come, or with all others to return to by: {SETTLE} {of}",
             release.number.0
         )),
         None => {
             let mut containers = service.containers();
             let any = containers.any(|container| container.mounts_item(kind, name).next().is_some());
-            any.then(|| format!("a task or a way back of service \"{of}\" mounts it"))
+            any.then(|| format!("{TASK_OR_WAY_BACK} of service \"{of}\" mounts it"))
         }
     }
 }

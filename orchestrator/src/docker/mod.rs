@@ -41,6 +41,7 @@ use model::{
     hash::Fnv,
     id::ServiceId,
     item::ItemKind,
+    obstacle::Obstacle,
     request::{ApiError, ErrorCode, Request as Question, Response as Answer, ServiceRow, ServiceView},
     service::{RolloutStep, Service},
     task::Task,
@@ -64,8 +65,6 @@ const VERSIONS: std::ops::RangeInclusive<u32> = 24..=51;
 const REMOVAL: Duration = Duration::from_secs(90);
 /// Between two looks at what is being removed.
 const LOOK: Duration = Duration::from_millis(200);
-/// In the refusal of a removal that earlier releases of a service stand against.
-const WAYS_BACK: [&str; 2] = ["orchctl deploy settle", "a task or a way back"];
 
 type Answered = Result<Json<Value>, Refusal>;
 
@@ -242,7 +241,7 @@ async fn remove(
     let crons: Vec<Cron> = caller.look(Question::ListCrons).await?.try_into()?;
     // Nothing is forgotten for a removal that is refused anyway.
     let preview = caller.ask(Question::Preview(Box::new(question.clone()))).await;
-    let may_help = preview.is_err_and(|error| WAYS_BACK.iter().any(|words| error.message.contains(words)));
+    let may_help = preview.is_err_and(|error| Obstacle::WayBack.is_in(&error.message));
     let mut declared =
         rows.iter().map(|row| &row.service.spec).chain(crons.iter().map(|cron| &cron.spec.job));
     if may_help && !declared.any(|spec| uses(&spec.template.container)) {

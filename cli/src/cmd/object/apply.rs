@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use http::{Method, StatusCode};
 use model::{
     item::ItemKind,
+    obstacle::Obstacle,
     placement::Constraint,
     request::{ErrorCode, ItemView, PreviewedTask, Request},
     service::{RolloutState, ServiceSpec, Slot},
@@ -212,8 +213,7 @@ fn take_giver<'a>(services: &mut Vec<&'a Document>, failure: &Failure) -> Option
 
 /// Whether a removal is refused only for a release of before, which goes by itself in time.
 fn is_kept_for_rollback(failure: &Failure) -> bool {
-    let words = ["keeps release", "a way back of service", "but a rollback"];
-    failure.api == Some(ErrorCode::Conflict) && words.iter().any(|words| failure.message.contains(words))
+    failure.api == Some(ErrorCode::Conflict) && Obstacle::WayBack.is_in(&failure.message)
 }
 
 /// Waits for services, each with what is expected of it.

@@ -9,6 +9,7 @@ use model::{
     cluster::ObjectKind,
     cron::CronSpec,
     item::ItemKind,
+    obstacle::Obstacle,
     policy::{Breach, Policy, Quota, quota},
     request::{ApiError, ErrorCode, NodeView, Preview, Request},
     service::{Mode, Service, ServiceSpec},
@@ -203,8 +204,8 @@ async fn preview(
 fn names_what_is_new(refusal: &Failure, plan: &Plan) -> bool {
     let files = plan.files.iter().filter(|(_, is_new)| *is_new).map(|(file, _)| &file.name);
     let mut new = files.chain(plan.networks.iter().map(|network| &network.name));
-    let text = refusal.to_string();
-    let is_missing = text.contains("there is no ") || text.contains("does not exist");
+    let is_missing = refusal.api == Some(ErrorCode::NotFound)
+        || refusal.problems.iter().any(|problem| Obstacle::Missing.is_in(&problem.message));
     is_missing
         && new.any(|name| {
             refusal.names(name) || refusal.problems.iter().any(|it| it.path.ends_with(&format!(".{name}")))
@@ -222,9 +223,8 @@ fn stays(refusal: &Failure, lacks_quota: bool) -> bool {
 
 /// Whether nothing but quotas stands against a change.
 pub(super) fn is_of_quotas(refusal: &Failure) -> bool {
-    let is_quota = |text: &str| text.contains("(quota.");
     match &refusal.problems[..] {
-        [] => is_quota(&refusal.message),
-        problems => problems.iter().all(|problem| is_quota(&problem.message)),
+        [] => Obstacle::Quota.is_in(&refusal.message),
+        problems => problems.iter().all(|problem| Obstacle::Quota.is_in(&problem.message)),
     }
 }

@@ -126,6 +126,7 @@ mod tests {
     use crate::{
         id::Generation,
         identity::Identity,
+        obstacle::Obstacle,
         policy::{PolicySpec, Selector},
         time::ClusterTime,
     };
@@ -144,6 +145,7 @@ mod tests {
         let policy = Policy { spec, generation: Generation(1), by: Identity::Anonymous, set: ClusterTime(0) };
         let others = [service("mx-web", 4), service("shop", 50)];
         let found = judge(&[policy], &[(old, new)], &others.each_ref(), 3);
+        assert!(found.iter().all(|breach| Obstacle::Quota.is_in(&breach.problem().message)), "{found:?}");
         found.into_iter().map(|breach| format!("{}: {}", breach.rule, breach.message)).collect()
     }
 

@@ -7,6 +7,7 @@ use model::{
     event::ObjectChange,
     id::{NetworkId, ServiceId},
     network::{Network, NetworkSpec},
+    obstacle::SETTLE,
     service::{Service, ServiceSpec},
     share::{Resource, ResourceKind},
 };
@@ -51,7 +52,7 @@ impl Writer<'_> {
             } else {
                 format!(
                     "service \"{user}\" has left network \"{name}\", but a rollback or tasks that are still \
-                     listed need it; that ends as further releases come, or with: orchctl deploy settle {user}"
+                     listed need it; that ends as further releases come, or with: {SETTLE} {user}"
                 )
             }));
         }

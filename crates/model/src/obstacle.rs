@@ -1,0 +1,40 @@
+//! What stands against a change, where clients act on it and the code of the refusal does not tell.
+//!
+//! Managers of older versions say it in words alone, and applying an entry must refuse it in the
+//! same words everywhere. So these words must not change: who refuses takes them from here.
+
+use crate::problems::Problem;
+
+/// The command that makes a service forget its earlier releases.
+pub const SETTLE: &str = "orchctl deploy settle";
+/// Who may still mount what a service declares no longer.
+pub const TASK_OR_WAY_BACK: &str = "a task or a way back";
+const THERE_IS_NO: &str = "there is no ";
+
+/// Why something is refused.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Obstacle {
+    /// A quota of a policy is used up.
+    Quota,
+    /// A declaration names something that is not there: see [`missing`].
+    Missing,
+    /// What is to be removed is kept for an earlier release of a service, or for its tasks.
+    WayBack,
+}
+
+impl Obstacle {
+    /// Whether the message of a refusal, or of one of its problems, tells of it.
+    pub fn is_in(self, message: &str) -> bool {
+        match self {
+            // A breach names its rule in brackets.
+            Self::Quota => message.contains("(quota."),
+            Self::Missing => message.contains(THERE_IS_NO),
+            Self::WayBack => message.contains(SETTLE) || message.contains(TASK_OR_WAY_BACK),
+        }
+    }
+}
+
+/// The problem of a declaration that names what is not there.
+pub fn missing(path: String, what: &str, advice: &str) -> Problem {
+    Problem { path, message: format!("{THERE_IS_NO}{what}; {advice}") }
+}
