@@ -7,7 +7,7 @@ use std::{
 };
 
 use model::request::{ApiError, ErrorCode};
-use rpc::tls::TlsError;
+use rpc::tls::{Refusal, TlsError};
 
 use super::{ATTEMPT_LIMIT, hedge::HEDGE};
 use crate::exit::{Code, Failure};
@@ -17,6 +17,13 @@ const BUSY_COUNTS: Duration = Duration::from_secs(60);
 /// Longer than a command waits that has no `--timeout` and follows nothing.
 const BUSY_IS_TOLD: Duration = Duration::from_secs(20);
 
+/// Why a manager could not be asked.
+struct Reason {
+    text: String,
+    /// One side does not know the other's authority.
+    is_wrong_ca: bool,
+}
+
 /// The fruitless attempts of one call.
 pub struct Attempts {
     context: String,
@@ -24,7 +31,7 @@ pub struct Attempts {
     patience: Duration,
     began: Instant,
     /// Per address, the newest reason.
-    reasons: BTreeMap<String, String>,
+    reasons: BTreeMap<String, Reason>,
     /// Addresses where only a person can help.
     hopeless: BTreeSet<String>,
     /// The last answer of a manager that could not decide, and when it came.
@@ -62,13 +69,14 @@ impl Attempts {
     pub fn failed(&mut self, address: String, status: &tonic::Status) -> Result<(), Failure> {
         let tls = TlsError::in_chain(status);
         let retry = tls.as_ref().is_none_or(is_passing);
-        let reason = tls.map_or_else(|| status.message().to_owned(), |error| with_causes(&error));
+        let is_wrong_ca = matches!(tls, Some(TlsError::WrongCa | TlsError::Refused(Refusal::UnknownCa)));
+        let text = tls.map_or_else(|| status.message().to_owned(), |error| with_causes(&error));
         if retry {
             self.hopeless.remove(&address);
         } else {
             self.hopeless.insert(address.clone());
         }
-        self.reasons.insert(address, reason);
+        self.reasons.insert(address, Reason { text, is_wrong_ca });
         if self.hopeless.len() == self.managers { Err(self.unreachable()) } else { Ok(()) }
     }
 
@@ -115,9 +123,9 @@ impl Attempts {
         let code = if self.hopeless.is_empty() { Code::ERROR } else { Code::DENIED };
         let mut message = format!("no manager of context \"{}\" can be reached:", self.context);
         for (address, reason) in &self.reasons {
-            message.push_str(&format!("\n  {address}: {reason}"));
+            message.push_str(&format!("\n  {address}: {}", reason.text));
         }
-        if self.reasons.values().any(|reason| reason.ends_with("(wrong CA)")) {
+        if self.reasons.values().any(|reason| reason.is_wrong_ca) {
             message.push_str(
                 "\nIf the cluster's authority was replaced, ask an admin for another certificate or deploy token, or log \
                  in with its new certificate.",
@@ -165,7 +173,9 @@ mod tests {
         attempts.failed("a:1".into(), &tonic::Status::unavailable("transport error")).unwrap();
         let refused = tonic::Status::from_error(Box::new(TlsError::WrongCa));
         attempts.failed("b:2".into(), &refused).unwrap();
-        assert_eq!(attempts.round().unwrap_err().code, Code::DENIED);
+        let failure = attempts.round().unwrap_err();
+        assert_eq!(failure.code, Code::DENIED);
+        assert!(failure.message.contains("authority was replaced"), "{failure}");
     }
 
     #[test]
