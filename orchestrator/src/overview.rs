@@ -166,7 +166,7 @@ impl Seen {
     ) -> Option<Problem> {
         let is_service = matches!(kind, "service" | "job");
         let row = self.rows.iter().find(|row| is_service && row.service.spec.name == name);
-        let moves = |waiting: &Waiting| waiting.what.starts_with("rollout of ");
+        let moves = |waiting: &Waiting| waiting.what.starts_with(Waiting::ROLLOUT_OF);
         // A JVM fails its probes for minutes, in each release. If it never passes, the release
         // fails.
         let is_released = row.is_some_and(|row| row.service.is_rolling() && row.healthy > 0);
@@ -443,7 +443,7 @@ fn needs_person(service: &Service) -> bool {
 /// What something that waits is about: `service ispyb slot 3` and `rollout of ispyb` are about the
 /// service ispyb.
 fn subject(what: &str) -> (&str, &str) {
-    if let Some(service) = what.strip_prefix("rollout of ") {
+    if let Some(service) = what.strip_prefix(Waiting::ROLLOUT_OF) {
         return ("service", service);
     }
     match what.split_once(' ') {

@@ -156,7 +156,7 @@ fn waiting_service(store: &Store, service: &Service) -> Vec<Waiting> {
     if let Some(rollout) = &service.rollout
         && let Some(why) = rollout_sentence(store, service)
     {
-        list.push(Waiting { what: format!("rollout of {name}"), why, since: rollout.since });
+        list.push(Waiting { what: format!("{}{name}", Waiting::ROLLOUT_OF), why, since: rollout.since });
     }
     let serves =
         store.replicas_of_service(service.id).any(|task| task.is_active() && is_healthy(store, task));
@@ -463,12 +463,14 @@ fn explain_service(store: &Store, service: &Service) -> Vec<String> {
     lines.extend(misplaced(store, service));
     lines.extend(standby(store, service));
     lines.extend(follows_later(store, service));
-    lines.extend(waiting_service(store, service).into_iter().filter(|w| !w.what.starts_with("rollout")).map(
-        |waiting| {
-            let age = store.time().since(waiting.since).as_secs();
-            format!("{}: {} (for {age} s)", waiting.what, waiting.why)
-        },
-    ));
+    lines.extend(
+        waiting_service(store, service).into_iter().filter(|w| !w.what.starts_with(Waiting::ROLLOUT_OF)).map(
+            |waiting| {
+                let age = store.time().since(waiting.since).as_secs();
+                format!("{}: {} (for {age} s)", waiting.what, waiting.why)
+            },
+        ),
+    );
     lines.extend(restarted(store, service));
     lines.extend(lost_data(store, service));
     lines.extend(traffic(store, service));

@@ -67,6 +67,8 @@ pub struct Waiting {
 }
 
 impl Waiting {
+    /// Begins `what` of a rollout; the name of its service follows.
+    pub const ROLLOUT_OF: &str = "rollout of ";
     /// Stands in `why` of a node while another machine claims to be it.
     pub const HAS_COPY: &str = "has a copy of its identity";
     /// Stands in `why` of a service whose certificate has ended, or is not for its host.
