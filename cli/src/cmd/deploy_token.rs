@@ -3,8 +3,6 @@
 //! The secret is drawn here and only its digest is sent: it is in no request, no log and no state, and an answer that was lost
 //! loses nothing.
 
-use std::collections::BTreeSet;
-
 use model::{
     command::Answer,
     deployer::{DeployTokenSpec, DeployTokenView, DeployVerb},
@@ -51,7 +49,7 @@ async fn create(session: &Session, flags: DeployTokenCreate) -> Result<(), Failu
         name: flags.name,
         service: flags.service,
         image: flags.image,
-        allow: with_status(&flags.allow),
+        allow: DeployVerb::with_implied(&flags.allow),
     };
     let request =
         Request::CreateDeployToken { spec: Box::new(spec.clone()), ttl: flags.ttl, digest: secret.digest() };
@@ -86,25 +84,5 @@ pub(super) async fn warn_without(client: &Client, service: &str) {
     let found = client.call(Request::GetService(service.to_owned())).await;
     if found.is_err_and(|failure| failure.api == Some(ErrorCode::NotFound)) {
         output::warn(format!("there is no service {service} yet"));
-    }
-}
-
-/// Whoever brings a release has to see what becomes of it.
-pub(super) fn with_status(allow: &[DeployVerb]) -> BTreeSet<DeployVerb> {
-    let mut verbs: BTreeSet<DeployVerb> = allow.iter().copied().collect();
-    if verbs.contains(&DeployVerb::Deploy) || verbs.contains(&DeployVerb::Rollback) {
-        verbs.insert(DeployVerb::Status);
-    }
-    verbs
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn whoever_may_deploy_may_see_what_becomes_of_it() {
-        assert_eq!(with_status(&[DeployVerb::Deploy]), [DeployVerb::Deploy, DeployVerb::Status].into());
-        assert_eq!(with_status(&[DeployVerb::Logs]), [DeployVerb::Logs].into());
     }
 }

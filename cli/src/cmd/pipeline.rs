@@ -3,15 +3,12 @@
 use model::{
     binding::{Binding, BindingSpec},
     cluster::{Object, ObjectKind},
+    deployer::DeployVerb,
     issuer::{IssuerSpec, IssuerView},
     request::Request,
 };
 
-use super::{
-    Session, authority, certificates, delete,
-    deploy_token::{warn_without, with_status},
-    manager,
-};
+use super::{Session, authority, certificates, delete, deploy_token::warn_without, manager};
 use crate::{
     args::{BindingCommand, BindingCreate, IssuerCommand, IssuerSet, Names},
     client::Client,
@@ -81,7 +78,7 @@ async fn create(session: &Session, client: &Client, flags: BindingCreate) -> Res
         name: flags.name,
         service: flags.service,
         image: flags.image,
-        allow: with_status(&flags.allow),
+        allow: DeployVerb::with_implied(&flags.allow),
         issuer: flags.issuer,
         project_id: flags.project_id,
         job_project_id: flags.job_project_id,

@@ -320,10 +320,8 @@ impl Manager {
 }
 
 fn verb(token: &DeployToken, wanted: DeployVerb) -> Result<(), ApiError> {
-    let has = |verb| token.spec.allow.contains(&verb);
-    // Whoever brings a release has to see what becomes of it, also where a declaration omits that.
-    if has(wanted) || (wanted == DeployVerb::Status && (has(DeployVerb::Deploy) || has(DeployVerb::Rollback)))
-    {
+    // A declaration may omit what is implied.
+    if DeployVerb::with_implied(&token.spec.allow).contains(&wanted) {
         return Ok(());
     }
     Err(denied(token, &format!("it does not allow {wanted}")))

@@ -36,6 +36,15 @@ pub enum DeployVerb {
 impl DeployVerb {
     /// All of them.
     pub const ALL: [Self; 4] = [Self::Deploy, Self::Rollback, Self::Status, Self::Logs];
+
+    /// These verbs and what comes with them: whoever brings a release has to see what becomes of it.
+    pub fn with_implied<'a>(verbs: impl IntoIterator<Item = &'a Self>) -> BTreeSet<Self> {
+        let mut verbs: BTreeSet<Self> = verbs.into_iter().copied().collect();
+        if verbs.contains(&Self::Deploy) || verbs.contains(&Self::Rollback) {
+            verbs.insert(Self::Status);
+        }
+        verbs
+    }
 }
 
 display_as_stored!(DeployVerb);
@@ -267,6 +276,14 @@ mod tests {
         ] {
             assert!(token().admits(&image).is_err(), "{image}");
         }
+    }
+
+    #[test]
+    fn whoever_may_deploy_may_see_what_becomes_of_it() {
+        for verb in [DeployVerb::Deploy, DeployVerb::Rollback] {
+            assert_eq!(DeployVerb::with_implied(&[verb]), [verb, DeployVerb::Status].into());
+        }
+        assert_eq!(DeployVerb::with_implied(&[DeployVerb::Logs]), [DeployVerb::Logs].into());
     }
 
     #[test]
