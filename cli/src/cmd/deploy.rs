@@ -13,7 +13,7 @@ use std::{
 use model::{
     id::NodeId,
     identity::Identity,
-    registry::ImageName,
+    registry::names_contents,
     request::{ErrorCode, Request, ServiceView},
     service::{
         ImagePin, Mode, Promotion, Release, ReleaseNote, ReleaseResult, Rollout, RolloutState, RolloutStep,
@@ -81,7 +81,7 @@ async fn release(session: &Session, args: &DeployRelease) -> Result<Code, Failur
         let (view, index) = wait::view(&client, reference.clone()).await?;
         let service = view.service;
         // What a tag means now, and whether a freeze holds the image back, the managers find out.
-        let is_known = is_exact(image) && args.despite_freeze.is_none();
+        let is_known = names_contents(image) && args.despite_freeze.is_none();
         if is_known && !matches!(present(&service, image), Present::Other) {
             return stay(session, &client, &service, (image, index), args).await;
         }
@@ -124,7 +124,7 @@ async fn release(session: &Session, args: &DeployRelease) -> Result<Code, Failur
         // The same tag may be on its way with other contents; or with these, brought at the same
         // moment.
         let other = matches!(present(&again.service, image), Present::Other);
-        let busy = again.service.is_rolling() && (other || (attempt > 1 && !is_exact(image)));
+        let busy = again.service.is_rolling() && (other || (attempt > 1 && !names_contents(image)));
         match patience.filter(|_| busy) {
             Some(until) if until > Instant::now() => {
                 output::note(format!("{refused}; waiting for its end"));
@@ -190,11 +190,6 @@ async fn stay(
             follow(session, client, (service, service.template), (None, false), index, flags).await
         }
     }
-}
-
-/// Whether a name means the same for ever: a digest or an engine's id.
-pub(super) fn is_exact(image: &str) -> bool {
-    ImageName::parse(image).is_none_or(|name| name.is_digest())
 }
 
 fn present(service: &Service, image: &str) -> Present {

@@ -10,15 +10,12 @@ use model::{
     container::{ContainerSpec, PullPolicy},
     hash::Fnv,
     id::{NodeId, TaskId},
+    registry::names_contents,
     session::{FetchWish, ManagerMessage},
 };
 use store::Store;
 
-use crate::{
-    Action, Manager,
-    pins::{PinState, is_exact},
-    session::State,
-};
+use crate::{Action, Manager, pins::PinState, session::State};
 
 /// The version of the conversation that knows fetches.
 const PROTOCOL: u32 = 3;
@@ -96,7 +93,7 @@ impl Manager {
         let is_pinned = |fetch: &Fetch| {
             let service = self.store.service(fetch.service);
             let has_pin = service.is_some_and(|service| service.pins.contains_key(&fetch.template));
-            container(&self.store, fetch).is_some_and(|spec| has_pin || is_exact(&spec.image))
+            container(&self.store, fetch).is_some_and(|spec| has_pin || names_contents(&spec.image))
         };
         let told = self.lead.as_ref().and_then(|lead| lead.fetches.nodes.get(&node));
         told.is_some_and(|(on, told)| *on == connection && told == wanted) && wanted.values().all(is_pinned)

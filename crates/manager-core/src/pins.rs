@@ -21,7 +21,7 @@ use std::{
 use model::{
     command::Command,
     id::{NodeId, ServiceId},
-    registry::{DefaultRegistry, ImageName, is_digest, tells_registry},
+    registry::{DefaultRegistry, ImageName, is_digest, names_contents, tells_registry},
     service::{ImagePin, Service, TaskTemplate, TemplateVersion},
     session::ManagerMessage,
     task::{Task, TaskState},
@@ -205,7 +205,7 @@ impl Manager {
             return PinState::Known(Some(pin.clone()));
         }
         let image = service.template_of(key.1).map(|template| template.container.image.clone());
-        let Some(image) = image.filter(|image| !is_exact(image)) else { return PinState::Known(None) };
+        let Some(image) = image.filter(|image| !names_contents(image)) else { return PinState::Known(None) };
         let Some(lead) = &mut self.lead else { return PinState::Known(None) };
         let ask = lead.pins.asked.get(&key).copied().unwrap_or(Ask::Due { failures: 0 });
         if let Ask::Due { failures } = ask {
@@ -397,11 +397,6 @@ fn repository_of(image: &str) -> &str {
         Some((repository, tag)) if !tag.contains('/') => repository,
         _ => image,
     }
-}
-
-/// An image that means the same everywhere: named by digest or by id.
-pub(crate) fn is_exact(image: &str) -> bool {
-    image.contains("@sha256:") || image.starts_with("sha256:")
 }
 
 #[cfg(test)]

@@ -17,7 +17,7 @@ use model::{
     cluster::{Object, ObjectKind},
     container::PullPolicy,
     id::ServiceId,
-    registry::{DefaultRegistry, ImageName, RegistrySpec, tells_registry},
+    registry::{DefaultRegistry, ImageName, RegistrySpec, names_contents, tells_registry},
     request::{ApiError, ErrorCode, RegistrySaid, Request, Response},
     service::{ImagePin, ServiceSpec},
     signature::FoundSignature,
@@ -25,13 +25,7 @@ use model::{
     validate::Problem,
 };
 
-use crate::{
-    Action, Manager,
-    audit::Asked,
-    pins::{is_exact, sound},
-    query::Ask,
-    signatures::Finding,
-};
+use crate::{Action, Manager, audit::Asked, pins::sound, query::Ask, signatures::Finding};
 
 /// Questions under way at once; what comes beyond goes on unasked.
 const MAX_OPEN: usize = 64;
@@ -246,7 +240,7 @@ impl Manager {
             }
             Request::Deploy { service, image, .. } => {
                 let container = &stored(service)?.spec.template.container;
-                let same = container.has_image(image) && is_exact(image);
+                let same = container.has_image(image) && names_contents(image);
                 let asked = !same && tells_registry(image) && container.pull != PullPolicy::Never;
                 asked.then(|| image.clone())
             }

@@ -3,7 +3,7 @@
 //! the service's nodes is asked, and the deployment waits for it as briefly as for a registry.
 
 use model::{
-    registry::tells_registry,
+    registry::{names_contents, tells_registry},
     request::{ApiError, Request},
     service::{ImagePin, Mode, Service},
     session::ManagerMessage,
@@ -13,7 +13,7 @@ use model::{
 
 use crate::{
     Action, Manager,
-    pins::{is_exact, sound},
+    pins::sound,
     query::Ask,
     registries::{DOUBT, FRESH, Open, Topic, Waiter},
     session::State,
@@ -30,7 +30,7 @@ impl Manager {
         let registries = self.lead.as_ref().map(|lead| &lead.registries);
         let said = registries.and_then(|said| said.fresh(image, Some(service.id), self.now.mono));
         match said {
-            _ if is_exact(image) => Ok(false),
+            _ if names_contents(image) => Ok(false),
             Some(pin) => Ok(!self.runs(service, image, pin)),
             // Whoever asks again follows what is under way.
             None if service.is_rolling() => Ok(false),
@@ -79,7 +79,7 @@ impl Manager {
         let service = self.store.resolve_service(service).ok()?;
         let again = self.deployed_again(request).is_some();
         let by_default = !tells_registry(image) && self.store.registry_of(image).is_some();
-        if is_exact(image) || !(again || by_default) {
+        if names_contents(image) || !(again || by_default) {
             return None;
         }
         let sessions = &self.sessions;

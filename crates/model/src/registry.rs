@@ -303,6 +303,12 @@ impl<'a> ImageName<'a> {
     }
 }
 
+/// Whether an image is named by digest or by an engine's id, and so means the same everywhere and
+/// for ever.
+pub fn names_contents(image: &str) -> bool {
+    image.contains("@sha256:") || image.starts_with("sha256:")
+}
+
 /// Whether a text is `sha256:` and 64 hex digits.
 pub fn is_digest(text: &str) -> bool {
     let digits = text.strip_prefix("sha256:");

@@ -21,6 +21,7 @@ use model::{
     cron::Cron,
     item::ItemKind,
     job::JobState,
+    registry::names_contents,
     request::{
         ApiError, ErrorCode, ItemView, NetworkView, Preview, PreviewedTask, Request, ServiceRow, TaskFilter,
     },
@@ -29,7 +30,7 @@ use model::{
     validate::lint_service,
 };
 
-use super::{Session, deploy::is_exact, ps, service};
+use super::{Session, ps, service};
 use crate::{
     args::{ComposeFiles, Get, ListFlags, OutputArg, StackCommand},
     client::Client,
@@ -257,7 +258,7 @@ async fn present_with_tags(client: &Client, stack: &Stack) -> Result<Present, Fa
         let is_paused = known.rollout.as_ref().is_some_and(|rollout| rollout.state == RolloutState::Paused);
         let is_kept =
             known.job.is_some() == spec.job.is_some() && known.spec.template.container.has_image(&image);
-        ((is_pinned || is_paused) && is_kept && !is_exact(&image)).then(|| {
+        ((is_pinned || is_paused) && is_kept && !names_contents(&image)).then(|| {
             let deploy = Request::Deploy { service: known.id.to_string(), image, note: Box::default() };
             async { (&spec.name, client.ask::<Preview>(Request::Preview(Box::new(deploy))).await) }
         })
