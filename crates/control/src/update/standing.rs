@@ -87,6 +87,69 @@ pub(super) fn slots(pass: &Pass<'_>, service: &Service) -> Vec<Slot> {
     slots
 }
 
+/// The active task of a slot that stays, the one that goes, and those that lost against them.
+fn sort_out<'a>(
+    pass: &Pass<'_>,
+    service: &Service,
+    tasks: &SlotTasks<'a>,
+) -> (Option<&'a Task>, Option<&'a Task>, Vec<&'a Task>) {
+    let (goes, stays): (Vec<&Task>, Vec<&Task>) =
+        tasks.active.iter().copied().partition(|task| wants_to_move(pass, service, task));
+    let (mut stays, mut surplus) = best(pass, stays);
+    let (goes, more) = best(pass, goes);
+    surplus.extend(more);
+    surplus.extend(stays.take_if(|new| goes.is_some_and(|old| is_of_paused(pass, service, (old, new)))));
+    (stays, goes, surplus)
+}
+
+/// Whether a task is not older than the rollout, and is not known to be healthy.
+fn is_untried(store: &Store, service: &Service, task: &Task) -> bool {
+    (!task.observed.is_healthy() || is_on_lost_node(store, task))
+        && service.rollout.as_ref().is_some_and(|it| task.created >= it.started)
+}
+
+/// What became of the wanted template in a slot. The flags are those of [`Standing`].
+struct Arrival<'a> {
+    /// The task that stays, or has ended on that template; none that is tried again.
+    task: Option<&'a Task>,
+    ended_outdated: bool,
+    failed_for_good: bool,
+    completed: bool,
+}
+
+impl<'a> Arrival<'a> {
+    fn of(
+        pass: &Pass<'_>,
+        service: &Service,
+        tasks: &SlotTasks<'a>,
+        stays: Option<&'a Task>,
+        goes: Option<&Task>,
+    ) -> Self {
+        let occupant = tasks.occupant();
+        let current = |task: &&Task| !is_outdated(pass, service, task);
+        let arrived = stays.or_else(|| {
+            let done = tasks.newest.filter(|task| task.desired == DesiredState::Running);
+            done.filter(|task| task.observed.state.is_terminal()).filter(current)
+        });
+        let has_old = goes.is_some_and(|old| !current(&old));
+        let quit =
+            arrived.is_some_and(|task| has_quit(service, task, has_old) && !runs_to_its_end(service, tasks));
+        let has_failed = |task: &Task| task.observed.state == TaskState::Failed || quit;
+        let is_retried =
+            arrived.is_some_and(|task| has_failed(task) && is_resumed_since(pass, service, task));
+        let arrived = arrived.filter(|_| !is_retried);
+        let is_beside_old =
+            |task: &Task| has_old && service.rollout.as_ref().is_some_and(|it| task.created >= it.started);
+        Self {
+            task: arrived,
+            ended_outdated: occupant.is_some_and(|task| !current(&task) || is_retried),
+            failed_for_good: arrived
+                .is_some_and(|task| has_failed(task) && (occupant.is_some() || is_beside_old(task))),
+            completed: !quit && arrived.is_some_and(|task| task.observed.state == TaskState::Completed),
+        }
+    }
+}
+
 /// What a slot looks like to the updater.
 pub(super) struct Standing<'a> {
     pub(super) slot: Slot,
@@ -161,51 +224,28 @@ impl<'a> Standing<'a> {
     ) -> Self {
         let acted = pass.has_acted(service.id, slot);
         let tasks = slots::read(pass, service, slot);
-        let (goes, stays): (Vec<&Task>, Vec<&Task>) =
-            tasks.active.iter().copied().partition(|task| wants_to_move(pass, service, task));
-        let (mut stays, mut surplus) = best(pass, stays);
-        let (goes, more) = best(pass, goes);
-        surplus.extend(more);
-        surplus.extend(stays.take_if(|new| goes.is_some_and(|old| is_of_paused(pass, service, (old, new)))));
-        let occupant = tasks.occupant();
-        let current = |task: &&Task| !is_outdated(pass, service, task);
-        let arrived = stays.or_else(|| {
-            let done = tasks.newest.filter(|task| task.desired == DesiredState::Running);
-            done.filter(|task| task.observed.state.is_terminal()).filter(current)
-        });
+        let (stays, goes, surplus) = sort_out(pass, service, &tasks);
+        let arrival = Arrival::of(pass, service, &tasks, stays, goes);
         let leaving = surplus.iter().any(|task| task.node.is_some());
-        let is_new = |task: &&Task| {
-            (!task.observed.is_healthy() || is_on_lost_node(pass.store, task))
-                && service.rollout.as_ref().is_some_and(|it| task.created >= it.started)
-        };
+        let untried = stays.filter(|task| is_untried(pass.store, service, task));
         let was_interrupted = |task: &Task| {
             let since = task.healthy_since.unwrap_or(task.since);
             task.observed.is_healthy() && watched_again(pass.store, task, since, Duration::ZERO).is_some()
         };
-        let has_old = goes.is_some_and(|old| !current(&old));
-        let quit =
-            arrived.is_some_and(|task| has_quit(service, task, has_old) && !runs_to_its_end(service, &tasks));
-        let has_failed = |task: &Task| task.observed.state == TaskState::Failed || quit;
-        let is_retried =
-            arrived.is_some_and(|task| has_failed(task) && is_resumed_since(pass, service, task));
-        let arrived = arrived.filter(|_| !is_retried);
-        let is_beside_old =
-            |task: &Task| has_old && service.rollout.as_ref().is_some_and(|it| task.created >= it.started);
         let mut standing = Self {
             slot,
             acted,
             stays,
             goes,
             is_untried_on_server: goes
-                .or(stays.filter(is_new))
+                .or(untried)
                 .and_then(|task| node_of(pass.store, task))
                 .is_some_and(|node| node.spec.class == NodeClass::Server),
             was_interrupted: goes.is_none() && stays.is_some_and(was_interrupted),
             is_unwatched: false,
-            ended_outdated: occupant.is_some_and(|task| !current(&task) || is_retried),
-            failed_for_good: arrived
-                .is_some_and(|task| has_failed(task) && (occupant.is_some() || is_beside_old(task))),
-            completed: !quit && arrived.is_some_and(|task| task.observed.state == TaskState::Completed),
+            ended_outdated: arrival.ended_outdated,
+            failed_for_good: arrival.failed_for_good,
+            completed: arrival.completed,
             surplus: if acted { Vec::new() } else { surplus },
             newest: tasks.newest,
             stopping: tasks.stopping.is_some() || leaving,
@@ -227,22 +267,28 @@ impl<'a> Standing<'a> {
             old_failure: false,
             next_look: None,
         };
-        standing.watch(pass, service, &tasks, arrived, waited);
-        // Canaries by number cannot be done without.
-        let is_canary = matches!(slot, Slot::Replica(_))
-            && !standing.held
-            && service.rollout.as_ref().is_some_and(|it| it.holding().is_some());
-        let never_had_room = may_skip && !is_canary && standing.never_had_room(pass.store, service, &tasks);
-        // That a good canary has lost its place says nothing of its release.
-        let is_displaced = service.rollout.as_ref().is_some_and(slots::awaits_decision)
-            && standing.is_refused()
-            && stays.is_some_and(|task| restart::failures(task) == 0);
+        standing.watch(pass, service, &tasks, arrival.task, waited);
+        let may_lack_room = standing.may_lack_room(pass.store, service, &tasks, may_skip);
         // Passed over at once, a replica on trial would let the release go on to the next ones.
-        let on_trial = stays.filter(is_new).or_else(|| stopped_for_release(pass.store, service, slot));
+        let on_trial = untried.or_else(|| stopped_for_release(pass.store, service, slot));
         let awaited = on_trial.and_then(|task| awaited_until(pass, service, node_of(pass.store, task)?));
         standing.next_look = standing.next_look.into_iter().chain(awaited).min();
-        standing.classify(pass, service, never_had_room || is_displaced, awaited.is_some());
+        standing.classify(pass, service, may_lack_room, awaited.is_some());
         standing
+    }
+
+    /// Whether it says nothing against the release if the slot has no room.
+    fn may_lack_room(&self, store: &Store, service: &Service, tasks: &SlotTasks<'_>, may_skip: bool) -> bool {
+        // Canaries by number cannot be done without.
+        let is_canary = matches!(self.slot, Slot::Replica(_))
+            && !self.held
+            && service.rollout.as_ref().is_some_and(|it| it.holding().is_some());
+        let never_had_room = may_skip && !is_canary && self.never_had_room(store, service, tasks);
+        // That a good canary has lost its place says nothing of its release.
+        let is_displaced = service.rollout.as_ref().is_some_and(slots::awaits_decision)
+            && self.is_refused()
+            && self.stays.is_some_and(|task| restart::failures(task) == 0);
+        never_had_room || is_displaced
     }
 
     /// Judges the task that is to stay: good, failed, or still being watched until when.
