@@ -11,7 +11,7 @@ use model::{
     service::{Mode, RestartCondition, RestartPolicy, ServiceSpec},
 };
 
-use super::create;
+use super::{create, file};
 use crate::{
     args::{Create, CronSet, JobCreate, JobFlags, Run},
     exit::Failure,
@@ -30,8 +30,7 @@ const MAX_STEM: usize = 50;
 /// # Errors
 /// Everything that is wrong with the flags, the file, or the whole.
 pub fn created(job: &JobCreate) -> Result<ServiceSpec, Failure> {
-    let (mut spec, mut problems) = create::draft(&job.create, ServiceSpec::default())?;
-    flags(&job.job, &job.create, &mut spec, &mut problems);
+    let (spec, problems) = draft(&job.job, &job.create, ServiceSpec::default())?;
     Ok(problems.finish_spec(spec)?)
 }
 
@@ -49,8 +48,7 @@ pub fn run(run: &Run, like: Option<&ServiceSpec>, tail: &str) -> Result<ServiceS
     let base = like.map(alike).unwrap_or_default();
     let stem = like.map(|like| stem(&like.name)).or_else(|| create.image.as_deref().map(stem));
     create.name.get_or_insert_with(|| format!("{}-{tail}", stem.as_deref().unwrap_or("run")));
-    let (mut spec, mut problems) = create::draft(&create, base)?;
-    flags(&run.job, &run.create, &mut spec, &mut problems);
+    let (mut spec, problems) = draft(&run.job, &create, base)?;
     if let Some(policy) = &mut spec.job {
         policy.keep = match run.rm {
             true => Some(RUN_REMOVED),
@@ -94,8 +92,7 @@ fn stem(image: &str) -> String {
 /// As for [`created`].
 pub fn cron(set: &CronSet, base: ServiceSpec) -> Result<CronSpec, Failure> {
     let Create { name, .. } = &set.create;
-    let (mut job, mut problems) = create::draft(&set.create, base)?;
-    flags(&set.job, &set.create, &mut job, &mut problems);
+    let (mut job, mut problems) = draft(&set.job, &set.create, base)?;
     let missed = match set.missed.as_str() {
         "skip" => Missed::Skip,
         late => problems.take("--missed", value::duration(late)).map_or(Missed::Skip, Missed::RunOnce),
@@ -116,8 +113,20 @@ pub fn cron(set: &CronSet, base: ServiceSpec) -> Result<CronSpec, Failure> {
     Ok(problems.finish(spec)?)
 }
 
+/// As [`create::draft`], for a job.
+fn draft(job: &JobFlags, create: &Create, base: ServiceSpec) -> Result<(ServiceSpec, Problems), Failure> {
+    let loaded = create.file.as_deref().map(file::load).transpose()?;
+    let has_condition = create.flags.restart_condition.is_some()
+        || loaded.as_ref().is_some_and(|it| it.has_restart_condition);
+    // Standard input can be read only once.
+    let rest = Create { file: None, ..create.clone() };
+    let (mut spec, mut problems) = create::draft(&rest, loaded.map_or(base, |it| it.spec))?;
+    flags(job, has_condition, &mut spec, &mut problems);
+    Ok((spec, problems))
+}
+
 /// Writes the job's flags into a declaration, and makes it a job's where they say nothing.
-fn flags(flags: &JobFlags, create: &Create, spec: &mut ServiceSpec, problems: &mut Problems) {
+fn flags(flags: &JobFlags, has_condition: bool, spec: &mut ServiceSpec, problems: &mut Problems) {
     let mut policy = spec.job.take().unwrap_or_default();
     match (flags.completions, &mut spec.mode) {
         (Some(completions), Mode::Replicated(count)) => *count = completions,
@@ -141,7 +150,7 @@ fn flags(flags: &JobFlags, create: &Create, spec: &mut ServiceSpec, problems: &m
     spec.template.container.healthcheck.get_or_insert_with(Healthcheck::off);
     let restart = &mut spec.template.restart;
     // A service's own default would never let a job end. Who asks for it is refused, and told why.
-    let is_any = restart.condition == RestartCondition::Any && create.flags.restart_condition.is_none();
+    let is_any = restart.condition == RestartCondition::Any && !has_condition;
     let retries = flags.retries.or(is_any.then(|| restart.max_attempts.unwrap_or(0)));
     if let Some(retries) = retries {
         let RestartPolicy { condition, max_attempts, .. } = RestartPolicy::retries(retries);
@@ -230,6 +239,21 @@ mod tests {
         assert_eq!(created(&job).expect("valid").template.restart.condition, RestartCondition::None);
         job.create.flags.restart_condition = Some(crate::args::ConditionArg::Any);
         let problems = created(&job).expect_err("it would never end").problems;
+        assert_eq!(problems[0].path, "template.restart.condition");
+    }
+
+    #[test]
+    fn a_file_that_asks_for_a_restart_after_any_end_is_refused_as_the_flag_is() {
+        let directory = tempfile::tempdir().expect("a directory");
+        let path = directory.path().join("job.toml");
+        let of = |restart: &str| {
+            let text = format!("name = 'a'\n[template]\ncontainer.image = 'a:1'\n{restart}");
+            std::fs::write(&path, text).expect("written");
+            let create = Create { file: Some(path.clone()), ..Create::default() };
+            created(&JobCreate { create, ..JobCreate::default() })
+        };
+        assert_eq!(of("").expect("valid").template.restart.condition, RestartCondition::None);
+        let problems = of("restart.condition = 'any'").expect_err("it would never end").problems;
         assert_eq!(problems[0].path, "template.restart.condition");
     }
 

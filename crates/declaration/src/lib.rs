@@ -77,6 +77,8 @@ pub const SIZES: &[&str] = &[
 pub struct Loaded {
     /// The declaration.
     pub spec: ServiceSpec,
+    /// Whether it says when to restart: a job has another default than a service.
+    pub has_restart_condition: bool,
 }
 
 impl Loaded {
@@ -106,9 +108,10 @@ pub fn read(mut tree: Value) -> Result<Loaded, Vec<Problem>> {
     let default = tree_of(&ServiceSpec::default());
     check_fields(&tree, &default, &default, &mut Vec::new(), &mut problems);
     problems.finish(())?;
+    let has_restart_condition = tree.pointer("/template/restart/condition").is_some();
     let spec = serde_json::from_value(tree)
         .map_err(|error| vec![Problem { path: String::new(), message: error.to_string() }])?;
-    Ok(Loaded { spec })
+    Ok(Loaded { spec, has_restart_condition })
 }
 
 /// The declaration as a tree in this file's words: without what equals the default.
