@@ -9,6 +9,7 @@ use model::{
     placement::Constraint,
     request::{ErrorCode, ItemView, PreviewedTask, Request},
     service::{RolloutState, ServiceSpec, Slot},
+    validate::{Problem, lint_service},
 };
 use serde_json::{Value, json};
 
@@ -70,6 +71,11 @@ async fn make_true(
     let client = session.client()?;
     let kinds = kinds(&client).await?;
     let steps = plan(&client, &kinds, documents).await?;
+    for Step { kind, document, told, .. } in &steps {
+        for advice in new_advice(document, told.as_ref().ok().map(|told| &told.before)) {
+            output::warn(format!("{}/{}: {advice}", kind.kind, document.name));
+        }
+    }
     let surplus = match &apply.selector {
         Some(label) => surplus(&client, &kinds, &steps, label, &apply.prune).await?,
         None => Vec::new(),
@@ -410,6 +416,21 @@ fn misspelt(document: &Document) -> Vec<String> {
         .collect()
 }
 
+/// What the cluster accepts of a service or cron but nobody should want, unless that was so before.
+fn new_advice(document: &Document, before: Option<&Value>) -> Vec<Problem> {
+    let lint = |tree: &Value| {
+        let mut tree = match document.kind.as_str() {
+            "service" => tree.as_object()?.clone(),
+            "cron" => tree["job"].as_object()?.clone(),
+            _ => return None,
+        };
+        tree.remove("kind");
+        Some(lint_service(&declaration::read(Value::Object(tree)).ok()?.spec))
+    };
+    let known = before.and_then(lint).unwrap_or_default();
+    lint(&document.tree()).into_iter().flatten().filter(|advice| !known.contains(advice)).collect()
+}
+
 /// What the managers say of a declaration: what it would do, or their refusal.
 ///
 /// # Errors
@@ -665,6 +686,19 @@ mod tests {
         ] {
             let said = misspelt(&Document::new(tree).expect("a declaration"));
             assert!(said.len() == 1 && said[0].ends_with("write node.platform.arch==x86_64"), "{said:?}");
+        }
+    }
+
+    #[test]
+    fn advice_is_given_when_it_is_new() {
+        let template = json!({ "container": { "image": "a:latest" } });
+        for tree in [
+            json!({ "kind": "service", "name": "a", "template": template }),
+            json!({ "kind": "cron", "name": "a", "job": { "template": template } }),
+        ] {
+            let document = Document::new(tree.clone()).expect("a declaration");
+            assert_eq!(new_advice(&document, Some(&Value::Null))[0].path, "template.container.image");
+            assert!(new_advice(&document, Some(&tree)).is_empty());
         }
     }
 
