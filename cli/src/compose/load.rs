@@ -13,6 +13,7 @@ use std::{
 use serde_json::{Map, Value};
 
 use super::{
+    flags::OWN,
     section::{Notes, Verdict, pair, scalar},
     tags::{self, OVERRIDE, RESET, Tree, at, untagged},
 };
@@ -402,6 +403,19 @@ fn prepare_keys(service: &mut Map<String, Value>, directory: &Path) {
                 file => absolute(Some(file), directory),
             }),
             file => absolute(file, directory),
+        }
+    }
+    for flag in ["file", "env-file"] {
+        let paths = match service.get_mut(OWN).and_then(|flags| flags.get_mut(flag)) {
+            Some(Value::Array(paths)) => paths.as_mut_slice(),
+            Some(path) => std::slice::from_mut(path),
+            None => continue,
+        };
+        for path in paths {
+            // Stacks rely on what the flag finds by itself, from the working directory.
+            if path.as_str().is_some_and(|path| path != "-" && !Path::new(path).exists()) {
+                absolute(Some(path), directory);
+            }
         }
     }
     let Some(Value::Array(volumes)) = service.get_mut("volumes") else { return };

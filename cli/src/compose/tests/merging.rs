@@ -297,3 +297,18 @@ fn a_file_of_flags_tells_that_it_replaces_the_other_keys() {
     let stack = one(&format!("services: {{ db: {db} }}"));
     assert!(matches!(verdict(&stack, "services.db.x-orch"), Verdict::Mapped(_)));
 }
+
+#[test]
+fn files_of_flags_are_found_beside_the_compose_file() {
+    let files = [
+        (
+            "compose.yaml",
+            "services: { db: { image: 'db:1', x-orch: { file: db.toml, env-file: [db.env] } } }",
+        ),
+        ("db.toml", "name = 'lab_db'\n[template.container]\nimage = 'db:2'\n"),
+        ("db.env", "A=1\n"),
+    ];
+    let stack = stack(&["compose.yaml"], &files).unwrap();
+    let container = &service(&stack, "lab_db").template.container;
+    assert_eq!((container.image.as_str(), container.env["A"].as_str()), ("db:2", "1"));
+}
