@@ -56,13 +56,22 @@ pub async fn list(caller: Caller, Path(kind): Path<String>, Params(filter): Para
     }
     if let Some(label) = &label {
         let (key, value) = label.split_once('=').map_or((&**label, None), |(key, value)| (key, Some(value)));
-        items.retain(|item| {
-            let object = kind.object(item);
+        let has_label = |object: &Value| {
             // A cron's are those of its jobs.
             let labels = object.pointer("/spec/labels").or_else(|| object.pointer("/spec/job/labels"));
             let found = labels.and_then(|labels| labels.get(key)).and_then(Value::as_str);
             found.is_some_and(|found| value.is_none_or(|value| value == found))
-        });
+        };
+        if kind.is == Is::Task {
+            // A task's are those of its service.
+            let services = Kind::of("services")?;
+            let rows = services.items(caller.look(services.list()).await?)?;
+            let labelled = rows.iter().map(|row| services.object(row)).filter(|service| has_label(service));
+            let ids: Vec<&Value> = labelled.map(|service| &service["id"]).collect();
+            items.retain(|item| ids.contains(&&kind.object(item)["service"]));
+        } else {
+            items.retain(|item| has_label(kind.object(item)));
+        }
     }
     if let Some(after) = &after {
         items.retain(|item| kind.name(item) > *after);

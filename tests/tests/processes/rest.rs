@@ -578,15 +578,17 @@ fn a_task_is_read_also_when_it_has_ended() {
     let site = Site::of(Plan::preview(1, 1));
     // The preview engine has no such image.
     let template = json!({ "restart": { "condition": "none" }, "container": { "image": "nothing:1" } });
-    assert_eq!(site.put("/services/once", &json!({ "job": {}, "template": template })).0, 201);
+    let once = json!({ "job": {}, "labels": { "team": "mx" }, "template": template });
+    assert_eq!(site.put("/services/once", &once).0, 201);
     let ended = || {
-        let list = site.get("/tasks?all=true");
+        let list = site.get("/tasks?all=true&label=team%3Dmx");
         let row =
             list["items"].as_array()?.iter().find(|row| row["task"]["observed"]["state"] == "rejected")?;
         row["task"]["id"].as_str().map(str::to_owned)
     };
     let id = site.cluster.ask("a task to end", PATIENCE, ended).expect("one has");
     assert_eq!(site.get(&format!("/tasks/{id}"))["service"], "once");
+    assert_eq!(site.get("/tasks?all=true&label=team%3Did")["items"], json!([]));
 }
 
 #[test]
