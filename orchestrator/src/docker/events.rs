@@ -59,7 +59,7 @@ pub async fn watch(caller: Caller, params: Params) -> Result<Response, Refusal> 
     };
     let answers = Box::pin(caller.events(after, last).await?);
     let end = left.filter(|left| !left.is_zero()).map(|left| Instant::now() + left);
-    let teller = Teller { filters, times: (since, until), removed: Vec::new() };
+    let teller = Teller { filters, times: (since, until), removed: Vec::new(), versions: BTreeMap::new() };
     Ok(([("content-type", "application/json")], Body::from_stream(lines(answers, teller, end)))
         .into_response())
 }
@@ -111,10 +111,13 @@ struct Teller {
     times: (Option<f64>, Option<f64>),
     /// Services whose removal was told, and that are still there.
     removed: Vec<ServiceId>,
+    /// The last version that was seen of secrets and configs: their removal does not say it.
+    versions: BTreeMap<(ItemKind, String), u64>,
 }
 
 impl Teller {
     fn told(&mut self, event: &Event) -> Option<Value> {
+        let mut former_ids = Vec::new();
         let (kind, action, id, name, more) = match &event.kind {
             EventKind::Service { id, name, change } => {
                 ("service", self.of_service(*id, *change, &event.message)?, id.to_string(), name, None)
@@ -128,16 +131,24 @@ impl Teller {
             }
             EventKind::Item { kind, name, change } => {
                 let word = if *kind == ItemKind::Secret { "secret" } else { "config" };
-                (word, action(*change), item_id(*kind, name, 1), name, None)
+                let seen = self.versions.remove(&(*kind, name.clone()));
+                let said = event.message.strip_prefix("version ").and_then(|number| number.parse().ok());
+                let version: u64 = said.or(seen).unwrap_or(1);
+                if *change == ObjectChange::Updated {
+                    self.versions.insert((*kind, name.clone()), version);
+                }
+                // Who waits for a change knows only an id of before.
+                former_ids.extend((1..version).map(|number| item_id(*kind, name, number)));
+                (word, action(*change), item_id(*kind, name, version), name, None)
             }
             EventKind::Task { .. } | EventKind::Member { .. } | EventKind::Token { .. } => return None,
         };
         let mut attributes = BTreeMap::from([("name".to_owned(), name.clone())]);
         attributes.extend(more.map(|(key, value)| (key.to_owned(), value.to_owned())));
         // As with Docker, a filter of one kind lets no events of other kinds through.
-        let is_named = |of: &&str| {
-            self.filters.admits(of, |value| *of == kind && (name == value || id.starts_with(value)))
-        };
+        let has_id = |value: &str| former_ids.iter().chain([&id]).any(|id| id.starts_with(value));
+        let is_named =
+            |of: &&str| self.filters.admits(of, |value| *of == kind && (name == value || has_id(value)));
         let is_wanted = self.filters.is("type", kind)
             && self.filters.is("event", action)
             && self.filters.is("scope", "swarm")
@@ -199,4 +210,29 @@ fn word(state: RolloutState) -> &'static str {
 
 fn seconds_now() -> f64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs_f64()
+}
+
+#[cfg(test)]
+mod tests {
+    use model::time::ClusterTime;
+
+    use super::*;
+
+    #[test]
+    fn events_of_a_secret_have_the_id_of_its_version() {
+        let filters = Params::default().filters(&FILTERS).expect("no filters");
+        let mut teller =
+            Teller { filters, times: (None, None), removed: Vec::new(), versions: BTreeMap::new() };
+        for (change, message, version) in [
+            (ObjectChange::Updated, "version 2", 2),
+            (ObjectChange::Removed, "removed", 2),
+            (ObjectChange::Created, "created", 1),
+        ] {
+            let kind = EventKind::Item { kind: ItemKind::Secret, name: "db".into(), change };
+            let event =
+                Event { revision: Revision::default(), at: ClusterTime(0), kind, message: message.into() };
+            let told = teller.told(&event).expect("it is told");
+            assert_eq!(told["Actor"]["ID"], item_id(ItemKind::Secret, "db", version), "{message}");
+        }
+    }
 }
