@@ -14,6 +14,7 @@ use std::{
         Arc, Mutex, MutexGuard, PoisonError,
         atomic::{AtomicU64, Ordering},
     },
+    time::SystemTime,
 };
 
 use model::id::TaskId;
@@ -132,6 +133,7 @@ impl Store {
         let mut services = Vec::new();
         for directory in without_surplus(self.directories()?) {
             let mut segments = Segment::list(&directory)?;
+            in_order_of_removal(&mut segments, SystemTime::now().into());
             let surplus = segments.len().saturating_sub(SEGMENTS);
             segments.drain(..surplus).try_for_each(|segment| segment.remove())?;
             let size: u64 = segments.iter().map(|segment| segment.size).sum();
@@ -172,6 +174,17 @@ impl Store {
         let least = self.0.limits.free >> 20;
         Err(io::Error::new(io::ErrorKind::StorageFull, format!("less than {least} MiB of the disk are free")))
     }
+}
+
+/// Segments that are dated ahead were written before the clock was set back, and would outlast all
+/// that come now. If the last of them is an hour ahead, they all go as if they were an hour old: so
+/// a small step of the clock costs no recent lines.
+fn in_order_of_removal(segments: &mut [Segment], now: Stamp) {
+    let past = segments.partition_point(|segment| segment.start <= now);
+    let Some(last) = segments[past..].last() else { return };
+    let mirrored = 2 * now.unix_seconds() - last.start.unix_seconds();
+    let older = segments[..past].partition_point(|segment| segment.start.unix_seconds() < mirrored);
+    segments[older..].rotate_left(past - older);
 }
 
 /// Removes the directories beyond [`SERVICES`], and returns the others. The runs of a cron or job

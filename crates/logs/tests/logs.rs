@@ -4,6 +4,7 @@ use std::{
     collections::BTreeMap,
     fs::{self, OpenOptions},
     io::Write as _,
+    os::unix::fs::MetadataExt as _,
     path::{Path, PathBuf},
 };
 
@@ -301,4 +302,16 @@ fn a_full_disk_takes_nothing_and_a_writer_whose_segment_was_removed_begins_anoth
     fs::remove_file(&world.files()[0]).unwrap();
     writer.append(&lines(2, &["b"])).unwrap();
     assert_eq!(world.found(all()), ["1 b"]);
+}
+
+#[test]
+fn lines_of_a_clock_that_was_far_ahead_go_before_newer_ones() {
+    let world = World::new();
+    let mut ahead = Batch::default();
+    ahead.push(Stamp::of(b"3000-01-01T00:00:00.000000000Z").unwrap(), false, b"ahead");
+    world.writer(&source(1, 1)).append(&ahead).unwrap();
+    world.writer(&source(1, 2)).append(&lines(1, &["newer"])).unwrap();
+    let total = world.files().iter().map(|path| fs::metadata(path).unwrap().blocks() * 512).max().unwrap();
+    Store::new(world.place.path().join("logs"), Limits { total, free: 0 }).prune().unwrap();
+    assert_eq!(world.found(all()), ["1 newer"]);
 }
