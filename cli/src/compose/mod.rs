@@ -9,8 +9,9 @@
 //! services of its networks. So two stacks may both have a `db`.
 //!
 //! Read in this order: this file, `load` (files to a tree), `section` (a tree's keys, and what became of
-//! them), `service`, `environment`, `volume`, `port`, `device`.
+//! them), `service`, `deploy`, `environment`, `volume`, `port`, `device`.
 
+mod deploy;
 mod device;
 mod environment;
 mod flags;
