@@ -19,7 +19,7 @@ use tokio::runtime::Runtime;
 use super::PATIENCE;
 
 /// A client of the cluster in `certificates`; it shows one of its own, or nothing.
-fn client(certificates: &Path, shows: bool) -> Client {
+pub(super) fn client(certificates: &Path, shows: bool) -> Client {
     builder(certificates, shows).build().expect("a client")
 }
 
@@ -44,18 +44,18 @@ fn builder(certificates: &Path, shows: bool) -> ClientBuilder {
 /// What came back: the status, the `ETag`, the body.
 type Said = (StatusCode, String, Value);
 
-struct Site {
-    runtime: Runtime,
-    cluster: Cluster,
-    client: Client,
+pub(super) struct Site {
+    pub(super) runtime: Runtime,
+    pub(super) cluster: Cluster,
+    pub(super) client: Client,
 }
 
 impl Site {
-    fn start() -> Site {
+    pub(super) fn start() -> Site {
         Site::of(Plan::loopback(1))
     }
 
-    fn of(plan: Plan) -> Site {
+    pub(super) fn of(plan: Plan) -> Site {
         let cluster = Cluster::start(plan).expect("a manager");
         let certificates = cluster.dir().join("docker");
         let dir = certificates.display().to_string();
@@ -82,7 +82,7 @@ impl Site {
         })
     }
 
-    fn ask(&self, method: Method, path: &str, headers: &[(&str, &str)], body: &Value) -> Said {
+    pub(super) fn ask(&self, method: Method, path: &str, headers: &[(&str, &str)], body: &Value) -> Said {
         self.say(&self.client, (method, path), headers, body)
     }
 
@@ -92,12 +92,12 @@ impl Site {
         body
     }
 
-    fn put(&self, path: &str, body: &Value) -> Said {
+    pub(super) fn put(&self, path: &str, body: &Value) -> Said {
         self.ask(Method::PUT, path, &[], body)
     }
 }
 
-fn web(image: &str) -> Value {
+pub(super) fn web(image: &str) -> Value {
     json!({
         "labels": { "team": "mx" },
         "mode": { "replicated": 2 },
@@ -592,20 +592,6 @@ fn a_task_is_read_also_when_it_has_ended() {
 }
 
 #[test]
-fn dockers_log_of_a_task_keeps_its_frames_when_its_service_gets_a_terminal() {
-    let site = Site::of(Plan::preview(1, 1));
-    let ctl = |line: &str| site.cluster.ctl().ok(&line.split(' ').collect::<Vec<_>>()).expect("accepted");
-    ctl("service create --detach --name web --update-order start-first orch/mimic:1");
-    let runs = || site.cluster.tasks("web").ok()?.into_iter().find(|task| task.state == "running");
-    let task = site.cluster.ask("a task to run", PATIENCE, runs).expect("one does");
-    // The preview engine has no such image, so the task stays.
-    ctl("service update --detach --tty --update-failure-action pause --image nothing:1 web");
-    let url = format!("https://{}/tasks/{}/logs?stdout=1", site.cluster.address(0), task.id);
-    let answer = site.runtime.block_on(async { site.client.get(url).send().await }).expect("an answer");
-    assert_eq!(answer.headers()["content-type"], "application/vnd.docker.multiplexed-stream");
-}
-
-#[test]
 fn what_a_person_has_halted_is_not_let_go_in_passing() {
     let site = Site::start();
     assert_eq!(site.put("/services/web", &web("registry.example/web:1")).0, 201);
@@ -691,110 +677,4 @@ fn followers_find_what_they_have_just_made_and_tell_what_the_leader_knows() {
     let text = |path| runtime.block_on(get(path).text()).expect("a body");
     let is_missed = || text("/v1/status").contains("it cannot be reached").then_some(());
     cluster.ask("the other follower to be missed", PATIENCE, is_missed).expect("as the leader says");
-}
-
-#[test]
-fn the_name_of_an_image_sends_no_manager_to_a_registry_that_is_not_declared() {
-    let site = Site::start();
-    let stranger = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
-    let host = stranger.local_addr().expect("an address");
-    let url = format!("https://{}/v1.41/distribution/{host}/app:1/json", site.cluster.address(0));
-    let said = site.runtime.block_on(async { site.client.get(url).send().await?.text().await });
-    assert!(said.as_ref().is_ok_and(|text| text.contains("orchctl registry set")), "{said:?}");
-    stranger.set_nonblocking(true).expect("a socket");
-    assert!(stranger.accept().is_err());
-}
-
-#[test]
-fn a_removal_by_docker_that_is_refused_costs_no_service_its_releases() {
-    let site = Site::start();
-    let ctl = site.cluster.ctl();
-    let run = |line: &str| drop(ctl.ok(&line.split(' ').collect::<Vec<_>>()).expect(line));
-    // Behind the /v1 of our own API: a version of Docker's.
-    let remove = || site.ask(Method::DELETE, ".43/secrets/key", &[], &Value::Null).0;
-    let releases = || {
-        let views = ctl.json(&["service", "inspect", "web"]).expect("it is there");
-        views[0]["service"]["releases"].as_array().expect("a list").len()
-    };
-    assert_eq!(ctl.say_to(&["secret", "create", "key", "-"], "value").code, 0);
-    run("service create --name web --replicas 0 --secret key app:1");
-    run("service update --secret-rm key web");
-
-    run("alert set pager --webhook https://pager.example/ --secret key");
-    assert_eq!((remove(), releases()), (StatusCode::BAD_REQUEST, 2), "an alert needs it");
-    run("alert rm pager");
-
-    // Its release waits for a node.
-    run("service create --name worker --detach --secret key app:1");
-    run("service update --detach --secret-rm key worker");
-    run("deploy pause worker");
-    assert_eq!((remove(), releases()), (StatusCode::BAD_REQUEST, 2), "a paused release may go back to it");
-    run("service rm worker");
-
-    assert_eq!((remove(), releases()), (StatusCode::NO_CONTENT, 1));
-}
-
-#[test]
-fn services_that_docker_makes_at_once_get_a_port_each() {
-    let site = Site::start();
-    let create = |number: u32| {
-        let declared = json!({
-            "Name": format!("web{number}"),
-            "TaskTemplate": { "ContainerSpec": { "Image": "app:1" } },
-            "EndpointSpec": { "Ports": [{ "TargetPort": 80 }] },
-        });
-        let (status, _, body) = site.ask(Method::POST, ".43/services/create", &[], &declared);
-        assert_eq!(status, StatusCode::CREATED, "{body}");
-    };
-    std::thread::scope(|scope| (0..8).for_each(|number| drop(scope.spawn(move || create(number)))));
-}
-
-#[test]
-fn dockers_past_events_have_each_change_of_a_service_also_of_one_that_is_gone() {
-    let site = Site::start();
-    let mut declared = web("registry.example/web:1");
-    assert_eq!(site.put("/services/web", &declared).0, 201);
-    declared["labels"]["team"] = json!("saxs");
-    assert_eq!(site.put("/services/web", &declared).0, 200);
-    assert_eq!(site.ask(Method::POST, "/services/web/scale", &[], &json!({ "replicas": 3 })).0, 202);
-    assert_eq!(site.ask(Method::DELETE, "/services/web", &[], &Value::Null).0, 202);
-    let now = std::time::UNIX_EPOCH.elapsed().expect("a clock").as_secs_f64();
-    let url = format!("https://{}/events?since=1&until={now}", site.cluster.address(0));
-    let told = site.runtime.block_on(async { site.client.get(url).send().await?.text().await });
-    let told = told.expect("events");
-    let events = told.lines().map(|line| serde_json::from_str::<Value>(line).expect("JSON"));
-    let of_web = events.filter(|event| event["Actor"]["Attributes"] == json!({ "name": "web" }));
-    let actions: Value = of_web.map(|event| event["Action"].clone()).collect();
-    assert_eq!(actions, json!(["create", "update", "update", "remove"]), "{told}");
-}
-
-#[test]
-fn dockers_list_of_services_is_of_now_and_of_what_its_caller_may_see() {
-    let site = Site::start();
-    let path = |name: &str| site.cluster.dir().join(name);
-    let (file, certificates) = (path("ann.out.toml").display().to_string(), path("ann"));
-    site.cluster.ctl().ok(&["user", "create", "ann", "--role", "viewer", "--out", &file]).expect("a user");
-    let ann = site.cluster.ctl().with_config(path("ann.toml"));
-    ann.ok(&["context", "import", &file]).expect("imported");
-    ann.ok(&["context", "docker", "--dir", &certificates.display().to_string()]).expect("a certificate");
-    let viewer = client(&certificates, true);
-    let listed = |client: &Client| {
-        let request = client.get(format!("https://{}/services?status=1", site.cluster.address(0)));
-        let text = site.runtime.block_on(async { request.send().await?.text().await });
-        let all: Vec<Value> = serde_json::from_str(&text.expect("a list")).expect("JSON");
-        assert!(all.iter().all(|service| service["ServiceStatus"]["DesiredTasks"] == 2), "{all:?}");
-        all.iter().map(|it| it["Spec"]["TaskTemplate"]["ContainerSpec"]["Env"][0].clone()).collect::<Value>()
-    };
-    assert_eq!(listed(&site.client), json!([]));
-    for value in ["1", "2"] {
-        let mut declared = web("registry.example/web:1");
-        declared["template"]["container"]["env"] = json!({ "A": value });
-        for name in ["/services/one", "/services/two"] {
-            assert!(site.put(name, &declared).0.is_success());
-        }
-        let shown = format!("A={value}");
-        assert_eq!(listed(&site.client), json!([shown, shown]));
-        assert_eq!(listed(&viewer), json!(["A=(hidden)", "A=(hidden)"]));
-        assert_eq!(listed(&site.client), json!([shown, shown]));
-    }
 }
