@@ -238,7 +238,11 @@ fn planted(options: &Planted) -> bool {
     if options.update {
         std::fs::write(file, table.record()).expect("the sources can be written");
     } else if options.bug.is_none() && record != table.record() {
-        println!("Other seeds than those on record caught them: with --update the next run is faster.");
+        // The suite's summary repeats a line that begins so.
+        println!(
+            "NOTE planted: crates/sim/planted-seeds.txt is out of date, so each run searches for seeds, \
+             which can take minutes. Record them anew: cargo xtask planted-bugs --bound 5000 --update"
+        );
     }
     let small = table.smallest_caught().is_none_or(|case| shrinks(&case));
     table.missed() == 0 && small

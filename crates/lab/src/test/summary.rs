@@ -26,6 +26,8 @@ pub struct Counts {
     passed: u64,
     failed: u64,
     not_run: Vec<String>,
+    /// Lines that begin with `NOTE `: what wants mending and fails nothing.
+    notes: Vec<String>,
     /// Missed limits, errors and panics. Many CI systems keep only the end of a log.
     causes: Vec<String>,
 }
@@ -53,6 +55,8 @@ impl Counts {
                 counts.failed += before("failed").unwrap_or_default();
             } else if line.starts_with("NOT RUN ") {
                 counts.not_run.push(line.to_owned());
+            } else if line.starts_with("NOTE ") {
+                counts.notes.push(line.to_owned());
             }
         }
         counts
@@ -83,7 +87,7 @@ pub fn table(lanes: &[Ended], compiled: Duration, whole: Duration) -> String {
     }
     line(&mut text, "");
     for lane in lanes {
-        lane.counts.not_run.iter().for_each(|what| line(&mut text, what));
+        lane.counts.notes.iter().chain(&lane.counts.not_run).for_each(|what| line(&mut text, what));
         match &lane.outcome {
             Outcome::Passed => {}
             Outcome::Failed(what) => {
@@ -137,6 +141,13 @@ mod tests {
         assert!(text.contains("FAILED unit: cargo test\n"), "{text}");
         assert!(text.contains("NOT RUN dev: needs root\n"), "{text}");
         assert!(text.ends_with("NOT RUN hosts: needs root\n20 passed, 3 failed\n"), "{text}");
+    }
+
+    #[test]
+    fn a_note_is_repeated_at_the_end_and_fails_nothing() {
+        let lanes = [ended("planted", Outcome::Passed, "all caught\nNOTE planted: other seeds\nshrunk")];
+        let text = table(&lanes, Duration::ZERO, Duration::ZERO);
+        assert!(text.ends_with("\n\nNOTE planted: other seeds\n1 passed, 0 failed\n"), "{text}");
     }
 
     #[test]
