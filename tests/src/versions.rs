@@ -75,6 +75,26 @@ impl Version {
         own.contains(&self.name.replace("docker-", "version "))
     }
 
+    /// A line for the summary of a run, if the suite has another engine by now than the name says.
+    /// Debian's testing suite moves on and keeps no former packages.
+    pub fn note_if_moved(self) -> Option<String> {
+        let words = debian::program(&self.root().ok()?, "usr/sbin/dockerd").ok()?;
+        let (loader, arguments) = words.split_first()?;
+        self.note(&run(Command::new(loader).args(arguments).arg("--version")).ok()?)
+    }
+
+    /// `said`: by `dockerd --version`.
+    fn note(self, said: &str) -> Option<String> {
+        let Version { name, suite, .. } = self;
+        let number = name.split('-').nth(1)?;
+        (!said.contains(&format!("version {number}."))).then(|| {
+            format!(
+                "NOTE {name}: this lane does not test {number}: Debian {suite} now has {said}. \
+                 Rename it in tests/src/versions.rs and correct the engines in docs/hosts.md"
+            )
+        })
+    }
+
     /// The directory with it; made on first use, within a minute.
     ///
     /// # Errors
@@ -109,4 +129,19 @@ fn fetch(suite: &str, root: &Path) -> Result<()> {
         bail!("{suite} has no dockerd");
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_engine_that_is_not_of_its_name_is_noted() {
+        for name in ["docker-28.5", "docker-28.5-containerd"] {
+            let version = Version { name, ..ALL[2] };
+            assert_eq!(version.note("Docker version 28.5.2+dfsg4, build 3ef3c07"), None);
+            let note = version.note("Docker version 29.1.3+dfsg1, build 1a2b3c4").expect("it has moved");
+            assert!(note.starts_with(&format!("NOTE {name}: ")) && note.contains("29.1.3"), "{note}");
+        }
+    }
 }

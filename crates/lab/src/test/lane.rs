@@ -323,6 +323,14 @@ impl Step {
         log: Option<&std::fs::File>,
         timings: &mut Vec<Timing>,
     ) -> Result<()> {
+        if let Step::Engine(version) = self
+            && let Some(note) = version.note_if_moved()
+        {
+            match log {
+                Some(mut log) => writeln!(log, "{note}")?,
+                None => println!("{note}"),
+            }
+        }
         let mut failed = Vec::new();
         for command in self.commands(ground)? {
             let line = line_of(&command);
