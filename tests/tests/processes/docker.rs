@@ -126,3 +126,24 @@ fn dockers_list_of_services_is_of_now_and_of_what_its_caller_may_see() {
         assert_eq!(listed(&site.client), json!([shown, shown]));
     }
 }
+
+#[test]
+fn platforms_are_warned_of_only_if_the_service_may_get_a_node_that_they_leave_out() {
+    let site = Site::of(Plan::preview(1, 1));
+    let own = std::env::consts::ARCH;
+    let is_told = || site.get(".43/nodes").to_string().contains(own).then_some(());
+    site.cluster.ask("the node's architecture", PATIENCE, is_told).expect("it has told it");
+    let warnings = |listed: &[&str], constraints: &[&str]| {
+        let platforms: Value = listed.iter().map(|name| json!({ "Architecture": name })).collect();
+        let placement = json!({ "Platforms": platforms, "Constraints": constraints });
+        let template = json!({ "ContainerSpec": { "Image": "app:1" }, "Placement": placement });
+        let declared = json!({ "TaskTemplate": template });
+        let (status, _, body) = site.ask(Method::POST, ".43/services/create", &[], &declared);
+        assert_eq!(status, StatusCode::CREATED, "{body}");
+        body["Warnings"].clone()
+    };
+    let said = warnings(&["s390x"], &[]).to_string();
+    assert!(said.contains(&format!("is {own}, which it does not list")), "{said}");
+    assert_eq!(warnings(&["s390x", own], &[]), Value::Null);
+    assert_eq!(warnings(&["s390x"], &["node.platform.arch==s390x"]), Value::Null);
+}

@@ -86,7 +86,7 @@ impl Site {
         self.say(&self.client, (method, path), headers, body)
     }
 
-    fn get(&self, path: &str) -> Value {
+    pub(super) fn get(&self, path: &str) -> Value {
         let (status, _, body) = self.ask(Method::GET, path, &[], &Value::Null);
         assert_eq!(status, 200, "{path}: {body}");
         body
