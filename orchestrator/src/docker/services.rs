@@ -391,3 +391,48 @@ fn status(rollout: &Rollout) -> Value {
     }
     shown
 }
+
+#[cfg(test)]
+mod tests {
+    use model::{id::NetworkId, network::NetworkSpec, service::TemplateVersion, time::ClusterTime};
+
+    use super::*;
+
+    #[test]
+    fn a_changed_network_renews_the_text_of_a_service_that_has_not_changed() {
+        let service = Service {
+            id: ServiceId(1),
+            generation: Generation(1),
+            spec: Arc::new(ServiceSpec::default()),
+            template: TemplateVersion(1),
+            templates: BTreeMap::new(),
+            previous: None,
+            pins: BTreeMap::new(),
+            rollout: None,
+            releases: Vec::new(),
+            job: None,
+            vacant: Vec::new(),
+            created: ClusterTime(1),
+            updated: ClusterTime(1),
+            removing: false,
+        };
+        let rows = [ServiceRow { service, healthy: 0, running: 0, wanted: 0, completed: 0 }];
+        let mut network = Network {
+            id: NetworkId(7),
+            generation: Generation(1),
+            spec: NetworkSpec::default(),
+            base: [10, 128, 0, 0].into(),
+            addresses: BTreeMap::new(),
+            last: 0,
+            created: ClusterTime(1),
+        };
+        let mut listed = Listed::default();
+        let mut has_address = |network: &Network| {
+            listed.keep_for(&rows, vec![network.clone()]);
+            listed.fields(rows[0].service.clone()).contains("10.128.")
+        };
+        assert!(!has_address(&network));
+        assert!(network.attach(ServiceId(1)));
+        assert!(has_address(&network));
+    }
+}
