@@ -97,7 +97,13 @@ pub async fn list(
 pub async fn inspect(caller: Caller, Path(id): Path<String>) -> Answered {
     let known = Known { networks: networks::all(&caller).await?, ..Known::default() };
     let view = view(&caller, &id).await?;
-    Ok(Json(service(&view.service, &known)))
+    let mut shown = service(&view.service, &known);
+    // Swarm has one after any update, also one that changes nothing and so leaves no trace here.
+    // Updaters such as Shepherd read its image then, and end where there is none.
+    if view.service.previous.is_none() {
+        shown["PreviousSpec"] = shown["Spec"].clone();
+    }
+    Ok(Json(shown))
 }
 
 /// `POST /services/create`

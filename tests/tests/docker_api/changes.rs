@@ -139,6 +139,8 @@ fn what_docker_cannot_say_outlives_its_updates_and_a_secret_can_be_exchanged() {
     ctl.ok(&[&web[..], &[MIMIC_1]].concat()).expect("healthy");
     let before = ctl.json(&["service", "inspect", "web"]).expect("it is there");
     let first = site.running("web");
+    let previous = ["service", "inspect", "-f", "{{.PreviousSpec.TaskTemplate.ContainerSpec.Image}}", "web"];
+    assert_eq!(site.docker(0, &previous), MIMIC_1, "Shepherd asks so, also where nothing has changed");
     site.docker(0, &["service", "scale", "--detach=false", "web=2"]);
     let after = ctl.json(&["service", "inspect", "web"]).expect("it is there");
     let [old, new] = [&before, &after].map(|view| view[0]["service"]["spec"]["template"].clone());
