@@ -1,25 +1,25 @@
-//! `/distribution`, and the logins to registries that clients send along.
+//! `/distribution`, `/auth`, and the logins to registries that clients send along.
 //!
 //! A client asks what a tag means before it makes or updates a service, and declares the image by its digest: so a stack that is deployed
 //! again gets what was pushed under the same tag since.
 
 use ::http::{HeaderMap, StatusCode};
-use axum::{Json, extract::Path};
+use axum::{Json, body::Body, extract::Path};
 use base64::{
     Engine as _,
     engine::{DecodePaddingMode, GeneralPurpose, GeneralPurposeConfig},
 };
-use manager_core::{RegistryQuestion, RegistryRequest, RegistryResponse};
+use manager_core::{RegistryQuestion, RegistryRefusal, RegistryRequest, RegistryResponse};
 use model::{
     access::{Verb, Verdict},
     cluster::ObjectKind,
-    registry::{HUB, ImageName, Login, RegistrySpec, Secret, tells_registry},
+    registry::{HUB, ImageName, Login, RegistrySpec, Secret, canonical_host, tells_registry},
     request::{ApiError, ClusterStatus, RegistryView, Request},
 };
 use serde_json::{Value, json};
 
 use super::{
-    Answered, Refusal,
+    Answered, Refusal, declaration,
     fields::{Fields, Notes},
     unexpected,
 };
@@ -34,13 +34,7 @@ const BASE64: GeneralPurpose = GeneralPurpose::new(
 /// `GET /distribution/{name}/json`
 pub async fn inspect(caller: Caller, Path(path): Path<String>, headers: HeaderMap) -> Answered {
     let image = path.strip_suffix("/json").unwrap_or(&path);
-    // Whoever makes no services has no reason to let managers ask others.
-    let may = Request::CanI { verb: Verb::Create, object: None };
-    let may: Verdict = caller.look(may).await?.try_into()?;
-    if !may.allowed {
-        return Err(Refusal::new(StatusCode::FORBIDDEN, may.reason));
-    }
-    let status: ClusterStatus = caller.look(Request::GetStatus).await?.try_into()?;
+    let status = status_for_creator(&caller).await?;
     let unknown =
         || Refusal::new(StatusCode::NOT_FOUND, format!("{image}: {}", model::registry::where_from(image)));
     let name = status.settings.default_registry.complete(image).ok_or_else(unknown)?;
@@ -49,20 +43,7 @@ pub async fn inspect(caller: Caller, Path(path): Path<String>, headers: HeaderMa
     if name.host == HUB && status.settings.default_registry.host() != Some(HUB) {
         return Err(unknown());
     }
-    let declared = declared(&caller, name.host).await?;
-    // The name of an image must not send managers anywhere.
-    if declared.is_none() && status.settings.default_registry.host() != Some(name.host) {
-        let why =
-            format!("{image}: managers ask declared registries only: orchctl registry set {}", name.host);
-        return Err(Refusal::new(StatusCode::NOT_FOUND, why));
-    }
-    let registry = RegistrySpec {
-        host: name.host.to_owned(),
-        login: login_at(name.host, image, &headers),
-        authority: declared.as_ref().and_then(|registry| registry.authority.clone()),
-        plain_http: declared.is_some_and(|registry| registry.plain_http),
-        ..RegistrySpec::default()
-    };
+    let registry = to_ask(&caller, &status, name.host, login_at(name.host, image, &headers)).await?;
     let wish =
         RegistryRequest::Digest { repository: name.repository(), reference: name.reference.to_owned() };
     match registry::ask(RegistryQuestion { registry, wish }).await {
@@ -73,6 +54,65 @@ pub async fn inspect(caller: Caller, Path(path): Path<String>, headers: HeaderMa
         Ok(_) => Err(unexpected().into()),
         Err(refusal) => Err(Refusal::new(StatusCode::NOT_FOUND, format!("{image}: {refusal}"))),
     }
+}
+
+/// `POST /auth`: `docker login` has a login checked, and keeps it itself. Nothing is stored here.
+pub async fn log_in(caller: Caller, body: Body) -> Answered {
+    let status = status_for_creator(&caller).await?;
+    let given = declaration(&caller, body).await?;
+    let host = server_of(&given);
+    let Some(login) = login_of(&given) else {
+        return Err(Refusal::new(StatusCode::BAD_REQUEST, "a name and a password are expected"));
+    };
+    let registry = to_ask(&caller, &status, &host, Some(login)).await?;
+    match registry::ask(RegistryQuestion { registry, wish: RegistryRequest::LogIn }).await {
+        Ok(_) => Ok(Json(json!({ "Status": "Login Succeeded", "IdentityToken": "" }))),
+        Err(RegistryRefusal::Denied(why)) => {
+            Err(Refusal::new(StatusCode::UNAUTHORIZED, format!("{host}: {why}")))
+        }
+        Err(refusal) => Err(Refusal::new(StatusCode::BAD_GATEWAY, format!("{host}: {refusal}"))),
+    }
+}
+
+/// The registry that a login is for. Clients write a host or a URL, and for Docker Hub also nothing.
+fn server_of(given: &Value) -> String {
+    let notes = Notes::default();
+    let address = Fields::new(given, &notes).text("serveraddress").unwrap_or_else(|| HUB.to_owned());
+    let rest = address.split_once("://").map_or(address.as_str(), |(_, rest)| rest);
+    canonical_host(rest.split_once('/').map_or(rest, |(host, _)| host)).to_owned()
+}
+
+/// Whoever makes no services has no reason to let managers ask others.
+async fn status_for_creator(caller: &Caller) -> Result<ClusterStatus, Refusal> {
+    let may = Request::CanI { verb: Verb::Create, object: None };
+    let may: Verdict = caller.look(may).await?.try_into()?;
+    if !may.allowed {
+        return Err(Refusal::new(StatusCode::FORBIDDEN, may.reason));
+    }
+    let status: ClusterStatus = caller.look(Request::GetStatus).await?.try_into()?;
+    Ok(status)
+}
+
+/// A registry that managers may ask, with the client's login.
+async fn to_ask(
+    caller: &Caller,
+    status: &ClusterStatus,
+    host: &str,
+    login: Option<Login>,
+) -> Result<RegistrySpec, Refusal> {
+    let declared = declared(caller, host).await?;
+    // What a client names must not send managers anywhere.
+    if declared.is_none() && status.settings.default_registry.host() != Some(host) {
+        let why = format!("managers ask declared registries only: orchctl registry set {host}");
+        return Err(Refusal::new(StatusCode::NOT_FOUND, why));
+    }
+    Ok(RegistrySpec {
+        host: host.to_owned(),
+        login,
+        authority: declared.as_ref().and_then(|registry| registry.authority.clone()),
+        plain_http: declared.is_some_and(|registry| registry.plain_http),
+        ..RegistrySpec::default()
+    })
 }
 
 /// What is to be said of a login that came with a service: nodes pull with the cluster's.
@@ -106,8 +146,12 @@ fn login_at(host: &str, image: &str, headers: &HeaderMap) -> Option<Login> {
 fn login(headers: &HeaderMap) -> Option<Login> {
     let given = BASE64.decode(headers.get("x-registry-auth")?).ok()?;
     let given: Value = serde_json::from_slice(&given).ok()?;
+    login_of(&given)
+}
+
+fn login_of(given: &Value) -> Option<Login> {
     let notes = Notes::default();
-    let given = Fields::new(&given, &notes);
+    let given = Fields::new(given, &notes);
     if let Some(token) = given.text("identitytoken") {
         return Some(Login::Token(Secret::new(token)));
     }
@@ -125,6 +169,13 @@ mod tests {
         let headers = [("x-registry-auth".parse().unwrap(), given.parse().unwrap())].into_iter().collect();
         let asked = [("reg.example", "mx/web:1"), ("reg.example", "reg.example/mx/web:1"), (HUB, "mx/web:1")];
         assert_eq!(asked.map(|(host, image)| login_at(host, image, &headers).is_some()), [false, true, true]);
+    }
+
+    #[test]
+    fn the_registry_of_a_login_is_read_from_a_host_or_a_url() {
+        let of = |address: &str| server_of(&json!({ "serveraddress": address }));
+        assert_eq!(["", "https://index.docker.io/v1/"].map(of), [HUB; 2]);
+        assert_eq!(["reg.example:5000", "https://reg.example:5000/v2/"].map(of), ["reg.example:5000"; 2]);
     }
 
     #[test]

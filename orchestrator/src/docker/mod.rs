@@ -78,6 +78,7 @@ pub fn router(control: Arc<Control>) -> Router {
         .route("/events", get(events::watch))
         .route("/swarm", get(system::swarm))
         .route("/swarm/{verb}", any(async || system::not_here("swarm")))
+        .route("/auth", post(images::log_in))
         .route("/distribution/{*image}", get(images::inspect))
         .route("/nodes", get(nodes::list))
         .route("/nodes/{id}", get(nodes::inspect).delete(nodes::remove))

@@ -178,8 +178,7 @@ pub fn of_engines() -> Router<Arc<Control>> {
         .route("/images/json", empty())
         .route("/plugins", empty())
         .route("/volumes", get(async || Json(json!({ "Volumes": [], "Warnings": null }))))
-        .route("/system/df", get(async || Json(json!({ "LayersSize": 0, "Images": [], "Containers": [], "Volumes": [], "BuildCache": [] }))))
-        .route("/auth", any(async || not_here("auth")));
+        .route("/system/df", get(async || Json(json!({ "LayersSize": 0, "Images": [], "Containers": [], "Volumes": [], "BuildCache": [] }))));
     for kind in ["containers", "images", "volumes", "exec", "build", "commit", "plugins", "session"] {
         routes = routes.route(&format!("/{kind}/{{*rest}}"), any(async move || not_here(kind)));
     }
@@ -200,7 +199,6 @@ pub fn not_here(kind: &str) -> Refusal {
         }
         "images" | "build" | "commit" => "images are built and pushed elsewhere, and nodes pull them",
         "volumes" => "volumes belong to the nodes' engines; see orchctl volume",
-        "auth" => "logins to registries are the cluster's: orchctl registry",
         _ => "it belongs to single engines",
     };
     Refusal::unknown_here(format!("managers of this cluster are no Docker Engine: {instead}"))

@@ -148,6 +148,9 @@ fn what_docker_cannot_say_outlives_its_updates_and_a_secret_can_be_exchanged() {
     assert_eq!(old, new, "scaling changes no template");
     assert!(site.running("web").contains(&first[0]), "and replaces no container");
 
+    let login = site.say(0, &["login", "--username", "ann", "--password", "pw", "reg.example"]);
+    assert!(login.err.contains("declared registries only"), "{login:?}");
+
     let in_use = site.say(0, &["secret", "rm", "old"]);
     assert!(in_use.err.contains("in use by"), "{in_use:?}");
     let exchange = [
