@@ -64,8 +64,22 @@ pub(super) async fn within<T: Send + 'static>(
     Err(silent)
 }
 
-/// The request with every bind's held path in place of the declared one. Blocks. `own`: what no service gets. `container`: names what is held.
+/// The request with every bind's held path in place of the declared one. Blocks. `own`: what no
+/// service gets. `container`: names what is held, which is all of its places or none.
 pub(super) fn resolved(
+    request: &ContainerRequest,
+    container: &str,
+    own: &[String],
+    holds: Option<&Holds>,
+) -> Result<ContainerRequest, EngineError> {
+    hold_each(request, container, own, holds).inspect_err(|_| {
+        if let Some(holds) = holds {
+            holds.forget(container);
+        }
+    })
+}
+
+fn hold_each(
     request: &ContainerRequest,
     container: &str,
     own: &[String],
@@ -172,9 +186,12 @@ fn other(message: String) -> EngineError {
 
 #[cfg(test)]
 mod tests {
-    use model::container::Mount;
+    use std::os::unix::net::UnixListener;
+
+    use model::{container::Mount, id::NodeId};
 
     use super::*;
+    use crate::files::Files;
 
     #[tokio::test]
     async fn places_that_do_not_answer_hold_one_thread() {
@@ -189,14 +206,19 @@ mod tests {
     }
 
     #[test]
-    fn mount_of_what_is_not_there_is_refused_before_the_engine_is_asked() {
-        let mounts = vec![Mount {
-            source: MountSource::Bind("/nonexistent/data".to_owned()),
+    fn mount_of_what_is_not_there_is_refused_and_leaves_no_other_place_held() {
+        let (memory, data) = (tempfile::tempdir_in("/dev/shm").unwrap(), tempfile::tempdir().unwrap());
+        let socket = memory.path().join("engine.sock");
+        let _engine = UnixListener::bind(&socket).unwrap();
+        let holds = Holds::new(Files::new(Some(memory.path()), NodeId(7)), &socket);
+        let bind = |source: &str| Mount {
+            source: MountSource::Bind(source.to_owned()),
             target: "/data".to_owned(),
             read_only: false,
             cache: false,
             shared: false,
-        }];
+        };
+        let mounts = vec![bind(data.path().to_str().unwrap()), bind("/nonexistent/data")];
         let request = ContainerRequest {
             name: "x".to_owned(),
             image: "app:1".to_owned(),
@@ -208,7 +230,8 @@ mod tests {
             networks: Vec::new(),
             spec: Arc::new(ContainerSpec { mounts, ..ContainerSpec::default() }),
         };
-        let error = resolved(&request, "x", &[], None).unwrap_err();
+        let error = resolved(&request, "x", &[], Some(&holds)).unwrap_err();
+        assert!(!holds.has_any());
         assert_eq!(error.kind, EngineErrorKind::MountMissing);
         assert!(error.message.ends_with("/nonexistent/data"), "{}", error.message);
     }
