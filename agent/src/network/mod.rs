@@ -50,6 +50,9 @@ struct Inner {
     mesh_port: u16,
     /// Made, or being made: one at a time.
     made: Mutex<BTreeMap<NetworkId, NetworkRoute>>,
+    /// By the engine's name of a network: the [endpoints](crate::engine::Engine::endpoints) that
+    /// were on its bridge when somebody deleted that.
+    cut_off: Mutex<BTreeMap<String, BTreeMap<String, String>>>,
 }
 
 impl Networks {
@@ -61,6 +64,7 @@ impl Networks {
             managers,
             mesh_port,
             made: Mutex::default(),
+            cut_off: Mutex::default(),
         }))
     }
 
