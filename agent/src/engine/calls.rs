@@ -169,17 +169,22 @@ impl Engine {
         let options = CreateContainerOptionsBuilder::new().name(&request.name).build();
         let mut files = self.files(request)?;
         files.extend(self.resolver(request).await?);
-        files.extend(self.docker_api(request, &held_for(labels_of(request)))?);
         self.is_what_was_signed(request).await?;
         self.has_free_ports(request).await?;
         self.are_mounted(&request.spec).await?;
         self.has_no_predecessor(request).await?;
         let request = self.with_places(request).await?;
-        let is_alone = request.networks.is_empty() && !request.spec.security.network_host;
-        let isolated = if is_alone { self.isolated(&request.labels).await.map_err(creating)? } else { None };
-        let mut body = create::body(&request, files, self.cpu_millis(), isolated);
-        self.hand_over(&client, &request.devices, &mut body).await?;
-        let created = match client.create_container(Some(options), body).await.map_err(creating) {
+        // From here on something is held for the container, and a refusal has to let go of it.
+        let made = async {
+            let is_alone = request.networks.is_empty() && !request.spec.security.network_host;
+            let isolated =
+                if is_alone { self.isolated(&request.labels).await.map_err(creating)? } else { None };
+            files.extend(self.docker_api(&request, &held_for(labels_of(&request)))?);
+            let mut body = create::body(&request, files, self.cpu_millis(), isolated);
+            self.hand_over(&client, &request.devices, &mut body).await?;
+            client.create_container(Some(options), body).await.map_err(creating)
+        };
+        let created = match made.await {
             Ok(created) => {
                 if let Some(images) = &self.0.images {
                     images.used(&request.image).await;

@@ -127,3 +127,68 @@ fn links(targets: &[&str]) -> io::Result<Vec<u8>> {
     }
     archive.into_inner()
 }
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use agent_core::engine::EngineCall;
+    use model::id::NodeId;
+    use rpc::tls::ClientTls;
+    use serde_json::json;
+
+    use super::*;
+    use crate::{
+        docker_api::DockerApi,
+        engine::{hold::Holds, testing::scripted},
+        files::Files,
+    };
+
+    #[tokio::test]
+    async fn a_container_that_is_refused_leaves_no_socket() {
+        let memory = tempfile::tempdir_in("/dev/shm").unwrap();
+        let files = Files::new(Some(memory.path()), NodeId(7));
+        let api = DockerApi::new(files.clone(), ClientTls::pinned([0; 32]).unwrap(), Arc::default());
+        let mut engine = scripted(|call| match call.contains("/volumes/") {
+            true => (400, json!({ "message": "volume data is broken" })),
+            false => (200, json!({})),
+        });
+        let inner = Arc::get_mut(&mut engine.0).unwrap();
+        inner.docker_api = Some(api.clone());
+        inner.holds = Some(Holds::new(files.clone(), Path::new("/nowhere")));
+        let id = "0000000000001";
+        let labels = json!({
+            "orch.cluster": id, "orch.node": id, "orch.service": id, "orch.task": id,
+            "orch.attempt": "1", "orch.template": "1", SERVICE_NAME: "web",
+        });
+        let mount = |source, target: &str| Mount {
+            source,
+            target: target.into(),
+            read_only: false,
+            cache: false,
+            shared: false,
+        };
+        let socket = mount(MountSource::DockerApi, "/var/run/docker.sock");
+        let volume = mount(MountSource::Volume("data".into()), "/data");
+        for (mounts, why) in
+            [(vec![socket.clone(), volume], "volume data"), (vec![socket], "site.example/card")]
+        {
+            let mut spec = ContainerSpec { mounts, ..ContainerSpec::default() };
+            spec.security.network_host = true;
+            let request = ContainerRequest {
+                name: "web".into(),
+                image: "web:1".into(),
+                hostname: None,
+                env: BTreeMap::new(),
+                labels: serde_json::from_value(labels.clone()).unwrap(),
+                files: None,
+                devices: vec!["site.example/card=0".into()],
+                networks: Vec::new(),
+                spec: Arc::new(spec),
+            };
+            let refusal = engine.call(EngineCall::Create(Box::new(request))).await.unwrap_err();
+            assert!(refusal.message.contains(why), "{refusal:?}");
+            assert!(!api.has_any() && !files.docker().unwrap().exists(), "{why}");
+        }
+    }
+}
