@@ -18,6 +18,7 @@ use tokio::{
 use crate::{
     clock::Clock,
     connection::{Connection, ConnectionErrors},
+    docker_api::DockerApi,
     engine::Engine,
     exec::{self, Execs},
     files::Files,
@@ -53,6 +54,8 @@ pub struct Local {
     pub kept: Keeper,
     /// Commands in containers.
     pub execs: Execs,
+    /// Containers' sockets of the managers.
+    pub docker_api: DockerApi,
     /// Secrets and configs.
     pub files: Files,
     /// What probes take.
@@ -69,6 +72,7 @@ pub struct Executor {
     logs: Logs,
     kept: Keeper,
     execs: Execs,
+    docker_api: DockerApi,
     files: Files,
     probes: Probes,
     clock: Clock,
@@ -98,7 +102,7 @@ impl Executor {
         events: mpsc::Sender<Event>,
         (addresses, news): (Addresses, News),
     ) -> Self {
-        let Local { engine, memory, logs, kept, execs, files, probes, clock } = local;
+        let Local { engine, memory, logs, kept, execs, docker_api, files, probes, clock } = local;
         let watchdog = Watchdog::new(files.clone());
         let first_addresses = addresses.lock().unwrap_or_else(PoisonError::into_inner).clone();
         Self {
@@ -107,6 +111,7 @@ impl Executor {
             logs,
             kept,
             execs,
+            docker_api,
             files,
             probes,
             clock,
@@ -132,8 +137,7 @@ impl Executor {
             Action::Disconnect { connection, reason } => self.disconnect(connection, &reason),
             Action::Send { connection, mut message } => {
                 if let AgentMessage::Heartbeat { clock, .. } = &mut *message {
-                    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-                    *clock = Some(WallTime(u64::try_from(now.as_micros()).unwrap_or(u64::MAX)));
+                    *clock = Some(self.beat(connection));
                 }
                 self.send(connection, &message);
             }
@@ -345,6 +349,16 @@ impl Executor {
             // Its work reports the end.
             self.connection = None;
         }
+    }
+
+    /// The time that a heartbeat tells. It goes only to a manager that has opened a session, and so
+    /// leads: containers are to ask that one too.
+    fn beat(&self, connection: u64) -> WallTime {
+        if let Some(current) = self.current(connection) {
+            self.docker_api.prefer(&current.address);
+        }
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        WallTime(u64::try_from(now.as_micros()).unwrap_or(u64::MAX))
     }
 
     fn current(&self, number: u64) -> Option<&Connection> {

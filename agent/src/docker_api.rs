@@ -55,7 +55,7 @@ struct Inner {
     files: Files,
     tls: ClientTls,
     managers: Addresses,
-    /// The manager that took the last connection.
+    /// The manager that has this node's session, or took a connection since that one did not.
     last: Mutex<String>,
     /// By container, as its directory is called.
     open: Mutex<BTreeMap<String, AbortOnDropHandle<()>>>,
@@ -124,13 +124,23 @@ impl DockerApi {
         }
     }
 
-    /// A stream to the first manager that takes one, the last one first.
-    async fn dial(&self, asker: &Asker) -> Result<(mpsc::Sender<DockerPush>, Streaming<DockerPull>), String> {
+    /// Connections go to this manager first. One that is cut off from the majority takes them too,
+    /// but changes nothing and tells what was; it has no sessions.
+    pub fn prefer(&self, address: &str) {
+        address.clone_into(&mut self.0.last.lock().unwrap_or_else(PoisonError::into_inner));
+    }
+
+    fn managers(&self) -> Vec<String> {
         let last = self.0.last.lock().unwrap_or_else(PoisonError::into_inner).clone();
         let mut managers = self.0.managers.lock().unwrap_or_else(PoisonError::into_inner).clone();
         managers.sort_by_key(|address| *address != last);
+        managers
+    }
+
+    /// A stream to the first manager that takes one, the preferred one first.
+    async fn dial(&self, asker: &Asker) -> Result<(mpsc::Sender<DockerPush>, Streaming<DockerPull>), String> {
         let mut why = "this node knows no manager".to_owned();
-        for address in managers {
+        for address in self.managers() {
             let (sender, pieces) = mpsc::channel(PIECES);
             let (task, service) = (asker.task.0, asker.service.clone());
             // The queue is new.
@@ -138,7 +148,7 @@ impl DockerApi {
             let mut client = AgentsClient::new(channel(&address, self.0.tls.clone()));
             match timeout(DIAL, client.carry_docker(ReceiverStream::new(pieces))).await {
                 Ok(Ok(answers)) => {
-                    *self.0.last.lock().unwrap_or_else(PoisonError::into_inner) = address;
+                    self.prefer(&address);
                     return Ok((sender, answers.into_inner()));
                 }
                 Ok(Err(status)) => why = format!("{address}: {}", status.message()),
@@ -233,4 +243,20 @@ fn refusal(why: &str) -> String {
     let body = serde_json::json!({ "message": message }).to_string();
     let head = "HTTP/1.1 503 Service Unavailable\r\nContent-Type: application/json\r\nConnection: close";
     format!("{head}\r\nContent-Length: {}\r\n\r\n{body}", body.len())
+}
+
+#[cfg(test)]
+mod tests {
+    use model::id::NodeId;
+
+    use super::*;
+
+    #[test]
+    fn the_preferred_manager_is_dialled_first_and_the_others_after_it() {
+        let managers = Arc::new(Mutex::new(["m1", "m2", "m3"].map(String::from).to_vec()));
+        let api = DockerApi::new(Files::new(None, NodeId(7)), ClientTls::pinned([0; 32]).unwrap(), managers);
+        api.prefer("m2");
+        api.prefer("m3");
+        assert_eq!(api.managers(), ["m3", "m1", "m2"]);
+    }
 }

@@ -173,7 +173,7 @@ impl Daemon {
             images: Some(Images::new(directory.path(), max_used)),
         };
         let engine = Engine::of_node(address, parts);
-        tokio::spawn(docker_api.resume(engine.clone().askers(ours)));
+        tokio::spawn(docker_api.clone().resume(engine.clone().askers(ours)));
         let (memory, disk_failed) = Memory::start(ledger, sender.clone())?;
         let mut keepers = JoinSet::new();
         let (requests, heard) = mpsc::unbounded_channel();
@@ -216,7 +216,7 @@ impl Daemon {
         let logs = Logs::new((engine.clone(), ours), (attempts, store), tls.clone());
         let execs = Execs::new((engine.clone(), ours), tls.clone(), sender.clone());
         let executor = Executor::new(
-            Local { engine, memory, logs, kept, execs, files, probes, clock },
+            Local { engine, memory, logs, kept, execs, docker_api, files, probes, clock },
             Traffic { requests, networks: wanted },
             tls,
             sender,
