@@ -77,11 +77,7 @@ impl Collector {
         host: &str,
         events: mpsc::Sender<Event>,
     ) -> Result<Shipper> {
-        let authority = self
-            .ca
-            .as_ref()
-            .map(|path| fs::read_to_string(path).with_context(|| format!("logs_to.ca: {}", path.display())));
-        let client = https::client(authority.transpose()?.as_deref(), "orch-agent").context("logs_to.ca")?;
+        let client = self.client()?;
         self.request(&client).build().context("logs_to")?;
         Ok(Shipper {
             collector: self.clone(),
@@ -93,6 +89,15 @@ impl Collector {
             lost: None,
             told: None,
         })
+    }
+
+    /// With the authorities that the file and the machine have now.
+    fn client(&self) -> Result<Client> {
+        let authority = self
+            .ca
+            .as_ref()
+            .map(|path| fs::read_to_string(path).with_context(|| format!("logs_to.ca: {}", path.display())));
+        https::client(authority.transpose()?.as_deref(), "orch-agent").context("logs_to.ca")
     }
 
     fn request(&self, client: &Client) -> https::RequestBuilder {
@@ -259,6 +264,14 @@ impl Shipper {
             }
             sleep(pause).await;
             pause = (pause * 2).min(PAUSES[1]);
+            // The collector may have a certificate of an authority that was put there since.
+            let collector = self.collector.clone();
+            match blocking(move || collector.client()).await {
+                Ok(client) => self.client = client,
+                Err(error) => {
+                    tracing::warn!(error = %format!("{error:#}"), "the old authorities stay in use");
+                }
+            }
         }
     }
 
@@ -532,7 +545,7 @@ mod tests {
         let place = tempfile::tempdir().unwrap();
         let server = Issuer::start().unwrap();
         let ca = place.path().join("ca.pem");
-        fs::write(&ca, server.authority()).unwrap();
+        fs::write(&ca, "").unwrap();
         let declared = format!(
             "url = \"{}/hooks/logs\"\nca = {ca:?}\nheaders = {{ Authorization = \"Bearer secret\" }}",
             server.url()
@@ -549,6 +562,8 @@ mod tests {
 
         server.stop();
         let shipper = collector.shipper(store.clone(), place.path(), "n1", mpsc::channel(1).0).unwrap();
+        // Its authority comes only after the agent's start.
+        fs::write(&ca, server.authority()).unwrap();
         let sending = tokio::spawn(shipper.run());
         // A process that another test is starting has the old socket too, until its `exec`.
         ::tests::wait::until_true("the port to be free", Duration::from_secs(60), || server.resume().is_ok())
