@@ -104,6 +104,9 @@ impl ServiceSpec {
         if container.writes_data() {
             return chosen(false, "it writes to a mount, which two replicas might do at once");
         }
+        if !container.security.devices.is_empty() {
+            return chosen(false, "it has a device by its path, which two replicas might use at once");
+        }
         if self.template.placement.max_per_node > 0 {
             return chosen(false, "a node has at most so many of its replicas");
         }
@@ -505,6 +508,9 @@ mod tests {
             spec.order().start_first
         };
         assert!(!changed(|spec| spec.mode = Mode::Global));
+        assert!(!changed(|spec| {
+            spec.template.container.security.devices.push(crate::security::Device::default());
+        }));
         assert!(!changed(|spec| spec.template.placement.max_per_node = 1));
         assert!(!changed(|spec| spec.update.order = UpdateOrder::StopFirst));
         let mount = |read_only| Mount {
