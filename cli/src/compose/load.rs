@@ -569,9 +569,7 @@ fn place(key: &str, value: &Value) -> String {
         ("volumes", Some(text)) => directory(text.split(':').nth(1).unwrap_or(&text)),
         ("volumes", None) => directory(&of("target").unwrap_or_default()),
         ("devices", Some(text)) => {
-            let mut fields = text.split(':');
-            let source = fields.next().unwrap_or_default();
-            fields.next().filter(|target| target.starts_with('/')).unwrap_or(source).to_owned()
+            crate::spec::security::device(&text).map_or(text, |device| device.target().to_owned())
         }
         ("devices", None) => of("target").or(of("source")).unwrap_or_else(|| value.to_string()),
         ("env_file", None) => of("path").unwrap_or_default(),

@@ -83,16 +83,18 @@ pub fn is_kind(text: &str) -> bool {
     !text.starts_with('/') && text.contains('/')
 }
 
-/// Reads `/dev/x`, `/dev/x:/dev/y`, `/dev/x:r` or `/dev/x:/dev/y:rw`.
+/// Reads `/dev/x`, `/dev/x:/dev/y`, `/dev/x:r` or `/dev/x:/dev/y:rw`. Other colons belong to a
+/// path, as in the names below `/dev/serial/by-path`.
 pub fn device(text: &str) -> Result<Device, String> {
-    let parts: Vec<&str> = text.split(':').collect();
-    let (host, container, permissions) = match parts[..] {
-        [host] => (host, "", ""),
-        [host, second] if second.starts_with('/') => (host, second, ""),
-        [host, permissions] => (host, "", permissions),
-        [host, container, permissions] => (host, container, permissions),
-        _ => return Err(format!("\"{text}\" is no device; write /dev/NAME[:/dev/NAME][:rwm]")),
-    };
+    // Any short word counts, so that wrong permissions are refused as such.
+    let is_word = |last: &str| last.len() <= 4 && last.bytes().all(|byte| byte.is_ascii_alphabetic());
+    let (paths, permissions) = text.rsplit_once(':').filter(|(_, last)| is_word(last)).unwrap_or((text, ""));
+    // `/dev/x::r` leaves the second path out.
+    let paths = paths.strip_suffix(':').unwrap_or(paths);
+    let (host, container) = paths.find(":/").map_or((paths, ""), |at| (&paths[..at], &paths[at + 1..]));
+    if container.contains(":/") {
+        return Err(format!("\"{text}\" is no device; write /dev/NAME[:/dev/NAME][:rwm]"));
+    }
     Ok(Device { host: host.into(), container: container.into(), permissions: permissions.into() })
 }
 
@@ -119,6 +121,22 @@ pub fn option(security: &mut Security, text: &str) -> Result<(), String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_path_of_a_device_may_have_colons() {
+        let host = "/dev/serial/by-path/pci-0000:00:14.0-usb-0:1:1.0-port0";
+        for (rest, target, permissions) in [
+            ("", host, "rwm"),
+            (":r", host, "r"),
+            ("::r", host, "r"),
+            (":/dev/x", "/dev/x", "rwm"),
+            (":/dev/x:rw", "/dev/x", "rw"),
+        ] {
+            let read = device(&format!("{host}{rest}")).expect("a device");
+            assert_eq!((read.host.as_str(), read.target(), read.permissions()), (host, target, permissions));
+        }
+        assert!(device("/dev/a:/dev/b:/dev/c").is_err());
+    }
 
     #[test]
     fn flags_are_read_as_docker_reads_them_and_an_update_takes_back_what_was_said() {

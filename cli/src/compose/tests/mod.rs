@@ -562,13 +562,13 @@ services:
     command: [serve]
     ports: ["0.0.0.0:80:80", "[::]:80:80", "80-81:80-81", "53:53/UDP", "[::]:53:53/udp", "0:90"]
     healthcheck: { test: [CMD-SHELL, pg_isready, -d, shop] }
-    devices: ["/dev/a:/dev/x", "/dev/c:r"]
+    devices: ["/dev/a:/dev/x", "/dev/c:r", "/dev/usb-0:1"]
   load:
     image: web:1
     network_mode: bridge
     deploy: { mode: replicated-job, restart_policy: { condition: any, delay: 5s } }
 "#;
-    let over = "services: { web: { devices: [{ source: /dev/b, target: /dev/x }, '/dev/c:/dev/c:rw'] } }";
+    let over = "services: { web: { devices: [{ source: /dev/b, target: /dev/x }, '/dev/c:/dev/c:rw', '/dev/usb-0:2'] } }";
     let stack = stack(&["a.yaml", "b.yaml"], &[("a.yaml", base), ("b.yaml", over)]).unwrap();
     let (web, load) = (service(&stack, "lab_web"), &service(&stack, "lab_load").template.restart);
     let container = &web.template.container;
@@ -577,7 +577,7 @@ services:
     assert_eq!(container.ports.iter().map(|port| port.published).collect::<Vec<_>>(), [53, 0]);
     assert_eq!(container.healthcheck.as_ref().unwrap().test.join(" "), "CMD /bin/sh -c pg_isready -d shop");
     let devices = format!("{:?}", container.security.devices);
-    assert!(container.security.devices.len() == 2 && !devices.contains("/dev/a"), "{devices}");
+    assert!(container.security.devices.len() == 4 && !devices.contains("/dev/a"), "{devices}");
     assert_eq!((load.max_attempts, load.delay), (Some(3), Duration::from_secs(5)));
     for path in ["services.web.healthcheck.test", "services.load.network_mode"] {
         assert_ne!(verdict(&stack, path), &Verdict::Honoured, "{path}");
