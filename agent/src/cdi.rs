@@ -120,8 +120,10 @@ impl Needs {
         extend(&mut self.hooks, hooks);
     }
 
+    /// On the machine: in their containers, different devices may have one path.
     fn paths(&self) -> BTreeSet<&str> {
-        self.device_nodes.iter().map(|node| node.path.as_str()).collect()
+        let nodes = self.device_nodes.iter();
+        nodes.map(|node| if node.host_path.is_empty() { &*node.path } else { &*node.host_path }).collect()
     }
 }
 
@@ -311,6 +313,19 @@ devices:
             "nvidia.com/gpu=GPU-8c1c",
         ];
         assert_eq!(devices.list(), (names.map(str::to_owned).into(), Vec::new()));
+    }
+
+    #[test]
+    fn devices_with_one_path_in_their_containers_are_no_parts_of_each_other() {
+        let cameras = "kind: site.example/camera
+devices:
+  - name: a
+    containerEdits: { deviceNodes: [{ path: /dev/camera, hostPath: /dev/video0 }] }
+  - name: b
+    containerEdits: { deviceNodes: [{ path: /dev/camera, hostPath: /dev/video1 }, { path: /dev/ttyUSB0 }] }
+";
+        let (_directory, devices) = devices(&[("camera.yaml", cameras)]);
+        assert_eq!(devices.list().0.len(), 2);
     }
 
     #[test]
