@@ -18,6 +18,15 @@ has_caught_up() {
         until [ "$(ask -c "SELECT pg_last_wal_replay_lsn() >= '$written'")" = t ]; do sleep 0.2; done
 }
 
+# The secret may have a new value, with which neither the secondary nor this script would get in.
+# Without a server, since nobody knows the former one; and what the secondary needs of the log stays.
+set_password() {
+    postgres --single -c wal_keep_size=1GB -c restore_command=false -c log_statement=none \
+        -c log_min_error_statement=panic postgres >/dev/null <<SQL
+ALTER ROLE postgres PASSWORD '$(printf %s "$PGPASSWORD" | sed "s/'/''/g")'
+SQL
+}
+
 # Runs the server. For SIGTERM it would wait until all clients have left; for SIGINT it does not.
 serve() {
     postgres -k /tmp -h '*' -c wal_keep_size=1GB -c wal_sender_timeout=5s \
@@ -40,8 +49,9 @@ primary)
     # Files that were the secondary's: it replays what they have, and begins a new timeline.
     [ ! -e $PGDATA/standby.signal ] || mv $PGDATA/standby.signal $PGDATA/recovery.signal
     rm -f $PGDATA/postmaster.pid
+    set_password
     touch /tmp/caught-up
-    serve -c synchronous_standby_names=secondary -c restore_command=false -c hot_standby=off
+    serve -c synchronous_standby_names=secondary
     ;;
 secondary)
     if [ ! -d $PGDATA ]; then
