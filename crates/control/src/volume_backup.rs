@@ -6,7 +6,7 @@ use model::{
     freeze::Window,
     id::NodeId,
     request::Waiting,
-    service::Service,
+    service::{FailoverTo, Service},
     time::ClusterTime,
     volume::{Volume, copy_of},
 };
@@ -114,6 +114,11 @@ pub(crate) fn lost(store: &Store, volume: &Volume) -> Option<Waiting> {
         ),
         None => String::new(),
     };
+    // It cannot follow an empty primary, and the cure for that would remove the only whole copy.
+    let failover = service.and_then(|service| service.spec.failover.as_ref());
+    if let Some(peer) = failover.filter(|it| it.to == FailoverTo::Secondary).map(|it| &it.peer) {
+        way_back += &format!("; its secondary {peer} may have all of the data: save that first");
+    }
     let copy = copy_of(name);
     if let Some(node) = store.nodes().find(|node| node.facts.volumes.contains(&copy)) {
         way_back += &format!(

@@ -366,6 +366,17 @@ fn restore_that_was_cut_off_is_still_told_when_the_secondary_has_taken_over() {
 }
 
 #[test]
+fn primary_that_has_lost_its_volume_points_to_its_secondary() {
+    let (mut world, [own, ..]) = pair(327, "db");
+    let facts = world.store(ONE).node(own).expect("known").facts.clone();
+    for volumes in [["data".to_owned()].into(), [].into()] {
+        world.say(own, AgentMessage::Facts(Facts { volumes, ..facts.clone() }));
+        world.run_for(Duration::from_secs(1));
+    }
+    assert!(why(&mut world).contains("its secondary copy may have all of the data"), "{}", why(&mut world));
+}
+
+#[test]
 fn primary_waits_for_its_node_when_the_hook_fails() {
     let (mut world, [own, other, _]) = pair(327, "db");
     lose(&mut world, own);
