@@ -113,7 +113,7 @@ fn a_stack_is_judged_before_it_changes_and_makes_room_in_its_quota_first() {
     let is_refused_untouched = |services| {
         let declared = || ctl.ok(&["service", "inspect", "--spec", "s_b"]).expect("it is there");
         let (before, said) = (declared(), deploy(services));
-        assert!(said.code == 4 && said.err.contains("no service was changed"), "{said:?}");
+        assert!(said.code == 4 && said.err.contains("no service of the stack was changed"), "{said:?}");
         assert_eq!(declared(), before);
     };
     assert_eq!(deploy(&[("a", 1, "old/web:1"), ("b", 2, "old/web:1")]).code, 0);

@@ -459,6 +459,20 @@ fn secret_that_another_stack_mounts_keeps_nothing_else_of_a_removed_one() {
 }
 
 #[test]
+fn diff_and_failure_name_the_services_of_others_that_get_a_new_value() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    ends(deploy_below(&cluster, "s", "secrets: { key: { content: a } }", "secrets: [key]"), 0, "");
+    ends(deploy_below(&cluster, "t", "secrets: { s_key: { external: true } }", "secrets: [s_key]"), 0, "");
+    let text = "secrets: { key: { content: b } }\n\
+                services: { web: { image: 'app:1', secrets: [key], privileged: true } }";
+    let run = |verb: &str| cluster.ctl().say_to(&["stack", verb, "-c", "-", "s"], text);
+    ends(run("diff"), 0, "also those of t_web: at once");
+    let said = run("deploy");
+    let told = "secret s_key has gone to t_web, outside these files; that is not taken back";
+    assert!(said.code != 0 && said.err.contains(told), "{said:?}");
+}
+
+#[test]
 fn diff_foretells_what_is_refused_of_new_services_and_crons() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
     let (ctl, file) = (cluster.ctl(), cluster.dir().join("compose.yaml"));

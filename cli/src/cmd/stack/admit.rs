@@ -117,7 +117,7 @@ pub(super) async fn ask_ahead(
             None => return Ok(()),
         },
     };
-    let message = format!("service {name}: {failure}\nno service was changed");
+    let message = format!("service {name}: {failure}\nno service of the stack was changed");
     Err(Failure { message, problems: Vec::new(), ..failure })
 }
 

@@ -52,12 +52,13 @@ const FOR_NEEDED: &str = ", which it needs, ";
 /// Of a job that has failed, so many lines are shown.
 const LAST_LINES: u32 = 20;
 
-/// `stack deploy`
+/// `stack deploy`. `spread` gets a line for each new value that has reached other services.
 pub(super) async fn run(
     session: &Session,
     stack: &Stack,
     prune: bool,
     flags: &WaitFlags,
+    spread: &mut Vec<String>,
 ) -> Result<Code, Failure> {
     let client = session.client()?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |since| since.as_secs());
@@ -66,7 +67,7 @@ pub(super) async fn run(
         // Another deployment or a removal may come between its reading and its writing.
         let is_overtaken =
             |it: &Failure| matches!(it.api, Some(ErrorCode::AlreadyExists | ErrorCode::NotFound));
-        match prepare(&client, stack, now).await {
+        match prepare(&client, stack, now, spread).await {
             Err(failure) if is_overtaken(&failure) && attempt < ATTEMPTS => attempt += 1,
             done => break done?,
         }
@@ -492,7 +493,12 @@ async fn await_job(
 /// Makes the networks, and stores the values of secrets and configs. The stack's services do not
 /// follow those by themselves: each gets all that is new for it in one release, which can be taken
 /// back as one. Returns the log index of the last change, and the version of each of its files.
-async fn prepare(client: &Client, stack: &Stack, now: u64) -> Result<(u64, Vec<u64>), Failure> {
+async fn prepare(
+    client: &Client,
+    stack: &Stack,
+    now: u64,
+    spread: &mut Vec<String>,
+) -> Result<(u64, Vec<u64>), Failure> {
     let mut present = present(client, &stack.name).await?;
     let is_in_the_way =
         |old: &&Service| old.removing && stack.services.iter().any(|new| new.name == old.spec.name);
@@ -542,7 +548,11 @@ async fn prepare(client: &Client, stack: &Stack, now: u64) -> Result<(u64, Vec<u
             }
             changed => changed?,
         };
-        let Answer::Item { version, .. } = answer else { return Err(unexpected()) };
+        let Answer::Item { version, services } = answer else { return Err(unexpected()) };
+        if !services.is_empty() {
+            let (StackFile { kind, name, .. }, others) = (file, services.join(", "));
+            spread.push(format!("the new value of {kind} {name} has gone to {others}, outside these files"));
+        }
         stored.push(version);
         index = at;
     }

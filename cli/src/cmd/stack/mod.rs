@@ -34,7 +34,7 @@ use super::{Session, ps, service};
 use crate::{
     args::{ComposeFiles, Get, ListFlags, OutputArg, StackCommand},
     client::Client,
-    compose::{self, NAMESPACE, Remark, Stack, Verdict, short},
+    compose::{self, NAMESPACE, Remark, Stack, StackFile, Verdict, short},
     exit::{Code, Failure},
     output::{self, rows, table::Table},
 };
@@ -49,7 +49,17 @@ pub async fn run(session: &Session, command: StackCommand) -> Result<Code, Failu
         StackCommand::Deploy { files, prune, wait } => {
             let stack = read(&files)?;
             tell(&stack.remarks);
-            deploy::run(session, &stack, prune, &wait).await
+            let mut spread = Vec::new();
+            match deploy::run(session, &stack, prune, &wait, &mut spread).await {
+                Err(failure) if !spread.is_empty() => {
+                    let message = format!("{failure}\n{}; that is not taken back", spread.join("\n"));
+                    Err(Failure { message, problems: Vec::new(), ..failure })
+                }
+                ended => {
+                    spread.into_iter().for_each(output::note);
+                    ended
+                }
+            }
         }
         StackCommand::Diff { files, exit_code } => {
             let compared = async { diff(session, &read(&files)?, exit_code).await };
@@ -302,14 +312,18 @@ async fn diff(session: &Session, stack: &Stack, exit_code: bool) -> Result<Code,
         Err(refusal) if refusal.api == Some(ErrorCode::Frozen) => Some(refusal.to_string()),
         other => other.map(|()| None)?,
     };
-    let mut values = Vec::new();
+    let (mut values, mut others) = (Vec::new(), BTreeMap::new());
     for (file, _) in plan.files.iter().filter(|(_, is_new)| !is_new) {
         let what = format!("{} {}", file.kind, file.name);
         match client
             .ask::<Preview>(Request::Preview(Box::new(deploy::new_value(stack, &present, file))))
             .await
         {
-            Ok(preview) => values.extend((preview.changes == Some(true)).then_some(what)),
+            Ok(Preview { changes: Some(true), .. }) => {
+                others.insert(what.clone(), followers(&client, stack, file).await?);
+                values.push(what);
+            }
+            Ok(_) => {}
             Err(refusal) if refusal.api.is_some() => {
                 output::note(format!("{what} is not compared: {refusal}"))
             }
@@ -319,11 +333,23 @@ async fn diff(session: &Session, stack: &Stack, exit_code: bool) -> Result<Code,
     let changes = plan.changes_services() || !plan.networks.is_empty() || !values.is_empty();
     let told = serde_json::json!({
         "changes": changes, "services": plan.services, "crons": plan.crons, "values": values, "effects": effects, "surplus": plan.surplus,
-        "refusal": frozen,
+        "refusal": frozen, "others": others,
     });
     let last = frozen.map(|why| format!("\nthe deployment would be refused: {why}")).unwrap_or_default();
-    session.print(&told, || format!("{}{last}", planned(stack, &plan, &values, &effects)));
+    session.print(&told, || format!("{}{last}", planned(stack, &plan, &others, &effects)));
     Ok(if exit_code && changes { Code::ERROR } else { Code::DONE })
+}
+
+/// The services outside the files that get a new value as soon as it is stored.
+async fn followers(client: &Client, stack: &Stack, file: &StackFile) -> Result<Vec<String>, Failure> {
+    let follows = |service: &Service| {
+        let ServiceSpec { name, template, .. } = &*service.spec;
+        let is_own = stack.services.iter().any(|own| own.name == *name) || stack.left_out.contains(name);
+        let mounts = template.container.mounts_item(file.kind, &file.name).next().is_some();
+        mounts && !is_own && !service.removing && service.job.is_none()
+    };
+    let rows = service::rows(client).await?;
+    Ok(rows.iter().filter(|row| follows(&row.service)).map(|row| row.service.spec.name.clone()).collect())
 }
 
 /// Takes values that are hidden from this user to be as declared, and says so of variables.
@@ -345,11 +371,11 @@ fn assume_hidden(of: &str, known: &mut ServiceSpec, declared: &ServiceSpec) {
     }
 }
 
-/// `values`: secrets and configs that get another one.
+/// `values`: secrets and configs that get another one, each with its [`followers`].
 fn planned(
     stack: &Stack,
     plan: &Plan,
-    values: &[String],
+    values: &BTreeMap<String, Vec<String>>,
     effects: &BTreeMap<String, Result<Preview, String>>,
 ) -> String {
     let mut lines = Vec::new();
@@ -360,10 +386,14 @@ fn planned(
             .filter(|(_, is_new)| *is_new)
             .map(|(file, _)| format!("+ {} {}", file.kind, file.name)),
     );
-    lines.extend(values.iter().map(|what| {
+    for (what, others) in values {
         let jobs = if what.starts_with("config") { ", and jobs run again" } else { "" };
-        format!("~ {what}: another value; the replicas that mount it are replaced{jobs}")
-    }));
+        lines.push(format!("~ {what}: another value; the replicas that mount it are replaced{jobs}"));
+        if !others.is_empty() {
+            let others = others.join(", ");
+            lines.push(format!("    also those of {others}: at once, and even if the deployment fails"));
+        }
+    }
     for service in &plan.services {
         let name = short(&service.name, &stack.name);
         match service.change {
