@@ -19,6 +19,7 @@ use bollard::{
     models::ContainerSummary,
     query_parameters::{ListContainersOptionsBuilder, RemoveImageOptions},
 };
+use model::registry::full_name;
 
 use super::Engine;
 
@@ -58,9 +59,10 @@ impl Images {
         self.file.parent().unwrap_or(&self.file)
     }
 
-    /// Whether this image was fetched, and has not been removed since.
-    pub fn has_fetched(&self, image: &str) -> bool {
-        self.wanted().contains_key(image)
+    /// The name by which this image was fetched, unless it has been removed since.
+    pub fn fetched_as(&self, image: &str) -> Option<String> {
+        let image = full_name(image);
+        self.wanted().keys().find(|own| full_name(own) == image).cloned()
     }
 
     /// An image that was not here was fetched.
@@ -314,6 +316,16 @@ mod tests {
         }
         images.used("r/web:3").await;
         assert_eq!(images.unneeded(&BTreeSet::new()), ["r/web:2", "r/web:1"]);
+    }
+
+    #[tokio::test]
+    async fn an_image_is_found_with_or_without_a_tag_beside_its_digest() {
+        let place = tempfile::tempdir().unwrap();
+        let images = Images::new(place.path(), MAX_USED);
+        images.fetched("web@sha256:1").await;
+        assert_eq!(images.fetched_as("docker.io/library/web:1@sha256:1").as_deref(), Some("web@sha256:1"));
+        assert_eq!(images.fetched_as("web:1@sha256:2"), None);
+        assert_eq!(images.fetched_as("other@sha256:1"), None);
     }
 
     #[tokio::test]

@@ -15,12 +15,12 @@ impl Engine {
     /// # Errors
     /// It has not, or the engine cannot be asked; in words.
     pub async fn offer(&self, image: &str) -> Result<Offer, String> {
-        let is_ours = self.0.images.as_ref().is_some_and(|images| images.has_fetched(image));
-        if !is_ours || !image.contains("@sha256:") {
+        let own = self.0.images.as_ref().and_then(|images| images.fetched_as(image));
+        let Some(image) = own.filter(|own| own.contains("@sha256:")) else {
             return Err("this node has not fetched it".to_owned());
-        }
+        };
         let client = self.client().await.map_err(words)?;
-        let id = client.inspect_image(image).await.map_err(words)?.id;
+        let id = client.inspect_image(&image).await.map_err(words)?.id;
         let id = id.ok_or_else(|| "the engine tells no id".to_owned())?;
         Ok(Offer { id, as_published: self.keeps_published_layers().await? })
     }

@@ -14,7 +14,7 @@ use std::{
 
 use model::{
     id::{NodeId, TaskId},
-    registry::{ImageName, Login},
+    registry::{ImageName, Login, full_name},
     service::{ImagePin, Service, TemplateVersion},
     session::{ImageSource, ManagerMessage},
     time::Instant,
@@ -119,14 +119,14 @@ fn registry(image: &str) -> &str {
 }
 
 impl Manager {
-    pub(crate) fn on_pull_wish(&mut self, connection: u64, node: NodeId, pull: TaskId, image: String) {
+    pub(crate) fn on_pull_wish(&mut self, connection: u64, node: NodeId, pull: TaskId, image: &str) {
         // No answer: the agent pulls with what it has, and what comes of that is no verdict on an image.
         if !self.is_for(node, pull) {
             return;
         }
         let bound = self.pull_bound();
         let Some(lead) = &mut self.lead else { return };
-        let key = (node, pull);
+        let (key, image) = ((node, pull), full_name(image));
         if lead.pulls.waiting.iter().any(|(waiting, _)| *waiting == key) {
             return;
         }

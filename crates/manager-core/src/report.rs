@@ -60,7 +60,7 @@ impl Manager {
             AgentMessage::ImageResolved { image, outcome } => {
                 self.on_image_resolved(Some(connection), &image, outcome)
             }
-            AgentMessage::PullWish { pull, image } => self.on_pull_wish(connection, node, pull, image),
+            AgentMessage::PullWish { pull, image } => self.on_pull_wish(connection, node, pull, &image),
             AgentMessage::Fetched { fetch, outcome } => self.on_fetched(node, fetch, outcome),
             AgentMessage::FetchDelayed { fetch, why } => self.on_fetch_delayed(node, fetch, why),
             AgentMessage::PullEnded { pull, came } => self.on_pull_ended(node, pull, came),

@@ -242,9 +242,14 @@ pub fn tells_registry(image: &str) -> bool {
     image.split_once('/').is_some_and(|(host, _)| is_host(host))
 }
 
+/// One spelling for all names of an image: with its registry, and without a tag beside a digest.
+pub fn full_name(image: &str) -> String {
+    ImageName::parse(image).map_or_else(|| image.to_owned(), |name| name.in_full())
+}
+
 /// What a user can do about an image on no node whose name tells no registry.
 pub fn where_from(image: &str) -> String {
-    let name = ImageName::parse(image).map_or_else(|| image.to_owned(), |name| name.in_full());
+    let name = full_name(image);
     format!(
         "its name tells no registry: write {name} if it is Docker Hub's, load it on the nodes, or declare where such images are from \
          (orchctl registry default)"

@@ -259,6 +259,17 @@ fn one_node_of_a_site_downloads_an_image_and_the_others_get_it_from_those_that_h
 }
 
 #[test]
+fn a_tag_beside_the_digest_makes_no_other_image_for_a_site() {
+    let (mut world, nodes) = with_site();
+    ask_for_image(&mut world, nodes[0]);
+    let (pull, image) = (first_task(&world, nodes[1]), format!("{IMAGE}@{}", of_ones()));
+    world.say(nodes[1], AgentMessage::PullWish { pull, image });
+    world.run_for(Duration::from_millis(100));
+    end_pull(&mut world, nodes[0], true);
+    assert_eq!(sources(&world, &nodes[1..2]), [vec![Some(nodes[0])]]);
+}
+
+#[test]
 fn a_download_that_fails_or_takes_too_long_stops_nobody_else_of_the_site() {
     let (mut world, nodes) = with_site();
     nodes[..3].iter().for_each(|node| ask_for_image(&mut world, *node));
