@@ -152,6 +152,15 @@ fn wrong_login_is_told_when_it_is_declared_and_no_secret_is_shown() {
     assert_eq!(again.code, ErrorCode::NotFound);
 }
 
+#[test]
+fn registry_is_not_declared_again_in_other_letters() {
+    let mut world = World::new(43);
+    declare(&mut world, false).expect("declared unasked");
+    let object = Object::Registry(Box::new(RegistrySpec { host: "Reg.example".into(), ..declaration() }));
+    let again = world.insist(admin(), Request::Put { object, expected: None, check: false });
+    assert!(again.expect_err("refused").to_string().contains("it is declared as reg.example"));
+}
+
 /// Has a node wish for pulls; those that it got leave for by it.
 fn wish(world: &mut World, node: NodeId, pulls: &[TaskId]) -> Vec<TaskId> {
     let before = world.agents[&node].granted.len();
