@@ -10,7 +10,7 @@ use model::{
 
 use crate::{
     fake::Site,
-    objects::{changed, node},
+    objects::{changed, node, silent_manager},
     unexpected,
 };
 
@@ -29,6 +29,14 @@ esac
         site.dir.path().display()
     );
     site.program("ssh", &script);
+}
+
+/// The command that upgrades to 9.0.0.
+fn upgrade(site: &Site) -> String {
+    for package in ["orch-manager_9.0.0_amd64.deb", "orch-agent_9.0.0_amd64.deb"] {
+        std::fs::write(site.dir.path().join(package), "").expect("written");
+    }
+    format!("upgrade --packages {}", site.dir.path().display())
 }
 
 fn status() -> ClusterStatus {
@@ -103,17 +111,13 @@ async fn a_node_that_is_removed_before_its_turn_is_not_patched() {
 #[tokio::test]
 async fn a_node_that_is_removed_before_its_turn_does_not_end_an_upgrade() {
     let site = Site::new();
-    for package in ["orch-manager_9.0.0_amd64.deb", "orch-agent_9.0.0_amd64.deb"] {
-        std::fs::write(site.dir.path().join(package), "").expect("written");
-    }
     host(&site, "");
     let script = |request: &Request, _| match request {
         Request::GetNode(_) => Err(ApiError::new(ErrorCode::NotFound, "there is no such node")),
         request => one_node(request),
     };
     let manager = site.manager(Vec::new(), script).await;
-    let ended = site.run(&manager, &format!("upgrade --packages {}", site.dir.path().display())).await;
-    ended.check(0, &["h1: left alone: it was removed"]);
+    site.run(&manager, &upgrade(&site)).await.check(0, &["h1: left alone: it was removed"]);
 }
 
 #[tokio::test]
@@ -154,6 +158,27 @@ async fn force_stops_nothing_that_a_paused_node_would_not_start_again() {
     };
     let manager = site.manager(Vec::new(), script).await;
     site.run(&manager, "node maintain h1 --reboot --force").await.check(1, &["h1: it is paused", "db.1"]);
+}
+
+#[tokio::test]
+async fn an_upgrade_takes_the_managers_that_there_are_by_then() {
+    let site = Site::new();
+    host(&site, "");
+    let member = |id, version| {
+        let mut status = silent_manager(version);
+        (status.member.id, status.member.name, status.reachable) = (MemberId(id), format!("m{id}"), true);
+        status
+    };
+    let script = move |request: &Request, call: usize| match request {
+        Request::ListMembers if call == 0 => {
+            Ok(Response::Members(vec![member(1, "9.0.0"), member(2, "8.0.0")]))
+        }
+        Request::ListMembers => Ok(Response::Members(vec![member(1, "9.0.0"), member(3, "9.1.0")])),
+        Request::ListNodes => Ok(Response::Nodes(Vec::new())),
+        request => unexpected(request),
+    };
+    let manager = site.manager(Vec::new(), script).await;
+    site.run(&manager, &upgrade(&site)).await.check(0, &["manager m3: has version 9.1.0"]);
 }
 
 #[tokio::test]

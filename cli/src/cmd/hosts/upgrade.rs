@@ -102,13 +102,20 @@ fn is_done(text: &str, version: &Version) -> bool {
 impl Upgrade<'_> {
     /// Followers, then who leads by then.
     async fn managers(&self, mut members: Vec<MemberStatus>, to: &Version) -> Result<Vec<Report>, Failure> {
-        members.sort_by_key(|status| (status.leader, status.member.id));
-        let mut reports = Vec::new();
-        for status in &members {
+        let (mut reports, mut had_turn) = (Vec::new(), Vec::new());
+        loop {
+            let left = members.iter().filter(|status| !had_turn.contains(&status.member.id));
+            let Some(status) = left.min_by_key(|status| (status.leader, status.member.id)) else {
+                return Ok(reports);
+            };
+            had_turn.push(status.member.id);
             let step = async |status: &MemberStatus| self.manager(status, to).await;
             reports.extend(self.board.each(std::slice::from_ref(status), 1, step).await?);
+            // Anew: one may have been removed, or replaced by one that has the old version.
+            if !self.stopped.get() {
+                members = manager::members(self.client).await.unwrap_or(members);
+            }
         }
-        Ok(reports)
     }
 
     async fn manager(&self, status: &MemberStatus, to: &Version) -> Report {
@@ -116,6 +123,9 @@ impl Upgrade<'_> {
         let name = format!("manager {}", member.name);
         if self.stopped.get() {
             return Report::new(&name, Outcome::NotBegun, "not begun");
+        }
+        if is_newer(&member.version, to) {
+            return Report::new(&name, Outcome::Unchanged, format!("has version {}", member.version));
         }
         if is_done(&member.version, to) {
             // It may have told its version and crashed, after an upgrade that was interrupted.
