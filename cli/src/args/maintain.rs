@@ -29,7 +29,8 @@ pub struct Maintain {
     /// They run again when their host is back
     #[arg(long, short)]
     pub force: bool,
-    /// How long to wait for each step of a host: until it is empty, and until it is back and well
+    /// How long to wait for each step of a host: until backups, restores and moves have ended,
+    /// until it is empty, and until it is back and well
     #[arg(long, value_name = "TIME", default_value = "15m", value_parser = crate::value::duration)]
     pub patience: Duration,
 }

@@ -1,11 +1,14 @@
 //! Commands over ssh, with a script in the place of `ssh`.
 
 use model::{
-    id::{ClusterId, MemberId, NodeId},
+    cluster::ObjectKind,
+    id::{ClusterId, Generation, MemberId, NodeId},
+    identity::Identity,
     node::Availability,
     request::{ApiError, ClusterStatus, ErrorCode, Request, Response},
     time::ClusterTime,
     validate::Problem,
+    volume::{MoveStep, Volume, VolumeMove, VolumeSpec},
 };
 
 use crate::{
@@ -56,11 +59,32 @@ fn status() -> ClusterStatus {
     }
 }
 
+/// The list of volumes, with one called `db`.
+fn volume(spec: VolumeSpec) -> Response {
+    let (spec, by) = (VolumeSpec { name: "db".into(), ..spec }, Identity::Manager(MemberId(1)));
+    Response::Volumes(vec![Volume { spec, generation: Generation(1), by, set: ClusterTime(1) }])
+}
+
+/// A move from the first node to the second.
+fn moving(step: MoveStep) -> VolumeMove {
+    VolumeMove {
+        from: NodeId(1),
+        to: NodeId(2),
+        replace: false,
+        step,
+        services: Vec::new(),
+        problem: String::new(),
+        last_try: String::new(),
+        failover: None,
+    }
+}
+
 /// A cluster with one node and nothing else.
 fn one_node(request: &Request) -> Result<Response, ApiError> {
     match request {
         Request::ListNodes => Ok(Response::Nodes(vec![node()])),
         Request::ListMembers => Ok(Response::Members(Vec::new())),
+        Request::List(ObjectKind::Volume) => Ok(Response::Volumes(Vec::new())),
         Request::List(_) => Ok(Response::Freezes(Vec::new())),
         Request::ListServices => Ok(Response::Services(Vec::new())),
         Request::ListTasks(_) => Ok(Response::Tasks(Vec::new())),
@@ -179,6 +203,45 @@ async fn an_upgrade_takes_the_managers_that_there_are_by_then() {
     };
     let manager = site.manager(Vec::new(), script).await;
     site.run(&manager, &upgrade(&site)).await.check(0, &["manager m3: has version 9.1.0"]);
+}
+
+#[tokio::test]
+async fn a_host_is_not_drained_during_a_restore_or_a_move() {
+    let restored = VolumeSpec { restoring: true, ..VolumeSpec::default() };
+    let moved = VolumeSpec { moving: Some(Box::new(moving(MoveStep::Copy))), ..VolumeSpec::default() };
+    for (spec, work) in [(restored, "restore"), (moved, "move")] {
+        let site = Site::new();
+        host(&site, &format!("*uname*) echo node={} ;;", NodeId(1)));
+        let script = move |request: &Request, _| match request {
+            Request::ListNodes => {
+                let mut view = node();
+                view.node.facts.volumes.insert("db".into());
+                Ok(Response::Nodes(vec![view]))
+            }
+            Request::List(ObjectKind::Volume) => Ok(volume(spec.clone())),
+            Request::UpdateNode { .. } => unexpected(request),
+            request => one_node(request),
+        };
+        let manager = site.manager(Vec::new(), script).await;
+        let ended = site.run(&manager, "node maintain h1 --reboot --force --patience 0s").await;
+        ended.check(1, &[&format!("h1: the {work} of volume db has not ended")]);
+    }
+}
+
+#[tokio::test]
+async fn an_upgrade_waits_for_a_backup_and_looks_at_the_node_again() {
+    let site = Site::new();
+    let arms = "*restic*) [ -e backed-up ] || echo yes; : >backed-up ;;";
+    host(&site, &format!("*uname*) echo node={} ;; {arms}", NodeId(1)));
+    let backed_up = site.dir.path().join("backed-up");
+    let script = move |request: &Request, _| match request {
+        Request::GetNode(_) if backed_up.exists() => Err(ApiError::new(ErrorCode::NotFound, "it is gone")),
+        Request::GetNode(_) => Ok(Response::Node(Box::new(node()))),
+        request => one_node(request),
+    };
+    let manager = site.manager(Vec::new(), script).await;
+    let ended = site.run(&manager, &upgrade(&site)).await;
+    ended.check(0, &["waiting until a backup or restore has ended", "h1: left alone: it was removed"]);
 }
 
 #[tokio::test]

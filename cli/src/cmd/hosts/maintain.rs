@@ -16,7 +16,7 @@ use model::{
 };
 
 use super::{
-    Board, Outcome, Report, Session, destination, frozen, may_restart, nodes,
+    Board, Outcome, Report, Session, await_data_work, destination, frozen, may_restart, nodes,
     programs::{AGENT_RUNS, Daemon, Facts},
     seen_within,
 };
@@ -182,18 +182,23 @@ impl Maintenance<'_> {
         if let Some(report) = left_alone(&machine) {
             return Ok(Report { host: name.to_owned(), ..report });
         }
+        let is_due = self.flags.run.is_some() || self.flags.reboot || needs_reboot(&host).await?;
+        // Before the drain, which would stop the replica that runs a hook.
+        if is_due && self.await_data_work(name, &host, &machine).await? {
+            // What was read before the wait is old.
+            return Box::pin(self.care(name)).await;
+        }
         let node = machine.node.as_ref().map(|view| &view.node);
         if let Some(other) = node.and_then(|node| self.done.borrow_mut().insert(node.id, name.to_owned())) {
             return Ok(Report::new(name, Outcome::Unchanged, format!("is the host of {other}")));
         }
-        let has_work = self.flags.run.is_some() || self.flags.reboot;
         let activate = node.map(|node| format!("orchctl node activate {}", node.facts.hostname));
         // A paused node has replicas, too; one that somebody drained stays so.
         let takes_tasks = node.filter(|node| node.spec.availability != Availability::Drain);
         // Also by an earlier run that did not come to its end.
         let stays = activate.as_ref().filter(|_| takes_tasks.is_none());
         let stays = stays.map(|it| format!("; it was drained and stays so until: {it}")).unwrap_or_default();
-        if !has_work && !needs_reboot(&host).await? {
+        if !is_due {
             return Ok(Report::new(name, Outcome::Unchanged, format!("needs no reboot{stays}")));
         }
         if let Some(manager) = &machine.manager {
@@ -257,6 +262,7 @@ impl Maintenance<'_> {
         drained: Option<(NodeId, u64)>,
     ) -> Result<ControlFlow<Report, bool>, Failure> {
         let left_alone = async || {
+            self.await_data_work(name, host, machine).await?;
             let freezes = freeze::views(self.client).await?;
             Ok::<_, Failure>(machine.node.as_ref().and_then(|view| frozen(&freezes, view)))
         };
@@ -326,6 +332,11 @@ impl Maintenance<'_> {
         })
         .await?;
         Ok(ControlFlow::Continue(reboots))
+    }
+
+    async fn await_data_work(&self, name: &str, host: &Host, machine: &Machine) -> Result<bool, Failure> {
+        let roles = (machine.node.as_ref().map(|view| &view.node), machine.manager.is_some());
+        await_data_work(self.client, (&self.board, name), host, roles, self.flags.patience).await
     }
 
     /// Returns the index of the change.

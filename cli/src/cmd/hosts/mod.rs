@@ -14,10 +14,12 @@ use std::{cell::RefCell, time::Duration};
 
 use futures_util::{StreamExt as _, stream};
 use model::{
+    cluster::ObjectKind,
     freeze::FreezeView,
     id::MemberId,
-    node::NodeState,
+    node::{Node, NodeState},
     request::{NodeView, Request},
+    volume::Volume,
 };
 use serde::Serialize;
 
@@ -39,6 +41,10 @@ const LOOK_AGAIN: Duration = Duration::from_millis(300);
 const PATIENCE: Duration = Duration::from_secs(90);
 /// A manager counts as unreachable after a few missed heartbeats, as any busy machine has them.
 const LATE_HEARTBEATS: Duration = Duration::from_secs(5);
+/// Prints something while the agent runs restic: the managers keep no note of a backup that runs.
+const RESTIC_RUNS: &str = r#"
+agent=$(systemctl show --property MainPID --value orch-agent) || agent=none
+if grep -qs "^[0-9]* (restic) . $agent " /proc/[0-9]*/stat; then echo yes; fi"#;
 
 /// What came of a host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -210,6 +216,51 @@ async fn may_restart(client: &Client, id: MemberId) -> Result<u64, Failure> {
         other.await.ok_or_else(|| Failure::error("it leads, and no other manager takes over"))?;
     }
     Ok(members.iter().map(|status| status.matched).max().unwrap_or(0))
+}
+
+/// The work on volumes that a restart of a host's node, or of its manager, would cut off, in words.
+async fn data_work(
+    client: &Client,
+    host: &ssh::Host,
+    (node, is_manager): (Option<&Node>, bool),
+) -> Result<Option<String>, Failure> {
+    let volumes: Vec<Volume> = match client.ask(Request::List(ObjectKind::Volume)).await {
+        // Managers of 0.2 do not know the question, and do no such work. Only the upgrade of a
+        // manager meets them: that of nodes comes after it.
+        Err(_) if node.is_none() => Vec::new(),
+        listed => listed?,
+    };
+    for Volume { spec, .. } in volumes {
+        let has_it = node.is_some_and(|node| node.facts.volumes.contains(&spec.name));
+        // A manager's restart would cut off a restore, whose stream goes through it, but no move:
+        // that goes on under the next leader.
+        if spec.is_being_restored() && (has_it || is_manager) {
+            return Ok(Some(format!("the restore of volume {}", spec.name)));
+        }
+        let moving = spec.moving.filter(|moving| moving.is_under_way());
+        if moving.zip(node).is_some_and(|(moving, node)| [moving.from, moving.to].contains(&node.id)) {
+            return Ok(Some(format!("the move of volume {}", spec.name)));
+        }
+    }
+    let runs = node.is_some() && !host.run(RESTIC_RUNS, &[]).await?.is_empty();
+    Ok(runs.then(|| "a backup or restore".to_owned()))
+}
+
+/// Waits until there is no [`data_work`]; says whether there was some.
+async fn await_data_work(
+    client: &Client,
+    (board, name): (&Board, &str),
+    host: &ssh::Host,
+    roles: (Option<&Node>, bool),
+    patience: Duration,
+) -> Result<bool, Failure> {
+    let Some(work) = data_work(client, host, roles).await? else { return Ok(false) };
+    board.say(name, format!("waiting until {work} has ended"));
+    let has_ended = async || Ok(data_work(client, host, roles).await?.is_none().then_some(()));
+    seen_within(patience, has_ended).await.map(|()| true).ok_or_else(|| {
+        let seconds = patience.as_secs();
+        Failure::error(format!("{work} has not ended within {seconds} s: run this again after it"))
+    })
 }
 
 /// That a node is left alone, if a freeze covers it now.

@@ -4,7 +4,7 @@
 //! program of before runs again, and the upgrade stops. Managers come first, since an agent may speak of things that only newer ones know;
 //! the leader is the last of them, after it handed over. A daemon's restart touches no container.
 
-use std::cell::Cell;
+use std::{cell::Cell, time::Duration};
 
 use model::{
     node::{NodeClass, NodeState},
@@ -13,7 +13,8 @@ use model::{
 use semver::Version;
 
 use super::{
-    Board, LATE_HEARTBEATS, Outcome, Report, Session, destination, frozen, host_of, may_restart, nodes,
+    Board, LATE_HEARTBEATS, Outcome, Report, Session, await_data_work, destination, frozen, host_of,
+    may_restart, nodes,
     programs::{self, Daemon, Facts, Programs},
     seen, seen_within,
 };
@@ -27,6 +28,8 @@ use crate::{
 
 /// Ends with 0 while the agent tells systemd that it speaks with a manager.
 const IN_SESSION: &str = "systemctl show --property StatusText --value orch-agent | grep -q '^in session'";
+/// So long a step waits for a backup, restore or move.
+const DATA_PATIENCE: Duration = Duration::from_secs(15 * 60);
 
 /// What all steps need.
 struct Upgrade<'a> {
@@ -148,6 +151,7 @@ impl Upgrade<'_> {
             if facts.member != Some(member.id.to_string()) {
                 return Err(Failure::error(format!("ssh's {} is not that manager", host.destination())));
             }
+            await_data_work(self.client, (&self.board, &name), &host, (None, true), DATA_PATIENCE).await?;
             let reached = may_restart(self.client, member.id).await?;
             let back = async || {
                 let members = manager::members(self.client).await?;
@@ -183,7 +187,7 @@ impl Upgrade<'_> {
         let work = async {
             // Anew for each: since the upgrade began, it may have been removed or frozen.
             let known = get_node(self.client, id.clone()).await;
-            if known.is_err_and(|failure| failure.api == Some(ErrorCode::NotFound)) {
+            if known.as_ref().is_err_and(|failure| failure.api == Some(ErrorCode::NotFound)) {
                 return Ok(Some(Report::new(name, Outcome::Unchanged, "left alone: it was removed")));
             }
             if let Some(report) = frozen(&freeze::views(self.client).await?, view) {
@@ -203,6 +207,11 @@ impl Upgrade<'_> {
             let facts = Facts::of(&host, Daemon::Agent).await?;
             if facts.node.as_ref() != Some(&id) {
                 return Err(Failure::error(format!("ssh's {} is not that node", host.destination())));
+            }
+            let roles = (Some(&known.as_ref().unwrap_or(view).node), false);
+            if await_data_work(self.client, (&self.board, name), &host, roles, DATA_PATIENCE).await? {
+                // What was read before the wait is old.
+                return Ok(Some(Box::pin(self.node(view, to)).await));
             }
             let back = async || {
                 // The managers cannot tell a site's build from the agent before.
