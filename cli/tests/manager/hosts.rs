@@ -1,19 +1,23 @@
 //! Commands over ssh, with a script in the place of `ssh`.
 
+use std::sync::Arc;
+
 use model::{
     cluster::ObjectKind,
-    id::{ClusterId, Generation, MemberId, NodeId},
+    container::{Mount, MountSource},
+    id::{ClusterId, Generation, MemberId, NodeId, ServiceId},
     identity::Identity,
     node::Availability,
-    request::{ApiError, ClusterStatus, ErrorCode, Request, Response},
+    request::{ApiError, ClusterStatus, ErrorCode, Request, Response, ServiceRow},
+    service::Failover,
     time::ClusterTime,
     validate::Problem,
-    volume::{MoveStep, Volume, VolumeMove, VolumeSpec},
+    volume::{MoveStep, UsedBackup, Volume, VolumeFailover, VolumeMove, VolumeSpec},
 };
 
 use crate::{
     fake::Site,
-    objects::{changed, node, silent_manager},
+    objects::{changed, node, service, silent_manager},
     unexpected,
 };
 
@@ -77,6 +81,16 @@ fn moving(step: MoveStep) -> VolumeMove {
         last_try: String::new(),
         failover: None,
     }
+}
+
+/// A volume that has left the first node for a backup.
+fn failed_over() -> Response {
+    let backup =
+        UsedBackup { snapshot: "3fa9c1d2".into(), taken: ClusterTime(1), dump: false, verified: true };
+    let failover =
+        VolumeFailover { service: ServiceId(1), lost: ClusterTime(2), backup: Some(backup), secondary: None };
+    let moved = VolumeMove { failover: Some(failover), ..moving(MoveStep::Done) };
+    volume(VolumeSpec { moving: Some(Box::new(moved)), ..VolumeSpec::default() })
 }
 
 /// A cluster with one node and nothing else.
@@ -242,6 +256,39 @@ async fn an_upgrade_waits_for_a_backup_and_looks_at_the_node_again() {
     let manager = site.manager(Vec::new(), script).await;
     let ended = site.run(&manager, &upgrade(&site)).await;
     ended.check(0, &["waiting until a backup or restore has ended", "h1: left alone: it was removed"]);
+}
+
+#[tokio::test]
+async fn maintain_warns_of_a_failover_and_ends_after_one_to_a_backup() {
+    let site = Site::new();
+    host(&site, &format!("*uname*) echo node={} ;; *my-patch*) : >patched ;;", NodeId(1)));
+    let patched = site.dir.path().join("patched");
+    let mut view = node();
+    view.node.facts.volumes.insert("db".into());
+    view.node.facts.engine_ok = true;
+    view.node.spec.availability = Availability::Drain;
+    let mut service = service(1);
+    let spec = Arc::make_mut(&mut service.spec);
+    spec.failover = Some(Failover::default());
+    let (source, target) = (MountSource::Volume("db".into()), "/data".into());
+    spec.template.container.mounts.push(Mount {
+        source,
+        target,
+        read_only: false,
+        cache: false,
+        shared: false,
+    });
+    let row = ServiceRow { service, healthy: 1, running: 1, wanted: 1, completed: 0 };
+    let script = move |request: &Request, _| match request {
+        Request::ListNodes => Ok(Response::Nodes(vec![view.clone()])),
+        Request::GetNode(_) => Ok(Response::Node(Box::new(view.clone()))),
+        Request::ListServices => Ok(Response::Services(vec![row.clone()])),
+        Request::List(ObjectKind::Volume) if patched.exists() => Ok(failed_over()),
+        request => one_node(request),
+    };
+    let manager = site.manager(Vec::new(), script).await;
+    let ended = site.run(&manager, "node maintain h1 --force --run my-patch").await;
+    ended.check(1, &["service ispyb fails over to a backup", "h1: volume db has failed over meanwhile"]);
 }
 
 #[tokio::test]

@@ -10,9 +10,12 @@ use std::{
 };
 
 use model::{
+    cluster::ObjectKind,
     id::NodeId,
     node::{Availability, Node, NodeClass, NodeState},
     request::{ClusterStatus, MemberStatus, NodeChange, NodeView, Request, ServiceRow, Waiting},
+    service::FailoverTo,
+    volume::Volume,
 };
 
 use super::{
@@ -27,7 +30,7 @@ use crate::{
     exit::{Code, Failure},
     output::progress::Progress,
     ssh::{Error, Host},
-    wait,
+    value, wait,
 };
 
 /// It changes with each start of the kernel.
@@ -206,8 +209,9 @@ impl Maintenance<'_> {
         }
         if let Some(node) = node {
             has_no_copy(self.client, &node.facts.hostname).await?;
+            self.warn_of_failovers(node).await?;
         }
-        let well = self.services(true).await?;
+        let (well, former) = (self.services(true).await?, gone_to_backups(self.client, node).await?);
         // Also one that is drained already: its replicas may still be stopping. Not if its engine
         // hangs, which the reboot is to cure.
         let drained = match takes_tasks.or(node.filter(|node| node.facts.engine_ok || !self.flags.reboot)) {
@@ -239,6 +243,9 @@ impl Maintenance<'_> {
         })
         .await
         .map_err(|failure| Failure::error(format!("{failure}{stays}")))?;
+        if let Some(loss) = gone_to_backups(self.client, node).await?.difference(&former).next() {
+            return Err(Failure::error(format!("{loss}{stays}")));
+        }
         let rebooted = match treated {
             ControlFlow::Continue(rebooted) => rebooted,
             ControlFlow::Break(report) => return Ok(Report { host: name.to_owned(), ..report }),
@@ -363,6 +370,31 @@ impl Maintenance<'_> {
         }
     }
 
+    /// The managers cannot tell a reboot from the loss of a node, even of a drained one.
+    async fn warn_of_failovers(&self, node: &Node) -> Result<(), Failure> {
+        let homes = self.client.ask::<ClusterStatus>(Request::GetStatus).await?.settings.volume_homes;
+        let is_here = |volume: &str| {
+            node.facts.volumes.contains(volume) && homes.get(volume).is_none_or(|home| *home == node.id)
+        };
+        for row in self.client.ask::<Vec<ServiceRow>>(Request::ListServices).await? {
+            let spec = &row.service.spec;
+            let has_data_here = spec.template.container.volumes().any(is_here);
+            let Some(failover) = spec.failover.as_ref().filter(|_| has_data_here) else { continue };
+            let to = match failover.to {
+                FailoverTo::Backup | FailoverTo::AnyBackup => "a backup, without what was written since",
+                FailoverTo::Secondary => "its secondary",
+                FailoverTo::Primary => continue,
+            };
+            let (host, name, after) =
+                (&node.facts.hostname, &spec.name, value::duration_text(failover.after));
+            self.board.progress.borrow().warn(format!(
+                "if {host} is down for more than {after}, service {name} fails over to {to}; to give it more \
+                 time: orchctl service update {name} --failover-after TIME"
+            ));
+        }
+        Ok(())
+    }
+
     /// The services that have all that they are to have, or those that lack something. Jobs come
     /// and go.
     async fn services(&self, well: bool) -> Result<BTreeSet<String>, Failure> {
@@ -395,6 +427,23 @@ impl Maintenance<'_> {
 
 async fn needs_reboot(host: &Host) -> Result<bool, Failure> {
     Ok(!host.run(NEEDS_REBOOT, &[]).await?.is_empty())
+}
+
+/// The volumes whose last move was a failover from this node to a backup, in words.
+async fn gone_to_backups(client: &Client, node: Option<&Node>) -> Result<BTreeSet<String>, Failure> {
+    let Some(node) = node else { return Ok(BTreeSet::new()) };
+    let volumes: Vec<Volume> = client.ask(Request::List(ObjectKind::Volume)).await?;
+    let loss = |Volume { spec, .. }: Volume| {
+        let moved =
+            spec.moving.filter(|it| it.from == node.id && !it.is_under_way() && it.problem.is_empty())?;
+        let data = moved.failover.filter(|failover| failover.backup.is_some())?.data();
+        Some(format!(
+            "volume {} has failed over meanwhile: {data}. What was written since is still on this host: orchctl \
+             volume ls",
+            spec.name
+        ))
+    };
+    Ok(volumes.into_iter().filter_map(loss).collect())
 }
 
 /// A node that was activated during the patch may have replicas again.
