@@ -292,6 +292,23 @@ async fn maintain_warns_of_a_failover_and_ends_after_one_to_a_backup() {
 }
 
 #[tokio::test]
+async fn a_move_takes_no_failover_or_other_move_for_its_own() {
+    let other = VolumeSpec { moving: Some(Box::new(moving(MoveStep::Done))), ..VolumeSpec::default() };
+    for (volumes, code, words) in [(failed_over(), 1, "but failed over"), (volume(other), 5, "another move")]
+    {
+        let site = Site::new();
+        let script = move |request: &Request, _| match request {
+            Request::GetNode(_) => Ok(Response::Node(Box::new(node()))),
+            Request::MoveVolume { .. } => Ok(changed()),
+            Request::List(ObjectKind::Volume) => Ok(volumes.clone()),
+            request => one_node(request),
+        };
+        let manager = site.manager(Vec::new(), script).await;
+        site.run(&manager, "volume move db --to h1").await.check(code, &[words]);
+    }
+}
+
+#[tokio::test]
 async fn an_installation_passes_on_the_warnings_of_the_join() {
     let site = Site::new();
     std::fs::write(site.dir.path().join("orch-agent_9.0.0_amd64.deb"), "").expect("written");

@@ -52,6 +52,16 @@ pub(super) async fn run(session: &Session, client: &Client, wanted: Move) -> Res
             return Err(Failure::new(Code::INTERRUPTED, message));
         }
     };
+    // A volume keeps only its last move, which may be another one by now.
+    if let Some(failover) = moved.failover.as_ref().filter(|_| moved.problem.is_empty()) {
+        let data = failover.data();
+        return Err(Failure::error(format!("{name} has not moved, but failed over: {data}")));
+    }
+    if moved.to != target.id {
+        let message =
+            format!("another move of {name} has followed this one: `orchctl volume ls` tells where it is");
+        return Err(Failure::new(Code::CONFLICT, message));
+    }
     if !moved.problem.is_empty() {
         let source = get_node(client, moved.from.to_string()).await?.node;
         let Facts { hostname: from, volumes, .. } = source.facts;
