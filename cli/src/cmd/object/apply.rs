@@ -76,7 +76,7 @@ async fn make_true(
             output::warn(format!("{}/{}: {advice}", kind.kind, document.name));
         }
     }
-    let surplus = match &apply.selector {
+    let mut surplus = match &apply.selector {
         Some(label) => surplus(&client, &kinds, &steps, label, &apply.prune).await?,
         None => Vec::new(),
     };
@@ -189,6 +189,11 @@ async fn make_true(
         }
     }
     arrival(session, &client, awaited).await?;
+    if let Some(label) = apply.selector.as_ref().filter(|_| !surplus.is_empty()) {
+        // During the waits somebody may have removed one, or taken the label off to keep it.
+        let still = self::surplus(&client, &kinds, &steps, label, &apply.prune).await?;
+        surplus.retain(|(kind, name)| still.iter().any(|(of, it)| of.kind == kind.kind && it == name));
+    }
     for (place, (kind, name)) in surplus.iter().enumerate() {
         if !apply.dry_run {
             match delete::end(session, &client, kind, name).await {

@@ -263,6 +263,8 @@ pub(super) async fn run(
             let is_cron = matches!(request, Request::RemoveCron(_));
             match client.change(request).await {
                 Ok(_) => output::note(format!("{what} is not declared any more and was removed")),
+                // Somebody has removed it during the release.
+                Err(gone) if gone.api == Some(ErrorCode::NotFound) => {}
                 // Such as by a release that is kept for a rollback.
                 Err(held) if held.api == Some(ErrorCode::Conflict) => {
                     output::warn(format!("{what} stays: {held}"))
