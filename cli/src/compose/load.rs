@@ -14,7 +14,7 @@ use serde_json::{Map, Value};
 
 use super::{
     flags::OWN,
-    section::{Notes, Verdict, pair, scalar},
+    section::{Notes, Verdict, pair, scalar, short_volume},
     tags::{self, OVERRIDE, RESET, Tree, at, untagged},
 };
 use crate::exit::{Failure, without_excerpt};
@@ -566,7 +566,7 @@ fn place(key: &str, value: &Value) -> String {
     let text = scalar(value);
     let directory = |path: &str| path.trim_end_matches('/').to_owned();
     match (key, text) {
-        ("volumes", Some(text)) => directory(text.split(':').nth(1).unwrap_or(&text)),
+        ("volumes", Some(text)) => directory(short_volume(&text).get(1).copied().unwrap_or(&text)),
         ("volumes", None) => directory(&of("target").unwrap_or_default()),
         ("devices", Some(text)) => {
             crate::spec::security::device(&text).map_or(text, |device| device.target().to_owned())

@@ -249,6 +249,15 @@ pub fn pair(line: &str) -> (String, Option<String>) {
     }
 }
 
+/// The parts of `SOURCE:TARGET[:OPTIONS]`. An absolute source ends only at `:/`, since `./data` has
+/// got the project's directory before it, whose name may have colons.
+pub fn short_volume(text: &str) -> Vec<&str> {
+    match text.find(":/").filter(|_| text.starts_with('/')) {
+        Some(end) => std::iter::once(&text[..end]).chain(text[end + 1..].split(':')).collect(),
+        None => text.split(':').collect(),
+    }
+}
+
 /// What is no list and no mapping, as people wrote it.
 pub fn scalar(value: &Value) -> Option<String> {
     match value {

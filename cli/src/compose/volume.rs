@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::{
     Known,
-    section::{Section, Verdict, scalar},
+    section::{Section, Verdict, scalar, short_volume},
 };
 
 /// What a declared volume is, and whether nobody may write to it.
@@ -95,8 +95,7 @@ pub(super) fn entry(value: Value, service: &Section<'_>, position: usize, known:
 }
 
 fn short(text: &str, path: &str, service: &Section<'_>, known: &Known) -> Option<Mount> {
-    let parts: Vec<&str> = text.split(':').collect();
-    let (source, target, options) = match parts[..] {
+    let (source, target, options) = match short_volume(text)[..] {
         [target] => (None, target, ""),
         [source, target] => (Some(source), target, ""),
         [source, target, options] => (Some(source), target, options),

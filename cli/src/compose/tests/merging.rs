@@ -312,3 +312,16 @@ fn files_of_flags_are_found_beside_the_compose_file() {
     let container = &service(&stack, "lab_db").template.container;
     assert_eq!((container.image.as_str(), container.env["A"].as_str()), ("db:2", "1"));
 }
+
+#[test]
+fn the_directory_of_a_project_may_have_colons() {
+    let files = [
+        ("10:30/a.yaml", "services: { db: { image: 'db:1', volumes: ['./a:/a', './b:/b'] } }"),
+        ("10:30/b.yaml", "services: { db: { volumes: ['./c:/b:ro'] } }"),
+    ];
+    let stack = stack(&["10:30/a.yaml", "10:30/b.yaml"], &files).unwrap();
+    let container = &service(&stack, "lab_db").template.container;
+    let sources: Vec<&str> = container.binds().filter_map(|path| path.rsplit("/10:30/").next()).collect();
+    assert_eq!(sources, ["a", "c"]);
+    assert_eq!((container.mounts[1].target.as_str(), container.mounts[1].read_only), ("/b", true));
+}
