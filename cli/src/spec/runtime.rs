@@ -17,7 +17,7 @@ pub fn apply(flags: &RuntimeFlags, runtime: &mut Runtime, problems: &mut Problem
     list(&mut hosts, "--host", &flags.host, problems, |text| {
         let pair = text.split_once([':', '=']);
         let (name, address) = pair.ok_or_else(|| format!("\"{text}\" is not NAME:ADDRESS"))?;
-        Ok((name.to_owned(), address.to_owned()))
+        Ok((name.to_owned(), address.trim_matches(['[', ']']).to_owned()))
     });
     if !flags.host.is_empty() {
         runtime.hosts = hosts.into_iter().collect();

@@ -733,10 +733,11 @@ fn what_is_typed_as_for_docker_is_understood_or_warned_of() {
         "--name ispyb --constraint node.platform.arch!=amd64 -p 80:8080 -p 53:53/udp --host a:192.0.2.1 app";
     let spec = created(&line.split(' ').collect::<Vec<_>>()).unwrap();
     assert_eq!(spec.template.placement.constraints[0].value, "x86_64");
-    let line = ["--publish-rm", "published=80,target=8080", "--host", "b:192.0.2.2"];
+    let line = ["--publish-rm", "published=80,target=8080", "--host", "b=[2001:db8::2]"];
     let (changed, warnings) = updated(&spec, &line).unwrap();
     assert_eq!((changed.ports.len(), changed.template.container.ports.len()), (0, 1));
     assert_eq!(warnings, ["--host gives the whole list, so this is gone: a"]);
+    assert_eq!(changed.template.container.runtime.hosts["b"], "2001:db8::2");
     let [a, b] = ["a", "b"].map(|host| format!("published=81,target=8080,http,host={host}.example"));
     let (routed, _) = updated(&changed, &["--publish-add", &a, "--publish-add", &b]).unwrap();
     assert_eq!(updated(&routed, &["--publish-rm", &a]).unwrap().0.ports, routed.ports[1..]);
