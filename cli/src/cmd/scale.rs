@@ -4,6 +4,7 @@ use declaration::Problems;
 use model::{
     id::ServiceId,
     request::{Reference, Request, ServiceView},
+    rollout::SKIPPED,
     service::{Mode, RolloutState, Slot},
     task::Task,
 };
@@ -90,7 +91,7 @@ pub async fn finish(
     for view in &views {
         let done = view.service.rollout.as_ref().filter(|rollout| {
             rollout.state == RolloutState::Done
-                || (rollout.state == RolloutState::RolledBack && rollout.message.contains(" skipped "))
+                || (rollout.state == RolloutState::RolledBack && rollout.message.contains(SKIPPED))
         });
         let is_behind =
             view.tasks.iter().any(|task| task.is_active() && !view.service.is_current(task.template));

@@ -173,7 +173,7 @@ pub fn judge(view: &ServiceView, expected: &Expected, nodes: &Nodes) -> Judgemen
             Some(Standing::Failed)
         }
         (Some(RolloutState::Done), _) | (Some(RolloutState::Paused), None) => None,
-        (Some(RolloutState::RolledBack), Some(rollout)) if !rollout.message.contains(" failed") => None,
+        (Some(RolloutState::RolledBack), Some(rollout)) if !rollout.counts_failures() => None,
         _ if awaits_a_person(service) => None,
         _ => Some(Standing::Working),
     };

@@ -174,6 +174,22 @@ fn a_rollout_under_way_is_waited_for_and_its_end_decides() {
 }
 
 #[test]
+fn why_a_release_went_back_is_not_taken_for_failures_of_the_way_back() {
+    let after = |message: &str| {
+        let back = Rollout { message: message.into(), ..rollout(RolloutState::RolledBack) };
+        let wanted = Expected { rollback: true, ..Expected::default() };
+        let old = vec![task(1, 1, 1, TaskState::Running)];
+        judged(Service { rollout: Some(back), ..service(1) }, old, &wanted).verdict
+    };
+    let skipped = format!("1{}", model::rollout::SKIPPED);
+    for why in ["service \"web\" of the same deployment failed", "slot 1 on a is unhealthy: 2 failed"] {
+        assert_eq!(after(&format!("{why}; {skipped}; they follow when it returns")), Verdict::Converged);
+        assert_eq!(after(&format!("{why}; 1 failed")), Verdict::Working);
+        assert_eq!(after(&format!("{why}; 1 failed, {skipped}")), Verdict::Working);
+    }
+}
+
+#[test]
 fn the_end_of_an_earlier_rollout_says_nothing_about_this_change() {
     for state in [RolloutState::Paused, RolloutState::RolledBack] {
         let service = Service { rollout: Some(rollout(state)), ..service(1) };

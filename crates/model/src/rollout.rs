@@ -385,11 +385,25 @@ pub struct Rollout {
     pub hook_waits: bool,
 }
 
+/// Follows the number of replicas that have failed, in the message of a rollout that has ended.
+/// Managers of older versions write the same words.
+pub const FAILED: &str = " failed";
+/// The same for those that it has passed over.
+pub const SKIPPED: &str = " skipped because their node is down or paused";
+
 impl Rollout {
+    /// Whether its message counts replicas that failed. That of a rollback says first why it went
+    /// back, which often has the word too.
+    pub fn counts_failures(&self) -> bool {
+        self.message.split("; ").filter_map(|part| part.split_once(FAILED)).any(|(count, rest)| {
+            count.parse::<usize>().is_ok() && (rest.is_empty() || rest.ends_with(SKIPPED))
+        })
+    }
+
     /// Whether it is done although replicas failed, as its policy allows. Its message counts them.
     pub fn has_gone_past_failures(&self) -> bool {
         let behind_count = self.message.trim_start_matches(|c: char| c.is_ascii_digit());
-        self.state == RolloutState::Done && behind_count.starts_with(" failed")
+        self.state == RolloutState::Done && behind_count.starts_with(FAILED)
     }
 
     /// The hook that runs now: no replica changes before it has succeeded.

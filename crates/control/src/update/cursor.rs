@@ -4,6 +4,7 @@ use std::{collections::BTreeSet, time::Duration};
 
 use model::{
     node::{Availability, Node},
+    rollout::{FAILED, SKIPPED},
     service::{Canary, FailureAction, Mode, Promotion, Rollout, RolloutState, Service, Slot},
     task::Task,
     time::ClusterTime,
@@ -23,9 +24,6 @@ use crate::{
     room,
     slots::{self, SLACK, waits_for_a_person},
 };
-
-/// Follows the number of replicas that a rollout has passed over, in its message.
-const SKIPPED: &str = " skipped because their node is down or paused";
 
 /// Why a release is paused at its deadline, whatever its policy: it has not failed, and may have
 /// changed its data.
@@ -404,9 +402,9 @@ fn end(rollout: &Rollout, standings: &[Standing<'_>], now: ClusterTime) -> Rollo
         (0, skipped) => {
             format!("{skipped}{SKIPPED}; they follow when it returns")
         }
-        (failed, 0) => format!("{failed} failed"),
+        (failed, 0) => format!("{failed}{FAILED}"),
         (failed, skipped) => {
-            format!("{failed} failed, {skipped}{SKIPPED}")
+            format!("{failed}{FAILED}, {skipped}{SKIPPED}")
         }
     };
     // Why it went back matters more.
