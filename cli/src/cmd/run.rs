@@ -7,6 +7,7 @@ use model::{
     access::{Scope, UserRole, Whoami},
     id::ServiceId,
     job::{JobState, JobStatus},
+    obstacle::Obstacle,
     request::{ErrorCode, ItemView, Request, ServiceView},
     service::{ImagePin, Mode, Service, ServiceSpec},
     task::{Task, TaskState},
@@ -58,7 +59,7 @@ pub async fn run(session: &Session, run: Run) -> Result<Code, Failure> {
     let name = spec.name.clone();
     let created = client.change(Request::CreateService(spec.clone().into())).await;
     let (answer, index) = created.map_err(|mut failure| {
-        if name.ends_with(&tail) && failure.to_string().contains("orchctl policy set") {
+        if name.ends_with(&tail) && Obstacle::Grant.is_in(&failure.to_string()) {
             failure.message += &format!("\na grant is for one name: run it again with --name {name}");
         }
         failure

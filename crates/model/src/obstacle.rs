@@ -9,6 +9,8 @@ use crate::problems::Problem;
 pub const SETTLE: &str = "orchctl deploy settle";
 /// Who may still mount what a service declares no longer.
 pub const TASK_OR_WAY_BACK: &str = "a task or a way back";
+/// Follows whom to ask, in each breach that a grant would end.
+pub(crate) const CAN_GRANT: &str = ", who can grant it: ";
 const THERE_IS_NO: &str = "there is no ";
 
 /// Why something is refused.
@@ -16,6 +18,8 @@ const THERE_IS_NO: &str = "there is no ";
 pub enum Obstacle {
     /// A quota of a policy is used up.
     Quota,
+    /// A rule, by default or of a policy, from which a grant makes an exception.
+    Grant,
     /// A declaration names something that is not there: see [`missing`].
     Missing,
     /// What is to be removed is kept for an earlier release of a service, or for its tasks.
@@ -28,6 +32,7 @@ impl Obstacle {
         match self {
             // A breach names its rule in brackets.
             Self::Quota => message.contains("(quota."),
+            Self::Grant => message.contains(CAN_GRANT),
             Self::Missing => message.contains(THERE_IS_NO),
             Self::WayBack => message.contains(SETTLE) || message.contains(TASK_OR_WAY_BACK),
         }

@@ -546,7 +546,7 @@ fn may_end(failure: &Failure, declared: &Document) -> bool {
     let (kind, name, text) = (declared.kind.as_str(), &declared.name, failure.to_string());
     match (failure.api, kind) {
         (Some(ErrorCode::Denied), "policy") => {
-            failure.names(name) || (text.contains("needs a grant") && declared.tree()["grants"].is_object())
+            failure.names(name) || (Obstacle::Grant.is_in(&text) && declared.tree()["grants"].is_object())
         }
         (Some(ErrorCode::Denied), _) if kind != "share" => text.contains(&format!("{kind} \"{name}\"")),
         // A secret and a config often have one name.
@@ -664,7 +664,30 @@ fn flatten(tree: &Value, path: String, leaves: &mut BTreeMap<String, String>) {
 
 #[cfg(test)]
 mod tests {
+    use model::{
+        command::Rejection,
+        id::Generation,
+        identity::{Identity, Role},
+        policy::{Policy, PolicySpec, Verb, admit},
+        request::ApiError,
+        time::ClusterTime,
+    };
+
     use super::*;
+
+    #[test]
+    fn what_a_policy_forbids_waits_for_a_grant_of_any_name() {
+        let by = Identity::Operator { name: "ann".into(), role: Role::Admin };
+        let mut spec = PolicySpec { name: "site".into(), ..PolicySpec::default() };
+        spec.forbid.node_labels.push("hutch".into());
+        let site = Policy { spec, generation: Generation(1), by: by.clone(), set: ClusterTime(1) };
+        let mut web = ServiceSpec { name: "web".into(), ..ServiceSpec::default() };
+        web.template.placement.constraints.push("node.labels.hutch==a".parse().expect("a constraint"));
+        let refusal = admit(&by, Verb::Create, None, &web, &[site]).expect_err("forbidden");
+        let failure = Failure::from(ApiError::from(Rejection::Refused(Box::new(refusal))));
+        let grant = json!({ "kind": "policy", "name": "exceptions", "grants": { "node_labels": ["hutch"] } });
+        assert!(may_end(&failure, &Document::new(grant).expect("a declaration")), "{failure}");
+    }
 
     #[test]
     fn refusal_waits_only_for_the_object_that_it_is_about() {

@@ -20,6 +20,7 @@ use crate::{
     container::MountSource,
     counted::{GPU, is_device, is_one_of},
     identity::Identity,
+    obstacle::CAN_GRANT,
     placement::Attribute,
     problems::Problem,
     registry::ImageName,
@@ -256,7 +257,7 @@ impl<'a> Judge<'a> {
         let contacts = by.into_iter().chain(self.restricting.iter().copied());
         let contact = contacts.map(|policy| policy.spec.contact.as_str()).find(|contact| !contact.is_empty());
         let whom = contact.unwrap_or("an admin");
-        self.note(rule, by, path, message, format!("ask {whom}, who can grant it: {advice}"));
+        self.note(rule, by, path, message, format!("ask {whom}{CAN_GRANT}{advice}"));
     }
 
     pub(super) fn asks(&mut self, rule: &str, by: &Policy, path: &str, message: String) {
