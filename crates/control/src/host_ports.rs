@@ -5,6 +5,7 @@
 use model::{
     container::{PortSpec, Protocol},
     node::Node,
+    obstacle::port_kept_by,
     route::changed_target,
     service::{Rollout, Service, ServiceSpec},
     stack::NAMESPACE,
@@ -119,8 +120,9 @@ pub fn port_of_way_back(store: &Store, old: Option<&Service>, new: &ServiceSpec)
         };
         let port = meet(new, previous).into_iter().find(is_new)?;
         Some(format!(
-            "port {port} is needed again if release {} of service {} goes back; take it when that is done",
-            other.template.0, other.spec.name
+            "port {port} is needed again if release {} {}",
+            other.template.0,
+            port_kept_by(&other.spec.name)
         ))
     })
 }

@@ -17,6 +17,7 @@ use model::{
     item::ItemKind,
     network::{NetworkSpec, base_of},
     node::{Availability, Node, NodeSpec, NodeState},
+    obstacle::ASK_AGAIN,
     reads,
     registry::DefaultRegistry,
     request::{ApiError, ErrorCode, NodeChange, Reply, Request, Response},
@@ -574,7 +575,7 @@ impl Manager {
         let is_of_node =
             |purpose: &Purpose| matches!(purpose, Purpose::Declare { subject: Some(Subject::Node(_)), .. });
         if self.proposals.any(is_of_node) && self.store.tasks_on_node(node.id).next().is_some() {
-            let message = "another node is being changed at this moment: ask again";
+            let message = format!("another node is being changed at this moment: {ASK_AGAIN}");
             return Err(ApiError::new(ErrorCode::Unavailable, message));
         }
         let stuck = control::stuck(&self.store, node.id, spec);

@@ -11,6 +11,8 @@ pub const SETTLE: &str = "orchctl deploy settle";
 pub const TASK_OR_WAY_BACK: &str = "a task or a way back";
 /// Follows whom to ask, in each breach that a grant would end.
 pub(crate) const CAN_GRANT: &str = ", who can grant it: ";
+/// Ends the refusal of a change that has only come at a bad moment.
+pub const ASK_AGAIN: &str = "ask again";
 const THERE_IS_NO: &str = "there is no ";
 
 /// Why something is refused.
@@ -37,6 +39,11 @@ impl Obstacle {
             Self::WayBack => message.contains(SETTLE) || message.contains(TASK_OR_WAY_BACK),
         }
     }
+}
+
+/// Ends the refusal of a port that the way back of a service's unfinished release needs.
+pub fn port_kept_by(service: &str) -> String {
+    format!("of service {service} goes back; take it when that is done")
 }
 
 /// The problem of a declaration that names what is not there.

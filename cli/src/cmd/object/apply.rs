@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use http::{Method, StatusCode};
 use model::{
     item::ItemKind,
-    obstacle::Obstacle,
+    obstacle::{Obstacle, port_kept_by},
     placement::Constraint,
     request::{ErrorCode, ItemView, PreviewedTask, Request},
     service::{RolloutState, ServiceSpec, Slot},
@@ -217,8 +217,7 @@ async fn make_true(
 /// Takes the service out whose unfinished release keeps a port, if that is why a declaration was
 /// refused.
 fn take_giver<'a>(services: &mut Vec<&'a Document>, failure: &Failure) -> Option<&'a str> {
-    let keeps_it =
-        |it: &&Document| failure.message.contains(&format!("of service {} goes back; take it", it.name));
+    let keeps_it = |it: &&Document| failure.message.contains(&port_kept_by(&it.name));
     Some(&services.swap_remove(services.iter().position(keeps_it)?).name)
 }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use model::{
     cluster::{Object, ObjectKind},
-    exec::{Exec, Frame, Work},
+    exec::{Exec, Frame, NODE_LOST, Work},
     request::{ErrorCode, ExecPlace, Request},
     volume::{
         BackedUp, BackupPlan, DataTask, DataWork, Restored, Snapshot, Volume, VolumeFacts, VolumeOptions,
@@ -249,7 +249,7 @@ pub(super) async fn ask<T: DeserializeOwned>(
             Frame::Data { stderr: false, bytes } => answer.extend_from_slice(&bytes),
             Frame::Data { bytes, .. } => output::note(String::from_utf8_lossy(&bytes).trim_end()),
             Frame::Exited(_) => break,
-            Frame::Failed(why) if why.starts_with("the connection") || why.starts_with("ended: ") => {
+            Frame::Failed(why) if why == NODE_LOST || why.starts_with("ended: ") => {
                 return Err(Failure::error(why + &doubt));
             }
             Frame::Failed(why) => return Err(Failure::error(why)),
