@@ -53,6 +53,25 @@ fn renamed_service_needs_prune_and_no_rollback_goes_on_without_it() {
 }
 
 #[test]
+fn a_label_that_a_network_does_not_get_is_told() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let file = cluster.dir().join("labelled.yaml");
+    let run = |verb: &str, zone: &str, version: u8| {
+        let web = format!("image: 'app:1', deploy: {{ replicas: 0, labels: [version={version}] }}");
+        let networks = format!("networks: {{ default: {{ labels: [zone={zone}] }} }}");
+        std::fs::write(&file, format!("services: {{ web: {{ {web} }} }}\n{networks}\n")).expect("written");
+        cluster.ctl().say(&["stack", verb, "-c", file.to_str().expect("text"), "s"])
+    };
+    for version in [1, 2] {
+        let said = run("deploy", "a", version);
+        assert!(said.code == 0 && !said.err.contains("does not get the label"), "{said:?}");
+    }
+    for verb in ["diff", "deploy"] {
+        ends(run(verb, "b", 2), 0, "network s_default does not get the label zone=b");
+    }
+}
+
+#[test]
 fn no_rollback_leads_to_a_release_that_needs_what_is_gone() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
     let alone = ("web", "environment: [A=1]");

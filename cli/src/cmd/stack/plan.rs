@@ -187,6 +187,25 @@ impl Present {
         lacking
     }
 
+    /// A warning for each label that the files give one of the stack's networks too late. Not for
+    /// those that it would have from the services, such as a version: they may change every day.
+    pub fn late_labels(&self, stack: &Stack) -> Vec<String> {
+        let mut warnings = Vec::new();
+        for known in self.networks.iter().filter(|known| is_of(&stack.name, &known.labels)) {
+            let wanted = stack.networks.iter().filter(|wanted| wanted.name == known.name);
+            for (key, value) in wanted.flat_map(|wanted| &wanted.labels) {
+                if known.labels.get(key) != Some(value) && stack.labels.get(key) != Some(value) {
+                    warnings.push(format!(
+                        "network {} does not get the label {key}={value}: it keeps those that it was \
+                         made with; give it another name in the files",
+                        known.name
+                    ));
+                }
+            }
+        }
+        warnings
+    }
+
     /// Whether the networks that are there can stay as they are.
     ///
     /// # Errors
