@@ -68,8 +68,8 @@ fn hosts_become_nodes_get_a_new_version_and_are_clean_afterwards() -> Result<()>
     assert_eq!(said.code, 1, "{}", said.all());
     assert!(said.out.contains("h2: is node h2") && said.out.contains("h3: is node h3"), "{}", said.all());
     assert!(said.out.contains("nobody.invalid: ssh: Could not resolve"), "{}", said.all());
-    let again = site.ok(&old, &["node", "install", "h2"])?;
-    assert!(again.contains("is node h2 already"), "{again}");
+    let again = site.ok(&old, &["node", "install", "--class", "server", "h2"])?;
+    assert!(again.contains("is node h2 already") && again.contains("class stay as they are"), "{again}");
 
     site.ok(&old, &["service", "create", "--name", "web", "--replicas", "2", "--pull", "never", MIMIC_1])?;
     let containers = site.containers(nodes)?;

@@ -83,7 +83,7 @@ async fn one(
             _ => failure,
         })?;
         let mut text = format!("is node {} already, with version {version}", node.node.facts.hostname);
-        if !flags.label.is_empty() {
+        if flags.class.is_some() || !flags.label.is_empty() {
             text.push_str("; its labels and class stay as they are, orchctl node update changes them");
         }
         if node.node.state != NodeState::Ready || host.run(programs::AGENT_RUNS, &[]).await.is_err() {
