@@ -201,7 +201,9 @@ pub fn not_here(kind: &str) -> Refusal {
         "volumes" => "volumes belong to the nodes' engines; see orchctl volume",
         _ => "it belongs to single engines",
     };
-    Refusal::unknown_here(format!("managers of this cluster are no Docker Engine: {instead}"))
+    // `docker inspect NAME` asks for a container first, and goes on to services, tasks and the rest
+    // after the words "not supported". With a 404 older clients would drop the advice.
+    Refusal::unknown_here(format!("not supported, since managers are no Docker Engine: {instead}"))
 }
 
 fn version_text(minor: u32) -> String {
@@ -224,5 +226,12 @@ mod tests {
     #[test]
     fn a_container_is_refused_in_words_that_terraform_takes_for_gone() {
         assert!(not_here("containers").message.contains("no such container"));
+    }
+
+    #[test]
+    fn what_only_engines_have_is_refused_in_words_that_docker_inspect_passes_over() {
+        for kind in ["containers", "images", "volumes", "plugins"] {
+            assert!(not_here(kind).message.contains("not supported"), "{kind}");
+        }
     }
 }
