@@ -115,6 +115,37 @@ fn slow_deployment_does_not_prune_what_a_later_one_has_declared() {
     id(&cluster, "s_x");
 }
 
+/// Deploys these with `--prune`, and `meanwhile` acts during the release of `slow`, which it has to
+/// end.
+fn deploy_during(cluster: &Cluster, services: &[(&str, &str)], meanwhile: impl FnOnce()) -> Said {
+    let services = [services, &[("slow", "environment: [A=1], deploy: { replicas: 1 }")]].concat();
+    thread::scope(|scope| {
+        let deploying = scope.spawn(|| deploy(cluster, &services, &["--prune", "--timeout", "60s"]));
+        let shown = || cluster.ctl().ok(&["service", "ls"]).ok().filter(|list| list.contains("0/1"));
+        cluster.ask("its release", PATIENCE, shown).expect("it begins");
+        meanwhile();
+        deploying.join().expect("it ends")
+    })
+}
+
+#[test]
+fn failed_deployment_takes_back_only_its_own_changes() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let ctl = cluster.ctl();
+    ends(deploy(&cluster, &[("a", "ports: ['8080:80']"), ("slow", "")], &[]), 0, "");
+    let said = deploy_during(&cluster, &[("a", "ports: ['8081:80']")], || {
+        ctl.ok(&["scale", "--detach", "s_a=3"]).expect("scaled");
+        ctl.ok(&["service", "update", "--detach", "--label-add", "k=v", "s_a"]).expect("labelled");
+        ctl.ok(&["deploy", "abort", "--detach", "s_slow"]).expect("it goes back");
+    });
+    ends(said, 3, "s_a keeps what somebody has changed meanwhile");
+    let view = ctl.json(&["service", "inspect", "s_a"]).expect("it is there");
+    let spec = &view[0]["service"]["spec"];
+    assert_eq!(spec["ports"][0]["published"], 8080);
+    assert_eq!(spec["mode"]["replicated"], 3);
+    assert_eq!(spec["labels"]["k"], "v");
+}
+
 #[test]
 fn change_beside_a_paused_release_does_not_pass_for_its_arrival() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");

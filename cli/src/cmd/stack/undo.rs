@@ -36,8 +36,9 @@ pub(super) enum Undo {
     Remove,
     /// To this declaration, from the release that was made.
     RollBack(Option<Arc<ServiceSpec>>, Option<TemplateVersion>),
-    /// It made no release, so a rollback would go to an earlier one; with the release that it had.
-    Declare(Arc<ServiceSpec>, TemplateVersion),
+    /// It made no release, so a rollback would go to an earlier one. The declaration that it had,
+    /// the one that it got, and the release of both.
+    Declare(Arc<ServiceSpec>, Arc<ServiceSpec>, TemplateVersion),
     /// It took the place of this one, without which those that need it could start no replica.
     Restore(Arc<ServiceSpec>),
     /// The job before it had failed, and is not worth another run.
@@ -61,7 +62,7 @@ impl Undo {
                 Self::Restore(spec)
             }
             Some(known) if known.spec.template == service.spec.template => {
-                Self::Declare(known.spec.clone(), known.template)
+                Self::Declare(known.spec.clone(), Arc::new(service.spec.clone()), known.template)
             }
             Some(known) => Self::RollBack(Some(known.spec.clone()), made),
         }
@@ -144,7 +145,7 @@ pub(super) async fn take_back(client: &Client, changed: &[(ServiceId, Undo)]) ->
     let (mut back, mut is_whole) = (Return::default(), true);
     let needs_ports = changed.iter().any(|(_, undo)| match undo {
         Undo::Restore(_) => true,
-        Undo::Declare(before, _) => !before.ports.is_empty(),
+        Undo::Declare(before, ..) => !before.ports.is_empty(),
         // It does not wait, and gets its ports afterwards.
         Undo::RollBack(..) | Undo::Remove | Undo::Keep => false,
     });
@@ -165,10 +166,12 @@ pub(super) async fn take_back(client: &Client, changed: &[(ServiceId, Undo)]) ->
                 back.targets.push(target);
                 back.index = back.index.max(at);
             }),
-            Undo::Declare(spec, release) => declare_again(client, *id, spec, *release).await.map(|target| {
-                let is_awaited = back.targets.iter().any(|known| known.id == *id);
-                back.targets.extend(target.filter(|_| !is_awaited));
-            }),
+            Undo::Declare(spec, sent, release) => {
+                declare_again(client, *id, (spec, sent), *release).await.map(|target| {
+                    let is_awaited = back.targets.iter().any(|known| known.id == *id);
+                    back.targets.extend(target.filter(|_| !is_awaited));
+                })
+            }
             Undo::Keep => Ok(()),
             Undo::Restore(spec) => restore(client, spec).await.map(|restored| {
                 let Some((target, is_as_before)) = restored else { return };
@@ -198,12 +201,19 @@ pub(super) async fn take_back(client: &Client, changed: &[(ServiceId, Undo)]) ->
 async fn declare_again(
     client: &Client,
     id: ServiceId,
-    spec: &Arc<ServiceSpec>,
+    (spec, sent): (&Arc<ServiceSpec>, &Arc<ServiceSpec>),
     release: TemplateVersion,
 ) -> Result<Option<Target>, Failure> {
     let service = wait::view(client, id.to_string()).await?.0.service;
     if service.template == release {
-        return declare(client, id, spec).await.map(|_| None);
+        if stamp(&service.spec) != stamp(sent) {
+            return Err(Failure::error("another deployment has changed it meanwhile"));
+        }
+        let back = with_later_changes(spec, sent, &service.spec);
+        if back != **spec {
+            output::warn(format!("service {} keeps what somebody has changed meanwhile", spec.name));
+        }
+        return declare(client, id, &Arc::new(back)).await.map(|_| None);
     }
     let target = returning(&service).ok_or_else(|| is_overtaken(&spec.name))?;
     if let (Mode::Replicated(now), Mode::Replicated(before)) = (service.spec.mode, spec.mode)
@@ -215,6 +225,26 @@ async fn declare_again(
         ));
     }
     Ok(Some(target))
+}
+
+/// The declaration of `before`, with what somebody has changed since a deployment `sent` its own.
+fn with_later_changes(before: &ServiceSpec, sent: &ServiceSpec, now: &ServiceSpec) -> ServiceSpec {
+    fn pick<T: PartialEq>([before, sent, now]: [T; 3]) -> T {
+        if now == sent { before } else { now }
+    }
+    let all = [before, sent, now];
+    let label = |key: &String| Some((key.clone(), pick(all.map(|it| it.labels.get(key)))?.clone()));
+    ServiceSpec {
+        labels: before.labels.keys().chain(now.labels.keys()).filter_map(label).collect(),
+        mode: pick(all.map(|it| it.mode)),
+        update: pick(all.map(|it| &it.update)).clone(),
+        ports: pick(all.map(|it| &it.ports)).clone(),
+        connections: pick(all.map(|it| it.connections)),
+        needs: pick(all.map(|it| &it.needs)).clone(),
+        aliases: pick(all.map(|it| &it.aliases)).clone(),
+        failover: pick(all.map(|it| &it.failover)).clone(),
+        ..before.clone()
+    }
 }
 
 /// A service to wait for, if it goes back already, or has.
