@@ -36,7 +36,7 @@ use crate::{
     client::{Client, unexpected},
     cmd::{Session, item::if_there, logs, made, scale},
     compose::{Stack, StackFile},
-    exit::{Code, Failure, Failures},
+    exit::{Code, Failure},
     output::{self, progress::Progress},
     wait::{
         self, Target,
@@ -601,7 +601,7 @@ async fn is_not_of_others(client: &Client, stack: &Stack, present: &Present) -> 
 }
 
 /// Why whoever asks may not remove a service; `None`: they may.
-async fn removal_denied(client: &Client, service: &str) -> Result<Option<Failure>, Failure> {
+pub(super) async fn removal_denied(client: &Client, service: &str) -> Result<Option<Failure>, Failure> {
     let removal = Request::Preview(Box::new(Request::RemoveService(service.to_owned())));
     match client.ask::<Preview>(removal).await {
         Err(refusal) if refusal.api.is_some() => {
@@ -674,67 +674,8 @@ async fn send(
     Ok((made(&answer)?, index, None))
 }
 
-/// `stack rm`
-pub(super) async fn remove(session: &Session, stacks: &[String]) -> Result<Code, Failure> {
-    let client = session.client()?;
-    crate::cmd::each(session, stacks, async |stack| remove_one(&client, stack).await).await?;
-    Ok(Code::DONE)
-}
-
-async fn remove_one(client: &Client, stack: &str) -> Result<(), Failure> {
-    // With the jobs of its crons, which would go on to their end.
-    let rows = services(client, stack).await;
-    let present = present(client, stack).await?;
-    let own = present.networks_of(stack).cloned();
-    let items = present.items.iter().filter(|item| is_of(stack, &item.spec.labels));
-    // A first deployment that was refused leaves only these.
-    let has_more = items.clone().next().is_some() || present.networks_of(stack).next().is_some();
-    let rows = if has_more && present.services.is_empty() { rows.unwrap_or_default() } else { rows? };
-    let all = Surplus {
-        services: rows.into_iter().map(|row| row.service.spec.name.clone()).collect(),
-        crons: present.crons.iter().map(|cron| cron.name.clone()).collect(),
-        networks: own.collect(),
-        items: items.map(|item| (item.spec.kind, item.spec.name.clone())).collect(),
-    };
-    for service in &all.services {
-        if let Some(denial) = removal_denied(client, service).await? {
-            return Err(Failure {
-                message: format!("{denial}; nothing of stack {stack} was removed"),
-                ..denial
-            });
-        }
-    }
-    let remove = async |(_, request): (String, Request)| match client.change(request).await {
-        // Somebody else may remove the stack too.
-        Err(failure) if failure.api != Some(ErrorCode::NotFound) => {
-            Err(Failure { message: format!("{failure}; stack {stack} is removed in part"), ..failure })
-        }
-        _ => Ok(()),
-    };
-    remove_services(client, &all.services).await?;
-    let mut removals = removals(&all);
-    for cron in removals.by_ref().take(all.crons.len()) {
-        remove(cron).await?;
-    }
-    if !all.crons.is_empty() {
-        // Runs that began while the services stopped.
-        let rows = if_there(services(client, stack).await)?.into_iter().flatten().map(|row| row.service);
-        let runs = rows.filter(|it| !it.removing && it.job.as_ref().is_some_and(|job| job.cron.is_some()));
-        remove_services(client, &runs.map(|run| run.spec.name.clone()).collect::<Vec<_>>()).await?;
-        await_ended_runs(client, stack).await?;
-    }
-    // What another stack holds must not keep the rest, whose turn would never come.
-    let mut failures = Failures::default();
-    for other in removals {
-        if remove(other).await.is_err_and(|failure| !failures.goes_on_after(failure)) {
-            break;
-        }
-    }
-    failures.into_result()
-}
-
 /// Ended runs go some moments after their cron, and hold its secrets and networks so long.
-async fn await_ended_runs(client: &Client, stack: &str) -> Result<(), Failure> {
+pub(super) async fn await_ended_runs(client: &Client, stack: &str) -> Result<(), Failure> {
     let all = if_there(services(client, stack).await)?.into_iter().flatten().map(|row| row.service);
     let ids: Vec<ServiceId> = all.filter(|it| it.removing && !is_declared(it)).map(|it| it.id).collect();
     if !ids.is_empty() {
@@ -745,7 +686,7 @@ async fn await_ended_runs(client: &Client, stack: &str) -> Result<(), Failure> {
 }
 
 /// What removes all but the services, which go before since they hold the rest; each with its name.
-fn removals(surplus: &Surplus) -> impl Iterator<Item = (String, Request)> {
+pub(super) fn removals(surplus: &Surplus) -> impl Iterator<Item = (String, Request)> {
     let crons = surplus.crons.iter().map(|name| (format!("cron {name}"), Request::RemoveCron(name.clone())));
     let items = surplus.items.iter().cloned();
     let items = items.map(|(kind, name)| (format!("{kind} {name}"), Request::RemoveItem { kind, name }));

@@ -8,6 +8,7 @@ mod admit;
 mod deploy;
 mod migrations;
 mod plan;
+mod remove;
 mod undo;
 
 use std::{
@@ -116,7 +117,7 @@ pub async fn run(session: &Session, command: StackCommand) -> Result<Code, Failu
             let (kind, output) = (Some("services,crons".to_owned()), Some(OutputArg::Toml));
             super::object::get(session, Get { kind, names: Vec::new(), output, selector }).await
         }
-        StackCommand::Rm { stacks } => deploy::remove(session, &stacks).await,
+        StackCommand::Rm { stacks } => remove::remove(session, &stacks).await,
     }
 }
 
