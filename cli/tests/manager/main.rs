@@ -202,6 +202,33 @@ async fn a_stack_that_could_not_be_taken_back_is_not_said_to_be_as_before() {
 }
 
 #[tokio::test]
+async fn a_stack_that_is_deployed_again_during_its_removal_keeps_the_rest() {
+    let (site, removed) = (Site::new(), AtomicBool::new(false));
+    let mut service = service(1);
+    Arc::make_mut(&mut service.spec).labels.insert(NAMESPACE.into(), "app".into());
+    let row = ServiceRow { service, healthy: 1, running: 1, wanted: 1, completed: 0 };
+    let script = move |request: &Request, _| match request {
+        // Before the removal the old one, after it a new one.
+        Request::ListServices => Ok(Response::Services(vec![row.clone()])),
+        Request::ListNetworks => Ok(Response::Networks(Vec::new())),
+        Request::ListItems(_) => Ok(Response::Items(Vec::new())),
+        Request::ListCrons => Ok(Response::Crons(Vec::new())),
+        Request::ListNodes => Ok(Response::Nodes(Vec::new())),
+        Request::GetService(_) if removed.load(Ordering::SeqCst) => {
+            Err(ApiError::new(ErrorCode::NotFound, "it is gone"))
+        }
+        Request::GetService(_) => Ok(Response::Service(Box::new(view(TaskState::Running)))),
+        Request::RemoveService(_) => {
+            removed.store(true, Ordering::SeqCst);
+            Ok(changed())
+        }
+        request => unexpected(request),
+    };
+    let manager = site.manager(Vec::new(), script).await;
+    site.run(&manager, "stack rm app").await.check(5, &["was deployed again"]);
+}
+
+#[tokio::test]
 async fn a_stack_gets_the_warnings_that_its_services_would_get() {
     let (site, dir) = (Site::new(), tempfile::tempdir().expect("a directory"));
     let file = dir.path().join("compose.yaml");

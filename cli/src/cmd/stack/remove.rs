@@ -1,6 +1,6 @@
 //! Removes a stack with all that is its, but for its volumes.
 
-use model::request::{ErrorCode, Request};
+use model::request::{ApiError, ErrorCode, Request};
 
 use super::{
     deploy::{await_ended_runs, removal_denied, removals, remove_services},
@@ -51,6 +51,14 @@ async fn remove_one(client: &Client, stack: &str) -> Result<(), Failure> {
         _ => Ok(()),
     };
     remove_services(client, &all.services).await?;
+    // A deployment during that wait has found the rest there, and counts on it.
+    if super::present(client, stack).await?.services.iter().any(|it| !it.removing) {
+        let message = format!(
+            "stack {stack} was deployed again while its services stopped; its crons, networks, secrets \
+             and configs stay"
+        );
+        return Err(ApiError::new(ErrorCode::Conflict, message).into());
+    }
     let mut removals = removals(&all);
     for cron in removals.by_ref().take(all.crons.len()) {
         remove(cron).await?;
