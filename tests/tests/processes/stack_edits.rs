@@ -147,6 +147,28 @@ fn failed_deployment_takes_back_only_its_own_changes() {
 }
 
 #[test]
+fn prune_spares_what_was_made_or_declared_during_the_release() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let ctl = cluster.ctl();
+    let [early, late] = [3, 4].map(|hour| format!("x-orch: {{ schedule: '0 {hour} * * *' }}, deploy: {{}}"));
+    ends(
+        deploy(&cluster, &[("slow", ""), ("x", ""), ("c", &early), ("gone", &early), ("old", &early)], &[]),
+        0,
+        "",
+    );
+    let said = deploy_during(&cluster, &[], || {
+        ctl.ok(&["cron", "rm", "s-gone"]).expect("removed");
+        ctl.ok(&["service", "rm", "s_x"]).expect("removed");
+        ctl.ok(&["service", "create", "--name", "s_x", "--replicas", "0", "app:1"]).expect("made");
+        ends(deploy(&cluster, &[("c", &late)], &[]), 0, "");
+        ctl.ok(&["scale", "s_slow=0"]).expect("its release is done");
+    });
+    ends(said, 0, "cron s-old is not declared any more and was removed");
+    id(&cluster, "s_x");
+    assert!(ctl.ok(&["cron", "ls"]).expect("a list").contains("s-c"));
+}
+
+#[test]
 fn change_beside_a_paused_release_does_not_pass_for_its_arrival() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
     let (ctl, prune) = (cluster.ctl(), ["--prune", "--timeout", "30s"]);

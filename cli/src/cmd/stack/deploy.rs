@@ -116,7 +116,7 @@ pub(super) async fn run(
     for old in going {
         let name = &old.spec.name;
         plan.surplus.services.retain(|other| other != name);
-        remove_services(&client, std::slice::from_ref(name)).await?;
+        remove_services(&client, &[old.id.to_string()]).await?;
         changed.push((old.id, Undo::Restore(old.spec.clone())));
         output::note(format!("service {name} is not declared any more and was removed"));
     }
@@ -257,9 +257,12 @@ pub(super) async fn run(
         crate::cmd::cron::declare(&client, CronSpec { suspended: declared, ..cron.clone() }).await?;
     }
     if prune {
+        spare_changed(&client, stack, &mut plan.surplus, &present).await?;
         remove_services(&client, &plan.surplus.services).await?;
-        let removed = plan.surplus.services.iter().map(|name| format!("service {name}"));
-        removed.for_each(|what| output::note(format!("{what} is not declared any more and was removed")));
+        for name in std::mem::take(&mut plan.surplus.services) {
+            output::note(format!("service {name} is not declared any more and was removed"));
+        }
+        spare_changed(&client, stack, &mut plan.surplus, &present).await?;
         for (what, request) in removals(&plan.surplus) {
             let is_cron = matches!(request, Request::RemoveCron(_));
             match client.change(request).await {
@@ -366,6 +369,23 @@ async fn is_not_overtaken(
         stack.name
     );
     Err(ApiError::new(ErrorCode::Conflict, message).into())
+}
+
+/// After a wait a name may mean what somebody has made since, which is not this deployment's to
+/// prune.
+async fn spare_changed(
+    client: &Client,
+    stack: &Stack,
+    surplus: &mut Surplus,
+    before: &Present,
+) -> Result<(), Failure> {
+    if surplus.names().next().is_some() {
+        let now = present(client, &stack.name).await?;
+        for what in surplus.spare_changed(before, &now) {
+            output::warn(format!("{what} is not pruned: somebody has changed or removed it meanwhile"));
+        }
+    }
+    Ok(())
 }
 
 /// The first user of a new volume decides its node, before the managers know the others. That is

@@ -130,6 +130,24 @@ impl Surplus {
             kinds.into_iter().flat_map(|(kind, all)| all.iter().map(move |name| format!("{kind} {name}")));
         named.chain(self.items.iter().map(|(kind, name)| format!("{kind} {name}")))
     }
+
+    /// Leaves out what was removed, replaced or changed since `before`, and returns its names.
+    pub fn spare_changed(&mut self, before: &Present, now: &Present) -> Vec<String> {
+        let all: Vec<String> = self.names().collect();
+        let both = [before, now];
+        self.services.retain(|name| agree(both.map(|it| it.service(name).map(|service| service.id))));
+        self.crons.retain(|name| agree(both.map(|it| it.crons.iter().find(|cron| cron.name == *name))));
+        self.networks.retain(|name| agree(both.map(|it| it.networks.iter().find(|net| net.name == *name))));
+        self.items.retain(|(kind, name)| {
+            let is_it = |item: &&ItemView| item.spec.kind == *kind && item.spec.name == *name;
+            agree(both.map(|it| it.items.iter().find(is_it).map(|item| item.updated)))
+        });
+        all.into_iter().filter(|name| self.names().all(|left| left != *name)).collect()
+    }
+}
+
+fn agree<T: PartialEq>([one, other]: [T; 2]) -> bool {
+    one == other
 }
 
 impl Present {
