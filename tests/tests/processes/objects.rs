@@ -317,6 +317,30 @@ fn service(name: &str, more: &str) -> String {
 }
 
 #[test]
+fn prune_goes_by_what_there_is_after_the_wait() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("a manager");
+    let ctl = cluster.ctl();
+    for name in ["gone", "kept", "old"] {
+        apply(&cluster, &service(name, ""));
+    }
+    let web = service("web", "").replace("replicated: 0", "replicated: 1");
+    let words = ["apply", "-f", "-", "--wait", "--prune", "-l", "team=mx", "--timeout", "60s"];
+    let said = std::thread::scope(|scope| {
+        let applying = scope.spawn(|| cluster.ctl().say_to(&words, &web));
+        let shown = || ctl.ok(&["service", "ls"]).ok().filter(|list| list.contains("0/1"));
+        cluster.ask("its wait", crate::PATIENCE, shown).expect("it begins");
+        ctl.ok(&["service", "rm", "gone"]).expect("removed");
+        ctl.ok(&["service", "update", "--detach", "--label-rm", "team", "kept"]).expect("updated");
+        // There is no node: without replicas it has arrived.
+        ctl.ok(&["scale", "web=0"]).expect("scaled");
+        applying.join().expect("it ends")
+    });
+    assert_eq!(said.code, 0, "{}", said.all());
+    let left = ctl.ok(&["get", "services", "-o", "name"]).expect("names");
+    assert!(left.contains("service/kept") && !left.contains("service/old"), "{left}");
+}
+
+#[test]
 fn prune_deletes_nothing_that_a_file_below_the_folder_declares_and_nothing_for_an_empty_file() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("a manager");
     let ctl = cluster.ctl();
