@@ -159,6 +159,22 @@ async fn a_node_that_is_removed_before_its_turn_does_not_end_an_upgrade() {
 }
 
 #[tokio::test]
+async fn an_upgrade_goes_by_the_version_that_a_node_has_at_its_turn() {
+    for version in ["9.0.0", "9.1.0"] {
+        let site = Site::new();
+        host(&site, "");
+        let mut view = node();
+        view.node.facts.agent = version.into();
+        let script = move |request: &Request, _| match request {
+            Request::GetNode(_) => Ok(Response::Node(Box::new(view.clone()))),
+            request => one_node(request),
+        };
+        let manager = site.manager(Vec::new(), script).await;
+        site.run(&manager, &upgrade(&site)).await.check(0, &[&format!("h1: has version {version}")]);
+    }
+}
+
+#[tokio::test]
 async fn a_node_that_is_paused_during_its_patch_stays_so() {
     let site = Site::new();
     host(&site, &format!("*uname*) echo node={} ;; *my-patch*) : >patched ;;", NodeId(1)));

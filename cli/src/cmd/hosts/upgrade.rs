@@ -185,10 +185,15 @@ impl Upgrade<'_> {
         }
         let id = view.node.id.to_string();
         let work = async {
-            // Anew for each: since the upgrade began, it may have been removed or frozen.
+            // Anew for each: since the upgrade began, it may have been removed, upgraded or frozen.
             let known = get_node(self.client, id.clone()).await;
             if known.as_ref().is_err_and(|failure| failure.api == Some(ErrorCode::NotFound)) {
                 return Ok(Some(Report::new(name, Outcome::Unchanged, "left alone: it was removed")));
+            }
+            let view = known.as_ref().unwrap_or(view);
+            let agent = &view.node.facts.agent;
+            if is_done(agent, to) || is_newer(agent, to) {
+                return Ok(Some(Report::new(name, Outcome::Unchanged, format!("has version {agent}"))));
             }
             if let Some(report) = frozen(&freeze::views(self.client).await?, view) {
                 return Ok(Some(report));
@@ -208,7 +213,7 @@ impl Upgrade<'_> {
             if facts.node.as_ref() != Some(&id) {
                 return Err(Failure::error(format!("ssh's {} is not that node", host.destination())));
             }
-            let roles = (Some(&known.as_ref().unwrap_or(view).node), false);
+            let roles = (Some(&view.node), false);
             if await_data_work(self.client, (&self.board, name), &host, roles, DATA_PATIENCE).await? {
                 // What was read before the wait is old.
                 return Ok(Some(Box::pin(self.node(view, to)).await));
@@ -221,7 +226,7 @@ impl Upgrade<'_> {
                 let node = get_node(self.client, id.clone()).await?.node;
                 Ok((node.state == NodeState::Ready && has(&node.facts.agent, to)).then_some(()))
             };
-            self.step(name, &host, Daemon::Agent, (&facts, &view.node.facts.agent), back).await.map(|()| None)
+            self.step(name, &host, Daemon::Agent, (&facts, agent), back).await.map(|()| None)
         };
         match work.await {
             Ok(Some(left_alone)) => left_alone,
