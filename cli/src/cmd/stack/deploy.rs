@@ -589,7 +589,8 @@ fn are_newest(stack: &Stack, stored: &[u64], present: &Present) -> Result<(), Fa
     for (StackFile { kind, name, .. }, stored) in stack.files.iter().zip(stored) {
         if present.newest(*kind, name) > Some(*stored) {
             let message = format!(
-                "somebody else gives {kind} {name} another value at this moment; no service was changed"
+                "somebody else gives {kind} {name} another value at this moment; no service of the stack \
+                 was changed"
             );
             return Err(ApiError::new(ErrorCode::Conflict, message).into());
         }

@@ -24,8 +24,10 @@ pub(super) async fn no_job_runs_ahead(
     let runs = |job: &&ServicePlan| {
         job.spec.job.is_some() && job.change != Change::Same && next.is_none_or(|next| job.name == next)
     };
-    let state =
-        next.map_or("No service was changed", |_| "What comes before it is deployed; deploy again then");
+    let state = next.map_or(
+        "No service of the stack was changed",
+        |_| "What comes before it is deployed; deploy again then",
+    );
     for service in plan.services.iter().filter(|service| service.spec.job.is_none()) {
         let known =
             present.service(&service.name).filter(|known| known.spec.template != service.spec.template);
