@@ -9,8 +9,8 @@
 //! loads images, `share` gives images to other nodes and takes theirs, `volumes` knows where those
 //! of volumes lie, `predecessor` who else still writes to them, `verifier` makes containers in
 //! which backups are verified, `docker_api` gives them a socket of the managers. But for the streams
-//! that `raw` reads, everything goes through bollard, whose traps are: it sends its own API version
-//! unless asked to negotiate, its timeout is per client, and its streams end with the engine.
+//! that `raw` reads, everything goes through bollard, whose traps are: it names no API version in
+//! its calls, its timeout is per client, and its streams end with the engine.
 
 mod archive;
 mod attach;
@@ -52,7 +52,7 @@ use std::{
     },
 };
 
-use bollard::{API_DEFAULT_VERSION, Docker, errors::Error as DockerError};
+use bollard::{API_DEFAULT_VERSION, BollardRequest, Docker, errors::Error as DockerError};
 
 pub use attach::{Attached, Output};
 pub use credentials::Logins;
@@ -183,7 +183,13 @@ impl Engine {
             Some(path) => Docker::connect_with_unix(path, CLIENT_TIMEOUT_S, API_DEFAULT_VERSION)?,
             None => Docker::connect_with_http(address, CLIENT_TIMEOUT_S, API_DEFAULT_VERSION)?,
         };
-        let client = client.negotiate_version().await?;
+        let mut client = client.negotiate_version().await?;
+        // A call without a version is answered in the engine's newest one, which may be beyond our
+        // types (findings/bollard-sends-no-api-version.sh). With older engines that is the
+        // negotiated one anyway, and such a call also passes after the engine's upgrade.
+        if client.client_version() == *API_DEFAULT_VERSION {
+            client = client.with_request_modifier(with_version);
+        }
         *self.negotiated() = Some(client.clone());
         Ok(client)
     }
@@ -220,6 +226,17 @@ impl Engine {
     fn cpu_millis(&self) -> u64 {
         self.0.cpu_millis.load(Ordering::Relaxed)
     }
+}
+
+/// Puts the newest version of the API that we know before a request's path.
+fn with_version(mut request: BollardRequest) -> BollardRequest {
+    let mut parts = request.uri().clone().into_parts();
+    let path = parts.path_and_query.map(|path| format!("/v{API_DEFAULT_VERSION}{path}"));
+    parts.path_and_query = path.and_then(|path| path.parse().ok());
+    if let Ok(uri) = http::Uri::from_parts(parts) {
+        *request.uri_mut() = uri;
+    }
+    request
 }
 
 #[cfg(test)]

@@ -11,13 +11,18 @@ use super::Engine;
 
 /// `script` gets a call, such as `GET /volumes/data`, and returns the status and the body.
 pub fn scripted(script: impl Fn(&str) -> (u16, Value) + Send + 'static) -> Engine {
+    scripted_as("1.41", script)
+}
+
+/// The same with this version of the API.
+pub fn scripted_as(api: &'static str, script: impl Fn(&str) -> (u16, Value) + Send + 'static) -> Engine {
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let engine = Engine::new(&format!("http://{}", listener.local_addr().expect("bound")));
     let answer = move |mut stream: &TcpStream| -> io::Result<u64> {
         let mut line = String::new();
         BufReader::new(stream).read_line(&mut line)?;
         let (status, body) = match line.trim_end().trim_end_matches(" HTTP/1.1") {
-            "GET /version" => (200, json!({ "ApiVersion": "1.41" })),
+            "GET /version" => (200, json!({ "ApiVersion": api })),
             call => script(call),
         };
         let body = body.to_string();

@@ -636,3 +636,14 @@ fn events_follow_the_list_and_both_come_again_after_the_engine_was_killed() {
         watcher.abort();
     });
 }
+
+#[tokio::test]
+async fn an_engine_that_is_newer_than_our_types_is_asked_in_their_version() {
+    for (api, prefix) in [("1.41", String::new()), ("1.99", format!("/v{}", bollard::API_DEFAULT_VERSION))] {
+        let engine = super::testing::scripted_as(api, |call| (200, serde_json::json!([{ "Id": call }])));
+        let all = bollard::query_parameters::ListContainersOptionsBuilder::new().all(true).build();
+        let listed = engine.client().await.unwrap().list_containers(Some(all)).await.unwrap();
+        let call = listed[0].id.clone().unwrap();
+        assert!(call.starts_with(&format!("GET {prefix}/containers/json?all=true")), "{call}");
+    }
+}
