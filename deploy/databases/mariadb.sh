@@ -15,6 +15,8 @@ has_applied() { [ "$(own -e "SELECT MASTER_GTID_WAIT('$1', 300)")" = 0 ]; }
 
 # Runs the server, which begins with the statements of the standard input.
 serve() {
+    # The first process of a container does not get a signal that it has no trap for.
+    trap exit TERM INT
     if [ ! -d $data ]; then
         rm -rf $data.new
         mariadb-install-db --no-defaults --user=mysql --datadir=$data.new --skip-test-db \

@@ -36,6 +36,10 @@ serve() {
     wait $server
 }
 
+# The first process of a container does not get a signal that it has no trap for: the server would
+# start all the same, and be killed. With this trap the script ends after the command that runs.
+case $1 in primary | secondary) trap exit TERM INT ;; esac
+
 case $1 in
 primary)
     if [ ! -d $PGDATA ]; then
