@@ -17,6 +17,8 @@ has_applied() { [ "$(own -e "SELECT MASTER_GTID_WAIT('$1', 300)")" = 0 ]; }
 serve() {
     # The first process of a container does not get a signal that it has no trap for.
     trap exit TERM INT
+    [ "$MYSQL_PWD" = "$(head -n 1 /run/secrets/db-password | head -c 96)" ] ||
+        { echo "for a secondary the password has to be one line of at most 96 bytes" >&2; exit 1; }
     if [ ! -d $data ]; then
         rm -rf $data.new
         mariadb-install-db --no-defaults --user=mysql --datadir=$data.new --skip-test-db \
@@ -37,8 +39,9 @@ SQL
 # Copies the primary unless that is done, follows it, and says when it has caught up.
 follow() {
     until own -e 'DO 1' 2>/dev/null; do sleep 0.2; done
-    # Not as an argument, which every user of the node can read.
-    own <<SQL
+    # Not as an argument, which every user of the node can read. Without a locale the client would
+    # take it for latin1.
+    own --default-character-set=utf8mb4 <<SQL
 CHANGE MASTER TO master_host = 'primary', master_user = 'root',
     master_password = '$password', master_use_gtid = slave_pos, master_connect_retry = 1;
 SQL

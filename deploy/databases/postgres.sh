@@ -20,8 +20,9 @@ has_caught_up() {
 
 # The secret may have a new value, with which neither the secondary nor this script would get in.
 # Without a server, since nobody knows the former one; and what the secondary needs of the log stays.
+# With -j the end of a line in the password does not end the statement.
 set_password() {
-    postgres --single -c wal_keep_size=1GB -c restore_command=false -c log_statement=none \
+    postgres --single -j -c wal_keep_size=1GB -c restore_command=false -c log_statement=none \
         -c log_min_error_statement=panic postgres >/dev/null <<SQL
 ALTER ROLE postgres PASSWORD '$(printf %s "$PGPASSWORD" | sed "s/'/''/g")'
 SQL
