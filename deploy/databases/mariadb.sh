@@ -13,6 +13,12 @@ own() { mariadb --no-defaults --user=root --socket=/tmp/mariadb.sock --skip-colu
 primary() { mariadb --no-defaults --user=root --host=primary --skip-column-names "$@"; }
 has_applied() { [ "$(own -e "SELECT MASTER_GTID_WAIT('$1', 300)")" = 0 ]; }
 
+# With a full disk Slave_running stays ON while the server waits for room, and all commits with it.
+is_following() {
+    own -e "SHOW STATUS LIKE 'Slave_running'" | grep -q ON &&
+        [ $(($(stat -f -c '%a * %S' /data))) -gt 1000000 ]
+}
+
 # Runs the server, which begins with the statements of the standard input.
 serve() {
     # The first process of a container does not get a signal that it has no trap for.
@@ -81,9 +87,10 @@ secondary)
 follow) follow ;;
 ready)
     [ -e /tmp/caught-up ] && id=$(own -e 'SELECT @@server_id') || exit 1
-    # A secondary follows its primary, unless that is gone.
-    [ "$id" = 1 ] || own -e "SHOW STATUS LIKE 'Slave_running'" | grep -q ON ||
-        ! primary --connect-timeout=2 -e 'DO 1'
+    # A secondary follows its primary, unless that is gone. One that refuses the password is there,
+    # and ping succeeds then.
+    [ "$id" = 1 ] || is_following ||
+        ! mariadb-admin --no-defaults --user=root --host=primary --connect-timeout=2 ping >/dev/null
     ;;
 complete)
     [ -e /tmp/caught-up ] || { echo "it has not caught up with its primary" >&2; exit 1; }
