@@ -53,7 +53,9 @@ CHANGE MASTER TO master_host = 'primary', master_user = 'root',
 SQL
     if [ ! -e /data/copied ]; then
         mariadb-dump --no-defaults --user=root --host=primary --all-databases --routines --events \
-            --single-transaction --master-data --gtid --flush-privileges >/data/dump.sql
+            --single-transaction --master-data --gtid --flush-privileges >/data/dump.part
+        # Only from here on are the files overwritten, and worth nothing if that is cut short.
+        mv /data/dump.part /data/dump.sql
         own </data/dump.sql
         rm /data/dump.sql
         touch /data/copied
@@ -79,7 +81,9 @@ SQL
     ;;
 secondary)
     rm -f /tmp/caught-up
-    # A copy that fails ends the container, and the next one tries again.
+    # A copy that fails ends the container, and the next one tries again. It begins with nothing: no
+    # server starts with files in which the copy had just dropped a table of accounts.
+    [ -e /data/copied ] || [ ! -e /data/dump.sql ] || rm -rf $data
     (sh "$0" follow || kill $$) &
     serve --server-id=2 --read-only --rpl-semi-sync-slave-enabled --slave-net-timeout=5 \
         --rpl-semi-sync-slave-kill-conn-timeout=1 </dev/null
