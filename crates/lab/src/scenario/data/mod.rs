@@ -94,13 +94,14 @@ const fn event(name: &'static str, short: bool, act: fn(&Stage) -> Result<Vec<Fi
 const DEAF: Fault = Fault::Cut(Some(Direction::ToHost));
 const MUTE: Fault = Fault::Cut(Some(Direction::FromHost));
 
-const EVENTS: [Event<Stage>; 12] = [
+const EVENTS: [Event<Stage>; 13] = [
     event("table dropped", true, Stage::drop_table),
     event("moved", true, Stage::relocate),
     event("full disks", false, Stage::fill_disks),
     event("node lost, with a backup", false, Stage::lose_node),
     event("5 GB", false, Stage::large),
     event("pair: table dropped", true, Stage::drop_table_of_pair),
+    event("pair: new password", false, Stage::change_password),
     event("pair: primary's agent paused", true, |stage| stage.fail_over("primary", Fault::AgentPaused)),
     event("pair: primary's power cut", false, |stage| stage.fail_over("primary", Fault::PowerCut)),
     event("pair: primary cut off", false, |stage| stage.fail_over("primary", Fault::Cut(None))),

@@ -35,6 +35,7 @@ struct Client {
     /// With the programs of the databases.
     root: PathBuf,
     line: &'static str,
+    password: &'static str,
     nodes: Vec<String>,
     /// For an answer.
     patience: Duration,
@@ -50,7 +51,7 @@ impl Client {
             statement,
             &self.nodes[0],
         ]);
-        let answer = run(command.envs([("MYSQL_PWD", PASSWORD), ("PGPASSWORD", PASSWORD)]));
+        let answer = run(command.envs([("MYSQL_PWD", self.password), ("PGPASSWORD", self.password)]));
         answer.inspect_err(|_| self.nodes.rotate_left(1))
     }
 }
@@ -105,6 +106,25 @@ impl Stage {
         Ok(vec![verified])
     }
 
+    /// The secret gets a new value, and then the one that the other events know. A row is
+    /// acknowledged only if the secondary has got in as well.
+    pub fn change_password(&self) -> Result<Vec<Figure>> {
+        self.pair()?;
+        let (first, began) = (self.first_number(), Instant::now());
+        let rows = [first, first + 1];
+        for (row, password) in rows.into_iter().zip(["a new secret of the site", PASSWORD]) {
+            let update = ["secret", "update", "db-password", "-", "--timeout", "4m"];
+            let said = self.cluster.ctl().say_to(&update, password);
+            ensure!(said.code == 0, "{}", said.all());
+            // A try that was not acknowledged in time may have left the row.
+            let write = format!("delete from stored where number = {row}; insert into stored values ({row})");
+            self.insist_with(password, &write)?;
+        }
+        let changed = Figure::new("changed twice in", began.elapsed());
+        self.note(&rows, &self.insist("select number from stored")?);
+        Ok(vec![changed])
+    }
+
     /// The stack's name and the directory in which primaries note their starts; deploys it once.
     fn pair(&self) -> Result<(String, PathBuf)> {
         let stack = format!("{}-pair", self.database.name);
@@ -131,13 +151,18 @@ impl Stage {
         Client {
             root: self.images.join("root"),
             line: self.database.ask_remote,
+            password: PASSWORD,
             nodes,
             patience: Duration::from_secs(3),
         }
     }
 
     fn insist(&self, statement: &str) -> Result<String> {
-        let (mut client, mut last) = (self.client(), String::new());
+        self.insist_with(PASSWORD, statement)
+    }
+
+    fn insist_with(&self, password: &'static str, statement: &str) -> Result<String> {
+        let (mut client, mut last) = (Client { password, ..self.client() }, String::new());
         let ask = || client.ask(statement).map_err(|error| last = format!("{error:#}")).ok();
         let answer = self.cluster.lab().switch().within(|| wait::until_every(LOOK, statement, RECOVERY, ask));
         answer?.context(last)
