@@ -13,6 +13,7 @@ use std::{
 use agent_core::engine::EngineErrorKind;
 use base64::{Engine as _, engine::general_purpose::STANDARD};
 use bollard::auth::DockerCredentials;
+use http::{HeaderMap, HeaderValue};
 use serde::Deserialize;
 
 /// Docker's own name for the registry of images without one.
@@ -136,6 +137,17 @@ impl DockerConfig {
     }
 }
 
+/// Rewrites the login of a request in base64url. bollard writes plain base64, and an engine that
+/// meets `+` or `/` there goes on without a login (`findings/bollard-spoils-some-logins.sh`).
+pub(super) fn make_readable(headers: &mut HeaderMap) {
+    if let Some(login) = headers.get_mut("x-registry-auth")
+        && let Ok(text) = login.to_str()
+        && let Ok(readable) = HeaderValue::from_str(&text.replace('+', "-").replace('/', "_"))
+    {
+        *login = readable;
+    }
+}
+
 /// What an engine says of a pull that failed, with what helps.
 pub(super) fn advised(image: &str, kind: EngineErrorKind, message: String) -> String {
     let host = model::registry::ImageName::parse(image).map_or("", |name| name.host);
@@ -204,7 +216,13 @@ fn is_hub(host: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use agent_core::engine::EngineCall;
+    use base64::engine::general_purpose::URL_SAFE;
+    use model::registry::{Login as Given, Secret};
+    use serde_json::{Value, json};
+
     use super::*;
+    use crate::engine::testing::scripted_as;
 
     fn login(json: &str, image: &str) -> Login {
         let config: DockerConfig = serde_json::from_str(json).unwrap();
@@ -244,5 +262,23 @@ mod tests {
         let nowhere = Path::new("/nonexistent/config.json");
         assert_eq!(Logins::new(None, |_| Some("/nonexistent".into())).of("app"), Login::default());
         assert!(Logins::new(Some(nowhere), |_| None).of("app").hint.is_some());
+    }
+
+    #[tokio::test]
+    async fn an_engine_can_read_a_password_of_any_letters() {
+        // Wherever they stand, these make `/` and `+` in plain base64.
+        const PASSWORD: &str = "???>>>~~~";
+        for api in ["1.41", "1.99"] {
+            let engine = scripted_as(api, |call| {
+                let login = call.rsplit(' ').next().and_then(|login| URL_SAFE.decode(login).ok());
+                match login.and_then(|login| serde_json::from_slice::<Value>(&login).ok()) {
+                    Some(login) if login["password"] == PASSWORD => (200, json!({})),
+                    _ => (404, json!({ "message": "no basic auth credentials" })),
+                }
+            });
+            let login = Some(Given::Password { username: "ann".into(), password: Secret::new(PASSWORD) });
+            let pull = EngineCall::Pull { image: "a.example/app:1".into(), login, from: None };
+            engine.call(pull).await.expect(api);
+        }
     }
 }

@@ -183,13 +183,15 @@ impl Engine {
             Some(path) => Docker::connect_with_unix(path, CLIENT_TIMEOUT_S, API_DEFAULT_VERSION)?,
             None => Docker::connect_with_http(address, CLIENT_TIMEOUT_S, API_DEFAULT_VERSION)?,
         };
-        let mut client = client.negotiate_version().await?;
+        let client = client.negotiate_version().await?;
         // A call without a version is answered in the engine's newest one, which may be beyond our
         // types (findings/bollard-sends-no-api-version.sh). With older engines that is the
         // negotiated one anyway, and such a call also passes after the engine's upgrade.
-        if client.client_version() == *API_DEFAULT_VERSION {
-            client = client.with_request_modifier(with_version);
-        }
+        let names_version = client.client_version() == *API_DEFAULT_VERSION;
+        let client = client.with_request_modifier(move |mut request| {
+            credentials::make_readable(request.headers_mut());
+            if names_version { with_version(request) } else { request }
+        });
         *self.negotiated() = Some(client.clone());
         Ok(client)
     }

@@ -9,7 +9,8 @@ use serde_json::{Value, json};
 
 use super::Engine;
 
-/// `script` gets a call, such as `GET /volumes/data`, and returns the status and the body.
+/// `script` gets a call, such as `GET /volumes/data`, and returns the status and the body. A login
+/// for a registry follows the call, after a space.
 pub fn scripted(script: impl Fn(&str) -> (u16, Value) + Send + 'static) -> Engine {
     scripted_as("1.41", script)
 }
@@ -19,9 +20,12 @@ pub fn scripted_as(api: &'static str, script: impl Fn(&str) -> (u16, Value) + Se
     let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
     let engine = Engine::new(&format!("http://{}", listener.local_addr().expect("bound")));
     let answer = move |mut stream: &TcpStream| -> io::Result<u64> {
-        let mut line = String::new();
-        BufReader::new(stream).read_line(&mut line)?;
-        let (status, body) = match line.trim_end().trim_end_matches(" HTTP/1.1") {
+        let mut lines = BufReader::new(stream).lines().map_while(Result::ok);
+        let mut call = lines.next().unwrap_or_default().replace(" HTTP/1.1", "");
+        for header in lines.take_while(|line| !line.is_empty()) {
+            call.push_str(header.strip_prefix("x-registry-auth:").unwrap_or_default());
+        }
+        let (status, body) = match call.as_str() {
             "GET /version" => (200, json!({ "ApiVersion": api })),
             call => script(call),
         };
