@@ -73,6 +73,8 @@
       orch.cluster.orch_object: { kind: service, name: web, state: absent }
       register: misspelt
       failed_when: "'there is no service;' not in misspelt.msg | default('')"
+    - name: a node that was drained and is gone
+      orch.cluster.orch_node: { name: gone, availability: drain, state: absent }
     - name: a node
       orch.cluster.orch_node:
         name: "{{ node }}"

@@ -85,10 +85,10 @@ def main():
         given = {"labels": asked["labels"], "availability": asked["availability"], "class": asked["node_class"]}
         given = {field: value for field, value in given.items() if value is not None}
         result = manager.amend("nodes", asked["name"], given)
+        if asked["availability"] == "drain" and asked["wait"] and not module.check_mode:
+            wait_until_empty(module, manager)
     else:
         result = manager.declare("nodes", asked["name"], {}, present=False)
-    if asked["availability"] == "drain" and asked["wait"] and not module.check_mode:
-        wait_until_empty(module, manager)
     module.exit_json(**result)
 
 
