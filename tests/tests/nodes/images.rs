@@ -276,14 +276,15 @@ fn login_is_given_at_pull_time_and_a_new_one_counts_at_once() {
     place.cluster.wait_one_per_slot("web", 2, PATIENCE).expect("running with the login");
 
     // The registry's login changes; the cluster's with it: the next image comes.
+    // The question marks differ between base64 and base64url, which is what engines read.
     let second = place.move_tag();
-    place.registry.set_login("ci", "second-secret").expect("changed");
-    assert_eq!(set("second-secret", &[]).code, 0);
+    place.registry.set_login("ci", "second???secret").expect("changed");
+    assert_eq!(set("second???secret", &[]).code, 0);
     let before = place.images();
     place.ok(&["deploy", "web", "--image", &place.registry.image(&format!("mx/web@{second}"))]);
     assert_ne!(place.images(), before);
 
-    for secret in ["first-secret", "second-secret", "wrong-secret"] {
+    for secret in ["first-secret", "second???secret", "wrong-secret"] {
         for said in [
             place.ok(&["registry", "inspect", &address, "--json"]),
             place.ok(&["registry", "ls"]),
