@@ -19,7 +19,7 @@ use jsonwebtoken::{
     dangerous::insecure_decode_claims,
     decode,
     errors::ErrorKind,
-    jwk::{AlgorithmParameters, EllipticCurve, Jwk, PublicKeyUse},
+    jwk::{AlgorithmParameters, EllipticCurve, Jwk, KeyOperations, PublicKeyUse},
 };
 use serde::{Deserialize, de::IgnoredAny};
 use serde_json::{Map, Value};
@@ -80,7 +80,14 @@ impl KeySet {
 fn usable(key: Value) -> Option<(String, (Algorithm, DecodingKey))> {
     let key: Jwk = serde_json::from_value(key).ok()?;
     let name = key.common.key_id.clone().filter(|name| !name.is_empty())?;
-    if key.common.public_key_use != Some(PublicKeyUse::Signature) {
+    // An issuer has to say what a key is for only if it also publishes keys for encryption (OpenID
+    // Connect Discovery, 3).
+    let signs = match (&key.common.public_key_use, &key.common.key_operations) {
+        (Some(purpose), _) => *purpose == PublicKeyUse::Signature,
+        (None, Some(operations)) => operations.contains(&KeyOperations::Verify),
+        (None, None) => true,
+    };
+    if !signs {
         return None;
     }
     let usual = match &key.algorithm {

@@ -101,8 +101,8 @@ pub enum KeySetError {
     Twice(String),
     /// Nothing that a signature can be verified with.
     #[error(
-        "the issuer's key set has no key to verify with: one is needed with use sig and a kid, of kty RSA with 2048 \
-         bits or more, EC on P-256 or P-384, or OKP on Ed25519"
+        "the issuer's key set has no key to verify with: one is needed for signatures, with a kid, of \
+         kty RSA with 2048 bits or more, EC on P-256 or P-384, or OKP on Ed25519"
     )]
     NoneUsable,
 }

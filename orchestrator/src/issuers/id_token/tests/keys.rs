@@ -25,7 +25,6 @@ fn only_keys_for_signatures_of_enough_bits_are_taken() {
     let passed_over = [
         with("kty", json!("EC")),
         with("use", json!("enc")),
-        with("use", Value::Null),
         with("alg", json!("HS256")),
         with("kid", json!("")),
         with("kid", Value::Null),
@@ -42,6 +41,22 @@ fn only_keys_for_signatures_of_enough_bits_are_taken() {
     let mut plain = one;
     plain.as_object_mut().expect("an object").remove("alg");
     assert_eq!(names(&[plain]), Ok(vec!["one".into()]));
+}
+
+#[test]
+fn a_key_without_a_use_is_taken_unless_it_is_for_something_else() {
+    let mut key = Key::new(ONE).jwk("one");
+    key.as_object_mut().expect("an object").remove("use");
+    for (field, value, is_taken) in [
+        ("alg", Value::Null, true),
+        ("alg", json!("RSA-OAEP"), false),
+        ("key_ops", json!(["verify"]), true),
+        ("key_ops", json!(["encrypt"]), false),
+    ] {
+        let mut key = key.clone();
+        key[field] = value.clone();
+        assert_eq!(names(&[key]).is_ok(), is_taken, "{field}: {value}");
+    }
 }
 
 #[test]
