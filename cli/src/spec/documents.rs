@@ -120,15 +120,15 @@ fn parse(path: &Path, text: &str) -> Result<Vec<Value>, String> {
         serde_json::Deserializer::from_str(text)
             .into_iter()
             .collect::<Result<_, _>>()
-            .or_else(|error| serde_saphyr::from_multiple(text).map_err(|_| format!("is no JSON: {error}")))?
+            .or_else(|error| from_yaml(text).map_err(|_| format!("is no JSON: {error}")))?
     } else {
-        match serde_saphyr::from_multiple::<Value>(text) {
+        match from_yaml(text) {
             Ok(trees) if trees.iter().all(Value::is_object) => trees,
             wrong => match toml::from_str(text) {
                 Ok(tree) => vec![tree],
                 Err(_) => {
                     return Err(wrong.map_or_else(
-                        |error| format!("is no YAML: {}", without_excerpt(error)),
+                        |error| format!("is no YAML: {error}"),
                         |_| "is neither YAML, JSON nor TOML with fields".into(),
                     ));
                 }
@@ -147,6 +147,20 @@ fn parse(path: &Path, text: &str) -> Result<Vec<Value>, String> {
         }
     };
     Ok(trees.into_iter().filter(|tree| !tree.is_null()).flat_map(apart).collect())
+}
+
+/// The library's own bounds are less than what a large cluster exports. What aliases may grow to is
+/// limited all the same.
+fn from_yaml(text: &str) -> Result<Vec<Value>, String> {
+    let options = serde_saphyr::options! {
+        budget: serde_saphyr::budget! {
+            max_documents: 100_000,
+            max_nodes: 5_000_000,
+            max_events: 10_000_000,
+            enforce_alias_anchor_ratio: false,
+        },
+    };
+    serde_saphyr::from_multiple_with_options(text, options).map_err(without_excerpt)
 }
 
 /// Declarations as one YAML text.
@@ -198,6 +212,13 @@ mod tests {
                 assert_eq!(read, some, "{name}:\n{text}");
             }
         }
+    }
+
+    #[test]
+    fn yaml_may_have_many_declarations_and_name_one_anchor_often() {
+        let count = |text: &str| parse(Path::new("a.yaml"), text).map(|trees| trees.len());
+        assert_eq!(count(&"---\nname: a\n".repeat(1_100)), Ok(1_100));
+        assert_eq!(count(&format!("items:\n- labels: &l {{}}\n{}", "- labels: *l\n".repeat(100))), Ok(101));
     }
 
     #[test]
