@@ -64,7 +64,8 @@ groups:
           summary: Replica {{ $labels.service }}.{{ $labels.slot }} ends again and again.
           runbook: docs/monitoring.md#orchcrashloop
       - alert: OrchOutOfMemory
-        expr: max by (service, slot) (orch_task_out_of_memory == 1 and increase(orch_task_restarts_total[15m]) > 0)
+        # Of a task that is new, the first scrape may count the kill already: nothing increases then.
+        expr: max by (service, slot) ((orch_task_out_of_memory == 1 and increase(orch_task_restarts_total[15m]) > 0) or (orch_task_out_of_memory == 1 unless on (task) last_over_time(orch_task_out_of_memory[15m] offset 15m)))
         labels: { severity: warning }
         annotations:
           summary: Replica {{ $labels.service }}.{{ $labels.slot }} was killed for memory.

@@ -58,6 +58,18 @@ tests:
         eval_time: 8m
         exp_samples: [{ value: 1 }]
       - { expr: 'ALERTS{alertname="OrchOutOfMemory"}', eval_time: 40m }
+  - name: so is one before the first scrape of its task, but not again by the next leader
+    interval: 1m
+    input_series:
+      - { series: 'orch_task_restarts_total{task="a",instance="m1"}', values: _x5 1+0x30 stale }
+      - { series: 'orch_task_out_of_memory{task="a",instance="m1"}', values: _x5 1+0x30 stale }
+      - { series: 'orch_task_restarts_total{task="a",instance="m2"}', values: _x38 1+0x30 }
+      - { series: 'orch_task_out_of_memory{task="a",instance="m2"}', values: _x38 1+0x30 }
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="OrchOutOfMemory",alertstate="firing"})
+        eval_time: 8m
+        exp_samples: [{ value: 1 }]
+      - { expr: 'count_over_time(ALERTS{alertname="OrchOutOfMemory"}[35m])', eval_time: 60m }
   - name: backups that never worked, and managers of which none answers
     interval: 1m
     input_series:
