@@ -48,8 +48,10 @@ fn managers_that_were_all_off_for_longer_than_their_certificates_live_come_back_
     assert!(back.expect("they answer").out.contains("before"));
     for (index, manager) in cluster.managers().iter().enumerate() {
         if index != removed {
-            let log = manager.log_text();
-            assert!(log.contains("it signs a certificate for itself"), "{log}");
+            // Of two managers one is a learner, which the answer has not waited for.
+            let told =
+                || Some(manager.log_text()).filter(|log| log.contains("it signs a certificate for itself"));
+            let log = cluster.ask("a certificate of its own", PATIENCE, told).expect("it signs one");
             assert!(log.contains("seconds too late"), "{log}");
         }
     }
