@@ -37,7 +37,7 @@ impl DeployVerb {
     /// All of them.
     pub const ALL: [Self; 4] = [Self::Deploy, Self::Rollback, Self::Status, Self::Logs];
 
-    /// These verbs and what comes with them: whoever brings a release has to see what becomes of it.
+    /// These verbs and those they imply: whoever brings a release has to see what becomes of it.
     pub fn with_implied<'a>(verbs: impl IntoIterator<Item = &'a Self>) -> BTreeSet<Self> {
         let mut verbs: BTreeSet<Self> = verbs.into_iter().copied().collect();
         if verbs.contains(&Self::Deploy) || verbs.contains(&Self::Rollback) {

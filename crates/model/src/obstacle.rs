@@ -1,7 +1,8 @@
 //! What stands against a change, where clients act on it and the code of the refusal does not tell.
 //!
 //! Managers of older versions say it in words alone, and applying an entry must refuse it in the
-//! same words everywhere. So these words must not change: who refuses takes them from here.
+//! same words everywhere. So these words must not change. Who refuses takes them from here; those
+//! of a quota are held by the tests of `policy::quota`.
 
 use crate::problems::Problem;
 

@@ -74,7 +74,7 @@ pub async fn log_in(caller: Caller, body: Body) -> Answered {
     }
 }
 
-/// The registry that a login is for. Clients write a host or a URL, and for Docker Hub also nothing.
+/// The registry that a login is for. Clients write a host or a URL, or nothing for Docker Hub.
 fn server_of(given: &Value) -> String {
     let notes = Notes::default();
     let address = Fields::new(given, &notes).text("serveraddress").unwrap_or_else(|| HUB.to_owned());

@@ -177,6 +177,7 @@ impl Upgrade<'_> {
 
     async fn node(&self, view: &NodeView, to: &Version) -> Report {
         let name = &view.node.facts.hostname;
+        // Also after a failure, so that the summary tells which nodes are left to do.
         if is_done(&view.node.facts.agent, to) {
             return Report::new(name, Outcome::Unchanged, format!("has version {to}"));
         }

@@ -2,7 +2,7 @@
 //!
 //! A stack is no object of the cluster: its services, networks, secrets and configs carry a label, the one
 //! that Docker's tools know. Read `plan` first (what has to change), then `deploy` (how it is done)
-//! and `undo` (how it is taken back).
+//! and `undo` (how it is taken back); `remove` is `stack rm`.
 
 mod admit;
 mod deploy;
