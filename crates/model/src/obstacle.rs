@@ -14,6 +14,8 @@ pub const TASK_OR_WAY_BACK: &str = "a task or a way back";
 pub(crate) const CAN_GRANT: &str = ", who can grant it: ";
 /// Ends the refusal of a change that has only come at a bad moment.
 pub const ASK_AGAIN: &str = "ask again";
+/// Follows the object in [`Rejection::Stale`](crate::command::Rejection::Stale).
+pub(crate) const HAS_CHANGED: &str = "has changed: decided on version";
 const THERE_IS_NO: &str = "there is no ";
 
 /// Why something is refused.
@@ -27,6 +29,8 @@ pub enum Obstacle {
     Missing,
     /// What is to be removed is kept for an earlier release of a service, or for its tasks.
     WayBack,
+    /// The object has changed between the decision and its entry in the log.
+    Changed,
 }
 
 impl Obstacle {
@@ -38,6 +42,7 @@ impl Obstacle {
             Self::Grant => message.contains(CAN_GRANT),
             Self::Missing => message.contains(THERE_IS_NO),
             Self::WayBack => message.contains(SETTLE) || message.contains(TASK_OR_WAY_BACK),
+            Self::Changed => message.contains(HAS_CHANGED),
         }
     }
 }

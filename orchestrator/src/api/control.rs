@@ -5,6 +5,7 @@ pub mod exec;
 mod logs;
 mod merge;
 mod old_client;
+mod stale;
 
 use std::{
     pin::Pin,
@@ -110,7 +111,7 @@ impl control_server::Control for Control {
     type ExecStream = Answers<ExecReply>;
 
     async fn call(&self, request: Request<CallRequest>) -> Result<Response<CallReply>, Status> {
-        let call = self.read(request).await?;
+        let mut call = self.read(request).await?;
         if matches!(
             call.request,
             ApiRequest::Watch { .. }
@@ -123,7 +124,7 @@ impl control_server::Control for Control {
                 "watches, backups, logs and commands have methods of their own",
             ));
         }
-        let reply = to_reply(self.once_for_its_version(&call).await);
+        let reply = to_reply(self.once_for_its_version(&mut call).await);
         if call.place.is_some() {
             self.context.answered(call.peer.address().ip(), weight(&reply));
         }
@@ -166,8 +167,8 @@ impl Control {
         request: &ApiRequest,
         consistency: Consistency,
     ) -> Result<Reply, ApiError> {
-        let call = self.call_of(who, request, consistency).await?;
-        self.once(&call).await
+        let mut call = self.call_of(who, request, consistency).await?;
+        self.once_unless_stale(&mut call).await
     }
 
     /// What this manager has applied, if that includes every change that it has acknowledged, and somebody leads; else as for

@@ -2,7 +2,11 @@
 
 use std::thread;
 
-use tests::cluster::{Cluster, Plan, ctl::Said};
+use model::request::Request;
+use tests::{
+    client::{Client, block_on},
+    cluster::{Cluster, Plan, ctl::Said},
+};
 
 use crate::PATIENCE;
 
@@ -107,4 +111,21 @@ fn each_change_of_a_backup_plan_and_of_the_settings_holds() {
     let now =
         ["manager approval", "registry pulls", "policy ownership"].map(|it| run(&format!("{it} --json")));
     assert_eq!(now.map(|said| said.trim().to_owned()), ["true", "5", "\"off\""]);
+}
+
+/// The leader makes the declaration while the count is on its way into the log.
+#[test]
+fn a_deployment_does_not_conflict_with_a_change_that_it_leaves_alone() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let client = Client::of(cluster.ctl().config(), &cluster.address(0)).expect("a client");
+    for name in ["a", "b", "c", "d", "e"] {
+        cluster.ctl().ok(&["service", "create", "--name", name, "--replicas", "0", "app:1"]).expect("made");
+        let scale = Request::ScaleServices(vec![(name.into(), 2)]);
+        let deploy = Request::Deploy { service: name.into(), image: "app:2".into(), note: Box::default() };
+        let both = async { tokio::try_join!(client.call(&scale, PATIENCE), client.call(&deploy, PATIENCE)) };
+        block_on(both).expect("both are made");
+        let spec = &cluster.service(name).expect("shown")["service"]["spec"];
+        assert_eq!(spec["template"]["container"]["image"], "app:2");
+        assert_eq!(spec["mode"]["replicated"], 2, "{spec}");
+    }
 }

@@ -25,6 +25,7 @@ use crate::{
     login::{LogIn, LoginMethodSpec},
     network::NetworkSpec,
     node::{Facts, Incarnation, NodeSpec},
+    obstacle::HAS_CHANGED,
     policy::Refusal,
     sealed::{KeyId, LoginAt, Sealed},
     service::{ImagePin, ReleaseNote, RolloutStep, ServiceSpec, TemplateVersion},
@@ -675,9 +676,7 @@ pub enum Rejection {
         name: String,
     },
     /// It has changed since the client or the control loop looked.
-    #[error(
-        "{kind} \"{name}\" has changed: decided on version {expected}, now at {actual}; read it again and retry"
-    )]
+    #[error("{kind} \"{name}\" {HAS_CHANGED} {expected}, now at {actual}; read it again and retry")]
     Stale {
         /// Such as "service".
         kind: String,

@@ -13,13 +13,13 @@ use super::{Asker, Call, Control};
 
 impl Control {
     /// The one answer to a call of any client.
-    pub(super) async fn once_for_its_version(&self, call: &Call) -> Result<Reply, ApiError> {
+    pub(super) async fn once_for_its_version(&self, call: &mut Call) -> Result<Reply, ApiError> {
         // A call that was handed on is looked at where it came in.
         if !call.raw.version.is_empty() || !call.raw.on_behalf_of.is_empty() {
-            return self.once(call).await;
+            return self.once_unless_stale(call).await;
         }
         self.loses_nothing(call).await?;
-        let mut reply = self.once(call).await?;
+        let mut reply = self.once_unless_stale(call).await?;
         if let Response::Service(view) = &mut reply.response {
             compat::shorten_tries(Arc::make_mut(&mut view.service.spec));
         }
