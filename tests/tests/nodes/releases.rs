@@ -337,6 +337,9 @@ fn frozen_node_is_left_alone_until_its_freeze_ends_or_somebody_says_why_not() {
     site.ok(&["freeze", "rm", "beam"]);
     let landed = || site.answered().is_some_and(|versions| versions == ["2"]);
     wait::until_true("the release to land", PATIENCE, landed).expect("it follows");
+    // Until the managers have heard of the old replica's end, they refuse the next deployment.
+    let is_done = || site.releases().last().is_some_and(|(_, result)| result == "done").then_some(());
+    site.cluster.ask("the release to be done", PATIENCE, is_done).expect("it ends");
 
     site.ok(&set);
     let urgent = site.deploy(MIMIC_1, &["--despite-freeze", "the door is open"]);
