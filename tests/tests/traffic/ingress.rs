@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 
 use tests::binaries::workspace;
+use tests::cluster::view::Task;
 
 use super::*;
 
@@ -149,15 +150,21 @@ fn killed_replica_costs_no_request_that_may_be_repeated() {
     site.create("web", 3, &["--publish", "published=80,target=8080,slow-start=0s,http"]);
     site.served(80, "/version");
     let load = Load::start(Clients { keep_alive: true, ..site.clients(80) });
+    let mut dead: Vec<String> = Vec::new();
     for _ in 0..3 {
         load.wait_for(100).expect("requests");
+        // One has to be left, and a busy machine may not have restarted the former ones yet.
+        let serves = |task: &Task| task.is_healthy() && !dead.contains(&task.container);
+        let has_spare = |tasks: &[Task]| tasks.iter().filter(|task| serves(task)).count() >= 2;
+        site.cluster.wait_tasks("two replicas that serve", "web", PATIENCE, has_spare).expect("restarted");
         // One that was just killed may still be listed.
         let killed = || {
             let container = site.cluster.containers("web").into_iter().find(|container| container.running)?;
             let (node, _) = site.cluster.locate(&container).ok()?;
-            node.engine().docker(&["kill", "--signal", "KILL", &container.id]).ok()
+            node.engine().docker(&["kill", "--signal", "KILL", &container.id]).ok()?;
+            Some(container.id)
         };
-        wait::until("a replica to kill", PATIENCE, killed).expect("killed");
+        dead.push(wait::until("a replica to kill", PATIENCE, killed).expect("killed"));
     }
     load.wait_for(200).expect("requests");
     whole(&load.finish(), "GET while replicas are killed");
