@@ -11,6 +11,7 @@ fn without_managers_containers_go_on_and_crashing_ones_are_restarted() {
     let victim = site.running("web").remove(0);
     drop(site.get(&victim, "/crash?code=1"));
     site.wait_successor("web", &victim);
+    site.cluster.wait_one_per_slot("web", 2, PATIENCE).expect("the one that ended is not listed");
     let after = site.ids("web");
     site.cluster.manager(0).start().expect("started");
     site.cluster.wait_node(site.node().name(), "ready", PATIENCE).expect("ready");

@@ -83,8 +83,12 @@ fn strangers_image_of_the_same_name_is_never_run_and_not_even_asked_for() {
     let create = |name: &str, image: &str, more: &[&str]| {
         ctl.say(&[&["service", "create", "--name", name], more, &[image]].concat())
     };
+    // A container runs before its program listens.
+    let version = |service: &str| {
+        cluster.ask("an answer", PATIENCE, || versions_of(&cluster, service).remove("h1")).expect(service)
+    };
     assert_eq!(create("own", OWN, &[]).code, 0);
-    assert_eq!(versions_of(&cluster, "own")["h1"], "1");
+    assert_eq!(version("own"), "1");
     create("theirs", "lab/theirs:1", &["--detach"]);
     let why = || ctl.say(&["why", "theirs"]).out;
     let told = cluster.ask("the reason", PATIENCE, || why().contains("tells no registry").then_some(()));
@@ -94,7 +98,7 @@ fn strangers_image_of_the_same_name_is_never_run_and_not_even_asked_for() {
     // An admin may say that such names are Docker Hub's too: what the node has goes first all the same.
     ctl.ok(&["registry", "default", "docker.io"]).expect("declared");
     cluster.wait_one_per_slot("theirs", 1, PATIENCE).expect("pulled now");
-    assert_eq!(versions_of(&cluster, "theirs")["h1"], "2");
+    assert_eq!(version("theirs"), "2");
     assert_eq!(create("again", OWN, &[]).code, 0);
-    assert_eq!(versions_of(&cluster, "again")["h1"], "1");
+    assert_eq!(version("again"), "1");
 }
