@@ -95,10 +95,10 @@ impl Site {
         wait::until_true("an end of the volume", PATIENCE, removed).expect("no data is lost by it");
 
         let made = ctl.json(&["volume", "create", "scratch", "--node", node]).expect("made");
+        let listed = || ctl.say(&["volume", "ls"]).out.contains("scratch");
+        assert!(listed(), "the managers know what was made");
         let file = Path::new(made["directory"].as_str().expect("a directory")).join("row");
         run(host.command("touch").arg(file)).expect("written");
-        let listed = || ctl.say(&["volume", "ls"]).out.contains("scratch");
-        wait::until_true("a row", PATIENCE, listed).expect("it is listed");
         let refused = ctl.say(&["volume", "rm", "scratch"]);
         assert!(refused.code != 0 && refused.err.contains("--confirm scratch"), "{refused:?}");
         self.ok(&["volume", "rm", "scratch", "--confirm", "scratch"]);

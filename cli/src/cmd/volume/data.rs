@@ -17,6 +17,7 @@ use super::{Session, check_confirmation};
 use crate::{
     args::{ListFlags, VolumeBackup, VolumeCreate, VolumeRestore, VolumeSet},
     client::Client,
+    cmd::get_node,
     exit::{Code, Failure},
     output::{self, rows::size, table::Table},
 };
@@ -27,6 +28,9 @@ const SHORT: usize = 8;
 const ATTEMPTS: usize = 5;
 /// Restic itself tries a server that is away for minutes.
 const OPENS_WITHIN: Duration = Duration::from_secs(15);
+/// So long, and at this pace, a new volume is looked for among the facts of its node.
+const HEARD_WITHIN: Duration = Duration::from_secs(10);
+const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
 pub(super) async fn backup(session: &Session, client: &Client, backup: VolumeBackup) -> Result<(), Failure> {
     let VolumeBackup { name, hook, files, node, despite_freeze } = backup;
@@ -62,6 +66,14 @@ pub(super) async fn create(session: &Session, client: &Client, create: VolumeCre
     let task = DataTask::Create(VolumeOptions { driver, options, mounted });
     let work = DataWork { task, node, ..DataWork::default() };
     let (facts, place): (VolumeFacts, _) = ask(session, client, &name, work, None).await?;
+    // The managers hear of it by another way than this answer, and the next command asks them.
+    let heard = async {
+        let on = place.on.to_string();
+        while get_node(client, on.clone()).await.is_ok_and(|view| view.node.facts.lacks_volume(&name)) {
+            tokio::time::sleep(LOOK_AGAIN).await;
+        }
+    };
+    let _ = tokio::time::timeout(HEARD_WITHIN, heard).await;
     session.print(&facts, || format!("{name} is on {}", place.node));
     Ok(())
 }
