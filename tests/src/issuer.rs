@@ -75,7 +75,8 @@ impl Issuer {
             .with_safe_default_protocol_versions()?
             .with_no_client_auth()
             .with_single_cert(vec![made.cert.der().clone()], key)?;
-        let listener = TcpListener::bind("127.0.0.1:0")?;
+        // The kernel would give a port of its choice to others between `stop` and `resume`.
+        let listener = crate::port::listener().context("a free port")?;
         let address = listener.local_addr()?;
         let shared = Arc::new(Shared {
             url: format!("https://{address}"),

@@ -1,4 +1,4 @@
-//! Ports for programs that a test starts later.
+//! Ports for programs that a test starts later, or again.
 
 use std::net::{Ipv4Addr, TcpListener};
 use std::ops::Range;
@@ -14,10 +14,18 @@ const PORTS: Range<u16> = 20_000..32_000;
 /// # Panics
 /// There is none.
 pub fn free() -> u16 {
-    let take = |port: &u16| {
+    take(Ipv4Addr::UNSPECIFIED).expect("a free port").0
+}
+
+/// Listens on loopback at such a port, which nobody takes while the listener is closed.
+pub(crate) fn listener() -> Option<TcpListener> {
+    take(Ipv4Addr::LOCALHOST).map(|(_, listener)| listener)
+}
+
+fn take(address: Ipv4Addr) -> Option<(u16, TcpListener)> {
+    PORTS.clone().find_map(|port| {
         let name = SocketAddr::from_abstract_name(format!("orch-test-port-{port}"));
-        let held = name.and_then(|name| UnixDatagram::bind_addr(&name)).map(std::mem::forget);
-        held.is_ok() && TcpListener::bind((Ipv4Addr::UNSPECIFIED, *port)).is_ok()
-    };
-    PORTS.clone().find(take).expect("a free port")
+        name.and_then(|name| UnixDatagram::bind_addr(&name)).map(std::mem::forget).ok()?;
+        Some((port, TcpListener::bind((address, port)).ok()?))
+    })
 }
