@@ -259,6 +259,22 @@ async fn a_host_is_not_drained_during_a_restore_or_a_move() {
 }
 
 #[tokio::test]
+async fn only_managers_of_0_2_are_restarted_without_an_answer_about_restores() {
+    for (version, words) in [("8.0.0", "manager m2: too many calls"), ("0.2.0", "the test ends here")] {
+        let site = Site::new();
+        let others = "*) echo the test ends here >&2; exit 1 ;;";
+        host(&site, &format!("*uname*) echo member={} ;; {others}", MemberId(2)));
+        let script = move |request: &Request, _| match request {
+            Request::ListMembers => Ok(Response::Members(vec![silent_manager(version)])),
+            Request::ListNodes => Ok(Response::Nodes(Vec::new())),
+            _ => Err(ApiError::new(ErrorCode::Exhausted, "too many calls")),
+        };
+        let manager = site.manager(Vec::new(), script).await;
+        site.run(&manager, &upgrade(&site)).await.check(1, &[words]);
+    }
+}
+
+#[tokio::test]
 async fn an_upgrade_waits_for_a_backup_and_looks_at_the_node_again() {
     let site = Site::new();
     let arms = "*restic*) [ -e backed-up ] || echo yes; : >backed-up ;;";

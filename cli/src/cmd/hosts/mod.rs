@@ -224,12 +224,7 @@ async fn data_work(
     host: &ssh::Host,
     (node, is_manager): (Option<&Node>, bool),
 ) -> Result<Option<String>, Failure> {
-    let volumes: Vec<Volume> = match client.ask(Request::List(ObjectKind::Volume)).await {
-        // Managers of 0.2 do not know the question, and do no such work. Only the upgrade of a
-        // manager meets them: that of nodes comes after it.
-        Err(_) if node.is_none() => Vec::new(),
-        listed => listed?,
-    };
+    let volumes: Vec<Volume> = client.ask(Request::List(ObjectKind::Volume)).await?;
     for Volume { spec, .. } in volumes {
         let has_it = node.is_some_and(|node| node.facts.volumes.contains(&spec.name));
         // A manager's restart would cut off a restore, whose stream goes through it, but no move:

@@ -151,7 +151,11 @@ impl Upgrade<'_> {
             if facts.member != Some(member.id.to_string()) {
                 return Err(Failure::error(format!("ssh's {} is not that manager", host.destination())));
             }
-            await_data_work(self.client, (&self.board, &name), &host, (None, true), DATA_PATIENCE).await?;
+            // Managers of 0.2 do not know the question, and nothing is restored while there is one.
+            if !manager::members(self.client).await?.iter().any(|now| now.member.is_old()) {
+                await_data_work(self.client, (&self.board, &name), &host, (None, true), DATA_PATIENCE)
+                    .await?;
+            }
             let reached = may_restart(self.client, member.id).await?;
             let back = async || {
                 let members = manager::members(self.client).await?;
