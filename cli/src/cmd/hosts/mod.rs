@@ -41,6 +41,9 @@ const LOOK_AGAIN: Duration = Duration::from_millis(300);
 const PATIENCE: Duration = Duration::from_secs(90);
 /// A manager counts as unreachable after a few missed heartbeats, as any busy machine has them.
 const LATE_HEARTBEATS: Duration = Duration::from_secs(5);
+/// Between two looks at work on volumes, at most. Each is a session of ssh and a line of sudo in the
+/// host's log, and a login where a host lets no connection be shared.
+const LONGEST_REST: Duration = Duration::from_secs(10);
 /// Prints something while the agent runs restic: the managers keep no note of a backup that runs.
 const RESTIC_RUNS: &str = r#"
 agent=$(systemctl show --property MainPID --value orch-agent) || agent=none
@@ -251,11 +254,20 @@ async fn await_data_work(
 ) -> Result<bool, Failure> {
     let Some(work) = data_work(client, host, roles).await? else { return Ok(false) };
     board.say(name, format!("waiting until {work} has ended"));
-    let has_ended = async || Ok(data_work(client, host, roles).await?.is_none().then_some(()));
+    let began = tokio::time::Instant::now();
+    let has_ended = async || {
+        tokio::time::sleep(rest_after(began.elapsed())).await;
+        Ok(data_work(client, host, roles).await?.is_none().then_some(()))
+    };
     seen_within(patience, has_ended).await.map(|()| true).ok_or_else(|| {
         let seconds = patience.as_secs();
         Failure::error(format!("{work} has not ended within {seconds} s: run this again after it"))
     })
+}
+
+/// The longer work has lasted, the less often its host is asked.
+fn rest_after(waited: Duration) -> Duration {
+    (waited / 4).min(LONGEST_REST)
 }
 
 /// That a node is left alone, if a freeze covers it now.
@@ -277,4 +289,17 @@ fn destination(user: Option<&str>, host: &str) -> String {
 fn host_of(address: &str) -> &str {
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     host.trim_start_matches('[').trim_end_matches(']')
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_host_is_asked_at_once_and_then_seldom() {
+        let looks =
+            std::iter::successors(Some(Duration::ZERO), |at| Some(*at + LOOK_AGAIN + rest_after(*at)));
+        assert_eq!(rest_after(Duration::ZERO), Duration::ZERO);
+        assert!(looks.take_while(|at| at.as_secs() < 15 * 60).count() < 110);
+    }
 }
