@@ -3,7 +3,7 @@
 use std::{
     fs::{self, File, OpenOptions},
     io::{self, Write},
-    os::unix::fs::OpenOptionsExt as _,
+    os::unix::fs::{MetadataExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
 };
 
@@ -12,17 +12,15 @@ use std::{
 #[derive(Debug)]
 pub struct NewFile {
     path: PathBuf,
-    temporary: Temporary,
+    temporary: PathBuf,
     file: File,
 }
 
-#[derive(Debug)]
-struct Temporary(PathBuf);
-
-impl Drop for Temporary {
+impl Drop for NewFile {
     fn drop(&mut self) {
-        // Gone, if it has got its name.
-        drop(fs::remove_file(&self.0));
+        if self.is_temporary().unwrap_or(false) {
+            drop(fs::remove_file(&self.temporary));
+        }
     }
 }
 
@@ -50,16 +48,27 @@ impl NewFile {
         // What has that name may be another user's file, or a link.
         drop(fs::remove_file(&temporary));
         let file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;
-        Ok(Self { path: path.to_owned(), temporary: Temporary(temporary), file })
+        Ok(Self { path: path.to_owned(), temporary, file })
+    }
+
+    /// Whether the temporary name still means this file. Whoever begins the same path takes it.
+    fn is_temporary(&self) -> io::Result<bool> {
+        match fs::symlink_metadata(&self.temporary) {
+            Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+            named => Ok(named?.ino() == self.file.metadata()?.ino()),
+        }
     }
 
     /// Makes it durable and gives it its name.
     ///
     /// # Errors
-    /// The disk fails, or is full.
+    /// The disk fails or is full, or somebody else has begun the same file meanwhile.
     pub fn keep(self) -> io::Result<()> {
         self.file.sync_all()?;
-        fs::rename(&self.temporary.0, &self.path)?;
+        if !self.is_temporary()? {
+            return Err(io::Error::other("another command has begun to write it meanwhile"));
+        }
+        fs::rename(&self.temporary, &self.path)?;
         let parent = self.path.parent().filter(|parent| !parent.as_os_str().is_empty());
         File::open(parent.unwrap_or(Path::new(".")))?.sync_all()
     }
@@ -104,6 +113,20 @@ mod tests {
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
         write(b"new").keep().unwrap();
+        assert_eq!(fs::read(&path).unwrap(), b"new");
+    }
+
+    #[test]
+    fn of_two_writers_the_first_leaves_the_file_of_the_second_alone() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("backup");
+        fs::write(&path, "old").unwrap();
+        let first = NewFile::create(&path).unwrap();
+        let mut second = NewFile::create(&path).unwrap();
+        first.keep().unwrap_err();
+        assert_eq!(fs::read(&path).unwrap(), b"old");
+        second.write_all(b"new").unwrap();
+        second.keep().unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"new");
     }
 
