@@ -37,7 +37,13 @@ impl Manager {
         self.reply(handle, previewed.map(reply));
     }
 
-    fn foresee(&self, identity: &Identity, command: Command) -> Result<Preview, ApiError> {
+    fn foresee(&self, identity: &Identity, mut command: Command) -> Result<Preview, ApiError> {
+        // Each step of a release is another generation, and a preview overwrites nobody's change.
+        if let Command::UpdateService { id, expected, .. } = &mut command
+            && let Some(service) = self.store.service(*id)
+        {
+            *expected = service.generation;
+        }
         if let Command::MoveTasks(_) = command {
             return Ok(self.foresee_moves());
         }

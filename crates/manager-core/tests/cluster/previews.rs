@@ -88,3 +88,22 @@ fn a_preview_names_exactly_the_replicas_that_the_change_replaces_and_stops() {
         assert_eq!(told(&preview.stopped), gone.difference(&slots).copied().collect(), "{what}");
     }
 }
+
+#[test]
+fn a_preview_is_not_refused_for_the_generation_that_it_names() {
+    let mut world = World::new(45);
+    world.join_node();
+    world.admin(Request::CreateService(Arc::new(spec("web", 1))));
+    let id = world.store(ONE).service_by_name("web").expect("made").id;
+    world.until("it runs", |world| is_settled(world, id));
+    let mut next = ServiceSpec::clone(&service(&world, id).spec);
+    next.template.force += 1;
+    let next = Arc::new(next);
+    let update = |expected| Request::UpdateService { service: "web".into(), expected, spec: next.clone() };
+    let before = service(&world, id).generation;
+    world.admin(update(before));
+    let Response::Preview(preview) = world.admin(Request::Preview(Box::new(update(before)))) else {
+        panic!("no preview")
+    };
+    assert_eq!(preview.changes, Some(false));
+}

@@ -145,7 +145,7 @@ pub enum Request {
     },
     /// What a change would do; nothing is done. Of those that [can be previewed](Request::can_be_previewed).
     /// A job is never updated: of a deployment of the tag that it has, the answer is whether that
-    /// has moved.
+    /// has moved. An update is judged by the service as it is, whichever generation it names.
     Preview(Box<Request>),
     /// New replica counts, all or none.
     ScaleServices(Vec<(Reference, u32)>),
