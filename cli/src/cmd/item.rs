@@ -112,8 +112,7 @@ async fn update(session: &Session, kind: ItemKind, update: ItemUpdate) -> Result
         let spec = service.spec.with_version(kind, &update.name, version);
         if spec != *service.spec {
             services.push(spec.name.clone());
-            let (service, expected) = (service.id.to_string(), service.generation);
-            index = client.change(Request::UpdateService { service, expected, spec: spec.into() }).await?.1;
+            index = super::service::send(&client, service, &spec.into(), false).await?.1;
         }
     }
     if !session.global.json && !update.wait.quiet {

@@ -122,6 +122,32 @@ async fn the_same_value_again_fails_while_replicas_have_failed_with_it() {
 }
 
 #[tokio::test]
+async fn the_same_value_again_reaches_a_service_whose_rollback_takes_a_step() {
+    let mut back = view(TaskState::Running);
+    let secret = with_new_secret(&mut back.service);
+    back.service.spec = back.service.previous.take().expect("the value before");
+    let script = move |request: &Request, number: usize| match request {
+        Request::GetItem { .. } => Ok(Response::Item(Box::new(secret.clone()))),
+        Request::UpdateItem { .. } => {
+            Ok(Response::Changed { answer: Answer::Item { version: 2, services: Vec::new() }, index: 5 })
+        }
+        Request::UpdateService { expected: Generation(1), .. } => {
+            Err(ApiError::new(ErrorCode::Conflict, "it has changed"))
+        }
+        request => {
+            let mut now = back.clone();
+            now.service.generation = Generation(if number < 2 { 1 } else { 2 });
+            standing(move || now.clone())(request, number)
+        }
+    };
+    let site = Site::new();
+    let manager = site.manager(Vec::new(), script).await;
+    let file = site.dir.path().join("value");
+    std::fs::write(&file, "two").expect("written");
+    site.run(&manager, &format!("secret update db {} --detach", file.display())).await.check(0, &[]);
+}
+
+#[tokio::test]
 async fn an_update_that_ends_a_pause_says_which_image_goes_to_all() {
     let mut paused = view(TaskState::Running);
     paused.service = with_migration();

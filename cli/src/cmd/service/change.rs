@@ -6,7 +6,7 @@ use model::{
     access::{Verb, Verdict},
     container::HIDDEN,
     id::ServiceId,
-    request::{ErrorCode, Request, ServiceView},
+    request::{ErrorCode, Request},
     route::changed_target,
     service::{Mode, ReleaseNote, Rollout, RolloutState, Service, ServiceSpec, TemplateVersion},
     validate::lint_service,
@@ -49,7 +49,7 @@ pub async fn update(session: &Session, update: &Update) -> Result<Code, Failure>
     advise(&spec);
     let has_count = update.flags.replicas.is_some() || update.file.is_some();
     let spec = Arc::new(spec);
-    let (before, index) = send(&client, &seen, &spec, has_count).await?;
+    let (before, index) = send(&client, &seen.service, &spec, has_count).await?;
     seen.service.spreads_paused_image(&spec).iter().for_each(output::warn);
     let expected = Expected::declared(before, Expected::release_of(&seen.service, &spec));
     let target = Target { id: seen.service.id, name: seen.service.spec.name.clone(), expected };
@@ -73,14 +73,17 @@ async fn may_update(client: &Client, spec: &ServiceSpec) -> Result<(), Failure> 
 
 /// Sends the declaration until it meets the version that it was made from. A conflict with another person's change is
 /// a conflict; one with the cluster's own bookkeeping is not.
-async fn send(
+///
+/// # Errors
+/// The managers refuse it.
+pub async fn send(
     client: &Client,
-    seen: &ServiceView,
+    seen: &Service,
     spec: &Arc<ServiceSpec>,
     has_count: bool,
 ) -> Result<(Option<Rollout>, u64), Failure> {
-    let service = seen.service.id.to_string();
-    let mut now = seen.service.clone();
+    let service = seen.id.to_string();
+    let mut now = seen.clone();
     let (mut spec, mut attempt) = (spec.clone(), 1);
     loop {
         let request =
