@@ -4,6 +4,7 @@ use ::http::{HeaderMap, StatusCode};
 use axum::{body::Body, response::IntoResponse};
 use model::{
     id::Generation,
+    obstacle::Obstacle,
     release::ReleaseNote,
     request::{ApiError, ErrorCode, Request as Question, Response as Answer, ServiceView},
     service::{Rollout, RolloutStep, Service, ServiceSpec, TemplateVersion},
@@ -20,6 +21,8 @@ use crate::http::{Caller, Refusal, passes_no_migration};
 
 /// How often a declaration is compared with what is there while a release takes its steps.
 const ATTEMPTS: u8 = 5;
+/// Makes the key of a restart's next attempt: under its own, the refusal would be repeated.
+const AGAIN: &[u8] = b"again";
 
 /// Leaves out of a service what repeats its declaration, and writes that as people do.
 pub fn shorten(service: &mut Value) {
@@ -275,10 +278,21 @@ fn steer(service: &Service, step: RolloutStep) -> Question {
 pub async fn restart((mut caller, Path(name), _, headers): Verb, given: Body) -> Answered {
     let Nothing {} = serde_json::from_value(body(&mut caller, given).await?)
         .map_err(|error| invalid(format!("the body: {error}")))?;
-    let view = find(&caller, &name, true).await?.ok_or_else(|| missing("services", &name))?;
-    if let Err(refusal) = check(&headers, &name, Some(declared_at(&view.service))) {
-        return if is_done(&caller, &view.service, None).await {
-            accepted(&caller, &name).await
+    for _ in 1..ATTEMPTS {
+        match restart_once(&caller, &name, &headers).await {
+            // A release under way took its next step between the question and the change.
+            Err(refusal) if Obstacle::Changed.is_in(&refusal.error.message) => caller.tell_apart(AGAIN),
+            answer => return answer,
+        }
+    }
+    restart_once(&caller, &name, &headers).await
+}
+
+async fn restart_once(caller: &Caller, name: &str, headers: &HeaderMap) -> Answered {
+    let view = find(caller, name, true).await?.ok_or_else(|| missing("services", name))?;
+    if let Err(refusal) = check(headers, name, Some(declared_at(&view.service))) {
+        return if is_done(caller, &view.service, None).await {
+            accepted(caller, name).await
         } else {
             Err(refusal)
         };
@@ -287,8 +301,8 @@ pub async fn restart((mut caller, Path(name), _, headers): Verb, given: Body) ->
         // That release may be this very restart.
         let force = view.service.spec.template.force;
         let is_restart = view.service.previous.as_ref().is_some_and(|before| before.template.force != force);
-        if is_restart && is_done(&caller, &view.service, None).await {
-            return accepted(&caller, &name).await;
+        if is_restart && is_done(caller, &view.service, None).await {
+            return accepted(caller, name).await;
         }
         let message = format!(
             "release {} of {name} is paused or with its canaries, and a restart would be part of it: first abort, \
@@ -300,8 +314,8 @@ pub async fn restart((mut caller, Path(name), _, headers): Verb, given: Body) ->
     let mut spec = (*view.service.spec).clone();
     spec.template.force = spec.template.force.wrapping_add(1);
     let expected = view.service.generation;
-    caller.ask(Question::UpdateService { service: name.clone(), expected, spec: spec.into() }).await?;
-    accepted(&caller, &name).await
+    caller.ask(Question::UpdateService { service: name.to_owned(), expected, spec: spec.into() }).await?;
+    accepted(caller, name).await
 }
 
 macro_rules! steps {

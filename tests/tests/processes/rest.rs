@@ -132,6 +132,29 @@ fn a_declaration_leaves_versions_and_labels_of_secrets_to_the_cluster() {
 }
 
 #[test]
+fn a_restart_that_meets_another_change_happens_and_only_once() {
+    let site = &Site::start();
+    let declared = json!({ "mode": { "replicated": 0 }, "template": { "container": { "image": "app:1" } } });
+    for name in ["a", "b", "c", "d", "e"] {
+        let path = &format!("/services/{name}");
+        site.put(path, &declared);
+        let restart = |key: &str| {
+            let key = format!("{name}-{key}");
+            let headers = [("idempotency-key", &*key)];
+            let (status, _, said) =
+                site.ask(Method::POST, &format!("{path}/restart"), &headers, &Value::Null);
+            assert_eq!(status, 202, "{said}");
+        };
+        std::thread::scope(|scope| {
+            scope.spawn(|| restart("one"));
+            restart("two");
+        });
+        ["one", "two"].into_iter().for_each(restart);
+        assert_eq!(site.get(path)["service"]["template"], 3);
+    }
+}
+
+#[test]
 fn a_key_that_another_caller_has_used_is_free() {
     let site = Site::start();
     let path = |name: &str| site.cluster.dir().join(name).display().to_string();
