@@ -90,6 +90,7 @@ fn start_log(config: &Config) -> Result<()> {
     let level = config.log.clone().unwrap_or_else(|| telemetry::LogConfig::default().level);
     telemetry::init(&telemetry::LogConfig { level, format })?;
     telemetry::abort_on_panic();
+    telemetry::outlive_hangups().context("SIGHUP")?;
     Ok(())
 }
 

@@ -90,6 +90,7 @@ fn lock(directory: &Path) -> Result<Option<Locked>> {
 /// The directory cannot be used, or containers cannot be killed.
 pub fn run(directory: &Path) -> Result<()> {
     telemetry::init(&telemetry::LogConfig::default())?;
+    telemetry::outlive_hangups().context("SIGHUP")?;
     let Some(_lock) = lock(directory)? else { return Ok(()) };
     let mut told = BTreeSet::new();
     loop {

@@ -65,6 +65,7 @@ pub async fn run(root: &Path) -> Result<()> {
     let file = FileConfig::read(&dir)?;
     telemetry::init(&log_config(&file))?;
     telemetry::abort_on_panic();
+    telemetry::outlive_hangups().context("SIGHUP")?;
     let mut identity = match replace::finish(&dir)? {
         Some(identity) => identity,
         None => dir.identity()?,

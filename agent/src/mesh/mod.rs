@@ -97,6 +97,7 @@ pub fn run(directory: &Path, resolv_conf: &Path, grace: Duration, settings: Sett
     let fingerprint = settings.fingerprint();
     // Before there is a second thread.
     let home = user::enter(directory, settings.user.as_deref())?;
+    telemetry::outlive_hangups().context("SIGHUP")?;
     let threads = std::thread::available_parallelism().map_or(1, usize::from).min(MOST_THREADS);
     let runtime = tokio::runtime::Builder::new_multi_thread()
         .worker_threads(threads)

@@ -5,11 +5,12 @@
 //! crash leaves; [`metrics`] writes what Prometheus reads. Not here: what is worth logging and counting.
 //!
 //! Reading order: `config` decides the layout, `logging` sets it up, `key_value` writes the
-//! one-line form and `stderr` sends it; `panic`, `secret`, `core_dump` and `output` (what
-//! commands print) stand alone.
+//! one-line form and `stderr` sends it; `panic`, `secret`, `core_dump`, `hangup` and `output`
+//! (what commands print) stand alone.
 
 mod config;
 mod core_dump;
+mod hangup;
 mod key_value;
 mod logging;
 pub mod metrics;
@@ -20,6 +21,7 @@ mod stderr;
 
 pub use config::{LogConfig, LogFormat, UnknownFormat};
 pub use core_dump::forbid_core_dumps;
+pub use hangup::outlive_hangups;
 pub use logging::{LogError, init};
 pub use panic::abort_on_panic;
 pub use secret::Secret;

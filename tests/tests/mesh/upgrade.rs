@@ -116,6 +116,14 @@ fn a_connection_that_is_accepted_during_the_handover_is_served() {
 }
 
 #[test]
+fn a_hangup_cuts_no_connection() {
+    let (mesh, mut client, _, _backend) = connected(GRACE);
+    mesh.process.signal(Signal::HUP).unwrap();
+    mesh.process.wait_for_line("SIGHUP changes nothing", LIMIT).unwrap();
+    client.ask("GET", "/", "", "").unwrap();
+}
+
+#[test]
 fn a_process_that_ends_opens_no_port_for_a_late_configuration() {
     let (mut mesh, client, wanted, _backend) = connected("--grace=600");
     mesh.process.signal(Signal::TERM).unwrap();
