@@ -80,65 +80,65 @@ fn all(archive: impl Read, top: Option<&OsStr>, into: &Path) -> io::Result<()> {
     let mut directories = Vec::new();
     for entry in archive.entries()? {
         let entry = entry?;
-        check(&entry, top, into)?;
         // They get their modes and times last: one that may not be written could take nothing.
         if entry.header().entry_type().is_dir() {
+            below(&entry.path()?, top, into)?;
             directories.push(entry);
         } else {
-            one(entry, into)?;
+            one(entry, top, into)?;
         }
     }
     directories.sort_by(|a, b| b.path_bytes().cmp(&a.path_bytes()));
-    // Again: a link may have come after them.
-    directories.into_iter().try_for_each(|entry| check(&entry, top, into).and_then(|()| one(entry, into)))
+    // Their names are checked again: a link may have come after them.
+    directories.into_iter().try_for_each(|entry| one(entry, top, into))
 }
 
-/// The library only keeps an entry within `into`, which may be somebody's home.
-fn check(entry: &Entry<'_, impl Read>, top: Option<&OsStr>, into: &Path) -> io::Result<()> {
-    let name: PathBuf = entry
-        .path()?
-        .components()
-        .filter(|part| !matches!(part, Component::RootDir | Component::CurDir))
-        .collect();
+/// A name of the archive below `into`. The library only keeps an entry within `into`, which may be
+/// somebody's home.
+fn below(name: &Path, top: Option<&OsStr>, into: &Path) -> io::Result<PathBuf> {
+    let name: PathBuf =
+        name.components().filter(|part| !matches!(part, Component::RootDir | Component::CurDir)).collect();
     let mut around = name.ancestors().skip(1).filter(|directory| !directory.as_os_str().is_empty());
-    let why = if top.is_some_and(|top| !name.starts_with(top)) {
-        "was not asked for".to_owned()
+    let why = if name.components().any(|part| part == Component::ParentDir) {
+        "leads out of the target"
+    } else if top.is_some_and(|top| !name.starts_with(top)) {
+        "was not asked for"
     } else if around.any(|directory| into.join(directory).is_symlink()) {
-        "would be written through a link".to_owned()
-    } else if entry.header().entry_type().is_symlink() && top == Some(name.as_os_str()) {
-        // The next copy to the same target would take it for the user's own, and follow it.
-        format!("is a link: copy what it leads to, {:?}", entry.link_name()?.unwrap_or_default())
+        "would be written through a link"
     } else {
-        return Ok(());
+        return Ok(name);
     };
     Err(io::Error::other(format!("{name:?} {why}")))
 }
 
-fn one(mut entry: Entry<'_, impl Read>, into: &Path) -> io::Result<()> {
-    let unpacked = match entry.unpack_in(into) {
-        // The library replaces files and symbolic links, but makes no room for a hard link.
-        Err(error)
-            if error.kind() == io::ErrorKind::AlreadyExists && entry.header().entry_type().is_hard_link() =>
-        {
-            let place = into.join(entry.path()?);
-            if !fs::canonicalize(place.parent().unwrap_or(into))?.starts_with(fs::canonicalize(into)?) {
-                return Err(error);
-            }
-            fs::remove_file(place)?;
-            entry.unpack_in(into)
-        }
-        unpacked => unpacked,
-    };
+fn one(mut entry: Entry<'_, impl Read>, top: Option<&OsStr>, into: &Path) -> io::Result<()> {
+    let name = below(&entry.path()?, top, into)?;
+    let kind = entry.header().entry_type();
+    let link = entry.link_name()?.unwrap_or_default().into_owned();
+    if kind.is_symlink() && top == Some(name.as_os_str()) {
+        // The next copy to the same target would take it for the user's own, and follow it.
+        return Err(io::Error::other(format!("{name:?} is a link: copy what it leads to, {link:?}")));
+    }
+    if kind.is_hard_link() {
+        let linked = hard_link(&into.join(below(&link, top, into)?), &into.join(&name));
+        return linked.map_err(|error| io::Error::other(format!("{name:?}, a link to {link:?}: {error}")));
+    }
     // The library's own message names only the file.
     let with_cause = |error: io::Error| match successors(error.source(), |&cause| cause.source()).last() {
         Some(cause) => io::Error::other(format!("{error}: {cause}")),
         None => error,
     };
-    if unpacked.map_err(with_cause)? {
-        return Ok(());
+    entry.unpack_in(into).map(drop).map_err(with_cause)
+}
+
+/// The library makes no room for one, follows an original that is a symbolic link, and looks for
+/// `/bin/sh`, as an archive of `/` names it, on this machine.
+fn hard_link(original: &Path, place: &Path) -> io::Result<()> {
+    place.parent().map_or(Ok(()), fs::create_dir_all)?;
+    if fs::symlink_metadata(place).is_ok() {
+        fs::remove_file(place)?;
     }
-    let name = String::from_utf8_lossy(&entry.path_bytes()).into_owned();
-    Err(io::Error::other(format!("the archive has the name \"{name}\", which leads out of the target")))
+    fs::hard_link(original, place)
 }
 
 #[cfg(test)]
@@ -211,6 +211,24 @@ mod tests {
         }
         let failure = unpack(&archive(&[(EntryType::Regular, "h", "")])[..], "/h", here.path()).unwrap_err();
         assert!(failure.message.contains("os error"), "{failure}");
+    }
+
+    #[test]
+    fn a_hard_link_leads_to_what_was_copied_and_to_nothing_else() {
+        let home = tempfile::tempdir().unwrap();
+        let root = archive(&[
+            (EntryType::Regular, "/bin/a", "text"),
+            (EntryType::Link, "/sbin/b", "/bin/a"),
+            (EntryType::Symlink, "/bin/c", "/nowhere"),
+            (EntryType::Link, "/bin/d", "/bin/c"),
+        ]);
+        unpack(&root[..], "/", home.path()).unwrap();
+        assert_eq!(fs::read_to_string(home.path().join("sbin/b")).unwrap(), "text");
+        assert_eq!(fs::read_link(home.path().join("bin/d")).unwrap(), Path::new("/nowhere"));
+        for original in ["bin/a", "log/../bin/a", "log/up/bin/a"] {
+            let log = archive(&[(EntryType::Symlink, "log/up", ".."), (EntryType::Link, "log/x", original)]);
+            unpack(&log[..], "/log", home.path()).unwrap_err();
+        }
     }
 
     #[test]
