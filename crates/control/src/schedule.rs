@@ -50,7 +50,7 @@ impl Schedule {
             other => other,
         };
         // The library has Sunday at the beginning of the week only.
-        let schedule = schedule.replace("SUN-SUN", "SUN").replace("-SUN", "-7");
+        let schedule = schedule.to_ascii_uppercase().replace("SUN-SUN", "SUN").replace("-SUN", "-7");
         let fields: Vec<&str> = schedule.split_whitespace().collect();
         let [minute, hour, day, month, weekday] = fields[..] else {
             let count = fields.len();
@@ -190,6 +190,7 @@ mod tests {
         check("@daily", "UTC", "2026-11-20T17:30:00Z", &["2026-11-21T00:00:00Z"]);
         let weekend = ["2026-11-21T06:00:00Z", "2026-11-22T06:00:00Z", "2026-11-28T06:00:00Z"];
         check("0 6 * * SAT-SUN", "UTC", "2026-11-20T17:30:00Z", &weekend);
+        check("0 6 * * Sat-Sun", "UTC", "2026-11-20T17:30:00Z", &weekend);
     }
 
     #[test]
