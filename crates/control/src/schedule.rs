@@ -57,13 +57,16 @@ impl Schedule {
             let five = "write five: minute hour day month weekday, such as \"12 4 * * *\"";
             return Err(wrong(format!("{count} fields; {five}")));
         };
+        // The library refuses a step that is as long as its field.
+        let minute = if minute == "*/60" { "0" } else { minute };
+        let hour = if hour == "*/24" { "0" } else { hour };
         let mut options = ParseOptions::default();
         options.fallback_timezone_option = FallbackTimezoneOption::UTC;
         let parse = |fields: &[&str]| {
             cronexpr::parse_crontab_with(&fields.join(" "), options)
                 .map_err(|error| wrong(error.to_string().replace('\n', " ")))
         };
-        let readings = parse(&fields)?;
+        let readings = parse(&[minute, hour, day, month, weekday])?;
         let has_last = day.contains('L') || weekday.contains('L');
         let in_december =
             parse(&["*", "*", "*", month, "*"])?.matches("2000-12-01T00:00:00Z").unwrap_or(false);
@@ -191,6 +194,23 @@ mod tests {
         let weekend = ["2026-11-21T06:00:00Z", "2026-11-22T06:00:00Z", "2026-11-28T06:00:00Z"];
         check("0 6 * * SAT-SUN", "UTC", "2026-11-20T17:30:00Z", &weekend);
         check("0 6 * * Sat-Sun", "UTC", "2026-11-20T17:30:00Z", &weekend);
+    }
+
+    #[test]
+    fn a_step_may_be_a_whole_hour_or_day_but_no_more() {
+        check(
+            "*/60 * * * *",
+            "UTC",
+            "2026-11-20T17:30:00Z",
+            &["2026-11-20T18:00:00Z", "2026-11-20T19:00:00Z"],
+        );
+        check(
+            "5 */24 * * *",
+            "UTC",
+            "2026-11-20T17:30:00Z",
+            &["2026-11-21T00:05:00Z", "2026-11-22T00:05:00Z"],
+        );
+        assert!(Schedule::parse("*/90 * * * *", "UTC").is_err());
     }
 
     #[test]
