@@ -387,7 +387,7 @@ pub fn file(text: &str) -> Result<FileMount, Wrong> {
             .map(Some)
             .map_err(|_| format!("{key}={value}: write the number that it has in the container"))
     };
-    for (position, field) in text.split(',').enumerate() {
+    for (position, field) in fields(text)?.into_iter().enumerate() {
         match field.split_once('=') {
             None if position == 0 => mount.name = field.to_owned(),
             Some(("source" | "src", name)) => mount.name = name.to_owned(),
@@ -681,6 +681,7 @@ mod tests {
             }
         );
         assert_eq!(file("db,mode=0440").unwrap().mode, Some(model::item::FileMode(0o440)));
+        assert_eq!(file(r#"db,"target=/etc/a,b",uid=1"#).unwrap().target.as_deref(), Some("/etc/a,b"));
         for text in ["", "target=/x", "db,uid=root", "db,mode=999", "db,colour=red", "db,other"] {
             assert!(file(text).is_err(), "{text}");
         }
