@@ -15,6 +15,7 @@ const NEEDS: [Need; 3] = [Need::Root, Need::Network, Need::Packaging];
 const BOOT: &str = r#"
 mkdir -p /run/systemd/system
 printf '#!/bin/sh\necho "$*" >>/run/asked\n' >/usr/bin/systemctl
+echo 'case "$*" in *is-enabled*) echo enabled ;; esac' >>/usr/bin/systemctl
 "#;
 
 /// A host without an engine.
@@ -76,6 +77,12 @@ fn come_and_go(suite: &str) {
     assert_eq!(asked(&system), ["stop orch-manager.service", "stop orch-agent.service"]);
     assert_eq!(system.sh("find /usr -name 'orch*'"), "", "only what was written later stays");
     assert_eq!((system.sh(&own), system.sh(enabled)), (written, links));
+
+    system.install(&NAMES, VERSIONS[1]);
+    let started = asked(&system);
+    assert_eq!(started.iter().filter(|line| line.contains(" restart orch-")).count(), 2, "{started:?}");
+    system.sh("dpkg --remove orch-manager orch-agent orchctl");
+    assert_eq!(asked(&system), ["stop orch-manager.service", "stop orch-agent.service"]);
 
     system.sh("dpkg --purge orch-manager orch-agent orchctl");
     assert_eq!(asked(&system), [""; 0]);
