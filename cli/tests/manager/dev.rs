@@ -218,6 +218,9 @@ async fn dev_up_makes_a_cluster_once_and_dev_down_removes_what_it_made_and_nothi
     let (first, agent) = (here.pid("manager"), here.pid("agent"));
     assert!(runs(&first) && runs(&agent));
     here.run("dev up").await.check(0, &["laptop"]);
+    let (_, port) = manager.address.rsplit_once(':').expect("a port");
+    here.run(&format!("dev up --port {port}")).await.check(0, &["laptop"]);
+    here.run("dev up --port 1").await.check(1, &[port, "dev down"]);
     let again = (here.pid("manager"), here.pid("agent"));
     assert_eq!(again, (first.clone(), agent.clone()), "a second time starts nothing");
     here.run("dev status").await.check(0, &[&first, &agent]);

@@ -39,6 +39,9 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// A program is missing, or a daemon does not come up: its log's end is in the message, and what was started is
 /// stopped again.
 pub async fn run(session: &Session, home: &Home, port: Option<u16>, preview: bool) -> Result<Code, Failure> {
+    if let Some(port) = port {
+        check_port(home, port)?;
+    }
     let programs = Programs::find()?;
     let engine = Engine::ready(home, preview).await?;
     home.make()?;
@@ -72,6 +75,20 @@ pub async fn run(session: &Session, home: &Home, port: Option<u16>, preview: boo
         )
     });
     Ok(Code::DONE)
+}
+
+/// A cluster that is there keeps the address that it was made with.
+fn check_port(home: &Home, port: u16) -> Result<(), Failure> {
+    if !home.context_file().exists() {
+        return Ok(());
+    }
+    let contexts = context::from_file(&home.context_file(), None)?;
+    match contexts.first().and_then(|made| made.managers.first()) {
+        Some(address) if !address.ends_with(&format!(":{port}")) => Err(Failure::error(format!(
+            "this cluster's manager is at {address}: leave --port out, or remove it with orchctl dev down"
+        ))),
+        _ => Ok(()),
+    }
 }
 
 async fn start(
