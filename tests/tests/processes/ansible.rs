@@ -69,7 +69,7 @@ fn playbook_says_what_it_would_change_changes_it_once_and_takes_it_back() {
     };
     let checked = play(&["--check", "--diff"]);
     assert!(
-        checked.contains("changed=5") && checked.contains("+    \"value\": \"workers = 4\""),
+        checked.contains("changed=6") && checked.contains("+    \"value\": \"workers = 4\""),
         "{checked}"
     );
     let services = || cluster.ctl().ok(&["service", "ls", "--quiet"]).expect("services").lines().count();

@@ -69,6 +69,9 @@
         declaration:
           template: { container: "{{ {'image': image} | combine(item) }}" }
       loop: [{ configs: [{ name: ispyb }] }, { networks: [shop] }]
+    - name: a node that a check has not joined
+      when: ansible_check_mode
+      orch.cluster.orch_node: { name: later, availability: drain }
     - name: a kind that there is not
       orch.cluster.orch_object: { kind: service, name: web, state: absent }
       register: misspelt

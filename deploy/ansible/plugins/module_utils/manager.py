@@ -110,9 +110,9 @@ class Manager:
 
 
 def names_what_is_missing(problem):
-    """Whether all that is wrong with a declaration is that a secret, config or network is not there."""
+    """Whether all that is wrong with a declaration is that a secret, config, network or node is not there."""
     wrong = [one["message"] for one in problem.get("problems") or []] or [problem["detail"]]
-    missing = r'there is no (secret|config)\b|network "[^"]*" does not exist'
+    missing = r'there is no (secret|config)\b|network "[^"]*" does not exist|^no \S+ among the nodes$'
     return all(re.search(missing, message) for message in wrong)
 
 
