@@ -169,6 +169,24 @@ fn prune_spares_what_was_made_or_declared_during_the_release() {
 }
 
 #[test]
+fn replacing_a_job_spares_what_has_taken_its_name_during_the_release() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let ctl = cluster.ctl();
+    let job = |word| format!("deploy: {{ mode: replicated-job }}, depends_on: [slow], command: [{word}]");
+    let app = ("app", "depends_on: { job: { condition: service_completed_successfully } }");
+    ends(deploy(&cluster, &[("slow", ""), ("job", &job("one")), app], &["--detach"]), 0, "");
+    let mut other = String::new();
+    let said = deploy_during(&cluster, &[("job", &job("two")), app], || {
+        ctl.ok(&["service", "rm", "s_job"]).expect("removed");
+        ctl.ok(&["service", "create", "--name", "s_job", "--replicas", "0", "app:1"]).expect("made");
+        other = id(&cluster, "s_job");
+        ctl.ok(&["scale", "s_slow=0"]).expect("its release is done");
+    });
+    ends(said, 5, "exists already");
+    assert_eq!(id(&cluster, "s_job"), other);
+}
+
+#[test]
 fn change_beside_a_paused_release_does_not_pass_for_its_arrival() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
     let (ctl, prune) = (cluster.ctl(), ["--prune", "--timeout", "30s"]);

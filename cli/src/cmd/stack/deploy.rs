@@ -182,8 +182,10 @@ pub(super) async fn run(
             let (id, at, made) = match send(&client, service, known).await {
                 Ok(sent) => sent,
                 Err(failure) => {
-                    // A job is removed before its successor can be refused.
-                    let removed = known.filter(|_| service.change == Change::Again);
+                    // A job is removed before its successor can be refused. Bringing it back would
+                    // remove what somebody has made under its name.
+                    let is_taken = failure.api == Some(ErrorCode::AlreadyExists);
+                    let removed = known.filter(|_| service.change == Change::Again && !is_taken);
                     changed.extend(removed.map(|known| (known.id, Undo::of(service, Some(known), None))));
                     let (back, is_whole) = take_back(&client, &changed).await;
                     if changed.iter().any(|(_, undo)| undo.removed().is_some()) {
@@ -689,7 +691,8 @@ async fn send(
         return Ok((known.id, index, release));
     }
     if let Some(known) = known {
-        remove_services(client, std::slice::from_ref(&known.spec.name)).await?;
+        // After a wait its name may mean what somebody has made since.
+        remove_services(client, &[known.id.to_string()]).await?;
     }
     let (answer, index) = client.change(Request::CreateService(spec)).await?;
     Ok((made(&answer)?, index, None))
