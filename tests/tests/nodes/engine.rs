@@ -1,6 +1,8 @@
 //! The engine dies, restarts, freezes.
 
 use std::fs;
+use std::io::{BufRead as _, BufReader};
+use std::process::Stdio;
 
 use serde_json::json;
 use tests::command::run;
@@ -84,8 +86,14 @@ fn drain_says_that_it_waits_for_the_engine() {
     let is_known =
         || site.cluster.ctl().say(&["why", name]).out.contains("engine does not answer").then_some(());
     site.cluster.ask("the managers to know", PATIENCE, is_known).expect("they do");
-    let said = site.cluster.ctl().say(&["node", "drain", name, "--force", "--timeout", "2s"]);
-    assert!(said.all().contains("the engine of its node does not answer"), "{}", said.all());
+    let mut drain = site.cluster.ctl().command(&["node", "drain", name, "--force", "--timeout", "90s"]);
+    let mut drain = drain.stderr(Stdio::piped()).spawn().expect("it starts");
+    let lines = BufReader::new(drain.stderr.take().expect("piped")).lines().map_while(Result::ok);
+    let mut lines = lines.inspect(|line| println!("{line}"));
+    let is_said = lines.any(|line| line.contains("the engine of its node does not answer"));
+    drain.kill().expect("killed");
+    drain.wait().expect("it ended");
+    assert!(is_said, "{}", site.cluster.last_words());
     site.host().engine().start().expect("started");
 }
 
