@@ -114,9 +114,14 @@ impl Site {
         self.host().get((address, MIMIC_PORT), path)
     }
 
-    /// Has a container do something that may be asked for twice.
+    /// Has a container do something, once it listens. Its answer is waited for however long the
+    /// work takes: a second request would have it done twice.
     fn tell(&self, container: &Container, path: &str) {
-        wait::until_true(path, PATIENCE, || self.get(container, path).is_ok()).expect("it answers");
+        let ask = || -> anyhow::Result<tests::http::Answer> {
+            let address = self.node().engine().address(&container.id)?;
+            self.host().within(|| tests::http::get((address, MIMIC_PORT).into(), path, PATIENCE))?
+        };
+        wait::until_true(path, PATIENCE, || ask().is_ok()).expect("it answers");
     }
 
     /// Waits until another container runs in the slot of `old`.
