@@ -43,11 +43,12 @@ fn no_repeatable_request_fails_when_a_replica_is_killed_under_load() {
     loads.iter().for_each(|load| load.wait_for(300));
     backends[0].kill();
     loads.iter().for_each(|load| load.wait_for(600));
+    // It is left out for a while only, and anew when a request has tried it.
+    wait::until_true("it to be left out", LIMIT, || mesh.stats(1).unwrap().ejected).unwrap();
     for load in loads {
         let (done, failed) = load.stop();
         assert!(failed.is_empty(), "{} of {done}: {failed:?}", failed.len());
     }
-    assert!(mesh.stats(1).unwrap().ejected);
 }
 
 #[test]
@@ -228,6 +229,7 @@ fn a_replica_that_never_answers_costs_504_in_the_given_time() {
     assert_eq!(get(port, "/never").status, 504);
     let usual = HttpPort::default().timeout;
     assert!(begun.elapsed() >= millis(200) && begun.elapsed() < usual, "{:?}", begun.elapsed());
+    wait::until_true("the replica to read it", LIMIT, || backend.requests() > 0).unwrap();
     assert_eq!(backend.requests(), 1);
 }
 

@@ -49,7 +49,13 @@ fn a_dead_replica_costs_no_new_connection() {
         assert_eq!(get(port, "/").body, "task 2");
     }
     let stats = mesh.stats(1).unwrap();
-    assert!(stats.ejected && stats.failed < 5, "{stats:?}");
+    assert!(stats.failed < 5, "{stats:?}");
+    // Its time out may just have ended; the next connection that tries it begins another.
+    let is_ejected = || {
+        assert_eq!(get(port, "/").body, "task 2");
+        mesh.stats(1).unwrap().ejected
+    };
+    wait::until_true("it to be left out", LIMIT, is_ejected).unwrap();
 }
 
 #[test]
