@@ -7,7 +7,7 @@ use tests::cluster::view::Task;
 
 use super::*;
 
-fn hostname(body: &str) -> String {
+pub fn hostname(body: &str) -> String {
     body.split("\"hostname\":\"")
         .nth(1)
         .and_then(|rest| rest.split('"').next())

@@ -1,15 +1,24 @@
 //! Sessions and firewalls: who stays with whom, and who needs no inbound port.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use super::*;
+use super::{ingress::hostname, *};
 
 #[test]
 fn twenty_sessions_stay_with_their_replicas_while_others_come_and_go() {
     let Some(site) = Site::start("sessions", 2) else { return };
     site.create("web", 3, &["--publish", "published=80,target=8080,slow-start=0s,http,sticky"]);
-    site.served(80, "/version");
     let targets = site.everywhere(80);
+    // A node that does not know or reach a session's replica yet gives it another one.
+    for target in &targets {
+        let mut seen = BTreeSet::new();
+        wait::until_true(&format!("{target} to reach three replicas"), PATIENCE, || {
+            let answer = site.host(0).get(*target, "/version").ok().filter(|answer| answer.status == 200);
+            seen.extend(answer.map(|answer| hostname(&answer.body)));
+            seen.len() >= 3
+        })
+        .unwrap_or_else(|error| panic!("{error:#}: {seen:?}\n{}", site.cluster.last_words()));
+    }
     let ask = |number: usize, path: &str, cookies: &[String]| {
         let target = targets[number % targets.len()];
         let outside = site.cluster.lab().switch().namespace().to_owned();
