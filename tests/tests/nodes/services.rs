@@ -117,7 +117,15 @@ fn replica_comes_back_elsewhere_when_its_node_loses_the_engine() {
         let all = tests::cluster::containers::on(engine, "web").expect("a list");
         all.iter().filter(|container| container.running).count()
     };
-    assert_eq!(runs(lost), 1);
+    // On a busy machine a node may count as silent just when the replicas are placed.
+    let is_spread = || {
+        if runs(lost) == 1 && runs(other) == 1 {
+            return true;
+        }
+        drop(site.cluster.ctl().say(&["rebalance"]));
+        false
+    };
+    tests::wait::until_true("a replica on each node", PATIENCE, is_spread).expect("spread");
     site.host().engine().kill().expect("killed");
     tests::wait::until_true("both replicas on the other node", 2 * PATIENCE, || runs(other) == 2)
         .expect("moved");
