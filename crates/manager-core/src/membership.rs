@@ -206,8 +206,9 @@ impl Manager {
             });
         }
         if self.node.membership().is_joint() || self.node.has_pending_change() {
+            // It ends by itself, and nothing that began it has waited for that: clients ask again.
             let message = "another change of the managers is under way; retry in a moment";
-            return Err(ApiError::new(ErrorCode::Conflict, message));
+            return Err(ApiError::new(ErrorCode::Unavailable, message));
         }
         let current = self.node.membership();
         let (voters, learners) = target(current, &members, &self.caught_up(), self.config.member);

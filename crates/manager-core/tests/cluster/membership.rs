@@ -60,6 +60,18 @@ fn a_dead_manager_can_be_removed_and_its_successor_takes_its_vote() {
 }
 
 #[test]
+fn a_removal_right_after_another_one_waits_for_the_voters_to_change() {
+    for seed in 20..23 {
+        let mut world = World::of_three(seed);
+        let (leader, others) = roles(&world);
+        for id in others {
+            world.admin(Request::RemoveMember(id));
+        }
+        assert_eq!(world.store(leader).members().count(), 1);
+    }
+}
+
+#[test]
 fn a_removed_manager_votes_until_the_voters_have_changed_without_it() {
     for seed in 20..40 {
         let mut world = World::of_three(seed);
