@@ -198,6 +198,8 @@ impl Site {
         agent.start().expect("started");
         wait::until_true("no container", PATIENCE, || (self.verifiers(), self.volumes()) == (0, volumes))
             .expect("removed");
+        // That needed no manager, and work on volumes is refused until the agent has reached one.
+        self.wait_rows(1);
         set(&["--no-backup", "--no-verify"]);
     }
 }
