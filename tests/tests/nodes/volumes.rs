@@ -102,7 +102,7 @@ impl Site {
         let refused = ctl.say(&["volume", "rm", "scratch"]);
         assert!(refused.code != 0 && refused.err.contains("--confirm scratch"), "{refused:?}");
         self.ok(&["volume", "rm", "scratch", "--confirm", "scratch"]);
-        wait::until_true("no row", PATIENCE, || !listed()).expect("it is gone");
+        assert!(!listed(), "the managers know what was removed");
     }
 
     /// Containers in which backups are verified, on one node.
@@ -335,9 +335,9 @@ fn damaged_volume_comes_back_from_its_snapshot_with_every_row() {
     assert_eq!(site.rows(), None, "nothing was changed");
     let restored = ctl.json(&["volume", "restore", "rows", "--snapshot", id, "--confirm", "rows"]);
     let restored = restored.expect("it is restored");
-    assert!(site.wait_rows(least) >= least);
     let former = restored["former"].as_str().expect("the damaged data is kept");
-    assert!(site.ok(&["volume", "ls"]).contains("rows"), "{former}");
+    assert!(site.ok(&["volume", "ls"]).contains(former), "the managers know {former}");
+    assert!(site.wait_rows(least) >= least);
 
     // A hook's output in place of files; one that fails leaves no snapshot.
     let failed =

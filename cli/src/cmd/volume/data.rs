@@ -5,6 +5,7 @@ use std::time::Duration;
 use model::{
     cluster::{Object, ObjectKind},
     exec::{Exec, Frame, NODE_LOST, Work},
+    node::Facts,
     request::{ErrorCode, ExecPlace, Request},
     volume::{
         BackedUp, BackupPlan, DataTask, DataWork, Restored, Snapshot, Volume, VolumeFacts, VolumeOptions,
@@ -28,7 +29,7 @@ const SHORT: usize = 8;
 const ATTEMPTS: usize = 5;
 /// Restic itself tries a server that is away for minutes.
 const OPENS_WITHIN: Duration = Duration::from_secs(15);
-/// So long, and at this pace, a new volume is looked for among the facts of its node.
+/// So long, and at this pace, a change of volumes is looked for among the facts of their node.
 const HEARD_WITHIN: Duration = Duration::from_secs(10);
 const LOOK_AGAIN: Duration = Duration::from_millis(50);
 
@@ -66,14 +67,7 @@ pub(super) async fn create(session: &Session, client: &Client, create: VolumeCre
     let task = DataTask::Create(VolumeOptions { driver, options, mounted });
     let work = DataWork { task, node, ..DataWork::default() };
     let (facts, place): (VolumeFacts, _) = ask(session, client, &name, work, None).await?;
-    // The managers hear of it by another way than this answer, and the next command asks them.
-    let heard = async {
-        let on = place.on.to_string();
-        while get_node(client, on.clone()).await.is_ok_and(|view| view.node.facts.lacks_volume(&name)) {
-            tokio::time::sleep(LOOK_AGAIN).await;
-        }
-    };
-    let _ = tokio::time::timeout(HEARD_WITHIN, heard).await;
+    until_heard(client, &place, |known| !known.lacks_volume(&name)).await;
     session.print(&facts, || format!("{name} is on {}", place.node));
     Ok(())
 }
@@ -118,6 +112,7 @@ pub(super) async fn remove(
     let task = DataTask::Remove { with_data: confirm.is_some() };
     let work = DataWork { task, node, ..DataWork::default() };
     let (facts, place): (VolumeFacts, _) = ask(session, client, &name, work, None).await?;
+    until_heard(client, &place, |known| !known.volumes.contains(&name)).await;
     session.print(&facts, || format!("{name} is gone from {}", place.node));
     Ok(())
 }
@@ -170,7 +165,10 @@ pub(super) async fn restore(
         let own = volumes.iter().filter(|volume| volume.spec.name == name);
         own.filter_map(|volume| volume.spec.why_suspended()).for_each(output::warn);
     }
-    let (restored, ExecPlace { node, .. }): (Restored, _) = asked?;
+    let (restored, place): (Restored, _) = asked?;
+    let is_heard = |known: &Facts| !restored.former.iter().chain([&name]).any(|it| known.lacks_volume(it));
+    until_heard(client, &place, is_heard).await;
+    let node = place.node;
     if is_elsewhere {
         output::note(format!(
             "services that ran on another node use it after: orchctl volume set-home {name} {node}"
@@ -272,6 +270,17 @@ pub(super) async fn ask<T: DeserializeOwned>(
     let answer =
         answer.map_err(|error| Failure::error(format!("the node's answer is not understood: {error}")))?;
     Ok((answer, stream.place))
+}
+
+/// The managers hear which volumes a node has by another way than its answer, and the next command
+/// asks them. The work is done, whatever becomes of this wait.
+async fn until_heard(client: &Client, place: &ExecPlace, is_heard: impl Fn(&Facts) -> bool) {
+    let heard = async {
+        while get_node(client, place.on.to_string()).await.is_ok_and(|view| !is_heard(&view.node.facts)) {
+            tokio::time::sleep(LOOK_AGAIN).await;
+        }
+    };
+    let _ = tokio::time::timeout(HEARD_WITHIN, heard).await;
 }
 
 /// What may have become of a volume when the work is cut off before the node has answered.
