@@ -2,6 +2,7 @@
 //!
 //! One file holds them all: `$ORCH_CONFIG`, else `$XDG_CONFIG_HOME/orch/config.toml`, else
 //! `~/.config/orch/config.toml`. It holds private keys, so it is written with mode 0600 and replaced as a whole.
+//! While `orchctl` changes it, it locks an empty file beside it, `config.toml.lock`.
 //!
 //! ```toml
 //! current = "prod"                    # optional; without it, the only context there is
@@ -150,6 +151,23 @@ impl Contexts {
             }
         }
         Ok(contexts)
+    }
+
+    /// Changes the file as it is now. Commands take turns at this, so that none undoes what another
+    /// has written.
+    ///
+    /// # Errors
+    /// That of `edit`, or the file cannot be read or written; the old one is intact.
+    pub fn change<T>(path: &Path, edit: impl FnOnce(&mut Self) -> Result<T, Failure>) -> Result<T, Failure> {
+        // A file system without locks is no reason to refuse.
+        let _turn = take_turn(path).ok();
+        let before = Self::load(path)?;
+        let mut contexts = before.clone();
+        let result = edit(&mut contexts)?;
+        if contexts != before {
+            contexts.save(path)?;
+        }
+        Ok(result)
     }
 
     /// Replaces the file as a whole; its directory is made when missing.
@@ -351,14 +369,27 @@ fn read_pem(context: &str, what: &str, value: &str, base: &Path) -> Result<Strin
     Ok(text)
 }
 
+/// Waits for the lock of a file. It lies beside it, since the file itself is replaced.
+fn take_turn(path: &Path) -> io::Result<fs::File> {
+    make_directory_of(path)?;
+    let lock = path.with_added_extension("lock");
+    let file = fs::OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(lock)?;
+    file.lock()?;
+    Ok(file)
+}
+
+fn make_directory_of(path: &Path) -> io::Result<&Path> {
+    let parent = path.parent().unwrap_or(Path::new("."));
+    fs::DirBuilder::new().recursive(true).mode(0o700).create(parent)?;
+    Ok(parent)
+}
+
 /// Writes a file that only its owner can read; its directory is made when missing.
 ///
 /// # Errors
 /// Either cannot be written.
 pub fn write_private(path: &Path, text: &str) -> io::Result<()> {
-    if let Some(parent) = path.parent() {
-        fs::DirBuilder::new().recursive(true).mode(0o700).create(parent)?;
-    }
+    make_directory_of(path)?;
     // What has that name may be another user's file, or a link.
     drop(fs::remove_file(path));
     let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
@@ -474,5 +505,21 @@ mod tests {
         fs::set_permissions(&path, fs::Permissions::from_mode(0o666)).unwrap();
         write_private(&path, "key").unwrap();
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
+    }
+
+    #[test]
+    fn changes_at_the_same_time_are_all_kept() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = &dir.path().join("new/config.toml");
+        std::thread::scope(|scope| {
+            for number in 0..8 {
+                let add = move |contexts: &mut Contexts| {
+                    contexts.put(context(&format!("c{number}")));
+                    Ok(())
+                };
+                scope.spawn(move || Contexts::change(path, add).unwrap());
+            }
+        });
+        assert_eq!(Contexts::load(path).unwrap().contexts.len(), 8);
     }
 }

@@ -18,7 +18,7 @@ use crate::{
 /// # Errors
 /// Why it did not do what it was asked.
 pub async fn run(session: &Session, command: ContextCommand) -> Result<Code, Failure> {
-    let mut contexts = Contexts::load(&session.config)?;
+    let contexts = Contexts::load(&session.config)?;
     match command {
         ContextCommand::Ls(flags) => list(session, &contexts, &flags)?,
         ContextCommand::Show { name } => {
@@ -37,21 +37,21 @@ pub async fn run(session: &Session, command: ContextCommand) -> Result<Code, Fai
                 synced.ok_or_else(|| Failure::invalid("this command uses no context of the file"))?;
             session.print(&synced, || synced.join("\n"));
         }
-        ContextCommand::Use { name } => {
+        ContextCommand::Use { name } => Contexts::change(&session.config, |contexts| {
             contexts.get(&name)?;
             contexts.current = Some(name);
-            contexts.save(&session.config)?;
-        }
-        ContextCommand::Rm { names } => {
+            Ok(())
+        })?,
+        ContextCommand::Rm { names } => Contexts::change(&session.config, |contexts| {
             for name in &names {
                 contexts.get(name)?;
             }
             names.iter().for_each(|name| _ = contexts.remove(name));
-            contexts.save(&session.config)?;
-        }
+            Ok(())
+        })?,
         ContextCommand::Import { file, name, force } => {
             let added = from_file(&file, name)?;
-            add(&session.config, contexts, added, force)?;
+            Contexts::change(&session.config, |contexts| add(contexts, added, force))?;
         }
         ContextCommand::Add { name, manager, ca, certificate, key, force } => {
             let text = |path: &Path| path.to_string_lossy().into_owned();
@@ -66,7 +66,7 @@ pub async fn run(session: &Session, command: ContextCommand) -> Result<Code, Fai
             context.check()?;
             // Paths on the command line are relative to where one stands.
             let here = context.embedded(Path::new("./here"))?;
-            add(&session.config, contexts, vec![here], force)?;
+            Contexts::change(&session.config, |contexts| add(contexts, vec![here], force))?;
         }
     }
     Ok(Code::DONE)
@@ -83,20 +83,20 @@ pub fn sync(
     members: &[MemberStatus],
     removed: Option<&str>,
 ) -> Result<Option<Vec<String>>, Failure> {
-    let Some((mut contexts, mut context)) = session.stored_context()? else { return Ok(None) };
-    context.managers.extend(unknown(&context, members));
-    context.managers.retain(|address| Some(address.as_str()) != removed);
-    let managers = context.managers.clone();
-    if contexts.get(&context.name)?.managers != managers {
+    let Some(chosen) = session.stored_context()? else { return Ok(None) };
+    Contexts::change(&session.config, |contexts| {
+        let mut context = contexts.get(&chosen.name)?.clone();
+        context.managers.extend(unknown(&context, members));
+        context.managers.retain(|address| Some(address.as_str()) != removed);
+        let managers = context.managers.clone();
         contexts.put(context);
-        contexts.save(&session.config)?;
-    }
-    Ok(Some(managers))
+        Ok(Some(managers))
+    })
 }
 
 /// Says if the context in use knows only some of the managers: it is lost with these.
 pub fn warn_of_unknown(session: &Session, members: &[MemberStatus]) {
-    let Ok(Some((_, context))) = session.stored_context() else { return };
+    let Ok(Some(context)) = session.stored_context() else { return };
     let (name, all) = (&context.name, members.len());
     let known = all - unknown(&context, members).len();
     // One that names none of them has a tunnel or a name, which may lead to all.
@@ -162,7 +162,7 @@ pub fn from_file(file: &Path, name: Option<String>) -> Result<Vec<Context>, Fail
 }
 
 /// Adds contexts; the last one becomes the current one if there was none.
-fn add(config: &Path, mut contexts: Contexts, added: Vec<Context>, force: bool) -> Result<(), Failure> {
+fn add(contexts: &mut Contexts, added: Vec<Context>, force: bool) -> Result<(), Failure> {
     for context in &added {
         if !force && contexts.get(&context.name).is_ok() {
             return Err(Failure::invalid(format!(
@@ -178,7 +178,7 @@ fn add(config: &Path, mut contexts: Contexts, added: Vec<Context>, force: bool) 
         output::note(format!("context {} added", context.name));
         contexts.put(context);
     }
-    contexts.save(config)
+    Ok(())
 }
 
 fn list(session: &Session, contexts: &Contexts, flags: &ListFlags) -> Result<(), Failure> {

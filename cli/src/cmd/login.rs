@@ -30,7 +30,7 @@ const FIRST: &str = "orch";
 /// # Errors
 /// The proof is not taken, nobody could judge it, or the context cannot be written.
 pub async fn run(session: &Session, flags: Login) -> Result<Code, Failure> {
-    let mut contexts = Contexts::load(&session.config)?;
+    let contexts = Contexts::load(&session.config)?;
     let base = base(session, &contexts, &flags)?;
     let name = name(session, &contexts, &flags);
     if let Ok(known) = contexts.get(&name)
@@ -81,11 +81,14 @@ pub async fn run(session: &Session, flags: Login) -> Result<Code, Failure> {
         context.managers.rotate_right(1);
     }
     let until = until(&context)?;
-    contexts.put(context);
-    if contexts.current.is_none() {
-        contexts.current = Some(name.clone());
-    }
-    contexts.save(&session.config)?;
+    // What was read above is as old as the prompt, or the wait for the browser.
+    Contexts::change(&session.config, |contexts| {
+        contexts.put(context);
+        if contexts.current.is_none() {
+            contexts.current = Some(name.clone());
+        }
+        Ok(())
+    })?;
     let document = serde_json::json!({
         "context": name, "identity": me.identity, "roles": me.roles, "valid_until": until,
     });
@@ -98,19 +101,20 @@ pub async fn run(session: &Session, flags: Login) -> Result<Code, Failure> {
 /// # Errors
 /// The context did not come by a login, or cannot be written.
 pub fn end(session: &Session, flags: Logout) -> Result<Code, Failure> {
-    let mut contexts = Contexts::load(&session.config)?;
     let name = flags.name.or_else(|| session.global.context.clone());
-    let mut context = contexts.choose(name.as_deref())?.clone();
-    if context.method.is_none() {
-        return Err(Failure::invalid(format!(
-            "context \"{}\" did not come by a login; orchctl context rm forgets it",
-            context.name
-        )));
-    }
-    (context.certificate, context.key) = (String::new(), String::new());
-    let name = context.name.clone();
-    contexts.put(context);
-    contexts.save(&session.config)?;
+    let name = Contexts::change(&session.config, |contexts| {
+        let mut context = contexts.choose(name.as_deref())?.clone();
+        if context.method.is_none() {
+            return Err(Failure::invalid(format!(
+                "context \"{}\" did not come by a login; orchctl context rm forgets it",
+                context.name
+            )));
+        }
+        (context.certificate, context.key) = (String::new(), String::new());
+        let name = context.name.clone();
+        contexts.put(context);
+        Ok(name)
+    })?;
     session.print(&serde_json::json!({ "context": name }), || {
         format!("logged out of {name}; orchctl login comes back")
     });

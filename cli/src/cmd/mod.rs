@@ -110,15 +110,14 @@ impl Session {
         Client::new(context, &self.config, self.global.stale, self.global.timeout)
     }
 
-    /// The file's contexts, and the one of them that [`client`](Self::client) uses, if it uses one.
-    fn stored_context(&self) -> Result<Option<(Contexts, Context)>, Failure> {
+    /// The context of the file that [`client`](Self::client) uses, if it uses one.
+    fn stored_context(&self) -> Result<Option<Context>, Failure> {
         let has_token = self.global.context.is_none() && bearer::from_environment()?.is_some();
         if self.global.socket.is_some() || self.exchanged.is_some() || has_token {
             return Ok(None);
         }
         let contexts = Contexts::load(&self.config)?;
-        let context = contexts.choose(self.global.context.as_deref())?.clone();
-        Ok(Some((contexts, context)))
+        Ok(Some(contexts.choose(self.global.context.as_deref())?.clone()))
     }
 
     /// Prints a result: JSON if that is wanted, else what `text` makes.

@@ -99,7 +99,7 @@ pub async fn renewed(
     if session.global.socket.is_some() || session.exchanged.is_some() {
         return Ok(None);
     }
-    let mut contexts = Contexts::load(&session.config)?;
+    let contexts = Contexts::load(&session.config)?;
     let name = name.or_else(|| session.global.context.clone());
     let context = contexts.choose(name.as_deref())?.clone();
     if context.certificate.is_empty() {
@@ -113,8 +113,10 @@ pub async fn renewed(
     };
     let leaf = read(&context.name, &certificate)?;
     let key = pair.key_pem();
-    contexts.put(Context { ca: authority, certificate, key, ..context.clone() });
-    contexts.save(&session.config)?;
+    Contexts::change(&session.config, |contexts| {
+        contexts.put(Context { ca: authority, certificate, key, ..context.clone() });
+        Ok(())
+    })?;
     Ok(Some((context.name, ClusterTime(leaf.validity.not_after.0))))
 }
 
@@ -146,7 +148,7 @@ async fn ask(client: &Client) -> Result<Whoami, Failure> {
 
 /// The certificate of the chosen context; a local socket needs none.
 fn leaf(session: &Session) -> Result<Option<LeafCertificate>, Failure> {
-    let Some((_, context)) = session.stored_context()? else { return Ok(None) };
+    let Some(context) = session.stored_context()? else { return Ok(None) };
     let credentials = context.credentials(&session.config)?;
     read(&context.name, &credentials.certificate).map(Some)
 }

@@ -74,15 +74,16 @@ async fn leave(home: &Home) -> Result<(), Failure> {
 
 /// Removes our context, if it is still ours, and returns to the one before; whether it was.
 fn forget_context(session: &Session, home: &Home) -> Result<bool, Failure> {
-    let mut contexts = Contexts::load(&session.config)?;
-    let ours = contexts.get(CONTEXT).is_ok_and(|context| context.cluster == home.cluster());
-    if !ours {
-        return Ok(false);
-    }
-    let was_current = contexts.current.as_deref() == Some(CONTEXT);
-    contexts.remove(CONTEXT);
-    if was_current {
-        contexts.current = home.previous_context().filter(|name| contexts.get(name).is_ok());
-    }
-    contexts.save(&session.config).map(|()| true)
+    Contexts::change(&session.config, |contexts| {
+        let ours = contexts.get(CONTEXT).is_ok_and(|context| context.cluster == home.cluster());
+        if !ours {
+            return Ok(false);
+        }
+        let was_current = contexts.current.as_deref() == Some(CONTEXT);
+        contexts.remove(CONTEXT);
+        if was_current {
+            contexts.current = home.previous_context().filter(|name| contexts.get(name).is_ok());
+        }
+        Ok(true)
+    })
 }

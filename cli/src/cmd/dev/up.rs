@@ -236,19 +236,20 @@ async fn output_of(what: &str, program: &Path, arguments: &[&OsStr], input: &str
 
 /// Makes the context the current one; the one before is remembered.
 fn adopt_context(session: &Session, home: &Home, made: Context) -> Result<(), Failure> {
-    let mut contexts = Contexts::load(&session.config)?;
-    let other = contexts.get(CONTEXT).is_ok_and(|context| context.cluster != made.cluster);
-    if other {
-        return Err(Failure::error(format!(
-            "there is a context \"{CONTEXT}\" for another cluster: orchctl context rm {CONTEXT}"
-        )));
-    }
-    if let Some(current) = contexts.current.as_deref().filter(|current| *current != CONTEXT) {
-        home.set_previous_context(current)?;
-    }
-    contexts.current = Some(made.name.clone());
-    contexts.put(made);
-    contexts.save(&session.config)
+    Contexts::change(&session.config, |contexts| {
+        let other = contexts.get(CONTEXT).is_ok_and(|context| context.cluster != made.cluster);
+        if other {
+            return Err(Failure::error(format!(
+                "there is a context \"{CONTEXT}\" for another cluster: orchctl context rm {CONTEXT}"
+            )));
+        }
+        if let Some(current) = contexts.current.as_deref().filter(|current| *current != CONTEXT) {
+            home.set_previous_context(current)?;
+        }
+        contexts.current = Some(made.name.clone());
+        contexts.put(made);
+        Ok(())
+    })
 }
 
 /// Waits until the manager answers; returns the cluster's id.
