@@ -176,9 +176,7 @@ impl Contexts {
     /// It cannot be written; the old one is intact.
     pub fn save(&self, path: &Path) -> Result<(), Failure> {
         let text = toml::to_string(self).expect("contexts are plain strings");
-        let partial = path.with_file_name(format!(".config.toml.{}", std::process::id()));
-        write_private(&partial, &text).map_err(|error| Failure::file("write", &partial, &error))?;
-        fs::rename(&partial, path).map_err(|error| Failure::file("replace", path, &error))
+        write_private(path, &text).map_err(|error| Failure::file("write", path, &error))
     }
 
     /// The context that a command uses: the one it names, else the current one, else the only one.
@@ -389,12 +387,12 @@ fn make_directory_of(path: &Path) -> io::Result<&Path> {
 /// # Errors
 /// Either cannot be written.
 pub fn write_private(path: &Path, text: &str) -> io::Result<()> {
-    make_directory_of(path)?;
-    // What has that name may be another user's file, or a link.
-    drop(fs::remove_file(path));
-    let mut file = fs::OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)?;
+    // What has that name may be another user's file or a link, and others may read or write it now.
+    let mut file = tempfile::NamedTempFile::new_in(make_directory_of(path)?)?;
     file.write_all(text.as_bytes())?;
-    file.sync_all()
+    file.as_file().sync_all()?;
+    file.persist(path)?;
+    Ok(())
 }
 
 #[cfg(test)]
@@ -521,5 +519,21 @@ mod tests {
             }
         });
         assert_eq!(Contexts::load(path).unwrap().contexts.len(), 8);
+    }
+
+    #[test]
+    fn a_key_that_several_write_at_once_is_always_whole() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("key.pem");
+        std::thread::scope(|scope| {
+            for _ in 0..4 {
+                scope.spawn(|| {
+                    for _ in 0..10 {
+                        write_private(&path, "key").unwrap();
+                        assert_eq!(fs::read_to_string(&path).unwrap(), "key");
+                    }
+                });
+            }
+        });
     }
 }
