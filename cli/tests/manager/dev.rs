@@ -284,6 +284,19 @@ async fn without_an_engine_dev_up_goes_on_with_a_preview_that_dev_down_ends() {
 }
 
 #[tokio::test]
+async fn a_dev_up_that_has_to_give_way_makes_no_preview_of_the_others_cluster() {
+    let site = Site::new();
+    let manager = manager(&site).await;
+    let here = Installation::new(&site, &manager);
+    here.install("mimic", PREVIEW);
+    std::fs::create_dir(here.home()).expect("made");
+    let other = std::fs::File::open(here.home()).expect("opened");
+    other.lock().expect("locked");
+    here.run("dev up --preview").await.check(5, &["is at work"]);
+    assert!(!here.home().join("engine").exists());
+}
+
+#[tokio::test]
 async fn a_preview_is_there_for_who_asks_and_never_in_place_of_a_clusters_engine() {
     let site = Site::new();
     let manager = manager(&site).await;

@@ -22,6 +22,7 @@ pub async fn run(session: &Session, home: &Home, keep_data: bool) -> Result<Code
         output::note(format!("nothing to do: there is no cluster in {}", home.dir().display()));
         return Ok(Code::DONE);
     }
+    let _turn = home.take()?;
     let agent = home.agent().stop().await?;
     let manager = home.manager().stop().await?;
     if keep_data {

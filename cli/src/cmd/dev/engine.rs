@@ -57,12 +57,12 @@ impl Engine {
         Self { address, is_preview: false }
     }
 
-    /// The engine to make a cluster with, or to go on with, seen to answer. Where no Docker Engine does, a new cluster gets a preview;
-    /// `preview`: also where one does.
+    /// The engine to make a cluster with, or to go on with. Where no Docker Engine answers, a new
+    /// cluster gets a preview, which is not started yet; `preview`: also where one does.
     ///
     /// # Errors
-    /// None answers; says what is missing and how to get it.
-    pub async fn ready(home: &Home, preview: bool) -> Result<Self, Failure> {
+    /// None answers; says what is missing and how to get it. Or another command is at work.
+    pub async fn choose(home: &Home, preview: bool) -> Result<Self, Failure> {
         let (engine, is_new) = (Self::of(home), home.cluster().is_none());
         if !engine.is_preview {
             if preview && !is_new {
@@ -81,13 +81,15 @@ impl Engine {
             }
             program(PREVIEW)?;
             home.make()?;
+            // The directory would make a preview of a cluster that another command is making.
+            let _turn = home.take()?;
             let dir = home.engine_dir();
             std::fs::create_dir_all(&dir).map_err(|error| Failure::file("create", &dir, &error))?;
         }
         output::note(
             "this is a PREVIEW: its engine runs only orch/mimic images, as plain processes of yours",
         );
-        Self::of(home).start(home).await
+        Ok(Self::of(home))
     }
 
     /// Starts a preview engine that does not run; Docker's is not ours to start.

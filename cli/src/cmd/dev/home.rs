@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::process::Daemon;
-use crate::exit::Failure;
+use crate::exit::{Code, Failure};
 
 /// The directory and the names in it.
 pub struct Home(PathBuf);
@@ -103,6 +103,20 @@ impl Home {
         self.write(&self.mark(), "made by orchctl dev up; orchctl dev down removes this directory\n")
     }
 
+    /// Keeps other commands from starting and stopping its processes while the result lives.
+    ///
+    /// # Errors
+    /// Another one is at it.
+    pub fn take(&self) -> Result<fs::File, Failure> {
+        let dir = fs::File::open(&self.0).map_err(|error| Failure::file("read", &self.0, &error))?;
+        // A file system without locks is no reason to refuse.
+        if matches!(dir.try_lock(), Err(fs::TryLockError::WouldBlock)) {
+            let message = format!("another orchctl dev up or down is at work in {}", self.0.display());
+            return Err(Failure::new(Code::CONFLICT, message));
+        }
+        Ok(dir)
+    }
+
     /// Removes the directory.
     ///
     /// # Errors
@@ -188,5 +202,13 @@ mod tests {
         assert_eq!((home.cluster(), home.previous_context()), (Some("abc".into()), None));
         home.remove().unwrap();
         assert!(!home.dir().exists());
+    }
+
+    #[test]
+    fn one_command_at_a_time_has_the_directory() {
+        let dir = tempfile::tempdir().unwrap();
+        let home = Home::new(Some(dir.path().into()), |_| None).unwrap();
+        let _first = home.take().unwrap();
+        assert_eq!(home.take().unwrap_err().code, Code::CONFLICT);
     }
 }

@@ -43,8 +43,10 @@ pub async fn run(session: &Session, home: &Home, port: Option<u16>, preview: boo
         check_port(home, port)?;
     }
     let programs = Programs::find()?;
-    let engine = Engine::ready(home, preview).await?;
+    let engine = Engine::choose(home, preview).await?;
     home.make()?;
+    let _turn = home.take()?;
+    let engine = engine.start(home).await?;
     let started = start(session, home, (&programs, &engine), port).await;
     if started.is_err() {
         home.agent().stop().await?;
