@@ -7,13 +7,14 @@ mod unpack;
 use std::{
     io::{self, Read as _, Write as _},
     path::{Path, PathBuf},
+    pin::pin,
 };
 
 use model::{
     exec::{Exec, Frame, Work},
     request::Request,
 };
-use tokio::task::{JoinError, spawn_blocking};
+use tokio::task::{JoinError, JoinHandle, spawn_blocking};
 
 use self::pieces::{Pieces, Sink, pipe};
 use super::Session;
@@ -91,14 +92,34 @@ async fn fetch(stream: ExecStream, path: String, to: End) -> Result<(), Failure>
         End::Here(to) => unpack::unpack(pieces, &path, &to),
         _ => print(pieces),
     });
-    let came = receive(&mut output, &sink).await;
-    if let Err(failure) = &came {
-        sink.fail(&failure.message).await;
+    let receiving = async move {
+        let came = receive(&mut output, &sink).await;
+        if let Err(failure) = &came {
+            sink.fail(&failure.message).await;
+        }
+        drop(sink);
+        came
+    };
+    finish(receiving, writing).await
+}
+
+/// Waits for both, but not for the rest of an archive that cannot be written.
+async fn finish(
+    receiving: impl Future<Output = Result<(), Failure>>,
+    mut writing: JoinHandle<Result<(), Failure>>,
+) -> Result<(), Failure> {
+    let mut receiving = pin!(receiving);
+    tokio::select! {
+        came = &mut receiving => {
+            let written = writing.await.map_err(panicked)?;
+            // Why nothing comes any more says more than that an archive is not whole.
+            came.and(written)
+        }
+        written = &mut writing => {
+            written.map_err(panicked)??;
+            receiving.await
+        }
     }
-    drop(sink);
-    let written = writing.await.map_err(panicked)?;
-    // Why nothing comes any more says more than that an archive is not whole.
-    came.and(written)
 }
 
 async fn receive(output: &mut ExecOutput, sink: &Sink) -> Result<(), Failure> {
@@ -202,5 +223,12 @@ mod tests {
         for here in ["log", "/a:b", "./a:b", "../x", ":/x"] {
             assert_eq!(End::of(here), End::Here(here.into()));
         }
+    }
+
+    #[tokio::test]
+    async fn a_write_that_fails_ends_the_copy_before_the_archive_has_come() {
+        let writing = spawn_blocking(|| Err(Failure::error("no space")));
+        let failure = finish(std::future::pending(), writing).await.unwrap_err();
+        assert_eq!(failure.message, "no space");
     }
 }
