@@ -1,6 +1,7 @@
 //! Unpacks what a container sent. It may be anybody's: nothing is written outside of the target, whatever names and links say.
 
 use std::{
+    collections::BTreeSet,
     error::Error as _,
     ffi::OsStr,
     fs::{self, Permissions},
@@ -12,7 +13,7 @@ use std::{
 
 use tar::{Archive, Entry};
 
-use crate::exit::Failure;
+use crate::{exit::Failure, output};
 
 /// Unpacks an archive of `path` as `cp` would copy it: into `to` if that is a directory, else as `to`.
 ///
@@ -78,12 +79,21 @@ impl Drop for Beside {
 fn all(archive: impl Read, top: Option<&OsStr>, into: &Path) -> io::Result<()> {
     let mut archive = Archive::new(archive);
     let mut directories = Vec::new();
+    let mut skipped = BTreeSet::new();
     for entry in archive.entries()? {
         let entry = entry?;
         // They get their modes and times last: one that may not be written could take nothing.
         if entry.header().entry_type().is_dir() {
             below(&entry.path()?, top, into)?;
             directories.push(entry);
+        } else if is_special(&entry, &skipped)? {
+            let name = below(&entry.path()?, top, into)?;
+            let why = format!("{name:?} is a FIFO or a device, and is not copied");
+            if top == Some(name.as_os_str()) {
+                return Err(io::Error::other(why));
+            }
+            output::warn(why);
+            skipped.insert(entry.path()?.into_owned());
         } else {
             one(entry, top, into)?;
         }
@@ -91,6 +101,15 @@ fn all(archive: impl Read, top: Option<&OsStr>, into: &Path) -> io::Result<()> {
     directories.sort_by(|a, b| b.path_bytes().cmp(&a.path_bytes()));
     // Their names are checked again: a link may have come after them.
     directories.into_iter().try_for_each(|entry| one(entry, top, into))
+}
+
+/// A FIFO or a device, of which the library would make an empty file, or a hard link to one.
+fn is_special(entry: &Entry<'_, impl Read>, skipped: &BTreeSet<PathBuf>) -> io::Result<bool> {
+    let kind = entry.header().entry_type();
+    if kind.is_hard_link() {
+        return Ok(entry.link_name()?.is_some_and(|original| skipped.contains(&*original)));
+    }
+    Ok(kind.is_fifo() || kind.is_character_special() || kind.is_block_special())
 }
 
 /// A name of the archive below `into`. The library only keeps an entry within `into`, which may be
@@ -292,5 +311,20 @@ mod tests {
         let file = archive(&[(EntryType::Regular, "a", &"x".repeat(4_000))]);
         unpack(&file[..2_000], "/a", &here.path().join("new")).unwrap_err();
         assert_eq!(fs::read_dir(here.path()).unwrap().count(), 0);
+    }
+
+    #[test]
+    fn fifos_and_devices_do_not_come_as_empty_files() {
+        let here = tempfile::tempdir().unwrap();
+        let run = archive(&[
+            (EntryType::Fifo, "run/fifo", ""),
+            (EntryType::Link, "run/same", "run/fifo"),
+            (EntryType::Char, "run/null", ""),
+            (EntryType::Block, "run/disk", ""),
+            (EntryType::Regular, "run/pid", "1"),
+        ]);
+        unpack(&run[..], "/run", here.path()).unwrap();
+        assert_eq!(fs::read_dir(here.path().join("run")).unwrap().count(), 1);
+        unpack(&archive(&[(EntryType::Fifo, "fifo", "")])[..], "/fifo", here.path()).unwrap_err();
     }
 }
