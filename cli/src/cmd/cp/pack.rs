@@ -1,6 +1,7 @@
 //! Packs files for a container. There they are root's, as with `docker cp`; modes, times and links are kept.
 
 use std::{
+    collections::BTreeMap,
     fs::{self, File, Metadata},
     io::{self, Read as _, Write},
     os::unix::fs::{FileTypeExt as _, MetadataExt as _},
@@ -41,10 +42,16 @@ fn write(from: &Path, to: Option<&Path>, sink: impl Write) -> Result<(), Problem
     let name = name.filter(|_| !is_inside).map(PathBuf::from).unwrap_or_default();
     let mut archive = Builder::new(sink);
     let mut left = vec![(whole, name)];
+    let mut first_names = BTreeMap::<_, PathBuf>::new();
     while let Some((path, name)) = left.pop() {
         let about = fs::symlink_metadata(&path).map_err(at(&path))?;
+        let inode = (about.dev(), about.ino());
+        let original = first_names.get(&inode).map(PathBuf::as_path);
         if !name.as_os_str().is_empty() {
-            one(&mut archive, &path, &name, &about).map_err(at(&path))?;
+            one(&mut archive, &path, &name, &about, original).map_err(at(&path))?;
+        }
+        if about.is_file() && about.nlink() > 1 {
+            first_names.entry(inode).or_insert_with(|| name.clone());
         }
         if about.is_dir() {
             for entry in fs::read_dir(&path).map_err(at(&path))? {
@@ -56,13 +63,25 @@ fn write(from: &Path, to: Option<&Path>, sink: impl Write) -> Result<(), Problem
     archive.finish().map_err(at(from))
 }
 
-fn one(archive: &mut Builder<impl Write>, path: &Path, name: &Path, about: &Metadata) -> io::Result<()> {
+/// `original`: the name under which the same file is in the archive already.
+fn one(
+    archive: &mut Builder<impl Write>,
+    path: &Path,
+    name: &Path,
+    about: &Metadata,
+    original: Option<&Path>,
+) -> io::Result<()> {
     let mut header = Header::new_gnu();
     header.set_metadata(about);
     // The library writes a time before 1970 as one that the engine refuses.
     header.set_mtime(about.mtime().try_into().unwrap_or(0));
     header.set_uid(0);
     header.set_gid(0);
+    if let Some(original) = original {
+        header.set_entry_type(EntryType::Link);
+        header.set_size(0);
+        return archive.append_link(&mut header, name, original);
+    }
     let kind = about.file_type();
     if kind.is_symlink() {
         header.set_entry_type(EntryType::Symlink);
@@ -123,5 +142,18 @@ mod tests {
             let expected = expected.iter().map(|name| name.trim_start_matches('/'));
             assert_eq!(names, expected.filter(|name| !name.is_empty()).collect::<Vec<_>>());
         }
+    }
+
+    #[test]
+    fn a_second_name_of_a_file_is_packed_as_a_hard_link_to_the_first() {
+        let here = tempfile::tempdir().unwrap();
+        fs::write(here.path().join("a"), "text").unwrap();
+        fs::hard_link(here.path().join("a"), here.path().join("b")).unwrap();
+        let mut archive = Vec::new();
+        write(here.path(), Some(Path::new("/srv/new")), &mut archive).unwrap();
+        let there = tempfile::tempdir().unwrap();
+        Archive::new(&archive[..]).unpack(there.path()).unwrap();
+        let [a, b] = ["new/a", "new/b"].map(|name| fs::metadata(there.path().join(name)).unwrap());
+        assert_eq!((a.ino(), a.len()), (b.ino(), 4));
     }
 }
