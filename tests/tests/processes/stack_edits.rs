@@ -187,6 +187,21 @@ fn replacing_a_job_spares_what_has_taken_its_name_during_the_release() {
 }
 
 #[test]
+fn way_back_spares_what_has_taken_the_name_of_a_removed_service() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    let (ctl, port) = (cluster.ctl(), "ports: ['8080:80']");
+    ends(deploy(&cluster, &[("db", port), ("slow", "")], &[]), 0, "");
+    let mut other = String::new();
+    let said = deploy_during(&cluster, &[("maria", port)], || {
+        ctl.ok(&["service", "create", "--name", "s_db", "--replicas", "0", "app:1"]).expect("made");
+        other = id(&cluster, "s_db");
+        ctl.ok(&["deploy", "abort", "--detach", "s_slow"]).expect("it goes back");
+    });
+    ends(said, 3, "service s_db stays as it is");
+    assert_eq!(id(&cluster, "s_db"), other);
+}
+
+#[test]
 fn change_beside_a_paused_release_does_not_pass_for_its_arrival() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
     let (ctl, prune) = (cluster.ctl(), ["--prune", "--timeout", "30s"]);

@@ -182,8 +182,8 @@ pub(super) async fn run(
             let (id, at, made) = match send(&client, service, known).await {
                 Ok(sent) => sent,
                 Err(failure) => {
-                    // A job is removed before its successor can be refused. Bringing it back would
-                    // remove what somebody has made under its name.
+                    // A job is removed before its successor can be refused. It cannot come back
+                    // under a name that is taken.
                     let is_taken = failure.api == Some(ErrorCode::AlreadyExists);
                     let removed = known.filter(|_| service.change == Change::Again && !is_taken);
                     changed.extend(removed.map(|known| (known.id, Undo::of(service, Some(known), None))));

@@ -173,7 +173,7 @@ pub(super) async fn take_back(client: &Client, changed: &[(ServiceId, Undo)]) ->
                 })
             }
             Undo::Keep => Ok(()),
-            Undo::Restore(spec) => restore(client, spec).await.map(|restored| {
+            Undo::Restore(spec) => restore(client, *id, spec).await.map(|restored| {
                 let Some((target, is_as_before)) = restored else { return };
                 back.targets.push(target);
                 is_whole &= is_as_before;
@@ -181,7 +181,11 @@ pub(super) async fn take_back(client: &Client, changed: &[(ServiceId, Undo)]) ->
         };
         if let Err(failure) = undone {
             let known = wait::view(client, id.to_string()).await.ok();
-            let name = known.map_or_else(|| id.to_string(), |(view, _)| view.service.spec.name.clone());
+            let name = match (known, undo) {
+                (Some((view, _)), _) => view.service.spec.name.clone(),
+                (None, Undo::Restore(spec)) => spec.name.clone(),
+                (None, _) => id.to_string(),
+            };
             output::warn(format!("service {name} stays as it is: {failure}"));
             is_whole = false;
         }
@@ -311,16 +315,21 @@ async fn regains_ports(client: &Client, id: ServiceId, before: &ServiceSpec, lea
 /// Brings back a job that was replaced, and runs it again, unless its successor does what others
 /// need of it: what that has done is not undone. Also a service that was removed. Says whether it
 /// has its former secrets and configs.
-async fn restore(client: &Client, spec: &ServiceSpec) -> Result<Option<(Target, bool)>, Failure> {
+async fn restore(
+    client: &Client,
+    id: ServiceId,
+    spec: &ServiceSpec,
+) -> Result<Option<(Target, bool)>, Failure> {
     let name = spec.name.clone();
-    match wait::view(client, name.clone()).await {
+    // By now its name may mean what somebody else has made.
+    match wait::view(client, id.to_string()).await {
         Ok((view, _)) => {
             let serves = view.service.job.is_some_and(|job| job.state != JobState::Failed);
             if serves && !view.service.removing && spec.job.is_some() {
                 output::note(format!("job {name} stays: what it has done is not undone"));
                 return Ok(None);
             }
-            remove_services(client, std::slice::from_ref(&name)).await?;
+            remove_services(client, &[id.to_string()]).await?;
         }
         Err(failure) if failure.api == Some(ErrorCode::NotFound) => {}
         Err(failure) => return Err(failure),
