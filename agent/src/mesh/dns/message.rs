@@ -3,7 +3,7 @@
 use std::{net::Ipv4Addr, time::Duration};
 
 use hickory_proto::{
-    op::{Message, MessageType, OpCode, Query, ResponseCode},
+    op::{Edns, Message, MessageType, OpCode, Query, ResponseCode},
     rr::{
         DNSClass, Name, RData, Record, RecordType,
         rdata::{A, SOA},
@@ -13,6 +13,8 @@ use mesh::names::{Kind, NEGATIVE_TTL, Reply};
 
 /// Bytes of an address in an answer, whose name points to that of the question.
 const A_RECORD: usize = 16;
+/// Bytes of a datagram that no usual path has to split.
+const LONGEST_DATAGRAM: u16 = 1232;
 
 /// A question of one name.
 #[derive(Debug)]
@@ -46,7 +48,7 @@ impl Question {
 
     /// How long a datagram the asker takes.
     fn longest_datagram(&self) -> usize {
-        usize::from(self.message.max_payload()).clamp(512, 1232)
+        usize::from(self.message.max_payload().clamp(512, LONGEST_DATAGRAM))
     }
 
     /// Our answer; `None` when it is not ours to give. A datagram that cannot hold all addresses
@@ -86,6 +88,12 @@ impl Question {
         answer.metadata.recursion_available = true;
         answer.metadata.authoritative = true;
         answer.add_query(self.query.clone());
+        // Without one the asker may take us for a server that knows no EDNS (RFC 6891, 6.1.1 and 7).
+        if let Some(theirs) = &self.message.edns {
+            let mut ours = Edns::new();
+            ours.set_max_payload(LONGEST_DATAGRAM).set_dnssec_ok(theirs.flags().dnssec_ok);
+            answer.set_edns(ours);
+        }
         answer
     }
 
@@ -126,5 +134,20 @@ mod tests {
             [told(30, false), told(31, false), told(500, true)],
             [(30, false), (30, true), (500, false)]
         );
+    }
+
+    #[test]
+    fn an_answer_has_an_opt_record_if_the_question_has_one_and_still_fits() {
+        for edns in [None, Some(Edns::new())] {
+            let mut asked = Message::query();
+            asked.add_query(Query::query(Name::from_ascii("tasks.many.").expect("a name"), RecordType::A));
+            asked.edns = edns;
+            let question = Question::read(&asked.to_vec().expect("encoded")).expect("a question");
+            let addresses = (0..99).map(Ipv4Addr::from_bits).collect();
+            let bytes = question.answer(&Reply::Addresses { addresses, ttl: NEGATIVE_TTL }, false);
+            let bytes = bytes.expect("an answer");
+            assert!(bytes.len() <= 512);
+            assert_eq!(Message::from_vec(&bytes).expect("decoded").edns.is_some(), asked.edns.is_some());
+        }
     }
 }
