@@ -91,9 +91,10 @@ fn link_that_flickers_restarts_nothing() {
 
 #[test]
 fn frozen_agent_is_replaced_and_its_copies_end_when_it_is_thawed() {
-    let Some(site) = Site::start("frozen agent") else { return };
+    let Some(site) = Site::with_patient_nodes("frozen agent") else { return };
     site.create("web", 3, &["--replicas-max-per-node", "2"]);
     let name = site.node(0).name().to_owned();
+    site.make_server(0);
     site.node(0).agent().freeze().expect("frozen");
     site.becomes(0, "down");
     site.moved_off("web", 3, &name);

@@ -38,6 +38,25 @@ impl Site {
         Some(Site { cluster })
     }
 
+    /// For tests that count replicas by node. On a busy machine a server counts as lost now and
+    /// then, and gets none or loses its own.
+    fn with_patient_nodes(test: &str) -> Option<Site> {
+        let site = Site::start(test)?;
+        (0..3).for_each(|index| site.make_patient(index));
+        Some(site)
+    }
+
+    /// A workstation may be silent for 30 s. It may have been down just before it became one.
+    fn make_patient(&self, index: usize) {
+        self.ok(&["node", "update", self.node(index).name(), "--class", "workstation"]);
+        self.becomes(index, "ready");
+    }
+
+    /// For a node that is about to be lost: it is missed after a second again.
+    fn make_server(&self, index: usize) {
+        self.ok(&["node", "update", self.node(index).name(), "--class", "server"]);
+    }
+
     /// Creates a service and waits until it runs.
     fn create(&self, name: &str, replicas: usize, flags: &[&str]) {
         let count = replicas.to_string();

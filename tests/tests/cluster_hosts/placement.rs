@@ -4,19 +4,9 @@ use std::collections::BTreeSet;
 
 use super::{PATIENCE, Site};
 
-/// For tests that count replicas by node. On a busy machine a server counts as lost now and then,
-/// and gets none or loses its own; a workstation may be silent for 30 s.
-fn with_patient_nodes(test: &str) -> Option<Site> {
-    let site = Site::start(test)?;
-    for node in site.cluster.nodes() {
-        site.ok(&["node", "update", node.name(), "--class", "workstation"]);
-    }
-    Some(site)
-}
-
 #[test]
 fn drained_node_ends_empty_and_takes_work_again_when_activated() {
-    let Some(site) = with_patient_nodes("drain") else { return };
+    let Some(site) = Site::with_patient_nodes("drain") else { return };
     site.create("web", 4, &[]);
     site.create("slow", 3, &["--env", "MIMIC_IGNORE_TERM=1", "--stop-grace-period", "1s"]);
     let drained = site.cluster.ctl().say(&["node", "drain", "h1"]);
@@ -67,7 +57,7 @@ fn drained_node_ends_empty_and_takes_work_again_when_activated() {
 
 #[test]
 fn constraints_spread_and_bounds_are_kept() {
-    let Some(site) = with_patient_nodes("placement") else { return };
+    let Some(site) = Site::with_patient_nodes("placement") else { return };
     for (node, rack) in [("h1", "a"), ("h2", "a"), ("h3", "b")] {
         site.ok(&["node", "update", node, "--label-add", &format!("rack={rack}")]);
     }

@@ -6,10 +6,11 @@ use super::Site;
 
 #[test]
 fn replicas_of_a_dead_host_run_elsewhere_and_are_not_doubled_when_it_is_back() {
-    let Some(site) = Site::start("power off") else { return };
+    let Some(site) = Site::with_patient_nodes("power off") else { return };
     site.create("web", 5, &[]);
     let lost = site.node(1).name().to_owned();
     assert!(site.by_node("web").contains_key(&lost), "it has replicas: {:?}", site.by_node("web"));
+    site.make_server(1);
     site.host(1).power_off().expect("off");
     site.becomes(1, "down");
     site.moved_off("web", 5, &lost);
@@ -26,11 +27,13 @@ fn replicas_of_a_dead_host_run_elsewhere_and_are_not_doubled_when_it_is_back() {
     assert!(left.iter().all(|container| !container.running), "{left:?}");
 
     // The rejoined node takes new work.
+    site.make_patient(1);
     site.ok(&["scale", "web=9"]);
     site.whole("web", 9);
     assert!(site.by_node("web").contains_key(&lost), "{:?}", site.by_node("web"));
 
     // Two of three go: everything runs on the last one.
+    (0..2).for_each(|index| site.make_server(index));
     site.host(0).power_off().expect("off");
     site.host(1).power_off().expect("off");
     site.cluster
@@ -42,7 +45,7 @@ fn replicas_of_a_dead_host_run_elsewhere_and_are_not_doubled_when_it_is_back() {
 
 #[test]
 fn slot_of_a_job_on_a_dead_host_runs_again_elsewhere_or_the_job_fails_as_it_says() {
-    let Some(site) = Site::start("a job and a dead host") else { return };
+    let Some(site) = Site::with_patient_nodes("a job and a dead host") else { return };
     let lost = site.node(1).name().to_owned();
     let here = format!("node.hostname=={lost}");
     let create = |flags: &[&str]| {
@@ -54,6 +57,7 @@ fn slot_of_a_job_on_a_dead_host_runs_again_elsewhere_or_the_job_fails_as_it_says
         let runs = || site.by_node(job).contains_key(&lost).then_some(());
         site.cluster.ask("it to run there", super::PATIENCE, runs).expect("running");
     }
+    site.make_server(1);
     site.host(1).power_off().expect("off");
     let say = |args: &[&str]| site.cluster.ctl().say(args);
     let once = say(&["job", "wait", "once"]);
