@@ -13,6 +13,8 @@ use super::{PATIENCE, Site};
 const DENIED: i32 = 4;
 const CONFLICT: i32 = 5;
 const FROZEN: i32 = 6;
+/// The exit code when the time is over.
+const DEADLINE: i32 = 7;
 /// More than all queues on the way hold.
 const MUCH: usize = 48 << 20;
 
@@ -143,7 +145,12 @@ fn nothing_is_left_of_a_command_whose_client_has_gone() {
     site.is_gone("98766");
     assert_eq!(site.processes("98767"), Some(1));
 
-    let over = site.cluster.ctl().say(&["--timeout", "2s", "exec", "box.1", "--", "sleep", "98768"]);
+    // The node counts from its own beginning. If that is late, `orchctl` gives up before it.
+    let ended_by_node = || {
+        let over = site.cluster.ctl().say(&["--timeout", "2s", "exec", "box.1", "--", "sleep", "98768"]);
+        (over.code != DEADLINE || over.err.contains("2 s")).then_some(over)
+    };
+    let over = site.cluster.ask("the node to end it in time", PATIENCE, ended_by_node).expect("it does");
     assert!(over.code != 0 && over.err.contains("2 s"), "{over:?}");
     site.is_gone("98768");
 
