@@ -202,7 +202,8 @@ fn no_replica_changes_before_the_pre_deploy_hook_has_succeeded() {
 fn second_deployment_is_told_who_is_busy_and_a_killed_runner_changes_nothing() {
     let Some(site) = Site::start("two deployments") else { return };
     site.create("web", 3, &FLAGS);
-    // It watches each replica for a second, so that there is time to get in its way.
+    // The release waits for a paused node, so it is under way however late the second one comes.
+    site.ok(&["node", "pause", site.node().name()]);
     let mut runner = spawned(&site, &["deploy", "web", "--image", MIMIC_2, "--job", "pipeline 7"]);
     let busy = || {
         let status = site.cluster.ctl().json(&["deploy", "status", "web"]).ok()?;
@@ -214,6 +215,7 @@ fn second_deployment_is_told_who_is_busy_and_a_killed_runner_changes_nothing() {
     assert!(second.err.contains("pipeline 7") && second.err.contains(MIMIC_2), "{}", second.all());
     runner.kill().expect("killed");
     runner.wait().expect("it ended");
+    site.ok(&["node", "activate", site.node().name()]);
 
     // The same again follows it; another one may wait for its end.
     let follower = site.deploy(MIMIC_2, &[]);
@@ -222,7 +224,8 @@ fn second_deployment_is_told_who_is_busy_and_a_killed_runner_changes_nothing() {
     assert_eq!(results(&site.releases()), ["done", "done"]);
 
     let mut runner = spawned(&site, &["deploy", "web", "--image", MIMIC_1]);
-    site.cluster.ask("a deployment under way", PATIENCE, busy).expect("it began");
+    let has_begun = || (site.releases().len() == 3).then_some(());
+    site.cluster.ask("the third release", PATIENCE, has_begun).expect("it began");
     let patient = site.deploy(MIMIC_2, &["--wait-busy", "90s", "--timeout", "90s"]);
     assert_eq!(patient.code, 0, "{}", patient.all());
     runner.wait().expect("it ended");

@@ -341,9 +341,15 @@ fn again(stage: &Stage<'_>) -> Result<()> {
 fn two(stage: &Stage<'_>) -> Result<()> {
     let (one, other) =
         (stage.project.build("ENV MIMIC_VERSION=7")?, stage.project.build("ENV MIMIC_VERSION=8")?);
+    let all_nodes = |verb: &str| {
+        stage.cluster.nodes().iter().try_for_each(|node| stage.ctl(&["node", verb, node.name()]).map(drop))
+    };
+    // The release waits for paused nodes, so it is under way however late the second one comes.
+    all_nodes("pause")?;
     let first = stage.project.begin("orch:deploy", &one)?;
     under_way(stage, &one)?;
     expect(&stage.deploy(&other)?, 5, "is busy")?;
+    all_nodes("activate")?;
     expect(&ended(first)?, 0, "is done")?;
     expect(&stage.project.run("orch:deploy", &other, &[("ORCH_WAIT_BUSY", "1m")])?, 0, "is done")
 }
