@@ -215,7 +215,9 @@ fn port_that_is_taken_on_one_node_is_named_and_served_once_it_is_free() {
 #[test]
 fn hung_replica_and_cut_node_cost_no_request_that_may_be_repeated() {
     let Some(site) = Site::start("hang", 3) else { return };
-    let port = "published=80,target=8080,slow-start=0s,http,try-timeout=500ms";
+    // The only good replica has no more time than the other two: as much as lets three tries fit
+    // into a client's patience.
+    let port = "published=80,target=8080,slow-start=0s,http,try-timeout=900ms";
     site.create("web", 3, &["--publish", port, "--replicas-max-per-node", "1"]);
     site.served(80, "/version");
     let targets = vec![site.everywhere(80)[0]];
