@@ -83,7 +83,12 @@ pub fn once(
 /// # Errors
 /// It is no such span.
 pub fn weekly(text: &str, weeks: u32, zone: &TimeZone, now: Timestamp) -> Result<Vec<Window>, Wrong> {
-    let wrong = || format!("\"{text}\" is no weekly span; write such as \"Tue 08:00-Mon 08:00\"");
+    let wrong = || {
+        format!(
+            "\"{text}\" is no weekly span; write such as \"Tue 08:00-Mon 08:00\", \
+             one --weekly for each span, and the zone with --tz"
+        )
+    };
     let (from, until) = text.split_once('-').ok_or_else(wrong)?;
     let (from, until) = (moment(from).ok_or_else(wrong)?, moment(until).ok_or_else(wrong)?);
     let wraps = until <= from;
@@ -115,9 +120,18 @@ fn moment(text: &str) -> Option<(i64, Time)> {
         ("sun", Weekday::Sunday),
     ];
     let (day, time) = text.trim().split_once(' ')?;
-    let day = day.to_ascii_lowercase();
+    let (day, time) = (day.trim_end_matches(['.', ',']).to_ascii_lowercase(), time.trim());
+    // Else `Mon,Wed` would be Monday alone, and an offset behind the time would be dropped.
+    if !day.chars().all(char::is_alphabetic) || time.contains(['+', '-', '[']) {
+        return None;
+    }
     let (_, weekday) = DAYS.iter().find(|(short, _)| day.starts_with(short))?;
-    Some((i64::from(weekday.to_monday_zero_offset()), time.trim().parse().ok()?))
+    let day = i64::from(weekday.to_monday_zero_offset());
+    if time == "24:00" {
+        return Some(((day + 1) % 7, Time::midnight()));
+    }
+    let zero = if time.find(':') == Some(1) { "0" } else { "" };
+    Some((day, format!("{zero}{time}").parse().ok()?))
 }
 
 /// As the cluster counts.
@@ -144,6 +158,16 @@ mod tests {
         let windows = weekly("Sun 02:00-Sun 03:00", 3, &paris(), now).unwrap();
         let starts: Vec<String> = windows.iter().map(|window| seconds(window.from)).collect();
         assert_eq!(starts, ["2027-03-21T01:00:00Z", "2027-04-04T00:00:00Z"]);
+    }
+
+    #[test]
+    fn a_week_is_read_as_it_is_meant_or_refused() {
+        let now: Timestamp = "2026-10-21T12:00:00Z".parse().unwrap();
+        let read = |text| weekly(text, 2, &paris(), now);
+        assert_eq!(read("Fri 8:00-Sun 24:00").unwrap(), read("Fri 08:00-Mon 00:00").unwrap());
+        for text in ["Mon,Wed 08:00-Mon,Wed 17:00", "Mon 08:00+05:00-Tue 08:00+05:00"] {
+            assert!(read(text).unwrap_err().contains("one --weekly for each"), "{text}");
+        }
     }
 
     #[test]
