@@ -53,13 +53,23 @@ impl Schedule {
         let schedule = schedule.to_ascii_uppercase().replace("SUN-SUN", "SUN").replace("-SUN", "-7");
         let fields: Vec<&str> = schedule.split_whitespace().collect();
         let [minute, hour, day, month, weekday] = fields[..] else {
-            let count = fields.len();
+            let why = match fields[..] {
+                [first, ..] if first.contains("TZ=") => {
+                    "the zone is said apart, with --tz or zone:".to_owned()
+                }
+                ["@EVERY", ..] => "there is no @every, but steps: */10 as the minute is every ten".to_owned(),
+                [first] if first.starts_with('@') => "no such word; @hourly and @daily are some".to_owned(),
+                [_, _, _, _, _, _] => "6 fields, and there is none for seconds, years or a zone".to_owned(),
+                _ => format!("{} fields", fields.len()),
+            };
             let five = "write five: minute hour day month weekday, such as \"12 4 * * *\"";
-            return Err(wrong(format!("{count} fields; {five}")));
+            return Err(wrong(format!("{why}; {five}")));
         };
         // The library refuses a step that is as long as its field.
         let minute = if minute == "*/60" { "0" } else { minute };
         let hour = if hour == "*/24" { "0" } else { hour };
+        // As Kubernetes has it.
+        let [day, weekday] = [day, weekday].map(|field| if field == "?" { "*" } else { field });
         let mut options = ParseOptions::default();
         options.fallback_timezone_option = FallbackTimezoneOption::UTC;
         let parse = |fields: &[&str]| {
@@ -211,6 +221,21 @@ mod tests {
             &["2026-11-21T00:05:00Z", "2026-11-22T00:05:00Z"],
         );
         assert!(Schedule::parse("*/90 * * * *", "UTC").is_err());
+    }
+
+    #[test]
+    fn a_schedule_of_another_cron_is_read_or_told_what_differs() {
+        check("0 6 ? * MON", "UTC", "2026-11-20T17:30:00Z", &["2026-11-23T06:00:00Z"]);
+        check("0 6 1 * ?", "UTC", "2026-11-20T17:30:00Z", &["2026-12-01T06:00:00Z"]);
+        for (schedule, hint) in [
+            ("CRON_TZ=Europe/Paris 0 6 * * *", "--tz"),
+            ("@every 1h", "steps"),
+            ("@reboot", "no such word"),
+            ("0 0 6 * * *", "seconds"),
+        ] {
+            let (_, why) = Schedule::parse(schedule, "UTC").err().expect("refused");
+            assert!(why.contains(hint), "{why}");
+        }
     }
 
     #[test]
