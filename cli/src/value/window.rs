@@ -36,7 +36,7 @@ pub fn time(text: &str, zone: &TimeZone) -> Result<Timestamp, Wrong> {
 }
 
 /// A duration, or how long ago a time is by this machine's clock and zone, and `margin` seconds
-/// more: a node counts back from its own present, a moment later.
+/// more: a node counts back from its own present, a moment later. A time may be seconds since 1970.
 ///
 /// # Errors
 /// It is neither.
@@ -44,8 +44,14 @@ pub fn age(text: &str, margin: i64) -> Result<Duration, Wrong> {
     let ago = |at: Timestamp| Timestamp::now().duration_since(at) + jiff::SignedDuration::from_secs(margin);
     let wrong =
         |_| format!("\"{text}\" is no duration and no time; write such as 2h, 3d or 2026-11-23T08:00");
-    let of_time =
-        || Ok(Duration::try_from(ago(time(text, &TimeZone::system()).map_err(wrong)?)).unwrap_or_default());
+    let at = || match text.parse::<i64>() {
+        // Other numbers are a duration without its unit, or a date such as 20261123 or 202611230800.
+        Ok(seconds @ 1_000_000_000..=9_999_999_999) => {
+            Timestamp::from_second(seconds).map_err(|error| error.to_string())
+        }
+        _ => time(text, &TimeZone::system()),
+    };
+    let of_time = || Ok(Duration::try_from(ago(at().map_err(wrong)?)).unwrap_or_default());
     super::duration(text).or_else(|_| of_time())
 }
 
@@ -183,6 +189,9 @@ mod tests {
         assert_eq!(seconds(window.until), "2026-11-23T04:00:00Z");
         let window = read(None, Some("2026-11-23T08:00:00-05:00"), None).unwrap();
         assert_eq!(seconds(window.until), "2026-11-23T13:00:00Z");
+        assert!(read(None, Some("2026112408"), None).unwrap_err().contains("no time"));
+        assert!(age("1700000000", 0).unwrap().as_secs() > 86_400);
+        assert!(age("600", 0).is_err() && age("202611230800", 0).is_err());
         assert!(read(None, None, None).unwrap_err().contains("--until"));
         assert!(read(None, Some("tomorrow"), None).unwrap_err().contains("no time"));
         assert!(read(Some("2026-12-02T00:00"), Some("2026-12-01T00:00"), None).is_err());
