@@ -4,7 +4,7 @@
 //! Its input and output never pass the core: the agent opens a stream to this manager's shell, and the client has one too. The
 //! handle of the request stays open as long as both, so that the right to it is asked for again and again (see `held`).
 
-use std::cmp::Reverse;
+use std::{cmp::Reverse, time::Duration};
 
 use control::NODES_CONNECT;
 use model::{
@@ -40,6 +40,9 @@ pub(crate) const SINCE: u32 = 9;
 const LOADS_SINCE: u32 = 12;
 /// The same of copies from a container that has ended.
 const PREVIOUS_SINCE: u32 = 14;
+/// For so long work waits for an agent that may be restarting. Less than clients ask again, so that
+/// they hear a refusal if it stays away.
+const AGENT_RETURNS: Duration = Duration::from_secs(10);
 
 /// Commands that run.
 #[derive(Default)]
@@ -285,11 +288,19 @@ impl Manager {
     }
 
     /// Whether a node is ready, and may not have found this manager yet: its lead is new.
-    pub(crate) fn is_reconnecting(&self, node: Option<NodeId>) -> bool {
+    fn is_reconnecting(&self, node: Option<NodeId>) -> bool {
         let is_ready =
             node.and_then(|id| self.store.node(id)).is_some_and(|node| node.state == NodeState::Ready);
         let is_new = self.lead.as_ref().is_some_and(|lead| self.now.mono < lead.began + NODES_CONNECT);
         is_ready && is_new && self.agent_of(node).is_none()
+    }
+
+    /// Whether a node that is not connected is likely to be in a moment: the lead is new, or it is
+    /// ready and was heard lately, as when its agent restarts.
+    pub(crate) fn is_coming(&self, node: NodeId) -> bool {
+        let silence = self.lead.as_ref().and_then(|lead| lead.liveness.silence(node, self.now.mono));
+        let is_restarting = self.is_ready(node) && silence.is_some_and(|silence| silence < AGENT_RETURNS);
+        self.is_reconnecting(Some(node)) || (is_restarting && self.agent_of(Some(node)).is_none())
     }
 
     /// Whether a question to these nodes is better asked now than in a moment.
@@ -313,8 +324,8 @@ impl Manager {
 
     /// The refusal of work on a node that is not connected. Clients ask again while it reconnects.
     pub(crate) fn not_connected(&self, node: Option<NodeId>, message: String) -> ApiError {
-        let code = if self.is_reconnecting(node) { ErrorCode::Unavailable } else { ErrorCode::Conflict };
-        ApiError::new(code, message)
+        let is_coming = node.is_some_and(|node| self.is_coming(node));
+        ApiError::new(if is_coming { ErrorCode::Unavailable } else { ErrorCode::Conflict }, message)
     }
 
     pub(crate) fn agent_of(&self, node: Option<NodeId>) -> Option<(u64, &Open)> {

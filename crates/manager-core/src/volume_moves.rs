@@ -565,7 +565,7 @@ impl Manager {
         moving.step == MoveStep::Fill && !is_own
     }
 
-    fn is_ready(&self, node: NodeId) -> bool {
+    pub(crate) fn is_ready(&self, node: NodeId) -> bool {
         self.store.node(node).is_some_and(|node| node.state == NodeState::Ready)
     }
 

@@ -149,6 +149,24 @@ fn new_leader_has_clients_ask_again_for_a_node_that_has_not_found_it_yet() {
 }
 
 #[test]
+fn clients_ask_again_while_an_agent_restarts_and_are_refused_if_it_stays_away() {
+    let mut world = world(310);
+    world.run_for(control::NODES_CONNECT);
+    let node = *world.agents.keys().next().expect("a node");
+    world.say(node, AgentMessage::Goodbye { hold: MINUTE });
+    world.away.insert(node);
+    world.hang_up(node);
+    for (pause, expected) in [(2, ErrorCode::Unavailable), (10, ErrorCode::Conflict)] {
+        world.run_for(Duration::from_secs(pause));
+        let exec = Box::new(Exec { work: Work::Data(Box::default()), ..Exec::default() });
+        let handle = world.ask(ONE, admin(), Some(pause), Request::Exec { of: "data".into(), exec });
+        world.until("an answer", |world| world.answer(handle).is_some());
+        let refusal = world.answer(handle).cloned().expect("an answer").expect_err("it is away");
+        assert!(refusal.code == expected && refusal.message.contains("connected"), "{refusal:?}");
+    }
+}
+
+#[test]
 fn failed_backup_is_tried_again_and_told_when_two_are_missing() {
     let mut world = world(302);
     world.run_for(11 * MINUTE);
