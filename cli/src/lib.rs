@@ -36,6 +36,10 @@ pub fn main() -> ExitCode {
         }
     };
     let code = runtime.block_on(run());
+    // To systemd an end by SIGTERM is a clean one, and an exit code of 143 is not.
+    if let Some(signal) = terminal::ending_signal() {
+        terminal::end_by(signal);
+    }
     // A read of standard input or the lookup of a name cannot be given up, and is not waited for.
     runtime.shutdown_timeout(Duration::from_secs(1));
     ExitCode::from(code)
@@ -56,13 +60,16 @@ async fn run() -> u8 {
     let json = cli.global.json;
     match cmd::run(cli).await {
         Ok(code) => code.0,
-        Err(failure) => {
+        Err(mut failure) => {
+            if let Some(code) = terminal::ending_signal().and_then(|signal| u8::try_from(128 + signal).ok()) {
+                failure.code = exit::Code(code);
+            }
             output::failure(&failure, json);
             // A shell goes on with its script, to the next deployment perhaps, unless the command
             // ends by the signal. It says 130 of that too.
             let is_typed = std::io::stdin().is_terminal() || std::io::stderr().is_terminal();
             if failure.code == exit::Code::INTERRUPTED && is_typed {
-                terminal::end_as_interrupted();
+                terminal::end_by(signal_hook::consts::SIGINT);
             }
             failure.code.0
         }

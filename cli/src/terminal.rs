@@ -2,19 +2,26 @@
 
 use std::{
     io::{self, BufRead as _, IsTerminal as _, Write as _},
-    sync::LazyLock,
+    sync::{LazyLock, OnceLock},
+    time::Duration,
 };
 
 use model::printable::printable;
 use rustix::process::{Signal, kill_current_process_group};
 use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, tcgetattr, tcsetattr};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use tokio::{
-    signal::unix::{SignalKind, signal},
+    signal::unix::{self, SignalKind, signal},
     sync::broadcast,
 };
 use zeroize::Zeroizing;
 
 use crate::exit::{Code, Failure};
+
+/// How long a command has after SIGTERM or SIGHUP: one whose output nobody takes would never end.
+const TIME_TO_END: Duration = Duration::from_secs(3);
+
+static ENDING_SIGNAL: OnceLock<i32> = OnceLock::new();
 
 /// A line from the terminal. `otherwise`: the flags that say it where there is none.
 ///
@@ -81,20 +88,17 @@ fn unreadable(error: io::Error) -> Failure {
     Failure::error(format!("cannot ask: {error}"))
 }
 
-/// Waits for Ctrl-C. While nobody waits for it, it ends the process as if nobody ever had: with
-/// tokio's `ctrl_c` alone it would be lost, and a command would go on to remove things.
+/// Waits for Ctrl-C, SIGTERM or SIGHUP. While nobody waits for them, they end the process as if
+/// nobody ever had: with tokio's `ctrl_c` alone they would be lost, and a command would go on to
+/// remove things.
 pub async fn interrupted() {
     static HEARD: LazyLock<broadcast::Sender<()>> = LazyLock::new(|| {
         let heard = broadcast::Sender::new(1);
-        if let Ok(mut signals) = signal(SignalKind::interrupt()) {
-            let heard = heard.clone();
-            tokio::spawn(async move {
-                while signals.recv().await.is_some() {
-                    if heard.send(()).is_err() {
-                        end_as_interrupted();
-                    }
-                }
-            });
+        let others = [SIGTERM, SIGHUP].into_iter().filter(|number| is_heeded(*number));
+        for number in others.chain([SIGINT]) {
+            if let Ok(signals) = signal(SignalKind::from_raw(number)) {
+                tokio::spawn(pass_on(number, signals, heard.clone()));
+            }
         }
         heard
     });
@@ -102,7 +106,51 @@ pub async fn interrupted() {
     let _ = HEARD.subscribe().recv().await;
 }
 
-/// Ends the process by the signal of Ctrl-C.
-pub fn end_as_interrupted() {
-    let _ = signal_hook::low_level::emulate_default_handler(signal_hook::consts::SIGINT);
+async fn pass_on(number: i32, mut signals: unix::Signal, heard: broadcast::Sender<()>) {
+    while signals.recv().await.is_some() {
+        if number != SIGINT {
+            let _ = ENDING_SIGNAL.set(number);
+        }
+        if heard.send(()).is_err() {
+            end_by(number);
+        }
+        if number != SIGINT {
+            tokio::time::sleep(TIME_TO_END).await;
+            end_by(number);
+        }
+    }
+}
+
+/// Whether the process does not ignore the signal, as it does SIGHUP under `nohup`. Listening would
+/// undo that. Asking `sigaction` needs unsafe code.
+fn is_heeded(number: i32) -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    let ignored = ignored.and_then(|mask| u128::from_str_radix(mask.trim(), 16).ok());
+    ignored.is_some_and(|mask| mask & (1 << (number - 1)) == 0)
+}
+
+/// SIGTERM or SIGHUP, if that and not a person's Ctrl-C has [`interrupted`] the command.
+pub fn ending_signal() -> Option<i32> {
+    ENDING_SIGNAL.get().copied()
+}
+
+/// Ends the process by a signal.
+pub fn end_by(number: i32) -> ! {
+    // The first process of a container cannot end so, and would abort.
+    if std::process::id() != 1 {
+        let _ = signal_hook::low_level::emulate_default_handler(number);
+    }
+    std::process::exit(128 + number)
+}
+
+#[cfg(test)]
+mod tests {
+    use signal_hook::consts::{SIGKILL, SIGPIPE};
+
+    #[test]
+    fn a_signal_that_is_ignored_is_not_listened_for() {
+        // Every Rust program ignores the first, and none can ignore the second.
+        assert_eq!([SIGPIPE, SIGKILL].map(super::is_heeded), [false, true]);
+    }
 }

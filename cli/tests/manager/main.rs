@@ -29,6 +29,7 @@ use model::{
     validate::Problem,
 };
 use objects::{changed, failed, node, service, source, view, with_migration, with_new_secret};
+use rustix::process::Signal;
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 const CREATE: &str = "service create --name ispyb ispyb:1.2";
@@ -441,12 +442,17 @@ async fn a_timeout_exits_7_and_says_that_the_change_goes_on() {
 
 #[tokio::test]
 async fn ctrl_c_exits_130_and_changes_nothing() {
-    interrupt(Stdio::null(), Some(130)).await;
+    interrupt(Signal::INT, Stdio::null(), Some(130)).await;
+}
+
+#[tokio::test]
+async fn sigterm_says_what_goes_on_and_ends_by_the_signal() {
+    interrupt(Signal::TERM, Stdio::null(), None).await;
 }
 
 #[tokio::test]
 async fn ctrl_c_at_a_terminal_ends_by_the_signal_so_that_a_script_ends_too() {
-    interrupt(std::fs::File::open("/dev/ptmx").expect("a terminal").into(), None).await;
+    interrupt(Signal::INT, std::fs::File::open("/dev/ptmx").expect("a terminal").into(), None).await;
 }
 
 #[tokio::test]
@@ -474,7 +480,7 @@ async fn ctrl_c_after_a_wait_still_ends_the_command() {
     let orchctl = site.start(&manager, "service rm ispyb");
     within(is_asked.notified()).await;
     let pid = rustix::process::Pid::from_raw(orchctl.pid()).expect("it runs");
-    rustix::process::kill_process(pid, rustix::process::Signal::INT).expect("interrupted");
+    rustix::process::kill_process(pid, Signal::INT).expect("interrupted");
     assert_eq!(orchctl.end().await.code, None);
 }
 
@@ -491,7 +497,7 @@ async fn a_token_that_is_gone_does_not_keep_the_next_one_valid() {
     assert_eq!(manager.asked()[1].1, Request::RevokeToken(second));
 }
 
-async fn interrupt(input: Stdio, code: Option<i32>) {
+async fn interrupt(signal: Signal, input: Stdio, code: Option<i32>) {
     let site = Site::new();
     let manager = site.manager(Vec::new(), standing(|| view(TaskState::Starting))).await;
     let mut orchctl = site.start_on(input, &[&manager.address], CREATE);
@@ -500,7 +506,7 @@ async fn interrupt(input: Stdio, code: Option<i32>) {
     while let Some(line) = within(lines.next_line()).await.expect("readable") {
         if line.contains("starting") {
             let pid = rustix::process::Pid::from_raw(orchctl.pid()).expect("it runs");
-            rustix::process::kill_process(pid, rustix::process::Signal::INT).expect("interrupted");
+            rustix::process::kill_process(pid, signal).expect("interrupted");
         }
         said.push_str(&line);
     }

@@ -13,10 +13,7 @@ use crossterm::{
     terminal::{self, Clear, ClearType, EnterAlternateScreen, LeaveAlternateScreen},
 };
 use model::request::{Reply, Request, Response};
-use tokio::{
-    signal::unix::{SignalKind, signal},
-    sync::mpsc,
-};
+use tokio::sync::mpsc;
 
 use super::{
     Seen,
@@ -94,7 +91,6 @@ pub async fn show(client: Client, every: Duration) -> Result<Code, Failure> {
     let mut asking = Box::pin(next());
     // The terminal is to be left as it was found.
     let mut interrupted = std::pin::pin!(crate::terminal::interrupted());
-    let mut terminated = signal(SignalKind::terminate()).map_err(broken)?;
     loop {
         draw(&mut view).map_err(broken)?;
         tokio::select! {
@@ -105,7 +101,6 @@ pub async fn show(client: Client, every: Duration) -> Result<Code, Failure> {
                 }
                 asking = Box::pin(next());
             }
-            _ = terminated.recv() => return Ok(Code::DONE),
             () = &mut interrupted => return Ok(Code::INTERRUPTED),
             event = keys.recv() => match event {
                 Some(Event::Key(key)) => match view.press(key) {

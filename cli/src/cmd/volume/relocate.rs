@@ -40,6 +40,13 @@ pub(super) async fn run(session: &Session, client: &Client, wanted: Move) -> Res
     let moved = tokio::select! {
         moved = follow(client, &name, host) => moved?,
         () = crate::terminal::interrupted() => {
+            // A lost session is nobody's wish to give up hours of copying.
+            if crate::terminal::ending_signal().is_some() {
+                let message = format!(
+                    "no longer waiting; the move goes on. Give it up: orchctl volume move {name} --cancel"
+                );
+                return Err(Failure::new(Code::INTERRUPTED, message));
+            }
             output::note("the move is being given up; another Ctrl-C ends only this command");
             let message = tokio::select! {
                 ended = client.change(request(None)) => {
