@@ -6,13 +6,14 @@
 use std::{
     fs,
     io::{BufRead as _, IsTerminal as _},
-    os::unix::fs::PermissionsExt as _,
+    os::{fd::AsFd, unix::fs::PermissionsExt as _},
     path::Path,
     time::Duration,
 };
 
 use anyhow::{Context, Result, bail, ensure};
-use rustix::termios::{LocalModes, OptionalActions, tcgetattr, tcsetattr};
+use rustix::process::{Signal, kill_current_process_group};
+use rustix::termios::{LocalModes, OptionalActions, SpecialCodeIndex, tcgetattr, tcsetattr};
 use seal::Keyring;
 use telemetry::{output, say};
 use tokio::{
@@ -164,21 +165,61 @@ fn new_passphrase() -> Result<Zeroizing<Vec<u8>>> {
 /// There is none.
 pub fn ask(prompt: &str) -> Result<Zeroizing<Vec<u8>>> {
     let stdin = std::io::stdin();
-    let shown = stdin.is_terminal().then(|| tcgetattr(&stdin)).transpose()?;
-    if let Some(shown) = &shown {
-        output::err(prompt);
-        let mut hidden = shown.clone();
-        hidden.local_modes.remove(LocalModes::ECHO);
-        tcsetattr(&stdin, OptionalActions::Flush, &hidden)?;
-    }
     let mut line = Zeroizing::new(String::new());
-    let read = stdin.lock().read_line(&mut line);
-    if let Some(shown) = &shown {
-        tcsetattr(&stdin, OptionalActions::Flush, shown)?;
+    if stdin.is_terminal() {
+        let typed = hidden_line(&stdin, || output::err(prompt));
         output::err("\n");
+        let Some(typed) = typed.context("cannot read the passphrase")? else {
+            let _ = kill_current_process_group(Signal::INT);
+            bail!("interrupted");
+        };
+        line = typed;
+    } else {
+        stdin.lock().read_line(&mut line).context("cannot read the passphrase")?;
     }
-    read.context("cannot read the passphrase")?;
     let line = Zeroizing::new(line.trim_end_matches(['\r', '\n']).as_bytes().to_vec());
     ensure!(!line.is_empty(), "there is no passphrase on standard input");
     Ok(line)
+}
+
+/// `None`: Ctrl-C, which is a key here: as a signal it would leave the terminal without echo.
+fn hidden_line(terminal: &impl AsFd, prompt: impl FnOnce()) -> Result<Option<Zeroizing<String>>> {
+    let shown = tcgetattr(terminal)?;
+    let interrupt = shown.special_codes[SpecialCodeIndex::VINTR];
+    let mut hidden = shown.clone();
+    hidden.local_modes.remove(LocalModes::ECHO | LocalModes::ISIG);
+    hidden.special_codes[SpecialCodeIndex::VEOL] = interrupt;
+    tcsetattr(terminal, OptionalActions::Flush, &hidden)?;
+    prompt();
+    // One read of a terminal is one line, of at most 4,096 bytes.
+    let mut line = Zeroizing::new([0_u8; 4096]);
+    let read = rustix::io::read(terminal, &mut line[..]);
+    tcsetattr(terminal, OptionalActions::Flush, &shown)?;
+    let line = &line[..read?];
+    if line.last() == Some(&interrupt) {
+        return Ok(None);
+    }
+    Ok(Some(Zeroizing::new(str::from_utf8(line)?.to_owned())))
+}
+
+#[cfg(test)]
+mod tests {
+    use rustix::pty::{OpenptFlags, ioctl_tiocgptpeer, openpt, unlockpt};
+
+    use super::*;
+
+    #[test]
+    fn the_terminal_shows_input_again_after_a_passphrase_and_after_ctrl_c() {
+        let flags = OpenptFlags::RDWR | OpenptFlags::NOCTTY | OpenptFlags::CLOEXEC;
+        let keyboard = openpt(flags).unwrap();
+        unlockpt(&keyboard).unwrap();
+        let terminal = ioctl_tiocgptpeer(&keyboard, flags).unwrap();
+        let before = tcgetattr(&terminal).unwrap().local_modes;
+        for (keys, expected) in [("secret\n", Some("secret\n")), ("sec\x03\n", None)] {
+            let press = || assert_eq!(rustix::io::write(&keyboard, keys.as_bytes()), Ok(keys.len()));
+            let line = hidden_line(&terminal, press).unwrap();
+            assert_eq!(line.as_deref().map(String::as_str), expected);
+            assert_eq!(tcgetattr(&terminal).unwrap().local_modes, before);
+        }
+    }
 }
