@@ -13,7 +13,6 @@ use model::{
     exec::{Exec, Program, Work},
     id::{NodeId, TaskId},
     identity::Identity,
-    node::NodeState,
     request::{ApiError, ErrorCode, ExecEnd, ExecPlace, Request, Response},
     service::{Mode, Service, ServiceSpec},
     session::ManagerMessage,
@@ -289,8 +288,7 @@ impl Manager {
 
     /// Whether a node is ready, and may not have found this manager yet: its lead is new.
     fn is_reconnecting(&self, node: Option<NodeId>) -> bool {
-        let is_ready =
-            node.and_then(|id| self.store.node(id)).is_some_and(|node| node.state == NodeState::Ready);
+        let is_ready = node.is_some_and(|node| self.is_ready(node));
         let is_new = self.lead.as_ref().is_some_and(|lead| self.now.mono < lead.began + NODES_CONNECT);
         is_ready && is_new && self.agent_of(node).is_none()
     }
