@@ -1,4 +1,5 @@
-//! What a person types: a line, and a password that the terminal does not show.
+//! What a person types: a line, and a password that the terminal does not show. Also the signals
+//! that end a command: Ctrl-C, SIGTERM and SIGHUP.
 
 use std::{
     io::{self, BufRead as _, IsTerminal as _, Write as _},
