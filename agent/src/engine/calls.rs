@@ -193,7 +193,9 @@ impl Engine {
             }
             Err(error) => {
                 // One that may be there all the same still gets its places.
-                if let Some(labels) = labels_of(&request).filter(|_| !error.kind.is_uncertain()) {
+                if let Some(labels) = labels_of(&request)
+                    && !self.may_be_made(&request.name, error.kind).await
+                {
                     self.withdraw_docker_api(&held_for(Some(labels)));
                     self.release(labels, Holds::forget).await;
                 }
@@ -213,6 +215,15 @@ impl Engine {
         self.connect(&created.id, request.networks.get(1..).unwrap_or_default()).await.map_err(creating)?;
         self.link_docker_api(&created.id, &request.spec).await?;
         Ok(OpOutcome::Created { id: created.id })
+    }
+
+    /// Whether a container may be there, or still come, although its create has failed so.
+    async fn may_be_made(&self, name: &str, failure: EngineErrorKind) -> bool {
+        if failure != EngineErrorKind::Other {
+            return failure.is_uncertain();
+        }
+        // The call is over, so a look settles it. No removal follows for what was never made.
+        !self.inspect(name).await.is_err_and(|error| error.kind == EngineErrorKind::NotFound)
     }
 
     /// Off the runtime's thread: each port takes milliseconds, and there may be a hundred.

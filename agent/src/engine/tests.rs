@@ -2,6 +2,7 @@
 
 use std::{
     collections::BTreeSet,
+    os::unix::net::UnixListener,
     sync::{Arc, LazyLock},
     time::Duration,
 };
@@ -35,9 +36,10 @@ use tests::{
 };
 use tokio::sync::mpsc;
 
-use super::{Engine, Parts, watch};
+use super::{Engine, Parts, hold::Holds, watch};
 use crate::{
     attempts::{Attempts, Line, What},
+    files::Files,
     kept::keeper::Keeper,
     logs::{self, Wanted},
     ours::Ours,
@@ -645,5 +647,32 @@ async fn an_engine_that_is_newer_than_our_types_is_asked_in_their_version() {
         let listed = engine.client().await.unwrap().list_containers(Some(all)).await.unwrap();
         let call = listed[0].id.clone().unwrap();
         assert!(call.starts_with(&format!("GET {prefix}/containers/json?all=true")), "{call}");
+    }
+}
+
+#[tokio::test]
+async fn places_are_released_after_a_failed_create_if_the_engine_has_no_such_container() {
+    if !rustix::process::geteuid().is_root() {
+        eprintln!("not run as root: nothing is mounted");
+        return;
+    }
+    let (memory, data) = (tempfile::tempdir_in("/dev/shm").unwrap(), tempfile::tempdir().unwrap());
+    let socket = memory.path().join("engine.sock");
+    let _listener = UnixListener::bind(&socket).unwrap();
+    let holds = Holds::new(Files::new(Some(memory.path()), OURS.node), &socket);
+    let (source, target) = (MountSource::Bind(data.path().to_str().unwrap().into()), "/data".into());
+    let mounts = vec![Mount { source, target, read_only: false, cache: false, shared: false }];
+    let mut spec = ContainerSpec { mounts, ..mimic() };
+    spec.security.network_host = true;
+    for (look, stays_held) in [(503, true), (404, false)] {
+        let mut engine = super::testing::scripted(move |call| {
+            let status = if call.starts_with("POST") { 500 } else { look };
+            (status, serde_json::json!({ "message": "no" }))
+        });
+        Arc::get_mut(&mut engine.0).unwrap().holds = Some(holds.clone());
+        let failure = refused(&engine, EngineCall::Create(Box::new(request(1, spec.clone())))).await;
+        let is_held = holds.has_any();
+        holds.forget_all();
+        assert_eq!((failure, is_held), (EngineErrorKind::Other, stays_held));
     }
 }
