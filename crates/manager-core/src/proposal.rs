@@ -345,6 +345,8 @@ impl Manager {
             Purpose::Probe { handle, refusal } => {
                 let result = match applied.outcome {
                     Ok(answer) if applied.replay => Ok(changed(answer, index)),
+                    // The shell has made another attempt then, and only this answer leads to it.
+                    Err(stale @ Rejection::Stale { .. }) if applied.replay => Err(stale.into()),
                     Ok(_) | Err(_) => Err(*refusal),
                 };
                 self.reply(handle, result);

@@ -12,6 +12,7 @@ use model::{
     job::JobPolicy,
     network::{AddressPool, NetworkSpec},
     node::Availability,
+    obstacle::Obstacle,
     request::{Consistency, ErrorCode, NodeChange, Request, Response},
     service::{CanaryPolicy, Promotion, ReleaseNote, RestartCondition, RolloutStep, ServiceSpec},
 };
@@ -505,6 +506,26 @@ fn a_deployment_changes_the_image_alone_and_a_second_one_is_told_who_is_in_the_w
     for request in [deploy("web:4"), steer(RolloutStep::Pause)] {
         assert_eq!(world.insist(viewer.clone(), request).expect_err("may only read").code, ErrorCode::Denied);
     }
+}
+
+#[test]
+fn a_retry_of_a_deployment_that_went_stale_is_told_so_and_not_that_the_service_is_busy() {
+    let mut world = World::new(1);
+    world.create("web", 0);
+    world.run_for(Duration::from_secs(1));
+    let is_stale = |world: &mut World, id| {
+        let error = world.insist_as(admin(), id, deploy("web:2")).expect_err("not deployed");
+        assert_eq!(error.code, ErrorCode::Conflict, "{error}");
+        Obstacle::Changed.is_in(&error.message)
+    };
+    world.ask(ONE, admin(), Some(41), Request::ScaleServices(vec![("web".into(), 2)]));
+    assert!(is_stale(&mut world, 42));
+    world.run_for(Duration::from_secs(1));
+    let canary = Some(CanaryPolicy { promotion: Promotion::Manual, ..CanaryPolicy::default() });
+    let note = Box::new(ReleaseNote { canary, ..ReleaseNote::default() });
+    world.admin(Request::Deploy { service: "web".into(), image: "web:3".into(), note });
+    assert!(!is_stale(&mut world, 43), "a new request finds it busy");
+    assert!(is_stale(&mut world, 42));
 }
 
 #[test]
