@@ -164,7 +164,7 @@ pub struct RaftMessage {
     /// A read's number, or the word that forces a vote.
     #[serde(default)]
     pub context: Bytes,
-    /// The cluster's time, in a heartbeat. It is the caller's to write and to read.
+    /// The cluster's time, in a heartbeat or a vote. It is the caller's to write and to read.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub time: Option<ClusterTime>,
 }

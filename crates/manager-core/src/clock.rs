@@ -34,7 +34,7 @@ impl Stamps {
         }
     }
 
-    /// The time in a leader's heartbeat. One that is behind the slowest pace has waited somewhere.
+    /// The time in a heartbeat or a vote. One that is behind the slowest pace has waited somewhere.
     pub(crate) fn hear_time(&mut self, time: ClusterTime, now: Now) {
         if time >= self.last + now.mono.since(self.at) * 9 / 10 {
             self.hear(time, now);
@@ -50,6 +50,11 @@ impl Stamps {
         let passed = now.mono.since(self.at);
         let (slow, fast) = (self.last + passed * 9 / 10, self.last + passed * 11 / 10);
         ClusterTime(now.wall.0.clamp(slow.0, fast.0).max(next))
+    }
+
+    /// The cluster's time now; `None`: there is only the wall clock to go by.
+    pub(crate) fn known(&self, now: Now) -> Option<ClusterTime> {
+        self.heard.then(|| self.peek(now))
     }
 
     /// Gives out a stamp.

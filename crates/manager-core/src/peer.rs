@@ -60,13 +60,15 @@ impl Manager {
     }
 
     /// Heartbeats tell the time: a quiet cluster writes no entry for days, and a member that was
-    /// started or woken meanwhile would lead by its own clock.
+    /// started or woken meanwhile would lead by its own clock. Votes tell it too, for one that is
+    /// elected before it has heard a heartbeat.
     pub(crate) fn send_raft(&mut self, to: MemberId, mut message: consensus::Message) {
-        if let consensus::Message::Raft(raft) = &mut message
-            && raft.kind == Kind::Heartbeat
-            && self.lead.is_some()
-        {
-            raft.time = Some(self.stamps.take(self.now));
+        if let consensus::Message::Raft(raft) = &mut message {
+            if raft.kind == Kind::Heartbeat && self.lead.is_some() {
+                raft.time = Some(self.stamps.take(self.now));
+            } else if raft.kind == Kind::RequestVoteResponse {
+                raft.time = self.stamps.known(self.now);
+            }
         }
         self.send_peer(to, &PeerMessage::Raft(Box::new(message)));
     }
@@ -98,6 +100,8 @@ impl Manager {
             && let Some(time) = raft.time
             && raft.term >= self.node.term()
             && self.lead.is_none()
+            // A voter's time is no better than one that was heard here: it may have been cut off.
+            && (raft.kind == Kind::Heartbeat || self.stamps.known(self.now).is_none())
         {
             self.stamps.hear_time(time, self.now);
         }

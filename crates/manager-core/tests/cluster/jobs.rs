@@ -239,6 +239,29 @@ fn a_manager_that_was_started_in_a_quiet_cluster_does_not_lead_by_its_own_clock(
 }
 
 #[test]
+fn a_manager_that_is_elected_before_any_heartbeat_takes_the_time_of_its_voter() {
+    let mut world = World::of_three(28);
+    world.run_for(Duration::from_secs(3));
+    let leader = world.leader().expect("a leader");
+    let followers: Vec<_> = world.hosts.keys().copied().filter(|id| *id != leader).collect();
+    let (voter, restarted) = (followers[0], followers[1]);
+    // The voter lacks an entry, so that it cannot be elected.
+    world.cut.insert(voter);
+    world.create("first", 0);
+    let before = ClusterTime(world.now.wall.0);
+    world.crash(leader);
+    world.crash(restarted);
+    world.run_for(Duration::from_secs(1));
+    world.now.wall.0 += 86_400_000_000;
+    world.restart(restarted);
+    world.cut.clear();
+    world.until("it leads", |world| world.leader() == Some(restarted));
+    world.create("last", 0);
+    let passed = world.store(restarted).time().since(before);
+    assert!(passed < Duration::from_secs(60), "{passed:?}");
+}
+
+#[test]
 fn runs_that_may_overlap_do_not_write_to_one_volume() {
     let mut world = World::new(27);
     let declared = |overlap, shared| {
