@@ -145,11 +145,13 @@ impl Networks {
     }
 
     /// Removes what nobody wants any more. What containers still use stays until they are gone; whether anything is left.
-    async fn tidy(&self, engine: &Engine, wanted: &[NetworkRoute]) -> Result<bool, String> {
+    async fn tidy(&self, engine: &Engine, wanted: impl Fn() -> Vec<NetworkRoute>) -> Result<bool, String> {
         let mut made = self.0.made.lock().await;
         // One that was removed and declared again has the same name, and another bridge.
         let names = |network: &NetworkRoute| (plan::engine_name(network), plan::bridge_name(network));
-        let wanted: Vec<(String, String)> = wanted.iter().map(names).collect();
+        // Not before the lock: its last holder may have made a new one, for a container that does
+        // not run yet.
+        let wanted: Vec<(String, String)> = wanted().iter().map(names).collect();
         let mut left = Vec::new();
         for found in engine.networks(self.0.ours).await? {
             if wanted.contains(&found) || !engine.remove_network(&found.0).await {
@@ -196,8 +198,8 @@ impl Networks {
                 firewall.note(&rules::list(self.0.ours.node).await);
                 let made = self.make(&engine, &networks).await;
                 // What is left of before may be what stands in the way.
-                let mended = made.and(self.tidy(&engine, &networks).await);
-                busy = mended != Ok(false);
+                let mended = made.and(self.tidy(&engine, || wanted.borrow().clone()).await);
+                busy = mended != Ok(false) || !networks.is_empty();
                 let mut problems: Vec<String> = mended.err().into_iter().collect();
                 if networks.is_empty() {
                     firewall = Firewall::default();
@@ -232,7 +234,7 @@ impl Networks {
     pub async fn remove_all(&self, engine: &Engine) -> Result<(), String> {
         // Other nodes of the same engine may have containers in it.
         engine.remove_network(crate::engine::ISOLATED).await;
-        if !self.tidy(engine, &[]).await? {
+        if !self.tidy(engine, Vec::new).await? {
             return Ok(());
         }
         // Their routes keep this machine from those addresses.
@@ -299,6 +301,7 @@ fn bridges(aliases: &[&str]) -> Vec<String> {
 mod tests {
     use std::sync::{Arc, Mutex};
 
+    use futures_util::FutureExt as _;
     use model::id::{ClusterId, NetworkId, NodeId};
     use serde_json::json;
 
@@ -319,6 +322,29 @@ mod tests {
             assert!(problems.concat().contains("such as web are cut off"), "{problems:?}");
         }
         assert!(networks.cut_off(&with("second")).await.is_empty());
+    }
+
+    #[tokio::test]
+    async fn network_that_is_made_for_a_container_while_others_are_mended_stays() {
+        let ours = Ours { cluster: ClusterId(1), node: NodeId(u64::MAX) };
+        let networks = Networks::new(ours, Path::new(""), Arc::default(), 0);
+        let (network, name, base) = (NetworkId(1), "shop".into(), [10, 128, 0, 0].into());
+        let new = NetworkRoute { network, name, base, number: 1, internal: false };
+        let options = json!({ "com.docker.network.bridge.name": plan::bridge_name(&new) });
+        let listed = json!([{ "Name": plan::engine_name(&new), "Options": options }]);
+        let (calls, heard) = std::sync::mpsc::channel();
+        let engine = scripted(move |call| {
+            calls.send(call.to_owned()).unwrap();
+            if call.starts_with("GET") { (200, listed.clone()) } else { (403, json!({ "message": "no" })) }
+        });
+        let (wishes, wanted) = watch::channel(Vec::new());
+        let making = networks.0.made.lock().await;
+        let mut tidying = std::pin::pin!(networks.tidy(&engine, || wanted.borrow().clone()));
+        assert_eq!(tidying.as_mut().now_or_never(), None);
+        wishes.send(vec![new]).unwrap();
+        drop(making);
+        assert_eq!(tidying.await, Ok(true));
+        assert_eq!(heard.try_iter().find(|call| call.starts_with("DELETE")), None);
     }
 
     #[tokio::test]
