@@ -24,13 +24,14 @@ use agent_core::event::Event;
 pub use images::{DIRECTORY as UPLOADS, keep_uploads_tidy, tidy_uploads};
 use model::{
     exec::{AGENT_STOPS, Exec, Frame, MAX_IDLE, Work},
-    volume::{DataTask, DataWork},
+    volume::{AT_WORK, DataTask, DataWork},
 };
 use proto::{
     codec::Message as _,
     v1::{ExecPull, ExecPush, agents_client::AgentsClient},
 };
 use rpc::tls::{ClientTls, channel};
+use rustix::fs::{MemfdFlags, memfd_create};
 use tokio::{
     sync::{Semaphore, mpsc},
     time::{Instant, sleep_until, timeout},
@@ -211,6 +212,9 @@ impl Execs {
         if !work.task.needs_repository() {
             return self.within(bounds, self.manage(work, from, to)).await;
         }
+        // Restic does not run all the time. This needs no disk, and goes with an agent that is
+        // killed.
+        let _at_work = memfd_create(AT_WORK, MemfdFlags::CLOEXEC);
         let is_verified = work.order.as_ref().is_some_and(|order| order.verify.is_some());
         let container = if is_verified || work.hook.is_some() { Some(container?) } else { None };
         let reading = self.dumps.admit(work)?;

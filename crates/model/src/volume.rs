@@ -398,6 +398,9 @@ const MAX_SCHEDULE: usize = 128;
 pub const MAX_HOOK: usize = 4_096;
 /// The snapshot that was made last, of those whose verification has not failed.
 pub const LATEST: &str = "latest";
+/// Names a file in memory that an agent keeps open during a backup or restore. `orchctl` looks for
+/// it on hosts, whatever their version.
+pub const AT_WORK: &str = "orch-data-work";
 
 /// Something to be done with a volume's data.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -193,6 +193,9 @@ impl Site {
         wait::until_true("a verification", PATIENCE, || self.verifiers() == 1).expect("it begins");
         let node = self.cluster.nodes().iter().find(|node| Self::verifiers_on(node) == 1);
         let agent = node.expect("a node").agent();
+        let open = format!("/proc/{}/fd", agent.pid().expect("it runs"));
+        let open = run(Command::new("ls").args(["-l", &open])).expect("its files");
+        assert!(open.contains(model::volume::AT_WORK), "an upgrade would not wait: {open}");
         agent.kill().expect("killed");
         assert!(!backup.wait().expect("it ends").success());
         agent.start().expect("started");

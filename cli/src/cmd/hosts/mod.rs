@@ -19,7 +19,7 @@ use model::{
     id::MemberId,
     node::{Node, NodeState},
     request::{NodeView, Request},
-    volume::Volume,
+    volume::{AT_WORK, Volume},
 };
 use serde::Serialize;
 
@@ -44,10 +44,13 @@ const LATE_HEARTBEATS: Duration = Duration::from_secs(5);
 /// Between two looks at work on volumes, at most. Each is a session of ssh and a line of sudo in the
 /// host's log, and a login where a host lets no connection be shared.
 const LONGEST_REST: Duration = Duration::from_secs(10);
-/// Prints something while the agent runs restic: the managers keep no note of a backup that runs.
-const RESTIC_RUNS: &str = r#"
-agent=$(systemctl show --property MainPID --value orch-agent) || agent=none
-if grep -qs "^[0-9]* (restic) . $agent " /proc/[0-9]*/stat; then echo yes; fi"#;
+/// Prints something while the agent backs up or restores: the managers keep no note of a backup that
+/// runs. `$1` is [`AT_WORK`]; of older agents only restic tells. Where systemd does not name the
+/// agent, any process may be it.
+const BACKS_UP: &str = r#"
+agent=$(systemctl show --property MainPID --value orch-agent) || agent='[0-9]*'
+if ls -l /proc/$agent/fd 2>/dev/null | grep -q "/memfd:$1 " ||
+  grep -qs "^[0-9]* (restic) . $agent " /proc/[0-9]*/stat; then echo yes; fi"#;
 
 /// What came of a host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -240,7 +243,7 @@ async fn data_work(
             return Ok(Some(format!("the move of volume {}", spec.name)));
         }
     }
-    let runs = node.is_some() && !host.run(RESTIC_RUNS, &[]).await?.is_empty();
+    let runs = node.is_some() && !host.run(BACKS_UP, &[AT_WORK]).await?.is_empty();
     Ok(runs.then(|| "a backup or restore".to_owned()))
 }
 
@@ -293,7 +296,22 @@ fn host_of(address: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
+    use rustix::fs::{MemfdFlags, memfd_create};
+
     use super::*;
+
+    #[test]
+    fn a_backup_is_seen_between_its_runs_of_restic_and_without_systemd() {
+        let is_seen = |systemctl: &str| {
+            let script = format!("systemctl() {{ {systemctl}; }}{BACKS_UP}");
+            let output = std::process::Command::new("sh").args(["-c", &script, "sh", AT_WORK]).output();
+            !output.expect("a shell").stdout.is_empty()
+        };
+        let names_us = format!("echo {}", std::process::id());
+        assert!(!is_seen(&names_us));
+        let _at_work = memfd_create(AT_WORK, MemfdFlags::CLOEXEC).expect("a file in memory");
+        assert!(is_seen(&names_us) && is_seen("false"));
+    }
 
     #[test]
     fn a_host_is_asked_at_once_and_then_seldom() {
