@@ -43,6 +43,10 @@ pub const PING_INTERVAL: Duration = Duration::from_secs(5);
 /// silent node through a manager is told.
 pub const PING_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// Of HTTP/2, in bytes. Each stream that nobody reads keeps 2 MiB of it, as a watch does that a
+/// manager hands on for a stalled client: with hyper's 5 MiB, three would hold up all other calls.
+const CONNECTION_WINDOW: u32 = 1 << 30;
+
 /// Where managers listen unless told otherwise.
 pub const MANAGER_PORT: u16 = 7420;
 
@@ -245,6 +249,7 @@ pub fn channel(address: &str, tls: ClientTls) -> Channel {
         .http2_keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(PING_TIMEOUT)
         .keep_alive_while_idle(true)
+        .initial_connection_window_size(CONNECTION_WINDOW)
         .connect_with_connector_lazy(connector)
 }
 

@@ -176,6 +176,13 @@ pub async fn ask(channel: &Channel) -> Result<Caller, tonic::Status> {
     })
 }
 
+/// Asks for an answer of so many bytes, and reads none of them.
+pub async fn download(channel: &Channel, bytes: usize) -> Body {
+    let request = Request::post("https://orch-manager/test.WhoAmI/Ask").header("bytes", bytes);
+    let request = request.body(Body::empty()).expect("a request");
+    channel.clone().oneshot(request).await.expect("an answer").into_body()
+}
+
 /// Answers with what the connection says about the caller.
 #[derive(Clone)]
 struct WhoAmI;
@@ -194,13 +201,14 @@ impl Service<Request<Body>> for WhoAmI {
     }
 
     fn call(&mut self, request: Request<Body>) -> Self::Future {
+        let bytes = request.headers().get("bytes").and_then(|bytes| bytes.to_str().ok()?.parse().ok());
         let request = tonic::Request::from_http(request);
         let peer = Peer::of(&request).expect("served on Incoming");
         let response = Response::builder()
             .header("identity", peer.identity().to_string())
             .header("serial", peer.certificate().map_or(0, |certificate| certificate.serial))
             .header("address", peer.address().to_string())
-            .body(Body::empty());
+            .body(Body::new("x".repeat(bytes.unwrap_or(0))));
         std::future::ready(Ok(response.expect("a response")))
     }
 }

@@ -1,5 +1,7 @@
 //! Who is at the other end, and that no session outlives its certificate.
 
+use std::future::poll_fn;
+use std::pin::pin;
 use std::sync::Arc;
 
 use model::id::NodeId;
@@ -12,8 +14,9 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::{TlsAcceptor, TlsConnector};
+use tonic::codegen::Body as _;
 
-use crate::cluster::{Cluster, HOUR, ask, now, within};
+use crate::cluster::{Cluster, HOUR, ask, download, now, within};
 
 #[tokio::test]
 async fn a_client_is_known_by_the_identity_in_its_certificate() {
@@ -43,6 +46,22 @@ async fn the_holder_of_the_right_fingerprint_joins() {
 
     let stream = within(tls.connect(&server.address.to_string())).await.expect("connected");
     assert_eq!(stream.server_certificates()[1], *cluster.ca.certificate().der());
+}
+
+#[tokio::test]
+async fn streams_that_nobody_reads_hold_up_no_other_call() {
+    let cluster = Cluster::new(1);
+    let server = cluster.serve().await;
+    let channel = server.channel(cluster.client());
+    let mut unread = Vec::new();
+    for _ in 0..3 {
+        unread.push(within(download(&channel, 2 << 20)).await);
+    }
+
+    let mut answer = pin!(within(download(&channel, 1)).await);
+    let frame = within(poll_fn(|cx| answer.as_mut().poll_frame(cx))).await;
+    assert_eq!(frame.expect("a frame").expect("no error").into_data().expect("data"), "x");
+    drop(unread);
 }
 
 #[tokio::test]
