@@ -146,8 +146,9 @@ impl Renewal {
                 }
             }
         };
+        // First, since the next try goes by `pems` and would find nothing due.
+        self.dir.write_certificate(&certificate)?;
         self.pems.certificate = certificate;
-        self.dir.write_certificate(&self.pems.certificate)?;
         self.credentials.swap(self.pems.credentials()?);
         tracing::info!("renewed this manager's certificate");
         Ok(())
@@ -203,10 +204,60 @@ fn progress(bundle: &str) -> Result<(u32, Reverse<usize>)> {
 
 #[cfg(test)]
 mod tests {
-    use model::{id::ClusterId, time::WallTime};
-    use pki::ClusterCa;
+    use model::{id::ClusterId, identity::CertName, time::WallTime};
+    use pki::{ClusterCa, Subject};
+    use tokio::sync::watch;
 
     use super::*;
+    use crate::{core_loop::CERTIFICATE_LIFE, shared::Standing};
+
+    #[tokio::test]
+    async fn a_certificate_that_could_not_be_written_is_renewed_at_the_next_try() {
+        let today = now(std::time::Instant::now()).wall;
+        let long_ago = WallTime(today.0 - 365 * 86_400_000_000);
+        let ca = ClusterCa::generate(ClusterId(1), long_ago).expect("an authority");
+        let (member, address, pair) = (MemberId(1), "m1:7420", KeyAndCsr::generate().expect("a key"));
+        let name = CertName { cluster: ca.cluster(), identity: Identity::Manager(member) };
+        let issue = |at| {
+            let subject = Subject { name: &name, address: Some(address), aliases: &[] };
+            ca.issue(pair.csr_pem.as_bytes(), subject, CERTIFICATE_LIFE, at, 1).expect("a certificate")
+        };
+        let (ended, fresh) = (issue(long_ago), issue(today));
+        let pems = Pems { authority: ca.certificate_pem().into(), certificate: ended, key: pair.key_pem() };
+        let credentials = CertReloader::new(pems.credentials().expect("credentials"));
+        let (core, mut inputs) = mpsc::channel(1);
+        let signed = fresh.clone();
+        tokio::spawn(async move {
+            while let Some(Input::OwnCertificate { answer, .. }) = inputs.recv().await {
+                answer.send(Ok(signed.clone())).expect("it waits");
+            }
+        });
+        let temporary = tempfile::tempdir().expect("a directory");
+        let root = temporary.path().join("missing");
+        let mut renewal = Renewal {
+            dir: DataDir::new(&root),
+            tls: ClientTls::mutual(&pems.authority, credentials.clone()).expect("settings"),
+            server: ServerTls::new(&pems.authority, credentials.clone()).expect("settings"),
+            pems,
+            connections: Connections::default(),
+            credentials,
+            address: address.into(),
+            aliases: Vec::new(),
+            member,
+            core,
+            shared: Shared {
+                standing: watch::channel(Standing::default()).1,
+                revoked: std::sync::Arc::default(),
+                authority: watch::channel(None).1,
+            },
+        };
+
+        renewal.follow(None).await.expect_err("it cannot be written");
+        std::fs::create_dir(&root).expect("made");
+        renewal.follow(None).await.expect("renewed");
+
+        assert_eq!(std::fs::read_to_string(root.join("certificate.pem")).expect("written"), fresh);
+    }
 
     #[test]
     fn an_authority_and_whom_it_trusts_never_go_back() {
