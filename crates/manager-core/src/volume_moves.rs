@@ -184,8 +184,12 @@ impl Manager {
                         self.node_name(to)
                     )));
                 }
-                if self.store.node(from).is_some_and(|node| node.state == NodeState::Down) {
-                    let [from, to] = [from, to].map(|node| self.node_name(node));
+                if self.store.node(from).is_none_or(|node| node.state == NodeState::Down) {
+                    let why = match self.store.node(from).map(|node| &node.facts.hostname) {
+                        Some(from) => format!("node {from}, which has volume {volume}, is down"),
+                        None => format!("the node that had volume {volume} was removed"),
+                    };
+                    let to = self.node_name(to);
                     // A dump is read by a replica, which has to run there first.
                     let way = match known.spec.hook_flag() {
                         "" => format!("restore {volume} --to {to}"),
@@ -193,9 +197,7 @@ impl Manager {
                             "set-home {volume} {to} --confirm {volume}, then volume restore {volume} --confirm {volume}{hook}"
                         ),
                     };
-                    return Err(conflict(format!(
-                        "node {from}, which has volume {volume}, is down; to go on from a backup: orchctl volume {way}"
-                    )));
+                    return Err(conflict(format!("{why}; to go on from a backup: orchctl volume {way}")));
                 }
                 let copy = copy_of(&volume);
                 if let Some(taken) = self.volume(&copy).map(|taken| &taken.spec) {
@@ -541,6 +543,9 @@ impl Manager {
             // What a secondary's hook has done may be for good.
             (true, Some(_)) if moving.secondary().is_none() && !moving.is_in_place() => {
                 (moving.from, "is back")
+            }
+            (false, None) if self.store.node(moving.from).is_none() => {
+                return Some("its node was removed".into());
             }
             (false, None) => (moving.from, "was lost"),
             _ if self.store.node(moving.to).is_none() => return Some("the other node was removed".into()),

@@ -165,6 +165,19 @@ fn services_start_again_when_the_other_node_falls_silent_during_the_last_copy() 
 }
 
 #[test]
+fn move_ends_when_the_node_of_the_volume_is_removed_and_no_other_begins() {
+    let (mut world, other) = world(314);
+    world.admin(ask(Some(other)));
+    (0..2).for_each(|_| work(&mut world, "copy", true));
+    world.until("the rest is copied", |world| !world.volume_work.is_empty());
+    world.admin(Request::RemoveNode { node: moving(&world).from.to_string(), force: true });
+    world.until("it is over", |world| !moving(world).is_under_way());
+    assert_eq!((&*moving(&world).problem, replicas(&world)), ("its node was removed", Mode::Replicated(1)));
+    let refused = world.insist(admin(), ask(Some(other))).expect_err("there is nothing to copy");
+    assert!(refused.message.contains("was removed; to go on from a backup"), "{refused}");
+}
+
+#[test]
 fn service_is_not_moved_away_from_its_other_volume() {
     let (mut world, other) = world(315);
     let service = world.store(ONE).services().next().expect("a service").clone();
