@@ -341,6 +341,27 @@ async fn a_move_takes_no_failover_or_other_move_for_its_own() {
 }
 
 #[tokio::test]
+async fn a_move_whose_node_was_removed_names_the_copy_that_is_left() {
+    let (from, to, problem) = (NodeId(2), NodeId(1), "its node was removed".into());
+    let failed = VolumeMove { from, to, problem, ..moving(MoveStep::Done) };
+    let volumes = volume(VolumeSpec { moving: Some(Box::new(failed)), ..VolumeSpec::default() });
+    let mut view = node();
+    view.node.facts.volumes.insert("db.moving".into());
+    let removed = from.to_string();
+    let script = move |request: &Request, _| match request {
+        Request::GetNode(id) if *id == removed => Err(ApiError::new(ErrorCode::NotFound, "no such node")),
+        Request::GetNode(_) => Ok(Response::Node(Box::new(view.clone()))),
+        Request::MoveVolume { .. } => Ok(changed()),
+        Request::List(ObjectKind::Volume) => Ok(volumes.clone()),
+        request => one_node(request),
+    };
+    let site = Site::new();
+    let manager = site.manager(Vec::new(), script).await;
+    let ended = site.run(&manager, "volume move db --to h1").await;
+    ended.check(1, &["db has not moved: its node was removed", "in volume db.moving on h1"]);
+}
+
+#[tokio::test]
 async fn an_installation_passes_on_the_warnings_of_the_join() {
     let site = Site::new();
     std::fs::write(site.dir.path().join("orch-agent_9.0.0_amd64.deb"), "").expect("written");

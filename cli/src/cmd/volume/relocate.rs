@@ -7,7 +7,7 @@ use std::time::Duration;
 use model::{
     cluster::ObjectKind,
     node::{Facts, NodeState},
-    request::{ClusterStatus, NodeView, Request, ServiceRow, Waiting},
+    request::{ClusterStatus, ErrorCode, NodeView, Request, ServiceRow, Waiting},
     volume::{MoveStep, Volume, VolumeMove, copy_of, set_aside_of},
 };
 
@@ -21,6 +21,7 @@ use crate::{
 };
 
 const ASK_EVERY: Duration = Duration::from_secs(1);
+const HOW_TO_SAVE: &str = "No container sees it: on that machine, copy files/. of the volume's directory";
 
 /// Which volume goes where.
 pub(super) struct Move {
@@ -70,19 +71,28 @@ pub(super) async fn run(session: &Session, client: &Client, wanted: Move) -> Res
         return Err(Failure::new(Code::CONFLICT, message));
     }
     if !moved.problem.is_empty() {
-        let source = get_node(client, moved.from.to_string()).await?.node;
+        let copy = copy_of(&name);
+        let receiver = get_node(client, target.id.to_string()).await;
+        let has_copy = receiver.is_ok_and(|it| it.node.facts.volumes.contains(&copy));
+        let source = match get_node(client, moved.from.to_string()).await {
+            // The node was removed: the copy may be all that is left.
+            Err(failure) if failure.api == Some(ErrorCode::NotFound) => {
+                if has_copy {
+                    output::note(format!("save what has come, in volume {copy} on {host}. {HOW_TO_SAVE}"));
+                }
+                return Err(Failure::error(format!("{name} has not moved: {}", moved.problem)));
+            }
+            source => source?.node,
+        };
         let Facts { hostname: from, volumes, .. } = source.facts;
         let known: Vec<Volume> = client.ask(Request::List(ObjectKind::Volume)).await?;
         let is_lost =
             !volumes.contains(&name) || known.iter().any(|it| it.spec.name == name && it.spec.lost.is_some());
-        let copy = copy_of(&name);
-        if get_node(client, target.id.to_string()).await.is_ok_and(|it| it.node.facts.volumes.contains(&copy))
-        {
+        if has_copy {
             output::note(match is_lost {
                 true => {
                     format!(
-                        "{from} has lost {name}: save what has come of it, in volume {copy} on {host}. No container sees it: \
-                         on that machine, copy files/. of the volume's directory"
+                        "{from} has lost {name}: save what has come of it, in volume {copy} on {host}. {HOW_TO_SAVE}"
                     )
                 }
                 false if source.state != NodeState::Ready => {
