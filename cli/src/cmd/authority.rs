@@ -98,6 +98,7 @@ async fn finish(session: &Session, client: &Client, leave_behind: bool) -> Resul
     }
     let client = session.client()?;
     client.change(Request::FinishRotation { current, leave_behind }).await?;
+    output::note("nodes trust no manager restored from a backup of before the rotation: orchctl backup FILE");
     // So that this context parts with the former one too.
     if let Err(failure) = whoami::renewed(session, None).await {
         output::warn(format!(

@@ -87,8 +87,9 @@ fn authority_is_replaced_with_a_manager_away_and_what_the_former_one_issued_ends
     let new_token = deploy_token(&cluster, "new");
 
     // By an admin whose own certificate is of the former one: that is replaced first, and it goes on.
-    let finished = other_admin.ok(&["authority", "finish"]).expect("finished");
-    assert!(finished.contains("counts no more"), "{finished}");
+    let finished = other_admin.say(&["authority", "finish"]);
+    assert!(finished.code == 0 && finished.out.contains("counts no more"), "{finished:?}");
+    assert!(finished.err.contains("orchctl backup"), "{finished:?}");
     assert_eq!(create(&other_admin, "by-the-other").code, 0);
     let parted = || (0..3).all(|index| bundle(&cluster, index).matches("BEGIN").count() == 2);
     cluster.ask("all managers to part with it", PATIENCE, || parted().then_some(())).expect("parted");
