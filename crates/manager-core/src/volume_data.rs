@@ -82,16 +82,15 @@ impl Manager {
             Some(node) => self.store.resolve_node(node)?.id,
             None => self.node_with(volume, work)?,
         };
-        if self.store.node(on).is_none() {
+        let home = if work.task == DataTask::Backup { self.node_with(volume, work).ok() } else { None };
+        if self.store.node(home.unwrap_or(on)).is_none() {
             return Err(conflict(format!(
                 "the home of volume \"{volume}\" was removed or is not known: orchctl volume set-home {volume} NODE. \
                  A backup of files is restored before that, with --to NODE"
             )));
         }
         let node = self.node_name(on);
-        if work.task == DataTask::Backup
-            && let Some(home) = self.node_with(volume, work).ok().filter(|home| *home != on)
-        {
+        if let Some(home) = home.filter(|home| *home != on) {
             return Err(conflict(format!(
                 "volume \"{volume}\" is on node \"{}\": a snapshot of the copy on \"{node}\" would be taken for its newest one",
                 self.node_name(home)
@@ -192,11 +191,13 @@ impl Manager {
             };
         }
         let home = self.store.cluster().and_then(|cluster| cluster.settings.volume_homes.get(volume));
+        // A removal records no home where another node has a copy too.
+        let home = home.copied().or_else(|| control::last_written_on_removed(&self.store, volume));
         let used: BTreeSet<NodeId> = self.users_of(volume).filter_map(|(_, task)| task.node).collect();
         let has = self.store.nodes().filter(|node| node.facts.volumes.contains(volume));
         let has: BTreeSet<NodeId> = has.map(|node| node.id).collect();
         let nodes = match home {
-            Some(home) => BTreeSet::from([*home]),
+            Some(home) => BTreeSet::from([home]),
             // A reader may have a copy of its own that nobody ever wrote to.
             None if !self.users_of(volume).any(|(service, _)| writes(service, volume)) => &has | &used,
             None => used,

@@ -178,6 +178,28 @@ fn move_ends_when_the_node_of_the_volume_is_removed_and_no_other_begins() {
 }
 
 #[test]
+fn old_copy_is_neither_moved_nor_backed_up_for_the_volume_of_a_removed_node() {
+    let (mut world, other) = world(314);
+    let own = world.store(ONE).tasks().find_map(|task| task.node).expect("it runs");
+    for node in [own, other] {
+        let known = world.store(ONE).node(node).expect("joined").facts.clone();
+        world.say(node, AgentMessage::Facts(Facts { volumes: ["data".into()].into(), ..known }));
+    }
+    world.until("both have it", |world| world.store(ONE).nodes().all(|it| it.facts.volumes.contains("data")));
+    world.admin(Request::RemoveNode { node: own.to_string(), force: true });
+    let third = world.join_node();
+    let refused = world.insist(admin(), ask(Some(third))).expect_err("the service would start with it");
+    assert!(refused.message.contains("was removed"), "{refused}");
+    for node in [None, Some(other.to_string())] {
+        let work = DataWork { task: DataTask::Backup, node, ..DataWork::default() };
+        let exec = Box::new(Exec { work: Work::Data(Box::new(work)), ..Exec::default() });
+        let refused =
+            world.insist(admin(), Request::Exec { of: "data".into(), exec }).expect_err("it is old");
+        assert!(refused.message.contains("was removed"), "{refused}");
+    }
+}
+
+#[test]
 fn service_is_not_moved_away_from_its_other_volume() {
     let (mut world, other) = world(315);
     let service = world.store(ONE).services().next().expect("a service").clone();
