@@ -254,7 +254,8 @@ impl Manager {
         for task in tasks {
             by_node.entry(task.node.unwrap_or_default()).or_default().push(task.id);
         }
-        by_node.remove(&NodeId::default());
+        // Some have no node yet, and ended jobs outlast theirs.
+        by_node.retain(|node, _| self.store.node(*node).is_some());
         if by_node.len() > MAX_LOG_STREAMS {
             let message = format!(
                 "the tasks are on {} nodes, of which {MAX_LOG_STREAMS} can be asked at once: name a service",
@@ -315,13 +316,14 @@ impl Manager {
         });
         let missing = stream.is_none().then(|| match &node {
             Some(name) => format!("node \"{name}\" is not connected"),
+            None if task.node.is_some() => "its node was removed".to_owned(),
             None => "the task has no node yet".to_owned(),
         });
         LogSource {
             stream,
             task: task.id,
             label: format!("{}.{}", service.unwrap_or_default(), task.slot),
-            node: node.unwrap_or_default(),
+            node: node.or_else(|| task.node.map(|id| id.to_string())).unwrap_or_default(),
             missing,
         }
     }

@@ -417,7 +417,7 @@ fn a_tag_that_nobody_can_explain_is_asked_for_ever_more_rarely_and_holds_nothing
 #[test]
 fn logs_name_a_stream_per_task() {
     let mut world = World::new(10);
-    world.join_node();
+    let node = world.join_node().to_string();
     world.create("web", 3);
     world.until("it runs", |world| settled(world, 3));
     let Response::LogPlan(plan) =
@@ -427,6 +427,14 @@ fn logs_name_a_stream_per_task() {
     };
     assert_eq!(plan.len(), 3);
     assert!(plan.iter().all(|source| source.stream.is_some() && source.label.starts_with("web.")));
+
+    world.admin(Request::RemoveNode { node: node.clone(), force: true });
+    let of = plan[0].task.to_string();
+    let logs = Request::Logs { of: of.clone(), options: LogOptions::default() };
+    let Response::LogPlan(plan) = world.admin(logs) else { panic!("a plan") };
+    assert_eq!((&plan[0].node, plan[0].missing.as_deref()), (&node, Some("its node was removed")));
+    let stats = world.admin(Request::Stats { of: Some(of), follow: false });
+    assert!(matches!(stats, Response::LogPlan(plan) if plan.is_empty()));
 }
 
 #[test]
