@@ -474,19 +474,6 @@ fn removed_home(store: &Store, service: &Service, slot: Slot) -> Option<NodeId> 
     last_of(store, service, template, slot)?.node.filter(|node| store.node(*node).is_none())
 }
 
-/// The removed node on which replicas last wrote to a volume, unless one of them did so on a node
-/// that is left. What other nodes have of that name is older.
-pub fn last_written_on_removed(store: &Store, volume: &str) -> Option<NodeId> {
-    let writes = |service: &Service, task: &Task| {
-        service.template_of(task.template).is_none_or(|it| it.container.writes_volume(volume))
-    };
-    let tasks = all_users(store, volume)
-        .flat_map(|service| store.replicas_of_service(service.id).filter(move |task| writes(service, task)));
-    let nodes: Vec<NodeId> =
-        tasks.filter(|task| is_known_by(store, task)).filter_map(|task| task.node).collect();
-    nodes.first().copied().filter(|_| nodes.iter().all(|node| store.node(*node).is_none()))
-}
-
 /// Whether a replica waits for its data, which was on a removed node. Whoever scales it away then,
 /// and keeps others, gives that data up: a home for the volume would stop or move those.
 pub(crate) fn waits_for_removed(store: &Store, service: &Service, slot: Slot) -> bool {

@@ -56,7 +56,7 @@ pub use control::Control;
 pub use explain::{explain, frozen_behind, frozen_sentence, is_given_up, keeps_slot, waiting};
 pub use explain_jobs::waiting_cron;
 pub use fetches::{Fetch, Fetches};
-pub use home::{excluded as excludes_home, last_written_on_removed, stopped_for_move};
+pub use home::{excluded as excludes_home, stopped_for_move};
 pub use host_ports::{
     clashes as host_port_clashes_with, host_port_clashes, port_of_way_back, ports_meeting_on,
 };

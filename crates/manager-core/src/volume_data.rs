@@ -191,8 +191,11 @@ impl Manager {
             };
         }
         let home = self.store.cluster().and_then(|cluster| cluster.settings.volume_homes.get(volume));
-        // A removal records no home where another node has a copy too.
-        let home = home.copied().or_else(|| control::last_written_on_removed(&self.store, volume));
+        // A removal records no home where a reader runs on another node.
+        let home = home.copied().or_else(|| {
+            let written = self.store.last_written_on(volume);
+            written.first().copied().filter(|_| written.iter().all(|node| self.store.node(*node).is_none()))
+        });
         let used: BTreeSet<NodeId> = self.users_of(volume).filter_map(|(_, task)| task.node).collect();
         let has = self.store.nodes().filter(|node| node.facts.volumes.contains(volume));
         let has: BTreeSet<NodeId> = has.map(|node| node.id).collect();

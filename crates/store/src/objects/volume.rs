@@ -1,6 +1,10 @@
 //! Owners of named volumes.
 
-use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use model::{
     access::Scope,
@@ -91,6 +95,28 @@ impl Store {
             (None, None) => return Ok(()),
         };
         Err(Rejection::Conflict(format!("volume \"{name}\" keeps its owner and its backups: {why}")))
+    }
+
+    /// The nodes on which each replica, job and cron that writes to a volume last had a container,
+    /// removed ones too. What other nodes have of that name is older.
+    pub fn last_written_on(&self, volume: &str) -> BTreeSet<NodeId> {
+        let has_data = |it: &&Service| it.spec.template.container.volumes().any(|name| name == volume);
+        let mut last: BTreeMap<_, &Task> = BTreeMap::new();
+        for service in self.services_with(volume).filter(has_data) {
+            let wrote = |task: &&Task| {
+                !task.observed.container.is_empty()
+                    && service.template_of(task.template).is_none_or(|it| it.container.writes_volume(volume))
+            };
+            // Each run of a cron is a service of its own.
+            let writer = service.job.as_ref().and_then(|job| job.cron).map(|run| run.cron).ok_or(service.id);
+            for task in self.replicas_of_service(service.id).filter(wrote) {
+                let known = last.entry((writer, task.slot)).or_insert(task);
+                if (known.created, known.id) < (task.created, task.id) {
+                    *known = task;
+                }
+            }
+        }
+        last.into_values().filter_map(|task| task.node).collect()
     }
 }
 
@@ -325,14 +351,20 @@ impl Writer<'_> {
         }
     }
 
-    /// Remembers what a node that is being removed alone has, and somebody misses: crons and new
-    /// services would begin with an empty volume, and its backups would replace the good ones.
+    /// Remembers what somebody misses of a node that is being removed, if no other has it or only
+    /// an older copy: crons and new services would begin with an empty volume or with that copy,
+    /// and its backups would replace the good ones.
     pub(crate) fn keep_homes_of(&mut self, node: NodeId) {
         let Some(old) = self.store.cluster() else { return };
         let is_alone =
             |name: &str| !self.store.nodes().any(|it| it.id != node && it.facts.volumes.contains(name));
+        let is_newest = |name: &str| {
+            !self.store.has_old_manager() && self.store.last_written_on(name) == BTreeSet::from([node])
+        };
         let mut cluster = old.clone();
-        self.declare_home(&mut cluster, node, |name| self.is_missed(name) && is_alone(name));
+        self.declare_home(&mut cluster, node, |name| {
+            self.is_missed(name) && (is_alone(name) || is_newest(name))
+        });
         if cluster.settings != old.settings {
             self.put_cluster(cluster);
         }
