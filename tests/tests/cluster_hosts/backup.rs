@@ -43,6 +43,7 @@ fn cluster_comes_back_from_a_backup_on_another_host_and_no_container_notices() {
     let ctl = site.cluster.ctl();
     let said = ctl.say_to(&["secret", "create", "db", "-"], CANARY);
     assert_eq!(said.code, 0, "{said:?}");
+    site.raise_patience();
     site.create("web", 3, &["--secret", "db"]);
     let before = site.ids("web");
     let (pair, dir) = (age::x25519::Identity::generate(), site.cluster.dir());
@@ -74,7 +75,10 @@ fn cluster_comes_back_from_a_backup_on_another_host_and_no_container_notices() {
         meanwhile::work(&over, || {
             wait(10);
             let promised = known();
+            // The nodes have to find the restored manager in the usual time.
+            site.reset_patience();
             site.ok(&["backup", "--recipient", &pair.to_public().to_string(), &file]);
+            site.raise_patience();
             wait(promised.len() + 5);
             promised
         })
@@ -99,6 +103,7 @@ fn cluster_comes_back_from_a_backup_on_another_host_and_no_container_notices() {
     phoenix.start().expect("started");
     set_managers(ctl.config(), std::slice::from_ref(&address)).expect("the context");
     site.cluster.ask("an answer", PATIENCE, || ctl.ok(&["status"]).ok()).expect("it serves");
+    site.raise_patience();
     (0..3).for_each(|index| site.becomes(index, "ready"));
     site.whole("web", 3);
     site.stays("web");

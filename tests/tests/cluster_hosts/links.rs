@@ -27,12 +27,14 @@ fn cut_hosts_are_replaced_and_their_own_copies_end_when_the_link_is_back() {
             Some(way) => host.cut_one_way(way).expect("cut"),
         }
         site.becomes(index, "down");
+        site.raise_patience();
         site.moved_off("web", 4, &name);
         // Unreachable is not dead: its own copies run on until it hears otherwise.
         host.restore().expect("restored");
         site.becomes(index, "ready");
         site.whole("web", 4);
         site.stays("web");
+        site.reset_patience();
         // Spread out again for the next one.
         site.ok(&["scale", "web=1"]);
         site.ok(&["scale", "web=4"]);

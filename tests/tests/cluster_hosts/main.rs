@@ -11,6 +11,7 @@ mod power;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use model::node::Patience;
 use tests::cluster::view::Task;
 use tests::cluster::{Cluster, Node, Plan};
 use tests::hosts::Host;
@@ -55,6 +56,25 @@ impl Site {
     /// For a node that is about to be lost: it is missed after a second again.
     fn make_server(&self, index: usize) {
         self.ok(&["node", "update", self.node(index).name(), "--class", "server"]);
+    }
+
+    /// For checks that the same containers run: a server may be silent for 30 s.
+    /// It holds for each node from its next message on, so one that a new leader has not heard yet
+    /// still has no more than the time that it was granted at the election.
+    fn raise_patience(&self) {
+        self.set_patience(Patience::default().workstation);
+    }
+
+    /// Servers are missed after a second again.
+    fn reset_patience(&self) {
+        self.set_patience(Patience::default().server);
+    }
+
+    /// Waits for a leader, if there is none.
+    fn set_patience(&self, server: Duration) {
+        let server = format!("{}ms", server.as_millis());
+        let set = || self.cluster.ctl().ok(&["node", "patience", "--server", &server]).ok();
+        self.cluster.ask("the patience to be set", PATIENCE, set).expect("set");
     }
 
     /// Creates a service and waits until it runs.

@@ -19,6 +19,7 @@ fn replicas_of_a_dead_host_run_elsewhere_and_are_not_doubled_when_it_is_back() {
     site.host(1).engine().start().expect("its engine starts");
     site.node(1).agent().start().expect("its agent starts");
     site.becomes(1, "ready");
+    site.make_patient(1);
     // It asks before it starts what it remembers.
     site.whole("web", 5);
     site.stays("web");
@@ -27,7 +28,6 @@ fn replicas_of_a_dead_host_run_elsewhere_and_are_not_doubled_when_it_is_back() {
     assert!(left.iter().all(|container| !container.running), "{left:?}");
 
     // The rejoined node takes new work.
-    site.make_patient(1);
     site.ok(&["scale", "web=9"]);
     site.whole("web", 9);
     assert!(site.by_node("web").contains_key(&lost), "{:?}", site.by_node("web"));
