@@ -1,7 +1,7 @@
 //! Layer 4.
 
 use std::net::TcpListener;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use mesh::control::AgentFrame;
 use model::id::TaskId;
@@ -141,9 +141,14 @@ fn a_replica_that_stands_by_loses_its_clients_and_has_new_ones_when_it_is_back()
     let mut client = Client::connect(port).unwrap();
     assert_eq!(client.ask("GET", "/", "", "").unwrap().body, "task 1");
     mesh.serve(&config(tcp(port, target), &[2]));
-    mesh.send(&AgentFrame::Drain { task: TaskId(1), cut_after: Some(Duration::from_millis(200)) });
+    mesh.send(&AgentFrame::Drain { task: TaskId(1), cut_after: Some(3 * LIMIT) });
+    // Frames are answered in order, so it drains after this.
+    mesh.stats(1);
     assert_eq!(client.ask("GET", "/", "", "").unwrap().body, "task 1", "what is under way has its time");
+    let (begun, soon) = (Instant::now(), Duration::from_millis(200));
+    mesh.send(&AgentFrame::Drain { task: TaskId(1), cut_after: Some(soon) });
     assert!(client.is_closed(LIMIT));
+    assert!(begun.elapsed() >= soon, "it was cut early");
     assert_eq!(get(port, "/").body, "task 2");
     mesh.serve(&config(tcp(port, target), &[1]));
     assert_eq!(get(port, "/").body, "task 1");
