@@ -6,7 +6,9 @@ use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
+use rustix::process::Signal;
 
+use super::PATIENCE;
 use super::ctl::Said;
 use super::seat::Seat;
 use crate::command::finish;
@@ -135,6 +137,17 @@ impl Daemon {
     /// It does not run.
     pub fn thaw(&self) -> Result<()> {
         self.process(Process::thaw)
+    }
+
+    /// SIGHUP, and waits until its log says that this changes nothing.
+    ///
+    /// # Errors
+    /// It does not run, or ends.
+    pub fn hang_up(&self) -> Result<()> {
+        self.process(|process| {
+            process.signal(Signal::HUP)?;
+            process.wait_for_line("SIGHUP changes nothing", PATIENCE).map(drop)
+        })
     }
 
     /// SIGTERM, and waits for the end.

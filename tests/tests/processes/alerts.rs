@@ -58,6 +58,7 @@ fn replica_that_starts_slowly_in_a_release_needs_nobody() {
     let cluster = Cluster::start(Plan::preview(1, 1)).expect("a manager and a node");
     let ctl = cluster.ctl();
     ctl.ok(&["service", "create", "--name", "web", MIMIC_1]).expect("created");
+    cluster.node(0).agent().hang_up().expect("SIGHUP ends no agent");
     let never = "tcp:9,interval=200ms";
     ctl.ok(&["service", "update", "web", "--probe-startup", never, "--detach"]).expect("updated");
     let starts = || Some(ctl.say(&["why", "web"]).out).filter(|why| why.contains("has not started yet"));

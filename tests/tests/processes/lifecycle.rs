@@ -14,6 +14,7 @@ fn one() -> Cluster {
 fn manager_comes_back_with_its_state_after_a_clean_stop_and_after_a_kill() {
     let cluster = one();
     let ctl = cluster.ctl();
+    cluster.manager(0).hang_up().expect("SIGHUP ends no manager");
     ctl.ok(&["service", "create", "--name", "first", "--replicas", "0", "--detach", "orch/mimic:1"])
         .expect("created");
     let status = cluster.manager(0).stop().expect("it ends");
