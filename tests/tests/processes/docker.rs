@@ -1,5 +1,7 @@
 //! Docker's API as plain HTTP, where no client of Docker's and no engine is needed.
 
+use std::io::{BufRead as _, BufReader, Write as _};
+
 use reqwest::{Client, Method, StatusCode};
 use serde_json::{Value, json};
 use tests::cluster::Plan;
@@ -31,6 +33,34 @@ fn the_name_of_an_image_sends_no_manager_to_a_registry_that_is_not_declared() {
     assert!(said.as_ref().is_ok_and(|text| text.contains("orchctl registry set")), "{said:?}");
     stranger.set_nonblocking(true).expect("a socket");
     assert!(stranger.accept().is_err());
+}
+
+#[test]
+fn dockers_login_succeeds_if_the_registry_takes_the_password() {
+    let site = Site::start();
+    let registry = std::net::TcpListener::bind("127.0.0.1:0").expect("a port");
+    let host = registry.local_addr().expect("an address").to_string();
+    std::thread::spawn(move || {
+        for mut stream in registry.incoming().flatten() {
+            let lines = BufReader::new(&stream).lines().map_while(Result::ok);
+            let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+            // ann:pw
+            let is_known = head.iter().any(|line| line.ends_with(": Basic YW5uOnB3"));
+            let status = if is_known { "200 OK" } else { "401 Unauthorized" };
+            let fields = "www-authenticate: Basic realm=\"x\"\r\ncontent-length: 0\r\nconnection: close";
+            stream.write_all(format!("HTTP/1.1 {status}\r\n{fields}\r\n\r\n").as_bytes()).expect("sent");
+        }
+    });
+    site.cluster.ctl().ok(&["registry", "set", &host, "--plain-http", "--no-check"]).expect("declared");
+    let log_in = |password: &str| {
+        let login = json!({ "username": "ann", "password": password, "serveraddress": host });
+        site.ask(Method::POST, ".43/auth", &[], &login)
+    };
+    let (status, _, body) = log_in("pw");
+    assert_eq!(status, StatusCode::OK, "{body}");
+    assert_eq!(body, json!({ "Status": "Login Succeeded", "IdentityToken": "" }));
+    let (status, _, body) = log_in("wrong");
+    assert_eq!(status, StatusCode::UNAUTHORIZED, "{body}");
 }
 
 #[test]
