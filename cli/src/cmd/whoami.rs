@@ -91,7 +91,7 @@ pub async fn renew(session: &Session, name: Option<String>) -> Result<Code, Fail
 /// Gets a context another certificate over a new key; its name, and until when it counts. `None`: it has none, or no context is in use.
 ///
 /// # Errors
-/// It is not valid any more, or the context cannot be written.
+/// It is not valid any more, the context was logged out or removed meanwhile, or cannot be written.
 pub async fn renewed(
     session: &Session,
     name: Option<String>,
@@ -111,12 +111,17 @@ pub async fn renewed(
     let Response::Joined { certificate, authority, .. } = client.call(request).await?.response else {
         return Err(unexpected());
     };
-    let leaf = read(&context.name, &certificate)?;
-    let key = pair.key_pem();
-    Contexts::change(&session.config, |contexts| {
-        contexts.put(Context { ca: authority, certificate, key, ..context.clone() });
-        Ok(())
+    read(&context.name, &certificate)?;
+    let stored = Contexts::change(&session.config, |contexts| {
+        let mut stored = contexts.get(&context.name)?.clone();
+        // A logout, a login or another renewal during the call stands.
+        if stored.certificate == context.certificate {
+            stored = Context { ca: authority, certificate, key: pair.key_pem(), ..stored };
+            contexts.put(stored.clone());
+        }
+        Ok(stored)
     })?;
+    let leaf = read(&context.name, &stored.credentials(&session.config)?.certificate)?;
     Ok(Some((context.name, ClusterTime(leaf.validity.not_after.0))))
 }
 

@@ -3,6 +3,7 @@
 mod dev;
 mod fake;
 mod hosts;
+mod interruptions;
 mod objects;
 
 use std::process::Stdio;
