@@ -181,6 +181,11 @@ pub struct LogStream {
 }
 
 impl LogStream {
+    /// Whether it has sources, and none of them can be read now.
+    pub fn is_all_missing(&self) -> bool {
+        !self.plan.is_empty() && self.plan.iter().all(|source| source.missing.is_some())
+    }
+
     /// The next frame; `None` at the end.
     ///
     /// # Errors

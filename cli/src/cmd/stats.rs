@@ -24,6 +24,10 @@ use crate::{
 const EVERY: Duration = Duration::from_secs(2);
 /// While some node fails, all are asked anew so often.
 const AGAIN: Duration = Duration::from_secs(20);
+/// How long it goes on while no node can be asked: enough for an agent to restart.
+const PATIENCE: Duration = Duration::from_secs(20);
+/// Between two attempts in that time.
+const RETRY: Duration = Duration::from_millis(500);
 /// Clears a terminal.
 const CLEAR: &[u8] = b"\x1b[H\x1b[2J";
 
@@ -50,11 +54,25 @@ pub async fn run(session: &Session, stats: Stats) -> Result<Code, Failure> {
     let (client, follow) = (session.client()?, !stats.no_stream);
     let mut told = BTreeSet::new();
     let showing = async {
+        let mut last_shown = Instant::now();
         loop {
             let stream = client.logs(Request::Stats { of: stats.of.clone(), follow }).await?;
+            for source in &stream.plan {
+                if let Some(why) = &source.missing {
+                    warn_once(&mut told, format!("nothing from {}: {why}", source.node));
+                }
+            }
+            if stream.is_all_missing() {
+                if !follow || last_shown.elapsed() > PATIENCE {
+                    return Err(Failure::error("no node can be asked now"));
+                }
+                tokio::time::sleep(RETRY).await;
+                continue;
+            }
             if !show(session, stream, follow, &mut told).await? {
                 return Ok(Code::DONE);
             }
+            last_shown = Instant::now();
             client.wait_longer();
         }
     };
@@ -72,17 +90,9 @@ async fn show(
     follow: bool,
     told: &mut BTreeSet<String>,
 ) -> Result<bool, Failure> {
-    let mut warn = |text: String| _ = told.insert(text.clone()).then(|| output::warn(text));
-    for source in &stream.plan {
-        if let Some(why) = &source.missing {
-            warn(format!("nothing from {}: {why}", source.node));
-        }
-    }
     let mut open = stream.plan.iter().filter(|source| source.missing.is_none()).count();
-    if open == 0 && !stream.plan.is_empty() {
-        return Err(Failure::error("no node can be asked now"));
-    }
-    let (opened, mut is_cut) = (Instant::now(), false);
+    // A node that is away now may be back at the next time.
+    let (opened, mut is_cut) = (Instant::now(), open < stream.plan.len());
     let (mut shown, mut before) = (BTreeMap::new(), BTreeMap::new());
     let mut turn = tokio::time::interval(EVERY);
     turn.reset();
@@ -98,7 +108,7 @@ async fn show(
             Ok(Some(item)) => item,
             Ok(None) => break,
             Err(why) if follow => {
-                warn(format!("the connection broke: {why}; asking again"));
+                warn_once(told, format!("the connection broke: {why}; asking again"));
                 is_cut = true;
                 break;
             }
@@ -116,7 +126,7 @@ async fn show(
             LogFrame::End(why) => {
                 open -= 1;
                 if let Some(why) = why {
-                    warn(format!("nothing more from {node}: {why}"));
+                    warn_once(told, format!("nothing more from {node}: {why}"));
                     shown.remove(&item.source);
                     is_cut = true;
                 }
@@ -132,6 +142,12 @@ async fn show(
         tokio::time::sleep(EVERY.saturating_sub(opened.elapsed())).await;
     }
     Ok(follow && is_cut)
+}
+
+fn warn_once(told: &mut BTreeSet<String>, text: String) {
+    if told.insert(text.clone()) {
+        output::warn(text);
+    }
 }
 
 fn rows(node: &str, earlier: &[Usage], used: Vec<Usage>) -> Vec<Row> {

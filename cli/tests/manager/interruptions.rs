@@ -1,9 +1,16 @@
 //! What comes in between while a command runs.
 
 use cli::context::{Context, Contexts};
-use model::{id::ClusterId, request::Response};
+use model::{
+    id::ClusterId,
+    request::{ApiError, ErrorCode, Request, Response},
+    task::TaskState,
+};
 
-use crate::fake::Site;
+use crate::{
+    fake::Site,
+    objects::{source, view},
+};
 
 #[tokio::test]
 async fn a_renewal_does_not_undo_a_logout_during_its_call() {
@@ -34,4 +41,23 @@ async fn a_renewal_does_not_undo_a_logout_during_its_call() {
     let ended = site.run(&manager, "context renew").await;
     assert!(ended.code != Some(0) && ended.err.contains("is logged out"), "{ended:?}");
     assert!(Contexts::load(&path).expect("readable").contexts[0].key.is_empty());
+}
+
+#[tokio::test]
+async fn followers_ask_again_while_the_only_agent_restarts() {
+    let site = Site::new();
+    for line in ["logs --follow ispyb", "stats"] {
+        let manager = site
+            .manager(Vec::new(), |request, number| match (request, number) {
+                (Request::GetService(_), _) => Ok(Response::Service(Box::new(view(TaskState::Running)))),
+                (Request::Logs { .. }, 1) | (Request::Stats { .. }, 0) => {
+                    Ok(Response::LogPlan(vec![source("ispyb.1", Some("it is not connected"))]))
+                }
+                // The second attempt ends the command.
+                _ => Err(ApiError::new(ErrorCode::Conflict, "asked again")),
+            })
+            .await;
+        let ended = site.run(&manager, line).await;
+        assert!(ended.err.contains("not connected") && ended.err.contains("asked again"), "{ended:?}");
+    }
 }

@@ -90,7 +90,7 @@ fn slot_named(view: &ServiceView, name: &str) -> Option<Slot> {
 /// Follows until the service is removed, or the job is over.
 ///
 /// # Errors
-/// The watch was refused, or no manager can be reached.
+/// The watch was refused, no manager can be reached, or the job is over and nothing of it was read.
 pub async fn follow(
     client: &Client,
     subject: Subject,
@@ -108,6 +108,10 @@ pub async fn follow(
         Ok(mut view) = wait::job(client, subject.service, subject.index, false, &mut silent), if subject.is_job => {
             view.tasks.retain(|task| subject.has(task.service, task.slot));
             follower.finish(&view).await?;
+            let is_unread = |reading: &Reading| reading.is_broken && !reading.has_lines;
+            if !follower.tasks.is_empty() && follower.tasks.values().all(is_unread) {
+                return Err(Failure::error("none of the logs can be read now"));
+            }
         }
     }
     Ok(Code::DONE)

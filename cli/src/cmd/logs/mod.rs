@@ -63,7 +63,11 @@ pub async fn run(session: &Session, logs: Logs) -> Result<Code, Failure> {
         ));
         return Ok(Code::DONE);
     }
-    name_missing(&stream.plan)?;
+    name_missing(&stream.plan);
+    // A follower of a service asks again until the nodes are back.
+    if subject.is_none() && stream.is_all_missing() {
+        return Err(Failure::error("none of the logs can be read now"));
+    }
     let style = match (session.global.json, logs.no_prefix) {
         (true, _) => Style::Json,
         (false, true) => Style::Bare,
@@ -103,10 +107,7 @@ fn options(logs: &Logs) -> LogOptions {
 }
 
 /// Names what cannot be read now.
-///
-/// # Errors
-/// That is all there is.
-fn name_missing(plan: &[LogSource]) -> Result<(), Failure> {
+fn name_missing(plan: &[LogSource]) {
     // Of a search, each source is a node.
     let mut nodes: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for source in plan {
@@ -119,10 +120,6 @@ fn name_missing(plan: &[LogSource]) -> Result<(), Failure> {
     for (why, nodes) in nodes {
         output::warn(format!("no logs of {}: {why}", nodes.join(", ")));
     }
-    if !plan.is_empty() && plan.iter().all(|source| source.missing.is_some()) {
-        return Err(Failure::error("none of the logs can be read now"));
-    }
-    Ok(())
 }
 
 async fn once(
