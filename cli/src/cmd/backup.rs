@@ -66,9 +66,19 @@ async fn write(session: &Session, path: &Path, to: SealTo) -> Result<(), Failure
         output::note(text(&view));
         return Ok(());
     }
-    let mut file = NewFile::create(path).map_err(failed)?;
-    let view = fetch(session, to, |part| file.write_all(part).map_err(failed)).await?;
-    file.keep().map_err(failed)?;
+    let writing = async {
+        let mut file = NewFile::create(path).map_err(failed)?;
+        let view = fetch(session, to, |part| file.write_all(part).map_err(failed)).await?;
+        file.keep().map(|()| view).map_err(failed)
+    };
+    // A signal that ends the process would leave the unfinished file, so it is listened for first.
+    let view = tokio::select! {
+        biased;
+        () = terminal::interrupted() => {
+            return Err(Failure::new(Code::INTERRUPTED, "interrupted; no backup was written"));
+        }
+        view = writing => view?,
+    };
     session.print(&view, || text(&view));
     Ok(())
 }

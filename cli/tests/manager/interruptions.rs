@@ -6,9 +6,10 @@ use model::{
     request::{ApiError, ErrorCode, Request, Response},
     task::TaskState,
 };
+use rustix::process::{Pid, Signal, kill_process};
 
 use crate::{
-    fake::Site,
+    fake::{Site, within},
     objects::{source, view},
 };
 
@@ -60,4 +61,24 @@ async fn followers_ask_again_while_the_only_agent_restarts() {
         let ended = site.run(&manager, line).await;
         assert!(ended.err.contains("not connected") && ended.err.contains("asked again"), "{ended:?}");
     }
+}
+
+#[tokio::test]
+async fn an_interrupted_backup_leaves_no_file() {
+    let (site, target) = (Site::new(), tempfile::tempdir().expect("a directory"));
+    let passphrase = site.dir.path().join("passphrase");
+    std::fs::write(&passphrase, "a long enough passphrase\n").expect("written");
+    let input = std::fs::File::open(passphrase).expect("readable");
+    let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let address = silent.local_addr().expect("bound").to_string();
+    let line = format!("backup --password-stdin {}/state", target.path().display());
+    let files = || std::fs::read_dir(target.path()).expect("readable").count();
+
+    let orchctl = site.start_on(input.into(), &[&address], &line);
+    let _connection = within(silent.accept()).await.expect("it asks");
+    assert_eq!(files(), 1);
+    kill_process(Pid::from_raw(orchctl.pid()).expect("it runs"), Signal::INT).expect("interrupted");
+
+    orchctl.end().await.check(130, &["no backup was written"]);
+    assert_eq!(files(), 0);
 }
