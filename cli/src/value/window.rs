@@ -117,21 +117,23 @@ pub fn weekly(text: &str, weeks: u32, zone: &TimeZone, now: Timestamp) -> Result
 /// Days after Monday, and the time of that day.
 fn moment(text: &str) -> Option<(i64, Time)> {
     const DAYS: [(&str, Weekday); 7] = [
-        ("mon", Weekday::Monday),
-        ("tue", Weekday::Tuesday),
-        ("wed", Weekday::Wednesday),
-        ("thu", Weekday::Thursday),
-        ("fri", Weekday::Friday),
-        ("sat", Weekday::Saturday),
-        ("sun", Weekday::Sunday),
+        ("monday", Weekday::Monday),
+        ("tuesday", Weekday::Tuesday),
+        ("wednesday", Weekday::Wednesday),
+        ("thursday", Weekday::Thursday),
+        ("friday", Weekday::Friday),
+        ("saturday", Weekday::Saturday),
+        ("sunday", Weekday::Sunday),
     ];
     let (day, time) = text.trim().split_once(' ')?;
     let (day, time) = (day.trim_end_matches(['.', ',']).to_ascii_lowercase(), time.trim());
-    // Else `Mon,Wed` would be Monday alone, and an offset behind the time would be dropped.
-    if !day.chars().all(char::is_alphabetic) || time.contains(['+', '-', '[']) {
+    // As in `Mondays` and `Weds`.
+    let day = day.strip_suffix('s').unwrap_or(&day);
+    // An offset behind the time would be dropped.
+    if day.len() < 3 || time.contains(['+', '-', '[']) {
         return None;
     }
-    let (_, weekday) = DAYS.iter().find(|(short, _)| day.starts_with(short))?;
+    let (_, weekday) = DAYS.iter().find(|(name, _)| name.starts_with(day))?;
     let day = i64::from(weekday.to_monday_zero_offset());
     if time == "24:00" {
         return Some(((day + 1) % 7, Time::midnight()));
@@ -171,7 +173,10 @@ mod tests {
         let now: Timestamp = "2026-10-21T12:00:00Z".parse().unwrap();
         let read = |text| weekly(text, 2, &paris(), now);
         assert_eq!(read("Fri 8:00-Sun 24:00").unwrap(), read("Fri 08:00-Mon 00:00").unwrap());
-        for text in ["Mon,Wed 08:00-Mon,Wed 17:00", "Mon 08:00+05:00-Tue 08:00+05:00"] {
+        assert_eq!(read("Tues 08:00-Thursdays 08:00").unwrap(), read("Tue 08:00-Thu 08:00").unwrap());
+        for text in
+            ["MonWed 08:00-MonWed 17:00", "Mon,Wed 08:00-Mon,Wed 17:00", "Mon 08:00+05:00-Tue 08:00+05:00"]
+        {
             assert!(read(text).unwrap_err().contains("one --weekly for each"), "{text}");
         }
     }

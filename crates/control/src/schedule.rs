@@ -23,6 +23,9 @@ use model::time::ClusterTime;
 const MAX_READINGS: usize = 2_000;
 /// Years in which a reading is looked for, as the library does.
 const YEARS: usize = 4;
+/// The library knows them by their first three letters only.
+const LONG_NAMES: &str = "MONDAY TUESDAY WEDNESDAY THURSDAY FRIDAY SATURDAY SUNDAY \
+    JANUARY FEBRUARY MARCH APRIL JUNE JULY AUGUST SEPTEMBER OCTOBER NOVEMBER DECEMBER";
 
 /// A schedule in a time zone.
 pub struct Schedule {
@@ -49,8 +52,10 @@ impl Schedule {
             "@yearly" | "@annually" => "0 0 1 1 *",
             other => other,
         };
+        let shorten = |text: String, name: &str| text.replace(name, &name[..3]);
+        let schedule = LONG_NAMES.split_whitespace().fold(schedule.to_ascii_uppercase(), shorten);
         // The library has Sunday at the beginning of the week only.
-        let schedule = schedule.to_ascii_uppercase().replace("SUN-SUN", "SUN").replace("-SUN", "-7");
+        let schedule = schedule.replace("SUN-SUN", "SUN").replace("-SUN", "-7");
         let fields: Vec<&str> = schedule.split_whitespace().collect();
         let [minute, hour, day, month, weekday] = fields[..] else {
             let why = match fields[..] {
@@ -70,6 +75,8 @@ impl Schedule {
         let hour = if hour == "*/24" { "0" } else { hour };
         // As Kubernetes has it.
         let [day, weekday] = [day, weekday].map(|field| if field == "?" { "*" } else { field });
+        let weekday = weekday.split(',').map(with_sunday_last).collect::<Vec<_>>().join(",");
+        let weekday = weekday.as_str();
         let mut options = ParseOptions::default();
         options.fallback_timezone_option = FallbackTimezoneOption::UTC;
         let parse = |fields: &[&str]| {
@@ -155,6 +162,14 @@ impl Schedule {
     }
 }
 
+/// `6-0` as `6-7`. `0-0` stays Sunday alone.
+fn with_sunday_last(days: &str) -> String {
+    match days.strip_suffix("-0") {
+        Some(first) if first != "SUN" && first.parse::<u8>() != Ok(0) => format!("{first}-7"),
+        _ => days.to_owned(),
+    }
+}
+
 fn find_next(crontab: &Crontab, after: DateTime) -> Option<DateTime> {
     let as_if = TimeZone::UTC.to_timestamp(after).ok()?;
     Some(crontab.find_next(MakeTimestamp(as_if)).ok()?.datetime())
@@ -204,6 +219,9 @@ mod tests {
         let weekend = ["2026-11-21T06:00:00Z", "2026-11-22T06:00:00Z", "2026-11-28T06:00:00Z"];
         check("0 6 * * SAT-SUN", "UTC", "2026-11-20T17:30:00Z", &weekend);
         check("0 6 * * Sat-Sun", "UTC", "2026-11-20T17:30:00Z", &weekend);
+        check("0 6 * * 6-0", "UTC", "2026-11-20T17:30:00Z", &weekend);
+        check("0 6 * november saturday-sunday", "UTC", "2026-11-20T17:30:00Z", &weekend);
+        check("0 6 * * 0-0", "UTC", "2026-11-22T17:30:00Z", &["2026-11-29T06:00:00Z"]);
     }
 
     #[test]
