@@ -124,9 +124,10 @@ impl Shipper {
     /// Sends until the agent ends.
     pub async fn run(mut self) {
         let mut complete = self.complete_until();
+        // Before the search lists the segments: it misses one that is begun meanwhile.
+        let mut written = self.store.writes();
         let (mut search, mut since) = self.begin().await;
         loop {
-            let written = self.store.writes();
             loop {
                 let (back, batch) = blocking(move || {
                     let batch = Batch::read(&mut search);
@@ -151,7 +152,7 @@ impl Shipper {
                 self.tell(None).await;
                 sleep(LOOK_EVERY).await;
             }
-            complete = self.complete_until();
+            (complete, written) = (self.complete_until(), self.store.writes());
             // After the clock was set back, new lines are older than what the search asks for.
             if OffsetDateTime::now_utc() < since {
                 (search, since) = self.begin().await;
@@ -416,11 +417,12 @@ fn attributes<const N: usize>(pairs: [(&str, &str); N]) -> Value {
 #[cfg(test)]
 mod tests {
     use ::tests::issuer::Issuer;
+    use futures_util::FutureExt as _;
     use http_body_util::BodyExt as _;
     use hyper_util::rt::TokioIo;
     use logs::{Limits, Writer};
     use model::id::{ServiceId, TaskId};
-    use tokio::net::TcpListener;
+    use tokio::{net::TcpListener, runtime::Builder};
 
     use super::*;
 
@@ -538,6 +540,33 @@ mod tests {
             () = shipper.run() => {}
             checked = timeout(PATIENCE, checks) => checked.expect("all of it comes"),
         }
+    }
+
+    #[test]
+    fn a_first_line_that_is_written_while_a_search_begins_waits_for_no_other() {
+        // With one thread, the line is written after the segments were listed.
+        let runtime = Builder::new_current_thread().enable_all().max_blocking_threads(1).build().unwrap();
+        let place = tempfile::tempdir().unwrap();
+        runtime.block_on(async {
+            let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+            let url = format!("url = \"http://{}/v1/logs\"", listener.local_addr().unwrap());
+            let collector: Collector = toml::from_str(&url).unwrap();
+            let store = Store::new(place.path().join("logs"), Limits { total: 1 << 30, free: 0 });
+            let shipper = collector.shipper(store.clone(), place.path(), "n1", mpsc::channel(1).0).unwrap();
+            let mut running = Box::pin(shipper.run());
+            assert!(running.as_mut().now_or_never().is_none());
+            blocking(move || {
+                write(&store, "", &[(Stamp::from(OffsetDateTime::now_utc()).as_str(), "alone")]);
+            })
+            .await;
+            let (taken, mut bodies) = mpsc::unbounded_channel::<String>();
+            let body = tokio::select! {
+                () = small_collector(listener, taken) => None,
+                () = running => None,
+                body = timeout(PATIENCE, bodies.recv()) => body.expect("it is sent"),
+            };
+            assert!(body.unwrap().contains("alone"));
+        });
     }
 
     #[tokio::test]
