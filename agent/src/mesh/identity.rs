@@ -18,6 +18,8 @@ pub struct Paper {
     path: PathBuf,
     identity: Identity,
     written: Option<SystemTime>,
+    /// The last try to read it has failed, and that was logged.
+    is_failing: bool,
     reloader: CertReloader,
     tls: NodeTls,
 }
@@ -34,7 +36,7 @@ impl Paper {
         let reloader = CertReloader::new(identity.credentials()?);
         let spoken = [mesh::peer_stream::ALPN, super::peers::images::ALPN];
         let tls = NodeTls::new(&identity.authority, identity.cluster, reloader.clone(), &spoken)?;
-        Ok(Self { path, identity, written, reloader, tls })
+        Ok(Self { path, identity, written, is_failing: false, reloader, tls })
     }
 
     /// Which node this is.
@@ -63,7 +65,6 @@ impl Paper {
         if written == self.written {
             return false;
         }
-        self.written = written;
         let renewed = load(&self.path).and_then(|identity| {
             let credentials = identity.credentials()?;
             self.tls.trust(&identity.authority)?;
@@ -72,17 +73,62 @@ impl Paper {
         match renewed {
             Ok((credentials, identity)) => {
                 self.reloader.swap(credentials);
-                self.identity = identity;
+                // Not before: a process that is out of descriptors has to try again.
+                (self.identity, self.written, self.is_failing) = (identity, written, false);
                 tracing::info!("the certificate was renewed");
+                true
             }
             Err(error) => {
-                tracing::warn!(error = %format!("{error:#}"), "the old certificate stays in use");
+                if !std::mem::replace(&mut self.is_failing, true) {
+                    tracing::warn!(error = %format!("{error:#}"), "the old certificate stays in use");
+                }
+                false
             }
         }
-        true
     }
 }
 
 fn modified(path: &Path) -> Option<SystemTime> {
     fs::metadata(path).and_then(|about| about.modified()).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::{Duration, UNIX_EPOCH};
+
+    use model::{
+        identity::{CertName, Identity as Who},
+        time::WallTime,
+    };
+    use pki::{ClusterCa, KeyAndCsr};
+
+    use super::*;
+    use crate::identity::Given;
+
+    #[test]
+    fn a_renewed_identity_that_could_not_be_read_is_taken_up_at_the_next_look() {
+        let (cluster, node, now) = (ClusterId(1), NodeId(2), WallTime(1_800_000_000_000_000));
+        let (ca, pair) = (ClusterCa::generate(cluster, now).unwrap(), KeyAndCsr::generate().unwrap());
+        let (name, life) = (CertName { cluster, identity: Who::Node(node) }, Duration::from_secs(86_400));
+        let [old, renewed] = [1, 2].map(|serial| {
+            let certificate = ca.issue(pair.csr_pem.as_bytes(), &name, life, now, serial).unwrap();
+            let given = Given { cluster, node, authority: ca.certificate_pem().to_owned(), certificate };
+            Identity::new(given, pair.key_pem(), Vec::new())
+        });
+        let directory = tempfile::tempdir().unwrap();
+        let path = directory.path().join(FILE);
+        let write = |text: Vec<u8>| {
+            fs::write(&path, text).unwrap();
+            fs::File::open(&path).unwrap().set_modified(UNIX_EPOCH).unwrap();
+        };
+        fs::write(&path, serde_json::to_vec(&old).unwrap()).unwrap();
+        let mut paper = Paper::read(directory.path()).unwrap();
+
+        write(Vec::new());
+        paper.refresh();
+        write(serde_json::to_vec(&renewed).unwrap());
+
+        assert_eq!([paper.refresh(), paper.refresh()], [true, false]);
+        assert_eq!(paper.identity.certificate, renewed.certificate);
+    }
 }
