@@ -403,12 +403,23 @@ impl Engine {
         let has_any = self.0.holds.as_ref().is_some_and(Holds::has_any)
             || self.0.docker_api.as_ref().is_some_and(DockerApi::has_any);
         let held = if has_any { self.look(container).await.ok().flatten() } else { None };
-        client.remove_container(container, Some(options)).await.map_err(using)?;
-        if let Some(view) = held {
-            self.withdraw_docker_api(&held_for(Some(view.labels)));
-            self.release(view.labels, Holds::forget).await;
+        let (engine, container, is_held) = (self.clone(), container.to_owned(), held.is_some());
+        let removal = async move {
+            client.remove_container(&container, Some(options)).await.map_err(using)?;
+            if let Some(view) = held {
+                engine.withdraw_docker_api(&held_for(Some(view.labels)));
+                engine.release(view.labels, Holds::forget).await;
+            }
+            Outcome::Ok(OpOutcome::Done)
+        };
+        if !is_held {
+            return removal.await;
         }
-        Ok(OpOutcome::Done)
+        // The engine finishes a removal that is given up, and no other one follows then. With an
+        // engine that hangs it does not get past the look, so these tasks do not pile up.
+        tokio::spawn(removal)
+            .await
+            .map_err(|error| EngineError { kind: EngineErrorKind::Other, message: error.to_string() })?
     }
 
     /// A look, with what its log says of why it does not answer.

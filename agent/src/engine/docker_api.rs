@@ -140,7 +140,10 @@ mod tests {
     use super::*;
     use crate::{
         docker_api::DockerApi,
-        engine::{hold::Holds, testing::scripted},
+        engine::{
+            hold::Holds,
+            testing::{give_up_during, scripted},
+        },
         files::Files,
     };
 
@@ -190,5 +193,33 @@ mod tests {
             assert!(refusal.message.contains(why), "{refusal:?}");
             assert!(!api.has_any() && !files.docker().unwrap().exists(), "{why}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_removal_that_the_engine_finishes_too_late_leaves_no_socket() {
+        let memory = tempfile::tempdir_in("/dev/shm").unwrap();
+        let files = Files::new(Some(memory.path()), NodeId(7));
+        let api = DockerApi::new(files, ClientTls::pinned([0; 32]).unwrap(), Arc::default());
+        let id = "0000000000001";
+        let labels = json!({
+            "orch.cluster": id, "orch.node": id, "orch.service": id, "orch.task": id,
+            "orch.attempt": "1", "orch.template": "1", SERVICE_NAME: "web",
+        });
+        let of = |key: &str| labels.get(key).and_then(serde_json::Value::as_str);
+        api.offer(&held_for(Labels::parse(of)), asker(of).unwrap()).unwrap();
+        let found = json!({ "Id": "web", "State": { "Status": "created" }, "Config": { "Labels": labels } });
+        let remove = async |mut engine: Engine| {
+            Arc::get_mut(&mut engine.0).unwrap().docker_api = Some(api.clone());
+            engine.call(EngineCall::Remove { container: "web".into(), keep: None, force: true }).await
+        };
+
+        give_up_during("DELETE", move |_| (200, found.clone()), remove).await;
+
+        let withdrawn = async {
+            while api.has_any() {
+                tokio::time::sleep(Duration::from_millis(5)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(30), withdrawn).await.expect("its socket is withdrawn");
     }
 }

@@ -39,6 +39,29 @@ pub fn scripted_as(api: &'static str, script: impl Fn(&str) -> (u16, Value) + Se
     engine
 }
 
+/// Drops `work` while the engine is busy with its first call that begins with `slow`. The engine
+/// answers that call afterwards.
+pub async fn give_up_during<T>(
+    slow: &'static str,
+    script: impl Fn(&str) -> (u16, Value) + Send + 'static,
+    work: impl AsyncFnOnce(Engine) -> T,
+) {
+    let (asked, mut is_asked) = tokio::sync::mpsc::unbounded_channel();
+    let (hold, held) = std::sync::mpsc::channel::<()>();
+    let engine = scripted(move |call| {
+        if call.starts_with(slow) {
+            let _ = asked.send(());
+            let _ = held.recv();
+        }
+        script(call)
+    });
+    tokio::select! {
+        _ = work(engine) => panic!("it has ended before {slow}"),
+        _ = is_asked.recv() => {}
+    }
+    drop(hold);
+}
+
 /// What an engine says of a volume of its own.
 pub fn volume(name: &str, directory: &str) -> Value {
     json!({
