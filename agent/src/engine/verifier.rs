@@ -13,12 +13,14 @@ use std::{
 
 use agent_core::labels::{CLUSTER, Labels, NODE};
 use bollard::{
+    Docker,
     models::{
         ContainerCreateBody, ContainerInspectResponse, HealthConfig, HostConfig, Mount, MountType,
         MountVolumeOptions,
     },
     query_parameters::{CreateContainerOptions, ListContainersOptionsBuilder, RemoveContainerOptionsBuilder},
 };
+use tokio::sync::oneshot;
 
 use super::{
     Engine,
@@ -78,8 +80,15 @@ impl Engine {
         let client = self.client().await.map_err(failed)?;
         let like = client.inspect_container(like, None).await.map_err(failed)?;
         let (body, target) = self.body_like(like, id, volume, empty)?;
-        let container =
-            client.create_container(None::<CreateContainerOptions>, body).await.map_err(failed)?.id;
+        let ((answer, answered), own) = (oneshot::channel(), client.clone());
+        // The engine finishes a create that is given up, and `end_verifier` may have looked by then.
+        tokio::spawn(async move {
+            let created = own.create_container(None::<CreateContainerOptions>, body).await;
+            if let Err(Ok(unwanted)) = answer.send(created) {
+                remove(&own, &unwanted.id).await;
+            }
+        });
+        let container = answered.await.map_err(|error| error.to_string())?.map_err(failed)?.id;
         let made = client.inspect_container(&container, None).await.map_err(failed)?;
         let mut mounts = made.mounts.into_iter().flatten();
         let own = mounts.find(|mount| mount.destination.as_ref() == Some(&target));
@@ -118,10 +127,7 @@ impl Engine {
         for container in found {
             let verifier = container.labels.as_ref().and_then(|labels| labels.get(VERIFIER));
             let Some(id) = container.id.filter(|_| verifier.is_some_and(|id| is_meant(id))) else { continue };
-            let options = RemoveContainerOptionsBuilder::new().force(true).v(true).build();
-            if let Err(error) = client.remove_container(&id, Some(options)).await {
-                tracing::warn!(container = id, %error, "a container in which a backup was verified is left over");
-            }
+            remove(&client, &id).await;
         }
     }
 
@@ -206,11 +212,21 @@ impl Engine {
     }
 }
 
+async fn remove(client: &Docker, container: &str) {
+    let options = RemoveContainerOptionsBuilder::new().force(true).v(true).build();
+    if let Err(error) = client.remove_container(container, Some(options)).await {
+        tracing::warn!(container, %error, "a container in which a backup was verified is left over");
+    }
+}
+
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use serde_json::json;
 
     use super::*;
+    use crate::engine::testing::give_up_during;
 
     #[tokio::test]
     async fn labels_of_its_image_do_not_make_a_verifier_a_task() {
@@ -228,5 +244,26 @@ mod tests {
         labels.extend(body.labels.unwrap());
         assert_eq!(Labels::parse(|key| labels.get(key).map(String::as_str)), None);
         assert_eq!([labels[CLUSTER].as_str(), labels[NODE].as_str()], [id, id]);
+    }
+
+    #[tokio::test]
+    async fn a_verifier_that_is_made_after_its_backup_was_given_up_is_removed() {
+        let mounts = json!([{ "Type": "volume", "Source": "data", "Target": "/data" }]);
+        let like = json!({ "Config": {}, "HostConfig": { "Mounts": mounts } });
+        let (removed, mut removals) = tokio::sync::mpsc::unbounded_channel();
+        let script = move |call: &str| {
+            if call.starts_with("DELETE") {
+                removed.send(call.to_owned()).unwrap();
+            }
+            let is_create = call.starts_with("POST");
+            (200, if is_create { json!({ "Id": "late", "Warnings": [] }) } else { like.clone() })
+        };
+        let id = VerifierId::new();
+        let make = async |engine: Engine| engine.make_verifier(&id, "db", "data", true).await;
+
+        give_up_during("POST", script, make).await;
+
+        let removal = tokio::time::timeout(Duration::from_secs(30), removals.recv()).await;
+        assert!(removal.expect("it is removed").unwrap().contains("/containers/late"));
     }
 }
