@@ -326,10 +326,10 @@ async fn handle(
         AgentFrame::Drain { task, cut_after } => {
             let (drained, answers) = (applier.drain(task), answers.clone());
             if let Some(after) = cut_after {
-                let applier = applier.clone();
-                tokio::spawn(async move {
+                let own = applier.clone();
+                applier.proxy.gates.start_timer(task, async move {
                     tokio::time::sleep(after).await;
-                    applier.cut(task).await;
+                    own.cut(task).await;
                 });
             }
             tokio::spawn(async move {

@@ -9,7 +9,7 @@ use std::{
 use mesh::gate;
 use model::id::TaskId;
 use tokio::sync::oneshot;
-use tokio_util::sync::CancellationToken;
+use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 
 /// All gates of this node. Clones share them.
 #[derive(Debug, Clone, Default)]
@@ -21,6 +21,8 @@ struct Shared {
     waiting: BTreeMap<TaskId, Vec<oneshot::Sender<()>>>,
     /// Ends what is open to a task.
     cuts: BTreeMap<TaskId, CancellationToken>,
+    /// What cuts each drain when its time is over.
+    timers: Vec<(TaskId, AbortOnDropHandle<()>)>,
 }
 
 /// One connection to a local task, for as long as it lives.
@@ -54,6 +56,13 @@ impl Gates {
         }
     }
 
+    /// Runs the timer of a task's drain, until the task is wanted again: a later drain has a time of
+    /// its own.
+    pub fn start_timer(&self, task: TaskId, timer: impl Future<Output = ()> + Send + 'static) {
+        let timer = AbortOnDropHandle::new(tokio::spawn(timer));
+        self.lock().timers.push((task, timer));
+    }
+
     /// Ends what is open to a task, which may be opened again.
     pub fn end_all(&self, task: TaskId) {
         self.lock().end_all(task);
@@ -79,6 +88,7 @@ impl Gates {
     pub fn retain(&self, locals: &BTreeSet<TaskId>) {
         let mut shared = self.lock();
         shared.gates.retain(locals);
+        shared.timers.retain(|(task, timer)| !locals.contains(task) && !timer.is_finished());
         let Shared { gates, cuts, .. } = &mut *shared;
         cuts.retain(|task, _| gates.knows(*task));
     }
@@ -154,5 +164,17 @@ mod tests {
         permit.cut().await;
         gates.retain(&BTreeSet::from([TASK]));
         assert!(!gates.pass(TASK).unwrap().cut.is_cancelled(), "the next one is another connection");
+    }
+
+    #[tokio::test]
+    async fn the_timer_of_a_drain_ends_when_its_task_is_wanted_again() {
+        let gates = Gates::default();
+        let [wanted, other] = [TASK, TaskId(2)].map(|task| {
+            let (fire, fired) = oneshot::channel();
+            gates.start_timer(task, async move { fire.send(()).unwrap() });
+            fired
+        });
+        gates.retain(&BTreeSet::from([TASK]));
+        assert!(wanted.await.is_err() && other.await.is_ok());
     }
 }
