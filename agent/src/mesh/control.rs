@@ -206,8 +206,11 @@ impl ControlSocket {
     /// would start a second process, and this one would keep the ports, with old routes.
     pub async fn accept(&mut self) -> UnixStream {
         loop {
-            if let Ok(Ok((stream, _))) = timeout(LOOK, self.socket.accept()).await {
-                return stream;
+            match timeout(LOOK, self.socket.accept()).await {
+                Ok(Ok((stream, _))) => return stream,
+                // Out of descriptors, accepting again at once would only burn a core.
+                Ok(Err(_)) => tokio::time::sleep(LOOK).await,
+                Err(_elapsed) => {}
             }
             if matches!(self.path.try_exists(), Ok(false))
                 && let Ok(socket) = bind(&self.path)
@@ -347,4 +350,31 @@ async fn handle(
         }
     };
     answers.send(answer).await.context("the agent's connection ended")
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{
+        future::poll_fn,
+        os::{fd::OwnedFd, unix::net},
+        pin::pin,
+    };
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_socket_that_cannot_accept_does_not_spin() {
+        // It is always ready, and does not listen.
+        let (broken, _) = net::UnixStream::pair().unwrap();
+        broken.set_nonblocking(true).unwrap();
+        let socket = UnixListener::from_std(net::UnixListener::from(OwnedFd::from(broken))).unwrap();
+        let mut control = ControlSocket { path: "/".into(), socket };
+        let (mut accepting, mut polls) = (pin!(control.accept()), 0);
+        let counted = poll_fn(|context| {
+            polls += 1;
+            accepting.as_mut().poll(context)
+        });
+        timeout(LOOK / 10, counted).await.unwrap_err();
+        assert!(polls < 10, "{polls} polls");
+    }
 }
