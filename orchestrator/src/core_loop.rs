@@ -62,9 +62,10 @@ pub type Cutter = Box<dyn Fn(&[Identity]) + Send>;
 /// The loop with what it needs to carry out actions.
 pub struct CoreLoop {
     manager: Manager,
+    /// Dropped before `storage`, which joins a thread that may be waiting for room in a queue.
+    inputs: Queues,
     storage: Storage,
     peers: Peers,
-    inputs: Queues,
     own: mpsc::Sender<Input>,
     standing: watch::Sender<Standing>,
     revoked: Arc<ArcSwap<BTreeSet<Identity>>>,
@@ -134,10 +135,10 @@ impl CoreLoop {
         let shared = Shared { standing: watch, revoked: revoked.clone(), authority: heard };
         let core_loop = Self {
             manager: parts.manager,
+            inputs: parts.inputs.1,
             storage: parts.storage,
             peers: parts.peers,
             own: parts.inputs.0.of(Class::Raft).clone(),
-            inputs: parts.inputs.1,
             standing,
             revoked,
             authority_news,

@@ -377,3 +377,50 @@ async fn close_way_back(dir: DataDir, core: mpsc::Sender<Input>) {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use manager_core::Recovered;
+    use wal::{FileDisk, Options, Wal};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_core_ends_while_the_log_waits_for_room_in_its_queue() {
+        let temporary = tempfile::tempdir().expect("a directory");
+        let dir = DataDir::new(temporary.path());
+        let (key_file, _) = unlock::wait(&dir).await.expect("a new keyring");
+        let disk = Arc::new(FileDisk::open(dir.raft()).expect("a directory"));
+        let options = Options { segment_bytes: 32 << 10, reserve_bytes: 0, ..Options::new(1) };
+        let (wal, _) = Wal::open(disk, options).expect("a new log");
+        let identity = Identity::new(ClusterId(1), MemberId(1), "m1", "m1:7420", Vec::new());
+        let config = core_config(&identity, &FileConfig::default(), &identity.address).expect("entropy");
+        let (origin, sockets) = (Instant::now(), tokio::runtime::Handle::current());
+        let (inputs, queues) = Inputs::new();
+        let own = inputs.of(Class::Raft).clone();
+        let peers = Peers::new(ClientTls::pinned([0; 32]).expect("settings"), own.clone(), sockets.clone());
+        while own.try_send(Input::Stop).is_ok() {}
+        let report = move |written: Written| drop(own.blocking_send(Input::Written(written)));
+        let storage = Storage::start(wal, report).expect("a thread");
+        storage.try_disk();
+        let (core_loop, _) = CoreLoop::new(Parts {
+            manager: Manager::new(config, Recovered::default(), now(origin)).expect("a core"),
+            storage,
+            peers,
+            inputs: (inputs, queues),
+            cut: cutter(Connections::default()),
+            sockets,
+            key_file: Arc::new(key_file),
+            execs: Execs { streams: Streams::default(), ended: mpsc::channel(1).0 },
+            origin,
+        });
+
+        let (tell, ended) = oneshot::channel();
+        std::thread::spawn(move || {
+            drop(core_loop);
+            let _ = tell.send(());
+        });
+
+        tokio::time::timeout(Duration::from_secs(30), ended).await.expect("it ends").expect("no panic");
+    }
+}
