@@ -139,7 +139,8 @@ impl Control {
         let (client, answers) = mpsc::channel(1);
         let (verb, volume, declared) = (held.verb.to_owned(), held.volume, held.declared);
         let (task, node, ended) = (place.label.clone(), Some(place.on), self.context.execs.ended.clone());
-        call.peer.welcome();
+        let request = (call.raw.request_id != 0).then_some(model::id::RequestId(call.raw.request_id));
+        let who = call.identity.clone();
         tokio::spawn(async move {
             let began = Instant::now();
             let (outcome, unheard) = tokio::select! {
@@ -157,13 +158,12 @@ impl Control {
             drop(client);
             let done = outcome == DONE;
             let outcome = noted(&outcome, began);
-            let request = (call.raw.request_id != 0).then_some(model::id::RequestId(call.raw.request_id));
-            let end = ExecEnd::new(call.identity.clone(), &verb, &task);
+            let end = ExecEnd::new(who, &verb, &task);
             let end = ExecEnd { request, volume, node, done, declared, outcome, ..end };
             let _ = ended.send(ApiRequest::NoteExec(Box::new(end))).await;
         });
         let place = ExecReply { item: Some(Answer::Place(to_reply(Ok(reply)))) };
-        Box::pin(tokio_stream::once(Ok(place)).chain(ReceiverStream::new(answers)))
+        call.holding(tokio_stream::once(Ok(place)).chain(ReceiverStream::new(answers)))
     }
 }
 
@@ -314,10 +314,67 @@ async fn unwelcome(mut held: Held) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::{net::Ipv4Addr, sync::Arc};
+
+    use manager_core::Event;
+    use model::id::{MemberId, TaskId};
     use model::identity::Identity;
+    use model::request::ExecPlace;
     use model::validate::validate_request;
+    use proto::v1::{control_client::ControlClient, control_server::ControlServer};
+    use rpc::{auth_backoff::AuthBackoff, local::LocalIncoming, tls::ClientTls};
+    use tokio::sync::watch;
 
     use super::*;
+    use crate::{
+        api::{Context, bounds::Bounds, forward::Forwarder},
+        inputs::{Input, Inputs},
+        shared::{Shared, Standing},
+        streams::Streams,
+    };
+
+    #[tokio::test]
+    async fn a_running_command_counts_among_the_calls_of_its_caller() {
+        let (inputs, mut queues) = Inputs::new();
+        let (standing, authority) = (watch::channel(Standing::default()).1, watch::channel(None).1);
+        let shared = Shared { standing, revoked: Arc::default(), authority };
+        let execs = Execs { streams: Streams::default(), ended: mpsc::channel(1).0 };
+        let (logs, rejected) = (Streams::default(), mpsc::channel(1).0);
+        let context = Context::new(inputs, shared, logs, AuthBackoff::default(), rejected, execs);
+        let bounds = context.bounds.clone();
+        let forwarder = Forwarder::new(ClientTls::pinned([0; 32]).expect("settings"));
+        let service = ControlServer::new(Control { context, member: MemberId(1), forwarder });
+        let temporary = tempfile::tempdir().expect("a directory");
+        let socket = temporary.path().join("socket");
+        let incoming = LocalIncoming::bind(&socket).expect("a socket");
+        tokio::spawn(tonic::transport::Server::builder().add_service(service).serve_with_incoming(incoming));
+        let core = async {
+            let Some(Input::Request { event: Event::Request { identity, .. }, sink, .. }) =
+                queues.next().await
+            else {
+                panic!("the call comes first");
+            };
+            let (label, node) = ("web.1".to_owned(), "n1".to_owned());
+            let place = ExecPlace { stream: 1, task: TaskId(1), label, on: NodeId(1), node, chosen: false };
+            let reply = Reply { response: ApiResponse::Exec(Box::new(place)), index: 1, stale: false };
+            sink.try_send(Ok(reply)).expect("it waits");
+            identity
+        };
+        let request = ApiRequest::Exec { of: "web".into(), exec: Box::default() }.to_bytes();
+        let first = ExecPiece { item: Some(Piece::Call(CallRequest { request, ..CallRequest::default() })) };
+        let pieces = tokio_stream::once(first).chain(tokio_stream::pending());
+        let mut client = ControlClient::new(rpc::local::channel(&socket));
+
+        let (caller, running) = tokio::join!(core, client.exec(pieces));
+
+        let _running = running.expect("it runs");
+        let free = |bounds: &Bounds| {
+            let places = std::iter::from_fn(|| bounds.enter(&caller, Ipv4Addr::LOCALHOST.into()).ok());
+            let held: Vec<_> = places.collect();
+            held.len()
+        };
+        assert_eq!(free(&bounds), free(&Bounds::default()) - 1);
+    }
 
     #[test]
     fn end_of_a_backup_is_noted_however_long_its_reason_is() {
