@@ -499,6 +499,12 @@ impl Manager {
 
     pub(crate) fn on_registered(&mut self, node: NodeId, outcome: Result<Answer, Rejection>) {
         let current = self.store.node(node).map(|node| (node.state, node.incarnation));
+        // Its agent may be gone again, and without a lease it would be ready for ever.
+        if let (Some((NodeState::Ready, _)), Some(lead)) = (current, &mut self.lead)
+            && lead.liveness.silence(node, self.now.mono).is_none()
+        {
+            lead.liveness.beat(&self.store, node, self.now.mono);
+        }
         let Some((connection, session)) = self.sessions.of_node(node) else { return };
         session.again = false;
         let State::Registering(_, wanted) = &session.state else { return };

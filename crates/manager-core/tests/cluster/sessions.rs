@@ -153,6 +153,23 @@ fn a_node_that_stays_away_is_down_and_its_tasks_run_elsewhere() {
 }
 
 #[test]
+fn a_node_that_is_gone_again_before_its_welcome_is_found_down() {
+    let mut world = World::new(5);
+    let gone = world.join_node();
+    let state = |world: &World| world.store(ONE).node(gone).map(|node| node.state);
+    world.away.insert(gone);
+    world.hang_up(gone);
+    world.until("it is down", |world| state(world) == Some(NodeState::Down));
+    world.run_for(Duration::from_secs(2));
+    let connection = 10_000;
+    world.feed(ONE, Event::AgentOpened { connection, identity: Identity::Node(gone) });
+    world.feed(ONE, Event::AgentMessage { connection, message: world.agents[&gone].hello() });
+    world.feed(ONE, Event::AgentClosed { connection });
+    world.until("it is registered", |world| state(world) == Some(NodeState::Ready));
+    world.until("it is down again", |world| state(world) == Some(NodeState::Down));
+}
+
+#[test]
 fn what_a_node_said_before_it_went_down_counts_in_no_list() {
     let mut world = World::new(5);
     let gone = world.join_node();
