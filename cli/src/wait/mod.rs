@@ -46,6 +46,8 @@ const KILLED: i64 = 137;
 const REFRESH: Duration = Duration::from_secs(2);
 /// So many of what is unfinished are named when the time is over.
 const UNFINISHED_TOLD: usize = 3;
+/// The most that a stop of the process counts for in [`sleep_awake`].
+const STEP: Duration = Duration::from_millis(250);
 
 /// One service that is waited for.
 #[derive(Debug, Clone)]
@@ -63,6 +65,15 @@ pub async fn sleep_until(end: Option<Instant>) {
     match end {
         Some(end) => tokio::time::sleep_until(end.into()).await,
         None => std::future::pending().await,
+    }
+}
+
+/// Sleeps for so long, not counting the time in which the process is stopped (Ctrl-Z): nobody has
+/// looked meanwhile, and what is waited for may have come long ago.
+pub async fn sleep_awake(mut left: Duration) {
+    while !left.is_zero() {
+        tokio::time::sleep(left.min(STEP)).await;
+        left = left.saturating_sub(STEP);
     }
 }
 
@@ -90,14 +101,19 @@ pub async fn bounded_by<T>(
 ) -> Result<T, Failure> {
     client.wait_longer();
     client.unfinished.set(String::new());
-    let end = client.deadline().or_else(|| limit.map(|limit| Instant::now() + limit));
+    let over = async {
+        match (client.deadline(), limit) {
+            (None, Some(limit)) => sleep_awake(limit).await,
+            (end, _) => sleep_until(end).await,
+        }
+    };
     tokio::select! {
         biased;
         () = crate::terminal::interrupted() => Err(Failure::new(
             Code::INTERRUPTED,
             format!("no longer waiting; {what} goes on"),
         )),
-        () = sleep_until(end) => Err(Failure::new(
+        () = over => Err(Failure::new(
             Code::DEADLINE,
             format!("not finished in time; {what} goes on (orchctl status and orchctl why NAME say what it waits for){}", client.unfinished.take()),
         )),

@@ -32,7 +32,7 @@ use crate::{
         age,
         progress::{Line, Progress},
     },
-    ssh,
+    ssh, wait,
 };
 
 /// Between two looks at what the managers see.
@@ -168,15 +168,19 @@ async fn seen_within<T>(
     patience: Duration,
     mut look: impl AsyncFnMut() -> Result<Option<T>, Failure>,
 ) -> Option<T> {
-    let looks = async {
+    let looks = std::pin::pin!(async {
         loop {
             if let Ok(Some(found)) = look().await {
                 return found;
             }
             tokio::time::sleep(LOOK_AGAIN).await;
         }
-    };
-    tokio::time::timeout(patience, looks).await.ok()
+    });
+    tokio::select! {
+        biased;
+        found = looks => Some(found),
+        () = wait::sleep_awake(patience) => None,
+    }
 }
 
 async fn nodes(client: &Client) -> Result<Vec<NodeView>, Failure> {
@@ -319,5 +323,22 @@ mod tests {
             std::iter::successors(Some(Duration::ZERO), |at| Some(*at + LOOK_AGAIN + rest_after(*at)));
         assert_eq!(rest_after(Duration::ZERO), Duration::ZERO);
         assert!(looks.take_while(|at| at.as_secs() < 15 * 60).count() < 110);
+    }
+
+    #[tokio::test]
+    async fn a_stop_of_the_process_does_not_use_up_the_patience() {
+        let (patience, mut is_back) = (Duration::from_millis(750), false);
+        let look = async || {
+            if is_back {
+                return Ok(Some(()));
+            }
+            tokio::task::yield_now().await;
+            // The runtime has one thread, so everything stands still.
+            std::thread::sleep(patience);
+            is_back = true;
+            Ok(None)
+        };
+        assert_eq!(seen_within(patience, look).await, Some(()));
+        assert_eq!(seen_within(Duration::from_millis(1), async || Ok(None::<()>)).await, None);
     }
 }
