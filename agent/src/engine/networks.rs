@@ -182,15 +182,15 @@ impl Engine {
         Ok(named.collect())
     }
 
-    /// The names of the containers that run in a network, by the ids of their endpoints: each start
-    /// gets a new one. `None`: the engine does not say.
+    /// The names of the containers that run in a network, by their MAC addresses there. `None`: the
+    /// engine does not say.
     pub async fn endpoints(&self, network: &str) -> Option<BTreeMap<String, String>> {
         let found = match self.client().await.ok()?.inspect_network(network, None).await {
             Ok(found) => found.containers.unwrap_or_default(),
             Err(DockerError::DockerResponseServerError { status_code: 404, .. }) => HashMap::new(),
             Err(_) => return None,
         };
-        Some(found.into_values().filter_map(|endpoint| endpoint.endpoint_id.zip(endpoint.name)).collect())
+        Some(found.into_values().filter_map(|endpoint| endpoint.mac_address.zip(endpoint.name)).collect())
     }
 
     /// Removes a network; false when containers still use it.

@@ -22,7 +22,7 @@ use tokio::{
 use super::{
     Networks, REMEDY,
     firewall::{Firewall, engine_problem},
-    kernel, plan, rules,
+    kernel, plan, ports, rules,
 };
 use crate::{engine::Engine, resolvers::Resolvers};
 
@@ -94,7 +94,6 @@ impl Networks {
         if present.is_none() {
             self.refuse_managers(network).await?;
             refuse_resolvers(network, &RESOLV_CONFS.map(Path::new))?;
-            self.note_cut_off(engine, plan::engine_name(network)).await;
         }
         let alias = plan::bridge_alias(self.0.ours.node);
         kernel.refuse_overlap(network, present, || bridges(&[&alias])).await?;
@@ -102,34 +101,6 @@ impl Networks {
         engine.make_network(network, self.0.ours).await?;
         kernel.gateway(network, bridge).await?;
         kernel.routes(network, bridge).await
-    }
-
-    /// For a network without its bridge: the engine puts no running container on a new one.
-    async fn note_cut_off(&self, engine: &Engine, network: String) {
-        if let Ok(Some(endpoints)) = timeout(ASK_ENGINE, engine.endpoints(&network)).await
-            && !endpoints.is_empty()
-        {
-            self.0.cut_off.lock().await.insert(network, endpoints);
-        }
-    }
-
-    /// Those containers in words, for as long as they run. Only then is the engine asked.
-    async fn cut_off(&self, engine: &Engine) -> Vec<String> {
-        let mut all = self.0.cut_off.lock().await;
-        let mut problems = Vec::new();
-        for (network, endpoints) in &mut *all {
-            if let Ok(Some(now)) = timeout(ASK_ENGINE, engine.endpoints(network)).await {
-                endpoints.retain(|id, _| now.contains_key(id));
-            }
-            problems.extend(endpoints.values().min().map(|name| {
-                format!(
-                    "the bridge of {network} was deleted, and containers such as {name} are cut off: \
-                     restart the engine"
-                )
-            }));
-        }
-        all.retain(|_, endpoints| !endpoints.is_empty());
-        problems
     }
 
     /// A network with a manager's address would cut this node off, also from the news of its
@@ -200,11 +171,12 @@ impl Networks {
                 // What is left of before may be what stands in the way.
                 let mended = made.and(self.tidy(&engine, || wanted.borrow().clone()).await);
                 busy = mended != Ok(false) || !networks.is_empty();
+                let attached = reattach(&engine, &networks).await;
                 let mut problems: Vec<String> = mended.err().into_iter().collect();
                 if networks.is_empty() {
                     firewall = Firewall::default();
                 } else if problems.is_empty() {
-                    problems.extend(self.cut_off(&engine).await);
+                    problems.extend(attached.err());
                     problems.extend(forwards().err());
                     problems.extend(firewall.problem());
                     problems.extend(engine_problem().await);
@@ -259,6 +231,27 @@ impl Networks {
     }
 }
 
+/// Puts running containers back on their bridges, which the engine never does. It is asked only
+/// while a port is detached.
+async fn reattach(engine: &Engine, networks: &[NetworkRoute]) -> Result<(), String> {
+    let mut detached = ports::detached();
+    for network in networks {
+        if detached.is_empty() {
+            break;
+        }
+        let Some(bridge) = kernel::index(&plan::bridge_name(network))? else { continue };
+        let name = plan::engine_name(network);
+        let Ok(Some(endpoints)) = timeout(ASK_ENGINE, engine.endpoints(&name)).await else { break };
+        for (address, container) in endpoints {
+            let Some(port) = detached.remove(&address) else { continue };
+            let attached = kernel::Kernel::open()?.attach(port, bridge).await;
+            attached.map_err(|error| format!("container {container} is cut off from {name}: {error}"))?;
+            tracing::warn!(container, network = name, "a container was put back on its bridge");
+        }
+    }
+    Ok(())
+}
+
 /// A network with the address of a name server would take all names from this machine.
 fn refuse_resolvers(network: &NetworkRoute, files: &[&Path]) -> Result<(), String> {
     let mut servers = files.iter().flat_map(|file| Resolvers::new(file).list());
@@ -307,22 +300,6 @@ mod tests {
 
     use super::*;
     use crate::{engine::testing::scripted, ours::Ours};
-
-    #[tokio::test]
-    async fn container_that_has_lost_its_bridge_is_a_problem_until_it_has_started_again() {
-        let ours = Ours { cluster: ClusterId(1), node: NodeId(1) };
-        let networks = Networks::new(ours, Path::new(""), Arc::default(), 0);
-        let with = |endpoint: &'static str| {
-            let found = json!({ "Containers": { "c1": { "Name": "web", "EndpointID": endpoint } } });
-            scripted(move |_| (200, found.clone()))
-        };
-        networks.note_cut_off(&with("first"), "orch-shop.1".into()).await;
-        for engine in [with("first"), Engine::new("unix:///nowhere")] {
-            let problems = networks.cut_off(&engine).await;
-            assert!(problems.concat().contains("such as web are cut off"), "{problems:?}");
-        }
-        assert!(networks.cut_off(&with("second")).await.is_empty());
-    }
 
     #[tokio::test]
     async fn network_that_is_made_for_a_container_while_others_are_mended_stays() {

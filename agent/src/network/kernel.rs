@@ -82,6 +82,15 @@ impl Kernel {
         }
     }
 
+    /// Puts a port on a bridge, up. That its container has ended meanwhile is no error.
+    pub async fn attach(&self, port: u32, bridge: u32) -> Result<(), String> {
+        let link = LinkUnspec::new_with_index(port).controller(bridge).up().build();
+        match self.handle.link().set(link).execute().await {
+            Err(error) if !is(&error, Errno::NODEV) => Err(error.to_string()),
+            _ => Ok(()),
+        }
+    }
+
     /// Gives a bridge the gateway's address back. The engine sets it when it makes the network and
     /// when it starts; a network manager may flush it.
     pub async fn gateway(&self, network: &NetworkRoute, bridge: u32) -> Result<(), String> {

@@ -1,19 +1,20 @@
 //! This node's part of the cluster's networks: a bridge, the engine's network on it, routes and packet rules; made on demand. What
-//! is missing of them is made again, except that the engine alone gives a bridge its address and its containers.
+//! is missing of them is made again.
 //!
 //! Containers get addresses of the node's own /24 in the network's /16. All other addresses of the /16 (the virtual ones of services,
 //! the other nodes' containers) are local to the host on its bridge: it answers for them, and TCP to them is redirected to the mesh,
 //! which finds out whom they mean. Nothing leaves the host on that bridge, and nothing of the engine's own rules is touched: they
 //! are in tables that the engine replaces as it likes, ours are in one of their own, replaced as a whole.
 //!
-//! Read in this order: `plan` (names and addresses), `kernel` (links and routes), `rules` (nftables),
-//! `firewall` (what the host's own rules break), `resolver` (where containers ask for names), this
-//! file, then `keep`.
+//! Read in this order: `plan` (names and addresses), `kernel` (links and routes), `ports` (containers
+//! that are off their bridge), `rules` (nftables), `firewall` (what the host's own rules break),
+//! `resolver` (where containers ask for names), this file, then `keep`.
 
 mod firewall;
 pub mod keep;
 mod kernel;
 pub mod plan;
+mod ports;
 pub mod resolver;
 mod rules;
 
@@ -50,9 +51,6 @@ struct Inner {
     mesh_port: u16,
     /// Made, or being made: one at a time.
     made: Mutex<BTreeMap<NetworkId, NetworkRoute>>,
-    /// By the engine's name of a network: the [endpoints](crate::engine::Engine::endpoints) that
-    /// were on its bridge when somebody deleted that.
-    cut_off: Mutex<BTreeMap<String, BTreeMap<String, String>>>,
 }
 
 impl Networks {
@@ -64,7 +62,6 @@ impl Networks {
             managers,
             mesh_port,
             made: Mutex::default(),
-            cut_off: Mutex::default(),
         }))
     }
 

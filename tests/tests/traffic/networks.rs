@@ -88,7 +88,8 @@ fn a_bridge_keeps_its_address_when_ports_come_also_one_of_an_earlier_version() {
     let old: serde_json::Value =
         serde_json::from_str(&site.ok(&["network", "inspect", "old", "--json"])).expect("JSON");
     let (new, id) = (bridges().remove(0).0, old["network"]["id"].as_str().expect("an id"));
-    ip(&format!("link add {}{} type bridge", &new[..new.len() - 9], &id[id.len() - 9..]));
+    let old = format!("{}{}", &new[..new.len() - 9], &id[id.len() - 9..]);
+    ip(&format!("link add {old} type bridge"));
     site.create("other", 1, &["--network", "old"]);
 
     let before = bridges();
@@ -99,14 +100,16 @@ fn a_bridge_keeps_its_address_when_ports_come_also_one_of_an_earlier_version() {
     assert_eq!(bridges(), before);
 
     // As a network manager may do.
-    let addresses = || ip(&format!("-4 -brief address show dev {new}"));
+    ip(&format!("link del {new}"));
+    let addresses = || ip(&format!("-4 -brief address show dev {old}"));
     let gateway = addresses().split_whitespace().last().expect("an address").to_owned();
-    ip(&format!("-4 address flush dev {new}"));
+    ip(&format!("-4 address flush dev {old}"));
     // As the engine makes it after a boot.
-    ip(&format!("link set {new} alias "));
-    let has_alias = || ip(&format!("link show dev {new}")).contains("alias ");
+    ip(&format!("link set {old} alias "));
+    let has_alias = || ip(&format!("link show dev {old}")).contains("alias ");
     let is_back = || (addresses().contains(&gateway) && has_alias()).then_some(());
     site.cluster.ask("the gateway's address", PATIENCE, is_back).expect("it is mended");
+    told(&site, "one", &["get", "one:8080", "/version"]);
 }
 
 #[test]
