@@ -39,21 +39,25 @@ impl Firewall {
     }
 }
 
-/// That the engine's rules are gone, as after `nft flush ruleset`. Only its start makes them.
+/// That the engine's rules are gone, as after `nft flush ruleset` or `iptables -F`. Only its start
+/// makes them.
 pub async fn engine_problem() -> Option<String> {
     let chains = rules::chains().await?;
     let legacy = std::fs::read_to_string("/proc/net/ip_tables_names").unwrap_or_default();
-    lacks_engine_rules(&chains, &legacy).then(|| {
+    lacks_engine_rules(&chains, &rules::hooks().await, &legacy).then(|| {
         "the engine's packet rules are gone, so containers reach no other machine and networks are not \
          kept apart: restart the engine, and take `flush ruleset` out of the firewall's configuration"
             .to_owned()
     })
 }
 
+/// `hooks`: see [`rules::hooks`]. `iptables -F` empties them, and leaves the engine's own chains.
 /// `legacy`: the tables of iptables-legacy, which `nft` neither shows nor flushes.
-fn lacks_engine_rules(chains: &str, legacy: &str) -> bool {
-    let is_engines = |line: &str| ["chain DOCKER {", "table ip docker-bridges {"].contains(&line.trim());
-    !chains.lines().any(is_engines) && !legacy.lines().any(|table| table == "nat")
+fn lacks_engine_rules(chains: &str, hooks: &str, legacy: &str) -> bool {
+    let has = |wanted: &str| chains.lines().any(|line| line.trim() == wanted);
+    let are_led_to = hooks.split("\tchain ").skip(1).all(|rules| rules.contains("jump DOCKER"));
+    let has_iptables = has("chain DOCKER {") && are_led_to;
+    !has_iptables && !has("table ip docker-bridges {") && !legacy.lines().any(|table| table == "nat")
 }
 
 #[cfg(test)]
@@ -63,10 +67,23 @@ mod tests {
     #[test]
     fn engine_lacks_its_rules_when_no_backend_has_them() {
         let ours = "table ip orch_1 {\n\tchain guard {\n\t}\n}\n";
-        assert!(lacks_engine_rules(ours, "") && lacks_engine_rules(ours, "filter\n"));
-        assert!(!lacks_engine_rules(ours, "filter\nnat\n"));
-        assert!(!lacks_engine_rules("table ip nat {\n\tchain DOCKER {\n\t}\n}\n", ""));
-        assert!(!lacks_engine_rules("table ip docker-bridges {\n}\n", ""));
+        assert!(lacks_engine_rules(ours, "", "") && lacks_engine_rules(ours, "", "filter\n"));
+        assert!(!lacks_engine_rules(ours, "", "filter\nnat\n"));
+        assert!(!lacks_engine_rules("table ip docker-bridges {\n}\n", "", ""));
+        let engines = "table ip nat {\n\tchain DOCKER {\n\t}\n}\n";
+        assert!(!lacks_engine_rules(engines, "", ""), "hooks that cannot be read are no alarm");
+        let lacks = |filter: &str, nat: &str| {
+            let hooks = format!(
+                "table ip filter {{\n\tchain FORWARD {{\n{filter}\t}}\n}}\n\
+                 table ip nat {{\n\tchain PREROUTING {{\n{nat}\t}}\n}}\n"
+            );
+            lacks_engine_rules(engines, &hooks, "")
+        };
+        let filter = "\t\tcounter packets 2 bytes 168 jump DOCKER-FORWARD\n";
+        let nat = "\t\tfib daddr type local counter packets 2 bytes 168 jump DOCKER\n";
+        assert!(!lacks(filter, nat));
+        // After `iptables -F`, and `iptables -t nat -F`.
+        assert!(lacks("", nat) && lacks(filter, ""));
     }
 
     #[test]

@@ -34,6 +34,15 @@ pub async fn chains() -> Option<String> {
     nft("list chains ip\n").await.ok()
 }
 
+/// The two chains of iptables that lead to the engine's, with their rules; empty if they cannot be
+/// read.
+pub async fn hooks() -> String {
+    // One at a time: nft 1.0.6 does not find the first of two tables that one script lists
+    // (findings/nft-lists-only-the-last-table.sh).
+    let filter = nft("list chain ip filter FORWARD\n").await.unwrap_or_default();
+    filter + &nft("list chain ip nat PREROUTING\n").await.unwrap_or_default()
+}
+
 /// Removes the table, if there is one.
 ///
 /// # Errors

@@ -101,6 +101,8 @@ fn a_bridge_keeps_its_address_when_ports_come_also_one_of_an_earlier_version() {
 
     // As a network manager may do.
     ip(&format!("link del {new}"));
+    // As an admin may.
+    tests::command::run(site.host(0).command("iptables").args(["-F", "FORWARD"])).expect("flushed");
     let addresses = || ip(&format!("-4 -brief address show dev {old}"));
     let gateway = addresses().split_whitespace().last().expect("an address").to_owned();
     ip(&format!("-4 address flush dev {old}"));
@@ -110,6 +112,9 @@ fn a_bridge_keeps_its_address_when_ports_come_also_one_of_an_earlier_version() {
     let is_back = || (addresses().contains(&gateway) && has_alias()).then_some(());
     site.cluster.ask("the gateway's address", PATIENCE, is_back).expect("it is mended");
     told(&site, "one", &["get", "one:8080", "/version"]);
+    let is_told =
+        || site.cluster.ctl().say(&["status"]).all().contains("packet rules are gone").then_some(());
+    site.cluster.ask("news of the flush", PATIENCE, is_told).expect("it is told");
 }
 
 #[test]
