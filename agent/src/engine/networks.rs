@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeMap, HashMap},
     net::Ipv4Addr,
+    path::Path,
     time::Duration,
 };
 
@@ -24,6 +25,7 @@ use crate::{
     network::{
         STILL_TAKEN,
         plan::{self, bridge_name, engine_name},
+        ports,
     },
     ours::Ours,
 };
@@ -112,7 +114,8 @@ impl Engine {
     }
 
     /// Reports as a problem of the node that containers have got the default bridge in place of
-    /// [`ISOLATED`], for as long as one of them runs. Returns when the agent is gone.
+    /// [`ISOLATED`], or are cut off in it, for as long as one of them runs. Returns when the agent
+    /// is gone.
     pub async fn notice_default_bridge(self, ours: Ours, events: mpsc::Sender<Event>) {
         let problem = |service: String| {
             format!(
@@ -122,7 +125,8 @@ impl Engine {
         };
         loop {
             if let Ok(service) = self.first_on_default_bridge(ours).await {
-                let problems = service.map(problem).into_iter().collect();
+                let cut_off = self.cut_off_in_isolated(ports::detached, is_unrouted).await;
+                let problems = service.map(problem).into_iter().chain(cut_off).collect();
                 if events.send(Event::Problems { of: Part::Isolation, problems }).await.is_err() {
                     return;
                 }
@@ -131,7 +135,27 @@ impl Engine {
         }
     }
 
-    /// The first of those services by name.
+    /// It is only told: the bridge is the engine's, and may have been set down for a VPN that has
+    /// its addresses.
+    async fn cut_off_in_isolated(
+        &self,
+        detached: impl Fn() -> BTreeMap<String, u32>,
+        is_unrouted: fn(&str) -> bool,
+    ) -> Option<String> {
+        let found = self.client().await.ok()?.inspect_network(ISOLATED, None).await.ok()?;
+        // Not before: the port of a container that is just starting is on no bridge yet.
+        let detached = detached();
+        let is_broken = is_unrouted(&format!("br-{}", found.id?.get(..12)?));
+        let named = found.containers?.into_values().filter_map(|it| it.mac_address.zip(it.name));
+        let cut_off = named.filter(|(address, _)| is_broken || detached.contains_key(address));
+        let name = cut_off.map(|(_, name)| name).min()?;
+        Some(format!(
+            "the bridge of {ISOLATED} was changed or deleted, and containers such as {name} are cut off: \
+             restart the engine"
+        ))
+    }
+
+    /// The first service on the default bridge, by name.
     async fn first_on_default_bridge(&self, ours: Ours) -> Result<Option<String>, DockerError> {
         let mut filters = ours.filters();
         filters.insert("network".to_owned(), vec!["bridge".to_owned()]);
@@ -223,6 +247,12 @@ impl Engine {
     }
 }
 
+/// Whether this machine has the link and no route through it: it is down, or has no address.
+fn is_unrouted(link: &str) -> bool {
+    Path::new("/sys/class/net").join(link).exists()
+        && std::fs::read_to_string("/proc/net/route").is_ok_and(|routes| !routes.contains(link))
+}
+
 /// The engine gives the `mtu` of its configuration to its default bridge alone. Where a site had to
 /// lower it, larger packets to other machines are lost. The usual one is not passed on: it would go
 /// before that of `default-network-opts`.
@@ -304,6 +334,19 @@ mod tests {
             let refusal = engine.make_network(&wanted, ours).await.unwrap_err();
             assert_eq!(refusal == STILL_TAKEN, waits, "{refusal}");
         }
+    }
+
+    #[tokio::test]
+    async fn an_isolated_container_is_cut_off_without_its_port_or_a_route_to_its_bridge() {
+        let web = json!({ "Name": "web", "MacAddress": "02:42:ac:12:00:02" });
+        let found = json!({ "Id": "0123456789abcdef", "Containers": { "c1": web } });
+        let engine = scripted(move |_| (200, found.clone()));
+        let port = |address: &'static str| move || BTreeMap::from([(address.to_owned(), 5)]);
+        let (own, other) = (port("02:42:ac:12:00:02"), port("02:42:ac:13:00:02"));
+        assert_eq!(engine.cut_off_in_isolated(other, |_| false).await, None);
+        let detached = engine.cut_off_in_isolated(own, |_| false).await;
+        assert!(detached.as_ref().is_some_and(|it| it.contains("such as web are cut off")), "{detached:?}");
+        assert_eq!(engine.cut_off_in_isolated(other, |link| link == "br-0123456789ab").await, detached);
     }
 
     #[tokio::test]

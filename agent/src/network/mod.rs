@@ -14,7 +14,7 @@ mod firewall;
 pub mod keep;
 mod kernel;
 pub mod plan;
-mod ports;
+pub mod ports;
 pub mod resolver;
 mod rules;
 
