@@ -21,7 +21,7 @@ use model::{
     request::{ApiError, ErrorCode, ExecEnd, Request},
     service::ServiceSpec,
     session::ManagerMessage,
-    time::Instant,
+    time::{ClusterTime, Instant},
     validate::Problem,
     volume::{BackupPlan, DataNote, DataTask, DataWork, Volume, VolumeMove, VolumeSpec},
 };
@@ -53,6 +53,8 @@ pub(crate) struct VolumePlans {
     running: Option<(String, NodeId, Instant)>,
     /// Those that failed, and until when they are left alone.
     failed: BTreeMap<String, Instant>,
+    /// When the last one of each scheduled volume began, whatever became of it.
+    tried: BTreeMap<String, ClusterTime>,
 }
 
 impl VolumePlans {
@@ -128,6 +130,7 @@ impl Manager {
         let Some(cluster) = self.store.cluster().filter(|_| !self.store.is_rehearsal()) else { return };
         let scheduled = || cluster.volumes.iter().filter(|volume| volume.spec.scheduled().is_some());
         plans.any = scheduled().next().is_some();
+        plans.tried = scheduled().filter_map(|volume| plans.tried.remove_entry(&volume.spec.name)).collect();
         let planned = || scheduled().filter(|volume| !volume.spec.backup_suspended);
         // A node that has lost its power never says that its backup has ended.
         let is_ready = |node| self.store.node(node).is_some_and(|node| node.state == NodeState::Ready);
@@ -157,8 +160,10 @@ impl Manager {
             !moves && !failed.contains_key(&volume.spec.name) && !is_moved(&volume.spec.name)
         };
         let mut free: Vec<&Volume> = planned().filter(is_free).collect();
-        // The one that has waited longest: one that is always due must not keep the others out.
-        free.sort_by_key(|volume| volume.spec.backed_up);
+        // The one that has waited longest: one that is always due must not keep the others out,
+        // nor two that fail so slowly that the pause of each ends while the other runs.
+        let tried = |name: &str| self.lead.as_ref()?.volume_plans.tried.get(name).copied();
+        free.sort_by_key(|volume| volume.spec.backed_up.max(tried(&volume.spec.name)));
         let may_begin = |volume: &&Volume| {
             (backup_is_due(volume, time) && self.execs.not_restoring(&volume.spec.name).is_ok())
                 && !backup_waits_for_freeze(&self.store, volume, time)
@@ -177,7 +182,10 @@ impl Manager {
         });
         let Some(lead) = &mut self.lead else { return };
         match begun {
-            Ok(node) => lead.volume_plans.running = Some((name, node, now + MAX_LIFE)),
+            Ok(node) => {
+                lead.volume_plans.tried.insert(name.clone(), time);
+                lead.volume_plans.running = Some((name, node, now + MAX_LIFE));
+            }
             Err(_) if now < lead.began + NODES_CONNECT => {}
             Err(error) => {
                 lead.volume_plans.failed.insert(name.clone(), now + AGAIN);

@@ -50,6 +50,16 @@ pub fn volume(world: &World) -> Volume {
     world.store(ONE).cluster().expect("founded").volumes[0].clone()
 }
 
+/// Another service, whose volume has the same plan.
+fn add_service(world: &mut World, service: &str, name: &str) {
+    let mut other = (*world.store(ONE).service_by_name("db").expect("known").spec).clone();
+    other.name = service.into();
+    other.template.container.mounts[0].source = MountSource::Volume(name.into());
+    world.admin(Request::CreateService(other.into()));
+    let planned = VolumeSpec { name: name.into(), ..volume(world).spec };
+    world.admin(Request::put(Object::Volume(planned)));
+}
+
 fn ended(world: &mut World, done: bool) {
     ended_as(world, done, true);
 }
@@ -102,11 +112,7 @@ fn backup_in_a_freeze_has_not_failed_and_is_made_up_for_at_its_end() {
 #[test]
 fn backups_that_are_due_together_follow_each_other_without_a_pause() {
     let mut world = world(302);
-    let mut other = (*world.store(ONE).service_by_name("db").expect("known").spec).clone();
-    other.name = "wiki".into();
-    other.template.container.mounts[0].source = MountSource::Volume("pages".into());
-    world.admin(Request::CreateService(other.into()));
-    world.admin(Request::put(Object::Volume(VolumeSpec { name: "pages".into(), ..volume(&world).spec })));
+    add_service(&mut world, "wiki", "pages");
     for _ in 0..11 * 60 {
         if world.volume_backups.is_empty() {
             world.run_for(Duration::from_secs(1));
@@ -115,6 +121,22 @@ fn backups_that_are_due_together_follow_each_other_without_a_pause() {
     ended(&mut world, true);
     world.run_for(Duration::from_secs(2));
     assert_eq!(world.volume_backups, ["data", "pages"]);
+}
+
+#[test]
+fn two_backups_that_fail_slowly_do_not_keep_a_third_one_out() {
+    let mut world = world(302);
+    add_service(&mut world, "wiki", "pages");
+    add_service(&mut world, "shop", "rows");
+    for name in ["data", "pages"] {
+        world.run_for(11 * MINUTE);
+        let who = Identity::Manager(ONE);
+        let new = ExecEnd::new(who.clone(), "back up", name);
+        let end = ExecEnd { volume: true, done: false, outcome: "it took too long".into(), ..new };
+        world.insist(who, Request::NoteExec(Box::new(end))).expect("noted");
+    }
+    world.run_for(Duration::from_secs(2));
+    assert_eq!(world.volume_backups, ["data", "pages", "rows"]);
 }
 
 #[test]
