@@ -111,6 +111,7 @@ impl Engine {
             EngineError { kind, message: login.explain(credentials::advised(image, kind, message)) }
         };
         let client = self.client().await.map_err(pulling)?;
+        self.reserve_image(image);
         let was_here = client.inspect_image(image).await.is_ok();
         self.make_room().await;
         if let Some((source, directory)) = from.zip(self.agent_directory()).filter(|_| !was_here)
@@ -132,6 +133,8 @@ impl Engine {
                 return Err(pulling(DockerError::DockerStreamError { error: message }));
             }
         }
+        // Again: the pull may have taken long.
+        self.reserve_image(image);
         if let Some(images) = self.0.images.as_ref().filter(|_| !was_here) {
             images.fetched(image).await;
         }
@@ -145,6 +148,7 @@ impl Engine {
         }
         let client = self.client().await.map_err(using)?;
         for image in images {
+            self.reserve_image(image);
             match client.inspect_image(image).await {
                 Ok(_) => return Ok(OpOutcome::Found(true)),
                 Err(error) => match sorted(Doing::Use, &error) {

@@ -1,8 +1,8 @@
 //! Images that no service needs any more: removed when the engine's disk is nearly full, as kubelet does.
 //!
 //! Only what this node fetched for services is ever removed. What a container has stays, also a
-//! stopped one's, and so do the image that its service's rollback goes to and the last two of each
-//! repository.
+//! stopped one's, and so do the image that its service's rollback goes to, the last two of each
+//! repository, and one that waits for its container.
 
 use std::{
     cmp::Reverse,
@@ -10,7 +10,7 @@ use std::{
     fs, io,
     path::{Path, PathBuf},
     sync::{Arc, Mutex, MutexGuard, PoisonError, atomic::Ordering},
-    time::{SystemTime, UNIX_EPOCH},
+    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
 };
 
 use agent_core::labels::{PREVIOUS_IMAGE, SERVICE_NAME};
@@ -31,6 +31,8 @@ pub const MAX_USED: u8 = 85;
 const ROOM: u8 = 5;
 /// Images of each repository that stay.
 const KEPT: usize = 2;
+/// How long an image waits for its container: the replica before has to drain and stop first.
+const AWAITED: Duration = Duration::from_secs(600);
 /// In the agent's directory.
 const FILE: &str = "images.json";
 
@@ -42,6 +44,8 @@ pub struct Images {
     /// By reference: when a container was last made of it, or it was fetched, in seconds since 1970. No two are
     /// the same: releases may follow each other within a second.
     wanted: Arc<Mutex<BTreeMap<String, u64>>>,
+    /// By full name: since when a container is about to be made of it.
+    awaited: Mutex<BTreeMap<String, Instant>>,
 }
 
 impl Images {
@@ -51,7 +55,8 @@ impl Images {
         let file = directory.join(FILE);
         // Whatever is not known to be ours stays.
         let known = fs::read(&file).ok().and_then(|text| serde_json::from_slice(&text).ok());
-        Self { file, max_used, wanted: Arc::new(Mutex::new(known.unwrap_or_default())) }
+        let wanted = Arc::new(Mutex::new(known.unwrap_or_default()));
+        Self { file, max_used, wanted, awaited: Mutex::default() }
     }
 
     /// The agent's directory.
@@ -74,6 +79,7 @@ impl Images {
 
     /// A container is made of it, or was stopped.
     pub async fn used(&self, image: &str) {
+        self.awaited().remove(&full_name(image));
         let is_older = {
             let wanted = self.wanted();
             wanted.get(image).is_some_and(|when| wanted.values().any(|other| other > when))
@@ -95,6 +101,12 @@ impl Images {
 
     fn wanted(&self) -> MutexGuard<'_, BTreeMap<String, u64>> {
         self.wanted.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn awaited(&self) -> MutexGuard<'_, BTreeMap<String, Instant>> {
+        let mut awaited = self.awaited.lock().unwrap_or_else(PoisonError::into_inner);
+        awaited.retain(|_, since| since.elapsed() < AWAITED);
+        awaited
     }
 
     /// On a thread of its own: a pull has just saturated the disk, and heartbeats must go on.
@@ -121,6 +133,13 @@ impl Engine {
         let root = self.root()?;
         let is_apart = self.0.has_snapshotter.load(Ordering::Relaxed);
         Some(is_apart.then(|| containerd_root(&root, CONTAINERD_CONFIG)).flatten().unwrap_or(root))
+    }
+
+    /// Keeps an image from making room for other pulls until a container is made of it.
+    pub(super) fn reserve_image(&self, image: &str) {
+        if let Some(images) = &self.0.images {
+            images.awaited().insert(full_name(image), Instant::now());
+        }
     }
 
     /// Removes images that no service needs, if the disk is too full. What cannot be done is logged: the
@@ -172,6 +191,10 @@ impl Engine {
         }
         let mut removed = 0;
         for image in images.unneeded(&in_use) {
+            // Not before: it may have been asked for while others were removed.
+            if images.awaited().contains_key(&full_name(&image)) {
+                continue;
+            }
             match client.remove_image(&image, None::<RemoveImageOptions>, None).await {
                 Ok(_) => removed += 1,
                 // Another image is built on it, or a container was made of it just now.
@@ -257,6 +280,7 @@ pub fn repository(image: &str) -> &str {
 
 #[cfg(test)]
 mod tests {
+    use agent_core::engine::EngineCall;
     use serde_json::json;
 
     use super::*;
@@ -305,6 +329,29 @@ mod tests {
             });
             assert_eq!(engine.remove_unneeded(&images, "/nowhere").await.unwrap(), removed, "{previous}");
         }
+    }
+
+    #[tokio::test]
+    async fn an_image_that_was_found_or_pulled_stays_until_a_container_is_made_of_it() {
+        let place = tempfile::tempdir().unwrap();
+        let mut engine = scripted(|call| {
+            let is_list = call.starts_with("GET /containers/json") || call.starts_with("DELETE");
+            (200, if is_list { json!([]) } else { json!({}) })
+        });
+        Arc::get_mut(&mut engine.0).unwrap().images = Some(Images::new(place.path(), MAX_USED));
+        let images = engine.0.images.as_ref().unwrap();
+        let [found, pulled, third, fourth] = ["r/app:web", "r/app:worker", "r/app:cron", "r/app:mail"];
+        for image in [found, pulled, third, fourth] {
+            images.fetched(image).await;
+        }
+        engine.call(EngineCall::FindImage { images: vec![found.into()], binds: Vec::new() }).await.unwrap();
+        engine.call(EngineCall::Pull { image: pulled.into(), login: None, from: None }).await.unwrap();
+        assert_eq!(engine.remove_unneeded(images, "/nowhere").await.unwrap(), 0);
+        for image in [found, third, fourth] {
+            images.used(image).await;
+        }
+        assert_eq!(engine.remove_unneeded(images, "/nowhere").await.unwrap(), 1);
+        assert_eq!(images.fetched_as(found), None);
     }
 
     #[tokio::test]
