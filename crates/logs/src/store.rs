@@ -49,7 +49,7 @@ struct Inner {
     root: PathBuf,
     limits: Limits,
     writes: AtomicU64,
-    /// Held by who removes segments.
+    /// Held by who removes segments, or begins one.
     pruning: Mutex<()>,
     backlogs: Mutex<Backlogs>,
 }
@@ -151,7 +151,7 @@ impl Store {
         }
         for (_, mut segments, directory) in services {
             if segments.next().is_none() {
-                // Somebody may have begun to write there again.
+                // A writer may be packing a segment there.
                 let _ = fs::remove_dir(directory);
             }
         }
@@ -326,7 +326,7 @@ impl Writer {
         if self.open.as_ref().is_some_and(|(open, length)| *length >= SEGMENT && open.start != first) {
             self.finish()?;
         }
-        DirBuilder::new().recursive(true).mode(0o700).create(&self.directory)?;
+        DirBuilder::new().recursive(true).mode(0o700).create(&self.store.0.root)?;
         self.store.make_room()?;
         if let Some((segment, length)) = &mut self.open {
             match segment.append(&lines.bytes, false) {
@@ -339,6 +339,9 @@ impl Writer {
                 Err(error) => return Err(error),
             }
         }
+        // Pruning removes a directory that is still empty.
+        let _alone = self.store.0.pruning.lock().unwrap_or_else(PoisonError::into_inner);
+        DirBuilder::new().recursive(true).mode(0o700).create(&self.directory)?;
         let segment = Segment::new(&self.directory, &self.source, first);
         let length = segment.append(&lines.bytes, true)?;
         self.open = Some((segment, length));

@@ -305,6 +305,19 @@ fn a_full_disk_takes_nothing_and_a_writer_whose_segment_was_removed_begins_anoth
 }
 
 #[test]
+fn pruning_takes_no_directory_from_a_writer_that_begins_a_segment() {
+    let world = World::limited(0);
+    let (mut writer, line) = (world.writer(&source(1, 1)), lines(0, &["first"]));
+    writer.append(&line).expect("written");
+    std::thread::scope(|threads| {
+        let pruning = threads.spawn(|| (0..2_000).for_each(|_| world.store.prune().expect("pruned")));
+        while !pruning.is_finished() {
+            writer.append(&line).expect("written");
+        }
+    });
+}
+
+#[test]
 fn lines_of_a_clock_that_was_far_ahead_go_before_newer_ones() {
     let world = World::new();
     let mut ahead = Batch::default();
