@@ -213,10 +213,13 @@ fn prune(directory: &Path, cluster: ClusterId, keep: usize, now: u64) -> Result<
     found.retain(|(made, _)| *made <= now);
     found.sort();
     let old = found.len().saturating_sub(keep);
+    // One that cannot be removed stays the oldest: the others go, or the disk would fill up.
+    let mut outcome = Ok(());
     for (_, path) in &found[..old] {
-        fs::remove_file(path).with_context(|| format!("cannot remove {}", path.display()))?;
+        let removed = fs::remove_file(path).with_context(|| format!("cannot remove {}", path.display()));
+        outcome = outcome.and(removed);
     }
-    Ok(())
+    outcome
 }
 
 #[cfg(test)]
@@ -237,6 +240,18 @@ mod tests {
         left.sort();
         assert_eq!(left, [3 * 86_400, 4 * 86_400, 99 * 86_400]);
         assert_eq!(fs::read_dir(dir.path()).expect("read").count(), 5);
+    }
+
+    #[test]
+    fn a_backup_that_cannot_be_removed_is_named_and_keeps_no_other() {
+        let dir = tempfile::tempdir().expect("a directory");
+        let path = |made| dir.path().join(name(ClusterId(7), made));
+        // Not even root can unlink it.
+        fs::create_dir(path(1)).expect("made");
+        [2, 3].into_iter().for_each(|made| fs::write(path(made), "").expect("written"));
+        let error = prune(dir.path(), ClusterId(7), 1, 3).expect_err("the oldest stays");
+        assert_eq!(error.to_string(), format!("cannot remove {}", path(1).display()));
+        assert!(!path(2).exists() && path(3).exists());
     }
 
     #[test]
