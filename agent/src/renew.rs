@@ -99,41 +99,7 @@ impl Keeper {
         let mut replaced: Option<Instant> = None;
         loop {
             let heard = changes.borrow_and_update().clone();
-            // Managers that were recovered may have missed a rotation. With their bundle this node
-            // could not show its certificate any more, so it first gets one of theirs.
-            let is_foreign = heard.authority.as_ref().is_some_and(|bundle| !is_of(bundle, &self.identity));
-            if let Some(authority) = heard.authority.as_ref().filter(|_| !is_foreign) {
-                self.follow(authority).await;
-            }
-            let is_young = replaced.is_some_and(|at| at.elapsed() < BETWEEN_OUTDATED);
-            let by_proof = heard.disowned || (heard.outdated && !is_young);
-            let is_asked = heard.renew || is_foreign;
-            let hurry = is_asked || by_proof;
-            let pause = match due_in(&self.identity) {
-                Ok(pause) if !pause.is_zero() && !hurry => {
-                    pause.min(if heard.outdated { BETWEEN_OUTDATED } else { LOOK_AGAIN })
-                }
-                Ok(_) => match self.renew(by_proof).await {
-                    Ok(()) => {
-                        self.news.done(&heard);
-                        replaced = Some(Instant::now());
-                        tracing::info!("the certificate was renewed");
-                        // By a clock that is far ahead the fresh one has ended too.
-                        if ended(&self.identity).is_some() { RETRY } else { Duration::ZERO }
-                    }
-                    Err(error) => {
-                        tracing::warn!(error = %format!("{error:#}"), "the certificate could not be renewed");
-                        // Each refusal is on record at the managers; a silent network is not.
-                        let refused = error.is::<ApiError>();
-                        let is_out = by_proof || ended(&self.identity).is_some();
-                        if is_asked || (is_out && !refused) { RETRY_SOON } else { RETRY }
-                    }
-                },
-                Err(error) => {
-                    tracing::error!(error = %format!("{error:#}"), "the certificate cannot be read");
-                    LOOK_AGAIN
-                }
-            };
+            let pause = self.look(&heard, &mut replaced).await;
             // An error is impossible: this keeper has a sender itself.
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
@@ -142,19 +108,63 @@ impl Keeper {
         }
     }
 
-    /// Trusts this bundle from now on, and presents it beside the certificate.
-    async fn follow(&mut self, authority: &str) {
+    /// Does what is due, and returns the pause until the next look. `replaced`: when the
+    /// certificate was last renewed.
+    async fn look(&mut self, heard: &Heard, replaced: &mut Option<Instant>) -> Duration {
+        // Managers that were recovered may have missed a rotation. With their bundle this node
+        // could not show its certificate any more, so it first gets one of theirs.
+        let is_foreign = heard.authority.as_ref().is_some_and(|bundle| !is_of(bundle, &self.identity));
+        let is_followed = match heard.authority.as_ref().filter(|_| !is_foreign) {
+            Some(authority) => self.follow(authority).await,
+            None => true,
+        };
+        let is_young = replaced.is_some_and(|at| at.elapsed() < BETWEEN_OUTDATED);
+        let by_proof = heard.disowned || (heard.outdated && !is_young);
+        let is_asked = heard.renew || is_foreign;
+        let hurry = is_asked || by_proof;
+        let pause = match due_in(&self.identity) {
+            Ok(pause) if !pause.is_zero() && !hurry => {
+                pause.min(if heard.outdated { BETWEEN_OUTDATED } else { LOOK_AGAIN })
+            }
+            Ok(_) => match self.renew(by_proof).await {
+                Ok(()) => {
+                    self.news.done(heard);
+                    *replaced = Some(Instant::now());
+                    tracing::info!("the certificate was renewed");
+                    // By a clock that is far ahead the fresh one has ended too.
+                    if ended(&self.identity).is_some() { RETRY } else { Duration::ZERO }
+                }
+                Err(error) => {
+                    tracing::warn!(error = %format!("{error:#}"), "the certificate could not be renewed");
+                    // Each refusal is on record at the managers; a silent network is not.
+                    let refused = error.is::<ApiError>();
+                    let is_out = by_proof || ended(&self.identity).is_some();
+                    if is_asked || (is_out && !refused) { RETRY_SOON } else { RETRY }
+                }
+            },
+            Err(error) => {
+                tracing::error!(error = %format!("{error:#}"), "the certificate cannot be read");
+                LOOK_AGAIN
+            }
+        };
+        if is_followed { pause } else { pause.min(RETRY) }
+    }
+
+    /// Trusts this bundle from now on, and presents it beside the certificate. Whether it does.
+    async fn follow(&mut self, authority: &str) -> bool {
         if self.identity.authority == *authority {
-            return;
+            return true;
         }
         let mut identity = self.identity.clone();
         authority.clone_into(&mut identity.authority);
-        match self.adopt(identity).await {
+        let adopted = self.adopt(identity).await;
+        match &adopted {
             Ok(()) => tracing::info!("the cluster's authority changed"),
             Err(error) => {
                 tracing::error!(error = %format!("{error:#}"), "the authority's new bundle cannot be taken up");
             }
         }
+        adopted.is_ok()
     }
 
     async fn renew(&mut self, by_proof: bool) -> Result<()> {

@@ -196,3 +196,24 @@ async fn a_bundle_that_would_shut_the_node_out_is_not_taken_up_before_a_renewal(
     news.done(&before);
     assert_eq!(news.0.borrow().authority, None, "one renewal answers it");
 }
+
+#[tokio::test]
+async fn a_bundle_that_could_not_be_saved_is_tried_again_as_soon_as_a_renewal() {
+    let place = tempfile::tempdir().unwrap();
+    let directory = Arc::new(Directory::take(place.path()).unwrap());
+    let authority = ClusterCa::generate(CLUSTER, ago(DAY)).unwrap();
+    let (next, bridge) = authority.successor(wall_now()).unwrap();
+    let bundle = format!("{}{}{bridge}", next.certificate_pem(), authority.certificate_pem());
+    let heard = Heard { authority: Some(bundle.clone()), ..Heard::default() };
+    let identity = node(&authority, Duration::ZERO);
+    let (tls, reloader) = identity.tls().unwrap();
+    let (managers, news) = (Addresses::default(), News::none());
+    let mut keeper = Keeper { identity, directory, managers, tls, reloader, news };
+
+    let obstacle = place.path().join("identity.json.new");
+    std::fs::create_dir(&obstacle).unwrap();
+    assert_eq!(keeper.look(&heard, &mut None).await, RETRY);
+    std::fs::remove_dir(&obstacle).unwrap();
+    assert_eq!(keeper.look(&heard, &mut None).await, LOOK_AGAIN);
+    assert_eq!(keeper.identity.authority, bundle);
+}
