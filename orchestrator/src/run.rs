@@ -56,6 +56,8 @@ const GRACE: Duration = Duration::from_millis(500);
 const WAY_BACK: Duration = Duration::from_secs(120);
 /// How often it is looked whether all managers are upgraded.
 const LOOK: Duration = Duration::from_secs(10);
+/// After the note of the peers could not be written; the next change may be months away.
+const WRITE_AGAIN: Duration = Duration::from_secs(60);
 /// Open calls get so long to end at a shutdown.
 const DRAIN: Duration = Duration::from_secs(2);
 
@@ -140,7 +142,7 @@ pub async fn run(root: &Path) -> Result<()> {
     let server =
         serve(context, (identity.member, client_tls.clone()), incoming, (metrics, backups), stop.clone());
     let server = tokio::spawn(server);
-    let memory = tokio::spawn(remember_peers(dir.clone(), shared.clone()));
+    let memory = tokio::spawn(remember_peers(dir.clone(), shared.clone(), WRITE_AGAIN));
     let way_back = tokio::spawn(close_way_back(dir.clone(), own.clone()));
     let (member, core) = (identity.member, own.clone());
     let rejections = Rejections {
@@ -331,7 +333,7 @@ async fn wait(
 }
 
 /// Keeps a note of where the other managers are: without its log, a manager has nobody else to ask.
-async fn remember_peers(dir: DataDir, mut shared: Shared) {
+async fn remember_peers(dir: DataDir, mut shared: Shared, again: Duration) {
     let mut written = None;
     loop {
         let addresses = shared.standing.borrow_and_update().addresses.clone();
@@ -344,7 +346,7 @@ async fn remember_peers(dir: DataDir, mut shared: Shared) {
                 Err(_) => return,
             }
         }
-        if shared.standing.changed().await.is_err() {
+        if matches!(tokio::time::timeout(again, shared.standing.changed()).await, Ok(Err(_))) {
             return;
         }
     }
@@ -381,9 +383,37 @@ async fn close_way_back(dir: DataDir, core: mpsc::Sender<Input>) {
 #[cfg(test)]
 mod tests {
     use manager_core::Recovered;
+    use tokio::sync::watch;
     use wal::{FileDisk, Options, Wal};
 
     use super::*;
+    use crate::shared::Standing;
+
+    #[test]
+    fn peers_that_could_not_be_noted_are_noted_without_another_change() {
+        let temporary = tempfile::tempdir().expect("a directory");
+        let root = temporary.path().join("missing");
+        let addresses = [(MemberId(2), "m2:7420".to_owned())].into();
+        let (_core, standing) = watch::channel(Standing { addresses, ..Standing::default() });
+        let shared = Shared { standing, revoked: Arc::default(), authority: watch::channel(None).1 };
+        let pause = Duration::from_millis(5);
+        let noted = async {
+            tokio::fs::create_dir(&root).await.expect("made");
+            while !root.join("peers.toml").exists() {
+                tokio::time::sleep(pause).await;
+            }
+        };
+        // With one thread for files, the first write has failed before the directory is made.
+        let runtime =
+            tokio::runtime::Builder::new_current_thread().enable_time().max_blocking_threads(1).build();
+        runtime.expect("a runtime").block_on(async {
+            tokio::select! {
+                biased;
+                () = remember_peers(DataDir::new(&root), shared, pause) => panic!("it ended"),
+                in_time = tokio::time::timeout(Duration::from_secs(30), noted) => in_time.expect("noted"),
+            }
+        });
+    }
 
     #[tokio::test]
     async fn the_core_ends_while_the_log_waits_for_room_in_its_queue() {
