@@ -239,7 +239,7 @@ impl Node {
             let heartbeat = raft.heartbeat_timeout().saturating_sub(raft.heartbeat_elapsed());
             let check = raft.election_timeout().saturating_sub(raft.election_elapsed);
             heartbeat.min(check)
-        } else if raft.promotable() {
+        } else if raft.promotable() || self.leader().is_some() {
             (self.timeout as usize).saturating_sub(raft.election_elapsed)
         } else {
             return None;
@@ -251,7 +251,10 @@ impl Node {
     pub fn campaign(&mut self) {
         self.wait_anew();
         let writing = self.pending.iter().any(|pending| pending.ready.is_some());
-        if !writing && self.raw.raft.promotable() {
+        if !self.raw.raft.promotable() {
+            // The library forgets a silent leader only in a campaign, and a learner has none.
+            self.raw.raft.leader_id = raft::INVALID_ID;
+        } else if !writing {
             // An error says that it leads already or may not: both are fine.
             let _ = self.raw.campaign();
         }

@@ -45,6 +45,19 @@ fn a_second_manager_stays_a_learner_until_a_third_has_caught_up() {
 }
 
 #[test]
+fn a_learner_knows_no_leader_while_it_hears_none() {
+    let mut world = World::new(1);
+    world.join_member();
+    world.run_for(Duration::from_secs(2));
+    let named = |world: &World| world.manager(TWO).status().leader;
+    assert_eq!(named(&world), Some(ONE));
+    world.cut.insert(TWO);
+    world.until("it names no leader", |world| named(world).is_none());
+    world.cut.clear();
+    world.until("it follows again", |world| named(world) == Some(ONE));
+}
+
+#[test]
 fn a_dead_manager_can_be_removed_and_its_successor_takes_its_vote() {
     let mut world = World::of_three(2);
     let leader = world.leader().expect("a leader");
