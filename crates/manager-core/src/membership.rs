@@ -48,7 +48,7 @@ pub(crate) struct Transfer {
     until: Instant,
 }
 
-/// The membership that should be: see the module's head. `ready` are the learners that have caught up.
+/// The membership that should be: see the module's head. `ready` are those that have caught up.
 fn target(
     now: &Membership,
     members: &BTreeSet<MemberId>,
@@ -56,7 +56,8 @@ fn target(
     leader: MemberId,
 ) -> (BTreeSet<MemberId>, BTreeSet<MemberId>) {
     let mut order: Vec<MemberId> = now.voters.intersection(members).copied().collect();
-    order.sort_by_key(|id| (*id != leader, *id));
+    // The last one may lose its vote: rather one that is away than one that a majority would need.
+    order.sort_by_key(|id| (*id != leader, !ready.contains(id), *id));
     order.extend(now.learners.intersection(members).filter(|id| ready.contains(id)));
     let most = order.len().min(MAX_VOTERS);
     let odd = if most.is_multiple_of(2) { most.saturating_sub(1) } else { most };
@@ -419,5 +420,10 @@ mod tests {
     fn without_a_substitute_a_removal_from_three_leaves_the_leader_and_a_learner() {
         check(&[2, 1, 3], &[], &[1, 2], &[], &[2]);
         check(&[1, 2, 3, 4, 5], &[], &[1, 2, 3, 4], &[], &[1, 2, 3]);
+    }
+
+    #[test]
+    fn the_voter_that_becomes_a_learner_is_one_that_is_away() {
+        check(&[1, 2, 3, 4, 5], &[], &[1, 2, 3, 4], &[1, 3, 4, 5], &[1, 3, 4]);
     }
 }
