@@ -110,6 +110,21 @@ fn a_move_whose_successors_end_for_good_has_pauses_and_an_end() {
 }
 
 #[test]
+fn a_job_that_has_not_begun_leaves_a_lost_engine_unless_it_must_run_once() {
+    let mut world = World::new();
+    let mut play = |script: &str| steps(&mut world, script);
+    play("node a; job sums; decide; job once lost=fail; decide; job busy; decide; node b");
+    let output = play("report t1 preparing; report t2 preparing; report t3 running; engine a off; decide");
+    assert!(!output.contains("stop"), "{output}");
+    let output = play("engine a lost; decide");
+    assert!(output.contains("stop t1: the engine of node a does not answer"), "{output}");
+    assert!(output.contains("create t4 sums.1 template 1 on b"), "{output}");
+    assert!(!output.contains("stop t2") && !output.contains("stop t3"), "{output}");
+    let output = play("report t4 rejected; decide");
+    assert!(output.contains("create t5 sums.1"), "{output}");
+}
+
+#[test]
 fn events_add_no_passes_while_a_stack_waits_for_its_migration() {
     let mut world = World::new();
     let script = include_str!("scripts/stack_back_in_migration.txt");

@@ -8,8 +8,8 @@
 //!
 //! Only where two containers of a slot may live side by side, as in a start-first update.
 //!
-//! Such replicas are also replaced when their node has [lost its engine](has_lost_engine). An
-//! engine's return needs no confirmation.
+//! Such replicas are also replaced when their node has [lost its engine](has_lost_engine), and so
+//! are tasks of jobs that have not begun. An engine's return needs no confirmation.
 
 use std::time::Duration;
 
@@ -19,7 +19,7 @@ use model::{
     task::{DesiredState, Task},
 };
 
-use super::slot::{SlotTasks, is_healthy, is_on_lost_node, node_of};
+use super::slot::{SlotTasks, is_healthy, is_on_lost_node, may_begin_elsewhere, node_of};
 use crate::{
     pass::{Key, Pass},
     slots::{confirmed, is_outdated, wants_to_move},
@@ -39,7 +39,10 @@ pub(super) fn has_lost_engine(
 ) -> bool {
     let (true, [task]) = (node.facts.engine_lost, &tasks.active[..]) else { return false };
     let may_double = service.job.is_none() && service.spec.order().start_first && pass.store.is_current(task);
-    if !may_double || task.moves || pass.has_acted(service.id, task.slot) {
+    if !(may_double || may_begin_elsewhere(service, task))
+        || task.moves
+        || pass.has_acted(service.id, task.slot)
+    {
         return false;
     }
     let retry = failed_successor(tasks, task).map(|failed| failed.since + RETRY_AFTER);

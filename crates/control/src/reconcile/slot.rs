@@ -2,6 +2,7 @@
 
 use model::{
     id::ServiceId,
+    job::OnLost,
     node::{Availability, Node, NodeState},
     release::ReleaseResult,
     service::{Service, Slot},
@@ -103,7 +104,19 @@ pub(crate) fn is_left_behind(store: &Store, task: &Task) -> bool {
         node.facts.engine_lost || (node.spec.availability == Availability::Drain && !node.facts.engine_ok)
     };
     node_of(store, task).is_some_and(is_given_up)
-        && store.service(task.service).is_some_and(|service| service.spec.order().start_first)
+        && store
+            .service(task.service)
+            .is_some_and(|service| service.spec.order().start_first || may_begin_elsewhere(service, task))
+}
+
+/// Whether a job's task has had no container, as far as its node has said, and another node can do
+/// its work. Not where the job must run once: the engine may be back before the node hears of a stop.
+pub(crate) fn may_begin_elsewhere(service: &Service, task: &Task) -> bool {
+    let observed = &task.observed;
+    service.spec.job.as_ref().is_some_and(|job| job.on_lost != OnLost::Fail)
+        && matches!(task.slot, Slot::Replica(_))
+        && matches!(observed.state, TaskState::Assigned | TaskState::Preparing)
+        && (observed.container.is_empty() && observed.attempts.is_empty())
 }
 
 /// Whether the engine of the task's node answers, as far as the node last said.

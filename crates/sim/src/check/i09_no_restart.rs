@@ -193,7 +193,8 @@ fn has_reason(task: &Task, state: &Store) -> bool {
     let bad_node = task.node.is_some_and(|node| {
         state.node(node).is_none_or(|node| {
             let admits = service.spec.template.placement.admits(node);
-            let lacks_engine = node.facts.engine_lost && service.spec.order().start_first;
+            let has_not_begun = service.job.is_some() && task.observed.state <= TaskState::Preparing;
+            let lacks_engine = node.facts.engine_lost && (service.spec.order().start_first || has_not_begun);
             let is_active = node.spec.availability == Availability::Active;
             node.state != NodeState::Ready || !is_active || !admits || lacks_engine
         })
