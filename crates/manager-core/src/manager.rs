@@ -12,7 +12,8 @@ use std::{
 use consensus::{Body, Membership, Node, Output, RaftSettings, Role, SnapshotMeta};
 use model::{
     command::{Command, Entry},
-    id::MemberId,
+    id::{MemberId, NodeId},
+    node::NodeState,
     request::Request,
     time::{Instant, Now},
 };
@@ -261,6 +262,14 @@ impl Manager {
     /// The replicated state as applied here.
     pub fn store(&self) -> &Store {
         &self.store
+    }
+
+    /// A ready node that this leader would never find down; there is none. For the simulator: linear
+    /// in the nodes.
+    pub fn node_without_lease(&self) -> Option<NodeId> {
+        let liveness = &self.lead.as_ref()?.liveness;
+        let ready = self.store.nodes().filter(|node| node.state == NodeState::Ready);
+        ready.map(|node| node.id).find(|id| liveness.silence(*id, self.now.mono).is_none())
     }
 
     /// What this member is at the moment.

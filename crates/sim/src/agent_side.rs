@@ -271,10 +271,14 @@ impl World {
                 self.as_offered(node, manager, &mut message);
                 let at = self.queue.now();
                 self.trace.line(at, || format!("m{manager} hears n{node}: {}", said(&message)));
-                if !matches!(*message, AgentMessage::Hello { .. }) {
+                let is_hello = matches!(*message, AgentMessage::Hello { .. });
+                if !is_hello {
                     self.node_heard(manager, node);
                 }
                 self.tell_manager(manager, ManagerEvent::AgentMessage { connection, message: *message });
+                if is_hello {
+                    self.crash_after_hello(manager, node);
+                }
             }
             Frame::ToAgent(message) => self.deliver_to_agent(node, connection, message),
             Frame::Closed => self.end_reached(connection, up),

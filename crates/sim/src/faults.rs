@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use model::id::MemberId;
+use model::{id::MemberId, node::NodeState};
 
 use crate::{
     engine::Power,
@@ -261,6 +261,19 @@ impl World {
     fn lone_leader(&mut self) -> Option<Fault> {
         let chosen = self.faults.special_rng.permille(self.knobs.lone_leaders);
         self.checks.newest_leader().filter(|_| chosen).map(Fault::StopClock)
+    }
+
+    /// A manager has a node's greeting. Faults at random times hardly meet the milliseconds in which
+    /// its registration is on its way.
+    pub(crate) fn crash_after_hello(&mut self, manager: usize, node: usize) {
+        let known = self.checks.frontier().and_then(|store| store.node(self.nodes[node].node));
+        let registers = known.is_some_and(|known| known.state == NodeState::Down)
+            && self.checks.newest_leader() == Some(manager);
+        let may_crash = self.knobs.brief_returns && self.phase == Phase::Storm;
+        if registers && may_crash && self.faults.special_rng.permille(500) {
+            let lasts = self.faults.special_rng.millis(200, 6_000);
+            self.inject(Fault::CrashAgent(node), Details { lasts, number: 1, leap: 0, container: None });
+        }
     }
 
     /// Where there are databases, more nodes are lost.

@@ -116,6 +116,8 @@ pub struct Knobs {
     pub restores: bool,
     /// At the end of the storm all managers are away for long, and containers crash.
     pub outage: bool,
+    /// Agents of nodes that are down often crash between their greeting and its answer.
+    pub brief_returns: bool,
     /// The global service gets releases: with other constraints, canaries and hooks.
     pub global_releases: bool,
     /// Room is short, services are bound to zones, and nodes change theirs or are paused.
@@ -197,6 +199,7 @@ impl Knobs {
             restores: false,
             errors: false,
             outage: false,
+            brief_returns: rough && seed % 48 == 7,
             global_releases: !mixed && matches!(seed % 24, 14 | 15),
             zones: !mixed && matches!(seed % 96, 15 | 39 | 57 | 81),
             mixed,

@@ -1,5 +1,5 @@
 //! I9 and I17: a node is taken for lost only after it was silent for as long as its class allows, counted anew by each
-//! leader.
+//! leader. And a leader counts that time for every node that is ready.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -59,6 +59,15 @@ impl World {
         // One that stood still may believe that it leads, and decides nothing any more.
         if self.checks.leaders.newest() == Some(manager) {
             self.checks.silence.heard(node, now);
+        }
+    }
+
+    /// No end of a run would show a node that stays ready for ever: by then every agent is back.
+    pub(crate) fn check_nodes_watched(&mut self, manager: usize) {
+        let process = self.managers[manager].process.as_ref();
+        if let Some(node) = process.and_then(|process| process.core.node_without_lease()) {
+            let what = format!("node {node} is ready, and m{manager} would never find it down");
+            self.violate("I9", what, vec![format!("m{manager}"), "leader".to_owned()]);
         }
     }
 

@@ -201,6 +201,7 @@ impl World {
         self.trace.mark(at, 60 + manager as u64, store.hash());
         self.check_same_audit(manager, &store);
         self.check_same_state(manager, &store);
+        self.check_nodes_watched(manager);
         let known = self.checks.frontier.as_ref().map_or(0, Store::applied);
         if applied > known {
             let before = self.checks.frontier.replace(store.clone());
