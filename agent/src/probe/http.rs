@@ -1,6 +1,11 @@
 //! One request over HTTP/1.1 on a connection of its own.
 
-use std::net::SocketAddrV4;
+use std::{
+    io,
+    net::SocketAddrV4,
+    pin::Pin,
+    task::{Context, Poll},
+};
 
 use http_body_util::{BodyExt, Empty};
 use hyper::{
@@ -14,6 +19,10 @@ use model::{
     printable::on_one_line,
     probe::{HttpCheck, MAX_BODY, pattern},
 };
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    net::TcpStream,
+};
 
 use super::connect;
 use crate::engine::chain;
@@ -26,7 +35,7 @@ pub(super) fn path(check: &HttpCheck) -> &str {
 }
 
 pub(super) async fn ask(address: SocketAddrV4, check: &HttpCheck) -> Result<(), String> {
-    let stream = connect(address).await?;
+    let stream = AskFirst { stream: connect(address).await?, has_asked: false };
     let (mut sender, connection) =
         http1::handshake(TokioIo::new(stream)).await.map_err(|error| chain(&error))?;
     let request = request(address, check)?;
@@ -49,6 +58,45 @@ pub(super) async fn ask(address: SocketAddrV4, check: &HttpCheck) -> Result<(), 
             ended.map_err(|error| chain(&error))?;
             asked.await
         }
+    }
+}
+
+/// A connection that is not read before it is written to. A health endpoint made of `echo` and `nc`
+/// answers as soon as it accepts, and hyper refuses what comes before its request.
+struct AskFirst {
+    stream: TcpStream,
+    has_asked: bool,
+}
+
+impl AsyncRead for AskFirst {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.has_asked { Pin::new(&mut self.stream).poll_read(context, buffer) } else { Poll::Pending }
+    }
+}
+
+impl AsyncWrite for AskFirst {
+    fn poll_write(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
+        if !std::mem::replace(&mut self.has_asked, true) {
+            // The same task reads, and nothing else would wake it for that.
+            context.waker().wake_by_ref();
+        }
+        Pin::new(&mut self.stream).poll_write(context, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }
 
@@ -128,7 +176,24 @@ fn quote(body: &[u8]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use std::net::{Ipv4Addr, TcpListener};
+
     use super::*;
+
+    #[tokio::test]
+    async fn an_answer_that_comes_before_the_request_counts() {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let address = SocketAddrV4::new(Ipv4Addr::LOCALHOST, listener.local_addr().unwrap().port());
+        // It blocks, so that the answer is there when the probe learns that it is connected.
+        let answers = async {
+            let (mut stream, _) = listener.accept().unwrap();
+            io::Write::write_all(&mut stream, b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok").unwrap();
+            stream
+        };
+        let check = HttpCheck { body: "^ok$".into(), ..HttpCheck::default() };
+        let (answer, _open) = futures_util::future::join(ask(address, &check), answers).await;
+        assert_eq!(answer, Ok(()));
+    }
 
     #[test]
     fn a_200_that_tells_of_an_exception_is_no_good_answer() {
