@@ -103,13 +103,14 @@ impl AsyncWrite for AskFirst {
 fn request(address: SocketAddrV4, check: &HttpCheck) -> Result<Request<Empty<Bytes>>, String> {
     let method = if check.method.is_empty() { "GET" } else { &check.method };
     let mut request = Request::builder().method(method).uri(path(check));
-    let says_host = check.headers.keys().any(|name| name.eq_ignore_ascii_case("host"));
-    if !says_host {
+    let is_declared = |own: &str| check.headers.keys().any(|name| name.eq_ignore_ascii_case(own));
+    if !is_declared("host") {
         request = request.header(HOST, address.to_string());
     }
-    request = request
-        .header(USER_AGENT, concat!("orch-agent/", env!("CARGO_PKG_VERSION"), " (probe)"))
-        .header(CONNECTION, "close");
+    if !is_declared("user-agent") {
+        request = request.header(USER_AGENT, concat!("orch-agent/", env!("CARGO_PKG_VERSION"), " (probe)"));
+    }
+    request = request.header(CONNECTION, "close");
     for (name, value) in &check.headers {
         request = request.header(name, value);
     }
@@ -193,6 +194,15 @@ mod tests {
         let check = HttpCheck { body: "^ok$".into(), ..HttpCheck::default() };
         let (answer, _open) = futures_util::future::join(ask(address, &check), answers).await;
         assert_eq!(answer, Ok(()));
+    }
+
+    #[test]
+    fn a_declared_user_agent_is_the_only_one() {
+        let headers = [("User-Agent".to_owned(), "monitor".to_owned())].into();
+        let check = HttpCheck { headers, ..HttpCheck::default() };
+        let sent = request(SocketAddrV4::new(Ipv4Addr::LOCALHOST, 80), &check).unwrap();
+        assert_eq!(sent.headers().get_all(USER_AGENT).iter().count(), 1);
+        assert_eq!(sent.headers()[USER_AGENT], "monitor");
     }
 
     #[test]

@@ -180,7 +180,7 @@ pub struct HttpCheck {
     pub path: String,
     /// Empty = `GET`.
     pub method: String,
-    /// Sent besides `User-Agent` and, where it is not here, `Host`.
+    /// `Host` and `User-Agent` are sent too, unless they are here.
     pub headers: BTreeMap<String, String>,
     /// Codes and ranges that are well, such as `200-299,401`; empty = `200-399`.
     pub status: String,
