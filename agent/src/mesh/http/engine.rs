@@ -197,17 +197,14 @@ impl Exchange<'_> {
     {
         let proxy = &self.arrival.proxy;
         let service = &*self.route.service;
-        let cookie = if self.route.settings.sticky {
-            rules::cookie(self.asked.request.cookies(), &service.cookie)
-        } else {
-            None
-        };
+        let cookies = if self.route.settings.sticky { self.asked.request.cookies() } else { "".into() };
+        let cookie = rules::cookie(&cookies, &service.cookie);
         let named = cookie.and_then(|cookie| service.named(cookie));
         let idempotent = self.asked.idempotent && !self.route.settings.no_retry;
         let repeatable = idempotent && client.upload.is_none();
         let only_reads = matches!(self.asked.request.method(), "GET" | "HEAD" | "OPTIONS");
         let patience = if only_reads && named.is_none() { HANGS } else { HANGS_SURELY };
-        let draw = cookie.map(|_| Draw::of_session(self.asked.request.cookies(), self.asked.client.ip()));
+        let draw = cookie.map(|_| Draw::of_session(&cookies, self.asked.client.ip()));
         let mut tries = Tries::new(proxy, service, named.map(|replica| replica.task), draw);
         let mut now = self.asked.began;
         if let Some(upload) = &mut client.upload {

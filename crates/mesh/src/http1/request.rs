@@ -1,6 +1,6 @@
 //! A client's request.
 
-use std::ops::Range;
+use std::{borrow::Cow, ops::Range};
 
 use httparse::{Error, Header, ParserConfig, Status};
 
@@ -242,9 +242,9 @@ impl Forwarded {
         self.text(&self.host)
     }
 
-    /// The cookies; empty when there are none, or none that can be read.
-    pub fn cookies(&self) -> &str {
-        self.text(&self.cookies)
+    /// The cookies; empty when there are none. One that is not UTF-8 must not hide the others.
+    pub fn cookies(&self) -> Cow<'_, str> {
+        String::from_utf8_lossy(&self.bytes[self.cookies.clone()])
     }
 
     /// Whether it is one of gRPC.

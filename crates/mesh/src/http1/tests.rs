@@ -178,8 +178,16 @@ fn every_beginning_of_a_request_is_partial_and_what_follows_it_is_not_its_own() 
     let Reading::Whole(read) = Request::read(request, &mut space) else { panic!("not whole") };
     assert_eq!((read.head, read.framing, read.closes), (head, Framing::Length(3), true));
     let sent = read.forward(CLIENT);
-    assert_eq!((sent.path(), sent.host(), sent.cookies()), ("/a", "h", ""));
+    assert_eq!((sent.path(), sent.host(), &*sent.cookies()), ("/a", "h", ""));
     assert!(!text(&sent.bytes).contains("abc"));
+}
+
+#[test]
+fn a_cookie_in_latin_1_hides_no_other_one() {
+    let (head, mut space) =
+        (b"GET / HTTP/1.1\r\nHost: h\r\nCookie: user=Ren\xe9; orch_x=abc\r\n\r\n", space());
+    let Reading::Whole(read) = Request::read(head, &mut space) else { panic!("not whole") };
+    assert_eq!(crate::http::cookie(&read.forward(CLIENT).cookies(), "orch_x"), Some("abc"));
 }
 
 fn response(head: &str, to_head: bool) -> Option<(Framing, bool)> {
