@@ -34,6 +34,8 @@ const PATIENCE: RetryPolicy = RetryPolicy::new().timeout(Duration::from_secs(300
 
 /// Ours among the fields of an account: the binding with which it was opened.
 const KEY_ID: &str = "eab_key_id";
+/// Another: the address that the authority was told last.
+const EMAIL: &str = "email";
 
 /// Orders that wait until the nodes answer what the authority looks for.
 #[derive(Default)]
@@ -95,7 +97,7 @@ async fn place(order: &Order, asking: Asking) -> Ordered {
 async fn issue(order: &Order, fresh: &mut Option<Clear>, asking: Asking) -> Result<Issued, Error> {
     let hosts: Vec<Identifier> = order.hosts.iter().cloned().map(Identifier::Dns).collect();
     let wanted = NewOrder::new(&hosts);
-    let mut placed = match known(order, fresh).await? {
+    let mut placed = match known(order, fresh, client(order)?).await? {
         Some(account) => match account.new_order(&wanted).await {
             // It has forgotten everything, as one that was set up anew; or it has revoked the account.
             Err(Error::Api(problem))
@@ -140,8 +142,13 @@ async fn issue(order: &Order, fresh: &mut Option<Clear>, asking: Asking) -> Resu
     Ok(Issued { value, life, ends: ClusterTime(validity.not_after.0) })
 }
 
-/// The account that an earlier order opened, if it is one of this directory.
-async fn known(order: &Order, fresh: &mut Option<Clear>) -> Result<Option<Account>, Error> {
+/// The account that an earlier order opened, if it is one of this directory; with the address
+/// that is declared now.
+async fn known(
+    order: &Order,
+    fresh: &mut Option<Clear>,
+    http: Box<dyn HttpClient>,
+) -> Result<Option<Account>, Error> {
     let (directory, key_id) = (&order.authority.directory, order.authority.key_id.as_deref());
     let kept = order.account.as_ref().and_then(|kept| serde_json::from_slice(kept.reveal()).ok());
     let Some(mut kept) = kept.filter(|kept| is_account_at(kept, directory, key_id)) else { return Ok(None) };
@@ -152,7 +159,24 @@ async fn known(order: &Order, fresh: &mut Option<Clear>) -> Result<Option<Accoun
     let Ok(credentials) = serde_json::from_slice::<AccountCredentials>(&serde_json::to_vec(&kept)?) else {
         return Ok(None);
     };
-    Ok(Some(Account::builder_with_http(client(order)?).from_credentials(credentials).await?))
+    let account = Account::builder_with_http(http).from_credentials(credentials).await?;
+    if kept[EMAIL].as_str() != order.authority.email.as_deref() {
+        match account.update_contacts(mailto(order).as_deref().as_slice()).await {
+            Ok(()) => {
+                kept[EMAIL] = order.authority.email.clone().into();
+                *fresh = Some(Clear::new(serde_json::to_vec(&kept)?));
+            }
+            // That must cost no certificate. The next order tries again.
+            Err(error) => {
+                tracing::warn!(authority = order.authority.name, %error, "the account keeps its old email");
+            }
+        }
+    }
+    Ok(Some(account))
+}
+
+fn mailto(order: &Order) -> Option<String> {
+    order.authority.email.as_ref().map(|email| format!("mailto:{email}"))
 }
 
 /// One directory may serve many customers, each by a binding of its own. An account that does not
@@ -174,7 +198,7 @@ async fn open(order: &Order, fresh: &mut Option<Clear>) -> Result<Account, Error
         }
         _ => None,
     };
-    let email = authority.email.as_ref().map(|email| format!("mailto:{email}"));
+    let email = mailto(order);
     let contact: Vec<&str> = email.as_deref().into_iter().collect();
     let account =
         NewAccount { contact: &contact, terms_of_service_agreed: true, only_return_existing: false };
@@ -183,6 +207,7 @@ async fn open(order: &Order, fresh: &mut Option<Clear>) -> Result<Account, Error
         builder.create(&account, authority.directory.clone(), binding.as_ref()).await?;
     let mut kept = serde_json::to_value(&credentials)?;
     kept[KEY_ID] = authority.key_id.clone().into();
+    kept[EMAIL] = authority.email.clone().into();
     *fresh = Some(Clear::new(serde_json::to_vec(&kept)?));
     Ok(account)
 }
@@ -243,7 +268,58 @@ impl HttpClient for Http {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::{Arc, Mutex};
+
+    use model::acme::AcmeSpec;
+    use serde_json::{Value, json};
+
     use super::*;
+
+    /// An authority with one answer for everything, which notes what it is told.
+    #[derive(Clone, Default)]
+    struct Agreeing(Arc<Mutex<Vec<Value>>>);
+
+    impl HttpClient for Agreeing {
+        fn request(
+            &self,
+            request: http::Request<BodyWrapper<bytes::Bytes>>,
+        ) -> Pin<Box<dyn Future<Output = Result<BytesResponse, Error>> + Send>> {
+            let told = self.0.clone();
+            Box::pin(async move {
+                let body = request.into_body().collect().await.expect("a body").to_bytes();
+                if let Ok(signed) = serde_json::from_slice::<Value>(&body) {
+                    let payload =
+                        BASE64_URL_SAFE_NO_PAD.decode(signed["payload"].as_str().expect("a payload"));
+                    let payload: Value = serde_json::from_slice(&payload.expect("base64url"))?;
+                    told.lock().expect("no panic").push(payload);
+                }
+                let at = "https://ca";
+                let answer = json!({ "newNonce": at, "newAccount": at, "newOrder": at, "status": "valid" });
+                let body = Full::new(bytes::Bytes::from(answer.to_string()));
+                let response = http::Response::builder().header("replay-nonce", "1").body(body);
+                Ok(BytesResponse::from(response.expect("an answer")))
+            })
+        }
+    }
+
+    #[tokio::test]
+    async fn another_email_is_told_to_the_authority_once() {
+        let (_, key) = instant_acme::Key::generate_pkcs8().expect("a key");
+        let key = BASE64_URL_SAFE_NO_PAD.encode(key.secret_pkcs8_der());
+        let kept =
+            json!({ "id": "https://ca/1", "key_pkcs8": key, "directory": "https://ca", EMAIL: "a@site" });
+        let (directory, email) = ("https://ca".into(), Some("b@site".into()));
+        let authority = AcmeSpec { directory, email, ..AcmeSpec::default() };
+        let account = Some(Clear::new(kept.to_string()));
+        let mut order = Order { authority, key: None, account, hosts: ["web.site".to_owned()].into() };
+        let asked = Agreeing::default();
+        for _ in 0..2 {
+            let mut fresh = None;
+            assert!(known(&order, &mut fresh, Box::new(asked.clone())).await.expect("answers").is_some());
+            order.account = fresh.or(order.account);
+        }
+        assert_eq!(*asked.0.lock().expect("no panic"), [json!({ "contact": ["mailto:b@site"] })]);
+    }
 
     #[test]
     fn another_binding_opens_another_account() {
