@@ -93,7 +93,12 @@ impl Manager {
             let is_ordered = under_way.orders.values().any(|order| order.certificate.secret == due.secret);
             let begun = under_way.orders.values().map(|order| &order.certificate);
             let all = begun.chain(orders.iter().map(|(certificate, _)| certificate));
-            let is_busy = all.filter(|other| other.authority == due.authority.spec.name).count() >= AT_ONCE;
+            let spec = &due.authority.spec;
+            // Each would open an account of its own, and some authorities take a binding only once.
+            let uses_binding = spec.key_id.is_some()
+                && self.store.item(ItemKind::Secret, &acme::account_of(&spec.name)).is_none();
+            let at_once = if uses_binding { 1 } else { AT_ONCE };
+            let is_busy = all.filter(|other| other.authority == spec.name).count() >= at_once;
             if is_ordered || (due.at <= time && is_busy) {
                 // What ends one of them is a reason to look again.
                 continue;

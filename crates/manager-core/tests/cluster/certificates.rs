@@ -1,12 +1,12 @@
 //! Certificates that the managers order for published ports.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use model::{
     acme::{AcmeSpec, Issued, Order, Ordered, Refused},
     cluster::Object,
     id::NodeId,
-    item::ItemKind,
+    item::{ItemKind, ItemSpec},
     request::{Request, Response},
     route::{HttpPort, IngressPort, PortTls},
     sealed::Clear,
@@ -182,6 +182,27 @@ fn port_that_loses_its_first_host_presents_its_certificate_until_the_next_one_is
     });
     world.run_for(Duration::from_secs(5));
     assert_eq!((presented(&world, node), world.orders.len()), (Some(1), 2));
+}
+
+#[test]
+fn first_orders_with_a_binding_open_one_account() {
+    let mut world = World::new(95);
+    world.join_node();
+    world.issue = Some(issues);
+    let item =
+        ItemSpec { kind: ItemKind::Secret, name: "eab".into(), labels: BTreeMap::new(), template: false };
+    world.admin(Request::CreateItem { spec: item, value: Clear::new("a2V5") });
+    let (name, directory) = ("site".into(), "https://ca.site.example/dir".into());
+    let (key_id, key) = (Some("1".into()), Some("eab".into()));
+    let site = AcmeSpec { name, directory, key_id, key, ..AcmeSpec::default() };
+    world.admin(Request::put(Object::AcmeAuthority(Box::new(site))));
+    let Request::CreateService(mut spec) = web() else { panic!("a service") };
+    let mut other = IngressPort { published: 8443, ..spec.ports[0].clone() };
+    other.http.as_mut().expect("HTTP").hosts = vec!["b.site.example".into()];
+    std::sync::Arc::make_mut(&mut spec).ports.push(other);
+    world.admin(Request::CreateService(spec));
+    world.until("both orders", |world| world.orders.len() == 2);
+    assert_eq!(world.orders[1].account, Some(Clear::new("account")));
 }
 
 #[test]
