@@ -86,6 +86,10 @@ fn a_port_speaks_tls_with_the_certificate_of_the_moment() {
     assert_eq!(found.certificate, der(&first.0));
     let modern = ask(&authority, port, &["h2", "http/1.1"]).unwrap();
     assert_eq!(modern.protocol.as_deref(), Some(b"h2".as_slice()));
+    assert_eq!(
+        ask(&authority, port, &["http/1.0"]).unwrap().protocol.as_deref(),
+        Some(b"http/1.0".as_slice())
+    );
     let old = ask_in((&[&rustls::version::TLS12], true), &authority, port, &[]).unwrap();
     assert!(old.answer.starts_with("HTTP/1.1 200"), "{}", old.answer);
 

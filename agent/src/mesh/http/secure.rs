@@ -37,6 +37,8 @@ use crate::{directory::is_of_identity, mesh::proxy::ProxyState};
 const SOON: Duration = Duration::from_secs(7 * 24 * 3600);
 pub(super) const HTTP2: &[u8] = b"h2";
 const HTTP1: &[u8] = b"http/1.1";
+/// Some clients offer only this, and a handshake without a common protocol fails.
+const HTTP1_0: &[u8] = b"http/1.0";
 
 /// All certificates that some port uses.
 #[derive(Debug, Default)]
@@ -198,7 +200,7 @@ pub fn acceptor(proxy: &Arc<ProxyState>, certificates: Arc<Certificates>, port: 
         .with_safe_default_protocol_versions()?
         .with_no_client_auth()
         .with_cert_resolver(Arc::new(OfPort { proxy: proxy.clone(), certificates, port }));
-    config.alpn_protocols = vec![HTTP2.to_vec(), HTTP1.to_vec()];
+    config.alpn_protocols = vec![HTTP2.to_vec(), HTTP1.to_vec(), HTTP1_0.to_vec()];
     Ok(TlsAcceptor::from(Arc::new(config)))
 }
 
