@@ -1,6 +1,9 @@
 //! One message: what is wrong with the sentence that says why, who released it, and its last lines; and what is over.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::{
+    collections::VecDeque,
+    time::{Duration, SystemTime, UNIX_EPOCH},
+};
 
 use declaration::units::time_text;
 use futures_util::StreamExt as _;
@@ -25,6 +28,8 @@ const LINES: u32 = 5;
 const LETTERS: usize = 300;
 /// A node that is away has no lines for us.
 const LOGS_LIMIT: Duration = Duration::from_secs(3);
+/// Ids of one receiver that are remembered.
+const MAX_IDS: usize = 256;
 
 /// A message, as programs get it.
 #[derive(Debug, Default, Serialize)]
@@ -112,6 +117,18 @@ impl Message {
             ..Self::default()
         }
         .written(now)
+    }
+
+    /// With an id that is none of those `used` before. Some causes come back with the date that they
+    /// had the first time, and receivers drop an id that they know.
+    pub fn apart_from(mut self, used: &mut VecDeque<String>, now: ClusterTime) -> Self {
+        if used.contains(&self.id) {
+            self.id = format!("{}-{}", self.id, now.0);
+        } else {
+            used.push_front(self.id.clone());
+            used.truncate(MAX_IDS);
+        }
+        self
     }
 
     /// With the id of one that may have arrived, if it has the same causes: their newest reasons
@@ -274,5 +291,14 @@ mod tests {
         assert!(ids[0] == ids[1] && ids[1] != ids[2], "{ids:?}");
         let after = |failed: Message| news().in_place_of(Some(Message { id: "first".into(), ..failed })).id;
         assert_eq!([after(news()), after(message)], ["first", ""]);
+    }
+
+    #[test]
+    fn news_that_comes_again_with_the_same_date_has_another_id() {
+        let mut used = VecDeque::new();
+        let ids = [("wrong", 1), ("well", 2), ("wrong", 3), ("well", 4), ("wrong", 5)].map(|(id, now)| {
+            Message { id: id.into(), ..Message::default() }.apart_from(&mut used, ClusterTime(now)).id
+        });
+        assert_eq!(ids, ["wrong", "well", "wrong-3", "well-4", "wrong-5"]);
     }
 }

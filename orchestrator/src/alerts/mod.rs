@@ -65,6 +65,8 @@ struct Desk {
     pause: Option<(Duration, Instant)>,
     /// The message whose last try failed. It may have arrived all the same.
     failed: Option<Message>,
+    /// Of earlier messages, the newest first.
+    ids: VecDeque<String>,
     /// The oldest first.
     deferred: VecDeque<Deferred>,
 }
@@ -167,7 +169,7 @@ async fn tell(control: &Control, caller: &Caller, view: AlertView, seen: &Overvi
         }
     }
     let message = Message::new(caller, &view.alert.spec.name, seen, &news).await;
-    let message = message.in_place_of(desk.failed.take());
+    let message = message.apart_from(&mut desk.ids, seen.time).in_place_of(desk.failed.take());
     // Another manager may lead since the question.
     if !control.context.shared.standing.borrow().is_leader {
         return;
