@@ -22,6 +22,8 @@ pub struct History {
     spans: BTreeMap<(String, String, Level), Span>,
     /// Causes of messages that failed. Those may have arrived all the same, so their end is told.
     tried: Vec<Told>,
+    /// By kind and name: what such messages called better, or over (`None`). A relapse is told.
+    relieved: BTreeMap<(String, String), Option<Level>>,
 }
 
 struct Span {
@@ -53,6 +55,7 @@ impl History {
         self.spans.extend(
             before.into_iter().filter(|(_, span)| is_recent(span)).map(|(key, span)| (key, span.end(now))),
         );
+        self.relieved.retain(|(kind, name), _| level_among(kind, name, told).is_some());
         self.has_looked = true;
     }
 
@@ -63,17 +66,30 @@ impl History {
                 self.tried.push(told.clone());
             }
         }
+        let back = news.back.iter().map(|problem| (&problem.kind, &problem.name));
+        for (kind, name) in back.chain(news.over.iter().map(|told| (&told.kind, &told.name))) {
+            self.relieved.insert((kind.clone(), name.clone()), level_among(kind, name, &news.told));
+        }
     }
 
     /// A message has arrived.
     pub fn sent(&mut self, news: &News<'_>) {
         self.tried.retain(|tried| !is_among(tried, &news.told) && !is_among(tried, &news.over));
+        for problem in news.new.iter().chain(&news.back) {
+            self.relieved.remove(&(problem.kind.clone(), problem.name.clone()));
+        }
         for problem in &news.unkept {
             for level in LEVELS.into_iter().filter(|level| *level >= problem.level) {
                 let key = (problem.kind.clone(), problem.name.clone(), level);
                 self.spans.entry(key).and_modify(|span| span.unkept = true);
             }
         }
+    }
+
+    /// How bad the receiver surely knows a problem to be.
+    fn known(&self, Problem { kind, name, .. }: &Problem, told: &[Told]) -> Option<Level> {
+        let relieved = self.relieved.get(&(kind.clone(), name.clone()));
+        relieved.copied().unwrap_or_else(|| level_among(kind, name, told))
     }
 
     /// The worst that was told of a cause which is not remembered in the state.
@@ -89,7 +105,11 @@ impl History {
 }
 
 fn is_among(cause: &Told, all: &[Told]) -> bool {
-    all.iter().any(|other| other.kind == cause.kind && other.name == cause.name)
+    level_among(&cause.kind, &cause.name, all).is_some()
+}
+
+fn level_among(kind: &str, name: &str, all: &[Told]) -> Option<Level> {
+    all.iter().find(|told| told.kind == kind && told.name == name).map(Told::level)
 }
 
 impl Span {
@@ -134,7 +154,7 @@ pub fn news<'a>(
         |problem: &Problem| view.told.iter().filter(|told| told.level() <= problem.level).count() < MAX_TOLD;
     // For how long it has been worse than the receiver knows.
     let lasts = |problem: &'a Problem| {
-        let known = view.told.iter().find(|told| is(told, problem)).map(Told::level);
+        let known = history.known(problem, &view.told);
         let known = known.or_else(|| history.unkept(problem).filter(|_| !finds_room(problem)));
         let worse = LEVELS.into_iter().rfind(|level| known.is_none_or(|known| *level < known))?;
         let span = history.span(&problem.kind, &problem.name, worse).filter(|span| span.ended.is_none())?;
@@ -310,6 +330,21 @@ mod tests {
         assert_eq!(tell(&mut view, &[], 62, &mut history), "");
         assert_eq!(tell(&mut view, &[], 92, &mut history), "-web");
         assert_eq!(tell(&mut view, &[], 94, &mut history), "");
+    }
+
+    #[test]
+    fn an_outage_is_told_again_after_an_end_that_may_have_arrived() {
+        for rest in [vec![], vec![problem("web", Level::Waits, 0)]] {
+            let (mut view, mut history) = (view(&[]), History::default());
+            let web = [problem("web", Level::Down, 0)];
+            assert_eq!(tell(&mut view, &web, 60, &mut history), "+web");
+            assert_eq!(tell(&mut view, &rest, 62, &mut history), "");
+            let unanswered = news(&view, &rest, at(92), &mut history).expect("due");
+            history.failed(&unanswered);
+            assert_eq!(news(&view, &rest, at(94), &mut history), Some(unanswered));
+            let told = [100, 130, 200].map(|now| tell(&mut view, &web, now, &mut history));
+            assert_eq!(told, ["", "+web", ""]);
+        }
     }
 
     #[test]
