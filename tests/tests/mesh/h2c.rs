@@ -18,7 +18,7 @@ use hyper_util::rt::{TokioExecutor, TokioIo};
 use mesh::control::{AgentFrame, MeshConfig};
 use model::id::{NodeId, TaskId};
 use model::route::{Backend, HttpPort, IngressPort};
-use tokio::io::AsyncReadExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, mpsc};
 use tokio::time::timeout;
@@ -350,6 +350,48 @@ fn uploads_that_a_replica_does_not_read_hold_up_no_other_of_the_same_client() {
         let (mut read, _) = soon(listener.accept()).await.unwrap();
         soon(read.read_exact(&mut vec![0; 4 << 20])).await.unwrap();
     });
+}
+
+/// Frame by frame, since the library sends a ping ahead of the data that it is to follow.
+#[test]
+fn a_window_full_of_short_messages_that_wait_for_a_replica_does_not_close_the_connection() {
+    run(async {
+        let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+        let _unread = TcpListener::bind((address_of(1), target)).await.unwrap();
+        mesh.serve(&config(h2c(port, target), &[1]));
+        let (data, headers, settings, ping, window_update) = (0, 1, 4, 6, 8);
+        let mut client = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+        client.write_all(b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n").await.unwrap();
+        client.write_all(&raw_frame(settings, 0, 0, &[])).await.unwrap();
+        soon(read_until_frame(&mut client, window_update)).await;
+        let call = [
+            raw_frame(settings, 1, 0, &[]),
+            // POST http://h/
+            raw_frame(headers, 4, 1, b"\x83\x86\x84\x01\x01h"),
+            raw_frame(data, 0, 1, &[0; 5]).repeat((256 << 10) / 5),
+            raw_frame(ping, 0, 0, &[0; 8]),
+        ];
+        soon(client.write_all(&call.concat())).await.expect("the connection stays open");
+        soon(read_until_frame(&mut client, ping)).await;
+    });
+}
+
+/// RFC 9113, 4.1.
+fn raw_frame(kind: u8, flags: u8, stream: u8, payload: &[u8]) -> Vec<u8> {
+    let head = [0, 0, u8::try_from(payload.len()).unwrap(), kind, flags, 0, 0, 0, stream];
+    [&head[..], payload].concat()
+}
+
+async fn read_until_frame(client: &mut TcpStream, kind: u8) {
+    loop {
+        let mut head = [0; 9];
+        client.read_exact(&mut head).await.expect("the connection stays open");
+        let mut payload = vec![0; usize::from(u16::from_be_bytes([head[1], head[2]]))];
+        client.read_exact(&mut payload).await.unwrap();
+        if head[3] == kind {
+            return;
+        }
+    }
 }
 
 #[test]
