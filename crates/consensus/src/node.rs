@@ -251,12 +251,13 @@ impl Node {
     pub fn campaign(&mut self) {
         self.wait_anew();
         let writing = self.pending.iter().any(|pending| pending.ready.is_some());
-        if !self.raw.raft.promotable() {
-            // The library forgets a silent leader only in a campaign, and a learner has none.
-            self.raw.raft.leader_id = raft::INVALID_ID;
-        } else if !writing {
+        if !writing && self.raw.raft.promotable() {
             // An error says that it leads already or may not: both are fine.
             let _ = self.raw.campaign();
+        } else if self.role() != Role::Leader {
+            // The library forgets a silent leader only in a campaign. A learner has none, and
+            // neither has a voter whose disk hangs.
+            self.raw.raft.leader_id = raft::INVALID_ID;
         }
     }
 

@@ -77,6 +77,22 @@ fn leader_that_cannot_hand_over_stops_to_lead() {
 }
 
 #[test]
+fn follower_whose_disk_hangs_knows_no_leader_while_it_hears_none() {
+    let mut world = World::of_three(1);
+    let first = leader(&world);
+    let follower = others(&world, first)[0];
+    world.hung.insert(follower);
+    world.create("web", 1);
+    world.run_for(2 * SECOND);
+    let named = |world: &World| world.manager(follower).status().leader;
+    assert_eq!(named(&world), Some(first));
+    world.cut.insert(follower);
+    world.until("it names no leader", |world| named(world).is_none());
+    world.cut.clear();
+    world.until("it follows again", |world| named(world) == Some(first));
+}
+
+#[test]
 fn idle_leader_notices_that_its_disk_hangs() {
     let mut world = World::of_three(3);
     world.run_for(10 * SECOND);
