@@ -165,6 +165,8 @@ impl CoreLoop {
             if let Some(ended) = self.carry_out().await {
                 return ended;
             }
+            let hangs = self.manager.disk_hangs();
+            self.standing.send_if_modified(|s| std::mem::replace(&mut s.disk_hangs, hangs) != hangs);
             if self.stopping.is_some_and(|since| !self.leads() || since.elapsed() > HAND_OVER) {
                 return Ended::Stopped;
             }

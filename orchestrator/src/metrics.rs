@@ -85,7 +85,7 @@ pub async fn scrape(caller: Caller) -> Response {
 async fn text(caller: &Caller) -> Result<String, ApiError> {
     let mut registry = Registry::with_prefix("orch");
     let context = &caller.control().context;
-    let status: ClusterStatus = caller.see(Question::GetStatus, false).await?.response.try_into()?;
+    let status: ClusterStatus = caller.ask_stale(Question::GetStatus).await?.response.try_into()?;
     cluster(&mut registry, &status);
     // The others do not hear from each other.
     if context.shared.standing.borrow().is_leader {

@@ -32,6 +32,16 @@ pub struct Standing {
     pub leaderless: Option<std::time::Instant>,
     /// Where the other managers are.
     pub addresses: BTreeMap<MemberId, String>,
+    /// This manager's disk does not answer.
+    pub disk_hangs: bool,
+}
+
+impl Standing {
+    /// Whether the state here keeps up with the leader's. A follower whose disk hangs still hears
+    /// the leader, but applies nothing.
+    pub fn is_current(&self) -> bool {
+        self.leader.is_some() && (self.is_leader || !self.disk_hangs)
+    }
 }
 
 /// What the loop shares with the sockets.

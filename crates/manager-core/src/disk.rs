@@ -231,6 +231,11 @@ impl Manager {
         self.disks.trouble(self.now.mono).map(|(trouble, _)| trouble)
     }
 
+    /// Whether the own disk has stopped answering. Nothing new is applied here meanwhile.
+    pub fn disk_hangs(&self) -> bool {
+        self.own_disk_trouble() == Some(DiskTrouble::Hangs)
+    }
+
     /// Looks at the own disk; gives the lead away when it does not serve and another one does.
     pub(crate) fn tend_disk(&mut self) {
         let now = self.now.mono;

@@ -171,14 +171,14 @@ impl Control {
         self.once_unless_stale(&mut call).await
     }
 
-    /// What this manager has applied, if that includes every change that it has acknowledged, and somebody leads; else as for
-    /// [`answer`](Self::answer).
+    /// What this manager has applied, if it keeps up with a leader and has every change that it has
+    /// acknowledged; else as for [`answer`](Self::answer).
     ///
     /// # Errors
     /// As for [`answer`](Self::answer).
     pub async fn look(&self, who: &Asker, request: &ApiRequest) -> Result<Reply, ApiError> {
         // Only the leader knows what a token is worth.
-        if who.token.is_none() && self.context.shared.standing.borrow().leader.is_some() {
+        if who.token.is_none() && self.context.shared.standing.borrow().is_current() {
             let acknowledged = self.context.acknowledged.load(Ordering::Relaxed);
             match self.answer(who, request, Consistency::Stale).await {
                 Ok(reply) if reply.index < acknowledged => {}

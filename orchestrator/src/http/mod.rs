@@ -242,6 +242,14 @@ impl Caller {
                 return answer;
             }
         }
+        self.ask_stale(question).await
+    }
+
+    /// This manager's own answer, however far it is behind.
+    ///
+    /// # Errors
+    /// The cluster's refusal.
+    pub async fn ask_stale(&self, question: Question) -> Result<Reply, ApiError> {
         self.control.answer(&self.who, &question, Consistency::Stale).await
     }
 

@@ -10,6 +10,7 @@ use anyhow::Result;
 use tests::binaries::workspace;
 use tests::cluster::{Cluster, PATIENCE, Plan};
 use tests::command::{cache, run};
+use tests::shim::Shim;
 use tests::{debian, http, wait};
 
 /// The programs of Debian's package, unpacked on first use.
@@ -156,6 +157,11 @@ fn prometheus_reads_the_metrics_and_its_rules_name_only_what_is_there() {
 #[test]
 fn no_healthy_manager_is_said_to_be_down_and_the_last_one_says_that_nobody_leads() {
     let cluster = Cluster::start(Plan::loopback(3)).expect("three managers");
+    let library = Shim::compile(cluster.dir()).expect("a library");
+    for manager in cluster.managers() {
+        let orders = cluster.dir().join(format!("{}.orders", manager.name()));
+        manager.set_shim(Shim::new(&library, orders).expect("a shim"));
+    }
     let addresses = [0, 1, 2].map(|index| with_metrics(&cluster, index));
     let scrape = |index: usize| {
         let answer = http::send("GET", addresses[index], "/metrics", &[], PATIENCE).ok()?;
@@ -171,6 +177,17 @@ fn no_healthy_manager_is_said_to_be_down_and_the_last_one_says_that_nobody_leads
     // Followers have heard from each other in the last election.
     let steadily = || wait::steadily("all are up", Duration::from_secs(1), all_up).is_ok();
     wait::until_true("all managers to be up for all who say so", PATIENCE, steadily).expect("they are");
+
+    // The rules take the maximum, so old numbers of one manager would hide an outage.
+    let leader = cluster.leader().expect("a leader");
+    let follower = (leader + 1) % 3;
+    let disk = cluster.manager(follower).shim().expect("set above");
+    disk.hang_syncs(true).expect("hangs");
+    let created = cluster.manager_says(leader, &["service", "create", "--name", "web", "--detach", "app:1"]);
+    assert_eq!(created.code, 0, "{created:?}");
+    let current = || scrape(follower).filter(|text| text.contains("orch_service_replicas_wanted{"));
+    wait::until("a follower whose disk hangs to tell of it", PATIENCE, current).expect("it asks the leader");
+    disk.hang_syncs(false).expect("goes on");
 
     for index in [1, 2] {
         cluster.manager(index).stop().expect("stopped");
