@@ -16,6 +16,13 @@ groups:
         annotations:
           summary: Manager {{ $labels.manager }} does not answer the others.
           runbook: docs/monitoring.md#orchmanagerdown
+      - alert: OrchManagerDiskHangs
+        expr: orch_disk_hangs == 1
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: The disk of manager {{ $labels.instance }} does not answer.
+          runbook: docs/monitoring.md#orchmanagerdiskhangs
       - alert: OrchElections
         expr: max(changes(orch_raft_term[15m])) > 3
         labels: { severity: warning }

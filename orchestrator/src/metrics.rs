@@ -96,6 +96,8 @@ async fn text(caller: &Caller) -> Result<String, ApiError> {
         state(&mut registry, caller).await?;
     }
     context.metrics.register(&mut registry);
+    let hangs = context.shared.standing.borrow().disk_hangs;
+    single(&mut registry, "disk_hangs", "1 while this manager's disk does not answer", hangs.into());
     single(
         &mut registry,
         "backup_timestamp_seconds",

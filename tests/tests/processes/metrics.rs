@@ -187,6 +187,8 @@ fn no_healthy_manager_is_said_to_be_down_and_the_last_one_says_that_nobody_leads
     assert_eq!(created.code, 0, "{created:?}");
     let current = || scrape(follower).filter(|text| text.contains("orch_service_replicas_wanted{"));
     wait::until("a follower whose disk hangs to tell of it", PATIENCE, current).expect("it asks the leader");
+    let says_so = || scrape(follower).is_some_and(|text| text.contains("\norch_disk_hangs 1\n"));
+    wait::until_true("it to say that its disk hangs", PATIENCE, says_so).expect("it does");
     disk.hang_syncs(false).expect("goes on");
 
     for index in [1, 2] {
