@@ -340,15 +340,19 @@ impl Writer<'_> {
     /// of which other nodes use their own.
     fn declare_home(&self, cluster: &mut Cluster, node: NodeId, wanted: impl Fn(&str) -> bool) {
         let store = &*self.store;
-        let is_elsewhere = |task: &Task| task.is_active() && task.node.is_some_and(|other| other != node);
-        let is_per_node = |name: &str| {
-            let mut users = store.services().filter(|it| it.spec.template.container.has_volume(name));
-            users.any(|it| it.spec.mode == Mode::Global || store.tasks_of_service(it.id).any(is_elsewhere))
-        };
+        let is_per_node = |name: &str| store.services().any(|it| self.uses_other_copy(it, name, node));
         let volumes = store.node(node).into_iter().flat_map(|node| &node.facts.volumes);
         for name in volumes.filter(|name| wanted(name) && !is_per_node(name)) {
             cluster.settings.volume_homes.entry(name.clone()).or_insert(node);
         }
+    }
+
+    /// Whether a service mounts a volume on other nodes than this one, or on each.
+    fn uses_other_copy(&self, service: &Service, volume: &str, node: NodeId) -> bool {
+        let is_elsewhere = |task: &Task| task.is_active() && task.node.is_some_and(|other| other != node);
+        service.spec.template.container.has_volume(volume)
+            && (service.spec.mode == Mode::Global
+                || self.store.tasks_of_service(service.id).any(is_elsewhere))
     }
 
     /// Remembers what somebody misses of a node that is being removed, if no other has it or only
@@ -362,9 +366,18 @@ impl Writer<'_> {
             !self.store.has_old_manager() && self.store.last_written_on(name) == BTreeSet::from([node])
         };
         let mut cluster = old.clone();
-        self.declare_home(&mut cluster, node, |name| {
-            self.is_missed(name) && (is_alone(name) || is_newest(name))
-        });
+        self.declare_home(&mut cluster, node, |name| self.is_missed(name) && is_alone(name));
+        // A home stops a replica that reads on another node, but no task of a global service.
+        let is_per_node = |name: &str| {
+            let counts = |it: &&Service| {
+                it.spec.mode != Mode::Global || it.spec.template.container.writes_volume(name)
+            };
+            self.store.services().filter(counts).any(|it| self.uses_other_copy(it, name, node))
+        };
+        let volumes = self.store.node(node).into_iter().flat_map(|node| &node.facts.volumes);
+        for name in volumes.filter(|name| self.is_missed(name) && is_newest(name) && !is_per_node(name)) {
+            cluster.settings.volume_homes.entry(name.clone()).or_insert(node);
+        }
         if cluster.settings != old.settings {
             self.put_cluster(cluster);
         }
