@@ -7,6 +7,7 @@ use model::{
     id::NodeId,
     request::Waiting,
     service::{FailoverTo, Service},
+    task::TaskState,
     time::ClusterTime,
     volume::{Volume, copy_of},
 };
@@ -62,9 +63,14 @@ pub fn backup_waits_for_freeze(store: &Store, volume: &Volume, now: ClusterTime)
 fn home(store: &Store, volume: &Volume) -> Option<NodeId> {
     let name = &volume.spec.name;
     let declared = store.cluster()?.settings.volume_homes.get(name).copied();
-    let mut tasks = store.services_with(name).flat_map(|service| store.replicas_of_service(service.id));
+    let has_data = |service: &&Service| service.spec.template.container.volumes().any(|own| own == name);
+    let tasks = store.services_with(name).filter(has_data).flat_map(|it| store.replicas_of_service(it.id));
+    // A backup is made where replicas run with it, whatever waits or has a cache of that name.
+    let placed = tasks.filter(|task| task.is_active() && task.node.is_some());
     let holder = || Some(store.nodes().find(|node| node.facts.volumes.contains(name))?.id);
-    declared.or_else(|| tasks.find(|task| task.is_active())?.node).or_else(holder)
+    declared
+        .or_else(|| placed.min_by_key(|task| task.observed.state != TaskState::Running)?.node)
+        .or_else(holder)
 }
 
 /// A volume whose schedule is suspended, or that missed two backups in a row.

@@ -147,6 +147,17 @@ fn events_add_no_passes_while_a_stack_waits_for_its_migration() {
     assert!((1..20).contains(&passes), "{passes} passes in 10 s");
 }
 
+#[test]
+fn a_backup_does_not_wait_for_the_freeze_of_a_node_with_an_old_copy() {
+    let mut world = World::new();
+    let mut play = |script: &str| steps(&mut world, script);
+    play("node a zone=x; node b volume=data; service view reads=data replicas=0 constraint=node.hostname==c");
+    play("service db volume=data; settle; has a data; scale view=1; settle");
+    play("data data restoring; data data restored; freeze beam 0 86400 zone=x");
+    let volume = &world.store.cluster().expect("founded").volumes[0];
+    assert!(!control::backup_waits_for_freeze(&world.store, volume, world.store.time()));
+}
+
 fn first_difference(expected: &str, actual: &str) -> String {
     let mut pairs = expected
         .lines()
