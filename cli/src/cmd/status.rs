@@ -37,13 +37,14 @@ pub async fn why(session: &Session, reference: String) -> Result<Code, Failure> 
 
 fn text(status: &ClusterStatus, now: ClusterTime) -> String {
     let voters = status.members.iter().filter(|member| member.voter).count();
-    let reachable = status.members.iter().filter(|member| member.voter && member.reachable).count();
+    let reachable = || status.members.iter().filter(|member| member.voter && member.reachable);
+    let hanging = reachable().filter(|member| member.disk_hangs).count();
     let needed = voters / 2 + 1;
     let quorum = match status.leader {
         Some(leader) if leader != status.answered_by => {
             "only the leader knows who is reachable, and all that waits: ask without --stale".into()
         }
-        _ => quorum(reachable, voters, needed),
+        _ => quorum(reachable().count(), hanging, voters, needed),
     };
     let mut lines = vec![
         format!("cluster   {}", status.cluster),
@@ -80,17 +81,15 @@ fn leader(status: &ClusterStatus) -> String {
     )
 }
 
-fn quorum(reachable: usize, voters: usize, needed: usize) -> String {
-    let spare = reachable.checked_sub(needed);
-    match spare {
-        None => format!(
-            "LOST: {reachable} of {voters} managers reachable, {needed} needed; reads work with --stale"
-        ),
-        Some(0) if voters > 1 => {
-            format!("{reachable} of {voters} managers reachable: the loss of one more stops changes")
-        }
+/// `hanging`: those among the reachable whose disks hang.
+fn quorum(reachable: usize, hanging: usize, voters: usize, needed: usize) -> String {
+    let disks = if hanging > 0 { format!(" ({hanging} with a disk that hangs)") } else { String::new() };
+    let heard = format!("{reachable} of {voters} managers reachable{disks}");
+    match reachable.checked_sub(needed + hanging) {
+        None => format!("LOST: {heard}, {needed} needed; reads work with --stale"),
+        Some(0) if voters > 1 => format!("{heard}: the loss of one more stops changes"),
         Some(_) if voters == 1 => "1 manager: its loss stops changes".into(),
-        Some(spare) => format!("{reachable} of {voters} managers reachable, {spare} may fail"),
+        Some(spare) => format!("{heard}, {spare} may fail"),
     }
 }
 
@@ -100,9 +99,11 @@ mod tests {
 
     #[test]
     fn the_quorum_line_says_what_may_still_fail() {
-        assert!(quorum(3, 3, 2).ends_with("1 may fail"));
-        assert!(quorum(2, 3, 2).contains("one more stops"));
-        assert!(quorum(1, 3, 2).starts_with("LOST"));
-        assert!(quorum(1, 1, 1).contains("1 manager"));
+        assert!(quorum(3, 0, 3, 2).ends_with("1 may fail"));
+        assert!(quorum(2, 0, 3, 2).contains("one more stops"));
+        assert!(quorum(1, 0, 3, 2).starts_with("LOST"));
+        assert!(quorum(1, 0, 1, 1).contains("1 manager"));
+        assert!(quorum(3, 1, 3, 2).contains("one more stops"));
+        assert!(quorum(3, 2, 3, 2).starts_with("LOST: 3 of 3 managers reachable (2 with a disk that hangs)"));
     }
 }

@@ -125,7 +125,7 @@ pub fn silent_manager(version: &str) -> MemberStatus {
         key: None,
         certificate: 0,
     };
-    MemberStatus { member, voter: true, leader: false, reachable: false, matched: 0 }
+    MemberStatus { member, voter: true, leader: false, reachable: false, disk_hangs: false, matched: 0 }
 }
 
 /// A service whose second release changes a database before its replicas, and is under way.

@@ -69,7 +69,7 @@ pub(crate) enum DiskTrouble {
 impl DiskTrouble {
     pub(crate) fn words(self) -> &'static str {
         match self {
-            Self::Hangs => "its disk does not answer",
+            Self::Hangs => Waiting::DISK_HANGS,
             Self::Slow => "its disk is very slow",
             Self::Full => "its disk is nearly full",
         }
@@ -328,20 +328,35 @@ impl Manager {
         stalls.then(|| format!("the leader's disk is full: {STALLED}"))
     }
 
+    fn disk_trouble_of(&self, id: MemberId) -> Option<(DiskTrouble, Instant)> {
+        match id == self.config.member {
+            true => self.disks.trouble(self.now.mono),
+            false => self.disks.trouble_of(id, self.now.mono),
+        }
+    }
+
+    /// Whether a manager's disk is known to hang.
+    pub(crate) fn disk_hangs_of(&self, id: MemberId) -> bool {
+        matches!(self.disk_trouble_of(id), Some((DiskTrouble::Hangs, _)))
+    }
+
     /// Managers whose disks do not serve, for the status.
     pub(crate) fn disks_waiting(&self) -> Vec<Waiting> {
         let now = self.now.mono;
-        let of = |id: MemberId| match id == self.config.member {
-            true => self.disks.trouble(now),
-            false => self.disks.trouble_of(id, now),
-        };
         let leads = |id: MemberId| self.node.leader() == Some(id);
+        let mut storing = self.alive();
+        storing.retain(|id| !self.disk_hangs_of(*id));
+        // Followers do not hear from each other.
+        let is_stopped = leads(self.config.member) && !self.node.membership().has_quorum(&storing);
         let waiting = |member: &model::cluster::Member| {
-            let (trouble, since) = of(member.id)?;
+            let (trouble, since) = self.disk_trouble_of(member.id)?;
             let effect = match (leads(member.id), trouble) {
                 (false, DiskTrouble::Full) => {
                     "it does not lead while another manager can, and stops when its log's reserve is used up; see df, \
                      and df -i for inodes"
+                }
+                (false, DiskTrouble::Hangs) if is_stopped => {
+                    "changes wait, since too few managers can store them"
                 }
                 (false, _) => "it does not lead while another manager can",
                 (true, DiskTrouble::Full) if self.stalled().is_some() => STALLED,

@@ -154,6 +154,7 @@ impl Manager {
             voter: self.node.membership().votes_now(id),
             leader: leader == Some(id),
             reachable: alive.contains(&id),
+            disk_hangs: self.disk_hangs_of(id),
             matched: known.map_or(if me { self.node.last_index() } else { 0 }, |matched| matched),
         }
     }

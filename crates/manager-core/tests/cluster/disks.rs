@@ -93,6 +93,23 @@ fn follower_whose_disk_hangs_knows_no_leader_while_it_hears_none() {
 }
 
 #[test]
+fn status_says_that_changes_wait_once_the_disks_of_a_majority_hang() {
+    let mut world = World::of_three(1);
+    let first = leader(&world);
+    for (before, follower) in others(&world, first).into_iter().enumerate() {
+        world.hung.insert(follower);
+        // A follower finds out when it has something to write.
+        world.ask(first, admin(), Some(7 + follower.0), create(&format!("s{before}")));
+        world.run_for(3 * SECOND);
+        let Response::Status(status) = world.admin(Request::GetStatus) else { panic!("a status") };
+        let hanging = status.members.iter().filter(|row| row.reachable && row.disk_hangs);
+        assert_eq!(hanging.count(), before + 1);
+        let is_stopped = status.waiting.iter().any(|waiting| waiting.why.contains("too few managers"));
+        assert_eq!(is_stopped, before == 1, "{:?}", status.waiting);
+    }
+}
+
+#[test]
 fn idle_leader_notices_that_its_disk_hangs() {
     let mut world = World::of_three(3);
     world.run_for(10 * SECOND);

@@ -50,6 +50,9 @@ pub struct MemberStatus {
     pub leader: bool,
     /// The leader heard from it within the last election timeout.
     pub reachable: bool,
+    /// Its disk is known to hang: it is reachable, but no help in a commit.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub disk_hangs: bool,
     /// How far its log is known to reach.
     pub matched: u64,
 }
@@ -77,6 +80,8 @@ impl Waiting {
     pub const GIVEN_UP: &str = "has failed and is not restarted";
     /// Stands in `why` of a primary that shares a node with its secondary.
     pub const SAME_NODE: &str = "it is on the same node";
+    /// Begins `why` of a manager that is heard, but stores nothing.
+    pub const DISK_HANGS: &str = "its disk does not answer";
 }
 
 /// `orchctl status`.
