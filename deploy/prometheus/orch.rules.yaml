@@ -23,6 +23,13 @@ groups:
         annotations:
           summary: The disk of manager {{ $labels.instance }} does not answer.
           runbook: docs/monitoring.md#orchmanagerdiskhangs
+      - alert: OrchManagerDiskFull
+        expr: orch_disk_full == 1
+        for: 2m
+        labels: { severity: warning }
+        annotations:
+          summary: The disk of manager {{ $labels.instance }} is nearly full.
+          runbook: docs/monitoring.md#orchmanagerdiskfull
       - alert: OrchElections
         expr: max(changes(orch_raft_term[15m])) > 3
         labels: { severity: warning }

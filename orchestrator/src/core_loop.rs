@@ -167,6 +167,8 @@ impl CoreLoop {
             }
             let hangs = self.manager.disk_hangs();
             self.standing.send_if_modified(|s| std::mem::replace(&mut s.disk_hangs, hangs) != hangs);
+            let full = self.manager.disk_is_full();
+            self.standing.send_if_modified(|s| std::mem::replace(&mut s.disk_is_full, full) != full);
             if self.stopping.is_some_and(|since| !self.leads() || since.elapsed() > HAND_OVER) {
                 return Ended::Stopped;
             }

@@ -98,6 +98,8 @@ async fn text(caller: &Caller) -> Result<String, ApiError> {
     context.metrics.register(&mut registry);
     let hangs = context.shared.standing.borrow().disk_hangs;
     single(&mut registry, "disk_hangs", "1 while this manager's disk does not answer", hangs.into());
+    let full = context.shared.standing.borrow().disk_is_full;
+    single(&mut registry, "disk_full", "1 while this manager's disk is nearly full", full.into());
     single(
         &mut registry,
         "backup_timestamp_seconds",

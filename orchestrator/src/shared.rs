@@ -34,6 +34,8 @@ pub struct Standing {
     pub addresses: BTreeMap<MemberId, String>,
     /// This manager's disk does not answer.
     pub disk_hangs: bool,
+    /// This manager's disk is nearly full.
+    pub disk_is_full: bool,
 }
 
 impl Standing {

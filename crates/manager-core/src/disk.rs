@@ -236,6 +236,11 @@ impl Manager {
         self.own_disk_trouble() == Some(DiskTrouble::Hangs)
     }
 
+    /// Whether the own disk has so little room that this manager would refuse changes as leader.
+    pub fn disk_is_full(&self) -> bool {
+        self.space != SpaceState::Enough
+    }
+
     /// Looks at the own disk; gives the lead away when it does not serve and another one does.
     pub(crate) fn tend_disk(&mut self) {
         let now = self.now.mono;

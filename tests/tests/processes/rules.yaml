@@ -70,6 +70,15 @@ tests:
         eval_time: 8m
         exp_samples: [{ value: 1 }]
       - { expr: 'count_over_time(ALERTS{alertname="OrchOutOfMemory"}[35m])', eval_time: 60m }
+  - name: a disk that stays full is told of, and not one that a snapshot made room on
+    interval: 1m
+    input_series:
+      - { series: 'orch_disk_full{instance="m1"}', values: 0 1+0x10 }
+      - { series: 'orch_disk_full{instance="m2"}', values: 0 1 0+0x9 }
+    promql_expr_test:
+      - expr: count(count_over_time(ALERTS{alertname="OrchManagerDiskFull",alertstate="firing"}[10m]))
+        eval_time: 10m
+        exp_samples: [{ value: 1 }]
   - name: backups that never worked, and managers of which none answers
     interval: 1m
     input_series:

@@ -221,6 +221,7 @@ fn leader_whose_disk_is_full_hands_over_and_the_change_is_made_elsewhere() {
     assert_ne!(leader(&world), old);
     let name = format!("manager {}", world.store(old).member(old).expect("known").name);
     assert!(waiting(&mut world, &name).is_some_and(|why| why.contains("nearly full")));
+    assert!(world.manager(old).disk_is_full() && !world.manager(leader(&world)).disk_is_full());
     world.crash(old);
     world.run_for(20 * SECOND);
     assert!(
