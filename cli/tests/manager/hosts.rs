@@ -1,6 +1,9 @@
 //! Commands over ssh, with a script in the place of `ssh`.
 
-use std::sync::Arc;
+use std::sync::{
+    Arc,
+    atomic::{AtomicU32, Ordering},
+};
 
 use model::{
     cluster::ObjectKind,
@@ -272,6 +275,31 @@ async fn only_managers_of_0_2_are_restarted_without_an_answer_about_restores() {
         let manager = site.manager(Vec::new(), script).await;
         site.run(&manager, &upgrade(&site)).await.check(1, &[words]);
     }
+}
+
+#[tokio::test]
+async fn no_manager_is_restarted_while_the_majority_would_need_a_disk_that_hangs() {
+    let site = Site::new();
+    let others = "*) echo the upgrade went on >&2; exit 1 ;;";
+    host(&site, &format!("*uname*) echo member={} ;; {others}", MemberId(2)));
+    let members = Vec::from([(1, "9.0.0"), (2, "8.0.0"), (3, "9.0.0")].map(|(id, version)| {
+        let mut row = silent_manager(version);
+        (row.member.id, row.member.name) = (MemberId(id), format!("m{id}"));
+        (row.reachable, row.leader, row.disk_hangs) = (true, id == 1, id == 3);
+        row
+    }));
+    let looks = AtomicU32::new(0);
+    let script = move |request: &Request, _| match request {
+        // The third look decides. So that the test need not wait until it gives up.
+        Request::ListMembers if looks.fetch_add(1, Ordering::Relaxed) == 3 => {
+            Err(ApiError::new(ErrorCode::Exhausted, "it looks again"))
+        }
+        Request::ListMembers => Ok(Response::Members(members.clone())),
+        Request::ListNodes => Ok(Response::Nodes(Vec::new())),
+        request => one_node(request),
+    };
+    let manager = site.manager(Vec::new(), script).await;
+    site.run(&manager, &upgrade(&site)).await.check(1, &["manager m2: it looks again"]);
 }
 
 #[tokio::test]

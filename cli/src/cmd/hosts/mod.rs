@@ -201,7 +201,7 @@ async fn may_restart(client: &Client, id: MemberId) -> Result<u64, Failure> {
         let voters = members.iter().filter(|status| status.voter).count();
         let others =
             members.iter().filter(|status| status.voter && status.reachable && status.member.id != id);
-        let others = others.count();
+        let others = others.filter(|status| !status.disk_hangs).count();
         // Two managers decide nothing while one of them restarts, and there is no way around it.
         if others >= (voters / 2 + 1).min(voters.saturating_sub(1)) {
             break (members, voters);
