@@ -90,13 +90,20 @@ impl Manager {
             over.filter(|secret| self.store.certified_by(secret).next().is_none()).collect();
         let mut orders: Vec<(Certificate, _)> = Vec::new();
         for due in wanted {
-            let is_ordered = under_way.orders.values().any(|order| order.certificate.secret == due.secret);
+            let is_begun =
+                |secret: &str| under_way.orders.values().any(|order| order.certificate.secret == secret);
+            let is_ordered = is_begun(&due.secret);
             let begun = under_way.orders.values().map(|order| &order.certificate);
             let all = begun.chain(orders.iter().map(|(certificate, _)| certificate));
             let spec = &due.authority.spec;
+            // Until an order has ended at this directory, the account may be one of another.
+            let has_ended_here = |known: &Certificate| {
+                known.authority == spec.name && known.directory == spec.directory && !is_begun(&known.secret)
+            };
             // Each would open an account of its own, and some authorities take a binding only once.
             let uses_binding = spec.key_id.is_some()
-                && self.store.item(ItemKind::Secret, &acme::account_of(&spec.name)).is_none();
+                && (self.store.item(ItemKind::Secret, &acme::account_of(&spec.name)).is_none()
+                    || !self.store.certificates().iter().any(has_ended_here));
             let at_once = if uses_binding { 1 } else { AT_ONCE };
             let is_busy = all.filter(|other| other.authority == spec.name).count() >= at_once;
             if is_ordered || (due.at <= time && is_busy) {

@@ -27,6 +27,10 @@ fn issues(order: &Order) -> Ordered {
     Ordered { account, outcome: Ok(Issued { value, life: LIFE, ends }) }
 }
 
+fn opens_account(order: &Order) -> Ordered {
+    Ordered { account: Some(Clear::new(order.authority.directory.clone())), ..issues(order) }
+}
+
 fn refuses(_: &Order) -> Ordered {
     let refused = Refused { why: "no such host".into(), too_often: false };
     Ordered { account: None, outcome: Err(refused) }
@@ -195,7 +199,7 @@ fn first_orders_with_a_binding_open_one_account() {
     let (name, directory) = ("site".into(), "https://ca.site.example/dir".into());
     let (key_id, key) = (Some("1".into()), Some("eab".into()));
     let site = AcmeSpec { name, directory, key_id, key, ..AcmeSpec::default() };
-    world.admin(Request::put(Object::AcmeAuthority(Box::new(site))));
+    world.admin(Request::put(Object::AcmeAuthority(Box::new(site.clone()))));
     let Request::CreateService(mut spec) = web() else { panic!("a service") };
     let mut other = IngressPort { published: 8443, ..spec.ports[0].clone() };
     other.http.as_mut().expect("HTTP").hosts = vec!["b.site.example".into()];
@@ -203,6 +207,14 @@ fn first_orders_with_a_binding_open_one_account() {
     world.admin(Request::CreateService(spec));
     world.until("both orders", |world| world.orders.len() == 2);
     assert_eq!(world.orders[1].account, Some(Clear::new("account")));
+
+    world.run_for(Duration::from_secs(30));
+    world.issue = Some(opens_account);
+    let directory = "https://other.site.example/dir";
+    let moved = AcmeSpec { directory: directory.into(), ..site };
+    world.admin(Request::put(Object::AcmeAuthority(Box::new(moved))));
+    world.until("both orders at the other directory", |world| world.orders.len() == 4);
+    assert_eq!(world.orders[3].account, Some(Clear::new(directory)));
 }
 
 #[test]
