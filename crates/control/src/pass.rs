@@ -496,7 +496,7 @@ impl Pass<'_> {
             if !barred.is_empty() {
                 self.soft.waiting_for_home.insert(fill.service.id);
             }
-            standby::make_room(self, template, reason);
+            standby::make_room(self, fill.service.id, template, reason);
             claims::refused(self, want, template, reason);
         }
         let waits = || match home::removed(self.store, fill.service, fill.slot) {

@@ -8,6 +8,7 @@
 
 use model::{
     command::Decision,
+    id::ServiceId,
     policy,
     service::{RolloutState, Service, Slot, TaskTemplate, UpdateOrder},
     task::{PendingReason, Task},
@@ -19,7 +20,10 @@ use crate::{
     pass::{Key, Pass},
     reconcile::slot::{SlotTasks, is_healthy, node_of},
     room,
-    scheduler::filter::{SHORT, candidates},
+    scheduler::{
+        filter::{SHORT, candidates},
+        load::host_ports,
+    },
     slots::keeps_its_own,
 };
 
@@ -151,18 +155,29 @@ fn has_connections(pass: &Pass<'_>, service: &Service, coming: u64) -> bool {
     policy::has_connections(pass.store.policies(), &service.spec, held.count() as u64 + coming)
 }
 
-/// A task found no room: those that stand by where it may run end, and it is looked at again.
-pub(crate) fn make_room(pass: &mut Pass<'_>, template: &TaskTemplate, reason: &PendingReason) {
-    if pass.soft.standby.is_empty() || !reason.filters.iter().any(|count| count.filter.starts_with(SHORT)) {
+/// A task of the service `of` found no room: those that stand by in its way where it may run end,
+/// and it is looked at again.
+pub(crate) fn make_room(pass: &mut Pass<'_>, of: ServiceId, template: &TaskTemplate, reason: &PendingReason) {
+    if pass.soft.standby.is_empty() {
+        return;
+    }
+    let is_short = reason.filters.iter().any(|count| count.filter.starts_with(SHORT));
+    let (ports, has_maximum) = (host_ports(template), template.placement.max_per_node > 0);
+    if !is_short && !has_maximum && ports.is_empty() {
         return;
     }
     let nodes = candidates(pass.nodes, template);
     let store = pass.store;
+    let has_its_port = |task: &Task| {
+        let own = store.service(task.service).and_then(|service| service.template_of(task.template));
+        own.is_some_and(|own| host_ports(own).iter().any(|port| ports.contains(port)))
+    };
+    let is_in_the_way = |task: &Task| is_short || (has_maximum && task.service == of) || has_its_port(task);
     for ((service, slot), node) in pass.soft.standby.clone() {
         let is_candidate = pass.nodes.number(node).is_some_and(|number| nodes.contains(number))
             && store.node(node).is_some_and(|node| room::is_large_enough(node, template));
         for task in store.tasks_of_slot(service, slot).filter(|task| task.stands_by() && is_candidate) {
-            if !pass.is_full() && !pass.has_acted(service, slot) {
+            if is_in_the_way(task) && !pass.is_full() && !pass.has_acted(service, slot) {
                 // Whatever else this plan changes of its service.
                 let (id, expected, reason) =
                     (task.id, task.generation, "another task needs its place".into());
