@@ -8,6 +8,7 @@
 
 use model::{
     command::Decision,
+    container::Protocol,
     id::ServiceId,
     policy,
     service::{RolloutState, Service, Slot, TaskTemplate, UpdateOrder},
@@ -20,6 +21,7 @@ use crate::{
     pass::{Key, Pass},
     reconcile::slot::{SlotTasks, is_healthy, node_of},
     room,
+    routes::is_ingress,
     scheduler::{
         filter::{SHORT, candidates},
         load::host_ports,
@@ -118,6 +120,9 @@ fn end(pass: &Pass<'_>, service: &Service, task: &Task) -> Result<Option<Cluster
     if !is_before && !pass.store.is_current(task) {
         return Err("another release has come".into());
     }
+    if has_published_port(pass, service, task) {
+        return Err("its service publishes its port on all nodes now".into());
+    }
     if !has_memory(pass, task) {
         return Err("its node has no memory to spare for it".into());
     }
@@ -132,6 +137,14 @@ fn end(pass: &Pass<'_>, service: &Service, task: &Task) -> Result<Option<Cluster
             if until > pass.now { Ok(Some(until)) } else { Err("no rollback has come in time".into()) }
         }
     }
+}
+
+/// Whether it has a number on its node (`mode=host`) that is to lead to its successors there. It
+/// would go on getting those requests itself.
+fn has_published_port(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
+    let ports = service.template_of(task.template).map(|own| host_ports(own)).unwrap_or_default();
+    node_of(pass.store, task).is_some_and(is_ingress)
+        && service.spec.ports.iter().any(|port| ports.contains(&(port.published, Protocol::Tcp)))
 }
 
 /// Whether the containers of its node fit into the node's memory with all that they may take.
