@@ -16,6 +16,7 @@
 //! stopped.
 
 use std::{
+    cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
     time::Duration,
 };
@@ -48,16 +49,20 @@ pub(crate) struct Transfer {
     until: Instant,
 }
 
-/// The membership that should be: see the module's head. `ready` are those that have caught up.
+/// The membership that should be: see the module's head. `ready` are those that have caught up,
+/// `matched` says how far each one's log reaches.
 fn target(
     now: &Membership,
     members: &BTreeSet<MemberId>,
     ready: &BTreeSet<MemberId>,
+    matched: &BTreeMap<MemberId, u64>,
     leader: MemberId,
 ) -> (BTreeSet<MemberId>, BTreeSet<MemberId>) {
     let mut order: Vec<MemberId> = now.voters.intersection(members).copied().collect();
     // The last one may lose its vote: rather one that is away than one that a majority would need.
-    order.sort_by_key(|id| (*id != leader, !ready.contains(id), *id));
+    // Then one that lags: in a quiet cluster the removal is the first write that a disk hangs on,
+    // and nobody has said so yet.
+    order.sort_by_key(|id| (*id != leader, !ready.contains(id), Reverse(matched.get(id).copied()), *id));
     order.extend(now.learners.intersection(members).filter(|id| ready.contains(id)));
     let most = order.len().min(MAX_VOTERS);
     let odd = if most.is_multiple_of(2) { most.saturating_sub(1) } else { most };
@@ -110,7 +115,7 @@ impl Manager {
         }
         let ready = self.caught_up();
         let members = &members | &self.kept_places(&ready);
-        let (voters, learners) = target(current, &members, &ready, self.config.member);
+        let (voters, learners) = target(current, &members, &ready, &self.node.matched(), self.config.member);
         let change = difference(current, &voters, &learners);
         if !change.changes.is_empty() && self.node.propose_change(&change).is_ok() {
             let names =
@@ -175,7 +180,7 @@ impl Manager {
         if planted::is(Bug::LearnerCounted) {
             return matched.map(|(id, _)| id).collect();
         }
-        let fit = |id: MemberId| alive.contains(&id) && self.keeps_active_key(id);
+        let fit = |id: MemberId| alive.contains(&id) && !self.disk_hangs_of(id) && self.keeps_active_key(id);
         matched.filter(|(id, matched)| near(*matched) && fit(*id)).map(|(id, _)| id).collect()
     }
 
@@ -212,7 +217,8 @@ impl Manager {
             return Err(ApiError::new(ErrorCode::Unavailable, message));
         }
         let current = self.node.membership();
-        let (voters, learners) = target(current, &members, &self.caught_up(), self.config.member);
+        let (voters, learners) =
+            target(current, &members, &self.caught_up(), &self.node.matched(), self.config.member);
         let after = Membership { voters, learners, ..Membership::default() };
         if current.has_quorum(&alive) && after.has_quorum(&alive) {
             return Ok(());
@@ -394,7 +400,7 @@ mod tests {
 
     fn check(voters: &[u64], learners: &[u64], members: &[u64], ready: &[u64], expect: &[u64]) {
         let now = Membership { voters: ids(voters), learners: ids(learners), ..Membership::default() };
-        let (next, others) = target(&now, &ids(members), &ids(ready), MemberId(voters[0]));
+        let (next, others) = target(&now, &ids(members), &ids(ready), &BTreeMap::new(), MemberId(voters[0]));
         assert_eq!(next, ids(expect), "of {voters:?} + {learners:?}, members {members:?}, ready {ready:?}");
         assert_eq!(next.len() % 2, 1);
         assert_eq!(&next | &others, ids(members));

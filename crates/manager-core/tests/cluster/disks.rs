@@ -110,6 +110,48 @@ fn status_says_that_changes_wait_once_the_disks_of_a_majority_hang() {
 }
 
 #[test]
+fn removal_from_five_leaves_a_majority_of_voters_whose_disks_work() {
+    // Without a write before the removal nobody knows that they hang.
+    for is_known in [true, false] {
+        let mut world = World::of_three(1);
+        world.join_member();
+        world.join_member();
+        world.until("five vote", |world| world.running().all(|(id, _)| world.voters(id) == 5));
+        world.run_for(SECOND);
+        let first = leader(&world);
+        let followers = others(&world, first);
+        world.hung.extend([followers[0], followers[1]]);
+        if is_known {
+            world.create("web", 0);
+            world.run_for(3 * SECOND);
+        }
+        world.admin(Request::RemoveMember(followers[3]));
+        world.until("the voters have changed", |world| {
+            world.voters(first) == 3 && !world.manager(first).status().membership.is_joint()
+        });
+        world.create("db", 0);
+    }
+}
+
+#[test]
+fn learner_whose_disk_hangs_gets_no_vote() {
+    let mut world = World::of_three(1);
+    let first = leader(&world);
+    let followers = others(&world, first);
+    let learner = world.join_member();
+    world.run_for(2 * SECOND);
+    world.hung.extend([followers[0], learner]);
+    world.create("web", 0);
+    world.run_for(3 * SECOND);
+    world.admin(Request::RemoveMember(followers[1]));
+    world.until("the leader alone votes", |world| world.voters(first) == 1);
+    world.create("db", 0);
+    world.release_disk(followers[0]);
+    world.release_disk(learner);
+    world.until("three vote again", |world| world.voters(first) == 3);
+}
+
+#[test]
 fn idle_leader_notices_that_its_disk_hangs() {
     let mut world = World::of_three(3);
     world.run_for(10 * SECOND);
