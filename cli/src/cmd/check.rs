@@ -1,8 +1,9 @@
 //! `check`: a plug-in of Nagios, Icinga and whatever else reads one line, an exit code and performance data.
 
-use std::time::Duration;
+use std::{cmp::Reverse, time::Duration};
 
 use http::Method;
+use model::request::Waiting;
 use serde::{Deserialize, Serialize};
 
 use super::Session;
@@ -65,6 +66,8 @@ struct Problem {
     kind: String,
     name: String,
     summary: String,
+    #[serde(default)]
+    reasons: Vec<Waiting>,
 }
 
 #[derive(Debug, Deserialize)]
@@ -157,13 +160,13 @@ impl Overview {
             format!("nodes={ready};;;0;{}", self.nodes.len()),
             format!("managers={reachable};;;0;{}", self.managers.len()),
         ];
-        let worst = self.problems.iter().map(Problem::state).max().unwrap_or(State::Ok);
-        let (state, message) = match &self.problems[..] {
+        let worst = self.problems.iter().min_by_key(|problem| Reverse(problem.state()));
+        let (state, message) = match (worst, self.problems.len().saturating_sub(1)) {
             // Without a leader nothing can be changed or healed elsewhere.
             _ if self.cut_off => (State::Critical, self.summary.clone()),
-            [] => (State::Ok, self.summary.clone()),
-            [first] => (worst, first.text()),
-            [first, more @ ..] => (worst, format!("{} (and {} more)", first.text(), more.len())),
+            (None, _) => (State::Ok, self.summary.clone()),
+            (Some(worst), 0) => (worst.state(), worst.text()),
+            (Some(worst), more) => (worst.state(), format!("{} (and {more} more)", worst.text())),
         };
         Report { state, message, performance }
     }
@@ -211,7 +214,9 @@ impl Overview {
 
 impl Problem {
     fn state(&self) -> State {
-        if self.level == "down" { State::Critical } else { State::Warning }
+        // A leader that can commit nothing is no better than none.
+        let stops_changes = self.reasons.iter().any(Waiting::stops_changes);
+        if self.level == "down" || stops_changes { State::Critical } else { State::Warning }
     }
 
     fn text(&self) -> String {
@@ -274,6 +279,24 @@ mod tests {
             "{line}"
         );
         assert_eq!(overview(&json!([]), true).all().state, State::Critical);
+    }
+
+    #[test]
+    fn disks_that_hang_are_critical_once_changes_wait_for_them() {
+        let report = |effect: &str| {
+            let why = format!("{}: {effect}", Waiting::DISK_HANGS);
+            let problems = json!([
+                { "level": "degraded", "kind": "node", "name": "n2", "summary": "down" },
+                {
+                    "level": "degraded", "kind": "manager", "name": "m1", "summary": why,
+                    "reasons": [{ "what": "manager m1", "why": why, "since": 0 }],
+                },
+            ]);
+            overview(&problems, false).all()
+        };
+        assert_eq!(report("it does not lead while another manager can").state, State::Warning);
+        let line = report("changes wait, since too few managers can store them").line();
+        assert!(line.starts_with("ORCH CRITICAL - m1: its disk does not answer"), "{line}");
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use manager_core::{Event, SpaceState};
 use model::{
     id::MemberId,
-    request::{ErrorCode, Request, Response},
+    request::{ErrorCode, Request, Response, Waiting},
 };
 
 use crate::world::{World, admin, spec};
@@ -106,6 +106,7 @@ fn status_says_that_changes_wait_once_the_disks_of_a_majority_hang() {
         assert_eq!(hanging.count(), before + 1);
         let is_stopped = status.waiting.iter().any(|waiting| waiting.why.contains("too few managers"));
         assert_eq!(is_stopped, before == 1, "{:?}", status.waiting);
+        assert_eq!(status.waiting.iter().any(Waiting::stops_changes), is_stopped);
     }
 }
 
@@ -208,6 +209,8 @@ fn single_manager_waits_for_its_disk() {
     assert_eq!(world.leader(), Some(one));
     let why = waiting(&mut world, "manager manager-1").expect("the status names it");
     assert!(why.contains("does not answer") && why.contains("no other manager"), "{why}");
+    let Response::Status(status) = world.admin(Request::GetStatus) else { panic!("a status") };
+    assert!(status.waiting.iter().any(Waiting::stops_changes));
     world.release_disk(one);
     world.run_for(SECOND);
     assert!(world.answer(handle).is_some_and(Result::is_ok));

@@ -82,6 +82,11 @@ impl Waiting {
     pub const SAME_NODE: &str = "it is on the same node";
     /// Begins `why` of a manager that is heard, but stores nothing.
     pub const DISK_HANGS: &str = "its disk does not answer";
+
+    /// Whether it tells of a disk that hangs, and without which no change can be made.
+    pub fn stops_changes(&self) -> bool {
+        self.why.strip_prefix(Self::DISK_HANGS).is_some_and(|effect| effect.starts_with(": changes wait"))
+    }
 }
 
 /// `orchctl status`.
