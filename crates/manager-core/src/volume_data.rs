@@ -156,12 +156,8 @@ impl Manager {
         }
         self.execs.not_restoring(volume)?;
         // What runs once would be killed, or work on half of the data.
-        let migration = || {
-            let name = &control::migrates(&self.store, volume)?.spec.name;
-            Some(format!("the migration of service {name} uses it"))
-        };
         if matches!(task, DataTask::Restore { .. })
-            && let Some(user) = self.runs_once(volume, on).or_else(migration)
+            && let Some(user) = self.runs_once(volume, on).or_else(|| self.migration_of(volume))
         {
             return Err(conflict(format!("volume {volume}: {user}; restore it when that has ended")));
         }

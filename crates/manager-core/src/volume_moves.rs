@@ -638,6 +638,12 @@ impl Manager {
         })
     }
 
+    /// That a migration may be changing a volume, also through a database that it needs.
+    pub(crate) fn migration_of(&self, volume: &str) -> Option<String> {
+        let name = &control::migrates(&self.store, volume)?.spec.name;
+        Some(format!("the migration of service {name} uses it"))
+    }
+
     /// That a service still has containers.
     fn stops(&self, moving: &VolumeMove) -> Option<String> {
         let mut tasks = moving.services.iter().flat_map(|(id, _)| self.store.tasks_of_service(*id));
@@ -672,6 +678,7 @@ impl Manager {
                 let users = self.users_of_move(volume, None).unwrap_or_default();
                 let why = self
                     .runs_once(volume, moving.from)
+                    .or_else(|| self.migration_of(volume))
                     .or_else(|| self.hinders(&users, moving.from, moving.to));
                 let thawed = self.not_frozen([moving.from, moving.to].into_iter(), "Move it afterwards");
                 why.or(thawed.err().map(|frozen| frozen.message))

@@ -523,6 +523,27 @@ fn move_ends_when_a_job_may_still_write_to_the_volume() {
 }
 
 #[test]
+fn move_stops_no_database_under_the_migration_of_another_service() {
+    let (mut world, other) = world(325);
+    let mut app = ServiceSpec { needs: vec!["db".into()], ..crate::world::spec("app", 1) };
+    world.admin(Request::CreateService(app.clone().into()));
+    world.run_for(std::time::Duration::from_secs(30));
+    world.admin(ask(Some(other)));
+    work(&mut world, "copy", true);
+    app.template.force += 1;
+    let hook = app.update.pre_deploy.insert(Default::default());
+    (hook.command, hook.migration) = (vec!["migrate".into()], true);
+    let expected = world.store(ONE).service_by_name("app").expect("declared").generation;
+    world.admin(Request::UpdateService { service: "app".into(), expected, spec: app.into() });
+    world.until("it migrates", |world| control::migrates(world.store(ONE), "data").is_some());
+    work(&mut world, "copy", true);
+    world.until("it has caught up", |world| moving(world).step > MoveStep::CatchUp);
+    let VolumeMove { problem, services, .. } = moving(&world);
+    assert_eq!(problem, "the migration of service app uses it");
+    assert!(services.is_empty(), "{services:?}");
+}
+
+#[test]
 fn backup_and_restore_of_one_volume_do_not_run_together() {
     let restore = || DataTask::Restore { snapshot: "latest".into(), replace: true };
     for (first, second) in [(restore(), DataTask::Backup), (DataTask::Backup, restore())] {
