@@ -560,6 +560,11 @@ services:
     secrets: [password]
     deploy: { update_config: { monitor: 100ms } }
     depends_on: { migrate: { condition: service_completed_successfully } }
+  dump:
+    image: ${IMAGE}
+    command: "work 0 0 dump-${VERSION}"
+    secrets: [password]
+    x-orch: { schedule: "0 3 1 1 *" }
 secrets: { password: { external: true } }
 "#;
 
@@ -595,4 +600,5 @@ fn stack_that_waits_for_its_migration_keeps_its_image_and_a_new_password() {
     let history = place.ok(&["service", "history", "app_web"]);
     assert!(history.contains("password 1 -> 2") && !history.contains("2 -> 1"), "{history}");
     assert!(place.ok(&["service", "inspect", "app_web"]).contains(&place.first));
+    assert!(place.ok(&["cron", "inspect", "app-dump", "--json"]).contains("dump-2"));
 }

@@ -472,6 +472,8 @@ fn cron(wanted: &CronSpec, present: &Present) -> Option<(CronSpec, Vec<Field>)> 
     let (container, declared) =
         (&mut Arc::make_mut(&mut spec.job).template.container, &wanted.job.template.container);
     (container.image, container.signatures) = (declared.image.clone(), declared.signatures.clone());
+    // It has the newest values, which may be others when the release is over.
+    container.files_mut().for_each(|(_, mount)| mount.version = None);
     (!fields.is_empty()).then_some((spec, fields))
 }
 
