@@ -200,6 +200,7 @@ impl Control {
             failed,
             claims: None,
             holds_claims: false,
+            asked_standby: BTreeSet::new(),
             after_outage: self.after_outage,
             first_reports: self.first_reports.as_mut(),
             ids,

@@ -135,6 +135,8 @@ pub(crate) struct Pass<'a> {
     pub(crate) claims: Option<Arc<Claims>>,
     /// That room counts as taken in `nodes`, for the job that is being looked at.
     pub(crate) holds_claims: bool,
+    /// Who has asked what stands by for room, and on which node alone: each slot that waits asks.
+    pub(crate) asked_standby: BTreeSet<(ServiceId, TemplateVersion, bool, Option<NodeId>)>,
 }
 
 /// A place that was taken for a task, or why there is none.
@@ -496,7 +498,7 @@ impl Pass<'_> {
             if !barred.is_empty() {
                 self.soft.waiting_for_home.insert(fill.service.id);
             }
-            standby::make_room(self, fill.service.id, template, reason);
+            standby::make_room(self, want, template, reason);
             claims::refused(self, want, template, reason);
         }
         let waits = || match home::removed(self.store, fill.service, fill.slot) {

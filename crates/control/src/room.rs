@@ -170,13 +170,27 @@ pub(crate) fn is_in_the_way(store: &Store, service: &Service, old: &Task) -> boo
     })
 }
 
-/// Whether a node would have room for a new replica of each service without some of its tasks.
-fn fit_without(store: &Store, services: &[&Service], node: &Node, goes: impl Fn(&Task) -> bool) -> bool {
-    let (mut nodes, mut batch) = (Nodes::default(), Batch::default());
+/// Whether a node would take a task without what stands by there, is being stopped, or is of
+/// another release of the same service. Linear in the node's tasks.
+pub(crate) fn fits_beside_what_stays(store: &Store, want: Want<'_>, id: NodeId) -> bool {
+    let Some(node) = store.node(id) else { return false };
+    let goes = |task: &Task| task.service == want.service.id && task.template != want.version;
+    lack(&mut view_without(store, node, goes), want, id).is_none()
+}
+
+/// The view of one node with its active tasks, but for some.
+fn view_without(store: &Store, node: &Node, goes: impl Fn(&Task) -> bool) -> Nodes {
+    let mut nodes = Nodes::default();
     nodes.upsert(node);
     for task in store.tasks_on_node(node.id).filter(|task| task.is_active() && !goes(task)) {
         follow(&mut nodes, store, task.id, Some(task));
     }
+    nodes
+}
+
+/// Whether a node would have room for a new replica of each service without some of its tasks.
+fn fit_without(store: &Store, services: &[&Service], node: &Node, goes: impl Fn(&Task) -> bool) -> bool {
+    let (mut nodes, mut batch) = (view_without(store, node, goes), Batch::default());
     services.iter().zip(0..).all(|(service, number)| {
         let want = Want { service, version: service.template, only: Some(node.id), avoid: &[], hook: false };
         batch.place(&mut nodes, want, || TaskId(u64::MAX - number)).is_ok()

@@ -6,10 +6,11 @@
 //! Guarantees: a task that stands by fills no slot and takes no requests. It is never in the way: a task that finds no room ends
 //! those that could make some, and where nodes have less memory than their containers were promised, those that stand by go first.
 
+use std::collections::BTreeMap;
+
 use model::{
     command::Decision,
     container::Protocol,
-    id::ServiceId,
     policy,
     service::{RolloutState, Service, Slot, TaskTemplate, UpdateOrder},
     task::{PendingReason, Task},
@@ -23,6 +24,7 @@ use crate::{
     room,
     routes::is_ingress,
     scheduler::{
+        Want,
         filter::{SHORT, candidates},
         load::host_ports,
     },
@@ -168,15 +170,24 @@ fn has_connections(pass: &Pass<'_>, service: &Service, coming: u64) -> bool {
     policy::has_connections(pass.store.policies(), &service.spec, held.count() as u64 + coming)
 }
 
-/// A task of the service `of` found no room: those that stand by in its way where it may run end,
-/// and it is looked at again.
-pub(crate) fn make_room(pass: &mut Pass<'_>, of: ServiceId, template: &TaskTemplate, reason: &PendingReason) {
+/// A task found no room: those that stand by in its way end where it would fit then, and it is
+/// looked at again.
+pub(crate) fn make_room(
+    pass: &mut Pass<'_>,
+    want: Want<'_>,
+    template: &TaskTemplate,
+    reason: &PendingReason,
+) {
     if pass.soft.standby.is_empty() {
         return;
     }
     let is_short = reason.filters.iter().any(|count| count.filter.starts_with(SHORT));
     let (ports, has_maximum) = (host_ports(template), template.placement.max_per_node > 0);
     if !is_short && !has_maximum && ports.is_empty() {
+        return;
+    }
+    let of = want.service.id;
+    if !pass.asked_standby.insert((of, want.version, want.hook, want.only)) {
         return;
     }
     let nodes = candidates(pass.nodes, template);
@@ -186,9 +197,11 @@ pub(crate) fn make_room(pass: &mut Pass<'_>, of: ServiceId, template: &TaskTempl
         own.is_some_and(|own| host_ports(own).iter().any(|port| ports.contains(port)))
     };
     let is_in_the_way = |task: &Task| is_short || (has_maximum && task.service == of) || has_its_port(task);
+    let mut would_fit = BTreeMap::new();
     for ((service, slot), node) in pass.soft.standby.clone() {
-        let is_candidate = pass.nodes.number(node).is_some_and(|number| nodes.contains(number))
-            && store.node(node).is_some_and(|node| room::is_large_enough(node, template));
+        let is_candidate = want.only.is_none_or(|only| only == node)
+            && pass.nodes.number(node).is_some_and(|number| nodes.contains(number))
+            && *would_fit.entry(node).or_insert_with(|| room::fits_beside_what_stays(store, want, node));
         for task in store.tasks_of_slot(service, slot).filter(|task| task.stands_by() && is_candidate) {
             if is_in_the_way(task) && !pass.is_full() && !pass.has_acted(service, slot) {
                 // Whatever else this plan changes of its service.
