@@ -29,7 +29,7 @@ use crate::{
         slot::{SlotTasks, is_healthy, is_on_lost_node, node_of},
     },
     room::{Stuck, StuckByNode, stuck_on_all},
-    scheduler::view::built,
+    scheduler::view::without_standby,
     slots,
     update::{hook, message_parts},
     volume_backup,
@@ -278,7 +278,8 @@ fn waiting_node(store: &Store, node: &Node, stuck: &OnceCell<StuckByNode>) -> Op
 fn drain_sentence(store: &Store, node: &Node, stuck: &OnceCell<StuckByNode>) -> Option<String> {
     let left = store.tasks_on_node(node.id).filter(|task| !task.observed.state.is_terminal()).count();
     let sentence = (left > 0).then(|| format!("is being drained: {left} tasks are still on it"))?;
-    let all = node.spec.drains_if_room.then(|| stuck.get_or_init(|| stuck_on_all(store, built(store), &[])));
+    let find = || stuck_on_all(store, without_standby(store), &[]);
+    let all = node.spec.drains_if_room.then(|| stuck.get_or_init(find));
     Some(match all.and_then(|all| all.get(&node.id)?.first()) {
         Some(Stuck { replica, why, .. }) => {
             let name = &node.facts.hostname;

@@ -23,7 +23,7 @@ use crate::{
     scheduler::{
         Batch, Want, lack,
         nodes::Nodes,
-        view::{built, follow},
+        view::{follow, without_standby},
     },
     slots,
     words::node_name,
@@ -102,7 +102,7 @@ pub fn successor(store: &Store, lost: &Lost, tried: &[NodeId]) -> Result<NodeId,
         }
         tried.push(node);
     }
-    let mut nodes = built(store);
+    let mut nodes = without_standby(store);
     // What it had on the lost node is not in its way.
     let own: Vec<_> = store.tasks_of_service(service.id).map(|task| task.id).collect();
     own.iter().for_each(|task| nodes.release(*task));
@@ -171,10 +171,11 @@ fn healthy_peer<'s>(store: &'s Store, of: &Service) -> Result<Peer<'s>, String> 
 pub fn cannot_replace(store: &Store, service: &Service) -> Option<String> {
     service.spec.failover.as_ref().filter(|failover| failover.to == FailoverTo::Secondary)?;
     let peer = peer(store, service).ok()?;
-    // That node alone, since each status asks; and without the two, which stop first.
+    // That node alone, since each status asks; and without the two, which stop first, and what
+    // stands by, which ends for it.
     let mut nodes = Nodes::default();
     nodes.upsert(store.node(peer.node)?);
-    let stays = |task: &&Task| ![service.id, peer.service.id].contains(&task.service);
+    let stays = |task: &&Task| !task.stands_by() && ![service.id, peer.service.id].contains(&task.service);
     for task in store.tasks_on_node(peer.node).filter(stays) {
         follow(&mut nodes, store, task.id, Some(task));
     }

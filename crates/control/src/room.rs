@@ -22,7 +22,7 @@ use crate::{
     scheduler::{
         Batch, Want, fits, lack,
         nodes::Nodes,
-        view::{built, follow},
+        view::{follow, without_standby},
     },
     slots,
     words::{node_name, slot_name},
@@ -50,7 +50,7 @@ pub(crate) type StuckByNode = BTreeMap<NodeId, Vec<Stuck>>;
 /// node that is down, where nothing is taken away. Linear in all tasks and nodes.
 pub fn stuck(store: &Store, id: NodeId, spec: &NodeSpec) -> Vec<Stuck> {
     let Some(node) = store.node(id).filter(|node| node.state == NodeState::Ready) else { return Vec::new() };
-    let mut nodes = built(store);
+    let mut nodes = without_standby(store);
     let changed = Node { spec: spec.clone(), ..node.clone() };
     nodes.upsert(&changed);
     let leaves = |task: &&Task| {
@@ -63,7 +63,7 @@ pub fn stuck(store: &Store, id: NodeId, spec: &NodeSpec) -> Vec<Stuck> {
 }
 
 /// The same of all drained nodes at once, and of the `new` tasks that would have to leave another
-/// one. `nodes`: the view as the store gives it.
+/// one. `nodes`: the view as the store gives it, without what stands by.
 pub(crate) fn stuck_on_all<'s>(store: &'s Store, mut nodes: Nodes, new: &[&'s Task]) -> StuckByNode {
     let counts = |task: &&Task| match task.slot {
         Slot::HOOK => false,
@@ -216,9 +216,30 @@ pub(crate) fn stays_for_room(
     if !matches!(task.slot, Slot::Replica(_)) || home::moved(store, service, task).is_some() {
         return false;
     }
-    if needs::missing(store, service).is_some()
-        || !has_place_for(store, pass.nodes, service, (version, template), task.slot)
-    {
+    if needs::missing(store, service).is_some() {
+        return true;
+    }
+    // What stands by ends when the successor asks for its place.
+    let kept = &pass.soft.standby;
+    let standby = || {
+        let beside = kept.keys().flat_map(|(service, slot)| store.tasks_of_slot(*service, *slot));
+        beside.filter(|other| other.stands_by()).collect::<Vec<&Task>>()
+    };
+    // One that has asked must see the room itself: until then its replica would be stopped for it.
+    let has_asked = store.tasks_of_slot(service.id, task.slot).any(|it| it.is_active() && fits_nowhere(it));
+    let mut has_room = has_place_for(store, pass.nodes, service, (version, template), task.slot);
+    // Only where it matters: each leaving replica asks in each pass, and thousands may stand by.
+    if !has_room && !has_asked {
+        let standby = standby();
+        for other in &standby {
+            pass.nodes.release(other.id);
+        }
+        has_room = has_place_for(store, pass.nodes, service, (version, template), task.slot);
+        for other in standby {
+            follow(pass.nodes, store, other.id, Some(other));
+        }
+    }
+    if !has_room {
         return true;
     }
     // A place is taken only when the old replica has stopped, so others may count on the same one.
@@ -235,6 +256,9 @@ pub(crate) fn stays_for_room(
         let mut nodes = pass.nodes.clone();
         for taken in &pass.soft.tentative {
             follow(&mut nodes, store, taken.task, store.task(taken.task));
+        }
+        for other in standby() {
+            nodes.release(other.id);
         }
         stuck_on_all(store, nodes, &[])
     };
@@ -294,7 +318,7 @@ pub fn lacks<'s>(
     replicas: &[(ServiceId, u32)],
     node: NodeId,
 ) -> Option<(&'s Service, String)> {
-    let (mut nodes, mut batch, mut ids) = (built(store), Batch::default(), (1..).map(TaskId));
+    let (mut nodes, mut batch, mut ids) = (without_standby(store), Batch::default(), (1..).map(TaskId));
     for (service, count) in replicas.iter().filter_map(|(id, count)| Some((store.service(*id)?, *count))) {
         let version = slots::next_version(store, service);
         let want = Want { service, version, only: Some(node), avoid: &[], hook: false };

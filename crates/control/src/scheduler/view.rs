@@ -29,6 +29,15 @@ pub(crate) fn follow(nodes: &mut Nodes, store: &Store, id: TaskId, task: Option<
     held
 }
 
+/// The view for asking whether something would have room: what stands by ends for it.
+pub(crate) fn without_standby(store: &Store) -> Nodes {
+    let mut nodes = built(store);
+    for task in store.tasks().filter(|task| task.stands_by()) {
+        nodes.release(task.id);
+    }
+    nodes
+}
+
 /// The view of the nodes as the store gives it.
 pub(crate) fn built(store: &Store) -> Nodes {
     let mut nodes = Nodes::default();

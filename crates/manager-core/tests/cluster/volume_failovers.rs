@@ -9,7 +9,7 @@ use model::{
     id::NodeId,
     node::{Availability, Facts},
     request::{NodeChange, Request, Response},
-    service::{Failover, FailoverTo, ServiceSpec},
+    service::{Failover, FailoverTo, ServiceSpec, UpdateOrder},
     session::AgentMessage,
     task::{Task, TaskState},
     volume::{BackupPlan, MoveStep, Snapshot, VolumeSpec},
@@ -432,17 +432,47 @@ fn node_of_a_stopped_secondary_is_neither_paused_nor_drained_until_it_has_taken_
     world.admin(set(Availability::Pause));
 }
 
+fn reserve(world: &mut World, name: &str, node: NodeId, bytes: u64) {
+    let service = world.store(ONE).service_by_name(name).expect("declared");
+    let (mut spec, expected) = ((*service.spec).clone(), service.generation);
+    spec.template.container.resources.memory_reserve = bytes;
+    world.admin(Request::UpdateService { service: name.into(), expected, spec: spec.into() });
+    world.run_for(AFTER);
+    runs_on(world, name, node);
+}
+
+/// A service that reserves memory, and runs on that node only.
+fn tied_to(name: &str, node: NodeId, bytes: u64) -> ServiceSpec {
+    let mut spec = crate::world::spec(name, 1);
+    spec.template.container.resources.memory_reserve = bytes;
+    spec.template.placement.constraints.push(format!("node.id=={node}").parse().expect("a constraint"));
+    spec
+}
+
+#[test]
+fn replica_that_stands_by_holds_up_no_failover_to_a_secondary() {
+    let (mut world, [own, other, _]) = pair(356, "db");
+    let memory = world.store(ONE).node(other).expect("known").facts.memory;
+    reserve(&mut world, "db", own, memory / 4 * 3);
+    let mut web = tied_to("web", other, memory / 5);
+    web.update.order = UpdateOrder::StartFirst;
+    world.admin(Request::CreateService(web.clone().into()));
+    runs_on(&mut world, "web", other);
+    let expected = world.store(ONE).service_by_name("web").expect("declared").generation;
+    web.template.container.image = "app:2".into();
+    world.admin(Request::UpdateService { service: "web".into(), expected, spec: web.into() });
+    world.until("it stands by", |world| world.store(ONE).tasks().any(Task::stands_by));
+    lose(&mut world, own);
+    world.run_for(Duration::from_secs(45));
+    for verb in ["exec", "set aside", "fail over"] {
+        work(&mut world, verb, true);
+    }
+    runs_on(&mut world, "db", other);
+}
+
 #[test]
 fn primary_may_count_on_the_room_of_its_secondary_only() {
     let (mut world, [own, other, _]) = pair(356, "db");
-    let reserve = |world: &mut World, name: &str, node, bytes| {
-        let service = world.store(ONE).service_by_name(name).expect("declared");
-        let (mut spec, expected) = ((*service.spec).clone(), service.generation);
-        spec.template.container.resources.memory_reserve = bytes;
-        world.admin(Request::UpdateService { service: name.into(), expected, spec: spec.into() });
-        world.run_for(AFTER);
-        runs_on(world, name, node);
-    };
     let facts = world.store(ONE).node(other).expect("known").facts.clone();
     let most = facts.memory / 4 * 3;
     reserve(&mut world, "db", own, most);
