@@ -201,6 +201,7 @@ impl Control {
             claims: None,
             holds_claims: false,
             asked_standby: BTreeSet::new(),
+            ending_standby: Default::default(),
             after_outage: self.after_outage,
             first_reports: self.first_reports.as_mut(),
             ids,

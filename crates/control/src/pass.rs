@@ -1,7 +1,7 @@
 //! One decision pass: what it reads, what it has decided so far, and the soft state that it keeps up to date.
 
 use std::{
-    cell::RefCell,
+    cell::{OnceCell, RefCell},
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
@@ -137,6 +137,8 @@ pub(crate) struct Pass<'a> {
     pub(crate) holds_claims: bool,
     /// Who has asked what stands by for room, and on which node alone: each slot that waits asks.
     pub(crate) asked_standby: BTreeSet<(ServiceId, TemplateVersion, bool, Option<NodeId>)>,
+    /// Where a service's replicas are being stopped that may have stood by.
+    pub(crate) ending_standby: OnceCell<BTreeSet<(ServiceId, NodeId)>>,
 }
 
 /// A place that was taken for a task, or why there is none.

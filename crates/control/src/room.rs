@@ -148,6 +148,24 @@ pub(crate) fn fits_in_their_place(store: &Store, service: &Service, node: &Node)
     fit_without(store, &[service], node, is_awaited)
 }
 
+/// Whether a replica of the newest template would fit on a node where one of another service is
+/// being stopped that may have stood by. Linear in all tasks, once in a pass.
+pub(crate) fn is_being_made(pass: &Pass<'_>, service: &Service) -> bool {
+    let store = pass.store;
+    let stood_by = |task: &Task| {
+        let Some(other) = store.service(task.service) else { return false };
+        other.template_of(task.template).is_some_and(|own| other.spec.keeps_standby_of(&own.container))
+            && store.tasks_of_slot(task.service, task.slot).any(Task::is_active)
+    };
+    let ending = pass.ending_standby.get_or_init(|| {
+        let is_ending = |task: &Task| task.desired == DesiredState::Stopped && task.may_have_container();
+        let tasks = store.tasks().filter(|task| is_ending(task) && stood_by(task));
+        tasks.filter_map(|task| Some((task.service, task.node?))).collect()
+    });
+    let mut nodes = ending.iter().filter(|(of, _)| *of != service.id).filter_map(|(_, id)| store.node(*id));
+    nodes.any(|node| fit_without(store, &[service], node, |_| false))
+}
+
 /// Whether a service that this one needs has no replica, and its release lacks only the room of
 /// `old`, whose successor would fit beside it. Each would wait for the other.
 pub(crate) fn is_in_the_way(store: &Store, service: &Service, old: &Task) -> bool {

@@ -232,6 +232,7 @@ impl<'a> Standing<'a> {
             let since = task.healthy_since.unwrap_or(task.since);
             task.observed.is_healthy() && watched_again(pass.store, task, since, Duration::ZERO).is_some()
         };
+        let for_room = goes.and(stays).and_then(|new| room_awaited_until(pass, service, new));
         let mut standing = Self {
             slot,
             acted,
@@ -257,7 +258,8 @@ impl<'a> Standing<'a> {
             excluded: false,
             held: is_under_way(service) && keeps_its_own(pass, service, slot),
             frozen: frozen(pass, service, slot),
-            needs_its_room: goes.zip(stays).is_some_and(|pair| needs_its_room(pass, service, pair)),
+            needs_its_room: for_room.is_none()
+                && goes.zip(stays).is_some_and(|pair| needs_its_room(pass, service, pair)),
             awaits_node: false,
             awaits_room: false,
             given_up: false,
@@ -272,7 +274,7 @@ impl<'a> Standing<'a> {
         // Passed over at once, a replica on trial would let the release go on to the next ones.
         let on_trial = untried.or_else(|| stopped_for_release(pass.store, service, slot));
         let awaited = on_trial.and_then(|task| awaited_until(pass, service, node_of(pass.store, task)?));
-        standing.next_look = standing.next_look.into_iter().chain(awaited).min();
+        standing.next_look = standing.next_look.into_iter().chain(awaited).chain(for_room).min();
         standing.classify(pass, service, may_lack_room, awaited.is_some());
         standing
     }
@@ -721,6 +723,14 @@ fn runs_to_its_end(service: &Service, tasks: &SlotTasks<'_>) -> bool {
     let before = before.filter(|it| it.result == ReleaseResult::Done).map(|it| it.number);
     let completed = |old: &&Task| Some(old.template) == before && old.observed.state == TaskState::Completed;
     tasks.active.is_empty() && tasks.ended.iter().any(completed)
+}
+
+/// Until when `auto` waits for the room of another service's replica. That may take an hour to
+/// stop, and the successor needs the rest of its time to become healthy.
+fn room_awaited_until(pass: &Pass<'_>, service: &Service, new: &Task) -> Option<ClusterTime> {
+    let until = new.created + service.spec.healthy_within() / 2;
+    let may_wait = service.spec.update.order == UpdateOrder::Auto && fits_nowhere(new) && until > pass.now;
+    (may_wait && room::is_being_made(pass, service)).then_some(until)
 }
 
 fn needs_its_room(pass: &Pass<'_>, service: &Service, (old, new): (&Task, &Task)) -> bool {
