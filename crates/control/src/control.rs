@@ -293,6 +293,9 @@ impl Control {
                 moves || home::is_declared(store, service) || may_wait(service)
             };
             self.services.extend(store.services().filter(concerned).map(|service| (service.id, 0)));
+            // A policy may allow fewer connections.
+            let has_some = |id: ServiceId| store.service(id).is_some_and(|it| it.spec.connections > 0);
+            self.slots.extend(self.soft.standby.keys().copied().filter(|(id, _)| has_some(*id)));
         }
         let mut new: Vec<NodeId> = Vec::new();
         for id in std::mem::take(&mut self.changed_nodes) {

@@ -431,6 +431,7 @@ impl Pass<'_> {
         }
         let place = place?;
         self.placed_with_volumes.extend(has_volumes.then_some(fill.service.id));
+        standby::count_again(self, fill.service);
         Ok(place)
     }
 

@@ -163,11 +163,23 @@ fn has_memory(pass: &Pass<'_>, task: &Task) -> bool {
 /// Whether the service's containers and so many more may all have their connections to databases.
 fn has_connections(pass: &Pass<'_>, service: &Service, coming: u64) -> bool {
     // Counting for each that stands by takes long in a large service.
-    if pass.store.policies().is_empty() {
+    if service.spec.connections == 0 || pass.store.policies().is_empty() {
         return true;
     }
     let held = pass.store.replicas_of_service(service.id).filter(|task| task.may_have_container());
     policy::has_connections(pass.store.policies(), &service.spec, held.count() as u64 + coming)
+}
+
+/// A task of the service was placed: it may need the connections of those that stand by, on
+/// whatever node.
+pub(crate) fn count_again(pass: &mut Pass<'_>, service: &Service) {
+    if service.spec.connections == 0 {
+        return;
+    }
+    let first = pass.soft.standby.range((service.id, Slot::Replica(0))..).next();
+    if first.is_some_and(|((of, _), _)| *of == service.id) {
+        pass.wake(pass.now, Key::Service(service.id));
+    }
 }
 
 /// A task found no room: those that stand by in its way end where it would fit then, and it is
