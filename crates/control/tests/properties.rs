@@ -616,18 +616,35 @@ fn skipped_replica_is_still_behind_when_its_late_successor_is_lost() {
     heal(&mut world);
 }
 
-#[test]
-fn the_reasons_of_a_plan_fit_into_an_entry_of_the_log() {
-    let mut world = World::new();
-    let mut web = ServiceSpec { name: "web".into(), mode: Mode::Replicated(5_000), ..ServiceSpec::default() };
-    web.template.container.image = "app:1".into();
+/// A service that none of twenty new nodes takes, with reasons of which some hundreds fill a plan.
+fn with_long_reasons(world: &mut World, replicas: u32) -> ServiceId {
+    let mut web = spec("web".into(), &Shape { replicas, parallelism: 1, ..Shape::default() });
     for number in 0..20 {
         let host = format!("{number}-{}", "x".repeat(50));
         world.join(facts(&host, 1, 1), NodeSpec::default());
-        web.template.placement.constraints.push(format!("node.hostname!={host}").parse().unwrap());
+        web.template.placement.constraints.push(format!("node.hostname!={host}").parse().expect("valid"));
     }
-    world.create(web);
+    world.create(web)
+}
+
+#[test]
+fn the_reasons_of_a_plan_fit_into_an_entry_of_the_log() {
+    let mut world = World::new();
+    with_long_reasons(&mut world, 5_000);
     let decided = world.decide().0.decisions.len();
     assert!((1..2_000).contains(&decided), "{decided}");
     assert!(!world.decide().0.decisions.is_empty(), "the rest follows");
+}
+
+#[test]
+fn a_drain_is_not_forgotten_over_a_full_plan() {
+    let mut world = World::new();
+    let node = world.join(facts("a", 1, 1), NodeSpec::default());
+    let web = with_long_reasons(&mut world, 1);
+    world.settle();
+    assert_eq!(world.healthy(web), 1);
+    world.change_node(node, |spec| spec.availability = Availability::Drain);
+    world.must(Command::ScaleServices(vec![(web, 800)]));
+    world.decide_all();
+    assert_eq!(world.healthy(web), 0);
 }

@@ -64,7 +64,8 @@ pub(crate) fn service(pass: &mut Pass<'_>, id: ServiceId, resume: u32) -> Option
     for slot in slots(pass, service, resume) {
         if pass.is_full() {
             return Some(match slot {
-                Slot::Replica(number) if wants(pass, service, slot) => number,
+                // A look that went on from here would miss the earlier slots that are to move.
+                Slot::Replica(number) if !moves && wants(pass, service, slot) => number,
                 Slot::Replica(_) | Slot::Node(_) => 0,
             });
         }
