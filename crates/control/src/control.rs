@@ -273,7 +273,9 @@ impl Control {
         for taken in std::mem::take(&mut self.soft.tentative).into_iter().chain(unseen) {
             self.room.taken = true;
             let kept = store.task(taken.task);
-            follow(&mut self.nodes, store, taken.task, kept);
+            if let Some(number) = follow(&mut self.nodes, store, taken.task, kept) {
+                self.room.freed.insert(number);
+            }
             // An accepted decision is noted as a change of the task; a refused one must be made anew.
             if kept.is_none_or(|task| task.node.is_none()) {
                 self.note(taken.key);

@@ -648,3 +648,22 @@ fn a_drain_is_not_forgotten_over_a_full_plan() {
     world.decide_all();
     assert_eq!(world.healthy(web), 0);
 }
+
+#[test]
+fn a_long_queue_gets_the_room_of_a_task_that_was_refused() {
+    let mut world = World::new();
+    join(&mut world);
+    let whole_node = Shape { replicas: 1, parallelism: 1, cpu: 4_000, ..Shape::default() };
+    let web = world.create(spec("web".into(), &whole_node));
+    world.settle();
+    let many = world.create(spec("many".into(), &Shape { replicas: 70, ..whole_node }));
+    world.update(web, |spec| spec.template.container.image = "app:2".into());
+    world.decide_all();
+    world.agents();
+    let successor = world.plan();
+    world.must(Command::ScaleServices(vec![(web, 0)]));
+    // Not by `decide`, which looks at everything after a refusal. A manager does not.
+    assert!(!world.commit(Command::Decide(successor.decisions)).1.is_empty());
+    world.settle();
+    assert_eq!(world.healthy(many), 1);
+}
