@@ -135,6 +135,7 @@ fn all(pass: &mut Pass<'_>) -> Arc<Claims> {
 fn find(pass: &mut Pass<'_>) -> Claims {
     let store = pass.store;
     let (mut claims, mut batch) = (Claims::default(), Batch::default());
+    let mut later = BTreeMap::<_, BTreeSet<NodeId>>::new();
     for ((id, slot), due) in due(pass) {
         let Some(service) = store.service(id) else { continue };
         let Some(template) = service.template_of(due.version) else { continue };
@@ -145,7 +146,15 @@ fn find(pass: &mut Pass<'_>) -> Claims {
         };
         let want = Want { service, version: due.version, only, avoid: &due.avoid, hook: false };
         let task = stand_in(claims.places.len());
-        let Ok((_, node)) = batch.place(pass.nodes, want, || task) else { continue };
+        let node = match batch.place(pass.nodes, want, || task) {
+            Ok((_, node)) => Some(node),
+            // A drain counts on the room of what stands by, together with what is free beside it.
+            Err(_) => {
+                let nodes = later.entry((id, due.version, only));
+                nodes.or_insert_with(|| room::after_standby(pass, want)).pop_first()
+            }
+        };
+        let Some(node) = node else { continue };
         let shape = pass.nodes.shape_for(id, due.version, template);
         claims.places.push(Claim { service: id, node, shape });
         claims.until = claims.until.into_iter().chain(due.until).min();

@@ -1,7 +1,7 @@
 //! What a change would mean for the replicas of a node: asked before it is drained or labelled, a
 //! volume is moved, or a replica is stopped for its successor.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
     container::ContainerSpec,
@@ -149,21 +149,37 @@ pub(crate) fn fits_in_their_place(store: &Store, service: &Service, node: &Node)
 }
 
 /// Whether a replica of the newest template would fit on a node where one of another service is
-/// being stopped that may have stood by. Linear in all tasks, once in a pass.
+/// being stopped that may have stood by.
 pub(crate) fn is_being_made(pass: &Pass<'_>, service: &Service) -> bool {
+    let others = ending_standby(pass).iter().filter(|(of, _)| *of != service.id);
+    let mut nodes = others.filter_map(|(_, id)| pass.store.node(*id));
+    nodes.any(|node| fit_without(pass.store, &[service], node, |_| false))
+}
+
+/// The nodes that would take a task once what stands by there, or may have, is gone.
+pub(crate) fn after_standby(pass: &Pass<'_>, want: Want<'_>) -> BTreeSet<NodeId> {
+    let store = pass.store;
+    let ending = ending_standby(pass).iter().map(|(_, node)| *node);
+    let mut nodes: BTreeSet<NodeId> = pass.soft.standby.values().copied().chain(ending).collect();
+    let takes = |node: &Node| lack(&mut view_without(store, node, |_| false), want, node.id).is_none();
+    nodes.retain(|id| want.only.is_none_or(|only| only == *id) && store.node(*id).is_some_and(takes));
+    nodes
+}
+
+/// Where a service's replicas are being stopped that may have stood by. Linear in all tasks, once
+/// in a pass.
+fn ending_standby<'p>(pass: &'p Pass<'_>) -> &'p BTreeSet<(ServiceId, NodeId)> {
     let store = pass.store;
     let stood_by = |task: &Task| {
         let Some(other) = store.service(task.service) else { return false };
         other.template_of(task.template).is_some_and(|own| other.spec.keeps_standby_of(&own.container))
             && store.tasks_of_slot(task.service, task.slot).any(Task::is_active)
     };
-    let ending = pass.ending_standby.get_or_init(|| {
+    pass.ending_standby.get_or_init(|| {
         let is_ending = |task: &Task| task.desired == DesiredState::Stopped && task.may_have_container();
         let tasks = store.tasks().filter(|task| is_ending(task) && stood_by(task));
         tasks.filter_map(|task| Some((task.service, task.node?))).collect()
-    });
-    let mut nodes = ending.iter().filter(|(of, _)| *of != service.id).filter_map(|(_, id)| store.node(*id));
-    nodes.any(|node| fit_without(store, &[service], node, |_| false))
+    })
 }
 
 /// Whether a service that this one needs has no replica, and its release lacks only the room of
