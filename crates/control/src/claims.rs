@@ -7,6 +7,9 @@
 //!
 //! Nothing is stored: claims follow from the state and from what the plan has decided for services.
 //! They end by themselves, and they hold no job back that one of these replicas needs.
+//!
+//! A primary whose secondary was stopped for it can start on that node only, and has no task until
+//! the files are its own. Its place is [kept](keep) from other replicas too.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,13 +24,15 @@ use model::{
     task::{Inheritance, PendingReason, Task, TaskState},
     time::ClusterTime,
 };
+use store::Store;
 
 use crate::{
+    failover,
     home::{self, Home},
     needs,
     pass::{Key, Pass},
     room,
-    scheduler::{Batch, Want},
+    scheduler::{Batch, Want, load::host_ports},
     slots,
 };
 
@@ -58,6 +63,48 @@ struct Due {
     version: TemplateVersion,
     avoid: Vec<NodeId>,
     until: Option<ClusterTime>,
+}
+
+/// The place of a primary on the node of its stopped secondary.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Kept {
+    service: ServiceId,
+    version: TemplateVersion,
+    node: NodeId,
+}
+
+/// All of them. None is kept for a primary that would not fit anyway. Linear in the volumes.
+pub(crate) fn kept(store: &Store) -> Vec<Kept> {
+    let places = failover::arriving(store).filter_map(|(service, node)| {
+        let version = slots::next_version(store, service);
+        let template = service.template_of(version)?;
+        let want = Want { service, version, only: Some(node), avoid: &[], hook: false };
+        let takes_room = reserves(template) || !host_ports(template).is_empty();
+        let is_kept = takes_room && room::fits_beside_what_stays(store, want, node);
+        is_kept.then_some(Kept { service: service.id, version, node })
+    });
+    places.collect()
+}
+
+/// Before the `turn` of a service: the places of the others count as taken. `None` gives all back.
+pub(crate) fn keep(pass: &mut Pass<'_>, turn: Option<ServiceId>) {
+    let store = pass.store;
+    // Two primaries of which a node has room for one would leave it to each other for ever.
+    let own = pass.soft.kept.iter().filter(|place| Some(place.service) == turn);
+    let own: BTreeSet<NodeId> = own.map(|place| place.node).collect();
+    for (index, place) in pass.soft.kept.iter().enumerate() {
+        let task = stand_in(MAX_CLAIMS + index);
+        pass.nodes.release(task);
+        if turn.is_some()
+            && !own.contains(&place.node)
+            && let Some(number) = pass.nodes.number(place.node)
+            && pass.nodes.service(place.service).is_none_or(|load| load.on(number) == 0)
+            && let Some(template) = store.service(place.service).and_then(|it| it.template_of(place.version))
+        {
+            let shape = pass.nodes.shape_for(place.service, place.version, template);
+            pass.nodes.hold(task, number, shape, None);
+        }
+    }
 }
 
 /// Before a task of a job is placed: the claims count as taken until [`release`]. Not for a job

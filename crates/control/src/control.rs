@@ -183,6 +183,10 @@ impl Control {
         self.settle(store);
         self.take_changes(store);
         self.take_timers(now);
+        // What was refused for a place that is not kept any more may fit now.
+        let kept = claims::kept(store);
+        self.room.nodes_differ |= self.soft.kept.iter().any(|place| !kept.contains(place));
+        self.soft.kept = kept;
         let waiting = self.first_reports.as_mut().map(|first| std::mem::take(&mut first.waiting));
         waiting.into_iter().flatten().for_each(|key| self.note(key));
         self.first_reports.take_if(|_| now >= self.began + READY_NODES_REPORT);
@@ -230,6 +234,7 @@ impl Control {
         let room = std::mem::take(&mut self.room);
         room.retry(&mut pass, &mut self.slots);
         look(&mut pass, &mut self.services, &mut self.slots);
+        claims::keep(&mut pass, None);
         let (decisions, acted) = (pass.decisions, pass.acted);
         let Soft { tentative, moving, .. } = &mut self.soft;
         let is_alone =
@@ -467,6 +472,7 @@ fn look(
         if pass.is_full() {
             return;
         }
+        claims::keep(pass, Some(id));
         if let Some(slot) = ahead {
             if reconcile::slot(pass, id, slot) {
                 services.insert(id, 0);

@@ -19,6 +19,7 @@ use store::Store;
 
 use crate::{
     home::{self, Home},
+    needs,
     routes::out_of_rotation,
     scheduler::{
         Batch, Want, lack,
@@ -183,6 +184,25 @@ pub fn cannot_replace(store: &Store, service: &Service) -> Option<String> {
     let want = Want { service, version, only: Some(peer.node), avoid: &[], hook: false };
     let (why, node) = (lack(&mut nodes, want, peer.node)?, node_name(store, peer.node));
     Some(format!("service {} could not start on node {node}: {why}", service.spec.name))
+}
+
+/// The primaries that have yet to start where their secondary was stopped for them, and may.
+pub(crate) fn arriving(store: &Store) -> impl Iterator<Item = (&Service, NodeId)> {
+    let volumes = store.cluster().into_iter().flat_map(|cluster| cluster.volumes.iter());
+    volumes.filter_map(move |known| {
+        let moving = known.spec.moving.as_deref()?;
+        let secondary = moving.secondary()?;
+        let service = store.service(moving.failover.as_ref()?.service).filter(|it| !it.removing)?;
+        let home = store.cluster()?.settings.volume_homes.get(&known.spec.name);
+        // The secondary begins anew only when its primary runs.
+        let is_due = (home == Some(&moving.to) && service.spec.mode != Mode::Replicated(0))
+            && volume(store, secondary).is_some_and(|it| it.spec.outdated);
+        // What it needs may have to have that room first.
+        let may_start = (moving.is_committed() || is_due) && needs::missing(store, service).is_none();
+        // With other data it may run elsewhere, and no secondary may ever begin anew.
+        let is_tied = service.spec.template.container.has_volume(&known.spec.name);
+        (may_start && is_tied).then_some((service, moving.to))
+    })
 }
 
 /// That a service runs whose failover would be refused, or a primary without a secondary that could

@@ -65,6 +65,8 @@ pub(crate) struct Soft {
     pub(crate) waiting_for_home: BTreeSet<ServiceId>,
     /// Jobs that would fit but for claims of replicas, with the claims that they have met.
     pub(crate) behind: BTreeMap<ServiceId, Arc<Claims>>,
+    /// The places that are kept for primaries, as the last pass found them.
+    pub(crate) kept: Vec<claims::Kept>,
     /// Where tasks stand by, as they were last seen.
     pub(crate) standby: BTreeMap<(ServiceId, Slot), NodeId>,
     /// Those of their nodes that are not heard now, though they are not down yet.

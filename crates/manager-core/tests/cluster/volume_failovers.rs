@@ -471,6 +471,28 @@ fn replica_that_stands_by_holds_up_no_failover_to_a_secondary() {
 }
 
 #[test]
+fn room_of_a_stopped_secondary_is_kept_for_its_primary() {
+    for is_job in [false, true] {
+        let (mut world, [own, other, _]) = pair(356, "db");
+        let most = world.store(ONE).node(other).expect("known").facts.memory / 4 * 3;
+        reserve(&mut world, "db", own, most);
+        reserve(&mut world, "copy", other, most);
+        let mut waiting = tied_to("waiting", other, most);
+        if is_job {
+            waiting.job = Some(Default::default());
+            waiting.template.restart = model::service::RestartPolicy::retries(0);
+        }
+        world.admin(Request::CreateService(waiting.into()));
+        lose(&mut world, own);
+        world.run_for(Duration::from_secs(45));
+        for verb in ["exec", "set aside", "fail over"] {
+            work(&mut world, verb, true);
+        }
+        runs_on(&mut world, "db", other);
+    }
+}
+
+#[test]
 fn primary_may_count_on_the_room_of_its_secondary_only() {
     let (mut world, [own, other, _]) = pair(356, "db");
     let facts = world.store(ONE).node(other).expect("known").facts.clone();
