@@ -17,11 +17,11 @@ use control::{
 };
 use model::{
     exec::{Exec, Program, Work},
-    id::NodeId,
+    id::{NodeId, ServiceId},
     identity::Identity,
     node::{Node, NodeState},
     request::{ApiError, ErrorCode, ExecPlace},
-    service::FailoverTo,
+    service::{FailoverTo, Service},
     time::Instant,
     volume::{MoveStep, Snapshot, VolumeFailover, VolumeMove},
 };
@@ -162,6 +162,17 @@ impl Manager {
         let host = &node.facts.hostname;
         let message = format!("node {host} is taking over volume {volume}: ask again when its service runs");
         Err(ApiError::new(ErrorCode::Unavailable, message))
+    }
+
+    /// A service that the failover to a secondary starts again at its end, and the volume.
+    pub(crate) fn stopped_for_failover(&self, id: ServiceId) -> Option<(&Service, &str)> {
+        let stops = |moving: &VolumeMove| {
+            (moving.is_under_way() && moving.secondary().is_some())
+                && moving.services.iter().any(|(stopped, _)| *stopped == id)
+        };
+        let mut volumes = self.store.cluster()?.volumes.iter();
+        let volume = volumes.find(|volume| volume.spec.moving.as_deref().is_some_and(stops))?;
+        Some((self.store.service(id)?, volume.spec.name.as_str()))
     }
 
     /// Chooses among the backups that the other node sees.

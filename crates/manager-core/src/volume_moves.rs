@@ -297,7 +297,8 @@ impl Manager {
         };
         let found = match command {
             Command::ScaleServices(scales) => {
-                scales.iter().filter(|(_, count)| *count == 0).find_map(|(id, _)| stopped(id))
+                let mut to_zero = scales.iter().filter(|(_, count)| *count == 0);
+                to_zero.find_map(|(id, _)| stopped(id).or_else(|| self.stopped_for_failover(*id)))
             }
             Command::UpdateService { id, spec, .. } => {
                 stopped(id).filter(|(old, _)| old.spec.template != spec.template)
