@@ -63,6 +63,8 @@ impl ServiceSpec {
         let is_safe = !migrates && old.lease.is_none() && !old.writes_data() && !new.writes_data();
         // A secret changes where the old value is to count no more.
         let same_secrets = old.secrets == new.secrets;
+        // What takes a service off a network is to end its access there, and to free the network.
+        let keeps_networks = old.networks.iter().all(|name| new.networks.contains(name));
         let has_memory = old.resources.memory() > 0;
         // A GPU is too dear to wait for a rollback.
         let has_devices = !old.counted.is_empty();
@@ -70,6 +72,7 @@ impl ServiceSpec {
             && side_by_side
             && is_safe
             && same_secrets
+            && keeps_networks
             && has_memory
             && !has_devices
     }
@@ -499,6 +502,10 @@ mod tests {
         assert!(!keeps(|next| next.update.standby = Duration::ZERO));
         assert!(!keeps(|next| next.update.order = UpdateOrder::StopFirst));
         assert!(!keeps(|next| next.template.container.secrets.push(crate::item::FileMount::default())));
+        let mut joined = ServiceSpec::default();
+        joined.template.container = ContainerSpec { networks: vec!["db".into()], ..old() };
+        assert!(joined.keeps_standby_of(&old()) && joined.keeps_standby_of(&joined.template.container));
+        assert!(!ServiceSpec::default().keeps_standby_of(&joined.template.container), "it left a network");
         let migrates = |next: &mut ServiceSpec| {
             next.update.pre_deploy = Some(Hook { migration: true, ..Hook::default() });
         };
