@@ -65,6 +65,8 @@ impl ServiceSpec {
         let same_secrets = old.secrets == new.secrets;
         // What takes a service off a network is to end its access there, and to free the network.
         let keeps_networks = old.networks.iter().all(|name| new.networks.contains(name));
+        // Nor could a config be removed that the release gives up.
+        let keeps_configs = old.configs.iter().all(|own| new.configs.iter().any(|it| it.name == own.name));
         let has_memory = old.resources.memory() > 0;
         // A GPU is too dear to wait for a rollback.
         let has_devices = !old.counted.is_empty();
@@ -73,6 +75,7 @@ impl ServiceSpec {
             && is_safe
             && same_secrets
             && keeps_networks
+            && keeps_configs
             && has_memory
             && !has_devices
     }
@@ -506,6 +509,14 @@ mod tests {
         joined.template.container = ContainerSpec { networks: vec!["db".into()], ..old() };
         assert!(joined.keeps_standby_of(&old()) && joined.keeps_standby_of(&joined.template.container));
         assert!(!ServiceSpec::default().keeps_standby_of(&joined.template.container), "it left a network");
+        let with_config = |name: &str, version| {
+            let mount = crate::item::FileMount { name: name.into(), version, ..Default::default() };
+            ContainerSpec { configs: vec![mount], ..old() }
+        };
+        let mut configured = ServiceSpec::default();
+        configured.template.container = with_config("site", Some(2));
+        assert!(configured.keeps_standby_of(&with_config("site", Some(1))));
+        assert!(!configured.keeps_standby_of(&with_config("other", Some(1))), "it gave up a config");
         let migrates = |next: &mut ServiceSpec| {
             next.update.pre_deploy = Some(Hook { migration: true, ..Hook::default() });
         };
