@@ -304,6 +304,7 @@ impl Control {
             let has_some = |id: ServiceId| store.service(id).is_some_and(|it| it.spec.connections > 0);
             self.slots.extend(self.soft.standby.keys().copied().filter(|(id, _)| has_some(*id)));
         }
+        self.look_at_port_holders(store);
         let mut new: Vec<NodeId> = Vec::new();
         for id in std::mem::take(&mut self.changed_nodes) {
             match store.node(id) {
@@ -368,6 +369,17 @@ impl Control {
             dependents.extend(gone.flat_map(|(_, ids)| ids).map(|id| (id, 0)));
         }
         self.services.extend(dependents);
+    }
+
+    /// What stands by with a port of its node may have lost the number to a service that changed.
+    fn look_at_port_holders(&mut self, store: &Store) {
+        let publishes = |id: &ServiceId| store.service(*id).is_some_and(|it| !it.spec.ports.is_empty());
+        if self.soft.standby.is_empty() || !self.services.keys().any(publishes) {
+            return;
+        }
+        let had_ports = |service: &Service| service.containers().any(|it| !it.ports.is_empty());
+        let holders = self.soft.standby.keys().filter(|(id, _)| store.service(*id).is_some_and(had_ports));
+        self.slots.extend(holders.copied());
     }
 
     /// What stands by on a task's node may have lost its room to it.

@@ -123,7 +123,7 @@ fn end(pass: &Pass<'_>, service: &Service, task: &Task) -> Result<Option<Cluster
         return Err("another release has come".into());
     }
     if has_published_port(pass, service, task) {
-        return Err("its service publishes its port on all nodes now".into());
+        return Err("its port is published on all nodes now".into());
     }
     if !has_memory(pass, task) {
         return Err("its node has no memory to spare for it".into());
@@ -141,12 +141,14 @@ fn end(pass: &Pass<'_>, service: &Service, task: &Task) -> Result<Option<Cluster
     }
 }
 
-/// Whether it has a number on its node (`mode=host`) that is to lead to its successors there. It
-/// would go on getting those requests itself.
+/// Whether it has a number on its node (`mode=host`) that is to lead to its successors there, or to
+/// another service. It would go on getting those requests itself.
 fn has_published_port(pass: &Pass<'_>, service: &Service, task: &Task) -> bool {
     let ports = service.template_of(task.template).map(|own| host_ports(own)).unwrap_or_default();
-    node_of(pass.store, task).is_some_and(is_ingress)
-        && service.spec.ports.iter().any(|port| ports.contains(&(port.published, Protocol::Tcp)))
+    let mut published = pass.store.services().flat_map(|any| &any.spec.ports);
+    !ports.is_empty()
+        && node_of(pass.store, task).is_some_and(is_ingress)
+        && published.any(|port| ports.contains(&(port.published, Protocol::Tcp)))
 }
 
 /// Whether the containers of its node fit into the node's memory with all that they may take.
