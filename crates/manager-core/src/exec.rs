@@ -16,7 +16,7 @@ use model::{
     request::{ApiError, ErrorCode, ExecEnd, ExecPlace, Request, Response},
     service::{Mode, Service, ServiceSpec},
     session::ManagerMessage,
-    task::{DesiredState, Task, TaskState},
+    task::{Task, TaskState},
     volume::DataTask,
 };
 use store::Store;
@@ -218,7 +218,9 @@ impl Manager {
                 format!("\"{of}\" is service {} and task {} of another: write the id", service.id, task.id);
             return Err(ApiError::new(ErrorCode::Conflict, message));
         }
-        let wanted = self.store.replicas_of_service(service.id).filter(|task| task.node.is_some());
+        // One that stands by is of the release before: only its id means it.
+        let is_meant = |task: &&Task| task.node.is_some() && (work.is_in_previous() || !task.stands_by());
+        let wanted = self.store.replicas_of_service(service.id).filter(is_meant);
         // One that may be asked, that is well or was restarted last, and of those the first.
         let unfit = |task: &&Task| {
             let frozen = task.node.is_some_and(|node| self.is_frozen(node));
@@ -263,7 +265,7 @@ impl Manager {
                      cannot read its container"
                 ));
             }
-        } else if task.observed.state != TaskState::Running || task.desired != DesiredState::Running {
+        } else if task.observed.state != TaskState::Running || !task.desired.has_container() {
             let state = match task.observed.state {
                 TaskState::Running => "being stopped".to_owned(),
                 state => format!("{state} since {since} s"),

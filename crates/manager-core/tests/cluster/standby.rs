@@ -3,7 +3,8 @@
 use std::time::Duration;
 
 use model::{
-    request::Request,
+    exec::{Exec, Work},
+    request::{Request, Response},
     service::UpdateOrder,
     task::{Task, TaskState},
 };
@@ -64,4 +65,16 @@ fn rollback_places_no_replica_on_a_silent_node() {
     world.run_for(Duration::from_millis(300));
     let new: Vec<_> = tasks(&world).filter(|task| task.template.0 == 3).map(|task| task.node).collect();
     assert!(!new.is_empty() && !new.contains(&Some(node)), "{new:?}");
+}
+
+#[test]
+fn replica_that_stands_by_is_reached_by_its_id_and_not_by_its_service() {
+    let mut world = released(1);
+    let old = tasks(&world).find(|task| task.stands_by()).expect("it stands by").id;
+    let serving = tasks(&world).find(|task| task.is_active()).expect("its successor").id;
+    for (of, meant) in [(old.to_string(), old), ("web".into(), serving), ("web.1".into(), serving)] {
+        let exec = Box::new(Exec { work: Work::Read { path: "/data".into() }, ..Exec::default() });
+        let Response::Exec(place) = world.admin(Request::Exec { of, exec }) else { panic!("no place") };
+        assert_eq!(place.task, meant);
+    }
 }
