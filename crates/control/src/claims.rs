@@ -1,9 +1,9 @@
 //! Room that jobs leave to replicas which are about to need it.
 //!
 //! Services are looked at before jobs, which is enough for a replica that can be placed at once.
-//! One that pauses after a rejection, waits for a need or is still leaving a drained node would
-//! lose its room to a queue, and stay down until a job ends. So it has a claim to the place that it
-//! would get now, which counts as taken while a job is placed.
+//! One that pauses after a rejection, waits for a need or is still leaving a drained or paused
+//! node would lose its room to a queue, and stay down until a job ends. So it has a claim to the
+//! place that it would get now, which counts as taken while a job is placed.
 //!
 //! Nothing is stored: claims follow from the state and from what the plan has decided for services.
 //! They end by themselves, and they hold no job back that one of these replicas needs.
@@ -227,13 +227,9 @@ fn find(pass: &mut Pass<'_>) -> Claims {
 /// that wait, and the plan.
 fn due(pass: &Pass<'_>) -> BTreeMap<(ServiceId, Slot), Due> {
     let store = pass.store;
-    let mut all = BTreeMap::new();
-    let is_emptied = |node: &&Node| {
-        node.spec.availability == Availability::Drain
-            && (node.state == NodeState::Ready && node.facts.engine_ok)
-    };
-    for node in store.nodes().filter(is_emptied) {
-        for task in store.tasks_on_node(node.id) {
+    let mut all = stopped(pass, &[Availability::Pause]);
+    for node in nodes_with(store, &[Availability::Drain]) {
+        for task in store.tasks_on_node(node.id).filter(|task| task.may_have_container()) {
             all.extend(leaving(pass, node, task).map(|due| ((task.service, task.slot), due)));
         }
     }
@@ -261,6 +257,35 @@ fn due(pass: &Pass<'_>) -> BTreeMap<(ServiceId, Slot), Due> {
     all
 }
 
+/// Those of these kinds on which a replica that is told to stop does so.
+fn nodes_with<'s>(store: &'s Store, kinds: &[Availability]) -> Vec<&'s Node> {
+    let works = |node: &&Node| node.state == NodeState::Ready && node.facts.engine_ok;
+    store.nodes().filter(|node| kinds.contains(&node.spec.availability)).filter(works).collect()
+}
+
+/// The slots whose only replica was told to stop on such a node, which takes no successor.
+fn stopped(pass: &Pass<'_>, kinds: &[Availability]) -> BTreeMap<(ServiceId, Slot), Due> {
+    let store = pass.store;
+    let is_due = |task: &&Task| {
+        let has_acted = pass.has_acted(task.service, task.slot);
+        let stops_it = |it: &Decision| matches!(it, Decision::StopTask { id, .. } if *id == task.id);
+        let is_stopped = match task.is_active() {
+            true => has_acted && pass.decisions.iter().any(stops_it),
+            // One that has ended gets its successor in this plan.
+            false => task.may_have_container() || !has_acted,
+        };
+        let mut slot = store.tasks_of_slot(task.service, task.slot);
+        is_stopped && slot.all(|other| other.id == task.id || !other.is_active())
+    };
+    let mut all = BTreeMap::new();
+    for node in nodes_with(store, kinds) {
+        for task in store.tasks_on_node(node.id).filter(is_due) {
+            all.extend(leaving(pass, node, task).map(|due| ((task.service, task.slot), due)));
+        }
+    }
+    all
+}
+
 /// A task without a node has its claim for as long as a replica has to become healthy.
 fn waiting(
     pass: &Pass<'_>,
@@ -279,16 +304,17 @@ fn waiting(
     })
 }
 
-/// A replica on a drained node has one for its successor, unless it may stay there without end.
+/// A replica that leaves its node has one for its successor, unless it may stay there without end.
 fn leaving(pass: &Pass<'_>, node: &Node, task: &Task) -> Option<Due> {
     let store = pass.store;
     let service = store.service(task.service).filter(|it| it.job.is_none() && !it.removing)?;
-    if !task.may_have_container() || !room::needs_room(store, task) {
+    if !room::needs_room(store, task) {
         return None;
     }
     let version = slots::version_for(pass, service, task.slot, Some(task));
     let time = slots::stops_within(service.template_of(task.template)?) + service.spec.healthy_within();
-    let until = (task.observed.state == TaskState::Stopping).then_some(task.since + time);
+    let has_obeyed = task.observed.state == TaskState::Stopping || task.observed.state.is_terminal();
+    let until = has_obeyed.then_some(task.since + time);
     let stays = until.is_some_and(|until| until <= pass.now)
         || (task.is_active() && node.spec.drains_if_room && needs::missing(store, service).is_some());
     (!stays && reserves(service.template_of(version)?)).then_some(Due { version, avoid: Vec::new(), until })

@@ -121,7 +121,7 @@ pub(crate) fn stuck_on_all<'s>(store: &'s Store, mut nodes: Nodes, new: &[&'s Ta
     stuck
 }
 
-/// Whether a task of a drained node is still to get a successor on another one.
+/// Whether a task of a drained or paused node is still to get a successor on another one.
 pub(crate) fn needs_room(store: &Store, task: &Task) -> bool {
     let is_wanted = |service: &Service| {
         matches!(task.slot, Slot::Replica(number) if service.rank(number).is_some())
