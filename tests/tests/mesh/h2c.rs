@@ -376,6 +376,27 @@ fn a_window_full_of_short_messages_that_wait_for_a_replica_does_not_close_the_co
     });
 }
 
+/// Frame by frame, since the library does not send a request that is cancelled at once.
+#[test]
+fn calls_that_are_cancelled_together_do_not_close_the_connection() {
+    run(async {
+        let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+        let _replica = Replica::start(1, target).await;
+        mesh.serve(&config(h2c(port, target), &[1]));
+        let (headers, reset, settings, ping, cancel) = (1, 3, 4, 6, 8);
+        let mut frames = vec![b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec(), raw_frame(settings, 0, 0, &[])];
+        for stream in (1..100).step_by(2) {
+            // POST http://h/
+            frames.push(raw_frame(headers, 4, stream, b"\x83\x86\x84\x01\x01h"));
+            frames.push(raw_frame(reset, 0, stream, &[0, 0, 0, cancel]));
+        }
+        frames.push(raw_frame(ping, 0, 0, &[0; 8]));
+        let mut client = TcpStream::connect(("127.0.0.1", port)).await.unwrap();
+        client.write_all(&frames.concat()).await.unwrap();
+        soon(read_until_frame(&mut client, ping)).await;
+    });
+}
+
 /// RFC 9113, 4.1.
 fn raw_frame(kind: u8, flags: u8, stream: u8, payload: &[u8]) -> Vec<u8> {
     let head = [0, 0, u8::try_from(payload.len()).unwrap(), kind, flags, 0, 0, 0, stream];

@@ -108,6 +108,9 @@ pub async fn serve(arrival: Arrival, io: impl AsyncRead + AsyncWrite + Unpin + S
     builder
         .timer(TokioTimer::new())
         .max_concurrent_streams(MAX_STREAMS)
+        // A client may take back all that it has just asked. The library would close its connection
+        // when more than 20 requests are cancelled before we have seen them.
+        .max_pending_accept_reset_streams(MAX_STREAMS as usize)
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
         .max_header_list_size(u32::try_from(MAX_HEAD).expect("64 KiB"))
