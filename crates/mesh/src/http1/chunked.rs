@@ -4,16 +4,17 @@
 //! are hexadecimal digits. Trailers are written anew, and only those that may pass.
 
 use super::{
+    MAX_FIELDS,
     body::{Form, Taken},
     write_field,
 };
 
 /// Digits of a chunk's size.
 const MAX_DIGITS: u8 = 15;
-/// Bytes beside the data in one chunk, or of all trailers.
+/// Bytes beside the data in one chunk.
 const MAX_EXTRA: u16 = 8 * 1024;
-/// Fields after a body. With more, none is passed on.
-const MAX_TRAILERS: usize = 32;
+/// Bytes of all trailers, as many as of a head: gRPC has its errors there, with their details.
+const MAX_TRAILERS: usize = 64 * 1024;
 
 /// Where a body stands.
 #[derive(Debug, Default)]
@@ -76,6 +77,9 @@ impl Chunks {
                 let is_trailing = self.is_trailing();
                 self.state = self.step(bytes[at])?;
                 if is_trailing {
+                    if self.trailers.len() == MAX_TRAILERS {
+                        return Err(Malformed);
+                    }
                     self.trailers.push(bytes[at]);
                 }
                 at += 1;
@@ -96,9 +100,9 @@ impl Chunks {
         Ok(Taken { used: at, data })
     }
 
-    /// The fields after the last chunk, once the body has ended.
+    /// The fields after the last chunk, once the body has ended; none of more than [`MAX_FIELDS`].
     pub fn trailers(&self) -> Vec<(&str, &[u8])> {
-        let mut fields = [httparse::EMPTY_HEADER; MAX_TRAILERS];
+        let mut fields = [httparse::EMPTY_HEADER; MAX_FIELDS];
         match httparse::parse_headers(&self.trailers, &mut fields) {
             Ok(httparse::Status::Complete((_, fields))) => {
                 fields.iter().map(|field| (field.name, field.value)).collect()
@@ -134,15 +138,17 @@ impl Chunks {
             (State::Size | State::Blank, b' ' | b'\t') => self.more(State::Blank)?,
             (State::Size | State::Blank, b';') => self.more(State::Extension)?,
             (State::Size | State::Blank | State::Extension, b'\r') => State::SizeEnd,
-            (State::Extension | State::TrailerText, b'\t' | b' '..=b'~' | 0x80..) => self.more(self.state)?,
+            (State::Extension, b'\t' | b' '..=b'~' | 0x80..) => self.more(self.state)?,
             (State::SizeEnd, b'\n') => {
                 (self.digits, self.extra) = (0, 0);
                 if self.size == 0 { State::Trailer } else { State::Data }
             }
             (State::DataReturn, b'\r') => State::DataEnd,
             (State::DataEnd, b'\n') => State::Size,
-            (State::Trailer, b'\r') => self.more(State::LastEnd)?,
-            (State::Trailer, b'!'..=b'~') => self.more(State::TrailerText)?,
+            (State::Trailer, b'\r') => State::LastEnd,
+            (State::Trailer, b'!'..=b'~') | (State::TrailerText, b'\t' | b' '..=b'~' | 0x80..) => {
+                State::TrailerText
+            }
             (State::TrailerText, b'\r') => State::TrailerEnd,
             (State::TrailerEnd, b'\n') => State::Trailer,
             (State::LastEnd, b'\n') => State::Over,

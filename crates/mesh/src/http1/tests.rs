@@ -312,6 +312,15 @@ fn the_end_of_chunks_is_found_however_they_come() {
 }
 
 #[test]
+fn trailers_may_be_as_many_and_as_long_as_the_fields_of_a_head() {
+    let body = |length: usize| format!("0\r\n{}\r\n", format!("x: {}\r\n", "y".repeat(length)).repeat(100));
+    let form = Form::Framed { trailers: request::may_trail };
+    let (passed, _) = pass(body(600).as_bytes(), 1024, form).unwrap();
+    assert_eq!(text(&passed), body(600));
+    assert_eq!(pass(body(700).as_bytes(), 1024, form), Err(Malformed));
+}
+
+#[test]
 fn what_is_no_chunk_is_refused() {
     for body in [
         "\r\n",
