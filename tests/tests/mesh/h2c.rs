@@ -69,6 +69,11 @@ struct Replica {
 
 impl Replica {
     async fn start(task: u64, port: u16) -> Self {
+        Self::taking(200, task, port).await
+    }
+
+    /// One that takes so many requests at a time on a connection.
+    async fn taking(most: u32, task: u64, port: u16) -> Self {
         let listener = TcpListener::bind((address_of(task), port)).await.unwrap();
         let (requests, connections): (Arc<AtomicUsize>, Arc<AtomicUsize>) = Default::default();
         let retiring = Arc::new(Notify::new());
@@ -85,7 +90,8 @@ impl Replica {
                         seen.fetch_add(1, Ordering::SeqCst);
                         answer(task, request)
                     });
-                    let builder = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
+                    let mut builder = hyper::server::conn::http2::Builder::new(TokioExecutor::new());
+                    builder.max_concurrent_streams(most);
                     let mut serving = pin!(builder.serve_connection(TokioIo::new(stream), service));
                     tokio::select! {
                         _ended = serving.as_mut() => return,
@@ -325,6 +331,18 @@ fn clients_that_stop_reading_hold_up_nobody_who_shares_their_connection() {
         until_full(&ENDLESS_BLOCKS);
         check_both_ways(port).await;
         assert_eq!(replica.connections.load(Ordering::SeqCst), 1, "all of them shared it");
+    });
+}
+
+#[test]
+fn a_stream_holds_up_nobody_at_a_replica_that_takes_one_call_on_a_connection() {
+    run(async {
+        let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+        let _replica = Replica::taking(1, 1, target).await;
+        mesh.serve(&config(h2c(port, target), &[1]));
+        let (_sender, body) = channel();
+        let _held = soon(connect(port).await.send_request(request("/echo", body))).await.unwrap();
+        check_both_ways(port).await;
     });
 }
 

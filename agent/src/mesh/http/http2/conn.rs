@@ -2,15 +2,18 @@
 //! without TLS (h2c).
 //!
 //! It is driven by a task of its own, since no single request could. A connection lives until its
-//! replica leaves or closes it; more are made when one has as many requests as servers usually take
+//! replica leaves or closes it; more are made when one has as many requests as its replica takes
 //! at a time.
 
 use std::{
     collections::BTreeMap,
     error::Error,
-    fmt, io,
+    fmt,
+    future::poll_fn,
+    io,
+    pin::Pin,
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError,
+        Arc, Mutex, MutexGuard, PoisonError, Weak,
         atomic::{AtomicBool, Ordering},
     },
 };
@@ -18,7 +21,7 @@ use std::{
 use http::{Request, Response};
 use hyper::{
     body::Incoming,
-    client::conn::http2::{Builder, SendRequest},
+    client::conn::http2::{Builder, Connection, SendRequest},
 };
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use mesh::balance::Failure;
@@ -26,12 +29,12 @@ use model::id::TaskId;
 
 use super::replica::Upload;
 use crate::mesh::{
-    dial::{Backend, ConnGuard},
+    dial::{Backend, ConnGuard, Transport},
     http::MAX_HEAD,
     proxy::ProxyState,
 };
 
-/// Requests at a time on one connection: the least that common servers allow.
+/// Requests at a time on one connection, unless its replica allows fewer.
 const MOST_REQUESTS: usize = 100;
 /// Idle connections to one port of a replica; more are made and not kept.
 const MOST_KEPT: usize = 8;
@@ -41,10 +44,15 @@ const STREAM_WINDOW: u32 = 256 << 10;
 /// window updates that are not sent yet: clients that stop reading must not hold up the others.
 const CONNECTION_WINDOW: u32 = 2 * MOST_REQUESTS as u32 * STREAM_WINDOW;
 
+/// What a connection's task drives.
+type Driven = Mutex<Connection<TokioIo<Transport>, Upload, TokioExecutor>>;
+
 /// A use of a connection: by the pool, or by a request.
 #[derive(Clone)]
 pub struct Http2Conn {
     sender: SendRequest<Upload>,
+    /// Only this knows the replica's settings, and its task is not woken when they come.
+    driven: Weak<Driven>,
     /// What the connection rests on.
     pub(super) guard: Arc<ConnGuard>,
     /// Counts the uses, and says whether the replica has refused a request here.
@@ -78,12 +86,14 @@ impl Http2Conn {
         let (sender, connection) = shaken.map_err(|_| Failure::Unreachable)?;
         let guard = Arc::new(guard);
         let held = guard.clone();
+        let connection = Arc::new(Mutex::new(connection));
+        let driven = Arc::downgrade(&connection);
         proxy.connections.spawn(async move {
             // What goes wrong shows on the requests.
-            drop(connection.await);
+            drop(poll_fn(move |cx| Pin::new(&mut *lock(&connection)).poll(cx)).await);
             drop(held);
         });
-        Ok(Self { sender, guard, users: Arc::default() })
+        Ok(Self { sender, driven, guard, users: Arc::default() })
     }
 
     /// Sends a request; ready when its answer begins. Dropping that takes the request back.
@@ -117,6 +127,18 @@ impl Http2Conn {
     pub fn is_over(&self) -> bool {
         self.sender.is_closed() || self.guard.is_retired() || self.users.load(Ordering::Relaxed)
     }
+
+    /// Whether one more request would be sent at once. Beyond the replica's limit it would wait for
+    /// the end of another client's, which may be an endless stream. The pool is one of the users.
+    fn has_room(&self) -> bool {
+        let allowed = self.driven.upgrade().map_or(0, |driven| lock(&driven).current_max_send_streams());
+        Arc::strong_count(&self.users) <= allowed.min(MOST_REQUESTS)
+    }
+}
+
+/// A panic elsewhere cannot leave it half-changed.
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// The library gives a `GOAWAY` only to the requests beyond the last one that it names.
@@ -131,16 +153,16 @@ fn is_refusal(error: &hyper::Error) -> bool {
 impl Http2Conns {
     /// A connection that has room for a request.
     pub fn take(&self, task: TaskId, port: u16) -> Option<Http2Conn> {
-        let mut conns = self.lock();
+        let mut conns = lock(&self.0);
         let known = conns.get_mut(&(task, port))?;
         known.retain(|conn| !conn.is_over());
-        known.iter().find(|conn| Arc::strong_count(&conn.users) <= MOST_REQUESTS).cloned()
+        known.iter().find(|conn| conn.has_room()).cloned()
     }
 
     /// Keeps a connection for others, unless its task is on its way out; asked under the lock, as
     /// for those of one request each.
     pub fn put(&self, proxy: &ProxyState, task: TaskId, port: u16, conn: &Http2Conn) {
-        let mut conns = self.lock();
+        let mut conns = lock(&self.0);
         if !proxy.welcomes(task) {
             return;
         }
@@ -152,19 +174,14 @@ impl Http2Conns {
 
     /// Forgets connections to other tasks than these: each ends with its last request.
     pub fn keep(&self, is_kept: impl Fn(&TaskId) -> bool) {
-        self.lock().retain(|(task, _), _| is_kept(task));
+        lock(&self.0).retain(|(task, _), _| is_kept(task));
     }
 
     /// Forgets those that have ended.
     pub fn sweep(&self) {
-        self.lock().retain(|_, known| {
+        lock(&self.0).retain(|_, known| {
             known.retain(|conn| !conn.is_over());
             !known.is_empty()
         });
-    }
-
-    /// A panic elsewhere cannot leave it half-changed.
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<(TaskId, u16), Vec<Http2Conn>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
