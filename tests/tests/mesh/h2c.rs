@@ -486,6 +486,37 @@ fn a_request_that_a_replica_refuses_is_sent_again_whatever_its_method() {
     });
 }
 
+/// What a client gets of a call that its replica resets when it has the first message.
+async fn call_that_is_reset(reason: h2::Reason) -> hyper::Result<Response<Incoming>> {
+    let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+    let listener = TcpListener::bind((address_of(1), target)).await.unwrap();
+    tokio::spawn(async move {
+        let mut conn = h2::server::handshake(listener.accept().await.unwrap().0).await.unwrap();
+        while let Some(Ok((mut call, mut answer))) = conn.accept().await {
+            tokio::spawn(async move {
+                call.body_mut().data().await.unwrap().unwrap();
+                answer.send_reset(reason);
+            });
+        }
+    });
+    mesh.serve(&config(h2c(port, target), &[1]));
+    let (mut client, (sender, body)) = (connect(port).await, channel());
+    sender.send(Frame::data("one".into())).await.unwrap();
+    drop(sender);
+    soon(client.send_request(request("/", body))).await
+}
+
+#[test]
+fn a_client_is_told_to_send_a_call_again_only_if_its_replica_has_refused_it() {
+    run(async {
+        let refused = call_that_is_reset(h2::Reason::REFUSED_STREAM).await.unwrap_err();
+        let cause = std::error::Error::source(&refused).unwrap().downcast_ref::<h2::Error>().unwrap();
+        assert_eq!(cause.reason(), Some(h2::Reason::REFUSED_STREAM));
+        let broken = call_that_is_reset(h2::Reason::INTERNAL_ERROR).await.unwrap();
+        assert_eq!(broken.headers()["grpc-status"], "14");
+    });
+}
+
 #[test]
 fn clients_of_http2_reach_a_replica_that_speaks_http1() {
     run(async {

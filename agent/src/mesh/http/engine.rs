@@ -5,7 +5,10 @@
 //! side, and a short body is sent with it. That takes less than half of what a library for all
 //! purposes needs.
 
-use std::{cell::RefCell, sync::atomic::Ordering};
+use std::{
+    cell::RefCell,
+    sync::atomic::{AtomicBool, Ordering},
+};
 
 use mesh::{
     Table,
@@ -46,8 +49,9 @@ thread_local! {
 }
 
 /// Serves a connection until it ends. One that speaks HTTP/2 is given back, with what was read of
-/// it.
-pub async fn serve<S>(arrival: &Arrival, stream: S) -> Option<(Vec<u8>, S)>
+/// it. `is_refused` is set ahead of our answer to a call of gRPC that no replica has begun with,
+/// and that only its client can send again.
+pub async fn serve<S>(arrival: &Arrival, stream: S, is_refused: Option<&AtomicBool>) -> Option<(Vec<u8>, S)>
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
@@ -58,7 +62,7 @@ where
                 if !client.is_uploading() {
                     arrival.place.establish();
                 }
-                let goes_on = Box::pin(answer(arrival, &mut client, &asked)).await;
+                let goes_on = Box::pin(answer(arrival, &mut client, &asked, is_refused)).await;
                 arrival.place.establish();
                 goes_on
             }
@@ -76,7 +80,12 @@ where
 }
 
 /// Has one request answered; whether the client's connection takes another one.
-async fn answer<S>(arrival: &Arrival, client: &mut Client<'_, S>, asked: &Asked) -> bool
+async fn answer<S>(
+    arrival: &Arrival,
+    client: &mut Client<'_, S>,
+    asked: &Asked,
+    is_refused: Option<&AtomicBool>,
+) -> bool
 where
     S: AsyncRead + AsyncWrite + Unpin,
 {
@@ -112,6 +121,14 @@ where
             match exchange.run(client, &mut note).await {
                 Ran::Answered { goes_on } => return goes_on,
                 Ran::Failed(failure) => {
+                    // No earlier try was carried out either: after one that may have been, a body
+                    // that is passed through gets no other.
+                    if let Some(is_refused) = is_refused
+                        && failure == Failure::Unreachable
+                        && client.upload.as_ref().is_some_and(|upload| upload.is_stream)
+                    {
+                        is_refused.store(true, Ordering::Relaxed);
+                    }
                     failed = failure;
                     break;
                 }

@@ -16,7 +16,7 @@ const HANDSHAKE: Duration = Duration::from_secs(10);
 
 /// Serves a plain connection: HTTP/1.1, or HTTP/2 when it begins so.
 pub async fn serve(arrival: Arrival, mut socket: TcpStream) {
-    let Some((read, _)) = engine::serve(&arrival, &mut socket).await else {
+    let Some((read, _)) = engine::serve(&arrival, &mut socket, None).await else {
         return reset_if_cut(&arrival, &socket);
     };
     let (reader, writer) = socket.into_split();
@@ -31,7 +31,7 @@ pub async fn serve_tls(arrival: Arrival, acceptor: TlsAcceptor, socket: TcpStrea
     if is_http2 {
         Box::pin(http2::client::serve(arrival, stream)).await;
     } else {
-        drop(engine::serve(&arrival, &mut stream).await);
+        drop(engine::serve(&arrival, &mut stream, None).await);
         reset_if_cut(&arrival, stream.get_ref().0);
     }
 }

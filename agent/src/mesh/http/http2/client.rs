@@ -9,7 +9,7 @@ use std::{
     pin::Pin,
     sync::{
         Arc, Mutex, MutexGuard, PoisonError,
-        atomic::{AtomicU64, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     task::{Context, Poll, Waker, ready},
     time::Duration,
@@ -149,15 +149,17 @@ impl Connection {
     }
 }
 
-/// Has a request answered, until the answer begins.
-async fn answer(client: Arc<Connection>, request: Request<Incoming>) -> io::Result<Response<Answer>> {
+/// Has a request answered, until the answer begins. An error is what its stream is reset with.
+async fn answer(client: Arc<Connection>, request: Request<Incoming>) -> Result<Response<Answer>, h2::Error> {
     let to_head = request.method() == Method::HEAD;
     let written = Written::default();
     let stream = Stream { request: as_text(request), written: written.clone() };
     client.requests.fetch_add(1, Ordering::Relaxed);
+    let is_refused = Arc::new(AtomicBool::new(false));
+    let told = is_refused.clone();
     let mut serving = Box::pin(async move {
         let _open = client.open.token();
-        drop(engine::serve(&client.arrival, stream).await);
+        drop(engine::serve(&client.arrival, stream, Some(&*told)).await);
     });
     let mut is_over = false;
     let (response, mut rest) = std::future::poll_fn(|cx| {
@@ -169,11 +171,16 @@ async fn answer(client: Arc<Connection>, request: Request<Incoming>) -> io::Resu
             }
         }
     })
-    .await?;
+    .await
+    .map_err(|_| h2::Reason::INTERNAL_ERROR)?;
+    // A client of gRPC may then call again by itself, which is not safe after UNAVAILABLE.
+    if is_refused.load(Ordering::Relaxed) {
+        return Err(h2::Reason::REFUSED_STREAM.into());
+    }
     // An answer without a body is to be one from the beginning: gRPC demands that of its refusals.
     let (mut data, is_grpc) = (Vec::new(), text::is_grpc(response.headers()));
     rest.take(&std::mem::take(&mut written.lock().bytes), &mut data)
-        .map_err(|_| io::ErrorKind::InvalidData)?;
+        .map_err(|_| h2::Reason::INTERNAL_ERROR)?;
     let _serving = (!is_over).then(|| AbortOnDropHandle::new(tokio::spawn(serving)));
     Ok(response.map(|()| Answer { _serving, written, data, rest, has_trailers: true, is_grpc }))
 }
