@@ -81,7 +81,8 @@ impl Engine {
         let like = client.inspect_container(like, None).await.map_err(failed)?;
         let (body, target) = self.body_like(like, id, volume, empty)?;
         let ((answer, answered), own) = (oneshot::channel(), client.clone());
-        // The engine finishes a create that is given up, and `end_verifier` may have looked by then.
+        // The engine finishes a create that is given up, and `end_verifier` may have looked by
+        // then.
         tokio::spawn(async move {
             let created = own.create_container(None::<CreateContainerOptions>, body).await;
             if let Err(Ok(unwanted)) = answer.send(created) {

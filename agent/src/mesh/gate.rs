@@ -56,8 +56,8 @@ impl Gates {
         }
     }
 
-    /// Runs the timer of a task's drain, until the task is wanted again: a later drain has a time of
-    /// its own.
+    /// Runs the timer of a task's drain, until the task is wanted again: a later drain has a time
+    /// of its own.
     pub fn start_timer(&self, task: TaskId, timer: impl Future<Output = ()> + Send + 'static) {
         let timer = AbortOnDropHandle::new(tokio::spawn(timer));
         self.lock().timers.push((task, timer));

@@ -6,9 +6,9 @@
 //! which finds out whom they mean. Nothing leaves the host on that bridge, and nothing of the engine's own rules is touched: they
 //! are in tables that the engine replaces as it likes, ours are in one of their own, replaced as a whole.
 //!
-//! Read in this order: `plan` (names and addresses), `kernel` (links and routes), `ports` (containers
-//! that are off their bridge), `rules` (nftables), `firewall` (what the host's own rules break),
-//! `resolver` (where containers ask for names), this file, then `keep`.
+//! Read in this order: `plan` (names and addresses), `kernel` (links and routes), `ports`
+//! (containers that are off their bridge), `rules` (nftables), `firewall` (what the host's own
+//! rules break), `resolver` (where containers ask for names), this file, then `keep`.
 
 mod firewall;
 pub mod keep;

@@ -264,8 +264,8 @@ impl Manager {
         &self.store
     }
 
-    /// A ready node that this leader would never find down; there is none. For the simulator: linear
-    /// in the nodes.
+    /// A ready node that this leader would never find down; there is none. For the simulator:
+    /// linear in the nodes.
     pub fn node_without_lease(&self) -> Option<NodeId> {
         let liveness = &self.lead.as_ref()?.liveness;
         let ready = self.store.nodes().filter(|node| node.state == NodeState::Ready);

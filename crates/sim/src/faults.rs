@@ -263,8 +263,8 @@ impl World {
         self.checks.newest_leader().filter(|_| chosen).map(Fault::StopClock)
     }
 
-    /// A manager has a node's greeting. Faults at random times hardly meet the milliseconds in which
-    /// its registration is on its way.
+    /// A manager has a node's greeting. Faults at random times hardly meet the milliseconds in
+    /// which its registration is on its way.
     pub(crate) fn crash_after_hello(&mut self, manager: usize, node: usize) {
         let known = self.checks.frontier().and_then(|store| store.node(self.nodes[node].node));
         let registers = known.is_some_and(|known| known.state == NodeState::Down)

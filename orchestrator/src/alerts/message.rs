@@ -119,8 +119,8 @@ impl Message {
         .written(now)
     }
 
-    /// With an id that is none of those `used` before. Some causes come back with the date that they
-    /// had the first time, and receivers drop an id that they know.
+    /// With an id that is none of those `used` before. Some causes come back with the date that
+    /// they had the first time, and receivers drop an id that they know.
     pub fn apart_from(mut self, used: &mut VecDeque<String>, now: ClusterTime) -> Self {
         if used.contains(&self.id) {
             self.id = format!("{}-{}", self.id, now.0);

@@ -44,9 +44,9 @@ const LATE_HEARTBEATS: Duration = Duration::from_secs(5);
 /// Between two looks at work on volumes, at most. Each is a session of ssh and a line of sudo in the
 /// host's log, and a login where a host lets no connection be shared.
 const LONGEST_REST: Duration = Duration::from_secs(10);
-/// Prints something while the agent backs up or restores: the managers keep no note of a backup that
-/// runs. `$1` is [`AT_WORK`]; of older agents only restic tells. Where systemd does not name the
-/// agent, any process may be it.
+/// Prints something while the agent backs up or restores: the managers keep no note of a backup
+/// that runs. `$1` is [`AT_WORK`]; of older agents only restic tells. Where systemd does not name
+/// the agent, any process may be it.
 const BACKS_UP: &str = r#"
 agent=$(systemctl show --property MainPID --value orch-agent) || agent='[0-9]*'
 if ls -l /proc/$agent/fd 2>/dev/null | grep -q "/memfd:$1 " ||

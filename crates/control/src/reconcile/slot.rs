@@ -110,7 +110,8 @@ pub(crate) fn is_left_behind(store: &Store, task: &Task) -> bool {
 }
 
 /// Whether a job's task has had no container, as far as its node has said, and another node can do
-/// its work. Not where the job must run once: the engine may be back before the node hears of a stop.
+/// its work. Not where the job must run once: the engine may be back before the node hears of a
+/// stop.
 pub(crate) fn may_begin_elsewhere(service: &Service, task: &Task) -> bool {
     let observed = &task.observed;
     service.spec.job.as_ref().is_some_and(|job| job.on_lost != OnLost::Fail)
