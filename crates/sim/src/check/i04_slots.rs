@@ -60,6 +60,13 @@ impl World {
                 return self.violate("I4", what, vec![task.id.to_string(), other.to_string()]);
             }
             self.checks.pairs.insert(task.id, other);
+            // What stands by stays through a release that skips an unfinished one: the way back
+            // still leads to it.
+            let rollout = store.service(task.service).and_then(|service| service.rollout.as_ref());
+            if rollout.is_some_and(|it| it.from.is_some_and(|from| from.0 + 1 < it.target.0)) {
+                let kept = store.tasks_of_slot(task.service, task.slot).filter(|other| other.stands_by());
+                kept.for_each(|kept| self.checks.pairs.insert(task.id, kept.id));
+            }
         }
     }
 }
