@@ -227,8 +227,8 @@ fn find(pass: &mut Pass<'_>) -> Claims {
 /// that wait, and the plan.
 fn due(pass: &Pass<'_>) -> BTreeMap<(ServiceId, Slot), Due> {
     let store = pass.store;
-    let mut all = stopped(pass, &[Availability::Pause]);
-    for node in nodes_with(store, &[Availability::Drain]) {
+    let mut all = stopped_on_paused_nodes(pass);
+    for node in working_nodes(store, Availability::Drain) {
         for task in store.tasks_on_node(node.id).filter(|task| task.may_have_container()) {
             all.extend(leaving(pass, node, task).map(|due| ((task.service, task.slot), due)));
         }
@@ -257,14 +257,14 @@ fn due(pass: &Pass<'_>) -> BTreeMap<(ServiceId, Slot), Due> {
     all
 }
 
-/// Those of these kinds on which a replica that is told to stop does so.
-fn nodes_with<'s>(store: &'s Store, kinds: &[Availability]) -> Vec<&'s Node> {
+/// The nodes with this availability on which a replica that is told to stop does so.
+fn working_nodes(store: &Store, availability: Availability) -> impl Iterator<Item = &Node> {
     let works = |node: &&Node| node.state == NodeState::Ready && node.facts.engine_ok;
-    store.nodes().filter(|node| kinds.contains(&node.spec.availability)).filter(works).collect()
+    store.nodes().filter(move |node| node.spec.availability == availability).filter(works)
 }
 
-/// The slots whose only replica was told to stop on such a node, which takes no successor.
-fn stopped(pass: &Pass<'_>, kinds: &[Availability]) -> BTreeMap<(ServiceId, Slot), Due> {
+/// The slots whose only replica was told to stop on a paused node, which takes no successor.
+fn stopped_on_paused_nodes(pass: &Pass<'_>) -> BTreeMap<(ServiceId, Slot), Due> {
     let store = pass.store;
     let is_due = |task: &&Task| {
         let has_acted = pass.has_acted(task.service, task.slot);
@@ -278,7 +278,7 @@ fn stopped(pass: &Pass<'_>, kinds: &[Availability]) -> BTreeMap<(ServiceId, Slot
         is_stopped && slot.all(|other| other.id == task.id || !other.is_active())
     };
     let mut all = BTreeMap::new();
-    for node in nodes_with(store, kinds) {
+    for node in working_nodes(store, Availability::Pause) {
         for task in store.tasks_on_node(node.id).filter(is_due) {
             all.extend(leaving(pass, node, task).map(|due| ((task.service, task.slot), due)));
         }

@@ -233,7 +233,7 @@ impl Manager {
 
     /// Whether the own disk has stopped answering. Nothing new is applied here meanwhile.
     pub fn disk_hangs(&self) -> bool {
-        self.own_disk_trouble() == Some(DiskTrouble::Hangs)
+        self.disk_hangs_of(self.config.member)
     }
 
     /// Whether the own disk has so little room that this manager would refuse changes as leader.
