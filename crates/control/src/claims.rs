@@ -1,12 +1,13 @@
 //! Room that jobs leave to replicas which are about to need it.
 //!
 //! Services are looked at before jobs, which is enough for a replica that can be placed at once.
-//! One that pauses after a rejection, waits for a need or is still leaving a drained or paused
-//! node would lose its room to a queue, and stay down until a job ends. So it has a claim to the
-//! place that it would get now, which counts as taken while a job is placed.
+//! One that pauses after a rejection, waits for a need or a failover, or is still leaving a drained
+//! or paused node would lose its room to a queue, and stay down until a job ends. So it has a claim
+//! to the place that it would get now, which counts as taken while a job is placed.
 //!
 //! Nothing is stored: claims follow from the state and from what the plan has decided for services.
-//! They end by themselves, and they hold no job back that one of these replicas needs.
+//! They end by themselves, but that of a failover lasts for as long as it is tried. They hold no
+//! job back that one of these replicas needs.
 //!
 //! A primary whose secondary was stopped for it can start on that node only, and has no task until
 //! the files are its own. Its place is [kept](keep) from other replicas too.
@@ -20,14 +21,14 @@ use model::{
     command::Decision,
     id::{NodeId, ServiceId, TaskId},
     node::{Availability, Node, NodeState},
-    service::{Slot, TaskTemplate, TemplateVersion},
+    service::{Service, Slot, TaskTemplate, TemplateVersion},
     task::{Inheritance, PendingReason, Task, TaskState},
     time::ClusterTime,
 };
 use store::Store;
 
 use crate::{
-    failover,
+    failover::{self, Target},
     home::{self, Home},
     needs,
     pass::{Key, Pass},
@@ -63,6 +64,8 @@ struct Due {
     version: TemplateVersion,
     avoid: Vec<NodeId>,
     until: Option<ClusterTime>,
+    /// Where it goes instead of its home, which is lost.
+    failover: Option<Target>,
 }
 
 /// The place of a primary on the node of its stopped secondary.
@@ -186,14 +189,18 @@ fn find(pass: &mut Pass<'_>) -> Claims {
     for ((id, slot), due) in due(pass) {
         let Some(service) = store.service(id) else { continue };
         let Some(template) = service.template_of(due.version) else { continue };
-        let only = match (home::of(store, service, template, slot), slot) {
-            (Home::At { node, .. }, _) | (_, Slot::Node(node)) => Some(node),
-            (Home::Open { .. }, _) => None,
-            (Home::Unclear { .. } | Home::Apart { .. }, _) => continue,
+        let (only, barred) = match due.failover {
+            Some(Target::Only(node)) => (Some(node), None),
+            Some(Target::AnyBut(peer)) => (None, peer),
+            None => match (home::of(store, service, template, slot), slot) {
+                (Home::At { node, .. }, _) | (_, Slot::Node(node)) => (Some(node), None),
+                (Home::Open { .. }, _) => (None, None),
+                (Home::Unclear { .. } | Home::Apart { .. }, _) => continue,
+            },
         };
         let want = Want { service, version: due.version, only, avoid: &due.avoid, hook: false };
         let task = stand_in(claims.places.len());
-        let node = match batch.place(pass.nodes, want, || task) {
+        let node = match batch.place_but_on(pass.nodes, want, barred.as_slice(), || task) {
             Ok((_, node)) => Some(node),
             // A drain counts on the room of what stands by, together with what is free beside it.
             Err(_) => {
@@ -201,7 +208,7 @@ fn find(pass: &mut Pass<'_>) -> Claims {
                 nodes.or_insert_with(|| room::after_standby(pass, want)).pop_first()
             }
         };
-        let Some(node) = node else { continue };
+        let Some(node) = node.filter(|node| Some(*node) != barred) else { continue };
         let shape = pass.nodes.shape_for(id, due.version, template);
         claims.places.push(Claim { service: id, node, shape });
         claims.until = claims.until.into_iter().chain(due.until).min();
@@ -254,7 +261,17 @@ fn due(pass: &Pass<'_>) -> BTreeMap<(ServiceId, Slot), Due> {
             _ => {}
         }
     }
+    let failovers = failover::need_room(store, pass.now);
+    all.extend(failovers.filter_map(|(service, target)| failing_over(store, service, target)));
     all
+}
+
+/// A failover begins only where there is room, and needs it when the data is there.
+fn failing_over(store: &Store, service: &Service, target: Target) -> Option<((ServiceId, Slot), Due)> {
+    let (slot, version) = (Slot::Replica(service.slots().next()?), slots::next_version(store, service));
+    let avoid = failover::workstations(store).collect();
+    let due = Due { version, avoid, until: None, failover: Some(target) };
+    reserves(service.template_of(version)?).then_some(((service.id, slot), due))
 }
 
 /// The nodes with this availability on which a replica that is told to stop does so.
@@ -301,6 +318,7 @@ fn waiting(
         version,
         avoid: inherited.avoid.clone(),
         until: Some(until),
+        failover: None,
     })
 }
 
@@ -317,7 +335,8 @@ fn leaving(pass: &Pass<'_>, node: &Node, task: &Task) -> Option<Due> {
     let until = has_obeyed.then_some(task.since + time);
     let stays = until.is_some_and(|until| until <= pass.now)
         || (task.is_active() && node.spec.drains_if_room && needs::missing(store, service).is_some());
-    (!stays && reserves(service.template_of(version)?)).then_some(Due { version, avoid: Vec::new(), until })
+    let due = Due { version, avoid: Vec::new(), until, failover: None };
+    (!stays && reserves(service.template_of(version)?)).then_some(due)
 }
 
 /// Whether it takes what a job and a replica may both want. Jobs publish no ports.

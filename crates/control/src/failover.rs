@@ -88,29 +88,18 @@ fn of(store: &Store, service: &Service) -> Option<Lost> {
 /// There is none; in words.
 pub fn successor(store: &Store, lost: &Lost, tried: &[NodeId]) -> Result<NodeId, String> {
     let service = store.service(lost.service).ok_or("its service is gone")?;
-    if let Some(why) = obstacle(store, service, &lost.volume).or_else(|| newer_data(store, service, lost)) {
-        return Err(why);
-    }
-    let mut tried = tried.to_vec();
-    if lost.to.of_peer().is_some() {
-        let node = healthy_peer(store, service)?.node;
-        if lost.to == FailoverTo::Secondary {
-            return if tried.contains(&node) { Err("its secondary was tried".into()) } else { Ok(node) };
-        }
-        // Only now, with a primary to copy, may what it has be set aside.
-        if store.node(lost.node).is_some_and(|node| node.state != NodeState::Down) {
-            return if tried.contains(&lost.node) { Err("its node was tried".into()) } else { Ok(lost.node) };
-        }
-        tried.push(node);
-    }
+    let tried: Vec<NodeId> = match target(store, service, lost)? {
+        Target::Only(node) if !tried.contains(&node) => return Ok(node),
+        Target::Only(node) if node == lost.node => return Err("its node was tried".into()),
+        Target::Only(_) => return Err("its secondary was tried".into()),
+        Target::AnyBut(peer) => tried.iter().copied().chain(peer).collect(),
+    };
     let mut nodes = without_standby(store);
     // What it had on the lost node is not in its way.
     let own: Vec<_> = store.tasks_of_service(service.id).map(|task| task.id).collect();
     own.iter().for_each(|task| nodes.release(*task));
     let task = own.last().copied().unwrap_or_default();
-    // People switch workstations off: as for a first start, they come last.
-    let workstations = store.nodes().filter(|node| node.spec.class == NodeClass::Workstation);
-    let with_workstations: Vec<NodeId> = workstations.map(|node| node.id).chain(tried.clone()).collect();
+    let with_workstations: Vec<NodeId> = workstations(store).chain(tried.clone()).collect();
     let version = slots::next_version(store, service);
     for avoid in [&with_workstations, &tried] {
         let want = Want { service, version, only: None, avoid, hook: false };
@@ -121,6 +110,49 @@ pub fn successor(store: &Store, lost: &Lost, tried: &[NodeId]) -> Result<NodeId,
         nodes.release(task);
     }
     Err("no node is left to try".into())
+}
+
+/// People switch them off: as for a first start, they come last.
+pub(crate) fn workstations(store: &Store) -> impl Iterator<Item = NodeId> {
+    store.nodes().filter(|node| node.spec.class == NodeClass::Workstation).map(|node| node.id)
+}
+
+/// The nodes that may take over.
+#[derive(Clone, Copy)]
+pub(crate) enum Target {
+    Only(NodeId),
+    /// A secondary does not go to the node of its primary.
+    AnyBut(Option<NodeId>),
+}
+
+fn target(store: &Store, service: &Service, lost: &Lost) -> Result<Target, String> {
+    if let Some(why) = obstacle(store, service, &lost.volume).or_else(|| newer_data(store, service, lost)) {
+        return Err(why);
+    }
+    if lost.to.of_peer().is_none() {
+        return Ok(Target::AnyBut(None));
+    }
+    let node = healthy_peer(store, service)?.node;
+    if lost.to == FailoverTo::Secondary {
+        return Ok(Target::Only(node));
+    }
+    // Only now, with a primary to copy, may what it has be set aside.
+    let is_back = store.node(lost.node).is_some_and(|node| node.state != NodeState::Down);
+    Ok(if is_back { Target::Only(lost.node) } else { Target::AnyBut(Some(node)) })
+}
+
+/// The services whose failover is due or under way, and where they need room. Not primaries: see
+/// [`arriving`].
+pub(crate) fn need_room(store: &Store, now: ClusterTime) -> impl Iterator<Item = (&Service, Target)> {
+    lost(store).into_iter().filter(|it| it.to != FailoverTo::Secondary).filter_map(move |it| {
+        let service = store.service(it.service)?;
+        let nodes = match moving(store, &it.volume).filter(|moving| moving.is_under_way()) {
+            Some(moving) => Target::Only(moving.to),
+            None if it.due <= now => target(store, service, &it).ok()?,
+            None => return None,
+        };
+        Some((service, nodes))
+    })
 }
 
 /// The other service of a primary and its secondary, as it runs.

@@ -498,6 +498,27 @@ fn room_of_a_stopped_secondary_is_kept_for_its_primary() {
 }
 
 #[test]
+fn job_leaves_the_room_to_a_failover_that_is_due_or_under_way() {
+    let (mut world, own, other) = world(356, None);
+    let most = world.store(ONE).node(other).expect("known").facts.memory / 4 * 3;
+    reserve(&mut world, "db", own, most);
+    for name in ["first", "next"] {
+        let mut job = tied_to(name, other, most);
+        job.job = Some(Default::default());
+        job.template.restart = model::service::RestartPolicy::retries(0);
+        world.admin(Request::CreateService(job.into()));
+        runs_on(&mut world, "first", other);
+    }
+    lose(&mut world, own);
+    world.run_for(AFTER * 2);
+    assert_eq!(world.volume_work, [], "no node has room");
+    world.admin(Request::RemoveService("first".into()));
+    work_of(&mut world, "list snapshots of", true, vec![snapshot("good", false, Some(true))]);
+    work(&mut world, "restore", true);
+    runs_on(&mut world, "db", other);
+}
+
+#[test]
 fn primary_may_count_on_the_room_of_its_secondary_only() {
     let (mut world, [own, other, _]) = pair(356, "db");
     let facts = world.store(ONE).node(other).expect("known").facts.clone();
