@@ -18,7 +18,7 @@ use model::{
     id::{NodeId, ServiceId},
     node::{Availability, NodeState},
     request::{ApiError, ErrorCode, ExecEnd},
-    service::{Mode, Service, Slot, TaskTemplate},
+    service::{Mode, Service, ServiceSpec, Slot, TaskTemplate},
     task::Task,
     time::{ClusterTime, Instant},
     volume::{DataTask, DataWork, MoveStep, UsedBackup, VolumeMove, copy_of},
@@ -301,7 +301,14 @@ impl Manager {
                 to_zero.find_map(|(id, _)| stopped(id).or_else(|| self.stopped_for_failover(*id)))
             }
             Command::UpdateService { id, spec, .. } => {
-                stopped(id).filter(|(old, _)| old.spec.template != spec.template)
+                // With another change the 0 may be the move's own, which the client has read.
+                let only_stops = |old: &Service| {
+                    **spec == ServiceSpec { mode: Mode::Replicated(0), ..(*old.spec).clone() }
+                };
+                match self.store.service(*id).is_some_and(only_stops) {
+                    true => stopped(id).or_else(|| self.stopped_for_failover(*id)),
+                    false => stopped(id).filter(|(old, _)| old.spec.template != spec.template),
+                }
             }
             Command::RollbackService { id, .. } => stopped(id),
             // A new value is a release of each service that mounts it.

@@ -382,10 +382,15 @@ fn primary_waits_for_its_node_when_the_hook_fails() {
     lose(&mut world, own);
     world.run_for(Duration::from_secs(45));
     world.until("the hook runs", |world| !world.volume_work.is_empty());
-    let asked = world.ask(ONE, admin(), None, Request::ScaleServices(vec![("db".into(), 0)]));
-    world.until("an answer", |world| world.answer(asked).is_some());
-    let refused = world.answer(asked).cloned().expect("an answer").expect_err("the end would undo it");
-    assert!(refused.message.contains("service db is stopped until volume data"), "{refused}");
+    let db = world.store(ONE).service_by_name("db").expect("declared");
+    let same =
+        Request::UpdateService { service: "db".into(), expected: db.generation, spec: db.spec.clone() };
+    for stop in [same, Request::ScaleServices(vec![("db".into(), 0)])] {
+        let asked = world.ask(ONE, admin(), None, stop);
+        world.until("an answer", |world| world.answer(asked).is_some());
+        let refused = world.answer(asked).cloned().expect("an answer").expect_err("the end would undo it");
+        assert!(refused.message.contains("service db is stopped until volume data"), "{refused}");
+    }
     work(&mut world, "exec", false);
     world.run_for(Duration::from_secs(10));
     assert!(why(&mut world).contains("the secondary's hook failed"), "{}", why(&mut world));

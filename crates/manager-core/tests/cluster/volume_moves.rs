@@ -452,7 +452,8 @@ fn what_the_end_of_a_move_would_undo_or_not_judge_waits_for_it() {
     (0..2).for_each(|_| work(&mut world, "copy", true));
     world.until("they stop", |world| moving(world).step >= MoveStep::Stop);
     let stop = || Request::ScaleServices(vec![("db".into(), 0)]);
-    for request in [stop(), db(&world, |spec| spec.template.force += 1)] {
+    let declared = db(&world, |spec| spec.mode = Mode::Replicated(0));
+    for request in [stop(), declared, db(&world, |spec| spec.template.force += 1)] {
         let asked = world.ask(ONE, admin(), None, request);
         world.until("an answer", |world| world.answer(asked).is_some());
         let refused = world.answer(asked).cloned().expect("answered").expect_err("not now");
