@@ -539,9 +539,15 @@ impl Manager {
         }
         if let Some(failover) =
             moving.failover.as_ref().filter(|it| it.secondary.is_none() && !moving.is_in_place())
-            && self.store.service(failover.service).is_none_or(|it| it.removing || it.spec.failover.is_none())
         {
-            return Some("its service declares no failover any more".into());
+            let service = self.store.service(failover.service);
+            let Some(service) = service.filter(|it| !it.removing && it.spec.failover.is_some()) else {
+                return Some("its service declares no failover any more".into());
+            };
+            // None begins without a replica either: the lost node may be back before one is wanted.
+            if service.spec.mode == Mode::Replicated(0) {
+                return Some("its service was scaled to 0".into());
+            }
         }
         // Its command is made for an empty database: read again, rows may be there twice.
         if self.has_inherited_dump(volume, moving) {

@@ -690,6 +690,19 @@ fn failover_comes_to_nothing_when_it_is_called_off_or_its_node_is_paused_meanwhi
 }
 
 #[test]
+fn scale_to_zero_calls_off_a_failover_to_a_backup() {
+    let (mut world, own, other) = world(350, None);
+    lose(&mut world, own);
+    work_of(&mut world, "list snapshots of", true, vec![snapshot("good", false, Some(true))]);
+    world.until("a node restores it", |world| !world.volume_work.is_empty());
+    world.admin(Request::ScaleServices(vec![("db".into(), 0)]));
+    world.until("it is over", |world| !moving(world).is_under_way());
+    assert_eq!(moving(&world).problem, "its service was scaled to 0");
+    let homes = &world.store(ONE).cluster().expect("founded").settings.volume_homes;
+    assert_ne!(homes.get("data"), Some(&other));
+}
+
+#[test]
 fn writer_that_no_node_has_confirmed_since_a_restore_waits_after_a_failover_from_files() {
     for (is_dump, step) in [(false, "restore"), (true, "set aside")] {
         let (mut world, own, other) = world(341, is_dump.then_some("dump"));
