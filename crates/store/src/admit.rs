@@ -257,7 +257,24 @@ impl Store {
             _ => self.declaration(command).map(|(.., new)| new.into_owned()).into_iter().collect(),
         };
         let is_cron = matches!(command, Command::SetCron { .. });
-        specs.into_iter().map(|spec| Counted { is_cron, run: None, spec: Cow::Owned(spec) }).collect()
+        let counted = |spec: ServiceSpec| {
+            let spec = if is_cron { spec } else { self.after_move(&spec).unwrap_or(spec) };
+            Counted { is_cron, run: None, spec: Cow::Owned(spec) }
+        };
+        specs.into_iter().map(counted).collect()
+    }
+
+    /// The declaration of a service that a move or failover has stopped, with the replicas that it
+    /// gets back. No quota is asked then, so they count meanwhile.
+    fn after_move(&self, spec: &ServiceSpec) -> Option<ServiceSpec> {
+        if spec.mode != Mode::Replicated(0) {
+            return None;
+        }
+        let id = self.service_by_name(&spec.name)?.id;
+        let moves = self.cluster()?.volumes.iter().filter_map(|volume| volume.spec.moving.as_deref());
+        let mut stopped = moves.filter(|moving| moving.is_under_way()).flat_map(|moving| &moving.services);
+        let (_, replicas) = stopped.find(|(service, _)| *service == id)?;
+        Some(ServiceSpec { mode: Mode::Replicated(*replicas), ..spec.clone() })
     }
 
     /// What quotas count. A cron stands for its jobs for as long as it is there and declares no
@@ -274,7 +291,9 @@ impl Store {
                     return None;
                 }
                 Some(_) => (Some(service.id), Cow::Owned(named(&service.spec, self.declared_name(service)))),
-                None => (None, Cow::Borrowed(&*service.spec)),
+                None => {
+                    (None, self.after_move(&service.spec).map_or(Cow::Borrowed(&*service.spec), Cow::Owned))
+                }
             };
             Some(Counted { is_cron: false, run, spec })
         });

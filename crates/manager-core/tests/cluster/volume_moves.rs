@@ -465,6 +465,22 @@ fn what_the_end_of_a_move_would_undo_or_not_judge_waits_for_it() {
 }
 
 #[test]
+fn service_that_is_stopped_for_a_move_keeps_its_part_of_a_quota() {
+    use model::policy::{PolicySpec, Quota};
+    let (mut world, other) = world(323);
+    let quota = Quota { replicas: 1, ..Quota::default() };
+    let policy = PolicySpec { name: "all".into(), quota, ..PolicySpec::default() };
+    world.admin(Request::put(Object::Policy(Box::new(policy))));
+    world.admin(ask(Some(other)));
+    (0..2).for_each(|_| work(&mut world, "copy", true));
+    world.until("they stop", |world| moving(world).step >= MoveStep::Stop);
+    let mut web = crate::world::spec("web", 1);
+    web.update.order = model::service::UpdateOrder::StopFirst;
+    let refused = world.insist(admin(), Request::CreateService(web.into())).expect_err("db comes back");
+    assert!(crate::world::told(&refused).contains("quota.replicas"), "{refused}");
+}
+
+#[test]
 fn new_value_of_a_secret_waits_for_the_move_that_has_stopped_its_service() {
     let (mut world, other) = world(327);
     let (kind, name) = (ItemKind::Secret, "password");
