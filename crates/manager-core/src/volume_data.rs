@@ -224,7 +224,8 @@ impl Manager {
                 let names: Vec<String> = nodes.into_iter().map(|node| self.node_name(node)).collect();
                 let names = names.join(" and ");
                 Err(conflict(format!(
-                    "nodes {names} each have a volume \"{volume}\": name the one that is meant"
+                    "nodes {names} each have a volume \"{volume}\": name the one that is meant, or make it the \
+                     home: orchctl volume set-home {volume} NODE"
                 )))
             }
         }

@@ -200,6 +200,20 @@ fn old_copy_is_neither_moved_nor_backed_up_for_the_volume_of_a_removed_node() {
 }
 
 #[test]
+fn move_of_a_volume_that_two_nodes_have_says_how_to_name_its_home() {
+    let (mut world, other) = world(314);
+    let own = world.store(ONE).tasks().find_map(|task| task.node).expect("it runs");
+    for node in [own, other] {
+        let known = world.store(ONE).node(node).expect("joined").facts.clone();
+        world.say(node, AgentMessage::Facts(Facts { volumes: ["data".into()].into(), ..known }));
+    }
+    world.admin(Request::ScaleServices(vec![("db".into(), 0)]));
+    world.run_for(std::time::Duration::from_secs(5));
+    let refused = world.insist(admin(), ask(Some(other))).expect_err("either may be meant");
+    assert!(refused.message.contains("orchctl volume set-home data NODE"), "{refused}");
+}
+
+#[test]
 fn service_is_not_moved_away_from_its_other_volume() {
     let (mut world, other) = world(315);
     let service = world.store(ONE).services().next().expect("a service").clone();
