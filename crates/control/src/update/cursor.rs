@@ -6,7 +6,7 @@ use model::{
     node::{Availability, Node},
     rollout::{FAILED, SKIPPED},
     service::{Canary, FailureAction, Mode, Promotion, Rollout, RolloutState, Service, Slot},
-    task::Task,
+    task::{Task, TaskState},
     time::ClusterTime,
     volume::VolumeMove,
 };
@@ -425,14 +425,25 @@ fn pause_between(service: &Service, rollout: &Rollout, standings: &[Standing<'_>
     if policy.delay.is_zero() {
         return Next::Go;
     }
-    let current = standings.iter().filter_map(|standing| standing.stays);
-    let began = current.filter(|task| task.created > rollout.started).filter_map(|task| task.healthy_since);
-    let Some(good_at) = began.map(|at| at + service.spec.watched()).max() else { return Next::Go };
+    let current = standings.iter().filter_map(|it| it.stays.or(it.newest.filter(|_| it.completed)));
+    let brought = current.filter(|task| task.created > rollout.started);
+    let Some(good_at) = brought.filter_map(|task| good_since(service, task)).max() else { return Next::Go };
     let due = good_at + policy.delay;
     if rollout.next_batch_at < due {
         return Next::Change(Rollout { next_batch_at: due, ..rollout.clone() });
     }
     if rollout.next_batch_at > now { Next::Wait(Some(rollout.next_batch_at)) } else { Next::Go }
+}
+
+/// When a replica has been watched for long enough, or has completed if that came first. The end of
+/// a long run must not begin the pause anew: the rollout's deadline has no time for that.
+fn good_since(service: &Service, task: &Task) -> Option<ClusterTime> {
+    if task.observed.state != TaskState::Completed {
+        return task.healthy_since.map(|at| at + service.spec.watched());
+    }
+    let ran = task.observed.attempts.last().map_or(Duration::ZERO, |attempt| attempt.ran);
+    let beyond = ran.saturating_sub(service.spec.watched());
+    Some(ClusterTime(task.since.0.saturating_sub(u64::try_from(beyond.as_micros()).unwrap_or(u64::MAX))))
 }
 
 fn moved(rollout: &Rollout, state: RolloutState, message: &str, now: ClusterTime) -> Rollout {
