@@ -17,6 +17,8 @@ use crate::{
 const LIMIT: Duration = Duration::from_secs(9);
 /// Nagios reads so much of a line.
 const MAX_LINE: usize = 1000;
+/// How managers that do not know [`Waiting::stops_changes`] say it.
+const OLD_STOP: &str = "its disk does not answer: changes wait";
 
 /// As plug-ins say it by their exit code.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
@@ -215,7 +217,7 @@ impl Overview {
 impl Problem {
     fn state(&self) -> State {
         // A leader that can commit nothing is no better than none.
-        let stops_changes = self.reasons.iter().any(Waiting::stops_changes);
+        let stops_changes = self.reasons.iter().any(|it| it.stops_changes || it.why.starts_with(OLD_STOP));
         if self.level == "down" || stops_changes { State::Critical } else { State::Warning }
     }
 
@@ -282,21 +284,23 @@ mod tests {
     }
 
     #[test]
-    fn disks_that_hang_are_critical_once_changes_wait_for_them() {
-        let report = |effect: &str| {
-            let why = format!("{}: {effect}", Waiting::DISK_HANGS);
+    fn disks_are_critical_once_they_stop_changes() {
+        let report = |why: &str, stops_changes: bool| {
+            let reason = Waiting {
+                stops_changes,
+                ..Waiting::new("manager m1".into(), why.into(), model::time::ClusterTime(0))
+            };
             let problems = json!([
                 { "level": "degraded", "kind": "node", "name": "n2", "summary": "down" },
-                {
-                    "level": "degraded", "kind": "manager", "name": "m1", "summary": why,
-                    "reasons": [{ "what": "manager m1", "why": why, "since": 0 }],
-                },
+                { "level": "degraded", "kind": "manager", "name": "m1", "summary": why, "reasons": [reason] },
             ]);
             overview(&problems, false).all()
         };
-        assert_eq!(report("it does not lead while another manager can").state, State::Warning);
-        let line = report("changes wait, since too few managers can store them").line();
-        assert!(line.starts_with("ORCH CRITICAL - m1: its disk does not answer"), "{line}");
+        assert_eq!(report("its disk does not answer: it does not lead", false).state, State::Warning);
+        let line = report("in any words", true).line();
+        assert!(line.starts_with("ORCH CRITICAL - m1: in any words"), "{line}");
+        let of_older_manager = report("its disk does not answer: changes wait for it", false);
+        assert_eq!(of_older_manager.state, State::Critical);
     }
 
     #[test]

@@ -87,7 +87,7 @@ pub(crate) fn waiting(store: &Store, service: &Service) -> Vec<Waiting> {
             }
             (_, Some(known)) => (late(known, host, store.time())?, known.since),
         };
-        Some(Waiting { what: format!("service {}", service.spec.name), why, since })
+        Some(Waiting::new(format!("service {}", service.spec.name), why, since))
     };
     wanted.into_iter().filter(|_| !store.is_rehearsal()).filter_map(late).collect()
 }

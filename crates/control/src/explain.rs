@@ -82,7 +82,7 @@ fn namesakes(store: &Store, name: &str) -> Option<Waiting> {
         nodes.len(),
         ids.join(", ")
     );
-    Some(Waiting { what: format!("node {name}"), why, since: newest })
+    Some(Waiting::new(format!("node {name}"), why, newest))
 }
 
 /// Everything that waits, and why. Linear in the number of tasks that are wanted or on their way out.
@@ -113,7 +113,7 @@ pub fn waiting(store: &Store) -> Vec<Waiting> {
     let more = all - list.len();
     if more > 0 {
         let what = format!("{more} {}", if hides_subjects { "more" } else { "more replicas" });
-        list.push(Waiting { what, why: "see `orchctl ps`".into(), since: store.time() });
+        list.push(Waiting::new(what, "see `orchctl ps`".into(), store.time()));
     }
     list
 }
@@ -132,14 +132,14 @@ fn ends_soon(token: &DeployToken, now: ClusterTime) -> Option<Waiting> {
     };
     let name = &token.spec.name;
     let why = format!("{ends}: give its pipeline a new one, then: orchctl deploy-token rm {name}");
-    Some(Waiting { what: format!("deploy-token {name}"), why, since })
+    Some(Waiting::new(format!("deploy-token {name}"), why, since))
 }
 
 /// An alert that nobody hears.
 fn undelivered(delivery: &Delivery) -> Option<Waiting> {
     let Delivery { alert, problem, since, .. } = delivery;
     let why = format!("cannot be delivered: {problem}; try it: orchctl alert test {alert}");
-    (!problem.is_empty()).then(|| Waiting { what: format!("alert {alert}"), why, since: *since })
+    (!problem.is_empty()).then(|| Waiting::new(format!("alert {alert}"), why, *since))
 }
 
 fn waiting_service(store: &Store, service: &Service) -> Vec<Waiting> {
@@ -150,13 +150,13 @@ fn waiting_service(store: &Store, service: &Service) -> Vec<Waiting> {
         let tasks =
             store.tasks_of_service(service.id).filter(|task| !task.observed.state.is_terminal()).count();
         let why = format!("is being removed: {tasks} tasks have not ended yet");
-        list.push(Waiting { what: format!("{kind} {name}"), why, since: service.updated });
+        list.push(Waiting::new(format!("{kind} {name}"), why, service.updated));
         return list;
     }
     if let Some(rollout) = &service.rollout
         && let Some(why) = rollout_sentence(store, service)
     {
-        list.push(Waiting { what: format!("{}{name}", Waiting::ROLLOUT_OF), why, since: rollout.since });
+        list.push(Waiting::new(format!("{}{name}", Waiting::ROLLOUT_OF), why, rollout.since));
     }
     let serves =
         store.replicas_of_service(service.id).any(|task| task.is_active() && is_healthy(store, task));
@@ -168,15 +168,14 @@ fn waiting_service(store: &Store, service: &Service) -> Vec<Waiting> {
         let since = lost.map_or(task.unfit_since.or(hung).unwrap_or(task.since), |node| node.since);
         let why = task_waits(store, service, task).or_else(|| fails(store, service, task, serves));
         let (why, since) = why.map(|why| (why, since)).or_else(|| ends_often(store, task))?;
-        Some(Waiting { what, why, since })
+        Some(Waiting::new(what, why, since))
     });
     list.extend(stuck);
     list.extend(global_without_nodes(store, service));
-    list.extend(served_without(store, service).map(|why| Waiting {
-        what: format!("{kind} {name}"),
-        why,
-        since: service.updated,
-    }));
+    list.extend(
+        served_without(store, service)
+            .map(|why| Waiting::new(format!("{kind} {name}"), why, service.updated)),
+    );
     list.extend(without_ingress(store, service).filter(|_| serves));
     list.extend(certificates::waiting(store, service));
     list.extend(unfit_certificates(store, service));
@@ -218,7 +217,7 @@ fn global_without_nodes(store: &Store, service: &Service) -> Option<Waiting> {
     let since =
         store.tasks_of_service(service.id).map(|task| task.since).fold(service.updated, ClusterTime::max);
     let kind = if service.job.is_some() { "job" } else { "service" };
-    Some(Waiting { what: format!("{kind} {}", service.spec.name), why, since })
+    Some(Waiting::new(format!("{kind} {}", service.spec.name), why, since))
 }
 
 /// The workstations that a global service is for and that are off, which is nobody's problem.
@@ -272,7 +271,7 @@ fn waiting_node(store: &Store, node: &Node, stuck: &OnceCell<StuckByNode>) -> Op
         (NodeState::Ready, _) => return None,
     };
     let unfit_since = node.unfit_since.filter(|_| node.state == NodeState::Ready);
-    Some(Waiting { what, why, since: unfit_since.map_or(node.since, |since| since.max(node.since)) })
+    Some(Waiting::new(what, why, unfit_since.map_or(node.since, |since| since.max(node.since))))
 }
 
 fn drain_sentence(store: &Store, node: &Node, stuck: &OnceCell<StuckByNode>) -> Option<String> {

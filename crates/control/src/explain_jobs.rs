@@ -121,7 +121,7 @@ pub fn waiting_cron(cron: &Cron) -> Option<Waiting> {
     let bad = cron.runs.iter().filter(is_bad).filter(|run| !is_mended(run) && !is_known(run));
     let last = bad.max_by_key(|run| end(run));
     let (why, since) = last.map(|run| (run_sentence(cron, run), end(run))).or_else(|| hangs(cron))?;
-    Some(Waiting { what: format!("cron {}", cron.spec.name), why, since })
+    Some(Waiting::new(format!("cron {}", cron.spec.name), why, since))
 }
 
 /// That a run has cost two times and more, and takes twice as long as any complete one on record;

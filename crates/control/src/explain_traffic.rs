@@ -114,7 +114,7 @@ pub(crate) fn unfit_certificates(store: &Store, service: &Service) -> Vec<Waitin
         let is_file = unfit_certificate(problem).is_some_and(|name| name.starts_with('/'));
         let place = if is_file { format!(" (on node {})", node.facts.hostname) } else { String::new() };
         let since = node.unfit_since.unwrap_or(node.since);
-        Waiting { what: format!("service {}", service.spec.name), why: format!("{problem}{place}"), since }
+        Waiting::new(format!("service {}", service.spec.name), format!("{problem}{place}"), since)
     };
     all.into_iter().map(waiting).collect()
 }
@@ -127,7 +127,7 @@ pub(crate) fn without_ingress(store: &Store, service: &Service) -> Option<Waitin
     }
     let why = "no node of class server is up, so that nobody answers on its published ports".to_owned();
     let since = servers().map(|node| node.since).max().unwrap_or(service.updated);
-    Some(Waiting { what: format!("service {}", service.spec.name), why, since })
+    Some(Waiting::new(format!("service {}", service.spec.name), why, since))
 }
 
 /// What of a service's ports and networks does not hold on nodes with agents of 0.2.

@@ -247,7 +247,7 @@ pub(crate) fn unprotected(store: &Store, service: &Service) -> Option<Waiting> {
     // Jobs pass.
     if let Some(other) = other_writers(store, service, data).find(|other| other.job.is_none()) {
         let why = format!("it could not fail over: service {} writes to volume {data} too", other.spec.name);
-        return Some(Waiting { what, why, since: other.updated });
+        return Some(Waiting::new(what, why, other.updated));
     }
     if to != FailoverTo::Secondary {
         return None;
@@ -260,7 +260,7 @@ pub(crate) fn unprotected(store: &Store, service: &Service) -> Option<Waiting> {
     };
     let since = peer(store, service).map_or(service.updated, |peer| peer.task.since);
     let why = format!("its secondary could not take over now: {why}");
-    Some(Waiting { what, why, since })
+    Some(Waiting::new(what, why, since))
 }
 
 fn other_writers<'s>(
@@ -433,5 +433,5 @@ pub(crate) fn happened(store: &Store, volume: &Volume) -> Option<Waiting> {
     let is_aside = |own: &&str| set_aside_of(own) == Some(name);
     let aside = own.map(String::as_str).filter(is_aside).collect::<Vec<_>>().join(", ");
     let why = if aside.is_empty() { why } else { format!("{why}; set aside on node {to}: {aside}") };
-    Some(Waiting { what: format!("volume {name}"), why, since: failover.lost })
+    Some(Waiting::new(format!("volume {name}"), why, failover.lost))
 }

@@ -80,7 +80,7 @@ pub(crate) fn late(store: &Store, volume: &Volume) -> Option<Waiting> {
     }
     let name = &volume.spec.name;
     if let Some(why) = volume.spec.why_suspended() {
-        return Some(Waiting { what: format!("volume {name}"), why, since: since(volume) });
+        return Some(Waiting::new(format!("volume {name}"), why, since(volume)));
     }
     if !backup_is_late(store, volume, store.time()) {
         return None;
@@ -94,7 +94,7 @@ pub(crate) fn late(store: &Store, volume: &Volume) -> Option<Waiting> {
         "" => format!("{last}; see why: orchctl volume backup {name}"),
         problem => format!("{last}; the last try: {problem}"),
     };
-    Some(Waiting { what: format!("volume {name}"), why, since: since(volume) })
+    Some(Waiting::new(format!("volume {name}"), why, since(volume)))
 }
 
 /// A volume that was restored in part, or that its home has lost within the last day while a
@@ -102,7 +102,7 @@ pub(crate) fn late(store: &Store, volume: &Volume) -> Option<Waiting> {
 pub(crate) fn lost(store: &Store, volume: &Volume) -> Option<Waiting> {
     let name = &volume.spec.name;
     if let Some((why, load)) = volume.spec.why_partial().zip(volume.spec.load) {
-        return Some(Waiting { what: format!("volume {name}"), why, since: load.since });
+        return Some(Waiting::new(format!("volume {name}"), why, load.since));
     }
     let since = volume.spec.lost.filter(|since| store.time() < *since + LOSS_IS_TOLD)?;
     let mounts = |service: &&Service| service.spec.template.container.volumes().any(|own| own == name);
@@ -133,7 +133,7 @@ pub(crate) fn lost(store: &Store, volume: &Volume) -> Option<Waiting> {
         );
     }
     let why = format!("it was removed from its node, so {user} begins with an empty one{way_back}");
-    Some(Waiting { what: format!("volume {name}"), why, since })
+    Some(Waiting::new(format!("volume {name}"), why, since))
 }
 
 #[cfg(test)]

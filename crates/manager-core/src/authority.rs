@@ -95,7 +95,7 @@ impl Manager {
              authority finish, which also ends the certificates of people and the deploy tokens of before; orchctl \
              authority show"
         );
-        Some(Waiting { what: "authority".into(), why, since: former.replaced })
+        Some(Waiting::new("authority".into(), why, former.replaced))
     }
 
     /// Tells the shell, and where this member leads the agents, what the authority is by now.

@@ -113,6 +113,6 @@ impl Manager {
         let (problem, since) = self.backups.problem.as_ref().filter(|_| self.lead.is_some())?;
         let since = self.time_before(self.now.mono.since(*since));
         let why = format!("manager {} cannot write the backup that is due: {problem}", self.config.name);
-        Some(Waiting { what: "backup".into(), why, since })
+        Some(Waiting::new("backup".into(), why, since))
     }
 }

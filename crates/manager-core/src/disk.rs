@@ -69,7 +69,7 @@ pub(crate) enum DiskTrouble {
 impl DiskTrouble {
     pub(crate) fn words(self) -> &'static str {
         match self {
-            Self::Hangs => Waiting::DISK_HANGS,
+            Self::Hangs => "its disk does not answer",
             Self::Slow => "its disk is very slow",
             Self::Full => "its disk is nearly full",
         }
@@ -370,7 +370,8 @@ impl Manager {
             };
             let why = format!("{}: {effect}", trouble.words());
             let what = format!("manager {}", member.name);
-            Some(Waiting { what, why, since: self.time_before(now.since(since)) })
+            let stops_changes = trouble == DiskTrouble::Hangs && (leads(member.id) || is_stopped);
+            Some(Waiting { what, why, since: self.time_before(now.since(since)), stops_changes })
         };
         self.store.members().filter_map(waiting).collect()
     }

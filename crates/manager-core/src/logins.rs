@@ -417,7 +417,7 @@ impl Manager {
             let why = format!(
                 "it could not judge the last login, and none was tried since: orchctl login-method inspect {name}"
             );
-            Some(Waiting { what: format!("login method {name}"), why, since: said.at })
+            Some(Waiting::new(format!("login method {name}"), why, said.at))
         })
     }
 

@@ -85,6 +85,6 @@ pub(crate) fn against_policies(store: &Store, last_entry: ClusterTime) -> impl I
             false => "runs, and a change of it would be refused",
         };
         let why = format!("{refused} by {}; see orchctl policy check", rules.join(", "));
-        Waiting { what, why, since }
+        Waiting::new(what, why, since)
     })
 }

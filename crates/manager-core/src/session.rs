@@ -426,7 +426,7 @@ impl Manager {
                 Waiting::HAS_COPY
             );
             let since = self.time_before(now.since(double.since));
-            Some(Waiting { what: format!("node {name}"), why, since })
+            Some(Waiting::new(format!("node {name}"), why, since))
         };
         lately.filter_map(waiting).collect()
     }
@@ -456,7 +456,7 @@ impl Manager {
             off.as_secs(),
             self.config.name
         );
-        Some(Waiting { what: "cluster time".into(), why, since })
+        Some(Waiting::new("cluster time".into(), why, since))
     }
 
     /// Nodes whose clocks are wrong, for the status.
@@ -472,7 +472,7 @@ impl Manager {
                 self.config.name
             );
             let since = self.time_before(self.now.mono.since(since));
-            Some(Waiting { what: format!("node {name}"), why, since })
+            Some(Waiting::new(format!("node {name}"), why, since))
         };
         self.sessions.by_connection.values().filter_map(waiting).collect()
     }

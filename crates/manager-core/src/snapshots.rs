@@ -88,7 +88,7 @@ impl Manager {
                 size >> 20,
                 FULL >> 20
             );
-            Waiting { what: "cluster state".into(), why, since: self.store.time() }
+            Waiting::new("cluster state".into(), why, self.store.time())
         })
     }
 

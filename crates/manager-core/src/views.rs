@@ -96,7 +96,7 @@ impl Manager {
             let fails = |task: &Task| task.observed.is_healthy() && self.all_failed(task) > 0;
             let is_useless = active().next().is_some() && active().all(fails);
             let why = self.never_answered(service, FEW).filter(|_| is_useless)?;
-            Some(Waiting { what: format!("service {}", service.spec.name), why, since: service.updated })
+            Some(Waiting::new(format!("service {}", service.spec.name), why, service.updated))
         };
         services.into_iter().filter_map(|id| waiting(self.store.service(id)?)).collect()
     }
@@ -188,7 +188,7 @@ impl Manager {
     /// What waits for people among the managers themselves.
     fn managers_waiting(&self) -> Vec<Waiting> {
         let newest = self.store.members().map(|member| member.joined).max().unwrap_or_default();
-        let waiting = |what: &str, why: String| Waiting { what: what.into(), why, since: newest };
+        let waiting = |what: &str, why: String| Waiting::new(what.into(), why, newest);
         let mut list = Vec::new();
         list.extend(self.membership_advice().map(|why| waiting("managers", why)));
         list.extend(self.data_keys_wait().map(|why| waiting("secrets", why)));
@@ -200,7 +200,7 @@ impl Manager {
         list.extend(self.logins_waiting());
         list.extend(self.joiner_views().into_iter().map(|view| {
             let why = format!("it waits to be approved: orchctl manager approve {}", view.name);
-            Waiting { what: format!("manager {}", view.name), why, since: view.since }
+            Waiting::new(format!("manager {}", view.name), why, view.since)
         }));
         if self.node.role() == Role::Leader {
             let silent = self.member_rows().into_iter().filter(|row| !row.reachable);
@@ -214,7 +214,7 @@ impl Manager {
                 let why = format!(
                     "it cannot be reached at {address}.{start}{disk} If it is gone for good: orchctl manager rm {id}"
                 );
-                Waiting { what: format!("manager {name}"), why, since: since.max(joined) }
+                Waiting::new(format!("manager {name}"), why, since.max(joined))
             }));
         }
         list.extend(self.disks_waiting());

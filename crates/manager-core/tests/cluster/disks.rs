@@ -5,7 +5,7 @@ use std::time::Duration;
 use manager_core::{Event, SpaceState};
 use model::{
     id::MemberId,
-    request::{ErrorCode, Request, Response, Waiting},
+    request::{ErrorCode, Request, Response},
 };
 
 use crate::world::{World, admin, spec};
@@ -106,7 +106,7 @@ fn status_says_that_changes_wait_once_the_disks_of_a_majority_hang() {
         assert_eq!(hanging.count(), before + 1);
         let is_stopped = status.waiting.iter().any(|waiting| waiting.why.contains("too few managers"));
         assert_eq!(is_stopped, before == 1, "{:?}", status.waiting);
-        assert_eq!(status.waiting.iter().any(Waiting::stops_changes), is_stopped);
+        assert_eq!(status.waiting.iter().any(|waiting| waiting.stops_changes), is_stopped);
     }
 }
 
@@ -210,7 +210,7 @@ fn single_manager_waits_for_its_disk() {
     let why = waiting(&mut world, "manager manager-1").expect("the status names it");
     assert!(why.contains("does not answer") && why.contains("no other manager"), "{why}");
     let Response::Status(status) = world.admin(Request::GetStatus) else { panic!("a status") };
-    assert!(status.waiting.iter().any(Waiting::stops_changes));
+    assert!(status.waiting.iter().any(|waiting| waiting.stops_changes));
     world.release_disk(one);
     world.run_for(SECOND);
     assert!(world.answer(handle).is_some_and(Result::is_ok));

@@ -67,6 +67,9 @@ pub struct Waiting {
     pub why: String,
     /// Since when.
     pub since: ClusterTime,
+    /// A manager's disk keeps all changes from being made. Older managers leave it out.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub stops_changes: bool,
 }
 
 impl Waiting {
@@ -80,12 +83,10 @@ impl Waiting {
     pub const GIVEN_UP: &str = "has failed and is not restarted";
     /// Stands in `why` of a primary that shares a node with its secondary.
     pub const SAME_NODE: &str = "it is on the same node";
-    /// Begins `why` of a manager that is heard, but stores nothing.
-    pub const DISK_HANGS: &str = "its disk does not answer";
 
-    /// Whether it tells of a disk that hangs, and without which no change can be made.
-    pub fn stops_changes(&self) -> bool {
-        self.why.strip_prefix(Self::DISK_HANGS).is_some_and(|effect| effect.starts_with(": changes wait"))
+    /// Something that does not stop changes.
+    pub fn new(what: String, why: String, since: ClusterTime) -> Self {
+        Self { what, why, since, stops_changes: false }
     }
 }
 
