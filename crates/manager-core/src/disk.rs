@@ -370,7 +370,12 @@ impl Manager {
             };
             let why = format!("{}: {effect}", trouble.words());
             let what = format!("manager {}", member.name);
-            let stops_changes = trouble == DiskTrouble::Hangs && (leads(member.id) || is_stopped);
+            let stops_changes = match trouble {
+                DiskTrouble::Hangs => leads(member.id) || is_stopped,
+                // A follower goes on storing in its reserve.
+                DiskTrouble::Full => leads(member.id),
+                DiskTrouble::Slow => false,
+            };
             Some(Waiting { what, why, since: self.time_before(now.since(since)), stops_changes })
         };
         self.store.members().filter_map(waiting).collect()

@@ -29,6 +29,11 @@ fn create(name: &str) -> Request {
     Request::CreateService(spec(name, 1).into())
 }
 
+fn are_changes_stopped(world: &mut World) -> bool {
+    let Response::Status(status) = world.admin(Request::GetStatus) else { panic!("a status") };
+    status.waiting.iter().any(|waiting| waiting.stops_changes)
+}
+
 #[test]
 fn leader_whose_disk_hangs_hands_over_within_two_seconds_and_stays_out_of_the_lead() {
     for seed in 0..20 {
@@ -209,8 +214,7 @@ fn single_manager_waits_for_its_disk() {
     assert_eq!(world.leader(), Some(one));
     let why = waiting(&mut world, "manager manager-1").expect("the status names it");
     assert!(why.contains("does not answer") && why.contains("no other manager"), "{why}");
-    let Response::Status(status) = world.admin(Request::GetStatus) else { panic!("a status") };
-    assert!(status.waiting.iter().any(|waiting| waiting.stops_changes));
+    assert!(are_changes_stopped(&mut world));
     world.release_disk(one);
     world.run_for(SECOND);
     assert!(world.answer(handle).is_some_and(Result::is_ok));
@@ -266,6 +270,7 @@ fn leader_whose_disk_is_full_hands_over_and_the_change_is_made_elsewhere() {
     assert_ne!(leader(&world), old);
     let name = format!("manager {}", world.store(old).member(old).expect("known").name);
     assert!(waiting(&mut world, &name).is_some_and(|why| why.contains("nearly full")));
+    assert!(!are_changes_stopped(&mut world));
     assert!(world.manager(old).disk_is_full() && !world.manager(leader(&world)).disk_is_full());
     world.crash(old);
     world.run_for(20 * SECOND);
@@ -288,6 +293,7 @@ fn full_disks_everywhere_refuse_changes_and_keep_a_leader() {
     world.run_for(SECOND);
     let error = world.answer(handle).expect("an answer").as_ref().expect_err("refused");
     assert_eq!(error.code, ErrorCode::Exhausted);
+    assert!(are_changes_stopped(&mut world));
     world.crash(id);
     world.until("one of the others leads", |world| world.leader().is_some_and(|next| next != id));
 }
