@@ -43,8 +43,9 @@ impl Firewall {
 /// makes them.
 pub async fn engine_problem() -> Option<String> {
     let chains = rules::chains().await?;
-    let legacy = std::fs::read_to_string("/proc/net/ip_tables_names").unwrap_or_default();
-    lacks_engine_rules(&chains, &rules::hooks().await, &legacy).then(|| {
+    let are_gone =
+        lacks_engine_rules(&chains, &rules::hooks().await) && lacks_legacy_rules(&rules::legacy().await?);
+    are_gone.then(|| {
         "the engine's packet rules are gone, so containers reach no other machine and networks are not \
          kept apart: restart the engine, and take `flush ruleset` out of the firewall's configuration"
             .to_owned()
@@ -52,12 +53,18 @@ pub async fn engine_problem() -> Option<String> {
 }
 
 /// `hooks`: see [`rules::hooks`]. `iptables -F` empties them, and leaves the engine's own chains.
-/// `legacy`: the tables of iptables-legacy, which `nft` neither shows nor flushes.
-fn lacks_engine_rules(chains: &str, hooks: &str, legacy: &str) -> bool {
+fn lacks_engine_rules(chains: &str, hooks: &str) -> bool {
     let has = |wanted: &str| chains.lines().any(|line| line.trim() == wanted);
     let are_led_to = hooks.split("\tchain ").skip(1).all(|rules| rules.contains("jump DOCKER"));
     let has_iptables = has("chain DOCKER {") && are_led_to;
-    !has_iptables && !has("table ip docker-bridges {") && !legacy.lines().any(|table| table == "nat")
+    !has_iptables && !has("table ip docker-bridges {")
+}
+
+/// The same for iptables-legacy. `saved`: see [`rules::legacy`].
+fn lacks_legacy_rules(saved: &str) -> bool {
+    let leads_there =
+        |hook: &str| saved.lines().any(|rule| rule.starts_with(hook) && rule.contains(" -j DOCKER"));
+    !(leads_there("-A FORWARD ") && leads_there("-A PREROUTING "))
 }
 
 #[cfg(test)]
@@ -67,22 +74,34 @@ mod tests {
     #[test]
     fn engine_lacks_its_rules_when_no_backend_has_them() {
         let ours = "table ip orch_1 {\n\tchain guard {\n\t}\n}\n";
-        assert!(lacks_engine_rules(ours, "", "") && lacks_engine_rules(ours, "", "filter\n"));
-        assert!(!lacks_engine_rules(ours, "", "filter\nnat\n"));
-        assert!(!lacks_engine_rules("table ip docker-bridges {\n}\n", "", ""));
+        assert!(lacks_engine_rules(ours, "") && lacks_legacy_rules(""));
+        assert!(!lacks_engine_rules("table ip docker-bridges {\n}\n", ""));
         let engines = "table ip nat {\n\tchain DOCKER {\n\t}\n}\n";
-        assert!(!lacks_engine_rules(engines, "", ""), "hooks that cannot be read are no alarm");
+        assert!(!lacks_engine_rules(engines, ""), "hooks that cannot be read are no alarm");
         let lacks = |filter: &str, nat: &str| {
             let hooks = format!(
                 "table ip filter {{\n\tchain FORWARD {{\n{filter}\t}}\n}}\n\
                  table ip nat {{\n\tchain PREROUTING {{\n{nat}\t}}\n}}\n"
             );
-            lacks_engine_rules(engines, &hooks, "")
+            lacks_engine_rules(engines, &hooks)
         };
         let filter = "\t\tcounter packets 2 bytes 168 jump DOCKER-FORWARD\n";
         let nat = "\t\tfib daddr type local counter packets 2 bytes 168 jump DOCKER\n";
         assert!(!lacks(filter, nat));
         // After `iptables -F`, and `iptables -t nat -F`.
+        assert!(lacks("", nat) && lacks(filter, ""));
+    }
+
+    #[test]
+    fn flush_of_iptables_legacy_is_noticed() {
+        let lacks = |filter: &str, nat: &str| {
+            lacks_legacy_rules(&format!(
+                "*filter\n:DOCKER-USER - [0:0]\n{filter}COMMIT\n*nat\n:DOCKER - [0:0]\n{nat}COMMIT\n"
+            ))
+        };
+        let filter = "-A FORWARD -j DOCKER-USER\n";
+        let nat = "-A PREROUTING -m addrtype --dst-type LOCAL -j DOCKER\n";
+        assert!(!lacks(filter, nat));
         assert!(lacks("", nat) && lacks(filter, ""));
     }
 

@@ -43,6 +43,17 @@ pub async fn hooks() -> String {
     filter + &nft("list chain ip nat PREROUTING\n").await.unwrap_or_default()
 }
 
+/// The rules of iptables-legacy, which `nft` neither shows nor flushes. Empty if it has no table
+/// `nat`, without which the engine does not use it; `None` if they cannot be read.
+pub async fn legacy() -> Option<String> {
+    let tables = std::fs::read_to_string("/proc/net/ip_tables_names").unwrap_or_default();
+    if !tables.lines().any(|table| table == "nat") {
+        return Some(String::new());
+    }
+    let saved = Command::new("iptables-legacy-save").kill_on_drop(true).output().await.ok()?;
+    saved.status.success().then(|| String::from_utf8_lossy(&saved.stdout).into_owned())
+}
+
 /// Removes the table, if there is one.
 ///
 /// # Errors
