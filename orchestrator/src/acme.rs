@@ -109,6 +109,12 @@ async fn issue(order: &Order, fresh: &mut Option<Clear>, asking: Asking) -> Resu
         },
         None => open(order, fresh).await?.new_order(&wanted).await?,
     };
+    // The rest may take minutes. A next leader could not open another account where the authority
+    // takes a binding only once.
+    if let Some(account) = fresh.take() {
+        let event = Event::AccountOpened { authority: order.authority.name.clone(), account };
+        let _ = asking.inputs.send(Input::Core(event)).await;
+    }
     let mut challenges = Vec::new();
     let mut hosts = placed.authorizations();
     while let Some(host) = hosts.next().await {

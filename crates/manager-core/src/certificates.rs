@@ -229,7 +229,10 @@ impl Manager {
     }
 
     /// Without it the next order would open another one.
-    fn keep_account(&mut self, authority: &str, account: &Clear) {
+    pub(crate) fn keep_account(&mut self, authority: &str, account: &Clear) {
+        if self.lead.is_none() {
+            return;
+        }
         let name = acme::account_of(authority);
         let Ok(version) = self.next_version(&name, account) else { return };
         let command = match version.number {

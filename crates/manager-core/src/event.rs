@@ -10,6 +10,7 @@ use model::{
     id::{MemberId, RequestId},
     identity::Identity,
     request::{ApiError, Consistency, Request},
+    sealed::Clear,
     session::AgentMessage,
 };
 
@@ -158,6 +159,13 @@ pub enum Event {
         told: Vec<Told>,
         /// Why the message was not taken; empty: it was.
         problem: String,
+    },
+    /// An order that goes on has opened an account, or changed it.
+    AccountOpened {
+        /// The name of the authority.
+        authority: String,
+        /// What later orders are given.
+        account: Clear,
     },
     /// The authority of an order will look for these; answered by [`Action::ChallengesServed`](crate::Action::ChallengesServed).
     Challenged {

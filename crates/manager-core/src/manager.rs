@@ -327,6 +327,7 @@ impl Manager {
             }
             // The next leader's receivers hear it again, and so does one that has come meanwhile.
             Event::AlertSent { .. } => {}
+            Event::AccountOpened { authority, account } => self.keep_account(&authority, &account),
             Event::Challenged { job, challenges } => self.challenged(job, challenges),
             Event::CertificateOrdered { job, ordered } => self.certificate_ordered(job, *ordered),
             Event::LoginAnswered { job, answer } => self.on_login_answered(job, answer),

@@ -194,7 +194,7 @@ pub struct Order {
 /// What came of an order.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Ordered {
-    /// The account, if it is a new one.
+    /// The account, if it is a new one that was not handed over during the order.
     pub account: Option<Clear>,
     /// The certificate, or why there is none.
     pub outcome: Result<Issued, Refused>,

@@ -2,6 +2,7 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
+use manager_core::Event;
 use model::{
     acme::{AcmeSpec, Issued, Order, Ordered, Refused},
     cluster::Object,
@@ -114,6 +115,8 @@ fn leader_that_dies_during_an_order_leaves_it_to_the_next_one_after_a_pause() {
     authority(&mut world, "it@site.example");
     world.insist(admin(), web()).expect("declared");
     world.until("an order", |world| !world.orders.is_empty());
+    let opened = Event::AccountOpened { authority: "site".into(), account: Clear::new("first") };
+    world.feed(world.leader().expect("a leader"), opened);
     world.run_for(Duration::from_secs(1));
     world.crash(world.leader().expect("a leader"));
     world.until("another leader", |world| world.leader().is_some());
@@ -124,6 +127,7 @@ fn leader_that_dies_during_an_order_leaves_it_to_the_next_one_after_a_pause() {
     assert!(why(&mut world).contains("a certificate for web.site.example is ordered from site"));
     world.until("the certificate", |world| presented(world, node) == Some(1));
     assert_eq!(world.orders.len(), 2);
+    assert_eq!(world.orders[1].account, Some(Clear::new("first")), "at the account of the first order");
 }
 
 #[test]
