@@ -32,9 +32,9 @@ pub struct Budget(u32);
 pub enum Body {
     /// Nothing, or it is kept in full.
     Kept,
-    /// It passes through; nothing of it was sent so far.
+    /// It passes through, and can still be sent from its first byte.
     Streamed,
-    /// It passes through, and some of it may have been sent.
+    /// It passes through, and some of it was sent and is gone.
     Begun,
 }
 

@@ -421,14 +421,15 @@ fn raw_frame(kind: u8, flags: u8, stream: u8, payload: &[u8]) -> Vec<u8> {
     [&head[..], payload].concat()
 }
 
-async fn read_until_frame(client: &mut TcpStream, kind: u8) {
+/// The length of its payload.
+async fn read_until_frame(client: &mut TcpStream, kind: u8) -> usize {
     loop {
         let mut head = [0; 9];
         client.read_exact(&mut head).await.expect("the connection stays open");
         let mut payload = vec![0; usize::from(u16::from_be_bytes([head[1], head[2]]))];
         client.read_exact(&mut payload).await.unwrap();
         if head[3] == kind {
-            return;
+            return payload.len();
         }
     }
 }
@@ -456,6 +457,87 @@ fn a_request_that_a_closing_connection_does_not_take_goes_over_another() {
         assert!(answer.ends_with("body 5"), "{answer}");
         assert_eq!(replica.connections.load(Ordering::SeqCst), 2);
     });
+}
+
+/// The second call on a connection, whose replica reads `length` bytes of it and then closes the
+/// connection with a GOAWAY; frame by frame, since the library names every call that it has seen.
+/// The [`Replica`] gets what comes over later connections.
+async fn call_that_meets_goaway(
+    body: Channel,
+    length: usize,
+    is_taken: bool,
+) -> (hyper::Result<Response<Incoming>>, Replica, Mesh) {
+    let (data, headers, settings, goaway, window_update) = (0, 1, 4, 7, 8);
+    let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+    let listener = TcpListener::bind((address_of(1), target)).await.unwrap();
+    mesh.serve(&config(h2c(port, target), &[1]));
+    let mut first = Client::connect(port).unwrap();
+    first.send(b"GET / HTTP/1.1\r\nHost: h\r\n\r\n").unwrap();
+    let (mut old, _) = soon(listener.accept()).await.unwrap();
+    drop(listener);
+    let replica = Replica::start(1, target).await;
+    soon(old.read_exact(&mut [0; 24])).await.unwrap();
+    soon(read_until_frame(&mut old, headers)).await;
+    // Windows of 1 MiB, and 200 for the first request.
+    let opening = [
+        raw_frame(settings, 0, 0, &[0, 4, 0, 16, 0, 0]),
+        raw_frame(window_update, 0, 0, &[0, 16, 0, 0]),
+        raw_frame(headers, 5, 1, b"\x88"),
+    ];
+    old.write_all(&opening.concat()).await.unwrap();
+    let (mut client, mut call) = (connect(port).await, request("/echo", body));
+    call.headers_mut().insert("trailer", "x-sum".parse().unwrap());
+    let answering = tokio::spawn(async move { client.send_request(call).await });
+    let mut read = 0;
+    while read < length {
+        read += soon(read_until_frame(&mut old, data)).await;
+    }
+    let last = if is_taken { 3 } else { 1 };
+    old.write_all(&raw_frame(goaway, 0, 0, &[0, 0, 0, last, 0, 0, 0, 0])).await.unwrap();
+    old.shutdown().await.unwrap();
+    (soon(answering).await.unwrap(), replica, mesh)
+}
+
+#[test]
+fn a_call_that_crosses_a_goaway_is_sent_again_whether_it_was_whole_or_not() {
+    run(async {
+        for before in [1, 3] {
+            let sum = HeaderMap::from_iter([("x-sum".parse().unwrap(), 6.into())]);
+            let mut frames = vec![Frame::data("one".into()), Frame::data("two".into()), Frame::trailers(sum)];
+            let (sender, receiver) = mpsc::channel(3);
+            frames.drain(..before).for_each(|frame| sender.try_send(frame).unwrap());
+            let length = 3 * before.min(2);
+            let (answer, replica, _mesh) = call_that_meets_goaway(Channel(receiver), length, false).await;
+            for frame in frames {
+                sender.try_send(frame).unwrap();
+            }
+            let all = soon(answer.unwrap().into_body().collect()).await.unwrap();
+            assert_eq!(all.trailers().unwrap()["x-sum"], "6");
+            assert_eq!(all.to_bytes(), "onetwo");
+            assert_eq!(replica.requests(), 1);
+        }
+    });
+}
+
+#[test]
+fn a_call_is_not_sent_again_if_the_goaway_names_it_or_it_was_too_long_to_keep() {
+    run(async {
+        for (length, is_taken) in [(3, true), (100_000, false)] {
+            let (sender, body) = channel();
+            sender.send(Frame::data(vec![0; length].into())).await.unwrap();
+            let (answer, replica, _mesh) = call_that_meets_goaway(body, length, is_taken).await;
+            if is_taken {
+                assert_eq!(answer.unwrap().headers()["grpc-status"], "14");
+            } else {
+                assert_eq!(reason_of(&answer.unwrap_err()), Some(h2::Reason::REFUSED_STREAM));
+            }
+            assert_eq!(replica.requests(), 0);
+        }
+    });
+}
+
+fn reason_of(reset: &hyper::Error) -> Option<h2::Reason> {
+    std::error::Error::source(reset)?.downcast_ref::<h2::Error>()?.reason()
 }
 
 #[test]
@@ -510,8 +592,7 @@ async fn call_that_is_reset(reason: h2::Reason) -> hyper::Result<Response<Incomi
 fn a_client_is_told_to_send_a_call_again_only_if_its_replica_has_refused_it() {
     run(async {
         let refused = call_that_is_reset(h2::Reason::REFUSED_STREAM).await.unwrap_err();
-        let cause = std::error::Error::source(&refused).unwrap().downcast_ref::<h2::Error>().unwrap();
-        assert_eq!(cause.reason(), Some(h2::Reason::REFUSED_STREAM));
+        assert_eq!(reason_of(&refused), Some(h2::Reason::REFUSED_STREAM));
         let broken = call_that_is_reset(h2::Reason::INTERNAL_ERROR).await.unwrap();
         assert_eq!(broken.headers()["grpc-status"], "14");
     });

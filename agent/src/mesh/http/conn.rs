@@ -53,7 +53,7 @@ struct Sending {
 /// A request that was not answered.
 #[derive(Debug)]
 pub enum Unanswered {
-    /// Why; [`Failure::Unreachable`] when nothing of it was sent.
+    /// Why; [`Failure::Unreachable`] when nothing of it was sent, or the replica has refused it.
     Failed(Failure),
     /// Nobody waits for the answer any more.
     ClientGone,
@@ -213,6 +213,9 @@ impl ReplicaConn {
             }
         })
         .await?;
+        if let Some(upload) = &mut client.upload {
+            upload.release();
+        }
         if begun.status == SWITCHING && begun.out.is_empty() {
             let refusal = refuse(StatusCode::BAD_GATEWAY, "the replica changed the protocol unasked\n");
             return Err(Unanswered::Refused(refusal));

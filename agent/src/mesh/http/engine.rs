@@ -50,7 +50,7 @@ thread_local! {
 
 /// Serves a connection until it ends. One that speaks HTTP/2 is given back, with what was read of
 /// it. `is_refused` is set ahead of our answer to a call of gRPC that no replica has begun with,
-/// and that only its client can send again.
+/// though one was sent some of it.
 pub async fn serve<S>(arrival: &Arrival, stream: S, is_refused: Option<&AtomicBool>) -> Option<(Vec<u8>, S)>
 where
     S: AsyncRead + AsyncWrite + Unpin,
@@ -121,14 +121,6 @@ where
             match exchange.run(client, &mut note).await {
                 Ran::Answered { goes_on } => return goes_on,
                 Ran::Failed(failure) => {
-                    // No earlier try was carried out either: after one that may have been, a body
-                    // that is passed through gets no other.
-                    if let Some(is_refused) = is_refused
-                        && failure == Failure::Unreachable
-                        && client.upload.as_ref().is_some_and(|upload| upload.is_stream)
-                    {
-                        is_refused.store(true, Ordering::Relaxed);
-                    }
                     failed = failure;
                     break;
                 }
@@ -139,6 +131,14 @@ where
             Some(newer) => table = newer,
             None => break,
         }
+    }
+    // No earlier try was carried out either: after one that may have been, a body that is passed
+    // through gets no other.
+    if let Some(is_refused) = is_refused
+        && failed == Failure::Unreachable
+        && client.upload.as_ref().is_some_and(|upload| upload.is_stream && upload.has_begun())
+    {
+        is_refused.store(true, Ordering::Relaxed);
     }
     refuse(client, service, in_words(failed), asked, &mut note).await
 }
@@ -203,7 +203,7 @@ enum Ran {
     Answered { goes_on: bool },
     /// No replica answered, and it may not be tried again.
     Failed(Failure),
-    /// Nothing of it was sent: replicas of a newer table may be asked.
+    /// The last replica has not begun with it: those of a newer table may be asked.
     Untaken(Failure),
 }
 
@@ -225,7 +225,11 @@ impl Exchange<'_> {
         let mut tries = Tries::new(proxy, service, named.map(|replica| replica.task), draw);
         let mut now = self.asked.began;
         if let Some(upload) = &mut client.upload {
-            upload.is_stream = self.route.settings.backend == Backend::H2c && self.asked.request.is_grpc();
+            let is_http2 = self.route.settings.backend == Backend::H2c;
+            upload.is_stream = is_http2 && self.asked.request.is_grpc();
+            if is_http2 {
+                upload.keep(&self.arrival.http.kept);
+            }
         }
         while let Some((replica, ticket)) = tries.next() {
             note.try_begins(replica.task);
@@ -402,7 +406,7 @@ impl Exchange<'_> {
 fn sendable(upload: Option<&Upload>) -> Body {
     match upload {
         None => Body::Kept,
-        Some(upload) if upload.has_begun() => Body::Begun,
-        Some(_) => Body::Streamed,
+        Some(upload) if upload.can_restart() => Body::Streamed,
+        Some(_) => Body::Begun,
     }
 }

@@ -1,4 +1,8 @@
 //! A request's body that is passed through: one that is too long to be kept, or of unknown length.
+//!
+//! A replica that speaks HTTP/2 may say that it has not begun with a request of which it was sent
+//! some (RFC 9113, 8.7), as when that crosses its GOAWAY. For such replicas a body's beginning is
+//! kept until the answer begins, so that it can be sent again.
 
 use std::{
     io,
@@ -16,7 +20,7 @@ use tokio::{
 use super::{
     client::Client,
     engine::BUFFER,
-    kept::{BODY_IDLE, body_time},
+    kept::{BODY_IDLE, Budget, Kept, SMALL_BODY, body_time},
     pump::ANSWER_IDLE,
 };
 
@@ -24,12 +28,14 @@ use super::{
 #[derive(Debug)]
 pub struct Upload {
     body: Body,
-    /// What came, and the replica has not taken yet.
+    /// What came; the replica has taken the first `written` bytes of it.
     out: Vec<u8>,
     written: usize,
+    /// The memory for `out`, while that holds all that came.
+    kept: Option<Kept>,
     /// Bytes that came.
     came: usize,
-    /// A replica has some of it.
+    /// A replica was sent some of it.
     has_begun: bool,
     /// For how long the client was waited for.
     waited: Duration,
@@ -70,6 +76,7 @@ impl Upload {
             body,
             out: Vec::new(),
             written: 0,
+            kept: None,
             came: 0,
             has_begun: false,
             waited: Duration::ZERO,
@@ -81,14 +88,34 @@ impl Upload {
         }
     }
 
-    /// Whether a replica has some of it: it cannot be sent to another one.
+    /// Whether a replica was sent some of it.
     pub fn has_begun(&self) -> bool {
         self.has_begun
     }
 
+    /// Whether it can still be sent from its first byte.
+    pub fn can_restart(&self) -> bool {
+        !self.has_begun || self.kept.is_some()
+    }
+
+    /// Keeps what is sent, for as long as that is short and the budget has room for it.
+    pub fn keep(&mut self, budget: &Budget) {
+        if !self.has_begun {
+            self.reserve(budget);
+        }
+    }
+
+    /// Keeps no longer what was sent.
+    pub fn release(&mut self) {
+        if self.kept.take().is_some() {
+            self.out = self.out.split_off(std::mem::take(&mut self.written));
+        }
+    }
+
     /// Offers it to a replica, which may work on what it has for as long as its answer may take.
-    /// One that took nothing of it may have hung up.
+    /// It begins anew, so it must be one that [can](Self::can_restart).
     pub fn offer(&mut self, timeout: Duration) {
+        self.written = 0;
         self.replica_idle = timeout.max(BODY_IDLE);
         (self.end, self.stands) = (End::Open, Some((Instant::now(), Turn::Replica)));
     }
@@ -150,7 +177,9 @@ impl Upload {
                     Poll::Pending => return self.stand(Turn::Replica),
                 }
             } else {
-                (self.out, self.written) = (Vec::new(), 0);
+                if self.kept.is_none() {
+                    (self.out, self.written) = (Vec::new(), 0);
+                }
                 if self.poll_take(cx, client)?.is_pending() {
                     // What a stream to another node holds back goes out.
                     if let Poll::Ready(Err(_)) = Pin::new(&mut *replica).poll_flush(cx) {
@@ -187,9 +216,23 @@ impl Upload {
             }
             let taken = self.body.take(bytes, &mut self.out).map_err(|_| io::ErrorKind::InvalidData)?;
             self.came += taken.used;
+            if self.kept.is_some() {
+                self.reserve(&client.arrival.http.kept);
+            }
             client.read.extend_from_slice(&bytes[taken.used..]);
             Poll::Ready(Ok(()))
         })
+    }
+
+    /// Counts `out` against the budget at its present size, or keeps it no longer.
+    fn reserve(&mut self, budget: &Budget) {
+        if self.out.len() as u64 <= SMALL_BODY
+            && let Some(kept) = budget.take(self.out.capacity())
+        {
+            self.kept = Some(kept);
+        } else {
+            self.release();
+        }
     }
 
     fn stand(&mut self, turn: Turn) -> Poll<io::Result<()>> {
@@ -212,6 +255,22 @@ mod tests {
         upload.offer(10 * BODY_IDLE);
         let (since, _) = upload.stands.unwrap();
         assert_eq!(upload.until(), Some((since + 10 * BODY_IDLE, Turn::Replica)));
+    }
+
+    #[test]
+    fn what_is_kept_counts_against_the_budget_until_it_is_released() {
+        let budget = Budget::default();
+        let _others: Vec<_> = std::iter::from_fn(|| budget.take(3 << 10)).collect();
+        let mut upload = Upload::new(Body::new(Framing::Chunked, Form::Plain), false);
+        upload.out = b"sent, unsent".to_vec();
+        upload.keep(&budget);
+        (upload.written, upload.has_begun) = (6, true);
+        assert!(upload.can_restart() && budget.take(2 << 10).is_none());
+        upload.release();
+        assert!(budget.take(2 << 10).is_some());
+        assert_eq!(&upload.out[upload.written..], b"unsent");
+        upload.keep(&budget);
+        assert!(!upload.can_restart(), "its beginning is gone");
     }
 
     #[test]
