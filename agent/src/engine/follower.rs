@@ -101,7 +101,7 @@ impl<Open: Fn(Query) -> BoxStream<'static, Stamped>> Follower<Open> {
                 }
                 (_, Some(last)) if may_have_skipped(self.window(last, at)).await => self.open_again(),
                 _ => {
-                    self.read.advance(at);
+                    self.read.advance(at, piece.0);
                     return Some(Ok(piece));
                 }
             }

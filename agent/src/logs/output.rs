@@ -169,7 +169,7 @@ impl<'a> Output<'a> {
         }
         self.open[usize::from(stderr)] = !piece.ends_with(b"\n");
         if let Some(at) = at {
-            self.position.advance(at);
+            self.position.advance(at, stderr);
         }
     }
 

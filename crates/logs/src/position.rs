@@ -10,9 +10,12 @@ use crate::Stamp;
 pub struct Position {
     /// The stamp of the last piece.
     last: Stamp,
-    /// Pieces in a row that had it.
+    /// Pieces that had it.
     repeats: u32,
     newest: Stamp,
+    /// Of standard output and error: the last stamp, and how many pieces in a row had it. Lines of
+    /// the one come between the parts of a long line of the other. Not in the position's text.
+    streams: [(Stamp, u32); 2],
 }
 
 /// Where a piece stands to a [`Position`].
@@ -28,7 +31,8 @@ pub enum Piece {
 
 impl Position {
     /// Before all pieces.
-    pub const START: Self = Self { last: Stamp::FIRST, repeats: 0, newest: Stamp::FIRST };
+    pub const START: Self =
+        Self { last: Stamp::FIRST, repeats: 0, newest: Stamp::FIRST, streams: [(Stamp::FIRST, 0); 2] };
 
     /// The stamp from which on the log is to be read again; `None`: there is nothing to skip.
     pub fn last(&self) -> Option<Stamp> {
@@ -36,8 +40,12 @@ impl Position {
     }
 
     /// Moves behind the next piece, which has this stamp.
-    pub fn advance(&mut self, at: Stamp) {
-        self.repeats = if at == self.last { self.repeats.saturating_add(1) } else { 1 };
+    pub fn advance(&mut self, at: Stamp, stderr: bool) {
+        let counted = |(stamp, pieces): (Stamp, u32)| if stamp == at { pieces } else { 0 };
+        let stream = &mut self.streams[usize::from(stderr)];
+        *stream = (at, counted(*stream).saturating_add(1));
+        let in_a_row = counted((self.last, self.repeats)).saturating_add(1);
+        self.repeats = in_a_row.max(counted(self.streams[0]).saturating_add(counted(self.streams[1])));
         (self.last, self.newest) = (at, self.newest.max(at));
     }
 
@@ -69,7 +77,12 @@ impl FromStr for Position {
     fn from_str(text: &str) -> Result<Self, ()> {
         let [last, repeats, newest] = text.split(' ').collect::<Vec<_>>()[..] else { return Err(()) };
         let stamp = |text: &str| Stamp::of(text.as_bytes()).ok_or(());
-        Ok(Self { last: stamp(last)?, repeats: repeats.parse().map_err(drop)?, newest: stamp(newest)? })
+        Ok(Self {
+            last: stamp(last)?,
+            repeats: repeats.parse().map_err(drop)?,
+            newest: stamp(newest)?,
+            ..Self::START
+        })
     }
 }
 
@@ -80,11 +93,11 @@ mod tests {
     use super::*;
 
     /// What the second reading adds to the first; pieces by the nanoseconds of their stamps, and 0
-    /// for a gap.
+    /// for a gap. Odd ones are of standard error.
     fn rest(first: &[u64], second: &[u64]) -> Vec<u64> {
         let stamp = |nanos| Stamp::from(UNIX_EPOCH + Duration::from_nanos(nanos));
         let mut read = Position::START;
-        first.iter().for_each(|at| read.advance(stamp(*at)));
+        first.iter().for_each(|at| read.advance(stamp(*at), at % 2 == 1));
         let mut read: Position = read.to_string().parse().unwrap();
         let added = |at: &u64| match read.skip(stamp(*at)) {
             Piece::Read => vec![],
@@ -98,6 +111,7 @@ mod tests {
     fn a_second_reading_goes_on_where_the_first_ended() {
         assert_eq!(rest(&[], &[1, 2]), [1, 2]);
         assert_eq!(rest(&[1, 2, 2], &[1, 2, 2, 2, 3]), [2, 3], "in the middle of a long line");
+        assert_eq!(rest(&[1, 2, 1, 4, 1], &[1, 2, 1, 4, 1, 6]), [6], "lines between the parts of one");
         assert_eq!(rest(&[1, 4, 3], &[1, 4, 3, 2, 5]), [2, 5], "two streams out of order");
         assert_eq!(rest(&[1, 2], &[7, 6]), [0, 7, 6], "the last piece was rotated away");
     }
