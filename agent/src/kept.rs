@@ -252,7 +252,7 @@ mod tests {
     fn lines_that_are_kept_already_are_not_kept_again() {
         let line = |second: u32, text: &str| format!("2026-01-01T00:00:{second:02}.000000000Z {text}\n");
         let at = logs::Stamp::of(line(5, "").as_bytes()).unwrap();
-        let last = logs::Last { at, stderr: false, text: b"same".to_vec(), times: 2, mark: None };
+        let last = logs::Last { at, newest: at, stderr: false, text: b"same".to_vec(), times: 2, mark: None };
         let told = [line(5, "early"), line(5, "same"), line(5, "same"), line(5, "same"), line(6, "new")];
         let told: Vec<&str> = told.iter().map(String::as_str).collect();
         assert_eq!(taken(&told, Some(last.clone())), taken(&told[3..], None));

@@ -223,6 +223,9 @@ fn without_surplus(directories: Vec<PathBuf>) -> Vec<PathBuf> {
 pub struct Last {
     /// Its time.
     pub at: Stamp,
+    /// The same, or that of the line before it if that is later and of the other stream: a long
+    /// line has the time of its beginning, and is kept at its end.
+    pub newest: Stamp,
     /// Of standard error.
     pub stderr: bool,
     /// Its text.
@@ -262,7 +265,7 @@ impl Resumed {
             return false;
         }
         // Two streams of a container may be a little out of order. So late, the last line is gone from the source.
-        let is_gone = at.unix_seconds() > last.at.unix_seconds() + 1;
+        let is_gone = at.unix_seconds() > last.newest.unix_seconds() + 1;
         if is_gone {
             self.last = None;
         }
@@ -381,11 +384,16 @@ fn last_of(segment: &Segment) -> io::Result<Option<Last>> {
         match &mut last {
             Some(last) if (last.at, last.stderr, &last.text[..]) == (at, stderr, text) => last.times += 1,
             Some(last) => {
+                if last.stderr != stderr {
+                    last.newest = last.at.max(at);
+                } else if last.at != at {
+                    last.newest = at;
+                }
                 (last.at, last.stderr, last.times) = (at, stderr, 1);
                 last.text.clear();
                 last.text.extend_from_slice(text);
             }
-            None => last = Some(Last { at, stderr, text: text.to_vec(), times: 1, mark: None }),
+            None => last = Some(Last { at, newest: at, stderr, text: text.to_vec(), times: 1, mark: None }),
         }
     }
     Ok(last.map(|last| Last { mark, ..last }))

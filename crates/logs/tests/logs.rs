@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use logs::{Batch, Last, Limits, Query, Search, Source, Stamp, Step, Store, Writer};
+use logs::{Batch, Last, Limits, Query, Resumed, Search, Source, Stamp, Step, Store, Writer};
 use model::{
     id::{ServiceId, TaskId},
     probe::pattern,
@@ -167,6 +167,22 @@ fn a_writer_goes_on_after_the_last_line_that_is_whole() {
     writer.finish().unwrap();
     assert_eq!(world.found(all()), ["1 a", "1 wrong b", "1 c"]);
     assert_eq!(world.resume(&source).1.unwrap().text, b"c", "of a compressed segment, too");
+}
+
+#[test]
+fn lines_that_came_while_the_last_one_was_written_are_known_again() {
+    let world = World::new();
+    let kept = [(20, false, "epoch 1"), (30, false, "epoch 2"), (10, true, "50%"), (10, true, "100%")];
+    let mut batch = Batch::default();
+    for (second, stderr, text) in kept {
+        batch.push(at(second), stderr, text.as_bytes());
+    }
+    world.writer(&source(1, 1)).append(&batch).unwrap();
+    let mut resumed = Resumed::after(world.resume(&source(1, 1)).1);
+    for (second, stderr, text) in kept {
+        assert!(!resumed.is_new(at(second), stderr, text.as_bytes()), "{text}");
+    }
+    assert!(resumed.is_new(at(30), false, b"done"));
 }
 
 #[test]
