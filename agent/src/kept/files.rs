@@ -113,10 +113,15 @@ impl Reader {
                 self.partial.extend_from_slice(piece);
                 self.line(&mut now, false);
             }
-            if !self.batch.is_empty() {
-                let position = self.position.before(self.partial.len());
-                self.batch.mark(now.into(), &format!("{position}{}", marked(&self.place)));
-            }
+            self.mark(now);
+        }
+    }
+
+    /// Says behind new lines how far the file was read.
+    fn mark(&mut self, now: OffsetDateTime) {
+        if !self.batch.is_empty() {
+            let position = self.position.before(self.partial.len());
+            self.batch.mark(now.into(), &format!("{position}{}", marked(&self.place)));
         }
     }
 
@@ -140,7 +145,10 @@ impl Reader {
     }
 
     fn finish(&mut self) -> io::Result<()> {
-        self.line(&mut OffsetDateTime::now_utc(), true);
+        let mut now = OffsetDateTime::now_utc();
+        self.line(&mut now, true);
+        // Or the next reader would skip this line up to its end, with all that is added to it.
+        self.mark(now);
         self.writer.append(&self.batch)?;
         self.writer.finish()
     }
@@ -220,6 +228,11 @@ mod tests {
         third.read().unwrap();
         third.finish().unwrap();
         assert_eq!(found(root), ["one", "two", "three", "four", "five", "six", "se"]);
+
+        // It has died in the middle of a line, and the next one writes on there.
+        write("starting\n");
+        reader(root, 3).read().unwrap();
+        assert_eq!(found(root)[6..], ["se", "starting"]);
     }
 
     #[tokio::test]
