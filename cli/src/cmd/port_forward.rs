@@ -5,11 +5,11 @@ use std::{net::Ipv4Addr, task::Poll, time::Duration};
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use model::{
-    exec::{Exec, FORWARD_STREAMS, FORWARD_WINDOW, Frame, MAX_DATA, Work},
+    exec::{Exec, FORWARD_CONNECTIONS, FORWARD_STREAMS, FORWARD_WINDOW, Frame, MAX_DATA, Work},
     request::Request,
 };
 use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional, duplex, split},
+    io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, copy_bidirectional, duplex, split},
     net::{TcpListener, TcpStream},
     sync::{mpsc, oneshot},
 };
@@ -85,6 +85,15 @@ async fn carry(stream: ExecStream, listeners: Vec<(TcpListener, u16)>) -> Result
         // The other half says why.
         std::future::pending::<()>().await;
     };
+    tokio::select! {
+        outcome = receiving => outcome,
+        () = sending => Ok(Code::DONE),
+        () = serve(near, listeners) => Err(Failure::error("the connection broke")),
+    }
+}
+
+/// Carries the connections that come in, until the stream to the agent breaks.
+async fn serve(near: DuplexStream, listeners: Vec<(TcpListener, u16)>) {
     let mut config = Config::default();
     config.set_max_num_streams(FORWARD_STREAMS).set_max_connection_receive_window(Some(FORWARD_WINDOW));
     let connection = Connection::new(near.compat(), config, Mode::Client);
@@ -96,7 +105,7 @@ async fn carry(stream: ExecStream, listeners: Vec<(TcpListener, u16)>) -> Result
         let mut open = FuturesUnordered::new();
         loop {
             tokio::select! {
-                Some((socket, port)) = connections.recv(), if open.len() < FORWARD_STREAMS => {
+                Some((socket, port)) = connections.recv(), if open.len() < FORWARD_CONNECTIONS => {
                     open.push(connect(socket, port, &orders));
                 }
                 Some(()) = open.next() => {}
@@ -105,10 +114,8 @@ async fn carry(stream: ExecStream, listeners: Vec<(TcpListener, u16)>) -> Result
         }
     };
     tokio::select! {
-        outcome = receiving => outcome,
-        () = sending => Ok(Code::DONE),
-        () = drive(connection, queue) => Err(Failure::error("the connection broke")),
-        () = accepting => Ok(Code::DONE),
+        () = drive(connection, queue) => {}
+        () = accepting => {}
     }
 }
 
@@ -148,7 +155,7 @@ async fn connect(mut socket: TcpStream, port: u16, orders: &mpsc::Sender<oneshot
 
 /// Moves all connections' bytes and opens streams for new ones; returns when it cannot any more.
 async fn drive(
-    mut connection: Connection<tokio_util::compat::Compat<tokio::io::DuplexStream>>,
+    mut connection: Connection<tokio_util::compat::Compat<DuplexStream>>,
     mut queue: mpsc::Receiver<oneshot::Sender<Stream>>,
 ) {
     let mut order: Option<oneshot::Sender<Stream>> = None;
@@ -173,4 +180,52 @@ async fn drive(
         }
     })
     .await;
+}
+
+#[cfg(test)]
+mod tests {
+    use std::{future::poll_fn, io, net::SocketAddr};
+
+    use tokio_util::compat::Compat;
+
+    use super::*;
+
+    /// Forwards a port. Its address here, and the streams that reach the agent.
+    async fn forwarded() -> (SocketAddr, mpsc::UnboundedReceiver<Stream>) {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let ((near, far), (sender, streams)) = (duplex(MAX_DATA), mpsc::unbounded_channel());
+        tokio::spawn(serve(near, vec![(listener, 80)]));
+        tokio::spawn(async move {
+            let mut connection = Connection::new(far.compat(), Config::default(), Mode::Server);
+            while let Some(Ok(stream)) = poll_fn(|cx| connection.poll_next_inbound(cx)).await {
+                drop(sender.send(stream));
+            }
+        });
+        (address, streams)
+    }
+
+    /// The agent's end of the next connection.
+    async fn accept(streams: &mut mpsc::UnboundedReceiver<Stream>) -> io::Result<Compat<Stream>> {
+        let mut stream = streams.recv().await.expect("the port is forwarded").compat();
+        assert_eq!(stream.read_u16().await?, 80);
+        stream.write_u8(1).await?;
+        Ok(stream)
+    }
+
+    #[tokio::test]
+    async fn a_connection_beyond_the_limit_waits_for_another_to_end() {
+        let (address, mut streams) = forwarded().await;
+        let mut open = Vec::new();
+        for _ in 0..FORWARD_CONNECTIONS {
+            let socket = TcpStream::connect(address).await.unwrap();
+            open.push((socket, accept(&mut streams).await.unwrap()));
+        }
+        let _waiting = TcpStream::connect(address).await.unwrap();
+        let (socket, mut stream) = open.pop().unwrap();
+        drop(socket);
+        stream.read_u8().await.unwrap_err();
+        stream.shutdown().await.unwrap();
+        accept(&mut streams).await.unwrap();
+    }
 }

@@ -25,7 +25,10 @@ pub const NODE_LOST: &str = "the connection to the node broke";
 pub const AGENT_STOPS: &str = "ended: the agent of its node stops";
 
 /// Connections of one [`Work::Forward`] at a time.
-pub const FORWARD_STREAMS: usize = 128;
+pub const FORWARD_CONNECTIONS: usize = 128;
+/// Streams that yamux allows. It counts one for a moment after its end, and closes all when there
+/// is one too many.
+pub const FORWARD_STREAMS: usize = 2 * FORWARD_CONNECTIONS;
 /// What may lie unread of them at each end; yamux wants 256 KiB for each.
 pub const FORWARD_WINDOW: usize = FORWARD_STREAMS * (256 << 10);
 
