@@ -88,6 +88,8 @@ async fn connect(stream: Stream, address: IpAddr, ports: &[u16]) -> io::Result<(
         stream.write_u8(0).await?;
         return stream.shutdown().await;
     };
+    // The second piece of a request would wait 40 ms for an ACK.
+    drop(socket.set_nodelay(true));
     stream.write_u8(1).await?;
     copy_bidirectional(&mut stream, &mut socket).await.map(drop)
 }

@@ -123,6 +123,8 @@ async fn listen(listener: TcpListener, port: u16, accepted: mpsc::Sender<Accepte
     loop {
         match listener.accept().await {
             Ok((socket, _)) => {
+                // An answer is written in pieces, and the second would wait 40 ms for an ACK.
+                drop(socket.set_nodelay(true));
                 if accepted.send((socket, port)).await.is_err() {
                     return;
                 }
@@ -227,5 +229,14 @@ mod tests {
         stream.read_u8().await.unwrap_err();
         stream.shutdown().await.unwrap();
         accept(&mut streams).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn pieces_of_an_answer_leave_at_once() {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+        let _client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let (accepted, mut connections) = mpsc::channel(1);
+        tokio::spawn(listen(listener, 80, accepted));
+        assert!(connections.recv().await.unwrap().0.nodelay().unwrap());
     }
 }
