@@ -1,6 +1,7 @@
 //! Ports of a container that a client reaches: many connections on one stream, by yamux, so that a slow one holds up no other.
 
 use std::{
+    collections::BTreeMap,
     io,
     net::{IpAddr, SocketAddr},
     time::Duration,
@@ -8,13 +9,16 @@ use std::{
 
 use bytes::Bytes;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
-use model::exec::{FORWARD_STREAMS, FORWARD_WINDOW, Frame, MAX_DATA};
+use model::exec::{FORWARD_RESET, FORWARD_STREAMS, FORWARD_WINDOW, Frame, MAX_DATA};
 use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _, copy_bidirectional, duplex, split},
+    io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, copy, duplex, split},
     net::TcpStream,
     time::timeout,
 };
-use tokio_util::compat::{FuturesAsyncReadCompatExt as _, TokioAsyncReadCompatExt as _};
+use tokio_util::{
+    compat::{FuturesAsyncReadCompatExt as _, TokioAsyncReadCompatExt as _},
+    sync::CancellationToken,
+};
 use yamux::{Config, Connection, Mode, Stream};
 
 use super::{Cut, FromClient, ToClient};
@@ -51,45 +55,110 @@ pub async fn forward(
         }
         Err::<(), Cut>(Cut::Gone)
     };
-    let mut config = Config::default();
-    config.set_max_num_streams(FORWARD_STREAMS).set_max_connection_receive_window(Some(FORWARD_WINDOW));
-    let mut connection = Connection::new(near.compat(), config, Mode::Server);
-    let serving = async {
-        let mut open = FuturesUnordered::new();
-        loop {
-            tokio::select! {
-                stream = std::future::poll_fn(|cx| connection.poll_next_inbound(cx)) => match stream {
-                    Some(Ok(stream)) => open.push(connect(stream, address, ports)),
-                    _ => return,
-                },
-                // However one ended, its two ends know.
-                Some(_) = open.next() => {}
-            }
-        }
-    };
     tokio::select! {
         () = reading => Err(Cut::Gone),
         cut = writing => cut.map(|()| 0),
-        () = serving => Err(Cut::Gone),
+        () = serve(near, address, ports) => Err(Cut::Gone),
         // The engine gives its address to the next container, which may be anybody's.
         () = engine.until_ended(container) => Err(Cut::Over("ended: the task's container is gone".into())),
     }
 }
 
-/// One connection: which port it is for comes first, and whether it stands is answered.
-async fn connect(stream: Stream, address: IpAddr, ports: &[u16]) -> io::Result<()> {
+/// Carries the client's connections until its stream breaks.
+async fn serve(near: DuplexStream, address: IpAddr, ports: &[u16]) {
+    let mut config = Config::default();
+    config.set_max_num_streams(FORWARD_STREAMS).set_max_connection_receive_window(Some(FORWARD_WINDOW));
+    let mut connection = Connection::new(near.compat(), config, Mode::Server);
+    let mut open = FuturesUnordered::new();
+    let mut resets: BTreeMap<u32, CancellationToken> = BTreeMap::new();
+    loop {
+        tokio::select! {
+            stream = std::future::poll_fn(|cx| connection.poll_next_inbound(cx)) => {
+                let Some(Ok(stream)) = stream else { return };
+                let id = stream.id().val();
+                let reset = resets.entry(id).or_default().clone();
+                open.push(async move { (id, connect(stream, address, ports, reset).await) });
+            }
+            Some((id, end)) = open.next() => {
+                resets.remove(&id);
+                if let Ok(Some(other)) = end && let Some(reset) = resets.get(&other) {
+                    reset.cancel();
+                }
+            }
+        }
+    }
+}
+
+/// One connection: which port it is for comes first, and whether it stands is answered. Of a
+/// [`FORWARD_RESET`] it returns the id of the stream that is meant.
+async fn connect(
+    stream: Stream,
+    address: IpAddr,
+    ports: &[u16],
+    reset: CancellationToken,
+) -> io::Result<Option<u32>> {
     let mut stream = stream.compat();
     let port = stream.read_u16().await?;
+    if port == FORWARD_RESET {
+        return stream.read_u32().await.map(Some);
+    }
     let socket = match ports.contains(&port) {
         true => timeout(CONNECT, TcpStream::connect(SocketAddr::new(address, port))).await.ok(),
         false => None,
     };
     let Some(Ok(mut socket)) = socket else {
         stream.write_u8(0).await?;
-        return stream.shutdown().await;
+        return stream.shutdown().await.map(|()| None);
     };
     // The second piece of a request would wait 40 ms for an ACK.
     drop(socket.set_nodelay(true));
     stream.write_u8(1).await?;
-    copy_bidirectional(&mut stream, &mut socket).await.map(drop)
+    let ((mut from_client, mut to_client), (mut from_task, mut to_task)) = (split(stream), socket.split());
+    // What the client sent before a reset still arrives.
+    let asking = async {
+        copy(&mut from_client, &mut to_task).await?;
+        to_task.shutdown().await
+    };
+    let answering = async {
+        tokio::select! {
+            copied = copy(&mut from_task, &mut to_client) => copied?,
+            () = reset.cancelled() => return Ok(()),
+        };
+        to_client.shutdown().await
+    };
+    tokio::try_join!(asking, answering).map(|_| None)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::future::poll_fn;
+
+    use tokio::{io::repeat, net::TcpListener};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_task_stops_writing_to_a_client_that_has_left() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let task = listener.local_addr().unwrap();
+        let (near, far) = duplex(MAX_DATA);
+        tokio::spawn(async move { serve(near, task.ip(), &[task.port()]).await });
+        let mut connection = Connection::new(far.compat(), Config::default(), Mode::Client);
+        let mut stream = poll_fn(|cx| connection.poll_new_outbound(cx)).await.unwrap().compat();
+        let mut reset = poll_fn(|cx| connection.poll_new_outbound(cx)).await.unwrap().compat();
+        tokio::spawn(async move { poll_fn(|cx| connection.poll_next_inbound(cx)).await });
+
+        let id = stream.get_ref().id().val();
+        stream.write_u16(task.port()).await.unwrap();
+        assert_eq!(stream.read_u8().await.unwrap(), 1);
+        stream.shutdown().await.unwrap();
+        drop(stream);
+        reset.write_u16(FORWARD_RESET).await.unwrap();
+        reset.write_u32(id).await.unwrap();
+        drop(reset);
+
+        let (mut socket, mut answer) = (listener.accept().await.unwrap().0, repeat(0));
+        let written = timeout(Duration::from_secs(60), copy(&mut answer, &mut socket)).await;
+        written.expect("the connection is closed").unwrap_err();
+    }
 }

@@ -5,7 +5,9 @@ use std::{net::Ipv4Addr, task::Poll, time::Duration};
 
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use model::{
-    exec::{Exec, FORWARD_CONNECTIONS, FORWARD_STREAMS, FORWARD_WINDOW, Frame, MAX_DATA, Work},
+    exec::{
+        Exec, FORWARD_CONNECTIONS, FORWARD_RESET, FORWARD_STREAMS, FORWARD_WINDOW, Frame, MAX_DATA, Work,
+    },
     request::Request,
 };
 use tokio::{
@@ -136,23 +138,35 @@ async fn listen(listener: TcpListener, port: u16, accepted: mpsc::Sender<Accepte
 
 /// One connection, to the end of both its directions.
 async fn connect(mut socket: TcpStream, port: u16, orders: &mpsc::Sender<oneshot::Sender<Stream>>) {
-    let (order, stream) = oneshot::channel();
-    if orders.send(order).await.is_err() {
-        return;
-    }
-    let Ok(stream) = stream.await else { return };
+    let Some(stream) = open_stream(orders).await else { return };
+    let id = stream.id().val();
     let mut stream = stream.compat();
     let asked = async {
         stream.write_u16(port).await?;
         stream.flush().await?;
         stream.read_u8().await
     };
-    match asked.await {
-        // However it ends, its two ends know.
-        Ok(1) => drop(copy_bidirectional(&mut socket, &mut stream).await),
-        Ok(_) => output::warn(format!("nothing listens on port {port} of the task")),
-        Err(_) => {}
+    let Ok(answer) = asked.await else { return };
+    if answer != 1 {
+        output::warn(format!("nothing listens on port {port} of the task"));
+    } else if copy_bidirectional(&mut socket, &mut stream).await.is_err() {
+        drop(stream);
+        reset(id, orders).await;
     }
+}
+
+/// Tells the agent that nobody reads a stream any more; the task would wait for that for ever.
+async fn reset(id: u32, orders: &mpsc::Sender<oneshot::Sender<Stream>>) {
+    let Some(stream) = open_stream(orders).await else { return };
+    let message = [&FORWARD_RESET.to_be_bytes()[..], &id.to_be_bytes()[..]].concat();
+    let mut stream = stream.compat();
+    drop(stream.write_all(&message).await);
+}
+
+async fn open_stream(orders: &mpsc::Sender<oneshot::Sender<Stream>>) -> Option<Stream> {
+    let (order, stream) = oneshot::channel();
+    orders.send(order).await.ok()?;
+    stream.await.ok()
 }
 
 /// Moves all connections' bytes and opens streams for new ones; returns when it cannot any more.
@@ -238,5 +252,19 @@ mod tests {
         let (accepted, mut connections) = mpsc::channel(1);
         tokio::spawn(listen(listener, 80, accepted));
         assert!(connections.recv().await.unwrap().0.nodelay().unwrap());
+    }
+
+    #[tokio::test]
+    async fn the_agent_hears_of_a_client_that_has_left_during_an_answer() {
+        let (address, mut streams) = forwarded().await;
+        let socket = TcpStream::connect(address).await.unwrap();
+        let mut stream = accept(&mut streams).await.unwrap();
+        let id = stream.get_ref().id().val();
+        drop(socket);
+        stream.read_u8().await.unwrap_err();
+        tokio::spawn(async move { tokio::io::copy(&mut tokio::io::repeat(0), &mut stream).await });
+        let told = tokio::time::timeout(Duration::from_secs(60), streams.recv()).await;
+        let mut told = told.expect("it is told").unwrap().compat();
+        assert_eq!((told.read_u16().await.unwrap(), told.read_u32().await.unwrap()), (FORWARD_RESET, id));
     }
 }
