@@ -39,9 +39,10 @@ const MIN_MODULUS: usize = 2048 / 8;
 /// Letters of what is shown of a text that nobody has verified.
 const SHOWN: usize = 128;
 
-/// The usable keys of an issuer, by name, each with the algorithm that it signs by.
+/// The usable keys of an issuer, by name, each with the algorithm that it signs by. OpenAM lists
+/// one key under one name once for each of its algorithms.
 #[derive(Debug, Clone)]
-pub struct KeySet(BTreeMap<String, (Algorithm, DecodingKey)>);
+pub struct KeySet(BTreeMap<String, Vec<(Algorithm, DecodingKey)>>);
 
 impl KeySet {
     /// Reads a JSON Web Key Set (RFC 7517). Keys that are not for signatures, and those of kinds
@@ -62,11 +63,13 @@ impl KeySet {
         if listed.len() > MAX_KEYS {
             return Err(KeySetError::TooMany(listed.len()));
         }
-        let mut keys = BTreeMap::new();
-        for (name, key) in listed.into_iter().filter_map(usable) {
-            if keys.insert(name.clone(), key).is_some() {
+        let mut keys: BTreeMap<String, Vec<(Algorithm, DecodingKey)>> = BTreeMap::new();
+        for (name, (algorithm, key)) in listed.into_iter().filter_map(usable) {
+            let named = keys.entry(name.clone()).or_default();
+            if named.iter().any(|(other, _)| *other == algorithm) {
                 return Err(KeySetError::Twice(name));
             }
+            named.push((algorithm, key));
         }
         if keys.is_empty() { Err(KeySetError::NoneUsable) } else { Ok(Self(keys)) }
     }
@@ -178,7 +181,10 @@ impl IdToken {
     /// [`Refusal::UnknownKey`]: a newer key set may have it. Any other: it is not to be accepted.
     pub fn verify(&self, keys: &KeySet, expected: &Expected<'_>, now: u64) -> Result<Claims, Refusal> {
         let KeySet(keys) = keys;
-        let (algorithm, key) = keys.get(&self.key).ok_or_else(|| Refusal::UnknownKey(shown(&self.key)))?;
+        let named = keys.get(&self.key).ok_or_else(|| Refusal::UnknownKey(shown(&self.key)))?;
+        let wanted = Algorithm::from_str(&self.algorithm).ok();
+        let listed = named.iter().find(|(algorithm, _)| Some(*algorithm) == wanted);
+        let (algorithm, key) = listed.ok_or_else(|| Refusal::Algorithm(self.algorithm.clone()))?;
         // Claims are looked at below: by the cluster's time, and with words that name both sides.
         let mut signature_only = Validation::new(*algorithm);
         signature_only.required_spec_claims.clear();
@@ -186,7 +192,6 @@ impl IdToken {
         ring_provider::install();
         let verified = decode::<Map<String, Value>>(&self.text, key, &signature_only);
         let verified = verified.map_err(|error| match error.kind() {
-            ErrorKind::InvalidAlgorithm => Refusal::Algorithm(self.algorithm.clone()),
             ErrorKind::InvalidSignature => Refusal::Signature,
             _ => malformed(),
         })?;

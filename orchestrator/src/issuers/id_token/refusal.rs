@@ -97,7 +97,7 @@ pub enum KeySetError {
     #[error("the issuer's key set has {0} keys; at most {MAX_KEYS} are read")]
     TooMany(usize),
     /// Which of the two signs is unclear.
-    #[error("the issuer's key set has two usable keys of the name {0:?}")]
+    #[error("the issuer's key set has two usable keys of the name {0:?} for one algorithm")]
     Twice(String),
     /// Nothing that a signature can be verified with.
     #[error(

@@ -122,6 +122,16 @@ fn keys_of_other_kinds_sign_by_their_own_algorithm_alone() {
 }
 
 #[test]
+fn key_that_is_listed_once_for_each_algorithm_signs_by_those_listed() {
+    let key = Key::new(ONE);
+    let listed = ["PS256", "RS256", "RS512"].map(|algorithm| with(key.jwk("one"), "alg", json!(algorithm)));
+    let keys = KeySet::parse(&set(&listed)).expect("a key set");
+    let check = |header: &Value| IdToken::parse(&key.sign(header, &claims()))?.verify(&keys, &EXPECTED, NOW);
+    assert!(check(&header()).is_ok());
+    assert_eq!(check(&with(header(), "alg", json!("RS384"))), Err(Refusal::Algorithm("RS384".into())));
+}
+
+#[test]
 fn signature_is_of_a_published_key_over_exactly_this_text() {
     assert_eq!(check(&Key::new(TWO).sign(&header(), &claims())), Err(Refusal::Signature));
     let other = with(header(), "kid", json!("two"));
