@@ -41,6 +41,13 @@ impl Challenge {
 }
 
 impl Bearer {
+    /// Asks for the right to pull, where the registry has not said what to ask for: a token without
+    /// a scope may open nothing.
+    pub(super) fn or_pull(mut self, repository: Option<&str>) -> Self {
+        self.scope = self.scope.or_else(|| repository.map(|name| format!("repository:{name}:pull")));
+        self
+    }
+
     /// The address to GET a token from.
     pub(super) fn question(&self) -> String {
         let glue = if self.realm.contains('?') { '&' } else { '?' };

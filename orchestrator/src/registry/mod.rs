@@ -68,6 +68,8 @@ struct Session<'a> {
     spec: &'a RegistrySpec,
     wire: Wire,
     base: String,
+    /// What the question is about, unless it is about the login alone.
+    repository: Option<String>,
     authorization: Option<String>,
 }
 
@@ -76,7 +78,7 @@ impl<'a> Session<'a> {
         let scheme = if spec.plain_http { "http" } else { "https" };
         let host = if spec.host == HUB { HUB_HOST } else { &spec.host };
         let wire = Wire::new(spec.authority.as_deref(), spec.plain_http).map_err(unreachable)?;
-        Ok(Self { spec, wire, base: format!("{scheme}://{host}"), authorization: None })
+        Ok(Self { spec, wire, base: format!("{scheme}://{host}"), repository: None, authorization: None })
     }
 
     async fn greet(&mut self) -> Result<(), Refusal> {
@@ -91,6 +93,7 @@ impl<'a> Session<'a> {
     }
 
     async fn digest(&mut self, repository: &str, reference: &str) -> Result<String, Refusal> {
+        self.repository = Some(repository.to_owned());
         let path = format!("/v2/{repository}/manifests/{reference}");
         let head = self.request(Method::HEAD, &path).await?;
         if head.status == StatusCode::OK
@@ -129,7 +132,10 @@ impl<'a> Session<'a> {
             },
             // Quay gives strangers a token for a public image, but none for a greeting.
             Challenge::Bearer(_) if path == GREETING && self.spec.login.is_none() => return Ok(answer),
-            Challenge::Bearer(bearer) => format!("Bearer {}", self.token(&bearer).await?),
+            Challenge::Bearer(bearer) => {
+                let bearer = bearer.or_pull(self.repository.as_deref());
+                format!("Bearer {}", self.token(&bearer).await?)
+            }
         };
         self.authorization = Some(authorization);
         self.send(&method, &uri).await

@@ -127,6 +127,17 @@ fn token_is_fetched_with_the_password_or_the_identity_token() {
     assert!(why.contains("login of ci (401: who?)") && !why.contains("old"), "{why}");
 }
 
+/// The same, but its challenge does not say what the token has to be for.
+fn without_scope(own: &str, request: &Seen) -> String {
+    with_token(own, request).replace(",scope=\"repository:mx/web:pull\"", "")
+}
+
+#[test]
+fn token_is_for_the_repository_where_the_registry_names_no_scope() {
+    let (host, _seen) = serve(without_scope);
+    assert_eq!(ask(&host, password(), wish()), Ok(RegistryResponse::Digest(digest("b"))));
+}
+
 #[test]
 fn missing_image_is_told_from_what_is_no_registry_and_from_one_that_is_down() {
     let unknown = r#"{"errors": [{"code": "MANIFEST_UNKNOWN", "message": "manifest unknown"}]}"#;
