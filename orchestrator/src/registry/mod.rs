@@ -101,6 +101,11 @@ impl<'a> Session<'a> {
         {
             return Ok(digest.to_owned());
         }
+        // Some registries hide an image from strangers, and say only in the greeting how to log in.
+        let may_be_hidden = matches!(head.status, StatusCode::NOT_FOUND | StatusCode::FORBIDDEN);
+        if may_be_hidden && self.spec.login.is_some() && self.authorization.is_none() {
+            self.request(Method::GET, GREETING).await?;
+        }
         // A refusal without a body does not say whether a registry speaks at all, nor a manifest without a digest what it is.
         let answer = self.request(Method::GET, &path).await?;
         match answer.status {

@@ -139,6 +139,21 @@ fn token_is_for_the_repository_where_the_registry_names_no_scope() {
 }
 
 #[test]
+fn image_that_is_hidden_from_strangers_is_asked_for_with_the_login() {
+    let (host, _seen) = serve(|own, request| {
+        let is_known = request.iter().any(|line| line == "authorization: Bearer t0ken");
+        let body = |text: &'static str| if request[0].starts_with("HEAD") { "" } else { text };
+        match (request[0].contains("/manifests/"), is_known) {
+            (true, true) => http("200 OK", "", body(r#"{"schemaVersion":2}"#)),
+            (true, false) => http("404 Not Found", "", body(r#"{"errors": [{"code": "NAME_UNKNOWN"}]}"#)),
+            (false, _) => without_scope(own, request),
+        }
+    });
+    assert!(matches!(ask(&host, password(), wish()), Ok(RegistryResponse::Digest(_))));
+    assert!(matches!(ask(&host, None, wish()), Err(RegistryRefusal::Missing(_))));
+}
+
+#[test]
 fn missing_image_is_told_from_what_is_no_registry_and_from_one_that_is_down() {
     let unknown = r#"{"errors": [{"code": "MANIFEST_UNKNOWN", "message": "manifest unknown"}]}"#;
     let (host, _seen) = serve(move |_, request| match request[0].starts_with("HEAD") {
