@@ -17,11 +17,13 @@ use crate::issuers::{Claims, Expected, IdToken, Keys, Refusal};
 const MAX_AGE: Duration = Duration::from_secs(600);
 /// Groups of one person.
 const MAX_GROUPS: usize = 1_000;
+/// Bytes of a token, as many as a login may bring: a person's token names every group.
+const MAX_TOKEN: usize = 32 << 10;
 
 /// Judges a token.
 pub(super) async fn judge(keys: &Keys, issuer: &Oidc, token: &Password, csr: &str) -> LoginAnswer {
     let wrong = |refusal: Refusal| LoginRefusal::Wrong(refusal.to_string());
-    let parsed = IdToken::parse(token.reveal()).map_err(wrong)?;
+    let parsed = IdToken::parse_within(token.reveal(), MAX_TOKEN).map_err(wrong)?;
     let keys = keys.of(&issuer.url, issuer.authority.as_deref(), parsed.key_id()).await;
     let keys = keys.map_err(LoginRefusal::Unreachable)?;
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
@@ -103,6 +105,18 @@ mod tests {
         assert!(scope_hint(&issuer).ends_with("--scope profile"));
         issuer.scopes.push("profile".into());
         assert_eq!(scope_hint(&issuer), "");
+    }
+
+    #[tokio::test]
+    async fn a_token_with_hundreds_of_groups_is_read() {
+        let groups = vec!["/site/groups/experiments/mx-2026-proposal-0001"; 400];
+        let parts =
+            [serde_json::json!({ "alg": "RS256", "kid": "k" }), serde_json::json!({ "groups": groups })];
+        let parts = parts.map(|part| URL_SAFE_NO_PAD.encode(part.to_string()));
+        let token = Password::new(format!("{}.AAAA", parts.join(".")));
+        // It gets as far as the keys of the issuer, which has no address.
+        let judged = judge(&Keys::default(), &Oidc::default(), &token, "").await;
+        assert!(matches!(judged, Err(LoginRefusal::Unreachable(_))), "{judged:?}");
     }
 
     #[test]

@@ -27,8 +27,7 @@ use serde_json::{Map, Value};
 pub use claims::{Claims, Expected, LEEWAY};
 pub use refusal::{KeySetError, Refusal};
 
-/// Bytes of a token at most: those of known issuers have less than 4 KiB, unless a user is in very
-/// many groups.
+/// Bytes of a job's token at most: those of known issuers have less than 4 KiB.
 pub const MAX_TOKEN: usize = 16 * 1024;
 /// Bytes of a key set's document at most: certificates may lie beside the keys.
 pub const MAX_KEY_SET: usize = 128 * 1024;
@@ -127,6 +126,14 @@ impl IdToken {
     /// # Errors
     /// It is too long, no ID token, or signed by nobody's key.
     pub fn parse(text: &str) -> Result<Self, Refusal> {
+        Self::parse_within(text, MAX_TOKEN)
+    }
+
+    /// The same for a token of `most` bytes at most.
+    ///
+    /// # Errors
+    /// As [`parse`](Self::parse).
+    pub fn parse_within(text: &str, most: usize) -> Result<Self, Refusal> {
         #[derive(Deserialize)]
         struct Header {
             #[serde(default)]
@@ -141,8 +148,8 @@ impl IdToken {
             iss: Value,
         }
         let text = text.trim();
-        if text.len() > MAX_TOKEN {
-            return Err(Refusal::TooLong(text.len()));
+        if text.len() > most {
+            return Err(Refusal::TooLong { bytes: text.len(), most });
         }
         let header = text.split('.').next().and_then(|part| URL_SAFE_NO_PAD.decode(part).ok());
         let header: Header = header

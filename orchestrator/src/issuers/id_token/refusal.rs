@@ -1,14 +1,19 @@
 //! Why a token, or an issuer's key set, is not accepted.
 
-use super::{LEEWAY, MAX_KEY_SET, MAX_KEYS, MAX_TOKEN};
+use super::{LEEWAY, MAX_KEY_SET, MAX_KEYS};
 
 /// Why a token is not accepted. No variant repeats the token or its signature; what a stranger wrote
 /// is shown in part and quoted.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// Beyond [`MAX_TOKEN`].
-    #[error("the ID token has {0} bytes; at most {MAX_TOKEN} are read")]
-    TooLong(usize),
+    /// More than is read.
+    #[error("the ID token has {bytes} bytes; at most {most} are read")]
+    TooLong {
+        /// Its length.
+        bytes: usize,
+        /// At most.
+        most: usize,
+    },
     /// Not three parts of base64url with JSON in the first two.
     #[error("this is not an ID token: it should have {0}")]
     Malformed(&'static str),

@@ -198,7 +198,7 @@ fn times_are_kept_within_a_minute_and_the_difference_is_said() {
 #[test]
 fn size_and_nesting_are_bounded() {
     let padding = |length: usize| with(claims(), "padding", json!("x".repeat(length)));
-    assert!(matches!(signed(&header(), &padding(13_000)), Err(Refusal::TooLong(_))));
+    assert!(matches!(signed(&header(), &padding(13_000)), Err(Refusal::TooLong { .. })));
     assert!(signed(&header(), &padding(10_000)).is_ok());
     let nested = format!("{}{}", "[".repeat(3_000), "]".repeat(3_000));
     let text = claims().to_string();
