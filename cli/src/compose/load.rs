@@ -127,7 +127,7 @@ fn document(
         notes.remark("include", Verdict::Honoured);
     }
     if let Some(Value::Object(services)) = at(&mut tree, "services") {
-        let known = services.clone();
+        let known = extendable(&whole, services, directory);
         for (name, service) in services.iter_mut() {
             let extended = extend(service.take(), &known, directory, variables, notes, 0);
             *service =
@@ -149,6 +149,17 @@ fn document(
         }
     }
     Ok(on_top(whole, Value::Object(tree)))
+}
+
+/// The services that those of a document may extend: its own, on top of those that it includes.
+fn extendable(included: &Value, own: &Map<String, Value>, directory: &Path) -> Map<String, Value> {
+    let mut own = own.clone();
+    for service in own.values_mut().filter_map(Value::as_object_mut) {
+        prepare(service, directory);
+    }
+    let below = serde_json::json!({ "services": included["services"] });
+    let all = on_top(below, serde_json::json!({ "services": own }));
+    all["services"].as_object().cloned().unwrap_or_default()
 }
 
 /// As [`merge`], and the tags of `over` still hold for the files before this one.

@@ -325,3 +325,15 @@ fn the_directory_of_a_project_may_have_colons() {
     assert_eq!(sources, ["a", "c"]);
     assert_eq!((container.mounts[1].target.as_str(), container.mounts[1].read_only), ("/b", true));
 }
+
+#[test]
+fn a_service_extends_all_of_an_included_one() {
+    let part = "services: { web: { image: 'web:1', environment: { A: 1 }, volumes: ['./data:/data'] } }";
+    for (own, expected) in [("", "A=1"), (", web: { environment: [B=2] }", "A=1 B=2")] {
+        let text = format!("include: [sub/c.yaml]\nservices: {{ worker: {{ extends: web }}{own} }}");
+        let stack = stack(&["c.yaml"], &[("c.yaml", text.as_str()), ("sub/c.yaml", part)]).unwrap();
+        assert_eq!(env_of(&stack, "lab_worker"), expected);
+        let source = &service(&stack, "lab_worker").template.container.mounts[0].source;
+        assert!(matches!(source, MountSource::Bind(path) if path.ends_with("/sub/data")), "{source:?}");
+    }
+}
