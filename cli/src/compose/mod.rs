@@ -363,6 +363,7 @@ fn convert(mut tree: Section<'_>, mut known: Known) -> Stack {
     let files =
         files.into_iter().filter_map(|file| file.map_err(|file| file.note(&specs, notes)).ok()).collect();
     take_jobs(&mut crons, &mut specs, notes);
+    note_shared_names(&specs, &known.stack, notes);
     for spec in specs.iter_mut().filter(|spec| complete.contains(&spec.name)) {
         // Others wait for its end, so that it has one.
         spec.job.get_or_insert_with(JobPolicy::default);
@@ -565,6 +566,28 @@ fn name_as([from, to, alias]: &[String; 3], specs: &mut [ServiceSpec]) {
             names.push(alias.clone());
             names.sort();
         }
+    }
+}
+
+/// Tells of names that several services have in one network. With Compose such an alias leads to
+/// all of them, and the name of a link holds only for the service that has the link.
+fn note_shared_names(specs: &[ServiceSpec], stack: &str, notes: &Notes) {
+    let mut called: BTreeMap<(&str, String), BTreeSet<&str>> = BTreeMap::new();
+    for spec in specs {
+        for network in &spec.template.container.networks {
+            for name in spec.names_in(network) {
+                let services = called.entry((network.as_str(), name.to_ascii_lowercase())).or_default();
+                services.insert(short(&spec.name, stack));
+            }
+        }
+    }
+    for ((network, name), services) in called.into_iter().filter(|(_, services)| services.len() > 1) {
+        let how = format!(
+            "{} are called {name} there, by aliases or links, and everybody finds only one of them \
+             by it; give each a name of its own",
+            services.into_iter().collect::<Vec<_>>().join(" and ")
+        );
+        notes.remark(&format!("networks.{}", short(network, stack)), Verdict::Mapped(how));
     }
 }
 

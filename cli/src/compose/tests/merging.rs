@@ -337,3 +337,17 @@ fn a_service_extends_all_of_an_included_one() {
         assert!(matches!(source, MountSource::Bind(path) if path.ends_with("/sub/data")), "{source:?}");
     }
 }
+
+#[test]
+fn a_name_that_two_services_have_in_one_network_is_told() {
+    let linked = |other: &str| {
+        one(&format!(
+            "services: {{ a: {{ image: 'a:1', links: ['one:db'] }}, b: {{ image: 'b:1', links: ['{other}'] }}, \
+             one: {{ image: 'db:1' }}, two: {{ image: 'db:1' }} }}"
+        ))
+    };
+    let shared = linked("two:DB");
+    let told = verdict(&shared, "networks.default");
+    assert!(matches!(told, Verdict::Mapped(how) if how.starts_with("one and two are called db")), "{told:?}");
+    assert!(linked("one:db").remarks.iter().all(|remark| remark.path != "networks.default"));
+}
