@@ -184,6 +184,12 @@ fn container(section: &mut Section<'_>, spec: &mut ServiceSpec, known: &Known) {
             section.list(key).into_iter().filter_map(|entry| file(entry, key, section, names)).collect();
         if key == "secrets" { container.secrets = mounts } else { container.configs = mounts }
     }
+    if section.take("pre_start").is_some_and(|hooks| hooks != Value::Array(Vec::new())) {
+        // Left out, the service would start without its migration.
+        let instead = "it is not run here; write the command as pre-deploy in x-orch, or a service of \
+                       its own that this one depends on with service_completed_successfully";
+        notes.problem(&section.at("pre_start"), instead);
+    }
     for hook in ["post_start", "pre_stop"] {
         section.ignore(&[(
             hook,

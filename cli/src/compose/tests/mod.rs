@@ -265,15 +265,15 @@ fn a_service_with_a_schedule_is_a_cron_and_nobody_waits_for_it() {
     assert!(refused.problems.iter().any(|problem| problem.message.contains("rename one")), "{refused:?}");
 }
 
-/// All keys of a service in the specification's schema of June 2026.
+/// All keys of a service in the specification's schema of July 2026.
 const KEYS: &str = "annotations attach blkio_config build cap_add cap_drop cgroup cgroup_parent command configs container_name \
     cpu_count cpu_percent cpu_period cpu_quota cpu_rt_period cpu_rt_runtime cpu_shares cpus cpuset credential_spec depends_on \
     deploy develop device_cgroup_rules devices dns dns_opt dns_search domainname entrypoint env_file environment expose extends \
     external_links extra_hosts gpus group_add healthcheck hostname image init ipc isolation label_file labels links logging \
     mac_address mem_limit mem_reservation mem_swappiness memswap_limit models network_mode networks oom_kill_disable \
-    oom_score_adj pid pids_limit platform ports post_start pre_stop privileged profiles provider pull_policy pull_refresh_after \
-    read_only restart runtime scale secrets security_opt shm_size stdin_open stop_grace_period stop_signal storage_opt sysctls \
-    tmpfs tty ulimits use_api_socket user userns_mode uts volumes volumes_from working_dir";
+    oom_score_adj pid pids_limit platform ports post_start pre_start pre_stop privileged profiles provider pull_policy \
+    pull_refresh_after read_only restart runtime scale secrets security_opt shm_size stdin_open stop_grace_period stop_signal \
+    storage_opt sysctls tmpfs tty ulimits use_api_socket user userns_mode uts volumes volumes_from working_dir";
 
 #[test]
 fn every_key_of_the_specification_is_known() {
@@ -721,6 +721,7 @@ fn refusals_of_what_compose_projects_have_say_what_to_write() {
         ("web", "label_file: gone.labels", "label_file: cannot read"),
         ("web", "volumes: ['${UNSET}:/data']", "set its variable"),
         ("web", "volumes: ['conf/web:/data']", "./conf/web"),
+        ("web", "pre_start: [{ command: [migrate] }]", "pre-deploy"),
         ("web", "network_mode: 'container:vpn'", "nor a tunnel"),
         (long.as_str(), "init: true", "the stack's name"),
     ] {
