@@ -446,7 +446,12 @@ pub fn short<'a>(name: &'a str, stack: &str) -> &'a str {
 fn networks(sections: Vec<(String, Section<'_>)>, known: &mut Known) -> Vec<NetworkSpec> {
     let mut networks = Vec::new();
     for (name, mut section) in sections {
-        let (in_cluster, is_external) = named(&name, &mut section, known);
+        let (mut in_cluster, is_external) = named(&name, &mut section, known);
+        // `name: ${NET}` without the variable is as good as none, as in Swarm. Not so for a volume,
+        // where that would be other data.
+        if in_cluster.is_empty() {
+            in_cluster = if is_external { name.clone() } else { known.scoped(&name) };
+        }
         let driver = section.text("driver");
         let is_host = in_cluster == "host" || driver.as_deref() == Some("host");
         if driver.is_some_and(|driver| !["bridge", "overlay", "host"].contains(&&*driver)) {

@@ -351,3 +351,10 @@ fn a_name_that_two_services_have_in_one_network_is_told() {
     assert!(matches!(told, Verdict::Mapped(how) if how.starts_with("one and two are called db")), "{told:?}");
     assert!(linked("one:db").remarks.iter().all(|remark| remark.path != "networks.default"));
 }
+
+#[test]
+fn an_empty_name_of_a_network_is_as_good_as_none() {
+    let stack = one("services: { web: { image: 'web:1', networks: [back, edge] } }\n\
+         networks: { back: { name: '${UNSET}' }, edge: { name: '${UNSET}', external: true } }");
+    assert_eq!(service(&stack, "lab_web").template.container.networks, ["lab_back", "edge"]);
+}
