@@ -360,6 +360,7 @@ fn convert(mut tree: Section<'_>, mut known: Known) -> Stack {
     }
     links.iter().for_each(|link| name_as(link, &mut specs));
     share_volumes(&mut specs, &known.stack, notes);
+    note_needs_without_replicas(&specs, &known.stack, notes);
     let files =
         files.into_iter().filter_map(|file| file.map_err(|file| file.note(&specs, notes)).ok()).collect();
     take_jobs(&mut crons, &mut specs, notes);
@@ -570,6 +571,21 @@ fn name_as([from, to, alias]: &[String; 3], specs: &mut [ServiceSpec]) {
         if !names.contains(alias) {
             names.push(alias.clone());
             names.sort();
+        }
+    }
+}
+
+/// Tells of waits for a service that the files turn off with 0 replicas, which Compose skips.
+fn note_needs_without_replicas(specs: &[ServiceSpec], stack: &str, notes: &Notes) {
+    let is_off = |spec: &ServiceSpec| spec.mode == model::service::Mode::Replicated(0);
+    for spec in specs.iter().filter(|spec| !is_off(spec)) {
+        for needed in specs.iter().filter(|other| is_off(other) && spec.needs.contains(&other.name)) {
+            let how = format!(
+                "{} has no replicas, and unlike Compose this one waits until it has; take it \
+                 out here, or turn it off with a profile",
+                short(&needed.name, stack)
+            );
+            notes.remark(&format!("services.{}.depends_on", short(&spec.name, stack)), Verdict::Mapped(how));
         }
     }
 }

@@ -358,3 +358,12 @@ fn an_empty_name_of_a_network_is_as_good_as_none() {
          networks: { back: { name: '${UNSET}' }, edge: { name: '${UNSET}', external: true } }");
     assert_eq!(service(&stack, "lab_web").template.container.networks, ["lab_back", "edge"]);
 }
+
+#[test]
+fn a_wait_for_a_service_without_replicas_is_told() {
+    let stack = one("services: { web: { image: 'web:1', depends_on: [mail] }, \
+         mail: { image: 'mail:1', deploy: { replicas: 0 } }, \
+         sender: { image: 'mail:1', scale: 0, depends_on: [mail] } }");
+    assert!(matches!(verdict(&stack, "services.web.depends_on"), Verdict::Mapped(_)));
+    assert_eq!(verdict(&stack, "services.sender.depends_on"), &Verdict::Honoured);
+}
