@@ -158,16 +158,31 @@ async fn talk(stream: ExecStream, interactive: bool, has_terminal: bool) -> Resu
         }
     };
     let there = async {
+        let is_terminal = [io::stdout().is_terminal(), io::stderr().is_terminal()];
+        let mut screens = is_terminal.map(|it| (it && !has_terminal).then(Screen::default));
         loop {
             match output.next().await.map_err(|why| Failure::error(format!("the connection broke: {why}")))? {
-                Frame::Data { stderr, bytes } => match write(stderr, bytes, has_terminal).await {
-                    Ok(()) => {}
-                    Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(NO_READER),
-                    Err(error) => {
-                        return Err(Failure::error(format!("the output cannot be written: {error}")));
+                Frame::Data { stderr, bytes } => {
+                    let shown = match &mut screens[usize::from(stderr)] {
+                        Some(screen) => screen.show(&bytes),
+                        None => bytes,
+                    };
+                    match write(stderr, shown).await {
+                        Ok(()) => {}
+                        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => return Ok(NO_READER),
+                        Err(error) => {
+                            return Err(Failure::error(format!("the output cannot be written: {error}")));
+                        }
                     }
-                },
-                Frame::Exited(code) => return Ok(Code(u8::try_from(code & 0xff).unwrap_or(u8::MAX))),
+                }
+                Frame::Exited(code) => {
+                    for (stderr, screen) in [false, true].into_iter().zip(&screens) {
+                        if let Some(screen) = screen {
+                            let _ = write(stderr, screen.rest()).await;
+                        }
+                    }
+                    return Ok(Code(u8::try_from(code & 0xff).unwrap_or(u8::MAX)));
+                }
                 Frame::Failed(why) => return Err(Failure::error(why)),
                 Frame::Ready | Frame::Found { .. } | Frame::Has(_) | Frame::End | Frame::Resize(_) => {}
             }
@@ -233,19 +248,53 @@ async fn next_signal(signals: &mut Option<Signals>) -> Here {
     }
 }
 
-/// Writes the program's output. A terminal here obeys it only if the program was given it. Whoever reads it slowly keeps no key and no
-/// signal waiting.
-async fn write(stderr: bool, bytes: Bytes, has_terminal: bool) -> io::Result<()> {
+/// A terminal here that the program was not given, and that must not obey its output.
+#[derive(Default)]
+struct Screen {
+    /// The last bytes, if they are no whole character: a frame may end in the middle of one.
+    held: Vec<u8>,
+}
+
+impl Screen {
+    /// What is shown when these bytes have come.
+    fn show(&mut self, bytes: &[u8]) -> Bytes {
+        let mut all = [&self.held[..], bytes].concat();
+        let cut = all.utf8_chunks().last().map_or(0, |chunk| chunk.invalid().len());
+        self.held = all.split_off(all.len() - cut);
+        output::for_terminal(&all, true).into_owned().into()
+    }
+
+    /// What is shown when no more come.
+    fn rest(&self) -> Bytes {
+        output::for_terminal(&self.held, true).into_owned().into()
+    }
+}
+
+/// Writes the program's output. Whoever reads it slowly keeps no key and no signal waiting.
+async fn write(stderr: bool, bytes: Bytes) -> io::Result<()> {
     let write = move || {
         if stderr {
-            let mut out = io::stderr().lock();
-            let shown = output::for_terminal(&bytes, !has_terminal && out.is_terminal());
-            return out.write_all(&shown);
+            return io::stderr().lock().write_all(&bytes);
         }
         let mut out = io::stdout().lock();
-        let shown = output::for_terminal(&bytes, !has_terminal && out.is_terminal());
-        out.write_all(&shown)?;
+        out.write_all(&bytes)?;
         out.flush()
     };
     spawn_blocking(write).await?
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Screen;
+
+    #[test]
+    fn a_character_that_is_split_between_frames_is_shown_whole() {
+        let bytes = ["ü実🔬\u{202e}".as_bytes(), &b"\xff.\xe5"[..]].concat();
+        for size in 1..=bytes.len() {
+            let mut screen = Screen::default();
+            let mut shown: Vec<u8> = bytes.chunks(size).flat_map(|frame| screen.show(frame)).collect();
+            shown.extend(screen.rest());
+            assert_eq!(String::from_utf8(shown).unwrap(), "ü実🔬\u{fffd}.\u{fffd}", "{size}");
+        }
+    }
 }
