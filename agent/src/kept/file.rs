@@ -137,9 +137,11 @@ impl Position {
     pub fn read(&mut self, place: &Place) -> io::Result<Vec<u8>> {
         let (file, inode, length) = place.file(&place.current()?)?;
         if inode != self.inode {
-            let rest = place.renamed(self.inode).filter(|(_, length)| *length > self.offset);
-            let rest = rest.map_or(Ok(Vec::new()), |(file, _)| self.take(file))?;
-            if !rest.is_empty() {
+            let old = place.renamed(self.inode).filter(|(_, length)| *length >= self.offset);
+            // logrotate makes the new file, and the server writes to the old one until it is told.
+            let may_grow = old.is_some() && length == 0;
+            let rest = old.map_or(Ok(Vec::new()), |(file, _)| self.take(file))?;
+            if may_grow || !rest.is_empty() {
                 return Ok(rest);
             }
             *self = Self { inode, offset: 0 };
@@ -226,6 +228,22 @@ mod tests {
 
         fs::write(&file, "4\n").unwrap();
         assert_eq!(position.read(&place).unwrap(), b"4\n", "after it was emptied");
+    }
+
+    #[test]
+    fn a_renamed_file_is_read_on_until_the_new_one_is_written_to() {
+        let (_root, place, file) = world();
+        let (mut position, old) = (Position::default(), file.with_extension("log.1"));
+        write(&file, "one\n");
+        assert_eq!(position.read(&place).unwrap(), b"one\n");
+        fs::rename(&file, &old).unwrap();
+        File::create(&file).unwrap();
+        assert!(position.read(&place).unwrap().is_empty());
+
+        write(&old, "two\n");
+        assert_eq!(position.read(&place).unwrap(), b"two\n");
+        write(&file, "three\n");
+        assert_eq!(position.read(&place).unwrap(), b"three\n");
     }
 
     #[test]
