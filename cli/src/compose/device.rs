@@ -5,6 +5,9 @@ use serde_json::Value;
 
 use super::section::{Notes, Section, Verdict, scalar};
 
+/// The capabilities for which Docker gives a GPU.
+const OF_GPUS: [&str; 8] = [GPU, "nvidia", "compute", "compat32", "graphics", "utility", "video", "display"];
+
 /// `deploy.resources.reservations.devices`, and `gpus` beside the image.
 pub(super) fn devices(section: &mut Section<'_>, key: &str, counted: &mut Counts) {
     let (path, notes) = (section.at(key), section.notes);
@@ -25,7 +28,7 @@ pub(super) fn devices(section: &mut Section<'_>, key: &str, counted: &mut Counts
             by_cdi(&ids, &path, notes, counted);
             continue;
         }
-        if !capabilities.is_empty() && !capabilities.iter().any(|name| name == GPU) {
+        if !capabilities.is_empty() && !capabilities.iter().any(|name| OF_GPUS.contains(&name.as_str())) {
             notes.problem(
                 &path,
                 "GPUs are known here; for others write driver: cdi, and device_ids: [VENDOR/CLASS=NAME]",

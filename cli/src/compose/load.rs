@@ -445,9 +445,18 @@ fn prepare_keys(service: &mut Map<String, Value>, directory: &Path) {
     }
 }
 
-/// Makes a mapping of a list of `KEY=VALUE`.
+/// Makes a mapping of a list of `KEY=VALUE`, and one text of the addresses of a host.
 fn to_mapping(key: &str, value: Option<&mut Value>) {
     let Some(value) = value else { return };
+    if let Some(hosts) = value.as_object_mut().filter(|_| key == "extra_hosts") {
+        for addresses in hosts.values_mut() {
+            let all: Option<Vec<String>> =
+                addresses.as_array().and_then(|all| all.iter().map(scalar).collect());
+            if let Some(all) = all {
+                *addresses = Value::String(all.join(","));
+            }
+        }
+    }
     let Value::Array(lines) = value else { return };
     // Whoever reads the service says what is wrong with other lists.
     let Some(lines) = lines.iter().map(scalar).collect::<Option<Vec<String>>>() else { return };

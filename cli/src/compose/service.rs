@@ -379,7 +379,7 @@ fn networks(name: &str, section: &mut Section<'_>, spec: &mut ServiceSpec, known
                     ("mac_address", "containers get their own"),
                     ("interface_name", "interfaces are named by the engine"),
                     ("driver_opts", "networks of the cluster have no drivers"),
-                    ("priority", "list the first one first"),
+                    ("priority", "networks written as a list keep their order; a mapping is sorted by name"),
                     ("gw_priority", "the first one leads outside"),
                 ]);
                 settings.finish();
@@ -388,13 +388,13 @@ fn networks(name: &str, section: &mut Section<'_>, spec: &mut ServiceSpec, known
         }
     }
     let mode = section.text("network_mode");
-    if matches!(mode.as_deref(), Some("host" | "bridge")) && !wanted.is_empty() {
+    if matches!(mode.as_deref(), Some("host" | "bridge" | "default")) && !wanted.is_empty() {
         notes.remark(&path, Verdict::Ignored("with network_mode it is in none; write one of them".into()));
     }
     match mode.as_deref() {
         None | Some("") => {}
         Some("host") => container.security.network_host = true,
-        Some("bridge") => {
+        Some("bridge" | "default") => {
             let how = "it is in no network of the stack, so it finds no service by name, links or not";
             return notes.remark(&section.at("network_mode"), Verdict::Mapped(how.into()));
         }
@@ -484,6 +484,11 @@ fn security(section: &mut Section<'_>, spec: &mut ServiceSpec) {
         *field = match section.text(key).as_deref() {
             Some("host") => true,
             None | Some("private" | "shareable" | "") => false,
+            Some("none") if key == "ipc" => {
+                let how = "as private: it shares nothing with others, but has a /dev/shm of its own";
+                notes.remark(&section.at(key), Verdict::Mapped(how.into()));
+                false
+            }
             Some(other) => {
                 notes.problem(
                     &section.at(key),

@@ -326,7 +326,7 @@ networks: { proxy: { external: { name: edge } } }
 #[test]
 fn a_list_loses_nothing_that_is_no_text() {
     let text = "services:\n  web:\n    image: web:1\n    command:\n      - --level: debug\n    environment:\n      - A: 1\n    \
-                extra_hosts: { db: ['192.0.2.1', '192.0.2.2'] }\n    volumes: [{ type: volume, source: d, target: /d, volume: { subpath: x } }]\nvolumes: { d: {} }\n";
+                extra_hosts: { db: ['192.0.2.1', ['192.0.2.2']] }\n    volumes: [{ type: volume, source: d, target: /d, volume: { subpath: x } }]\nvolumes: { d: {} }\n";
     let paths: Vec<String> =
         stack_of(text).unwrap_err().problems.into_iter().map(|problem| problem.path).collect();
     let service = |path: &str| format!("services.web.{path}");
@@ -688,6 +688,19 @@ fn attributes_of_nodes_may_have_capitals_and_no_network_is_not_the_hosts() {
     assert_eq!(read, ["node.labels.Rack==A", "node.hostname!=B", "node.class==server"]);
     let alone = stack_of("services: { db: { image: 'db:1', network_mode: none } }");
     assert!(alone.unwrap_err().to_string().contains("internal: true"));
+}
+
+#[test]
+fn rarer_spellings_of_hosts_networks_ipc_and_gpus_are_taken() {
+    let stack = one("services: { a: { image: 'a:1', extra_hosts: { db: ['192.0.2.1', '192.0.2.2'] }, \
+                     network_mode: default, ipc: none, gpus: [{ count: 2, capabilities: [compute] }] } }");
+    let container = &service(&stack, "lab_a").template.container;
+    assert_eq!(container.runtime.hosts["db"], "192.0.2.1");
+    assert!(container.networks.is_empty() && !container.security.ipc_host);
+    assert_eq!(container.counted.get("gpu"), Some(&2));
+    for key in ["extra_hosts", "network_mode", "ipc"] {
+        assert!(matches!(verdict(&stack, &format!("services.a.{key}")), Verdict::Mapped(_)), "{key}");
+    }
 }
 
 #[test]
