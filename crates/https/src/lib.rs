@@ -118,13 +118,18 @@ pub fn client_through(
 }
 
 /// `NO_PROXY` without the `*.` and the ports that dockerd takes, and the library would look for in
-/// names. A host is then exempt on all ports.
+/// names. A host is then exempt on all ports. Loopback always is: a proxy would take it for its
+/// own.
 fn plain_hosts(list: &str) -> String {
     let plain = list.split(',').map(str::trim).map(|entry| {
+        // For the library it stands for names only.
+        if entry == "*" {
+            return "*,0.0.0.0/0,::/0";
+        }
         let entry = entry.strip_prefix('*').filter(|rest| rest.starts_with('.')).unwrap_or(entry);
         entry.split_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).map_or(entry, |(host, _)| host)
     });
-    plain.collect::<Vec<_>>().join(",")
+    plain.chain(["localhost,127.0.0.0/8,::1"]).collect::<Vec<_>>().join(",")
 }
 
 /// Asks, and reads an answer of so many bytes at most.
@@ -200,6 +205,6 @@ mod tests {
     #[test]
     fn hosts_are_exempt_from_a_proxy_as_for_dockerd() {
         let plain = super::plain_hosts("*.site.example, registry:5000,*,::1,10.0.0.0/8");
-        assert_eq!(plain, ".site.example,registry,*,::1,10.0.0.0/8");
+        assert_eq!(plain, ".site.example,registry,*,0.0.0.0/0,::/0,::1,10.0.0.0/8,localhost,127.0.0.0/8,::1");
     }
 }
