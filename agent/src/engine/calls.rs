@@ -29,7 +29,7 @@ use time::OffsetDateTime;
 use super::{
     Engine, cause, create,
     credentials::{self, Login},
-    error::{Doing, sorted, within},
+    error::{DISK_FULL, Doing, sorted, within},
     hold::Holds,
     images::repository,
     places, view,
@@ -126,12 +126,23 @@ impl Engine {
             kind: EngineErrorKind::Timeout,
             message: format!("the pull has made no progress for {} s", STALLED.as_secs()),
         };
-        while let Some(step) =
-            tokio::time::timeout(STALLED, progress.try_next()).await.map_err(stalled)?.map_err(pulling)?
-        {
-            if let Some(message) = step.error_detail.and_then(|detail| detail.message) {
-                return Err(pulling(DockerError::DockerStreamError { error: message }));
+        let failure: Option<EngineError> = loop {
+            match tokio::time::timeout(STALLED, progress.try_next()).await {
+                Ok(Ok(Some(step))) => {
+                    if let Some(error) = step.error_detail.and_then(|detail| detail.message) {
+                        break Some(pulling(DockerError::DockerStreamError { error }));
+                    }
+                }
+                Ok(Ok(None)) => break None,
+                Ok(Err(error)) => break Some(pulling(error)),
+                Err(elapsed) => break Some(stalled(elapsed)),
             }
+        };
+        if let Some(error) = failure {
+            if error.message.contains(DISK_FULL) {
+                self.make_all_room().await;
+            }
+            return Err(error);
         }
         // Again: the pull may have taken long.
         self.reserve_image(image);

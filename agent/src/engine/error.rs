@@ -59,9 +59,11 @@ const NO_SUCH_IMAGE: [&str; 7] = [
     "no matching manifest",
     "requested access to the resource is denied",
 ];
+/// Of bytes or of inodes.
+pub(super) const DISK_FULL: &str = "no space left on device";
 /// What stays so until somebody changes it on this node.
 const BLOCKED: [&str; 4] =
-    ["no space left on device", "HTTP response to HTTPS client", "x509: ", "failed to verify certificate"];
+    [DISK_FULL, "HTTP response to HTTPS client", "x509: ", "failed to verify certificate"];
 
 /// The names that stand beside these may have any word in them.
 const NOT_THERE: [&str; 3] = ["no such container", "no such image", "no such volume"];

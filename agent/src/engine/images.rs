@@ -149,16 +149,20 @@ impl Engine {
         if !is_above(&root, images.max_used) {
             return;
         }
-        match self.remove_unneeded(images, &root).await {
-            Ok(0) => {}
-            Ok(removed) => {
-                tracing::info!(removed, "images that no service needs were removed: the disk is nearly full")
-            }
-            Err(error) => tracing::warn!(%error, "images that no service needs could not be removed"),
+        log_removal(self.remove_unneeded(images, Some(&root)).await);
+    }
+
+    /// Removes all images that no service needs, after a pull that did not fit. The engine has
+    /// given back what came of it, so the disk may not look full, and nobody says how much was
+    /// missing.
+    pub(super) async fn make_all_room(&self) {
+        if let Some(images) = self.0.images.as_ref().filter(|images| images.max_used < 100) {
+            log_removal(self.remove_unneeded(images, None).await);
         }
     }
 
-    async fn remove_unneeded(&self, images: &Images, root: &str) -> Result<usize, DockerError> {
+    /// Until the disk of `root` has room again; without one, all of them.
+    async fn remove_unneeded(&self, images: &Images, root: Option<&str>) -> Result<usize, DockerError> {
         let client = self.client().await?;
         let all = ListContainersOptionsBuilder::new().all(true).build();
         let containers = client.list_containers(Some(all)).await?;
@@ -208,11 +212,21 @@ impl Engine {
             }
             tracing::info!(image, "removed an image that no service needs");
             images.forget(&image).await;
-            if !is_above(root, images.max_used.saturating_sub(ROOM)) {
+            if root.is_some_and(|root| !is_above(root, images.max_used.saturating_sub(ROOM))) {
                 break;
             }
         }
         Ok(removed)
+    }
+}
+
+fn log_removal(outcome: Result<usize, DockerError>) {
+    match outcome {
+        Ok(0) => {}
+        Ok(removed) => {
+            tracing::info!(removed, "images that no service needs were removed: the disk is nearly full");
+        }
+        Err(error) => tracing::warn!(%error, "images that no service needs could not be removed"),
     }
 }
 
@@ -327,7 +341,11 @@ mod tests {
                 None if call.starts_with("GET /containers/json") => (200, containers.clone()),
                 None => (200, json!([])),
             });
-            assert_eq!(engine.remove_unneeded(&images, "/nowhere").await.unwrap(), removed, "{previous}");
+            assert_eq!(
+                engine.remove_unneeded(&images, Some("/nowhere")).await.unwrap(),
+                removed,
+                "{previous}"
+            );
         }
     }
 
@@ -346,12 +364,34 @@ mod tests {
         }
         engine.call(EngineCall::FindImage { images: vec![found.into()], binds: Vec::new() }).await.unwrap();
         engine.call(EngineCall::Pull { image: pulled.into(), login: None, from: None }).await.unwrap();
-        assert_eq!(engine.remove_unneeded(images, "/nowhere").await.unwrap(), 0);
+        assert_eq!(engine.remove_unneeded(images, Some("/nowhere")).await.unwrap(), 0);
         for image in [found, third, fourth] {
             images.used(image).await;
         }
-        assert_eq!(engine.remove_unneeded(images, "/nowhere").await.unwrap(), 1);
+        assert_eq!(engine.remove_unneeded(images, Some("/nowhere")).await.unwrap(), 1);
         assert_eq!(images.fetched_as(found), None);
+    }
+
+    #[tokio::test]
+    async fn a_pull_that_does_not_fit_makes_room_for_the_next_try() {
+        let full = "write /var/lib/docker/tmp/x: no space left on device";
+        for (message, max_used, left) in [(full, MAX_USED, 2), (full, 100, 4), ("no such host", MAX_USED, 4)]
+        {
+            let place = tempfile::tempdir().unwrap();
+            let mut engine = scripted(move |call| match call {
+                _ if call.starts_with("POST") => (500, json!({ "message": message })),
+                _ if call.starts_with("GET /images/") => (200, json!({})),
+                _ => (200, json!([])),
+            });
+            Arc::get_mut(&mut engine.0).unwrap().images = Some(Images::new(place.path(), max_used));
+            let images = engine.0.images.as_ref().unwrap();
+            for image in ["r/web:1", "r/web:2", "r/web:3", "r/web:4"] {
+                images.fetched(image).await;
+            }
+            let pull = EngineCall::Pull { image: "r/web:5".into(), login: None, from: None };
+            engine.call(pull).await.unwrap_err();
+            assert_eq!(images.wanted().len(), left, "{message}, {max_used} %");
+        }
     }
 
     #[tokio::test]
