@@ -35,6 +35,10 @@ impl Engine {
             }
             // Such as "Loaded image: lab/web:1".
             let said = step.stream.unwrap_or_default();
+            // The containerd image store says this among the names, and reports no error.
+            if said.starts_with("Error unpacking image ") {
+                return Err(said.trim().to_owned());
+            }
             loaded.extend(said.trim().split_once(": ").map(|(_, name)| name.to_owned()));
         }
         Ok(loaded)
@@ -44,4 +48,20 @@ impl Engine {
 /// What went wrong, for people.
 pub(super) fn words(error: DockerError) -> String {
     sorted(Doing::Use, &error).message
+}
+
+#[cfg(test)]
+mod tests {
+    use futures_util::stream::empty;
+    use serde_json::json;
+
+    use crate::engine::testing::scripted;
+
+    #[tokio::test]
+    async fn an_image_that_cannot_be_unpacked_is_not_loaded() {
+        let engine = |line: &'static str| scripted(move |_| (200, json!({ "stream": format!("{line}\n") })));
+        assert_eq!(engine("Loaded image: lab/web:1").load(empty()).await.unwrap(), ["lab/web:1"]);
+        let full = "Error unpacking image lab/web:1: write /var/lib/containerd/x: no space left on device";
+        assert_eq!(engine(full).load(empty()).await.unwrap_err(), full);
+    }
 }
