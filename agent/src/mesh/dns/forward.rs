@@ -1,5 +1,5 @@
 //! Questions that are not ours: asked of the host's resolvers, or of those that the container brings along,
-//! byte for byte but for the number.
+//! byte for byte but for the number and a cookie.
 
 use std::{
     collections::BTreeMap,

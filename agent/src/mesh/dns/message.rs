@@ -6,7 +6,7 @@ use hickory_proto::{
     op::{Edns, Message, MessageType, OpCode, Query, ResponseCode},
     rr::{
         DNSClass, Name, RData, Record, RecordType,
-        rdata::{A, SOA},
+        rdata::{A, SOA, opt::EdnsCode},
     },
 };
 use mesh::names::{Kind, NEGATIVE_TTL, Reply};
@@ -74,6 +74,21 @@ impl Question {
         answer.to_vec().ok()
     }
 
+    /// The question for a resolver; `None` when it goes there as it came.
+    ///
+    /// A cookie (RFC 7873) is between a client and one server. c-ares would take a resolver's for
+    /// ours, and from then on drop all answers that have none, as ours do.
+    pub fn without_cookie(&self) -> Option<Vec<u8>> {
+        self.message.edns.as_ref()?.option(EdnsCode::Cookie)?;
+        // A signature covers the cookie.
+        if self.kind().is_none() || self.message.signature.is_some() || !self.message.additionals.is_empty() {
+            return None;
+        }
+        let mut message = self.message.clone();
+        message.edns.as_mut()?.options_mut().remove(EdnsCode::Cookie);
+        message.to_vec().ok()
+    }
+
     /// Nobody could say.
     pub fn failure(&self) -> Option<Vec<u8>> {
         let mut answer = self.blank();
@@ -115,7 +130,24 @@ fn seconds(span: Duration) -> u32 {
 
 #[cfg(test)]
 mod tests {
+    use hickory_proto::rr::rdata::opt::EdnsOption;
+
     use super::*;
+
+    #[test]
+    fn a_question_for_a_resolver_loses_its_cookie_and_nothing_else() {
+        let mut asked = Message::query();
+        asked.add_query(Query::query(Name::from_ascii("wWw.example.").expect("a name"), RecordType::A));
+        let mut edns = Edns::new();
+        edns.set_max_payload(1400).set_dnssec_ok(true);
+        asked.edns = Some(edns.clone());
+        let plain = asked.to_vec().expect("encoded");
+        edns.options_mut().insert(EdnsOption::Unknown(EdnsCode::Cookie.into(), vec![7; 8]));
+        asked.edns = Some(edns);
+        let changed = |bytes: &[u8]| Question::read(bytes).expect("a question").without_cookie();
+        assert_eq!(changed(&plain), None);
+        assert_eq!(changed(&asked.to_vec().expect("encoded")), Some(plain));
+    }
 
     #[test]
     fn all_of_many_replicas_are_told_by_tcp_and_a_datagram_says_that_it_has_only_some() {

@@ -170,6 +170,8 @@ impl Server {
             return Some(answer);
         }
         let number = self.proxy.random.next() as u16;
+        let changed = question.without_cookie();
+        let bytes = changed.as_deref().unwrap_or(bytes);
         let forwarded = self.forwarder.ask(self.resolvers_of(asker), bytes, by_tcp, number).await;
         forwarded.or_else(|| question.failure())
     }
