@@ -294,6 +294,20 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn what_follows_urgent_data_arrives_after_the_kernel_took_over() {
+        let (mut outside, client) = pair().await;
+        let (backend, mut server) = pair().await;
+        outside.write_all(b"before ").await.unwrap();
+        rustix::net::send(&outside, b"!", rustix::net::SendFlags::OOB).unwrap();
+        outside.write_all(b"after").await.unwrap();
+        outside.shutdown().await.unwrap();
+        splice::forward(&client, &backend).await.unwrap();
+        let mut all = String::new();
+        server.read_to_string(&mut all).await.unwrap();
+        assert_eq!(all, "before after");
+    }
+
+    #[tokio::test]
     async fn bulk_arrives_whole_after_the_kernel_took_over() {
         check(20 << 20).await;
     }

@@ -43,7 +43,20 @@ pub async fn forward(from: &TcpStream, to: &TcpStream) -> io::Result<Forwarded> 
 }
 
 async fn fill(from: &TcpStream, inlet: &OwnedFd, size: usize) -> io::Result<usize> {
-    from.async_io(Interest::READABLE, || moved(from, inlet, size)).await
+    let filled = || match moved(from, inlet, size) {
+        Ok(0) => copied(from, inlet),
+        Err(error) if error.kind() == io::ErrorKind::WouldBlock => copied(from, inlet),
+        other => other,
+    };
+    from.async_io(Interest::READABLE, filled).await
+}
+
+/// `splice` stops for good at a byte of urgent data, as if nothing more had come. A read steps over
+/// it. The pipe is empty, so it takes all that was read.
+fn copied(from: &TcpStream, inlet: &OwnedFd) -> io::Result<usize> {
+    let mut bytes = [0_u8; 512];
+    let length = rustix::io::read(from, &mut bytes)?;
+    Ok(rustix::io::write(inlet, &bytes[..length])?)
 }
 
 async fn empty(outlet: &OwnedFd, to: &TcpStream, held: usize) -> io::Result<usize> {
