@@ -20,7 +20,7 @@ use bollard::models::{
 use super::view;
 use crate::network::plan::engine_name;
 use model::{
-    container::{ContainerSpec, Healthcheck, Mount, MountSource, PortSpec, Protocol, Tmpfs},
+    container::{ContainerSpec, Healthcheck, Mount, MountSource, PortSpec, Tmpfs},
     security::{Device, Security},
 };
 
@@ -260,11 +260,7 @@ pub(super) fn file(source: &Path, target: String) -> DockerMount {
 }
 
 fn port_key(port: &PortSpec) -> String {
-    let protocol = match port.protocol {
-        Protocol::Tcp => "tcp",
-        Protocol::Udp => "udp",
-    };
-    format!("{}/{protocol}", port.target)
+    format!("{}/{}", port.target, port.protocol)
 }
 
 fn port_bindings(ports: &[PortSpec]) -> PortMap {

@@ -92,11 +92,8 @@ pub fn node(view: &NodeView, services: &BTreeMap<ServiceId, String>, now: Cluste
     let mut lines = vec![
         field("name", &facts.hostname),
         field("id", node.id),
-        field(
-            "state",
-            format!("{} for {}{}", event::node_state(node.state), age::since(node.since, now), reason(node)),
-        ),
-        field("availability", rows::availability(node.spec.availability)),
+        field("state", format!("{} for {}{}", node.state, age::since(node.since, now), reason(node))),
+        field("availability", node.spec.availability),
         field("class", node.spec.class),
         field("labels", none_or(rows::pairs(&node.spec.labels))),
         field("machine", format!("{} {}, kernel {}", facts.os, facts.arch, facts.kernel)),

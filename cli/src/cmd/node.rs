@@ -180,9 +180,7 @@ fn sentence(view: &NodeView) -> String {
     let labels = if spec.labels.is_empty() { "none".into() } else { rows::pairs(&spec.labels) };
     format!(
         "{}: {}, {}, labels {labels}, {tasks} tasks",
-        view.node.facts.hostname,
-        rows::availability(spec.availability),
-        spec.class
+        view.node.facts.hostname, spec.availability, spec.class
     )
 }
 

@@ -1,10 +1,9 @@
 //! Events as lines.
 
 use model::{
-    event::{Event, EventKind, ObjectChange},
+    event::{Event, EventKind},
     id::NodeId,
     item::ItemKind,
-    node::NodeState,
     printable::on_one_line,
     service::{RolloutState, Slot},
     task::Health,
@@ -27,8 +26,8 @@ pub fn line(event: &Event) -> String {
 pub fn row(event: &Event, node: impl Fn(NodeId) -> String) -> Table {
     let none = String::new;
     let (kind, name, service, on, state) = match &event.kind {
-        EventKind::Service { name, change: how, .. } => {
-            ("service", name.clone(), name.clone(), none(), change(*how).into())
+        EventKind::Service { name, change, .. } => {
+            ("service", name.clone(), name.clone(), none(), change.to_string())
         }
         EventKind::Rollout { name, state, .. } => {
             ("rollout", name.clone(), name.clone(), none(), rollout(*state).into())
@@ -41,22 +40,20 @@ pub fn row(event: &Event, node: impl Fn(NodeId) -> String) -> Table {
             state.to_string(),
         ),
         EventKind::Node { name, state, .. } => {
-            ("node", name.clone(), none(), name.clone(), node_state(*state).into())
+            ("node", name.clone(), none(), name.clone(), state.to_string())
         }
-        EventKind::Member { name, change: how, .. } => {
-            ("manager", name.clone(), none(), none(), change(*how).into())
+        EventKind::Member { name, change, .. } => {
+            ("manager", name.clone(), none(), none(), change.to_string())
         }
-        EventKind::Network { name, change: how, .. } => {
-            ("network", name.clone(), none(), none(), change(*how).into())
+        EventKind::Network { name, change, .. } => {
+            ("network", name.clone(), none(), none(), change.to_string())
         }
-        EventKind::Token { id, change: how } => {
-            ("token", id.to_string(), none(), none(), change(*how).into())
+        EventKind::Token { id, change } => ("token", id.to_string(), none(), none(), change.to_string()),
+        EventKind::Item { kind: ItemKind::Secret, name, change } => {
+            ("secret", name.clone(), none(), none(), change.to_string())
         }
-        EventKind::Item { kind: ItemKind::Secret, name, change: how } => {
-            ("secret", name.clone(), none(), none(), change(*how).into())
-        }
-        EventKind::Item { kind: ItemKind::Config, name, change: how } => {
-            ("config", name.clone(), none(), none(), change(*how).into())
+        EventKind::Item { kind: ItemKind::Config, name, change } => {
+            ("config", name.clone(), none(), none(), change.to_string())
         }
     };
     let mut table = Table::new(["REVISION", "TIME", "KIND", "NAME", "SERVICE", "NODE", "STATE", "MESSAGE"]);
@@ -68,18 +65,18 @@ pub fn row(event: &Event, node: impl Fn(NodeId) -> String) -> Table {
 /// What happened to what.
 pub fn what(kind: &EventKind) -> String {
     match kind {
-        EventKind::Service { name, change: how, .. } => format!("service {name} {}", change(*how)),
+        EventKind::Service { name, change, .. } => format!("service {name} {change}"),
         EventKind::Rollout { name, state, .. } => format!("service {name} rollout {}", rollout(*state)),
         EventKind::Task { id, name, slot, state, health, .. } => {
             format!("task {} ({id}) {state}{}", task_name(name, *slot), health_note(*health))
         }
-        EventKind::Node { name, change: how, state, .. } => {
-            format!("node {name} {}, {}", change(*how), node_state(*state))
+        EventKind::Node { name, change, state, .. } => {
+            format!("node {name} {change}, {state}")
         }
-        EventKind::Member { id, name, change: how } => format!("manager {name} ({id}) {}", change(*how)),
-        EventKind::Network { name, change: how, .. } => format!("network {name} {}", change(*how)),
-        EventKind::Token { id, change: how } => format!("token {id} {}", change(*how)),
-        EventKind::Item { kind, name, change: how } => format!("{kind} {name} {}", change(*how)),
+        EventKind::Member { id, name, change } => format!("manager {name} ({id}) {change}"),
+        EventKind::Network { name, change, .. } => format!("network {name} {change}"),
+        EventKind::Token { id, change } => format!("token {id} {change}"),
+        EventKind::Item { kind, name, change } => format!("{kind} {name} {change}"),
     }
 }
 
@@ -100,15 +97,6 @@ pub fn rollout(state: RolloutState) -> &'static str {
     }
 }
 
-/// A node's state in a word.
-pub fn node_state(state: NodeState) -> &'static str {
-    match state {
-        NodeState::Joining => "joining",
-        NodeState::Ready => "ready",
-        NodeState::Down => "down",
-    }
-}
-
 /// The health check's word, where there is a check.
 pub fn health_note(health: Health) -> &'static str {
     match health {
@@ -117,13 +105,5 @@ pub fn health_note(health: Health) -> &'static str {
         Health::Healthy => ", healthy",
         Health::Unhealthy => ", unhealthy",
         Health::Unready => ", not ready",
-    }
-}
-
-fn change(change: ObjectChange) -> &'static str {
-    match change {
-        ObjectChange::Created => "created",
-        ObjectChange::Updated => "updated",
-        ObjectChange::Removed => "removed",
     }
 }

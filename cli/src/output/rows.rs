@@ -4,11 +4,10 @@ use std::fmt::Display;
 
 use model::{
     cluster::Token,
-    container::Protocol,
     deployer::DeployTokenView,
     freeze::FreezeView,
     network::AddressPool,
-    node::{Availability, Node},
+    node::Node,
     registry::LoginKind,
     request::{
         EndpointsView, JoinerView, MemberStatus, NetworkView, NodeView, RegistrySaid, RegistryView,
@@ -75,9 +74,9 @@ pub fn nodes(views: &[NodeView], now: ClusterTime) -> Table {
         table.row([
             node.id.to_string(),
             facts.hostname.clone(),
-            event::node_state(node.state).into(),
+            node.state.to_string(),
             age::since(node.since, now),
-            availability(node.spec.availability).into(),
+            node.spec.availability.to_string(),
             node.spec.class.to_string(),
             tasks.to_string(),
             format!("{}/{}", cores(view.reserved.0), cores(facts.cpu_millis)),
@@ -322,27 +321,12 @@ pub fn mode(mode: Mode) -> &'static str {
     }
 }
 
-/// An availability in a word.
-pub fn availability(availability: Availability) -> &'static str {
-    match availability {
-        Availability::Active => "active",
-        Availability::Pause => "pause",
-        Availability::Drain => "drain",
-    }
-}
-
 /// `80:8080/http, 5432:5432/tcp, host 53:53/udp`: those of the ingress nodes first.
 pub fn published(spec: &ServiceSpec) -> String {
     let shared = spec.ports.iter().map(ingress_port);
-    let own = spec.template.container.ports.iter().map(|port| {
-        let protocol = match port.protocol {
-            Protocol::Tcp => "tcp",
-            Protocol::Udp => "udp",
-        };
-        match port.published {
-            0 => format!("host {}/{protocol}", port.target),
-            published => format!("host {published}:{}/{protocol}", port.target),
-        }
+    let own = spec.template.container.ports.iter().map(|port| match port.published {
+        0 => format!("host {}/{}", port.target, port.protocol),
+        published => format!("host {published}:{}/{}", port.target, port.protocol),
     });
     shared.chain(own).collect::<Vec<_>>().join(", ")
 }

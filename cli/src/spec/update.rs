@@ -259,9 +259,10 @@ fn is_port((published, target): (u16, u16), protocol: Protocol, text: &str) -> b
         });
         return meant.is_ok_and(|it| (it.0 == published || it.0 == 0) && (it.1, it.2) == (target, protocol));
     }
-    let (numbers, name) = text.split_once('/').unwrap_or((text, protocol_name(protocol)));
+    let protocol = protocol.to_string();
+    let (numbers, name) = text.split_once('/').unwrap_or((text, protocol.as_str()));
     let is_it = numbers == target.to_string() || numbers == format!("{published}:{target}");
-    is_it && name == protocol_name(protocol)
+    is_it && name == protocol
 }
 
 /// Whether a port has the hosts and the path that a text names; all have, if it names no HTTP.
@@ -272,13 +273,6 @@ fn is_route(port: &IngressPort, text: &str) -> bool {
 
 fn hosts_and_path(port: &IngressPort) -> Option<(Vec<String>, String)> {
     port.http.as_ref().map(|http| (http.hosts.clone(), http.path.clone()))
-}
-
-fn protocol_name(protocol: Protocol) -> &'static str {
-    match protocol {
-        Protocol::Tcp => "tcp",
-        Protocol::Udp => "udp",
-    }
 }
 
 /// Adds what may be at several paths of a container, such as a secret or a device. One that is there

@@ -377,6 +377,8 @@ pub enum Protocol {
     Udp,
 }
 
+display_as_stored!(Protocol);
+
 /// A port of the container published on its node.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

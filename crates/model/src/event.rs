@@ -151,6 +151,8 @@ pub enum ObjectChange {
     Removed,
 }
 
+display_as_stored!(ObjectChange);
+
 /// What somebody did to a service, where its event says [`ObjectChange::Updated`].
 ///
 /// Events count in the hash of the state, so managers of all versions must write the same: this is

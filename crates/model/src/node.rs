@@ -30,6 +30,8 @@ pub enum Availability {
     Drain,
 }
 
+display_as_stored!(Availability);
+
 /// How patient the managers are with a silent node.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -193,6 +195,8 @@ pub enum NodeState {
     /// Silent for longer than its class allows.
     Down,
 }
+
+display_as_stored!(NodeState);
 
 /// Counts the registrations of a node, from 1; raised when an agent without its ledger (or after a reboot) registers.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

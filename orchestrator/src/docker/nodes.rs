@@ -265,11 +265,7 @@ impl Machine {
             "Spec": {
                 "Labels": node.spec.labels,
                 "Role": self.role(),
-                "Availability": match node.spec.availability {
-                    Availability::Active => "active",
-                    Availability::Pause => "pause",
-                    Availability::Drain => "drain",
-                },
+                "Availability": node.spec.availability,
             },
             "Description": {
                 "Hostname": facts.hostname,

@@ -256,10 +256,6 @@ fn files(kind: ItemKind, mounts: &[FileMount]) -> Vec<Value> {
 /// Ports, those of all ingress nodes first.
 pub fn published(ingress: &[IngressPort], host: &[PortSpec]) -> Vec<Value> {
     let port = |protocol: Protocol, target: u16, published: u16, mode: &str| {
-        let protocol = match protocol {
-            Protocol::Tcp => "tcp",
-            Protocol::Udp => "udp",
-        };
         // One that nobody chose is no number: Ansible compares it with none.
         let published = (published > 0).then_some(published);
         json!({ "Protocol": protocol, "TargetPort": target, "PublishedPort": published, "PublishMode": mode })
