@@ -5,7 +5,7 @@
 
 use std::{collections::BTreeMap, fmt, str::FromStr, time::Duration};
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+use serde::{Deserialize, Serialize};
 
 pub use crate::text::MAX_USER_NAME;
 use crate::{deployer::DeployTokenSpec, id::UserId, identity::Identity, node::Node, time::ClusterTime};
@@ -138,17 +138,7 @@ impl FromStr for UserRole {
     }
 }
 
-impl Serialize for UserRole {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_str(self)
-    }
-}
-
-impl<'de> Deserialize<'de> for UserRole {
-    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        String::deserialize(deserializer)?.parse().map_err(de::Error::custom)
-    }
-}
+stored_as_text!(UserRole);
 
 /// What an admin declares of a new user.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -21,6 +21,31 @@ macro_rules! display_as_stored {
     };
 }
 
+/// Stored as the text that `Display` writes and `FromStr` reads. With a number's type and its
+/// method of `Serializer`: as that number, in formats that are not for people.
+macro_rules! stored_as_text {
+    ($name:ident $(, $number:ident, $write:ident)?) => {
+        impl serde::Serialize for $name {
+            fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+                $(if !serializer.is_human_readable() {
+                    return serializer.$write(self.0);
+                })?
+                serializer.collect_str(self)
+            }
+        }
+
+        impl<'de> serde::Deserialize<'de> for $name {
+            fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+                $(if !deserializer.is_human_readable() {
+                    return <$number as serde::Deserialize>::deserialize(deserializer).map(Self);
+                })?
+                let text: String = serde::Deserialize::deserialize(deserializer)?;
+                text.parse().map_err(serde::de::Error::custom)
+            }
+        }
+    };
+}
+
 pub mod access;
 pub mod acme;
 pub mod alert;

@@ -2,7 +2,7 @@
 
 use std::{fmt, str::FromStr};
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+use serde::{Deserialize, Serialize};
 
 use crate::node::Node;
 
@@ -148,24 +148,8 @@ impl FromStr for Constraint {
     }
 }
 
-macro_rules! serde_as_text {
-    ($name:ident) => {
-        impl Serialize for $name {
-            fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-                serializer.collect_str(self)
-            }
-        }
-
-        impl<'de> Deserialize<'de> for $name {
-            fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-                String::deserialize(deserializer)?.parse().map_err(de::Error::custom)
-            }
-        }
-    };
-}
-
-serde_as_text!(Attribute);
-serde_as_text!(Constraint);
+stored_as_text!(Attribute);
+stored_as_text!(Constraint);
 
 /// Where tasks may and should run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
