@@ -279,7 +279,15 @@ fn verdict(
     if is_rescaled || made.is_some_and(|release| release.result == ReleaseResult::Superseded) {
         return Verdict::Superseded;
     }
+    let was_taken_back =
+        made.is_some_and(|it| matches!(it.result, ReleaseResult::RolledBack | ReleaseResult::Aborted));
     match ours.map(|rollout| (rollout.state, rollout)) {
+        // This is no way back, so it is somebody's later release, whose success is not this one's.
+        Some((RolloutState::Updating | RolloutState::AwaitingPromotion | RolloutState::Done, _))
+            if was_taken_back =>
+        {
+            return Verdict::Superseded;
+        }
         Some((RolloutState::Paused, rollout)) => {
             let (name, why) = (&view.service.spec.name, failure(view, rollout, nodes));
             let to = if rollout.is_paused_rollback() { " --to NUMBER" } else { "" };

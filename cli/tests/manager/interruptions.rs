@@ -1,16 +1,20 @@
 //! What comes in between while a command runs.
 
+use std::sync::Arc;
+
 use cli::context::{Context, Contexts};
 use model::{
     id::ClusterId,
-    request::{ApiError, ErrorCode, Request, Response},
+    request::{ApiError, ErrorCode, Request, Response, ServiceView},
+    service::{Release, ReleaseResult, RolloutState, TemplateVersion},
     task::TaskState,
 };
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::{
     fake::{Site, within},
-    objects::{source, view},
+    objects::{failed, source, view, with_migration},
+    standing,
 };
 
 #[tokio::test]
@@ -81,4 +85,30 @@ async fn an_interrupted_backup_leaves_no_file() {
 
     orchctl.end().await.check(130, &["no backup was written"]);
     assert_eq!(files(), 0);
+}
+
+#[tokio::test]
+async fn a_release_that_was_taken_back_fails_although_a_later_one_succeeds() {
+    let site = Site::new();
+    for result in [ReleaseResult::RolledBack, ReleaseResult::Aborted] {
+        let (before, after) = (standing(|| view(TaskState::Running)), standing(move || overtaken(result)));
+        let script = move |request: &Request, number: usize| match number {
+            0 => before(request, number),
+            _ => after(request, number),
+        };
+        let manager = site.manager(Vec::new(), script).await;
+        let ended = site.run(&manager, "service update ispyb --image ispyb:1.3").await;
+        ended.check(5, &["another change of service ispyb"]);
+    }
+}
+
+/// A service whose release 2 has ended so, and whose release 4 is done.
+fn overtaken(result: ReleaseResult) -> ServiceView {
+    let mut now = view(TaskState::Running);
+    let second = Release { result, ..Release::clone(&with_migration().releases[1]) };
+    now.service.releases = vec![Arc::new(second)];
+    now.service.rollout = failed(RolloutState::Done).service.rollout;
+    now.service.template = TemplateVersion(4);
+    now.tasks[0].template = TemplateVersion(4);
+    now
 }
