@@ -102,6 +102,23 @@ async fn a_release_that_was_taken_back_fails_although_a_later_one_succeeds() {
     }
 }
 
+#[tokio::test]
+async fn a_rollback_fails_when_another_release_takes_its_place() {
+    let script = |request: &Request, number: usize| {
+        let mut now = view(TaskState::Running);
+        // It reads, asks, reads again, and then waits.
+        match number {
+            0 | 1 => {}
+            2 => now.service.template = TemplateVersion(2),
+            _ => now = overtaken(ReleaseResult::Superseded),
+        }
+        standing(move || now.clone())(request, number)
+    };
+    let site = Site::new();
+    let manager = site.manager(Vec::new(), script).await;
+    site.run(&manager, "service rollback ispyb").await.check(5, &["another change of service ispyb"]);
+}
+
 /// A service whose release 2 has ended so, and whose release 4 is done.
 fn overtaken(result: ReleaseResult) -> ServiceView {
     let mut now = view(TaskState::Running);

@@ -138,6 +138,7 @@ pub async fn rollback(
     };
     if is_back(&service) {
         output::note(format!("{}: release {} is a way back already", service.spec.name, service.template.0));
+        expected.made = Some(service.template);
     } else {
         if let Some(why) = service.unclear_way_back().filter(|_| to.is_none()) {
             return Err(Failure::new(Code::CONFLICT, why));
@@ -166,6 +167,7 @@ pub async fn rollback(
         }
         if let Ok((now, _)) = wait::view(&client, service.id.to_string()).await {
             warn_of_ports(&service, to, &now.service);
+            expected.made = Some(now.service.template);
         }
         expected.before = service.rollout;
     }
