@@ -341,6 +341,31 @@ fn prune_goes_by_what_there_is_after_the_wait() {
 }
 
 #[test]
+fn apply_fails_when_another_release_takes_the_place_of_its_own() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("a manager");
+    let ctl = cluster.ctl();
+    // Without nodes a release of a replica does not end.
+    let web = service("web", "configs: [{ name: app }]").replace("replicated: 0", "replicated: 1");
+    let config = |value: &str| format!("kind: config\nname: app\nvalue: {value}\n");
+    apply(&cluster, &config("one"));
+    for (change, last) in [(web.replace("web:1", "web:2"), "worker"), (config("two"), "mailer")] {
+        apply(&cluster, &web);
+        let files = format!("{change}---\n{}", service(last, ""));
+        let words = ["apply", "-f", "-", "--wait", "--timeout", "60s"];
+        let said = std::thread::scope(|scope| {
+            let applying = scope.spawn(|| cluster.ctl().say_to(&words, &files));
+            let shown = || ctl.ok(&["service", "ls"]).ok().filter(|list| list.contains(last));
+            cluster.ask("its last service", crate::PATIENCE, shown).expect("it is made");
+            let image = "registry.example/web:3";
+            ctl.ok(&["service", "update", "--detach", "--replicas", "0", "--image", image, "web"])
+                .expect("updated");
+            applying.join().expect("it ends")
+        });
+        assert!(said.code == 5 && said.err.contains("another change of service web"), "{}", said.all());
+    }
+}
+
+#[test]
 fn prune_deletes_nothing_that_a_file_below_the_folder_declares_and_nothing_for_an_empty_file() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("a manager");
     let ctl = cluster.ctl();

@@ -8,7 +8,7 @@ use model::{
     obstacle::{Obstacle, port_kept_by},
     placement::Constraint,
     request::{ErrorCode, ItemView, PreviewedTask, Request},
-    service::{RolloutState, ServiceSpec, Slot},
+    service::{RolloutState, Service, ServiceSpec, Slot, TemplateVersion},
     validate::{Problem, lint_service},
 };
 use serde_json::{Value, json};
@@ -117,23 +117,22 @@ async fn make_true(
                 // A release of before says nothing of this change.
                 let before = if apply.wait && kind.kind == "service" {
                     let view = wait::view(&client, document.name.clone()).await.ok();
-                    Some(view.and_then(|(view, _)| view.service.rollout.clone()))
+                    Some(view.map(|(view, _)| view.service))
                 } else {
                     None
                 };
+                let mut mounting = Vec::new();
                 if apply.wait {
                     // Those of the files come by themselves.
                     let mut others = mounters(&client, kind, &document.name).await?;
                     others.retain(|name| {
                         !steps.iter().any(|it| it.kind.kind == "service" && it.document.name == *name)
-                            && !awaited.iter().any(|(known, _)| known == name)
                     });
                     for name in others {
                         let Some((view, _)) = if_there(wait::view(&client, name.clone()).await)? else {
                             continue;
                         };
-                        awaited
-                            .push((name, Expected { before: view.service.rollout, ..Expected::default() }));
+                        mounting.push((name, view.service));
                     }
                 }
                 let (path, tree) = (kind.at(&document.name, &format!("?{query}")), document.tree());
@@ -159,13 +158,22 @@ async fn make_true(
                     put = client.rest(Method::PUT, &path, Some(&tree)).await;
                 }
                 let (status, _) = put.map_err(|failure| of(document, failure, all - place - 1))?;
+                for (name, service) in mounting {
+                    let made = release_since(&client, Some(&service)).await;
+                    if let Some((_, expected)) = awaited.iter_mut().find(|(known, _)| *known == name) {
+                        // The release of a second value takes the place of that of the first.
+                        expected.made = made.or(expected.made);
+                    } else {
+                        let expected = Expected { before: service.rollout, made, ..Expected::default() };
+                        awaited.push((name, expected));
+                    }
+                }
                 if let Some(before) = before {
                     let first = status == StatusCode::CREATED;
+                    let made = release_since(&client, before.as_ref()).await;
+                    let again = Expected::again(before.and_then(|service| service.rollout));
                     // It may have made a release, whose way back is a failure.
-                    awaited.push((
-                        document.name.clone(),
-                        Expected { rollback: false, first, ..Expected::again(before) },
-                    ));
+                    awaited.push((document.name.clone(), Expected { rollback: false, first, made, ..again }));
                 }
                 if status == StatusCode::CREATED { "created" } else { "changed" }
             }
@@ -212,6 +220,13 @@ async fn make_true(
         tell(kind, name, "deleted");
     }
     Ok(())
+}
+
+/// The release that a service has got since it was as `before`, if it has got one.
+async fn release_since(client: &Client, before: Option<&Service>) -> Option<TemplateVersion> {
+    let before = before?;
+    let (now, _) = wait::view(client, before.id.to_string()).await.ok()?;
+    (now.service.template != before.template).then_some(now.service.template)
 }
 
 /// Takes the service out whose unfinished release keeps a port, if that is why a declaration was
