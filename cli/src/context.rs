@@ -154,18 +154,21 @@ impl Contexts {
     }
 
     /// Changes the file as it is now. Commands take turns at this, so that none undoes what another
-    /// has written.
+    /// has written. If `path` is a link it stays one: a logout must not leave the key behind it.
     ///
     /// # Errors
     /// That of `edit`, or the file cannot be read or written; the old one is intact.
     pub fn change<T>(path: &Path, edit: impl FnOnce(&mut Self) -> Result<T, Failure>) -> Result<T, Failure> {
+        let target = fs::canonicalize(path).ok().filter(|target| target.is_file());
+        let target = target.as_deref().unwrap_or(path);
         // A file system without locks is no reason to refuse.
-        let _turn = take_turn(path).ok();
+        let _turn = take_turn(target).ok();
+        // Through the link, which the system may refuse to follow if it is another user's.
         let before = Self::load(path)?;
         let mut contexts = before.clone();
         let result = edit(&mut contexts)?;
         if contexts != before {
-            contexts.save(path)?;
+            contexts.save(target)?;
         }
         Ok(result)
     }
@@ -503,6 +506,17 @@ mod tests {
         fs::set_permissions(&path, fs::Permissions::from_mode(0o666)).unwrap();
         write_private(&path, "key").unwrap();
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
+    }
+
+    #[test]
+    fn a_change_reaches_the_file_behind_a_link() {
+        let dir = tempfile::tempdir().unwrap();
+        let (link, file) = (dir.path().join("config.toml"), dir.path().join("shared/orch.toml"));
+        Contexts { current: None, contexts: vec![context("a")] }.save(&file).unwrap();
+        std::os::unix::fs::symlink("shared/orch.toml", &link).unwrap();
+        assert!(Contexts::change(&link, |contexts| Ok(contexts.remove("a"))).unwrap());
+        assert!(link.is_symlink());
+        assert_eq!(Contexts::load(&file).unwrap(), Contexts::default());
     }
 
     #[test]
