@@ -50,6 +50,11 @@ const LOCKED: &str = "already locked";
 /// What versions of restic say of a snapshot's file that they cannot read. A list then leaves it
 /// out, and ends well.
 const UNREADABLE: [&str; 3] = ["could not load snapshot", "failed to load snapshot", "invalid data returned"];
+/// What restic says of an extended attribute that it could not set or remove.
+const ATTRIBUTE_REFUSED: [&str; 2] = ["xattr.LSet ", "xattr.LRemove "];
+/// Extended attributes that the agent's unit does not let it set.
+const PRIVILEGED_ATTRIBUTES: [&str; 3] =
+    ["--exclude-xattr=trusted.*", "--exclude-xattr=security.*", "--exclude-xattr=!security.capability"];
 /// Where systemd lets the agent keep what can be made again.
 const CACHE: &str = "CACHE_DIRECTORY";
 /// Begins the tag that says which cluster made a snapshot.
@@ -236,7 +241,16 @@ impl Restic {
     /// Not all of them came; in words.
     pub async fn restore(&self, snapshot: &str, below: &Path) -> Result<(), String> {
         let below = below.to_str().ok_or("the volume's directory is no text")?;
-        self.ask(&["restore", snapshot, "--target", below]).await.map(drop)
+        let mut args = vec!["restore", snapshot, "--target", below];
+        let Err(why) = self.ask(&args).await else { return Ok(()) };
+        // Not from the start: restic before 0.18 does not know the option. Files that are there
+        // are not fetched again (`findings/restic-restore-fails-for-an-attribute.sh`).
+        args.extend(left_out_after(&why).ok_or_else(|| why.clone())?);
+        tracing::warn!(snapshot, reason = why, "restoring again, without privileged attributes");
+        match self.ask(&args).await {
+            Err(again) if again.contains("unknown flag") => Err(why),
+            done => done.map(drop),
+        }
     }
 
     /// Begins to write what a hook once wrote.
@@ -423,6 +437,11 @@ impl Restic {
     }
 }
 
+/// The options with which a restore that has failed for `why` is worth another try.
+fn left_out_after(why: &str) -> Option<[&'static str; 3]> {
+    ATTRIBUTE_REFUSED.iter().any(|words| why.contains(words)).then_some(PRIVILEGED_ATTRIBUTES)
+}
+
 fn is_unreadable(stderr: &[u8]) -> bool {
     let text = String::from_utf8_lossy(stderr);
     UNREADABLE.iter().any(|words| text.contains(words))
@@ -557,6 +576,19 @@ mod tests {
             told.starts_with("restic: mkdir locks: read-only file system; add it to ReadWritePaths="),
             "{told}"
         );
+    }
+
+    #[test]
+    fn restore_is_tried_again_only_when_an_attribute_was_refused() {
+        let restic = of("RESTIC_REPOSITORY=/mnt/nas\nRESTIC_PASSWORD=swordfish\n")
+            .unwrap_or_else(|why| panic!("{why}"));
+        let after = |cause: &str| {
+            let said = format!("ignoring error for /_data/a: {cause}\n").repeat(50);
+            left_out_after(&restic.why(format!("{said}Fatal: There were 50 errors\n").as_bytes()))
+        };
+        let refused = "xattr.LSet /v/_data/a security.NTACL: operation not permitted";
+        assert_eq!(after(refused), Some(PRIVILEGED_ATTRIBUTES));
+        assert_eq!(after("write /v/_data/a: no space left on device"), None);
     }
 
     #[test]
