@@ -272,15 +272,7 @@ impl Restic {
         args.extend(is_verified.then_some(["--remove", UNVERIFIED, "--add", VERIFIED]).into_iter().flatten());
         args.extend(is_partial.then_some(["--add", PARTIAL]).into_iter().flatten());
         self.ask_alone(&args).await?;
-        // Some versions tell the beginning of a new snapshot's id.
-        let is_it = |found: &Found| {
-            [Some(&found.id), found.original.as_ref()]
-                .into_iter()
-                .flatten()
-                .any(|id| id.starts_with(snapshot))
-        };
-        let found = self.found().await?.0.into_iter().rfind(is_it);
-        Ok(found.ok_or("the snapshot is gone")?.id)
+        marked(&self.found().await?.0, snapshot, is_verified, is_partial)
     }
 
     /// Has a snapshot count as one whose verification failed.
@@ -469,6 +461,22 @@ fn without_replaced(mut found: Vec<Found>) -> Vec<Found> {
     found
 }
 
+/// The new id of a snapshot whose tags were to be changed. Restic ends well also when they were
+/// not (`findings/restic-tag-ends-well-without-a-tag.sh`).
+fn marked(found: &[Found], snapshot: &str, is_verified: bool, is_partial: bool) -> Result<String, String> {
+    // Some versions tell the beginning of a new snapshot's id.
+    let is_it = |found: &&Found| {
+        [Some(&found.id), found.original.as_ref()].into_iter().flatten().any(|id| id.starts_with(snapshot))
+    };
+    let found = found.iter().rfind(is_it).ok_or("the snapshot is gone")?;
+    for (is_wanted, wanted) in [(is_verified, VERIFIED), (is_partial, PARTIAL)] {
+        if is_wanted && !found.tags.iter().any(|tag| tag == wanted) {
+            return Err(format!("the snapshot was made, but restic could not mark it as {wanted}"));
+        }
+    }
+    Ok(found.id.clone())
+}
+
 /// The files that were removed or renamed during a backup of a directory below `parent`, if it
 /// complained of nothing else.
 pub fn only_vanished(stderr: &[u8], parent: &Path) -> Option<Vec<String>> {
@@ -520,6 +528,16 @@ mod tests {
             {"id":"c","time":"","hostname":"","original":"b"}]"#;
         let found = without_replaced(serde_json::from_str(found).unwrap());
         assert_eq!(found.iter().map(|found| &found.id).collect::<Vec<_>>(), ["a", "c"]);
+    }
+
+    #[test]
+    fn snapshot_is_marked_only_when_it_has_the_tag() {
+        let found = r#"[{"id":"a1","time":"","hostname":"","tags":["unverified"]},
+            {"id":"c1","time":"","hostname":"","tags":["verified"],"original":"b1"}]"#;
+        let found: Vec<Found> = serde_json::from_str(found).unwrap();
+        assert_eq!(marked(&found, "b", true, false).unwrap(), "c1");
+        assert!(marked(&found, "a", true, false).is_err_and(|why| why.ends_with("as verified")));
+        assert!(marked(&found, "b", true, true).is_err_and(|why| why.ends_with("as partial")));
     }
 
     #[test]
