@@ -178,7 +178,10 @@ impl Balancer {
                 }
             }
         }
-        let best = probe.or_else(|| self.of_warm(good, now, random));
+        // Replicas that failed together are due together: a request that probed one after the other
+        // would have no try left for one that is well.
+        let first = probe.filter(|_| tried.is_empty());
+        let best = first.or_else(|| self.of_warm(good, now, random)).or(probe);
         best.or_else(|| of_two(&silent, random)).or(least_bad.map(|(_, task)| task))
     }
 
@@ -483,6 +486,17 @@ mod tests {
         balancer.succeed(TaskId(2));
         balancer.end(TaskId(2));
         assert!((0..100).any(|seed| choose(&balancer, &[], at(1_002), seed) == Some(TaskId(2))));
+    }
+
+    #[test]
+    fn a_request_that_has_failed_is_no_probe_while_a_replica_is_well() {
+        let mut balancer = Balancer::default();
+        balancer.fail(TaskId(1), Failure::Unreachable, at(0));
+        balancer.fail(TaskId(2), Failure::Unreachable, at(0));
+        let after = |tried: &[TaskId]| choose(&balancer, tried, at(1_000), 7);
+        assert_eq!(after(&[]), Some(TaskId(1)));
+        assert_eq!(after(&[TaskId(1)]), Some(TaskId(3)));
+        assert_eq!(after(&[TaskId(1), TaskId(3)]), Some(TaskId(2)));
     }
 
     #[test]
