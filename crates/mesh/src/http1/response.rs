@@ -55,8 +55,10 @@ impl<'h, 'b> Response<'h, 'b> {
     /// Reads a head from the beginning of `bytes`: the answer to a HEAD, or to something else.
     pub fn read(bytes: &'b [u8], space: &'h mut Space<'b>, to_head: bool) -> Reading<Self> {
         let mut parsed = httparse::Response::new(&mut []);
-        let head = match ParserConfig::default().parse_response_with_uninit_headers(&mut parsed, bytes, space)
-        {
+        let mut config = ParserConfig::default();
+        // A proxy is to remove them (RFC 9112, 5.1), which writing each field anew does.
+        config.allow_spaces_after_header_name_in_responses(true);
+        let head = match config.parse_response_with_uninit_headers(&mut parsed, bytes, space) {
             Ok(Status::Complete(head)) => head,
             Ok(Status::Partial) => return Reading::Partial,
             Err(Error::TooManyHeaders) => return Reading::TooLarge,

@@ -268,6 +268,18 @@ fn what_a_replica_says_of_its_connection_takes_no_length_and_no_date_away() {
 }
 
 #[test]
+fn an_answer_goes_on_without_blanks_before_its_colons() {
+    let head = "HTTP/1.1 200 OK\r\nContent-Type : text/html\r\nContent-Length\t: 5\r\n\r\n";
+    let mut space = space();
+    let Reading::Whole(read) = Response::read(head.as_bytes(), &mut space, false) else {
+        panic!("not whole")
+    };
+    let mut out = Vec::new();
+    read.forward(&mut out, Added::default());
+    assert_eq!(text(&out), "HTTP/1.1 200 OK\r\nContent-Type: text/html\r\nContent-Length: 5\r\n\r\n");
+}
+
+#[test]
 fn a_body_that_ends_with_its_connection_goes_on_in_chunks() {
     let head = "HTTP/1.0 200 OK\r\nDate: then\r\n\r\n";
     let mut space = space();
