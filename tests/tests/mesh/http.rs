@@ -234,6 +234,38 @@ fn a_replica_that_never_answers_costs_504_in_the_given_time() {
 }
 
 #[test]
+fn a_replica_of_newer_routes_has_the_whole_time_of_a_try() {
+    // On a busy machine an answer may take longer than the try.
+    wait::until_true("the answer", LIMIT, is_answered_by_newer_routes).unwrap();
+}
+
+fn is_answered_by_newer_routes() -> bool {
+    let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+    let _backend = Backend::start(2, target);
+    // Task 1 takes no connection, and finding that out takes longer than a try may.
+    let listener = TcpListener::bind((address_of(1), target)).unwrap();
+    rustix::net::listen(&listener, 0).unwrap();
+    let _queued = TcpStream::connect((address_of(1), target)).unwrap();
+    let settings = HttpPort { try_timeout: Duration::from_millis(250), ..HttpPort::default() };
+    let newer = config(IngressPort { http: Some(settings), ..http(port, target) }, &[2]);
+    let stuck = HttpPort { path: "/stuck".into(), ..HttpPort::default() };
+    let mut older = config(IngressPort { http: Some(stuck), ..http(port, target) }, &[1]);
+    older.table.services[0].service = ServiceId(2);
+    older.table.services.extend(newer.table.services.clone());
+    older.locals.extend(newer.locals.clone());
+    mesh.serve(&older);
+    // This leaves an idle connection to task 2.
+    let mut client = Client::connect(port).unwrap();
+    if client.ask("GET", "/", "", "").unwrap().status != 200 {
+        return false;
+    }
+    client.send(b"GET /stuck HTTP/1.1\r\nHost: a\r\n\r\n").unwrap();
+    super::stage::wait_for("the first try", || mesh.stats(1).is_some());
+    mesh.serve(&newer);
+    client.receive().unwrap().status == 200
+}
+
+#[test]
 fn a_request_that_two_replicas_break_on_reaches_no_third() {
     let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
     let backends = [1, 2, 3].map(|task| Backend::start(task, target));

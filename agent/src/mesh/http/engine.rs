@@ -112,12 +112,12 @@ where
         Err(why) => return client.refuse(why.refusal(), Some(asked)).await,
     };
     proxy.balancer().budget(service).deposit();
-    let mut failed = Failure::Unreachable;
+    let (mut failed, mut began) = (Failure::Unreachable, asked.began);
     // Tries the replicas of a table; when none of them takes the request, those of the next one.
     while let Ok(route) = find(&table, arrival, asked) {
         let deadline = asked.began + route.settings.timeout;
         if !route.service.endpoints.is_empty() {
-            let exchange = Exchange { arrival, table: &table, route, asked, deadline };
+            let exchange = Exchange { arrival, table: &table, route, asked, began, deadline };
             match exchange.run(client, &mut note).await {
                 Ran::Answered { goes_on } => return goes_on,
                 Ran::Failed(failure) => {
@@ -128,7 +128,7 @@ where
             }
         }
         match proxy.newer(&table, deadline.min(asked.began + NEWER)).await {
-            Some(newer) => table = newer,
+            Some(newer) => (table, began) = (newer, Instant::now()),
             None => break,
         }
     }
@@ -194,6 +194,8 @@ struct Exchange<'a> {
     table: &'a Table,
     route: &'a HttpRoute,
     asked: &'a Asked,
+    /// When the request came to this table: time spent on an earlier one is not taken from a try.
+    began: Instant,
     deadline: Instant,
 }
 
@@ -223,7 +225,7 @@ impl Exchange<'_> {
         let patience = if only_reads && named.is_none() { HANGS } else { HANGS_SURELY };
         let draw = cookie.map(|_| Draw::of_session(&cookies, self.asked.client.ip()));
         let mut tries = Tries::new(proxy, service, named.map(|replica| replica.task), draw);
-        let mut now = self.asked.began;
+        let mut now = self.began;
         if let Some(upload) = &mut client.upload {
             let is_http2 = self.route.settings.backend == Backend::H2c;
             upload.is_stream = is_http2 && self.asked.request.is_grpc();
