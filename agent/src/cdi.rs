@@ -123,7 +123,14 @@ impl Needs {
     /// On the machine: in their containers, different devices may have one path.
     fn paths(&self) -> BTreeSet<&str> {
         let nodes = self.device_nodes.iter();
-        nodes.map(|node| if node.host_path.is_empty() { &*node.path } else { &*node.host_path }).collect()
+        let mut paths: BTreeSet<&str> = nodes
+            .map(|node| if node.host_path.is_empty() { &*node.path } else { &*node.host_path })
+            .collect();
+        // NVIDIA's tool gives the nodes for graphics to a whole GPU, and not to its parts.
+        if paths.iter().any(|path| path.starts_with("/dev/nvidia")) {
+            paths.retain(|path| !path.starts_with("/dev/dri/"));
+        }
+        paths
     }
 }
 
@@ -284,7 +291,8 @@ devices:
   - name: GPU-8c1c
     containerEdits: { deviceNodes: [{ path: /dev/nvidia0 }] }
   - name: "1"
-    containerEdits: { deviceNodes: [{ path: /dev/nvidia1 }] }
+    containerEdits:
+      deviceNodes: [{ path: /dev/nvidia1 }, { path: /dev/dri/card2 }, { path: /dev/dri/renderD129 }]
   - name: "1:0"
     containerEdits: { deviceNodes: [{ path: /dev/nvidia1 }, { path: /dev/nvidia-caps/nvidia-cap30 }] }
   - name: "1:1"
