@@ -209,8 +209,8 @@ fn containers(registry: &mut Registry, used: Option<Vec<Used>>, probes: &Probes)
     let probe = Family::<OfReplica, Gauge<f64, AtomicU64>>::default();
     let used = used.unwrap_or_default();
     let mut probes = probes.all();
-    probes.retain(|container, _| used.iter().any(|used| used.container == *container));
-    for Used { container, service, slot, task, throttled: waited, periods, usage } in used {
+    probes.retain(|container, _| used.iter().any(|used| used.usage.container == *container));
+    for Used { service, slot, task, throttled: waited, periods, usage } in used {
         let labels = OfReplica { service, slot, task };
         cpu.get_or_create(&labels).inc_by(Duration::from_nanos(usage.cpu_ns).as_secs_f64());
         throttled.get_or_create(&labels).inc_by(waited.as_secs_f64());
@@ -220,7 +220,7 @@ fn containers(registry: &mut Registry, used: Option<Vec<Used>>, probes: &Probes)
         sent.get_or_create(&labels).inc_by(usage.sent);
         memory.get_or_create(&labels).set(number(usage.memory));
         limit.get_or_create(&labels).set(number(usage.memory_limit));
-        if let Some(took) = probes.get(&container) {
+        if let Some(took) = probes.get(&usage.container) {
             probe.get_or_create(&labels).set(took.as_secs_f64());
         }
     }

@@ -574,7 +574,7 @@ fn a_container_that_the_engine_has_locked_holds_up_no_other() {
             engine.answers_about(&locked),
             engine.answers_about(&free)
         );
-        assert!(used.unwrap().iter().any(|used| used.container == free));
+        assert!(used.unwrap().iter().any(|used| used.usage.container == free));
         assert!(of_locked.is_err_and(|why| why.contains("did not answer")) && of_free.is_ok());
     });
 }

@@ -33,8 +33,6 @@ const LOOK: Duration = Duration::from_secs(3);
 /// What a replica's container uses, and whose it is.
 #[derive(Debug, Clone)]
 pub struct Used {
-    /// The engine's id of the container.
-    pub container: String,
     /// The service's name.
     pub service: String,
     /// Its slot, or the node that a global service's replica is on.
@@ -98,13 +96,12 @@ async fn used_by(client: &Docker, container: ContainerSummary) -> Option<Used> {
     let throttling = stats.cpu_stats.as_ref().and_then(|cpu| cpu.throttling_data.as_ref());
     let throttled = throttling.and_then(|data| data.throttled_time).unwrap_or_default();
     Some(Used {
-        container: id,
         task: label(TASK),
         throttled: Duration::from_nanos(throttled),
         periods: throttling
             .map(|data| (data.throttled_periods.unwrap_or_default(), data.periods.unwrap_or_default()))
             .unwrap_or_default(),
-        usage: Usage { label: format!("{service}.{slot}"), ..read(stats) },
+        usage: Usage { label: format!("{service}.{slot}"), container: id, ..read(stats) },
         service,
         slot,
     })

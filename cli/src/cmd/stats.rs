@@ -152,7 +152,8 @@ fn warn_once(told: &mut BTreeSet<String>, text: String) {
 
 fn rows(node: &str, earlier: &[Usage], used: Vec<Usage>) -> Vec<Row> {
     let row = |usage: Usage| {
-        let before = earlier.iter().find(|before| before.label == usage.label);
+        let before =
+            earlier.iter().find(|before| before.label == usage.label && before.container == usage.container);
         Row {
             node: node.to_owned(),
             cpu_percent: before.map_or(0.0, |before| percent(before, &usage)),
@@ -216,5 +217,19 @@ mod tests {
         assert_eq!((rows[0].cpu_percent, rows[0].node.as_str()), (150.0, "n1"));
         assert_eq!(percent(&read(9_000, 10_000), &read(5, 11_000)), 0.0, "it was restarted");
         assert_eq!(percent(&read(5, 11_000), &read(9_000, 10_000)), 0.0, "the clock was set back");
+    }
+
+    #[test]
+    fn two_containers_of_a_slot_are_each_compared_with_itself() {
+        let read = |container: &str, cpu_ns, at_ns| Usage {
+            label: "web.1".into(),
+            container: container.into(),
+            cpu_ns,
+            at_ns,
+            ..Usage::default()
+        };
+        let earlier = [read("new", 0, 1_000), read("old", 9_000_000, 1_000)];
+        let rows = rows("n1", &earlier, vec![read("old", 9_000_100, 2_000), read("new", 500, 2_000)]);
+        assert_eq!((rows[0].cpu_percent, rows[1].cpu_percent), (10.0, 50.0));
     }
 }

@@ -538,6 +538,8 @@ pub struct FetchWish {
 pub struct Usage {
     /// `SERVICE.SLOT`, as the container's labels say it.
     pub label: String,
+    /// The engine's id of the container: during a release a slot has two. Older agents say none.
+    pub container: String,
     /// Nanoseconds on all cores together, since the container started.
     pub cpu_ns: u64,
     /// Nanoseconds of the machine's clock at which all of this was read.
