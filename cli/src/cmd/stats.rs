@@ -22,7 +22,7 @@ use crate::{
 
 /// As often as nodes say it anew.
 const EVERY: Duration = Duration::from_secs(2);
-/// While some node fails, all are asked anew so often.
+/// All are asked anew so often: a stream has only the tasks and nodes that were there at its start.
 const AGAIN: Duration = Duration::from_secs(20);
 /// How long it goes on while no node can be asked: enough for an agent to restart.
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -54,7 +54,7 @@ pub async fn run(session: &Session, stats: Stats) -> Result<Code, Failure> {
     let (client, follow) = (session.client()?, !stats.no_stream);
     let mut told = BTreeSet::new();
     let showing = async {
-        let mut last_shown = Instant::now();
+        let (mut last_shown, mut before) = (Instant::now(), BTreeMap::new());
         loop {
             let stream = client.logs(Request::Stats { of: stats.of.clone(), follow }).await?;
             for source in &stream.plan {
@@ -69,7 +69,8 @@ pub async fn run(session: &Session, stats: Stats) -> Result<Code, Failure> {
                 tokio::time::sleep(RETRY).await;
                 continue;
             }
-            if !show(session, stream, follow, &mut told).await? {
+            show(session, stream, follow, &mut before, &mut told).await?;
+            if !follow {
                 return Ok(Code::DONE);
             }
             last_shown = Instant::now();
@@ -82,21 +83,21 @@ pub async fn run(session: &Session, stats: Stats) -> Result<Code, Failure> {
     }
 }
 
-/// Prints what one stream brings. Returns whether another one is to follow: after an election, or
-/// without a node, the tasks are found anew. `told`: the warnings so far.
+/// Prints what one stream brings. `before`: the last reading of each source, also of earlier
+/// streams, so that the first of this one has its share of a core. `told`: the warnings so far.
 async fn show(
     session: &Session,
     mut stream: LogStream,
     follow: bool,
+    before: &mut BTreeMap<usize, Vec<Usage>>,
     told: &mut BTreeSet<String>,
-) -> Result<bool, Failure> {
+) -> Result<(), Failure> {
     let mut open = stream.plan.iter().filter(|source| source.missing.is_none()).count();
-    // A node that is away now may be back at the next time.
     let (opened, mut is_cut) = (Instant::now(), open < stream.plan.len());
-    let (mut shown, mut before) = (BTreeMap::new(), BTreeMap::new());
+    let mut shown = BTreeMap::new();
     let mut turn = tokio::time::interval(EVERY);
     turn.reset();
-    while open > 0 && !(follow && is_cut && opened.elapsed() > AGAIN) {
+    while open > 0 && !(follow && opened.elapsed() > AGAIN) {
         let item = tokio::select! {
             item = stream.next() => item,
             _ = turn.tick(), if follow => {
@@ -109,7 +110,6 @@ async fn show(
             Ok(None) => break,
             Err(why) if follow => {
                 warn_once(told, format!("the connection broke: {why}; asking again"));
-                is_cut = true;
                 break;
             }
             Err(why) => return Err(Failure::error(format!("the connection broke: {why}"))),
@@ -138,10 +138,13 @@ async fn show(
             return Err(Failure::error("no node has answered"));
         }
         print(session, &shown, false);
-    } else if is_cut {
+    } else {
+        if stream.plan.is_empty() {
+            print(session, &shown, true);
+        }
         tokio::time::sleep(EVERY.saturating_sub(opened.elapsed())).await;
     }
-    Ok(follow && is_cut)
+    Ok(())
 }
 
 fn warn_once(told: &mut BTreeSet<String>, text: String) {

@@ -10,6 +10,7 @@ use model::{
     task::TaskState,
 };
 use rustix::process::{Pid, Signal, kill_process};
+use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 use crate::{
     fake::{Site, within},
@@ -65,6 +66,17 @@ async fn followers_ask_again_while_the_only_agent_restarts() {
         let ended = site.run(&manager, line).await;
         assert!(ended.err.contains("not connected") && ended.err.contains("asked again"), "{ended:?}");
     }
+}
+
+#[tokio::test]
+async fn stats_goes_on_while_there_is_no_task() {
+    let site = Site::new();
+    let manager = site.manager(Vec::new(), |_, _| Ok(Response::LogPlan(Vec::new()))).await;
+    let mut orchctl = site.start(&manager, "stats --json");
+    let mut lines = BufReader::new(orchctl.stdout()).lines();
+    assert_eq!(within(lines.next_line()).await.expect("readable").as_deref(), Some("[]"));
+    kill_process(Pid::from_raw(orchctl.pid()).expect("it runs"), Signal::KILL).expect("killed");
+    assert_eq!(orchctl.end().await.code, None, "it had not ended by itself");
 }
 
 #[tokio::test]
