@@ -348,6 +348,25 @@ fn repeated_rollback_with_once_ends_as_its_way_back_does() {
 }
 
 #[test]
+fn rollback_fails_when_another_release_takes_its_place() {
+    let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
+    ends(deploy(&cluster, &[("web", "")], &[]), 0, "");
+    ends(deploy(&cluster, &[("web", "environment: [A=1]")], &[]), 0, "");
+    let ctl = cluster.ctl();
+    ctl.ok(&["scale", "--detach", "s_web=1"]).expect("a replica that finds no node");
+    let release = || ctl.json(&["service", "inspect", "s_web"]).ok()?[0]["service"]["template"].as_u64();
+    let left = release().expect("its release");
+    let said = thread::scope(|scope| {
+        let returning = scope.spawn(|| cluster.ctl().say(&["stack", "rollback", "--timeout", "60s", "s"]));
+        cluster.ask("its way back", PATIENCE, || release().filter(|now| *now > left)).expect("it begins");
+        ctl.ok(&["service", "update", "--detach", "--replicas", "0", "--env-add", "A=2", "s_web"])
+            .expect("updated");
+        returning.join().expect("it ends")
+    });
+    ends(said, 5, "another change of service s_web");
+}
+
+#[test]
 fn rollback_that_was_cut_short_waits_for_the_service_that_went_first() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
     let new = "environment: [A=1]";

@@ -574,7 +574,8 @@ pub(super) async fn rollback(
     let (mut targets, mut index, mut refused) = (Vec::new(), 0, Vec::new());
     for service in &going {
         match send_back(&client, service).await {
-            Ok((target, at)) => {
+            Ok((mut target, at)) => {
+                target.expected.made = Some(TemplateVersion(service.template.0 + 1));
                 index = index.max(at);
                 targets.push(target);
             }
