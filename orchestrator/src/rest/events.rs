@@ -3,8 +3,11 @@
 use std::convert::Infallible;
 
 use ::http::HeaderMap;
-use axum::response::sse::{Event, KeepAlive, Sse};
-use futures_util::{Stream, StreamExt as _, stream};
+use axum::response::{
+    IntoResponse as _,
+    sse::{Event, KeepAlive, Sse},
+};
+use futures_util::{StreamExt as _, stream};
 use model::{
     event::Revision,
     request::{ApiError, Reply, Response as Answer},
@@ -12,8 +15,8 @@ use model::{
 use serde::Deserialize;
 use serde_json::json;
 
-use super::{Params, invalid};
-use crate::http::{Caller, Refusal};
+use super::{Answered, Params, UNBUFFERED, invalid};
+use crate::http::Caller;
 
 /// Where to begin.
 #[derive(Debug, Default, Deserialize)]
@@ -23,11 +26,7 @@ pub struct Begin {
 }
 
 /// `GET /v1/events`
-pub async fn watch(
-    caller: Caller,
-    Params(begin): Params<Begin>,
-    headers: HeaderMap,
-) -> Result<Sse<impl Stream<Item = Result<Event, Infallible>>>, Refusal> {
+pub async fn watch(caller: Caller, Params(begin): Params<Begin>, headers: HeaderMap) -> Answered {
     let last = headers.get("last-event-id").and_then(|id| id.to_str().ok()).map(str::to_owned);
     let after = last.or(begin.after).map(|text| text.parse::<Revision>()).transpose().map_err(invalid)?;
     let mut answers = Box::pin(caller.events(after, None).await?);
@@ -39,7 +38,8 @@ pub async fn watch(
         Event::default().id(now.to_string())
     });
     let all = stream::iter(first.map(Ok)).chain(answers).flat_map(|answer| stream::iter(told(answer)));
-    Ok(Sse::new(stream::iter(begun).chain(all).map(Ok)).keep_alive(KeepAlive::default()))
+    let events = Sse::new(stream::iter(begun).chain(all).map(Ok::<_, Infallible>));
+    Ok(([UNBUFFERED], events.keep_alive(KeepAlive::default())).into_response())
 }
 
 fn told(answer: Result<Reply, ApiError>) -> Vec<Event> {

@@ -15,7 +15,7 @@ use model::{
 use serde::Deserialize;
 use serde_json::json;
 
-use super::{Params, Path, missing};
+use super::{Params, Path, UNBUFFERED, missing};
 use crate::http::{Caller, Refusal};
 
 /// Which lines.
@@ -63,7 +63,7 @@ pub async fn read(
         async move { piece }
     });
     let all = stream::iter(away).chain(pieces).map(Ok::<_, std::convert::Infallible>);
-    Ok(([("content-type", "application/x-ndjson")], Body::from_stream(all)).into_response())
+    Ok(([("content-type", "application/x-ndjson"), UNBUFFERED], Body::from_stream(all)).into_response())
 }
 
 /// Why a replica has no (more) lines.

@@ -46,6 +46,9 @@ use crate::{
 
 type Answered = Result<Response, Refusal>;
 
+/// The header of a stream: without it nginx passes nothing on before its buffer is full.
+const UNBUFFERED: (&str, &str) = ("x-accel-buffering", "no");
+
 /// All of it, below `/v1`.
 pub fn router(control: Arc<Control>) -> Router {
     let paths = Router::new()

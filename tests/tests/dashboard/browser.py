@@ -63,6 +63,11 @@ class Page:
         self.browser.execute_script(f"{body}.dataset.old = ''; document.dispatchEvent(new Event('visibilitychange'))")
         self.wait("the page to be drawn anew", lambda: self.browser.execute_script(f"return !('old' in {body}.dataset)"))
 
+    def run(self, module, names, script):
+        """What a script returns that has these names of one of the page's modules."""
+        place = f"`${{document.querySelector('script[src]').src}}/../{module}`"
+        return self.browser.execute_script(f"return import({place}).then(async ({{ {names} }}) => {{ {script} }})")
+
     def complaints(self):
         return [entry["message"] for entry in self.browser.get_log("browser")]
 
@@ -110,6 +115,9 @@ def tour(link, node, picture):
     page.do("Scale", "orchctl scale elog=2")
     page.wait("two replicas", lambda: len(page.browser.find_elements(By.CSS_SELECTOR, "[aria-labelledby=replicas] tbody tr")) == 2)
     page.says("elog.2", ".logs")
+    header = """const answer = await fetch("/v1/services/elog/logs?tail=1", { headers: { "orch-key": key.get() } });
+    return answer.headers.get("x-accel-buffering");"""
+    assert page.run("api.js", "key", header) == "no", "nginx would hold lines back"
     page.press("Restart", "main")
     page.says("newest release is 1", "#ask")
     page.browser.execute_script("const go = document.querySelector('#ask .main'); go.click(); go.click()")

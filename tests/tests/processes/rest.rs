@@ -261,6 +261,7 @@ fn a_service_is_declared_read_changed_and_removed_over_http() {
         site.runtime.block_on(async {
             let url = format!("https://{}/v1/events{query}", site.cluster.address(0));
             let mut answer = site.client.get(url).send().await.expect("events");
+            assert_eq!(answer.headers()["x-accel-buffering"], "no", "nginx would hold them back");
             String::from_utf8(answer.chunk().await.expect("a part").expect("events").to_vec()).expect("text")
         })
     };
