@@ -33,7 +33,10 @@ async function send(method, path, { body, signal, expected, once = crypto.random
     throw new Error(`The manager ${why}.`);
   });
   if (answer.ok) return answer;
-  throw new Refusal(answer.status, await answer.json().catch(() => ({})));
+  const details = await answer.json().catch(() => ({}));
+  // A manager's refusal has a code. This is a reverse proxy that got no answer from it.
+  if (!details.code && [502, 503, 504].includes(answer.status)) throw new Error("The manager does not answer the proxy; what you asked for may still happen.");
+  throw new Refusal(answer.status, details);
 }
 
 /// The answer's JSON. Given up after ten seconds, for a manager that is frozen never answers.

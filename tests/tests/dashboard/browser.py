@@ -249,6 +249,11 @@ def wall(url):
     const began = performance.now();
     setTimeout(() => { clearInterval(events); fetch = real; done(looks - (performance.now() - began) / 250); }, 1500);"""
     assert page.browser.execute_async_script(busy) <= 2, "while a lot happens, there is no pause between two looks"
+    page.browser.execute_script("window.direct = fetch; fetch = async () => new Response('Bad Gateway', { status: 502 });"
+                                "document.dispatchEvent(new Event('visibilitychange'))")
+    page.says("You see what was before", "#lost")
+    page.says("ispyb", "[aria-labelledby=places]")
+    page.browser.execute_script("fetch = direct")
     page.press("Log in", "#bar", "a")
     page.says("Log in", "main h1")
     page.go("#/services/ispyb", "Log in")
