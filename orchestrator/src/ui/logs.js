@@ -39,16 +39,24 @@ async function read(list, { source, end }) {
     // What is repeated takes the place of what was there.
     let fresh = [];
     let isFirst = true;
+    let compared = 0;
     const add = () => {
-      if (!fresh.length) return;
-      // Replicas tell what they have one after another.
-      fresh.sort((one, other) => (one.dataset.at ?? "~").localeCompare(other.dataset.at ?? "~"));
+      if (fresh.length === compared) return;
+      // Replicas tell what they have one after another. Notes come last: letters follow digits.
+      fresh.sort((one, other) => (one.dataset.at ?? "z").localeCompare(other.dataset.at ?? "z"));
       const atEnd = list.scrollHeight - list.scrollTop - list.clientHeight < 30;
-      if (isFirst) list.replaceChildren(...fresh);
-      else list.append(...fresh);
-      [fresh, isFirst] = [[], false];
-      const kept = Math.max(Number(list.dataset.kept), list.dataset.kept > 20 ? KEPT : 0);
-      while (list.childElementCount > kept) list.firstChild.remove();
+      if (isFirst && hasLines(list, fresh)) {
+        // They stay when their node or the manager is gone, and so does what the reader selected.
+        for (const note of [...list.children].filter(isNote)) note.remove();
+        list.append(...fresh.filter(isNote));
+      } else {
+        if (isFirst) list.replaceChildren(...fresh);
+        else list.append(...fresh);
+        [fresh, isFirst] = [[], false];
+        const kept = Math.max(Number(list.dataset.kept), list.dataset.kept > 20 ? KEPT : 0);
+        while (list.childElementCount > kept) list.firstChild.remove();
+      }
+      compared = fresh.length;
       if (atEnd) list.scrollTop = list.scrollHeight;
     };
     const drawing = setInterval(add, 200);
@@ -61,6 +69,14 @@ async function read(list, { source, end }) {
     add();
     await new Promise((resolve) => setTimeout(resolve, PAUSE));
   }
+}
+
+/// It says why there are no more lines.
+const isNote = (item) => item.matches(".end");
+
+function hasLines(list, items) {
+  const shown = new Set([...list.children].map((item) => item.outerHTML));
+  return items.every((item) => isNote(item) || shown.has(item.outerHTML));
 }
 
 function line({ task, node, at, line, end }) {

@@ -172,6 +172,25 @@ def tour(link, node, picture):
     page.press("complete", "tbody", "a")
     page.says("nightly-", "main h1")
     page.says("synced", ".logs")
+    again = """const real = fetch;
+    const list = document.body.appendChild(logs("tasks", "made-up", 200, ""));
+    async function open(answer, word) {
+      fetch = (to, how) => (to.includes("made-up") ? answer() : real(to, how));
+      list.dataset.running = word;
+      tend();
+      while (!list.textContent.includes(word)) await new Promise((resolve) => setTimeout(resolve, 5));
+    }
+    const ending = (end) => async () => new Response(`{"at": "1", "line": "panic"}\\n{"end": "${end}"}`);
+    await open(ending("first"), "first");
+    const line = list.firstChild;
+    await open(ending("second"), "second");
+    await open(() => Promise.reject(new TypeError()), "reached");
+    const isKept = list.firstChild === line && list.childElementCount === 2;
+    list.remove();
+    tend();
+    fetch = real;
+    return isKept;"""
+    assert page.run("logs.js", "logs, tend", again), "lines go when their stream is opened anew"
     page.go("#/volumes", "Volumes")
     page.says("None.")
     page.go("#/users", "Users")
