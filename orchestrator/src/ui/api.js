@@ -66,6 +66,11 @@ export async function logOut() {
   key.forget();
 }
 
+/// Over HTTP/1, which a reverse proxy may speak, a browser has six connections for all its tabs.
+/// Each stream takes one, and when none is left no tab gets an answer.
+export const hasFewConnections = () => !/^h[23]/.test(performance.getEntriesByType("navigation")[0]?.nextHopProtocol);
+export const mayStream = () => !document.hidden || !hasFewConnections();
+
 /// The lines of an answer that may never end; `signal` ends it.
 export async function* lines(path, signal) {
   const answer = await send("GET", path, { signal });

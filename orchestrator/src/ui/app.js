@@ -1,7 +1,7 @@
 // Which page is shown, and when it is drawn anew: after each event of the cluster.
 
 import { dismiss, say } from "./actions.js";
-import { ask, key, lines, logOut } from "./api.js";
+import { ask, hasFewConnections, key, lines, logOut, mayStream } from "./api.js";
 import { audit } from "./audit.js";
 import { crons } from "./crons.js";
 import { h, show } from "./dom.js";
@@ -165,7 +165,7 @@ let listening = null;
 async function listen() {
   listening?.abort();
   const end = (listening = new AbortController());
-  while (state.me?.identity && !end.signal.aborted) {
+  while (state.me?.identity && mayStream() && !end.signal.aborted) {
     const silence = new AbortController();
     let alarm = null;
     const wait = () => {
@@ -221,9 +221,17 @@ addEventListener("hashchange", () => {
 
 function tick() {
   setTimeout(tick, state.me?.identity ? REFRESH : REFRESH_WITHOUT_EVENTS);
-  if (!document.hidden) look();
+  // A hidden tab's title says how things are, also where no events reach it.
+  if (!document.hidden || !mayStream()) look();
 }
-document.addEventListener("visibilitychange", () => document.hidden || look());
+
+document.addEventListener("visibilitychange", () => {
+  if (hasFewConnections()) {
+    listen();
+    tend();
+  }
+  if (!document.hidden) look();
+});
 
 async function begin() {
   try {

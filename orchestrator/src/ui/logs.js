@@ -1,6 +1,6 @@
 // Log lines that come while one looks: `logs("services", "ispyb", 200)` is a list that fills itself.
 
-import { lines, path } from "./api.js";
+import { lines, mayStream, path } from "./api.js";
 import { h } from "./dom.js";
 
 /// Lines that a list keeps.
@@ -22,12 +22,12 @@ const runningOf = (list) => list.dataset.running.split(" ").filter(Boolean);
 export function tend() {
   for (const [list, follow] of followed) {
     const hasAll = runningOf(list).every((replica) => follow.running.includes(replica));
-    if (list.isConnected && list.dataset.logs === follow.source && hasAll) continue;
+    if (list.isConnected && list.dataset.logs === follow.source && hasAll && mayStream()) continue;
     follow.end.abort();
     followed.delete(list);
   }
   for (const list of document.querySelectorAll("[data-logs]")) {
-    if (followed.has(list)) continue;
+    if (followed.has(list) || !mayStream()) continue;
     const follow = { source: list.dataset.logs, running: runningOf(list), end: new AbortController() };
     followed.set(list, follow);
     read(list, follow);

@@ -118,6 +118,22 @@ def tour(link, node, picture):
     header = """const answer = await fetch("/v1/services/elog/logs?tail=1", { headers: { "orch-key": key.get() } });
     return answer.headers.get("x-accel-buffering");"""
     assert page.run("api.js", "key", header) == "no", "nginx would hold lines back"
+    hiding = """const [real, streams] = [fetch, []];
+    fetch = (to, how) => {
+      if (/events|follow/.test(to)) streams.push(how.signal);
+      return real(to, how);
+    };
+    performance.getEntriesByType = () => [{ nextHopProtocol: "http/1.1" }];
+    const open = [true, false, true, false].map((value) => {
+      Object.defineProperty(document, "hidden", { value, configurable: true });
+      document.dispatchEvent(new Event("visibilitychange"));
+      return streams.filter(({ aborted }) => !aborted).length;
+    });
+    delete document.hidden;
+    delete performance.getEntriesByType;
+    fetch = real;
+    return open;"""
+    assert page.browser.execute_script(hiding) == [0, 2, 0, 2], "a hidden tab keeps some of the six connections"
     page.press("Restart", "main")
     page.says("newest release is 1", "#ask")
     page.browser.execute_script("const go = document.querySelector('#ask .main'); go.click(); go.click()")
