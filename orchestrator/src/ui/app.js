@@ -205,6 +205,12 @@ async function takeOver() {
 // All tabs have one login, and another has changed it.
 addEventListener("storage", () => location.reload());
 
+// As an address, `#main` would lead to the first page.
+document.querySelector(".skip").onclick = (event) => {
+  event.preventDefault();
+  document.getElementById("main").focus();
+};
+
 addEventListener("hashchange", () => {
   if (location.hash.startsWith("#login=")) return location.reload();
   dismiss();

@@ -183,6 +183,8 @@ def tour(link, node, picture):
     page.go("#/stacks/mx", "mx")
     page.says("elog", "tbody")
     page.says("All of it serves", ".lead")
+    skip = "document.querySelector('.skip').click(); return [location.hash, document.activeElement.id]"
+    assert page.browser.execute_script(skip) == ["#/stacks/mx", "main"], "skipping the bar leaves the page"
     page.go("#/crons", "Crons")
     page.says("12 4 * * *", "tbody")
     page.press("complete", "tbody", "a")
