@@ -47,6 +47,16 @@ fn systemd_accepts_both_units_and_finds_little_exposed() {
     }
 }
 
+fn agents_unit_has(line: &str) -> bool {
+    let text = std::fs::read_to_string(workspace().join("deploy/systemd/orch-agent.service"));
+    text.expect("a unit").lines().any(|said| said == line)
+}
+
+#[test]
+fn agent_starts_after_shares_are_mounted() {
+    assert!(agents_unit_has("After=remote-fs.target"));
+}
+
 #[test]
 fn manager_allows_no_image_of_its_memory() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
