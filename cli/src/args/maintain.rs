@@ -15,7 +15,8 @@ pub struct Maintain {
     /// All hosts of the cluster, the leading manager last
     #[arg(long, conflicts_with = "hosts")]
     pub all: bool,
-    /// What to run as root on each host while it is empty, such as 'apt-get update && apt-get -y upgrade'
+    /// What to run as root on each host while it is empty, such as its updates; nobody answers
+    /// questions
     #[arg(long, value_name = "COMMAND")]
     pub run: Option<String>,
     /// Reboot each host; without it only those that say that they need it
