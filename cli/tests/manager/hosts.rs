@@ -137,6 +137,26 @@ async fn a_node_that_is_activated_during_its_patch_is_not_rebooted() {
 }
 
 #[tokio::test]
+async fn a_host_that_refuses_to_reboot_says_why() {
+    let site = Site::new();
+    // Under another name, so that the real one is never found.
+    site.program("refuser", "echo 'Operation inhibited by APT' >&2; exit 1");
+    let reboot = r#"*"systemctl reboot"*) printf %s "$line" | sed s/systemctl/refuser/g | sh | sed 1d ;;"#;
+    host(&site, &format!("*uname*) echo node={} ;; {reboot}", NodeId(1)));
+    let script = |request: &Request, _| match request {
+        Request::GetNode(_) => {
+            let mut view = node();
+            view.node.spec.availability = Availability::Drain;
+            Ok(Response::Node(Box::new(view)))
+        }
+        request => one_node(request),
+    };
+    let manager = site.manager(Vec::new(), script).await;
+    let ended = site.run(&manager, "node maintain h1 --reboot --patience 20s").await;
+    ended.check(1, &["h1: it refuses to reboot: Operation inhibited by APT", "orchctl node activate h1"]);
+}
+
+#[tokio::test]
 async fn a_node_that_is_removed_before_its_turn_is_not_patched() {
     let site = Site::new();
     host(&site, "*my-patch*) : >patched ;;");

@@ -44,8 +44,12 @@ if [ -e /run/reboot-required ] || [ -n "$(find /boot -maxdepth 1 -name 'vmlinuz*
 elif command -v needs-restarting >/dev/null && ! needs-restarting -r >/dev/null; then
   echo yes
 fi"#;
-/// The answer gets out before the connection ends.
-const REBOOT: &str = "(sleep 1; systemctl reboot) >/dev/null 2>&1 </dev/null &";
+/// Prints why the host refuses, as systemd does since 257 while a program inhibits its shutdown.
+/// The shutdown itself may make `systemctl` fail, which is no refusal.
+const REBOOT: &str = r#"
+said=$(systemctl reboot 2>&1) && exit
+[ $? -gt 128 ] || [ "$(systemctl is-system-running)" = stopping ] || printf %s "$said"
+"#;
 
 /// A machine with a node, a manager, or both.
 #[derive(Default)]
@@ -303,7 +307,11 @@ impl Maintenance<'_> {
                 is_still_drained(self.client, view.node.id).await?;
             }
             let before = host.run(BOOT_ID, &[]).await?;
-            host.run(REBOOT, &[]).await?;
+            // The connection may end before the answer; the boot id tells then.
+            let refusal = host.run(REBOOT, &[]).await.unwrap_or_default();
+            if !refusal.is_empty() {
+                return Err(Failure::error(format!("it refuses to reboot: {refusal}")));
+            }
             // Nobody answers for a while, or somebody who is on the way out.
             self.until(name, "it has rebooted", async || match host.run(BOOT_ID, &[]).await {
                 Ok(now) => Ok((now != before).then_some(())),
