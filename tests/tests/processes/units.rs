@@ -58,6 +58,11 @@ fn agent_starts_after_shares_are_mounted() {
 }
 
 #[test]
+fn agent_outlives_a_child_that_runs_out_of_memory() {
+    assert!(agents_unit_has("OOMPolicy=continue"));
+}
+
+#[test]
 fn manager_allows_no_image_of_its_memory() {
     let cluster = Cluster::start(Plan::loopback(1)).expect("one manager");
     let pid = cluster.manager(0).pid().expect("it runs");
