@@ -31,6 +31,12 @@
     - name: Run the package manager
       ansible.builtin.command:
         argv: "{{ (['dpkg', '--install'] if orch_package is search('deb$') else ['rpm', '--upgrade', '--replacepkgs', '--oldpackage']) + [orch_copied.dest] }}"
+      # Neither waits for the lock that automatic updates hold, as after a machine's first start.
+      environment: { LC_ALL: C }
+      register: orch_install
+      until: orch_install.stderr | default('') is not search('locked by another process|transaction lock.*temporarily unavailable')
+      retries: 60
+      delay: 5
       notify: Restart the agent
   rescue:
     - name: Forget the copy, so that the next run tries again
