@@ -1,7 +1,7 @@
 # A directory on the machine that runs Ansible, with orch-agent and the files of deploy/systemd.
 orch_programs: /usr/lib/orch
 # Or a package of the agent there, .deb or .rpm, in place of the directory. Its version is installed also
-# where a newer one is.
+# where a newer one is. Either way the unit is replaced: settings of yours belong into a drop-in.
 orch_package: ""
 # Managers, any of them, as HOST[:PORT].
 orch_managers: []

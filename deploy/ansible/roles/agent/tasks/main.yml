@@ -44,6 +44,11 @@
     - name: Fail
       ansible.builtin.fail: { msg: "{{ ansible_failed_result.stderr | default('the package was not installed') }}" }
 
+- name: Remove the unit that came with copied programs, which would hide the package's
+  when: orch_package | length > 0
+  ansible.builtin.file: { path: /etc/systemd/system/orch-agent.service, state: absent }
+  notify: Restart the agent
+
 - name: Make the user that carries traffic
   ansible.builtin.command: systemd-sysusers /usr/lib/sysusers.d/orch-agent.conf
   register: orch_users
