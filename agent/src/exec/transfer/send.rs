@@ -25,7 +25,7 @@ use std::{
 use anyhow::{Context as _, Result, bail, ensure};
 use bytes::Bytes;
 use rustix::{
-    fs::{Dir, FileType, Mode, OFlags, openat, readlinkat, syncfs},
+    fs::{Dir, FileType, Mode, OFlags, SeekFrom, openat, readlinkat, seek, syncfs},
     io::Errno,
     time::{ClockId, clock_gettime},
 };
@@ -61,6 +61,10 @@ struct Sent {
     /// Its inode and when that changed; `None`: so recently that another change need not show.
     stamp: Option<(u64, i64, i64)>,
     blocks: Vec<u128>,
+    /// A write sets the time of change when it begins, and the file grows for as long as it takes.
+    /// 0 in the index of an older agent.
+    #[serde(default)]
+    size: u64,
 }
 
 struct Sender<'a> {
@@ -169,12 +173,16 @@ impl Sender<'_> {
         let stamp = Some((found.ino(), found.ctime(), found.ctime_nsec()));
         let (contents, mut sent) = match self.before.files.remove(&path) {
             None => (Contents::New, Sent::default()),
-            Some(sent) if sent.stamp == stamp => (Contents::Same, sent),
+            Some(sent) if sent.stamp == stamp && sent.size == found.size() => (Contents::Same, sent),
             Some(sent) => (Contents::Changed, sent),
         };
         Item::Entry(name, Kind::File { contents, linked }).write(self.to)?;
         if contents != Contents::Same {
+            // Nothing would tell the next pass of the rest of a write that is under way. On ext4
+            // and btrfs this waits for its end, as a read does on XFS. The answer does not matter.
+            let _ = seek(file, SeekFrom::Data(0));
             sent.blocks = self.blocks(file, found.size(), &sent.blocks)?;
+            sent.size = found.size();
             sent.stamp = stamp.filter(|_| found.ctime() < self.began);
         } else if !self.last && found.ctime() > self.began - BUSY {
             // A database writes its tables when it stops, and then services wait while the whole
@@ -251,4 +259,40 @@ fn read_block<'a>(file: &File, part: Range<u64>, room: &'a mut [u8]) -> io::Resu
         }
     }
     Ok(&room[..read])
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The index after a pass that finds the file as it is now.
+    fn pass_over(file: &File, before: Index) -> Index {
+        let mut sender = Sender {
+            to: &mut io::sink(),
+            before,
+            index: Index::default(),
+            // Later than any write of the test.
+            began: i64::MAX,
+            last: false,
+            is_still: false,
+            linked: HashMap::new(),
+            counted: 0,
+        };
+        sender.file(file, &file.metadata().unwrap(), Bytes::new(), Path::new("")).unwrap();
+        sender.index
+    }
+
+    #[test]
+    fn write_that_is_under_way_when_a_pass_begins_arrives_whole() {
+        let (file, frames) = (tempfile::tempfile().unwrap(), vec![1; 128 * BLOCK]);
+        let first = thread::scope(|scope| {
+            let writing = scope.spawn(|| file.write_all_at(&frames, 0).unwrap());
+            while file.metadata().unwrap().size() == 0 && !writing.is_finished() {
+                thread::yield_now();
+            }
+            pass_over(&file, Index::default())
+        });
+        let sent = pass_over(&file, first).files.into_values().next().unwrap();
+        assert_eq!(sent.blocks, [XxHash3_128::oneshot_with_seed(0, &frames[..BLOCK]); 128]);
+    }
 }
