@@ -32,9 +32,9 @@ use super::wire::{self, Attributes, Contents, Item, Kind, MAX_DEPTH, MAX_INDEX};
 const FILES: &str = "files";
 /// Beside it, and only while it is true of the copy.
 const INDEX: &str = "index";
-/// Blocks that are written between two syncs, 32 MiB: gigabytes at once would keep the syncs of
-/// databases and managers on the same disk waiting.
-const SYNC_EVERY: usize = 128;
+/// Bytes that are written between two syncs: gigabytes at once would keep the syncs of databases
+/// and managers on the same disk waiting.
+const SYNC_EVERY: usize = 32 << 20;
 
 /// A copy leaves a hundredth of its disk free, and at most so many bytes: what runs on this node
 /// writes to the same disk.
@@ -156,13 +156,14 @@ impl Receiver<'_> {
                 Item::Block(offset, bytes) => {
                     has_room(&file, bytes.len() as u64)?;
                     file.write_all_at(&bytes, offset)?;
+                    written += bytes.len();
                 }
                 Item::End(attributes) => break attributes,
                 Item::Entry(..) => bail!("the other node sends a name inside of a file"),
             }
-            written += 1;
-            if written % SYNC_EVERY == 0 {
+            if written >= SYNC_EVERY {
                 file.sync_data()?;
+                written = 0;
             }
         };
         file.set_len(attributes.size)?;

@@ -35,6 +35,8 @@ use twox_hash::XxHash3_128;
 use super::wire::{self, Attributes, BLOCK, Contents, Item, Kind, MAX_DEPTH, MAX_INDEX};
 
 static ZEROS: [u8; BLOCK] = [0; BLOCK];
+/// Bytes of the smallest hole on common file systems.
+const PAGE: usize = 4 << 10;
 /// Blocks that are worth a thread: 4 MiB take a millisecond.
 const THREAD_BLOCKS: usize = 16;
 /// Threads that read one file; more would only wait for the memory or the disk.
@@ -181,7 +183,7 @@ impl Sender<'_> {
             // Nothing would tell the next pass of the rest of a write that is under way. On ext4
             // and btrfs this waits for its end, as a read does on XFS. The answer does not matter.
             let _ = seek(file, SeekFrom::Data(0));
-            sent.blocks = self.blocks(file, found.size(), &sent.blocks)?;
+            sent.blocks = self.blocks(file, found, &sent.blocks)?;
             sent.size = found.size();
             sent.stamp = stamp.filter(|_| found.ctime() < self.began);
         } else if !self.last && found.ctime() > self.began - BUSY {
@@ -194,7 +196,9 @@ impl Sender<'_> {
     }
 
     /// Sends the blocks whose hashes are not the `known` ones, and the end; returns all hashes.
-    fn blocks(&mut self, file: &File, size: u64, known: &[u128]) -> Result<Vec<u128>> {
+    fn blocks(&mut self, file: &File, found: &Metadata, known: &[u128]) -> Result<Vec<u128>> {
+        // InnoDB compresses a table with a hole in each page. A file without holes is not cut up.
+        let (size, grain) = (found.size(), if Attributes::basic(found).allocated { BLOCK } else { PAGE });
         let (seed, mut hashes, mut offset) = (self.index.seed, Vec::new(), 0);
         let (same, mut room) = (unchanged(file, size, known, seed), vec![0; BLOCK]);
         while offset < size {
@@ -205,9 +209,11 @@ impl Sender<'_> {
                 continue;
             }
             let block = read_block(file, offset..size, &mut room)?;
-            // Beyond the end of the copy, what is left out becomes a hole.
-            if number < known.len() || block != &ZEROS[..block.len()] {
+            if number < known.len() {
                 Item::Block(offset, Bytes::copy_from_slice(block)).write(self.to)?;
+            } else {
+                // Beyond the end of the copy, what is left out becomes a hole.
+                self.without_zeros(offset, block, grain)?;
             }
             hashes.push(XxHash3_128::oneshot_with_seed(seed, block));
             offset += block.len() as u64;
@@ -219,6 +225,21 @@ impl Sender<'_> {
         attributes.size = offset;
         Item::End(attributes).write(self.to)?;
         Ok(hashes)
+    }
+
+    /// Sends a block without those of its parts of `grain` bytes that are all zeros.
+    fn without_zeros(&mut self, offset: u64, block: &[u8], grain: usize) -> Result<()> {
+        let has_data: Vec<bool> = block.chunks(grain).map(|part| part != &ZEROS[..part.len()]).collect();
+        let mut start = 0;
+        for run in has_data.chunk_by(|one, next| one == next) {
+            let end = block.len().min(start + run.len() * grain);
+            if run[0] {
+                Item::Block(offset + start as u64, Bytes::copy_from_slice(&block[start..end]))
+                    .write(self.to)?;
+            }
+            start = end;
+        }
+        Ok(())
     }
 }
 

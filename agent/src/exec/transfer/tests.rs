@@ -108,6 +108,16 @@ fn only_changed_blocks_are_sent_and_holes_stay_holes() {
 }
 
 #[test]
+fn holes_that_are_smaller_than_a_block_stay_holes() {
+    let nodes = Nodes::with("");
+    let sent = nodes.check(
+        "for at in 0 1 4 8 63 64 70 200; do echo row | dd of=table bs=4k seek=$at conv=notrunc status=none; done",
+    );
+    assert!(sent < BLOCK as u64 / 4, "{sent}");
+    assert!(fs::metadata(nodes.copy().join("table")).unwrap().blocks() * 512 < 2 * BLOCK as u64);
+}
+
+#[test]
 fn zeros_that_have_room_on_the_disk_get_it_in_the_copy_without_being_sent() {
     let nodes = Nodes::with("head -c 4M /dev/zero > log");
     assert!(nodes.check("") < BLOCK as u64);
