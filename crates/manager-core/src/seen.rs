@@ -3,11 +3,14 @@
 //! Counts stay with the leader, as heartbeats do; what follows from them goes into the log once. A mesh counts from its own
 //! beginning. What came before the rollout, or before a person let it go on, does not count.
 
-use std::{collections::BTreeMap, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    time::Duration,
+};
 
 use model::{
     command::Command,
-    id::{NodeId, TaskId},
+    id::{NodeId, ServiceId, TaskId},
     node::{Node, NodeState},
     service::{Rollout, RolloutState, Service, Share, Slot},
     session::Seen,
@@ -35,6 +38,15 @@ struct Observation {
     /// What it had counted by then.
     before: Seen,
     latest: Seen,
+    /// What it saw of the old replicas while it counted for this new one.
+    beside: Tally,
+}
+
+/// Requests, and how many of them failed.
+#[derive(Debug, Clone, Copy, Default)]
+struct Tally {
+    requests: u64,
+    failures: u64,
 }
 
 /// By replica that is watched, what each node's mesh last said of it.
@@ -66,25 +78,47 @@ impl Manager {
         }
         let sights = &mut lead.outliers.watched;
         sights.retain(|task, _| concerned(store, *task).is_some());
+        let is_known = |now: &&Seen| sights.get(&now.task).is_some_and(|it| it.contains_key(&node));
+        let told_of: BTreeSet<ServiceId> =
+            seen.iter().filter(is_known).filter_map(|now| Some(store.task(now.task)?.service)).collect();
+        let mut of_old: BTreeMap<ServiceId, Tally> = BTreeMap::new();
         let mut judged = Vec::new();
         for now in seen {
             let Some((task, service, rollout)) = concerned(store, now.task) else { continue };
             let of_task = sights.entry(now.task).or_default();
             // Of one that is older than this leader, nobody knows how the others fared meanwhile.
             let is_new = task.created >= rollout.begun() && time.since(task.created) <= led;
-            let mut observation = Observation::renewed(of_task.get(&node).copied(), now, is_new, rollout);
+            let known = of_task.get(&node).copied();
+            let mut observation = Observation::renewed(known, now, is_new, rollout);
             // A node that was cut off has seen every replica of the others fail.
             let was_away = |it: &Node| {
                 it.state == NodeState::Down || (rollout.begun() < it.since && time < it.since + BACK_FOR)
             };
             if task.node != Some(node) && store.node(node).is_some_and(was_away) {
-                observation.before = now;
+                (observation.before, observation.beside) = (now, Tally::default());
+            } else if task.template != rollout.target {
+                let news = match known {
+                    Some(known) if known.latest.requests <= now.requests => Tally::between(known.latest, now),
+                    // A node tells of a replica that it has known for long only once that fails.
+                    None if !is_new && told_of.contains(&service.id) => {
+                        Tally { requests: now.failures, failures: now.failures }
+                    }
+                    _ => Tally::between(observation.before, now),
+                };
+                let sum = of_old.entry(service.id).or_default();
+                *sum = sum.plus(news);
             }
             of_task.insert(node, observation);
             judged.extend(is_watched(task, rollout).then_some((task, service, rollout)));
         }
         judged.sort_by_key(|(task, ..)| task.id);
         judged.dedup_by_key(|(task, ..)| task.id);
+        for (task, ..) in &judged {
+            let sight = sights.get_mut(&task.id).and_then(|it| it.get_mut(&node));
+            if let Some((sight, news)) = sight.zip(of_old.get(&task.service)) {
+                sight.beside = sight.beside.plus(*news);
+            }
+        }
         let judge = |(task, service, rollout)| judge(store, task, service, rollout, sights);
         let faults: Vec<Command> = judged.into_iter().filter_map(judge).collect();
         if self.store.has_old_manager() {
@@ -132,12 +166,28 @@ impl Observation {
         let before = match known {
             // It began to count anew.
             Some(known) if known.latest.requests > latest.requests => none,
-            Some(known) if known.begun == begun => known.before,
+            Some(known) if known.begun == begun => return Self { latest, ..known },
             Some(known) => known.latest,
             None if is_new => none,
             None => latest,
         };
-        Self { begun, before, latest }
+        Self { begun, before, latest, beside: Tally::default() }
+    }
+}
+
+impl Tally {
+    fn between(before: Seen, latest: Seen) -> Self {
+        Self {
+            requests: latest.requests.saturating_sub(before.requests),
+            failures: latest.failures.saturating_sub(before.failures),
+        }
+    }
+
+    fn plus(self, more: Self) -> Self {
+        Self {
+            requests: self.requests.saturating_add(more.requests),
+            failures: self.failures.saturating_add(more.failures),
+        }
     }
 }
 
@@ -156,16 +206,6 @@ fn is_watched(task: &Task, rollout: &Rollout) -> bool {
     task.template == rollout.target && task.fault_since(rollout.begun()).is_none()
 }
 
-/// Requests since the rollout began, and how many of them failed.
-fn counted(sights: Option<&BTreeMap<NodeId, Observation>>) -> (u64, u64) {
-    let sum = |count: fn(&Seen) -> u64| -> u64 {
-        let sights = sights.into_iter().flat_map(BTreeMap::values);
-        let since = sights.map(|sight| count(&sight.latest).saturating_sub(count(&sight.before)));
-        since.fold(0, u64::saturating_add)
-    };
-    (sum(|seen| seen.requests), sum(|seen| seen.failures))
-}
-
 /// The word on a replica, once there is one. A new replica may fail as often as the old ones do at the same time, and so much more: what
 /// the database costs them all is no fault of the release.
 fn judge(
@@ -176,9 +216,12 @@ fn judge(
     sights: &BTreeMap<TaskId, BTreeMap<NodeId, Observation>>,
 ) -> Option<Command> {
     let Share::Percent(most) = service.spec.update.max_errors else { return None };
-    let (requests, failures) = counted(sights.get(&task.id));
+    let sights = sights.get(&task.id)?;
+    let sum =
+        |count: fn(&Observation) -> Tally| sights.values().map(count).fold(Tally::default(), Tally::plus);
+    let Tally { requests, failures } = sum(|sight| Tally::between(sight.before, sight.latest));
     let exceeds = |percent: u64| failures.saturating_mul(100) > requests.saturating_mul(percent);
-    // Mostly this settles it, without a sum over all old replicas and all nodes.
+    // Mostly this settles it, without a look at all old replicas.
     if failures < FEW || !exceeds(u64::from(most)) {
         return None;
     }
@@ -189,10 +232,10 @@ fn judge(
     if !old.is_empty() && !old.iter().any(|old| old.observed.is_healthy()) {
         return None;
     }
-    let counts = old.iter().map(|old| counted(sights.get(&old.id)));
-    let (of_old, failed) = counts.fold((0, 0), |(all, failed), (more, worse)| (all + more, failed + worse));
-    let usual = failed.saturating_mul(100) / of_old.max(1);
-    if !exceeds(u64::from(most) + usual) {
+    let Tally { requests: of_old, failures: failed } = sum(|sight| sight.beside);
+    // The last few requests of an old replica must not excuse all that the new one gets after it.
+    let usual = failed.saturating_mul(100) / of_old.max(requests).max(1);
+    if !exceeds(usual.saturating_add(u64::from(most))) {
         return None;
     }
     let others =

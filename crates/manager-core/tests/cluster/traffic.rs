@@ -7,7 +7,7 @@ use model::{
     node::NodeState,
     request::{Request, Response},
     route::IngressPort,
-    service::ServiceSpec,
+    service::{ServiceSpec, UpdateOrder},
     session::{AgentMessage, Seen},
     traffic::{Counts, ServiceCounts, Span, Traffic},
 };
@@ -76,6 +76,35 @@ fn failures_that_a_node_saw_while_it_was_cut_off_fail_no_release() {
     world.away.remove(&client);
     world.until("it is back", is(NodeState::Ready));
     assert_eq!([30, 60].map(|failures| is_faulted_by(&mut world, client, task, failures)), [false, true]);
+}
+
+#[test]
+fn an_outage_that_the_old_replica_shares_fails_no_release() {
+    // A node tells of an old replica that has failed before all along, of another from then on.
+    for has_failed_before in [true, false] {
+        let mut world = World::new(8);
+        let node = world.join_node();
+        let mut web = spec("web", 1);
+        web.update.order = UpdateOrder::StartFirst;
+        let new = watched_successor(&mut world, web);
+        let old = world.store(ONE).tasks().find(|task| task.template.0 == 1).expect("the old one").id;
+        let mut is_faulted_after = |counts: &[(TaskId, u64, u64)]| {
+            let seen =
+                counts.iter().map(|&(task, requests, failures)| Seen { task, requests, failures, late: 0 });
+            world.say(node, AgentMessage::Seen(seen.collect()));
+            world.run_for(Duration::from_secs(10));
+            world.store(ONE).task(new).is_none_or(|task| task.faulted.is_some())
+        };
+        if has_failed_before {
+            assert!(!is_faulted_after(&[(old, 1_000, 1)]));
+            assert!(!is_faulted_after(&[(old, 7_000, 1)]));
+        }
+        assert!(!is_faulted_after(&[(new, 10, 0)]));
+        assert!(!is_faulted_after(&[(old, 7_020, 21), (new, 30, 20)]), "both fail");
+        // The old one goes on well, or gets no more requests.
+        let of_old = if has_failed_before { 7_220 } else { 7_020 };
+        assert!(is_faulted_after(&[(old, of_old, 21), (new, 230, 220)]), "the new one fails alone");
+    }
 }
 
 #[test]
