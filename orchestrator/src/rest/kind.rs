@@ -156,6 +156,28 @@ impl Kind {
         }
     }
 
+    /// Where an item stands in its list. Nodes may share a name.
+    fn place(&self, item: &Value) -> String {
+        let name = self.name(item);
+        if self.is != Is::Node {
+            return name;
+        }
+        match &self.object(item)["id"] {
+            Value::String(id) => format!("{name},{id}"),
+            id => format!("{name},{id}"),
+        }
+    }
+
+    /// Leaves one page of sorted items, and says after which place the next one begins.
+    pub fn page(&self, items: &mut Vec<Value>, after: Option<&str>, limit: usize) -> Option<String> {
+        if let Some(after) = after {
+            items.retain(|item| self.place(item).as_str() > after);
+        }
+        let has_more = items.len() > limit;
+        items.truncate(limit);
+        items.last().filter(|_| has_more).map(|last| self.place(last))
+    }
+
     /// Every item of the answer to [`Kind::list`], by name.
     pub fn items(&self, answer: Response) -> Result<Vec<Value>, Refusal> {
         let is_declared = matches!(answer, Response::Declared(_));
@@ -168,7 +190,7 @@ impl Kind {
         for item in items.iter_mut().filter(|_| is_declared) {
             item["spec"] = item["spec"][self.word].take();
         }
-        items.sort_by_cached_key(|item| self.name(item));
+        items.sort_by_cached_key(|item| self.place(item));
         Ok(items)
     }
 
@@ -235,6 +257,20 @@ mod tests {
         assert_eq!(wrong("users", json!({ "disable": false })), ["disable"]);
         assert_eq!(wrong("policies", json!({ "quota": { "replica": 5 } })), ["quota.replica"]);
         assert!(wrong("policies", json!({ "quota": { "replicas": 0 } })).is_empty());
+    }
+
+    #[test]
+    fn a_page_may_end_between_two_nodes_of_one_name() {
+        let kind = kinds().find(|kind| kind.is == Is::Node).unwrap();
+        let all = [("a", "1"), ("a", "2"), ("a-b", "0")]
+            .map(|(name, id)| json!({ "node": { "id": id, "facts": { "hostname": name } } }));
+        let mut next: Option<String> = None;
+        for node in &all {
+            let mut items = all.to_vec();
+            next = kind.page(&mut items, next.as_deref(), 1);
+            assert_eq!(items, std::slice::from_ref(node));
+        }
+        assert_eq!(next, None);
     }
 
     #[test]

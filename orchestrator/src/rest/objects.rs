@@ -73,15 +73,11 @@ pub async fn list(caller: Caller, Path(kind): Path<String>, Params(filter): Para
             items.retain(|item| has_label(kind.object(item)));
         }
     }
-    if let Some(after) = &after {
-        items.retain(|item| kind.name(item) > *after);
-    }
     let limit = limit.unwrap_or(PAGE);
     if !(1..=PAGE).contains(&limit) {
         return Err(invalid(format!("limit: {limit} is none; write 1 to {PAGE}")));
     }
-    let next = (items.len() > limit).then(|| kind.name(&items[limit - 1]));
-    items.truncate(limit);
+    let next = kind.page(&mut items, after.as_deref(), limit);
     for item in &mut items {
         if spec {
             *item = declaration(&caller, &kind, item).await?;
