@@ -29,16 +29,17 @@ export function show(place, ...children) {
 }
 
 function patchChildren(place, fresh) {
+  // Neighbours may share a key, as two replicas of one slot do: they are taken in their order.
   const known = new Map();
   const wanted = new Set([...fresh.children].map((child) => child.dataset.key));
   // What goes is removed first: an element that is moved past it loses its focus and its scrolling.
   for (const child of [...place.children].filter((child) => child.dataset.key)) {
-    if (wanted.has(child.dataset.key)) known.set(child.dataset.key, child);
+    if (wanted.has(child.dataset.key)) known.set(child.dataset.key, [...(known.get(child.dataset.key) ?? []), child]);
     else child.remove();
   }
   let next = place.firstChild;
   for (const child of [...fresh.childNodes]) {
-    const same = child.dataset?.key ? known.get(child.dataset.key) : next;
+    const same = child.dataset?.key ? known.get(child.dataset.key)?.shift() : next;
     if (same && fits(same, child)) {
       if (same === next) next = next.nextSibling;
       else place.insertBefore(same, next);

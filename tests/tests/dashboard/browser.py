@@ -168,6 +168,10 @@ def tour(link, node, picture):
       return isKept;
     }).then(arguments[0])"""
     assert page.browser.execute_async_script(dom + typing), "a field loses its focus when something above it goes"
+    twins = """const place = h("div");
+    for (const round of "12") show(place, [..."ab"].map((text) => h("p", { key: "web 1" }, text + round)));
+    return place.textContent;"""
+    assert page.run("dom.js", "h, show", twins) == "a2b2", "one of two rows with the same key goes"
 
     page.go("#/services/ispyb", "ispyb")
     assert not page.text("#said"), "what was accepted for another service is still said"
