@@ -173,11 +173,14 @@ async function listen() {
       alarm = setTimeout(() => silence.abort(), SILENCE);
     };
     wait();
+    // What happened between the last look and the stream's first line is in neither.
+    let isFirst = true;
     try {
       for await (const line of lines("/v1/events", AbortSignal.any([end.signal, silence.signal]))) {
         wait();
         if (line.startsWith("id: ")) state.newest = Number(line.slice(4).split(".")[0]);
-        if (line.startsWith("data:")) look();
+        if (isFirst || line.startsWith("data:")) look();
+        isFirst = false;
       }
     } catch (error) {
       // The next look says whether the manager answers, but an open overview needs no login.

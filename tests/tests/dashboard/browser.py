@@ -232,6 +232,25 @@ def tour(link, node, picture):
     page.wait("no record", lambda: not page.text("tbody"))
     page.draw_anew()
     assert not page.text("tbody"), "an event shows the records that the filter hides"
+    # It ends only if the page looks once its stream is open. A hidden tab has no other reason to.
+    gap = """const real = fetch;
+    let open, looked;
+    const look = () => new Promise((resolve) => (looked = resolve));
+    fetch = (to, how) => {
+      if (to === "/v1/events") return new Promise((resolve) => (open = resolve));
+      if (to === "/v1/overview") looked();
+      return real(to, how);
+    };
+    const before = look();
+    performance.getEntriesByType = () => [{ nextHopProtocol: "http/1.1" }];
+    document.dispatchEvent(new Event("visibilitychange"));
+    delete performance.getEntriesByType;
+    Object.defineProperty(document, "hidden", { value: true });
+    return before.then(() => {
+      open(new Response(new ReadableStream({ start: (stream) => stream.enqueue(new TextEncoder().encode("id: 1.0\\n")) })));
+      return look();
+    });"""
+    page.browser.execute_script(gap)
 
     page.browser.get(page.origin + "#/services/removed")
     page.browser.refresh()
