@@ -14,6 +14,15 @@ use base64::{Engine as _, engine::general_purpose::URL_SAFE_NO_PAD};
 const NAME: &str = "__Host-orch";
 /// Where the page shows the key.
 const KEY: &str = "orch-key";
+/// Where it says which port the browser has it from, which tunnels and proxies hide from us.
+const PORT: &str = "orch-port";
+
+/// Each port has a cookie of its own, as it has a storage: tunnels lead to several clusters on one
+/// host name.
+fn cookie_name(headers: &HeaderMap) -> String {
+    let port = headers.get(PORT).and_then(|port| port.to_str().ok()?.parse::<u16>().ok());
+    port.map_or_else(|| NAME.to_owned(), |port| format!("{NAME}-{port}"))
+}
 
 /// The certificate and the key that a request shows, both DER; not judged yet.
 pub fn shown(headers: &HeaderMap) -> Option<(Vec<u8>, Vec<u8>)> {
@@ -21,18 +30,20 @@ pub fn shown(headers: &HeaderMap) -> Option<(Vec<u8>, Vec<u8>)> {
     let cookies = headers.get_all(COOKIE).iter().filter_map(|cookies| cookies.to_str().ok());
     let mut pairs =
         cookies.flat_map(|cookies| cookies.split(';')).filter_map(|pair| pair.trim().split_once('='));
-    let (_, certificate) = pairs.find(|(name, _)| *name == NAME)?;
+    let ours = cookie_name(headers);
+    let (_, certificate) = pairs.find(|(name, _)| *name == ours)?;
     Some((URL_SAFE_NO_PAD.decode(certificate).ok()?, key))
 }
 
 /// The cookie that holds a certificate (DER) until the browser is closed; without one it ends at
-/// once.
-pub fn cookie(certificate: Option<&[u8]>) -> HeaderValue {
+/// once. `headers` are those of the request.
+pub fn cookie(headers: &HeaderMap, certificate: Option<&[u8]>) -> HeaderValue {
     let (value, life) = match certificate {
         Some(certificate) => (URL_SAFE_NO_PAD.encode(certificate), ""),
         None => (String::new(), "; Max-Age=0"),
     };
-    let text = format!("{NAME}={value}; Path=/; Secure; HttpOnly; SameSite=Strict{life}");
+    let name = cookie_name(headers);
+    let text = format!("{name}={value}; Path=/; Secure; HttpOnly; SameSite=Strict{life}");
     let mut cookie = HeaderValue::from_str(&text).expect("base64 and plain words");
     cookie.set_sensitive(true);
     cookie
@@ -60,12 +71,22 @@ mod tests {
                 .map(|(name, value)| (name.parse().expect("a name"), value.parse().expect("a value")));
             pairs.collect::<HeaderMap>()
         };
-        let cookie = cookie(Some(b"certificate"));
+        let cookie = cookie(&HeaderMap::new(), Some(b"certificate"));
         let cookie = cookie.to_str().expect("text").split(';').next().expect("a pair");
         let (cookies, key) = (("cookie", format!("theme=dark; {cookie}")), (KEY, written(b"key")));
         let both = shown(&headers(&[cookies.clone(), key.clone()]));
         assert_eq!(both, Some((b"certificate".to_vec(), b"key".to_vec())));
         assert_eq!(shown(&headers(&[cookies])), None);
-        assert_eq!(shown(&headers(&[key])), None);
+        assert_eq!(shown(&headers(std::slice::from_ref(&key))), None);
+
+        let ports = ["8443", "9443"];
+        let jar = ports.map(|port| {
+            let set = super::cookie(&headers(&[(PORT, port.to_owned())]), Some(port.as_bytes()));
+            set.to_str().expect("text").split(';').next().expect("a pair").to_owned()
+        });
+        for port in ports {
+            let asked = headers(&[("cookie", jar.join("; ")), key.clone(), (PORT, port.to_owned())]);
+            assert_eq!(shown(&asked).expect("a login").0, port.as_bytes(), "each port has its own");
+        }
     }
 }

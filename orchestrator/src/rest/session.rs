@@ -1,6 +1,6 @@
 //! `/v1/session`: who asks, and logins for browsers; see [`session`].
 
-use ::http::header::SET_COOKIE;
+use ::http::{HeaderMap, header::SET_COOKIE};
 use axum::{
     Json,
     body::Body,
@@ -77,7 +77,12 @@ enum LogIn {
 /// `POST /v1/session`: the answer sets a cookie, and has the `key` that every request shows beside
 /// it from then on, as `Orch-Key`. Jobs of pipelines get a `token` in place of both, for
 /// `Authorization: Bearer`.
-pub async fn open(Arrival(arrival): Arrival, _: Params<Nothing>, given: Body) -> Answered {
+pub async fn open(
+    Arrival(arrival): Arrival,
+    _: Params<Nothing>,
+    headers: HeaderMap,
+    given: Body,
+) -> Answered {
     let body = arrival.read(given).await?;
     let expected = "expected are method, user and password, or certificate and key, or id_token";
     // What was given is not repeated: it holds a password.
@@ -95,7 +100,7 @@ pub async fn open(Arrival(arrival): Arrival, _: Params<Nothing>, given: Body) ->
             return Ok(Json(json!({ "token": exchange(&arrival, id_token, binding).await? })).into_response());
         }
     };
-    let cookie = (SET_COOKIE, session::cookie(Some(&certificate)));
+    let cookie = (SET_COOKIE, session::cookie(&headers, Some(&certificate)));
     Ok(([cookie], Json(json!({ "key": session::written(&key) }))).into_response())
 }
 
@@ -128,6 +133,6 @@ async fn log_in(
 }
 
 /// `DELETE /v1/session`
-pub async fn close() -> impl IntoResponse {
-    ([(SET_COOKIE, session::cookie(None))], Json(json!({})))
+pub async fn close(headers: HeaderMap) -> impl IntoResponse {
+    ([(SET_COOKIE, session::cookie(&headers, None))], Json(json!({})))
 }

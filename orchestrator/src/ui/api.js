@@ -23,6 +23,8 @@ let isLoggedOut = false;
 async function send(method, path, { body, signal, expected, once = crypto.randomUUID() } = {}) {
   if (isLoggedOut) return new Promise(() => {});
   const headers = {};
+  // Browsers send a host's cookies to all its ports, so ours is named after the port.
+  if (location.port) headers["orch-port"] = location.port;
   if (key.get()) headers["orch-key"] = key.get();
   if (expected) headers["if-match"] = `"${expected}"`;
   // It happens once, although a browser may send it again.

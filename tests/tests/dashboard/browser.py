@@ -115,7 +115,8 @@ def tour(link, node, picture):
     page.do("Scale", "orchctl scale elog=2")
     page.wait("two replicas", lambda: len(page.browser.find_elements(By.CSS_SELECTOR, "[aria-labelledby=replicas] tbody tr")) == 2)
     page.says("elog.2", ".logs")
-    header = """const answer = await fetch("/v1/services/elog/logs?tail=1", { headers: { "orch-key": key.get() } });
+    header = """const headers = { "orch-key": key.get(), "orch-port": location.port };
+    const answer = await fetch("/v1/services/elog/logs?tail=1", { headers });
     return answer.headers.get("x-accel-buffering");"""
     assert page.run("api.js", "key", header) == "no", "nginx would hold lines back"
     hiding = """const [real, streams] = [fetch, []];
