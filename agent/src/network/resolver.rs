@@ -46,8 +46,11 @@ pub fn file(agent: &Path, networks: &[NetworkRoute], runtime: &Runtime) -> io::R
 fn text(gateways: &[String], host: &str, runtime: &Runtime) -> String {
     let of_host =
         |keys: &'static [&str]| host.lines().map(str::trim).filter(|line| keys.contains(&word(line)));
-    let kept = of_host(&["search", "domain"]).filter(|_| runtime.dns_search.is_empty()).map(str::to_owned);
-    // A lone dot means none.
+    // A lone dot means none, and systemd-resolved writes one; musl would append it to names.
+    let kept = of_host(&["search", "domain"]).filter(|_| runtime.dns_search.is_empty()).filter_map(|line| {
+        let words: Vec<&str> = line.split_whitespace().filter(|word| *word != ".").collect();
+        (words.len() > 1).then(|| words.join(" "))
+    });
     let search: Vec<&str> =
         runtime.dns_search.iter().map(String::as_str).filter(|name| *name != ".").collect();
     let search = (!search.is_empty()).then(|| format!("search {}", search.join(" ")));
@@ -99,6 +102,8 @@ mod tests {
         );
         let own = Runtime { dns_options: vec!["ndots:1".into()], ..Runtime::default() };
         assert_eq!(text(&[], "", &own), "options ndots:1\n");
+        assert_eq!(text(&[], "search .\n", &own), "options ndots:1\n");
+        assert_eq!(text(&[], "search a.example .\n", &own), "search a.example\noptions ndots:1\n");
         let four: Vec<String> = (1..5).map(|number| format!("10.128.{number}.1")).collect();
         assert_eq!(text(&four, "", &Runtime::default()).matches("nameserver").count(), 1);
     }
