@@ -112,7 +112,8 @@ impl Engine {
         };
         let client = self.client().await.map_err(pulling)?;
         self.reserve_image(image);
-        let was_here = client.inspect_image(image).await.is_ok();
+        let before = client.inspect_image(image).await.ok().map(|found| found.id);
+        let was_here = before.is_some();
         self.make_room().await;
         if let Some((source, directory)) = from.zip(self.agent_directory()).filter(|_| !was_here)
             && let Err(error) = sharing::take(self, directory, &source, image).await
@@ -148,6 +149,13 @@ impl Engine {
         self.reserve_image(image);
         if let Some(images) = self.0.images.as_ref().filter(|_| !was_here) {
             images.fetched(image).await;
+        }
+        // The tag has moved, and what it meant is now known by its id alone.
+        if let Some(images) = self.0.images.as_ref().filter(|images| images.fetched_as(image).is_some())
+            && let Some(old) = before.flatten()
+            && client.inspect_image(image).await.is_ok_and(|now| now.id.as_ref() != Some(&old))
+        {
+            images.fetched(&old).await;
         }
         Ok(OpOutcome::Done)
     }

@@ -168,9 +168,13 @@ impl Engine {
         let containers = client.list_containers(Some(all)).await?;
         let mut in_use = for_rollbacks(&containers);
         // It may have been fetched under another name: with a tag, or with its registry left out.
-        let digests: BTreeSet<String> =
-            in_use.iter().filter_map(|name| Some(name.split_once('@')?.1.to_owned())).collect();
-        let is_way_back = |name: &String| name.split_once('@').is_some_and(|(_, it)| digests.contains(it));
+        let awaited: Vec<String> = images.awaited().keys().cloned().collect();
+        let digests: BTreeSet<String> = in_use
+            .iter()
+            .chain(&awaited)
+            .filter_map(|name| Some(name.split_once('@')?.1.to_owned()))
+            .collect();
+        let is_needed = |name: &String| name.split_once('@').is_some_and(|(_, it)| digests.contains(it));
         let ids: BTreeSet<String> =
             containers.into_iter().filter_map(|container| container.image_id).collect();
         let known: Vec<String> = images.wanted().keys().cloned().collect();
@@ -178,7 +182,12 @@ impl Engine {
             match client.inspect_image(&image).await {
                 Ok(found) => {
                     let has_container = found.id.as_ref().is_some_and(|id| ids.contains(id));
-                    if has_container || found.repo_digests.iter().flatten().any(is_way_back) {
+                    // Removed by its id, it would take along a tag that somebody has given it.
+                    let is_tagged = found.id.as_ref() == Some(&image)
+                        && found.repo_tags.is_some_and(|tags| !tags.is_empty());
+                    // Nor does it go by its id while it is noted by a name, which has its own turn.
+                    in_use.extend(found.id.filter(|id| *id != image));
+                    if has_container || is_tagged || found.repo_digests.iter().flatten().any(is_needed) {
                         in_use.insert(image);
                     }
                 }
@@ -370,6 +379,59 @@ mod tests {
         }
         assert_eq!(engine.remove_unneeded(images, Some("/nowhere")).await.unwrap(), 1);
         assert_eq!(images.fetched_as(found), None);
+    }
+
+    #[tokio::test]
+    async fn what_a_tag_meant_before_it_moved_goes_unless_it_has_another() {
+        let place = tempfile::tempdir().unwrap();
+        let pulls = std::sync::atomic::AtomicUsize::new(0);
+        let mut engine = scripted(move |call| match call.strip_prefix("GET /images/") {
+            Some(rest) if rest.starts_with("sha256:0") => {
+                (200, json!({ "Id": "sha256:0", "RepoTags": ["mine:1"] }))
+            }
+            Some(rest) if rest.starts_with("sha256:") => (200, json!({ "Id": rest.split('/').next() })),
+            Some(_) => (200, json!({ "Id": format!("sha256:{}", pulls.load(Ordering::Relaxed)) })),
+            None if call.starts_with("POST /images/create") => {
+                pulls.fetch_add(1, Ordering::Relaxed);
+                (200, json!({}))
+            }
+            None if call.starts_with("GET /containers/json") || call.starts_with("DELETE") => {
+                (200, json!([]))
+            }
+            None => (200, json!({})),
+        });
+        Arc::get_mut(&mut engine.0).unwrap().images = Some(Images::new(place.path(), MAX_USED));
+        let images = engine.0.images.as_ref().unwrap();
+        images.fetched("r/web:main").await;
+        for _ in 0..4 {
+            engine
+                .call(EngineCall::Pull { image: "r/web:main".into(), login: None, from: None })
+                .await
+                .unwrap();
+        }
+        assert_eq!(engine.remove_unneeded(images, None).await.unwrap(), 1);
+        let left: Vec<String> = images.wanted().keys().cloned().collect();
+        assert_eq!(left, ["r/web:main", "sha256:0", "sha256:2", "sha256:3"]);
+    }
+
+    #[tokio::test]
+    async fn an_image_that_lost_its_tag_stays_while_it_is_wanted_by_its_digest() {
+        let place = tempfile::tempdir().unwrap();
+        let images = Images::new(place.path(), MAX_USED);
+        for image in ["r/app@sha256:d1", "sha256:1", "sha256:2", "sha256:3", "sha256:4", "sha256:5"] {
+            images.fetched(image).await;
+        }
+        images.awaited().insert(full_name("r/app:main@sha256:d2"), Instant::now());
+        let engine =
+            scripted(|call| match call.strip_suffix("/json").and_then(|it| it.chars().next_back()) {
+                Some(number) if call.starts_with("GET /images/") => {
+                    let (id, name) = (format!("sha256:{number}"), format!("r/app@sha256:d{number}"));
+                    (200, json!({ "Id": id, "RepoDigests": [name] }))
+                }
+                _ => (200, json!([])),
+            });
+        assert_eq!(engine.remove_unneeded(&images, None).await.unwrap(), 1);
+        assert_eq!(images.fetched_as("sha256:3"), None);
     }
 
     #[tokio::test]
