@@ -254,6 +254,12 @@ impl Balancer {
         self.replicas.get(&task).is_some_and(|health| health.asked.is_some())
     }
 
+    /// Whether the replica was asked `patience` ago or earlier, and has not answered.
+    pub fn is_silent(&self, task: TaskId, patience: Duration, now: Instant) -> bool {
+        let asked = self.replicas.get(&task).and_then(|health| health.asked);
+        asked.is_some_and(|since| now.since(since) >= patience)
+    }
+
     /// Whether the replica has been silent for `patience` and another one of `endpoints` would do
     /// better.
     pub fn hangs_alone(
@@ -263,12 +269,10 @@ impl Balancer {
         patience: Duration,
         now: Instant,
     ) -> bool {
-        let asked = self.replicas.get(&task).and_then(|health| health.asked);
         let is_well = |task| {
             self.replicas.get(&task).is_none_or(|health| health.asked.is_none() && health.until.is_none())
         };
-        asked.is_some_and(|since| now.since(since) >= patience)
-            && endpoints.any(|other| other != task && is_well(other))
+        self.is_silent(task, patience, now) && endpoints.any(|other| other != task && is_well(other))
     }
 
     /// The replica answered a request with this status, after so long. One that answers with an error stays in the choice: another

@@ -114,6 +114,47 @@ fn requests_of_one_page_move_to_one_replica_and_clients_to_all() {
 }
 
 #[test]
+fn a_slow_page_does_not_move_a_sticky_client() {
+    // On a busy machine the replica may seem silent.
+    wait::until_true("the answer of its own replica", LIMIT, stays_beyond_the_time_of_a_try).unwrap();
+}
+
+fn stays_beyond_the_time_of_a_try() -> bool {
+    let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+    let [own, other] = two(target);
+    other.release();
+    let settings = HttpPort { sticky: true, try_timeout: Duration::from_millis(300), ..HttpPort::default() };
+    let published = IngressPort { http: Some(settings), ..http(port, target) };
+    mesh.serve(&config(published.clone(), &[1]));
+    let Some(cookie) = get(port, "/").cookie() else { return false };
+    mesh.serve(&config(published, &[1, 2]));
+    let mut client = Client::connect(port).unwrap();
+    client.send(format!("GET /held HTTP/1.1\r\nHost: a\r\nCookie: {cookie}\r\n\r\n").as_bytes()).unwrap();
+    // It is asked for the second time when the try is over.
+    super::stage::wait_for("the end of the try", || own.asked() >= 2 || other.requests() > 0);
+    own.release();
+    let answer = client.receive().unwrap();
+    answer.body == "task 1" && answer.cookie().is_none()
+}
+
+#[test]
+fn a_sticky_client_waits_one_try_for_a_silent_replica_that_is_the_only_one() {
+    let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+    let own = Backend::start(1, target);
+    mesh.serve(&config(sticky(port, target), &[1]));
+    let cookie = format!("Cookie: {}\r\n", get(port, "/").cookie().unwrap());
+    // The client gives up before `timeout`.
+    let (try_timeout, timeout) = (Duration::from_millis(200), 2 * LIMIT);
+    let settings = HttpPort { sticky: true, try_timeout, timeout, ..HttpPort::default() };
+    mesh.serve(&config(IngressPort { http: Some(settings), ..http(port, target) }, &[1]));
+    own.freeze();
+    // It is asked at the end of the first one, so it has been silent for all of the second.
+    for headers in ["", cookie.as_str()] {
+        assert_eq!(Client::connect(port).unwrap().ask("GET", "/", headers, "").unwrap().status, 504);
+    }
+}
+
+#[test]
 fn a_sticky_client_waits_for_a_replica_whose_queue_is_full() {
     let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
     let (own, _other) = (Backend::start(1, target), Backend::start(2, target));

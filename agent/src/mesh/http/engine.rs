@@ -237,10 +237,10 @@ impl Exchange<'_> {
             note.try_begins(replica.task);
             let pooled = if tries.only_new { None } else { self.pooled(&ticket, repeatable) };
             let is_pooled = pooled.is_some();
+            let has_session = named.is_some_and(|named| named.task == replica.task);
             let conn = match pooled {
                 Some(conn) => Ok(conn),
                 None => {
-                    let has_session = named.is_some_and(|named| named.task == replica.task);
                     let dialled = self.dial(replica, has_session || tries.is_last(replica)).await;
                     now = Instant::now();
                     dialled
@@ -250,7 +250,10 @@ impl Exchange<'_> {
                 Ok(mut conn) => {
                     let until = self.deadline.min(now + self.route.settings.try_timeout);
                     let moves_after = (repeatable && tries.is_first()).then_some(patience);
-                    let wait = Wait::new(proxy, self.route, replica, moves_after, until);
+                    let mut wait = Wait::new(proxy, self.route, replica, moves_after, until);
+                    if has_session && repeatable {
+                        wait.keep_session(self.deadline);
+                    }
                     let fresh = self.fresh_cookie(replica, cookie);
                     match conn.ask(client, self.asked, self.terms(), fresh.as_deref(), wait).await {
                         Ok(begun) => {

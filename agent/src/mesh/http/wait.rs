@@ -8,7 +8,7 @@
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use mesh::{
-    balance::Failure,
+    balance::{Failure, HANGS},
     table::{HttpRoute, Replica},
 };
 use model::route::Backend;
@@ -21,6 +21,8 @@ use crate::mesh::proxy::ProxyState;
 
 /// Most answers have begun by then.
 const SLOW: Duration = Duration::from_secs(1);
+/// Nobody is asked sooner, however short a try is.
+const SOONEST: Duration = Duration::from_millis(50);
 /// A question that was not answered is asked again after this time, over another connection.
 const AGAIN: Duration = Duration::from_secs(2);
 /// How HTTP/2 begins, with settings that change nothing; the server's own settings are its answer.
@@ -36,6 +38,8 @@ pub struct Wait<'a> {
     began: Instant,
     look: Instant,
     until: Instant,
+    /// What becomes of `until` when that is reached, unless the replica hangs.
+    prolonged: Option<Instant>,
 }
 
 impl<'a> Wait<'a> {
@@ -48,7 +52,17 @@ impl<'a> Wait<'a> {
         until: Instant,
     ) -> Self {
         let began = Instant::now();
-        Self { proxy, route, replica, moves_after, began, look: began + SLOW, until }
+        Self { proxy, route, replica, moves_after, began, look: began + SLOW, until, prolonged: None }
+    }
+
+    /// The replica has the client's session, which another one's answer would replace with a new
+    /// one. So it has until `deadline`, unless it is silent when the time of a try is over.
+    pub fn keep_session(&mut self, deadline: Instant) {
+        if deadline > self.until {
+            self.prolonged = Some(deadline);
+            // It must have been asked by then.
+            self.look = self.began + (self.timeout() / 2).clamp(SOONEST, SLOW);
+        }
     }
 
     /// The request has only now been sent in full: the replica has the time of one try from here.
@@ -72,6 +86,12 @@ impl<'a> Wait<'a> {
     /// # Errors
     /// The request is not to wait for this replica any longer.
     pub fn look(&mut self) -> Result<(), Failure> {
+        if self.look >= self.until
+            && let Some(deadline) = self.prolonged.take()
+            && !self.is_silent(HANGS.min(self.timeout() / 4))
+        {
+            (self.look, self.until) = (self.until, deadline);
+        }
         let is_over = self.look >= self.until;
         if !is_over && self.moves_after.is_some_and(|patience| self.hangs_alone(patience)) {
             return Err(Failure::Hung);
@@ -85,8 +105,13 @@ impl<'a> Wait<'a> {
             return Err(Failure::Late);
         }
         // After 1, 2, 4 … seconds: a long answer costs its replica few questions.
-        self.look += self.look - self.began;
+        self.look += (self.look - self.began).max(SOONEST);
         Ok(())
+    }
+
+    fn is_silent(&self, patience: Duration) -> bool {
+        let now = self.proxy.clock.now();
+        self.proxy.balancer().is_silent(self.replica.task, patience, now)
     }
 
     fn hangs_alone(&self, patience: Duration) -> bool {
