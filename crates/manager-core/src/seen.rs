@@ -96,7 +96,7 @@ impl Manager {
             };
             if task.node != Some(node) && store.node(node).is_some_and(was_away) {
                 (observation.before, observation.beside) = (now, Tally::default());
-            } else if task.template != rollout.target {
+            } else if is_baseline(store, task, service, rollout) {
                 let news = match known {
                     Some(known) if known.latest.requests <= now.requests => Tally::between(known.latest, now),
                     // A node tells of a replica that it has known for long only once that fails.
@@ -204,6 +204,13 @@ fn concerned(store: &Store, id: TaskId) -> Option<(&Task, &Service, &Rollout)> {
 /// Whether the rollout has brought it, and nobody has spoken of it yet.
 fn is_watched(task: &Task, rollout: &Rollout) -> bool {
     task.template == rollout.target && task.fault_since(rollout.begun()).is_none()
+}
+
+/// Whether its failures excuse those of new replicas. Not if its own release was never done, and it
+/// has failed there or runs the same as they do.
+fn is_baseline(store: &Store, task: &Task, service: &Service, rollout: &Rollout) -> bool {
+    task.template != rollout.target
+        && (service.was_done(task.template) || (task.faulted.is_none() && !store.is_current(task)))
 }
 
 /// The word on a replica, once there is one. A new replica may fail as often as the old ones do at the same time, and so much more: what

@@ -362,6 +362,11 @@ impl Service {
         self.releases.iter().find(|release| release.number == number)
     }
 
+    /// Whether a release is kept, was done, and has not been taken back.
+    pub fn was_done(&self, number: TemplateVersion) -> bool {
+        self.release(number).is_some_and(|release| release.result == ReleaseResult::Done)
+    }
+
     /// The release that a way back leads to where the declaration before is not kept, as after the managers went back by themselves:
     /// the newest that was done before the one whose contents the service has.
     pub fn earlier(&self) -> Option<&Arc<Release>> {

@@ -371,7 +371,9 @@ impl Store {
             _ => false,
         };
         let same_pin = || service.pins.get(&task.template) == service.pins.get(&service.template);
-        task.template == service.template || (same_contents() && same_pin())
+        // Routers judge only what a release has made itself: taken over, this one would pass.
+        let has_failed = task.faulted.is_some() && !service.was_done(task.template);
+        task.template == service.template || (!has_failed && same_contents() && same_pin())
     }
 
     /// Whether templates differ only in where a task may run, and it runs where the newer one allows it too.

@@ -49,11 +49,19 @@ fn watched_successor(world: &mut World, mut web: ServiceSpec) -> TaskId {
     web.update.monitor = Duration::from_secs(300);
     world.admin(Request::CreateService(web.clone().into()));
     world.run_for(Duration::from_secs(5));
-    let expected = world.store(ONE).resolve_service("web").expect("there").generation;
-    web.template.force = 1;
+    next_release(world, web)
+}
+
+/// Declares this as a new release; its first replica.
+fn next_release(world: &mut World, mut web: ServiceSpec) -> TaskId {
+    let service = world.store(ONE).resolve_service("web").expect("there");
+    let (expected, number) = (service.generation, service.template.0 + 1);
+    web.template.force = service.spec.template.force + 1;
     world.admin(Request::UpdateService { service: "web".into(), expected, spec: web.into() });
+    let first = |world: &World| world.store(ONE).tasks().find(|it| it.template.0 == number).map(|it| it.id);
+    world.until("it has a replica", |world| first(world).is_some());
     world.run_for(Duration::from_secs(5));
-    world.store(ONE).tasks().find(|task| task.template.0 == 2).expect("a successor").id
+    first(world).expect("a successor")
 }
 
 fn is_faulted_by(world: &mut World, node: NodeId, task: TaskId, failures: u64) -> bool {
@@ -105,6 +113,23 @@ fn an_outage_that_the_old_replica_shares_fails_no_release() {
         let of_old = if has_failed_before { 7_220 } else { 7_020 };
         assert!(is_faulted_after(&[(old, of_old, 21), (new, 230, 220)]), "the new one fails alone");
     }
+}
+
+#[test]
+fn a_replica_that_has_failed_its_release_excuses_no_successor() {
+    let mut world = World::new(8);
+    let node = world.join_node();
+    let mut web = spec("web", 1);
+    web.update.order = UpdateOrder::StopFirst;
+    let bad = watched_successor(&mut world, web.clone());
+    assert!(is_faulted_by(&mut world, node, bad, 30));
+    (web.update.order, web.update.monitor) = (UpdateOrder::StartFirst, Duration::from_secs(300));
+    let new = next_release(&mut world, web);
+    assert!(!is_faulted_by(&mut world, node, new, 1));
+    let seen = [bad, new].map(|task| Seen { task, requests: 200, failures: 200, late: 0 });
+    world.say(node, AgentMessage::Seen(seen.to_vec()));
+    world.run_for(Duration::from_secs(10));
+    assert!(world.store(ONE).task(new).is_none_or(|task| task.faulted.is_some()));
 }
 
 #[test]
