@@ -94,7 +94,7 @@ impl Images {
         unneeded(&self.wanted(), in_use)
     }
 
-    async fn forget(&self, image: &str) {
+    pub(super) async fn forget(&self, image: &str) {
         self.wanted().remove(image);
         self.save().await;
     }

@@ -41,6 +41,12 @@ impl Engine {
             }
             loaded.extend(said.trim().split_once(": ").map(|(_, name)| name.to_owned()));
         }
+        if let Some(images) = &self.0.images {
+            // No registry need have what these names mean now, so they are never removed.
+            for name in loaded.iter().filter_map(|name| images.fetched_as(name)) {
+                images.forget(&name).await;
+            }
+        }
         Ok(loaded)
     }
 }
@@ -55,7 +61,20 @@ mod tests {
     use futures_util::stream::empty;
     use serde_json::json;
 
+    use super::Images;
     use crate::engine::testing::scripted;
+
+    #[tokio::test]
+    async fn an_image_that_is_loaded_over_a_pulled_tag_is_not_the_nodes_to_remove() {
+        let place = tempfile::tempdir().unwrap();
+        let mut engine = scripted(|_| (200, json!({ "stream": "Loaded image: lab/web:1\n" })));
+        std::sync::Arc::get_mut(&mut engine.0).unwrap().images = Some(Images::new(place.path(), 85));
+        let images = engine.0.images.as_ref().unwrap();
+        images.fetched("lab/web:1").await;
+        images.fetched("lab/web:2").await;
+        engine.load(empty()).await.unwrap();
+        assert!(images.fetched_as("lab/web:1").is_none() && images.fetched_as("lab/web:2").is_some());
+    }
 
     #[tokio::test]
     async fn an_image_that_cannot_be_unpacked_is_not_loaded() {
