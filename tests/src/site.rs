@@ -62,6 +62,8 @@ sed -i '/^opt-level/d; s/^debug = .*/debug = false/' sources/Cargo.toml
 /// Its kernel is the machine's and goes on: what a reboot changes for others is another boot id, and daemons that start anew.
 const REBOOTS: &str = r#"
 set -eu
+cat /proc/sys/kernel/random/uuid > /run/boot-id
+mount --bind /run/boot-id /proc/sys/kernel/random/boot_id
 [ ! -e /usr/bin/systemctl.real ] || exit 0
 mv /usr/bin/systemctl /usr/bin/systemctl.real
 cat > /usr/bin/systemctl <<'END'
@@ -69,7 +71,6 @@ cat > /usr/bin/systemctl <<'END'
 [ "$1" = reboot ] || exec systemctl.real "$@"
 rm -f /run/reboot-required
 cat /proc/sys/kernel/random/uuid > /run/boot-id
-mount --bind /run/boot-id /proc/sys/kernel/random/boot_id
 for daemon in orch-manager orch-agent; do
   if systemctl.real is-active --quiet $daemon; then systemctl.real restart $daemon; fi
 done
@@ -225,7 +226,7 @@ impl Site {
         waited.with_context(|| self.last_words())
     }
 
-    /// Gives a host a `systemctl reboot` that others take for one.
+    /// Gives a host a boot id of its own, and a `systemctl reboot` that others take for one.
     ///
     /// # Errors
     /// The host is off.

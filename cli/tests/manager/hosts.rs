@@ -157,6 +157,38 @@ async fn a_host_that_refuses_to_reboot_says_why() {
 }
 
 #[tokio::test]
+async fn the_machine_that_runs_the_command_is_patched_but_not_rebooted() {
+    use Availability::{Active, Drain};
+    for (flags, wanted) in [("", &[][..]), ("--run my-patch", &[Drain, Active])] {
+        let site = Site::new();
+        let arms = r#"
+  *boot_id*) cat /proc/sys/kernel/random/boot_id ;;
+  *my-patch*) : >patched ;;
+  *"systemctl reboot"*) echo "it was rebooted" ;;
+"#;
+        host(&site, &format!("*uname*) echo node={} ;; {arms}", NodeId(1)));
+        let (sender, changes) = std::sync::mpsc::channel();
+        let script = move |request: &Request, _| match request {
+            Request::GetNode(_) => {
+                let mut view = node();
+                (view.node.spec.availability, view.node.facts.engine_ok) = (Drain, true);
+                Ok(Response::Node(Box::new(view)))
+            }
+            Request::UpdateNode { change, .. } => {
+                sender.send(change.availability).expect("the test waits");
+                Ok(changed())
+            }
+            request => one_node(request),
+        };
+        let manager = site.manager(Vec::new(), script).await;
+        let ended = site.run(&manager, format!("node maintain h1 --reboot {flags}").trim_end()).await;
+        ended.check(1, &["h1: its reboot is still due, since this command runs on it"]);
+        assert_eq!(changes.try_iter().flatten().collect::<Vec<_>>(), wanted);
+        assert_eq!(site.dir.path().join("patched").exists(), !flags.is_empty());
+    }
+}
+
+#[tokio::test]
 async fn a_node_that_is_removed_before_its_turn_is_not_patched() {
     let site = Site::new();
     host(&site, "*my-patch*) : >patched ;;");

@@ -33,8 +33,8 @@ use crate::{
     value, wait,
 };
 
-/// It changes with each start of the kernel.
-const BOOT_ID: &str = "cat /proc/sys/kernel/random/boot_id";
+/// A file whose text changes with each start of the kernel.
+const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 /// What Ubuntu leaves behind, and the tool of Fedora and Red Hat says. Debian says nothing by itself, and a kernel that is younger than the
 /// last start says it everywhere.
 const NEEDS_REBOOT: &str = r#"
@@ -208,6 +208,10 @@ impl Maintenance<'_> {
         if !is_due {
             return Ok(Report::new(name, Outcome::Unchanged, format!("needs no reboot{stays}")));
         }
+        // With a patch it shows only afterwards whether a reboot is due.
+        if self.flags.run.is_none() && is_this_machine(&boot_id(&host).await?) {
+            return Ok(not_rebooted(name));
+        }
         if let Some(manager) = &machine.manager {
             may_restart(self.client, manager.member.id).await?;
         }
@@ -263,8 +267,7 @@ impl Maintenance<'_> {
     }
 
     /// Patches and reboots a host once it is empty; `drained` is its node and the index of the
-    /// change that empties it. Returns whether it was rebooted, or that a freeze has opened
-    /// meanwhile.
+    /// change that empties it. Returns whether it was rebooted, or why it is left unfinished.
     async fn treat(
         &self,
         name: &str,
@@ -294,7 +297,8 @@ impl Maintenance<'_> {
         }
         let reboots = self.flags.reboot || needs_reboot(host).await?;
         let mut reached = 0;
-        if reboots {
+        let is_put_off = reboots && is_this_machine(&boot_id(host).await?);
+        if reboots && !is_put_off {
             // Again: the drain and the patch may have taken long.
             if let Some(report) = left_alone().await? {
                 let message = format!("{}; its reboot is still due", report.message);
@@ -306,14 +310,14 @@ impl Maintenance<'_> {
             if let Some(view) = &machine.node {
                 is_still_drained(self.client, view.node.id).await?;
             }
-            let before = host.run(BOOT_ID, &[]).await?;
+            let before = boot_id(host).await?;
             // The connection may end before the answer; the boot id tells then.
             let refusal = host.run(REBOOT, &[]).await.unwrap_or_default();
             if !refusal.is_empty() {
                 return Err(Failure::error(format!("it refuses to reboot: {refusal}")));
             }
             // Nobody answers for a while, or somebody who is on the way out.
-            self.until(name, "it has rebooted", async || match host.run(BOOT_ID, &[]).await {
+            self.until(name, "it has rebooted", async || match boot_id(host).await {
                 Ok(now) => Ok((now != before).then_some(())),
                 Err(Error::Off(_) | Error::Failed(_)) => Ok(None),
             })
@@ -346,7 +350,7 @@ impl Maintenance<'_> {
             Ok(manager::members(self.client).await?.iter().any(is_back).then_some(()))
         })
         .await?;
-        Ok(ControlFlow::Continue(reboots))
+        Ok(if is_put_off { ControlFlow::Break(not_rebooted(name)) } else { ControlFlow::Continue(reboots) })
     }
 
     async fn await_data_work(&self, name: &str, host: &Host, machine: &Machine) -> Result<bool, Failure> {
@@ -431,6 +435,23 @@ impl Maintenance<'_> {
             Failure::error(format!("it did not come back well: waited {seconds} s until {what}{why}"))
         })
     }
+}
+
+async fn boot_id(host: &Host) -> Result<String, Error> {
+    host.run(&format!("cat {BOOT_ID}"), &[]).await
+}
+
+fn is_this_machine(boot_id: &str) -> bool {
+    std::fs::read_to_string(BOOT_ID).is_ok_and(|own| own.trim() == boot_id.trim())
+}
+
+/// A reboot of this machine would end the command, and leave its node drained.
+fn not_rebooted(name: &str) -> Report {
+    let message = format!(
+        "its reboot is still due, since this command runs on it; on another machine: orchctl node \
+         maintain {name} --reboot"
+    );
+    Report::new(name, Outcome::Failed, message)
 }
 
 async fn needs_reboot(host: &Host) -> Result<bool, Failure> {
