@@ -11,7 +11,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use model::exec::{FORWARD_RESET, FORWARD_STREAMS, FORWARD_WINDOW, Frame, MAX_DATA};
 use tokio::{
-    io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, copy, duplex, split},
+    io::{AsyncReadExt as _, AsyncWriteExt as _, DuplexStream, copy, duplex, sink, split},
     net::TcpStream,
     time::timeout,
 };
@@ -116,8 +116,12 @@ async fn connect(
     let ((mut from_client, mut to_client), (mut from_task, mut to_task)) = (split(stream), socket.split());
     // What the client sent before a reset still arrives.
     let asking = async {
-        copy(&mut from_client, &mut to_task).await?;
-        to_task.shutdown().await
+        if copy(&mut from_client, &mut to_task).await.is_ok() {
+            return to_task.shutdown().await;
+        }
+        // The task takes no more, as after it has refused an upload. yamux cannot tell the client
+        // once the answer has ended, and many clients read that only when they have sent all.
+        copy(&mut from_client, &mut sink()).await.map(drop)
     };
     let answering = async {
         tokio::select! {
@@ -134,31 +138,48 @@ mod tests {
     use std::future::poll_fn;
 
     use tokio::{io::repeat, net::TcpListener};
+    use tokio_util::compat::Compat;
 
     use super::*;
 
-    #[tokio::test]
-    async fn a_task_stops_writing_to_a_client_that_has_left() {
+    /// The task's end and the client's end of a forwarded connection, and a stream that is unused.
+    async fn forwarded() -> (TcpStream, Compat<Stream>, Compat<Stream>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let task = listener.local_addr().unwrap();
         let (near, far) = duplex(MAX_DATA);
         tokio::spawn(async move { serve(near, task.ip(), &[task.port()]).await });
         let mut connection = Connection::new(far.compat(), Config::default(), Mode::Client);
         let mut stream = poll_fn(|cx| connection.poll_new_outbound(cx)).await.unwrap().compat();
-        let mut reset = poll_fn(|cx| connection.poll_new_outbound(cx)).await.unwrap().compat();
+        let unused = poll_fn(|cx| connection.poll_new_outbound(cx)).await.unwrap().compat();
         tokio::spawn(async move { poll_fn(|cx| connection.poll_next_inbound(cx)).await });
-
-        let id = stream.get_ref().id().val();
         stream.write_u16(task.port()).await.unwrap();
         assert_eq!(stream.read_u8().await.unwrap(), 1);
+        (listener.accept().await.unwrap().0, stream, unused)
+    }
+
+    #[tokio::test]
+    async fn an_upload_ends_although_its_task_has_answered_and_closed() {
+        let (mut socket, mut stream, _unused) = forwarded().await;
+        socket.write_all(b"too large").await.unwrap();
+        drop(socket);
+        let mut answer = String::new();
+        stream.read_to_string(&mut answer).await.unwrap();
+        assert_eq!(answer, "too large");
+        let sent = timeout(Duration::from_secs(60), stream.write_all(&vec![0; 32 << 20])).await;
+        sent.expect("the upload ends").unwrap();
+    }
+
+    #[tokio::test]
+    async fn a_task_stops_writing_to_a_client_that_has_left() {
+        let (mut socket, mut stream, mut reset) = forwarded().await;
+        let id = stream.get_ref().id().val();
         stream.shutdown().await.unwrap();
         drop(stream);
         reset.write_u16(FORWARD_RESET).await.unwrap();
         reset.write_u32(id).await.unwrap();
         drop(reset);
 
-        let (mut socket, mut answer) = (listener.accept().await.unwrap().0, repeat(0));
-        let written = timeout(Duration::from_secs(60), copy(&mut answer, &mut socket)).await;
+        let written = timeout(Duration::from_secs(60), copy(&mut repeat(0), &mut socket)).await;
         written.expect("the connection is closed").unwrap_err();
     }
 }
