@@ -9,6 +9,9 @@
 //! They end by themselves, but that of a failover lasts for as long as it is tried. They hold no
 //! job back that one of these replicas needs.
 //!
+//! A release on a paused node stops a replica before its successor has a place, so it too
+//! [leaves room](has_free_place), though not to tasks that wait.
+//!
 //! A primary whose secondary was stopped for it can start on that node only, and has no task until
 //! the files are its own. Its place is [kept](keep) from other replicas too.
 
@@ -33,7 +36,7 @@ use crate::{
     needs,
     pass::{Key, Pass},
     room,
-    scheduler::{Batch, Want, load::host_ports},
+    scheduler::{Batch, Want, load::host_ports, nodes::Nodes},
     slots,
 };
 
@@ -52,6 +55,16 @@ pub(crate) struct Claims {
     until: Option<ClusterTime>,
 }
 
+impl Claims {
+    fn hold(&self, nodes: &mut Nodes) {
+        for (index, claim) in self.places.iter().enumerate() {
+            if let Some(number) = nodes.number(claim.node) {
+                nodes.hold(stand_in(index), number, claim.shape, None);
+            }
+        }
+    }
+}
+
 #[derive(PartialEq)]
 struct Claim {
     service: ServiceId,
@@ -66,6 +79,8 @@ struct Due {
     until: Option<ClusterTime>,
     /// Where it goes instead of its home, which is lost.
     failover: Option<Target>,
+    /// It has a task already, which has no node.
+    waits: bool,
 }
 
 /// The place of a primary on the node of its stopped secondary.
@@ -121,12 +136,40 @@ pub(crate) fn hold(pass: &mut Pass<'_>, want: Want<'_>, template: &TaskTemplate)
     if is_free || !reserves(template) || !pass.batch.fits(pass.nodes, want) {
         return;
     }
-    for (index, claim) in claims.places.iter().enumerate() {
-        if let Some(number) = pass.nodes.number(claim.node) {
-            pass.nodes.hold(stand_in(index), number, claim.shape, None);
-        }
-    }
+    claims.hold(pass.nodes);
     pass.holds_claims = true;
+}
+
+/// Whether a successor in this slot finds a place beside the replicas that are leaving their nodes
+/// or failing over. The first call of a pass copies the scheduler's view.
+pub(crate) fn has_free_place(pass: &mut Pass<'_>, service: &Service, slot: Slot) -> bool {
+    if !reserves(&service.spec.template) {
+        return true;
+    }
+    let mut nodes = pass.after_moves.take().unwrap_or_else(|| {
+        let mut all = due(pass);
+        all.retain(|_, due| !due.waits);
+        let claims = find(pass, all);
+        let mut nodes = pass.nodes.clone();
+        claims.hold(&mut nodes);
+        nodes
+    });
+    let has_place = room::has_place(pass.store, &mut nodes, service, slot);
+    pass.after_moves = Some(nodes);
+    has_place
+}
+
+/// After the stop of a replica on a paused node, later releases leave room to its successor.
+pub(crate) fn note_stop(pass: &mut Pass<'_>, service: &Service, old: &Task) {
+    let node = old.node.and_then(|node| pass.store.node(node));
+    if let Some(nodes) = &mut pass.after_moves
+        && node.is_some_and(|node| node.spec.availability == Availability::Pause)
+    {
+        let want = Want { service, version: service.template, only: None, avoid: &[], hook: false };
+        nodes.release(old.id);
+        // What fits nowhere takes no room.
+        let _ = Batch::default().place(nodes, want, || old.id);
+    }
 }
 
 /// After a look at a job.
@@ -177,16 +220,16 @@ fn all(pass: &mut Pass<'_>) -> Arc<Claims> {
     if let Some(known) = &pass.claims {
         return known.clone();
     }
-    let found = Arc::new(find(pass));
+    let found = Arc::new(find(pass, due(pass)));
     pass.claims = Some(found.clone());
     found
 }
 
-fn find(pass: &mut Pass<'_>) -> Claims {
+fn find(pass: &mut Pass<'_>, all: BTreeMap<(ServiceId, Slot), Due>) -> Claims {
     let store = pass.store;
     let (mut claims, mut batch) = (Claims::default(), Batch::default());
     let mut later = BTreeMap::<_, BTreeSet<NodeId>>::new();
-    for ((id, slot), due) in due(pass) {
+    for ((id, slot), due) in all {
         let Some(service) = store.service(id) else { continue };
         let Some(template) = service.template_of(due.version) else { continue };
         let (only, barred) = match due.failover {
@@ -236,7 +279,9 @@ fn due(pass: &Pass<'_>) -> BTreeMap<(ServiceId, Slot), Due> {
     let store = pass.store;
     let mut all = stopped_on_paused_nodes(pass);
     for node in working_nodes(store, Availability::Drain) {
-        for task in store.tasks_on_node(node.id).filter(|task| task.may_have_container()) {
+        // One that has ended gets its successor in this plan, maybe in a later turn.
+        let is_due = |task: &&Task| task.may_have_container() || !pass.has_acted(task.service, task.slot);
+        for task in store.tasks_on_node(node.id).filter(is_due) {
             all.extend(leaving(pass, node, task).map(|due| ((task.service, task.slot), due)));
         }
     }
@@ -270,7 +315,7 @@ fn due(pass: &Pass<'_>) -> BTreeMap<(ServiceId, Slot), Due> {
 fn failing_over(store: &Store, service: &Service, target: Target) -> Option<((ServiceId, Slot), Due)> {
     let (slot, version) = (Slot::Replica(service.slots().next()?), slots::next_version(store, service));
     let avoid = failover::workstations(store).collect();
-    let due = Due { version, avoid, until: None, failover: Some(target) };
+    let due = Due { version, avoid, until: None, failover: Some(target), waits: false };
     reserves(service.template_of(version)?).then_some(((service.id, slot), due))
 }
 
@@ -319,6 +364,7 @@ fn waiting(
         avoid: inherited.avoid.clone(),
         until: Some(until),
         failover: None,
+        waits: true,
     })
 }
 
@@ -335,7 +381,7 @@ fn leaving(pass: &Pass<'_>, node: &Node, task: &Task) -> Option<Due> {
     let until = has_obeyed.then_some(task.since + time);
     let stays = until.is_some_and(|until| until <= pass.now)
         || (task.is_active() && node.spec.drains_if_room && needs::missing(store, service).is_some());
-    let due = Due { version, avoid: Vec::new(), until, failover: None };
+    let due = Due { version, avoid: Vec::new(), until, failover: None, waits: false };
     (!stays && reserves(service.template_of(version)?)).then_some(due)
 }
 

@@ -204,6 +204,7 @@ impl Control {
             failed,
             claims: None,
             holds_claims: false,
+            after_moves: None,
             asked_standby: BTreeSet::new(),
             ending_standby: Default::default(),
             after_outage: self.after_outage,

@@ -137,6 +137,9 @@ pub(crate) struct Pass<'a> {
     pub(crate) claims: Option<Arc<Claims>>,
     /// That room counts as taken in `nodes`, for the job that is being looked at.
     pub(crate) holds_claims: bool,
+    /// A copy of `nodes` in which the replicas that leave have their new places, once a release on
+    /// a paused node has asked.
+    pub(crate) after_moves: Option<Nodes>,
     /// Who has asked what stands by for room, and on which node alone: each slot that waits asks.
     pub(crate) asked_standby: BTreeSet<(ServiceId, TemplateVersion, bool, Option<NodeId>)>,
     /// Where a service's replicas are being stopped that may have stood by.

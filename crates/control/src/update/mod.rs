@@ -55,7 +55,7 @@ use model::{
 use planted::Bug;
 
 use crate::{
-    enforce,
+    claims, enforce,
     home::{self, Home},
     lease, needs,
     pass::{Fill, Key, Pass},
@@ -71,7 +71,7 @@ use cursor::Next;
 pub(crate) use fetch::parts as message_parts;
 use standing::Standing;
 
-/// Between two looks at a replica that waits for room on a drained node.
+/// Between two looks at a replica that waits for room on a drained or paused node.
 const LOOK_FOR_ROOM: Duration = Duration::from_secs(30);
 /// Between two successors of a replica that is to move, when the first has ended for good.
 const RETRY_AFTER: Duration = Duration::from_secs(60);
@@ -183,7 +183,15 @@ fn keep_on_paused_nodes(pass: &mut Pass<'_>, service: &Service, standings: &mut 
     // In the order in which they are replaced.
     paused.sort_by_key(|standing| (standing.healthy, standing.slot));
     for standing in paused {
-        if room::has_place(store, pass.nodes, service, standing.slot) {
+        let mut has_place = room::has_place(store, pass.nodes, service, standing.slot);
+        // One that is not healthy has nothing to lose.
+        let must_ask = has_place && standing.healthy && !is_promised;
+        if must_ask && !claims::has_free_place(pass, service, standing.slot) {
+            has_place = false;
+            // No room is freed when the other one needs the place no more.
+            pass.wake(pass.now + LOOK_FOR_ROOM, Key::Service(service.id));
+        }
+        if has_place {
             standing.awaits_node |= is_promised;
             is_promised |= standing.is_candidate(pass, service);
         } else {
@@ -428,6 +436,7 @@ fn replace(pass: &mut Pass<'_>, service: &Service, standing: &Standing<'_>, star
     let reason =
         enforce::must_leave(pass.store, service, old).unwrap_or_else(|| replaced_reason(service, old));
     pass.stop(old, reason);
+    claims::note_stop(pass, service, old);
     if old.node.is_none() {
         // It ends at once, so that its successor need not wait.
         pass.create(fill(None));
