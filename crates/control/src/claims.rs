@@ -97,8 +97,7 @@ pub(crate) fn kept(store: &Store) -> Vec<Kept> {
         let version = slots::next_version(store, service);
         let template = service.template_of(version)?;
         let want = Want { service, version, only: Some(node), avoid: &[], hook: false };
-        let takes_room = reserves(template) || !host_ports(template).is_empty();
-        let is_kept = takes_room && room::fits_beside_what_stays(store, want, node);
+        let is_kept = takes_room(template) && room::fits_beside_what_stays(store, want, node);
         is_kept.then_some(Kept { service: service.id, version, node })
     });
     places.collect()
@@ -143,7 +142,7 @@ pub(crate) fn hold(pass: &mut Pass<'_>, want: Want<'_>, template: &TaskTemplate)
 /// Whether a successor in this slot finds a place beside the replicas that are leaving their nodes
 /// or failing over. The first call of a pass copies the scheduler's view.
 pub(crate) fn has_free_place(pass: &mut Pass<'_>, service: &Service, slot: Slot) -> bool {
-    if !reserves(&service.spec.template) {
+    if !takes_room(&service.spec.template) {
         return true;
     }
     let mut nodes = pass.after_moves.take().unwrap_or_else(|| {
@@ -220,7 +219,11 @@ fn all(pass: &mut Pass<'_>) -> Arc<Claims> {
     if let Some(known) = &pass.claims {
         return known.clone();
     }
-    let found = Arc::new(find(pass, due(pass)));
+    let (store, mut all) = (pass.store, due(pass));
+    all.retain(|(id, _), due| {
+        store.service(*id).and_then(|it| it.template_of(due.version)).is_some_and(|it| reserves(it))
+    });
+    let found = Arc::new(find(pass, all));
     pass.claims = Some(found.clone());
     found
 }
@@ -316,7 +319,7 @@ fn failing_over(store: &Store, service: &Service, target: Target) -> Option<((Se
     let (slot, version) = (Slot::Replica(service.slots().next()?), slots::next_version(store, service));
     let avoid = failover::workstations(store).collect();
     let due = Due { version, avoid, until: None, failover: Some(target), waits: false };
-    reserves(service.template_of(version)?).then_some(((service.id, slot), due))
+    takes_room(service.template_of(version)?).then_some(((service.id, slot), due))
 }
 
 /// The nodes with this availability on which a replica that is told to stop does so.
@@ -382,7 +385,7 @@ fn leaving(pass: &Pass<'_>, node: &Node, task: &Task) -> Option<Due> {
     let stays = until.is_some_and(|until| until <= pass.now)
         || (task.is_active() && node.spec.drains_if_room && needs::missing(store, service).is_some());
     let due = Due { version, avoid: Vec::new(), until, failover: None, waits: false };
-    (!stays && reserves(service.template_of(version)?)).then_some(due)
+    (!stays && takes_room(service.template_of(version)?)).then_some(due)
 }
 
 /// Whether it takes what a job and a replica may both want. Jobs publish no ports.
@@ -390,6 +393,11 @@ fn reserves(template: &TaskTemplate) -> bool {
     let container = &template.container;
     (container.resources.memory_reserve > 0 || container.resources.cpu_reserve_millis > 0)
         || !container.counted.is_empty()
+}
+
+/// Whether it takes what two replicas may both want.
+fn takes_room(template: &TaskTemplate) -> bool {
+    reserves(template) || !host_ports(template).is_empty()
 }
 
 /// Who holds the place of a claim in the scheduler's view.
