@@ -667,3 +667,17 @@ fn a_long_queue_gets_the_room_of_a_task_that_was_refused() {
     world.settle();
     assert_eq!(world.healthy(many), 1);
 }
+
+#[test]
+fn skipped_replica_is_still_behind_when_its_successor_gets_another_reason_to_wait() {
+    use Op::{Agents, Create, Decide, Down, Image, Up};
+    let gpu = Shape { global: true, parallelism: 1, gpus: 1, ..Shape::default() };
+    let mut world = World::new();
+    join(&mut world);
+    let web = world.create(spec("web".into(), &Shape { start_first: true, licences: 2, ..gpu.clone() }));
+    let skips = [Decide, Agents, Down(0), Image(0, "app:2"), Decide, Up(0), Decide, Decide];
+    skips.iter().chain(&[Create(gpu), Decide, Decide]).for_each(|op| apply(&mut world, op));
+    let message = &world.service(web).rollout.as_ref().expect("a rollout").message;
+    assert!(message.starts_with("1 skipped"), "{message}");
+    heal(&mut world);
+}

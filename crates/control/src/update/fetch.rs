@@ -41,6 +41,7 @@ use super::{
 use crate::{
     fetches::Fetch,
     pass::{Key, Pass},
+    reconcile::slot::is_healthy,
     slots::is_under_way,
     words,
 };
@@ -185,7 +186,9 @@ pub(super) fn catch_up(
     let is_behind = |standing: &Standing<'_>| {
         let is_old = standing.goes.is_some_and(|task| !pass.store.is_current(task));
         // With start-first, the first thing that is done in a slot leaves the old replica there.
-        let stays = service.spec.order().start_first && standing.healthy && !standing.good;
+        // No slot counts as healthy once the plan has anything for it, even a new reason to wait.
+        let serves = standing.healthy || standing.goes.is_some_and(|old| is_healthy(pass.store, old));
+        let stays = service.spec.order().start_first && serves && !standing.good;
         let is_left =
             (is_old || standing.ended_outdated) && (stays || !pass.has_acted(service.id, standing.slot));
         is_left || (standing.is_lost && standing.frozen.is_some())
