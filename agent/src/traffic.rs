@@ -6,7 +6,7 @@
 
 use std::{
     array,
-    collections::BTreeMap,
+    collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
     thread::JoinHandle,
     time::Duration,
@@ -17,6 +17,7 @@ use anyhow::{Context, Result, bail};
 use mesh::control::{AgentFrame, MeshConfig, MeshFrame, ServiceStats, TaskStats};
 use model::{
     id::{NodeId, TaskId},
+    route::ServiceRoute,
     session::Seen,
     traffic::ServiceCounts,
 };
@@ -285,19 +286,12 @@ impl Keeper {
         Ok(())
     }
 
-    /// Replicas that are new, so that whoever watches a release knows how much went well elsewhere, and those that failed.
-    fn worth_telling(&mut self, stats: &[TaskStats]) -> Vec<Seen> {
+    fn seen_now(&mut self, stats: &[TaskStats]) -> Vec<Seen> {
         let now = Instant::now();
         let since = |task| (task, self.known.get(&task).copied().unwrap_or(now));
         self.known = stats.iter().map(|stats| since(stats.task)).collect();
-        let one = |stats: &TaskStats| Seen {
-            task: stats.task,
-            requests: stats.total,
-            failures: stats.failed.saturating_add(stats.errors()),
-            late: stats.late,
-        };
-        let tells = |seen: &Seen| seen.failures > 0 || now.duration_since(self.known[&seen.task]) < NEW;
-        stats.iter().map(one).filter(tells).collect()
+        let routes = self.config.as_ref().map(|config| &config.table.services[..]).unwrap_or_default();
+        worth_telling(stats, routes, |task| now.duration_since(self.known[&task]) < NEW)
     }
 
     fn with_names(&self, tasks: Vec<TaskStats>, services: Vec<ServiceStats>) -> Counts {
@@ -344,7 +338,7 @@ impl Keeper {
             }
             MeshFrame::Drained { task } => Event::MeshDrained { task },
             MeshFrame::Stats(stats) => {
-                let seen = self.worth_telling(&stats);
+                let seen = self.seen_now(&stats);
                 if seen == self.seen {
                     return Ok(());
                 }
@@ -439,4 +433,67 @@ pub async fn end(directory: &Path, node: NodeId) -> Result<()> {
     let ended =
         async { while frame::read::<MeshFrame>(&mut stream).await.is_ok_and(|frame| frame.is_some()) {} };
     timeout(END, ended).await.context("the mesh does not end")
+}
+
+/// The replicas that are new or have failed. Where one is both, also the others of its service: a
+/// release is compared with all of them, not only with those that fail too.
+fn worth_telling(stats: &[TaskStats], routes: &[ServiceRoute], is_new: impl Fn(TaskId) -> bool) -> Vec<Seen> {
+    let all = stats.iter().map(|stats| Seen {
+        task: stats.task,
+        requests: stats.total,
+        failures: stats.failed.saturating_add(stats.errors()),
+        late: stats.late,
+    });
+    let suspects: BTreeSet<TaskId> =
+        all.clone().filter(|seen| seen.failures > 0 && is_new(seen.task)).map(|seen| seen.task).collect();
+    let compared: BTreeSet<TaskId> = routes
+        .iter()
+        .map(|route| route.endpoints.iter().map(|endpoint| endpoint.task))
+        .filter(|tasks| tasks.clone().any(|task| suspects.contains(&task)))
+        .flatten()
+        .collect();
+    all.filter(|seen| seen.failures > 0 || is_new(seen.task) || compared.contains(&seen.task)).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use model::{id::ServiceId, route::Endpoint};
+
+    use super::*;
+
+    #[test]
+    fn a_new_replica_that_fails_is_told_with_all_of_its_service() {
+        let route = |service, tasks: &[u64]| {
+            let endpoint = |task: &u64| Endpoint {
+                task: TaskId(*task),
+                node: NodeId(1),
+                addresses: Vec::new(),
+                targets: Vec::new(),
+            };
+            ServiceRoute {
+                service: ServiceId(service),
+                name: String::new(),
+                aliases: Vec::new(),
+                addresses: Vec::new(),
+                ports: Vec::new(),
+                endpoints: tasks.iter().map(endpoint).collect(),
+            }
+        };
+        let routes = [route(1, &[1, 2, 3]), route(2, &[4])];
+        let told = |failing: &[u64]| {
+            let stats = [1, 2, 3, 4].map(|task| TaskStats {
+                task: TaskId(task),
+                in_flight: 0,
+                total: 100,
+                failed: u64::from(failing.contains(&task)),
+                answers: [0; 5],
+                late: 0,
+                ejected: false,
+            });
+            let seen = worth_telling(&stats, &routes, |task| task == TaskId(3));
+            seen.iter().map(|seen| seen.task.0).collect::<Vec<_>>()
+        };
+        assert_eq!(told(&[1]), [1, 3]);
+        assert_eq!(told(&[1, 3]), [1, 2, 3]);
+    }
 }

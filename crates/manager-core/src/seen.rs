@@ -99,7 +99,8 @@ impl Manager {
             } else if is_baseline(store, task, service, rollout) {
                 let news = match known {
                     Some(known) if known.latest.requests <= now.requests => Tally::between(known.latest, now),
-                    // A node tells of a replica that it has known for long only once that fails.
+                    // A node tells of a replica that it has known for long only once that one or a
+                    // new one fails.
                     None if !is_new && told_of.contains(&service.id) => {
                         Tally { requests: now.failures, failures: now.failures }
                     }

@@ -116,6 +116,30 @@ fn an_outage_that_the_old_replica_shares_fails_no_release() {
 }
 
 #[test]
+fn one_old_replica_that_fails_among_good_ones_excuses_no_release() {
+    let mut world = World::new(8);
+    let node = world.join_node();
+    let mut web = spec("web", 4);
+    web.update.order = UpdateOrder::StartFirst;
+    let new = watched_successor(&mut world, web);
+    let old: Vec<TaskId> = world.store(ONE).tasks().filter(|it| it.template.0 == 1).map(|it| it.id).collect();
+    let of = |task, requests, failures| Seen { task, requests, failures, late: 0 };
+    let mut is_faulted_after = |seen: Vec<Seen>| {
+        world.say(node, AgentMessage::Seen(seen));
+        world.run_for(Duration::from_secs(10));
+        world.store(ONE).task(new).is_none_or(|task| task.faulted.is_some())
+    };
+    assert!(!is_faulted_after(vec![of(old[0], 7_000, 500), of(new, 0, 0)]));
+    // Half of the requests fail at the new one and at one old one.
+    let all = |requests| {
+        let good = old[1..].iter().map(|task| of(*task, 7_000 + requests, 0));
+        let bad = [of(old[0], 7_000 + requests, 500 + requests / 2), of(new, requests, requests / 2)];
+        good.chain(bad).collect()
+    };
+    assert_eq!([20, 200].map(|requests| is_faulted_after(all(requests))), [false, true]);
+}
+
+#[test]
 fn a_replica_that_has_failed_its_release_excuses_no_successor() {
     let mut world = World::new(8);
     let node = world.join_node();
