@@ -50,7 +50,7 @@ pub struct Expected {
     pub global_tasks: u32,
     /// A line tells how far the release has come.
     pub release: bool,
-    /// The release that the change made, where a later one must not pass for it.
+    /// The release that the change made or repeats, where a later one must not pass for it.
     pub made: Option<TemplateVersion>,
     /// The count that the change asked for, where another one must not pass for it.
     pub replicas: Option<u32>,
@@ -74,8 +74,11 @@ impl Expected {
     pub fn again(before: Option<Rollout>) -> Self {
         // What is declared during a way back is where that leads.
         let rollback = before.as_ref().is_some_and(|rollout| rollout.state == RolloutState::RollingBack);
+        let is_under_way =
+            |it: &&Rollout| matches!(it.state, RolloutState::Updating | RolloutState::AwaitingPromotion);
+        let made = before.as_ref().filter(is_under_way).map(|rollout| rollout.target);
         let before = before.filter(|it| it.state != RolloutState::Paused && !it.has_gone_past_failures());
-        Self { before, rollback, ..Self::default() }
+        Self { before, rollback, made, ..Self::default() }
     }
 }
 

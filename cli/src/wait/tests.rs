@@ -7,8 +7,8 @@ use model::{
     node::{NodeClass, NodeState},
     request::{PreviewedMove, ServiceView, TaskNode, TaskRow},
     service::{
-        Canary, CanaryPolicy, ImagePin, Mode, Promotion, Rollout, RolloutState, Service, ServiceSpec, Slot,
-        TaskTemplate, TemplateVersion,
+        Canary, CanaryPolicy, ImagePin, Mode, Promotion, Release, ReleaseResult, Rollout, RolloutState,
+        Service, ServiceSpec, Slot, TaskTemplate, TemplateVersion,
     },
     task::{DesiredState, Exit, FilterCount, Health, Inheritance, Observed, PendingReason, Task, TaskState},
     time::ClusterTime,
@@ -340,6 +340,30 @@ fn the_same_declaration_again_has_not_arrived_while_its_rollout_is_paused() {
     let expected = Expected::again(service.rollout.clone());
     let judgement = judged(service, vec![task(1, 1, 1, TaskState::Running)], &expected);
     assert!(matches!(judgement.verdict, Verdict::Paused(_)), "{judgement:?}");
+}
+
+#[test]
+fn the_same_declaration_again_does_not_pass_by_a_later_release() {
+    let expected = Expected::again(Some(rollout(RolloutState::Updating)));
+    let mut service = service(1);
+    let repeated = Release {
+        number: service.template,
+        spec: service.spec.clone(),
+        returns_to: None,
+        by: None,
+        job: String::new(),
+        at: ClusterTime(5),
+        ended: Some(ClusterTime(6)),
+        result: ReleaseResult::Superseded,
+        message: String::new(),
+        unprepared: false,
+        hook_waits: false,
+        former_ports: Vec::new(),
+    };
+    (service.releases, service.template) = (vec![repeated.into()], TemplateVersion(3));
+    service.rollout = Some(Rollout { target: service.template, ..rollout(RolloutState::Done) });
+    let judgement = judged(service, vec![task(1, 1, 3, TaskState::Running)], &expected);
+    assert_eq!(judgement.verdict, Verdict::Superseded);
 }
 
 #[test]

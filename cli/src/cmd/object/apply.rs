@@ -172,6 +172,7 @@ async fn make_true(
                     let first = status == StatusCode::CREATED;
                     let made = release_since(&client, before.as_ref()).await;
                     let again = Expected::again(before.and_then(|service| service.rollout));
+                    let made = made.or(again.made);
                     // It may have made a release, whose way back is a failure.
                     awaited.push((document.name.clone(), Expected { rollback: false, first, made, ..again }));
                 }
