@@ -681,3 +681,14 @@ fn skipped_replica_is_still_behind_when_its_successor_gets_another_reason_to_wai
     assert!(message.starts_with("1 skipped"), "{message}");
     heal(&mut world);
 }
+
+#[test]
+fn a_node_that_returns_and_is_lost_again_between_two_plans_is_looked_at() {
+    use Op::{Decide, Down, Up};
+    let mut world = World::new();
+    (0..2).for_each(|_| join(&mut world));
+    world.create(spec("web".into(), &Shape { replicas: 2, parallelism: 1, ..Shape::default() }));
+    let ops = [Decide, Down(1), Down(0), Up(0), Decide, Up(1), Down(1), Decide];
+    ops.iter().for_each(|op| apply(&mut world, op));
+    heal(&mut world);
+}

@@ -118,14 +118,17 @@ impl Nodes {
         nodes
     }
 
-    /// Takes over a node as it is now; `true` when something that placement looks at has changed.
+    /// Takes over a node as it is now; `true` when something that decisions depend on has changed.
     pub(crate) fn upsert(&mut self, node: &Node) -> bool {
         let Some(number) = self.number(node.id) else {
             self.add(node);
             return true;
         };
         let old = self.rows[number as usize].as_ref().expect("a numbered node is kept");
-        let relevant = old.state != node.state || old.spec != node.spec || old.facts != node.facts;
+        // It may have left its state and returned to it since the last look.
+        let relevant = (old.state, old.since) != (node.state, node.since)
+            || old.spec != node.spec
+            || old.facts != node.facts;
         if relevant {
             self.classify(number, node);
         }
