@@ -297,16 +297,18 @@ fn slots_are_single(world: &World) {
 
 /// I5: on nodes that can be heard, one container per slot may run, two during a start-first replacement. Not counted are
 /// tasks that were replaced while their node was down and that its agent has not stopped yet since it is back.
-/// Nor those that a drain has left behind on an engine that does not answer.
+/// Nor those that a drain or a start-first replacement has left behind on an engine that does not
+/// answer.
 fn containers_are_single(world: &World) {
     for service in world.store.services() {
-        let most = if service.spec.update.order == UpdateOrder::StartFirst { 2 } else { 1 };
+        let start_first = service.spec.update.order == UpdateOrder::StartFirst;
+        let most = if start_first { 2 } else { 1 };
         let mut slots: BTreeMap<Slot, usize> = BTreeMap::new();
         for task in world.store.tasks_of_service(service.id).filter(|task| task.may_have_container()) {
             let Some(node) = task.node.and_then(|id| world.store.node(id)) else { continue };
             let returned = task.desired == DesiredState::Stopped && task.created < node.since;
             let is_left = task.desired == DesiredState::Stopped
-                && node.spec.availability == Availability::Drain
+                && (start_first || node.spec.availability == Availability::Drain)
                 && !node.facts.engine_ok;
             if node.state == NodeState::Ready && !returned && !is_left {
                 *slots.entry(task.slot).or_default() += 1;
