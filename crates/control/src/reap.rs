@@ -37,9 +37,12 @@ pub(crate) fn trim(pass: &mut Pass<'_>, tasks: &SlotTasks<'_>, kept: usize) {
     next.into_iter().for_each(|(at, key)| pass.wake(at, key));
     let excess = ended.len().saturating_sub(kept);
     if excess > 0 && kept > 0 {
+        // The oldest may have outlived its successors; a paused release starts its like again.
+        let last = ended.iter().max_by_key(|task| (task.since, task.created)).filter(|_| kept > 1);
+        let last = last.map(|task| task.id);
         // The newest one does not go in its place: the next task inherits from that.
         ended.pop();
-        ended.retain(|task| !home::is_known_by(pass.store, task));
+        ended.retain(|task| Some(task.id) != last && !home::is_known_by(pass.store, task));
     }
     let room = (MAX_DECISIONS - 8).saturating_sub(pass.decisions.len());
     ended.iter().take(excess.min(room)).for_each(|task| pass.reap(task));

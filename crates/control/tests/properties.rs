@@ -694,3 +694,24 @@ fn a_node_that_returns_and_is_lost_again_between_two_plans_is_looked_at() {
     ops.iter().for_each(|op| apply(&mut world, op));
     heal(&mut world);
 }
+
+#[test]
+fn a_paused_release_brings_back_the_replica_that_outlived_all_its_successors() {
+    let mut world = World::new();
+    (0..4).for_each(|_| join(&mut world));
+    let shape = Shape { replicas: 1, parallelism: 1, start_first: true, ..Shape::default() };
+    let web = world.create(spec("web".into(), &shape));
+    world.settle();
+    let old = world.store.tasks_of_service(web).next().expect("a replica").clone();
+    // Enough successors to fill the history of the slot.
+    for image in ["sick:1", "sick:2", "refused:1"] {
+        apply(&mut world, &Op::Image(0, image));
+        for _ in 0..10 {
+            world.settle();
+            world.advance(Duration::from_secs(5));
+        }
+    }
+    world.must(Command::RemoveNode { id: old.node.expect("placed"), force: true });
+    world.settle();
+    assert_eq!(world.healthy(web), 1, "{}", described(&world.store, world.service(web)));
+}
