@@ -715,3 +715,19 @@ fn a_paused_release_brings_back_the_replica_that_outlived_all_its_successors() {
     world.settle();
     assert_eq!(world.healthy(web), 1, "{}", described(&world.store, world.service(web)));
 }
+
+#[test]
+fn a_release_notices_that_the_place_for_a_paused_replica_is_taken() {
+    use Op::{Agents, Create, Decide, Image, Join};
+    let one = Shape { replicas: 1, parallelism: 1, port: true, ..Shape::default() };
+    let mut world = World::new();
+    (0..2).for_each(|_| join(&mut world));
+    world.create(spec("web".into(), &Shape { replicas: 2, ..one.clone() }));
+    world.settle();
+    let begins = [Op::Availability(1, Availability::Pause), Join, Image(0, "app:2"), Decide, Agents, Decide];
+    // The first replica is up to date but not ready, so the paused one has to wait.
+    let waits =
+        [Agents, Op::Health(1, Health::Starting), Image(0, "app:3"), Image(0, "app:2"), Decide, Decide];
+    begins.iter().chain(&waits).chain(&[Create(one), Decide, Decide]).for_each(|op| apply(&mut world, op));
+    heal(&mut world);
+}

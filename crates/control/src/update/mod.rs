@@ -198,8 +198,9 @@ fn keep_on_paused_nodes(pass: &mut Pass<'_>, service: &Service, standings: &mut 
             standing.awaits_node = true;
             // One that is not healthy still counts against the others.
             standing.excluded |= standing.healthy;
-            pass.wait(service.id, standing.slot);
         }
+        // Also with a place: another service may take it before this replica's turn comes.
+        pass.wait(service.id, standing.slot);
     }
 }
 
