@@ -20,14 +20,20 @@ use crate::wait;
 ///
 /// systemd manages a tree of control groups of its own below that name; the engine goes on using the machine's. Of the units that every
 /// service needs only the journal is left.
+///
+/// With version 1 that holds for the rules about devices too: systemd denies all before it allows
+/// some, and the same unit of another host that starts in between could not open `/dev/null`.
 pub(super) const INIT: &str = r#"
 set -eu
 hostname "$1"
 lab=$(dirname "$(dirname "$2")") root=$2/root layers=$2/layers
-groups=/sys/fs/cgroup
-if [ -d $groups/systemd ]; then groups=$groups/systemd; fi
-mkdir -p "$groups/$4" "$layers" "$root"
-echo 0 > "$groups/$4/cgroup.procs"
+trees=.
+if [ -d /sys/fs/cgroup/systemd ]; then trees="systemd devices"; fi
+for tree in $trees; do
+  mkdir -p "/sys/fs/cgroup/$tree/$4"
+  echo 0 > "/sys/fs/cgroup/$tree/$4/cgroup.procs"
+done
+mkdir -p "$layers" "$root"
 disk=$(dirname "$2")/disk/system.ext4
 if [ -e "$disk" ]; then mount -o loop "$disk" "$layers"; else mount -t tmpfs tmpfs "$layers"; fi
 first=yes
@@ -59,8 +65,9 @@ echo 1 > /proc/sys/net/ipv4/ip_forward
 echo up
 exec unshare --cgroup sh -c '
   if [ -d /sys/fs/cgroup/systemd ]; then
-    umount /sys/fs/cgroup/systemd
+    umount /sys/fs/cgroup/systemd /sys/fs/cgroup/devices
     mount -t cgroup -o none,name=systemd cgroup /sys/fs/cgroup/systemd
+    mount -t cgroup -o devices cgroup /sys/fs/cgroup/devices
   else
     umount --recursive /sys/fs/cgroup
     mount -t cgroup2 cgroup2 /sys/fs/cgroup
