@@ -126,7 +126,7 @@ impl Site {
         })
     }
 
-    /// Starts `sshd` on every host, and tells the first one how to reach them all.
+    /// Starts `sshd` on every host, and tells each how to reach them all.
     fn serve_ssh(&self) -> Result<()> {
         let public = std::fs::read_to_string(self.file("key.pub"))?;
         let (mut known, mut config) = (String::new(), String::new());
@@ -141,7 +141,7 @@ impl Site {
         std::fs::write(self.ssh_config(), config)?;
         let include = format!("Include {}\n", self.ssh_config().display());
         let script = "mkdir -p -m 700 /root/.ssh; cat > /root/.ssh/config";
-        self.sh(self.lab.host(0), script, &[], &include).map(drop)
+        self.lab.hosts().iter().try_for_each(|host| self.sh(host, script, &[], &include).map(drop))
     }
 
     fn sshds(&self) -> std::sync::MutexGuard<'_, Vec<Process>> {
@@ -162,7 +162,7 @@ impl Site {
         &self.config
     }
 
-    /// What `ssh -F` takes, on the first host and on the switch.
+    /// What `ssh -F` takes, on the hosts and on the switch.
     pub fn ssh_config(&self) -> PathBuf {
         self.file("ssh_config")
     }

@@ -94,7 +94,17 @@ fn untouched(stage: &Stage, what: &str, work: impl FnOnce() -> Result<()>) -> Re
 pub fn patch_day(stage: &Stage) -> Result<Vec<Figure>> {
     let Stage { site, new, .. } = stage;
     site.lab().hosts().iter().try_for_each(|host| site.let_reboot(host))?;
-    let took = timed(|| site.ok(new, &["node", "maintain", "--all", "--run", "true", "--reboot"]))?;
+    let took = timed(|| {
+        // The command runs on the first host, and leaves that one's reboot to another machine.
+        let own = site.lab().host(0).name();
+        let said = site.say(new, &["node", "maintain", "--all", "--run", "true", "--reboot"])?;
+        let left: Vec<&str> = said.out.lines().filter(|it| !it.ends_with("patched and rebooted")).collect();
+        let is_due = format!("{own}: its reboot is still due");
+        ensure!(said.code == 1 && matches!(left[..], [line] if line.starts_with(&is_due)), "{}", said.all());
+        let (config, programs) = (site.config().to_string_lossy(), new.to_string_lossy());
+        let script = "ORCH_CONFIG=$1 $2/orchctl node maintain $3 --reboot";
+        site.sh(site.lab().host(1), script, &[&config, &programs, own], "")
+    })?;
     Ok(vec![Figure::new("patched in", took)])
 }
 
