@@ -37,7 +37,8 @@ pub(crate) fn trim(pass: &mut Pass<'_>, tasks: &SlotTasks<'_>, kept: usize) {
     next.into_iter().for_each(|(at, key)| pass.wake(at, key));
     let excess = ended.len().saturating_sub(kept);
     if excess > 0 && kept > 0 {
-        // The oldest may have outlived its successors; a paused release starts its like again.
+        // A paused release fills the slot with the template of the task that ended last, which may
+        // be the oldest. Where only one is kept, that is the newest.
         let last = ended.iter().max_by_key(|task| (task.since, task.created)).filter(|_| kept > 1);
         let last = last.map(|task| task.id);
         // The newest one does not go in its place: the next task inherits from that.

@@ -21,8 +21,8 @@ use crate::wait;
 /// systemd manages a tree of control groups of its own below that name; the engine goes on using the machine's. Of the units that every
 /// service needs only the journal is left.
 ///
-/// With version 1 that holds for the rules about devices too: systemd denies all before it allows
-/// some, and the same unit of another host that starts in between could not open `/dev/null`.
+/// With cgroup v1 each host has its own group of the `devices` controller too: systemd denies all
+/// devices before it allows some, so in a shared group another host's unit may fail to start.
 pub(super) const INIT: &str = r#"
 set -eu
 hostname "$1"

@@ -209,7 +209,7 @@ impl Maintenance<'_> {
             return Ok(Report::new(name, Outcome::Unchanged, format!("needs no reboot{stays}")));
         }
         // With a patch it shows only afterwards whether a reboot is due.
-        if self.flags.run.is_none() && is_this_machine(&boot_id(&host).await?) {
+        if self.flags.run.is_none() && is_this_machine(&host).await? {
             return Ok(not_rebooted(name));
         }
         if let Some(manager) = &machine.manager {
@@ -297,7 +297,7 @@ impl Maintenance<'_> {
         }
         let reboots = self.flags.reboot || needs_reboot(host).await?;
         let mut reached = 0;
-        let is_put_off = reboots && is_this_machine(&boot_id(host).await?);
+        let is_put_off = reboots && is_this_machine(host).await?;
         if reboots && !is_put_off {
             // Again: the drain and the patch may have taken long.
             if let Some(report) = left_alone().await? {
@@ -441,8 +441,9 @@ async fn boot_id(host: &Host) -> Result<String, Error> {
     host.run(&format!("cat {BOOT_ID}"), &[]).await
 }
 
-fn is_this_machine(boot_id: &str) -> bool {
-    std::fs::read_to_string(BOOT_ID).is_ok_and(|own| own.trim() == boot_id.trim())
+async fn is_this_machine(host: &Host) -> Result<bool, Error> {
+    let theirs = boot_id(host).await?;
+    Ok(std::fs::read_to_string(BOOT_ID).is_ok_and(|own| own.trim() == theirs.trim()))
 }
 
 /// A reboot of this machine would end the command, and leave its node drained.
