@@ -73,9 +73,16 @@ pub(crate) fn stuck_on_all<'s>(store: &'s Store, mut nodes: Nodes, new: &[&'s Ta
     // What is leaving other nodes takes its room first. Drains that are under way have one order
     // between them, or each would leave a place to the other.
     let is_new = |task: &Task| new.first().is_some_and(|first| first.node == task.node);
-    let drained = store.nodes().filter(|other| other.spec.availability == Availability::Drain);
-    let leaving =
-        drained.flat_map(|other| store.tasks_on_node(other.id)).filter(|task| needs_room(store, task));
+    let leaves = |node: &Node, task: &Task| match node.spec.availability {
+        Availability::Drain => true,
+        // A release has stopped it, and the node takes no successor.
+        Availability::Pause => store.tasks_of_slot(task.service, task.slot).all(|it| !it.is_active()),
+        Availability::Active => false,
+    };
+    let closed = store.nodes().filter(|other| other.spec.availability != Availability::Active);
+    let leaving = closed
+        .flat_map(|other| store.tasks_on_node(other.id).filter(move |task| leaves(other, task)))
+        .filter(|task| needs_room(store, task));
     let mut tasks: Vec<_> = leaving.chain(new.iter().copied()).filter(counts).collect();
     // A job leaves the room to a replica, which must not leave it to the job.
     let is_job = |task: &Task| store.service(task.service).is_some_and(|service| service.job.is_some());
