@@ -36,7 +36,7 @@ use std::{path::PathBuf, time::Duration};
 
 use clap::{
     Args, Parser, Subcommand,
-    error::{ContextKind, ContextValue},
+    error::{ContextKind, ContextValue, ErrorKind},
 };
 use model::event::Revision;
 
@@ -98,7 +98,8 @@ impl Cli {
     /// # Errors
     /// They are not valid, or ask for help.
     pub fn read() -> Result<Self, clap::Error> {
-        let matches = <Self as clap::CommandFactory>::command().try_get_matches().map_err(with_tip)?;
+        let matches = <Self as clap::CommandFactory>::command().try_get_matches().map_err(with_tip);
+        let matches = matches.map_err(|error| help_after_image(&error).unwrap_or(error))?;
         let is_typed = |flag| matches.value_source(flag) == Some(clap::parser::ValueSource::CommandLine);
         let mut cli = <Self as clap::FromArgMatches>::from_arg_matches(&matches)?;
         if let Some(flag) = flag_after_image(&matches) {
@@ -138,6 +139,21 @@ pub(crate) fn with_tip(mut error: clap::Error) -> clap::Error {
         error.insert(ContextKind::SuggestedArg, ContextValue::String(meant));
     }
     error
+}
+
+/// Refuses a `-h` or `--help` that follows the image. `run psql -h db` would print our help and end
+/// with 0, and a pipeline would take that for its migration.
+fn help_after_image(error: &clap::Error) -> Option<clap::Error> {
+    if error.kind() != ErrorKind::DisplayHelp {
+        return None;
+    }
+    let before = std::env::args_os().take_while(|word| word != "-h" && word != "--help");
+    let command = <Cli as clap::CommandFactory>::command();
+    let matches = command.ignore_errors(true).try_get_matches_from(before).ok()?;
+    let own = std::iter::successors(Some(&matches), |it| Some(it.subcommand()?.1)).last()?;
+    let message = "-h or --help stands after the image: write -- before what is for the container, or ask \
+                   for help without an image\n";
+    own.ids().any(|id| id == service::IMAGE).then(|| clap::Error::raw(ErrorKind::UnknownArgument, message))
 }
 
 /// A setting of the service that follows the image, where Docker would hand it to the container.
