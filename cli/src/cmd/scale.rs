@@ -26,7 +26,7 @@ use crate::{
 pub async fn run(session: &Session, scale: Scale) -> Result<Code, Failure> {
     let wanted = targets(&scale.targets)?;
     let client = session.client()?;
-    let mut targets = Vec::new();
+    let (mut targets, mut untried) = (Vec::new(), Vec::new());
     let mut problems = Problems::default();
     for (reference, count) in &wanted {
         let service = wait::view(&client, reference.clone()).await?.0.service;
@@ -38,12 +38,21 @@ pub async fn run(session: &Session, scale: Scale) -> Result<Code, Failure> {
         }
         // A way back that is under way has not failed for this change.
         let rollback = service.rollout.as_ref().is_some_and(|it| it.state == RolloutState::RollingBack);
+        if *count == 0 && service.is_rolling() && !rollback {
+            untried.push(service.spec.name.clone());
+        }
         let expected =
             Expected { before: service.rollout, rollback, replicas: Some(*count), ..Expected::default() };
         targets.push(Target { id: service.id, name: service.spec.name.clone(), expected });
     }
     problems.finish(())?;
     let (_, index) = client.change(Request::ScaleServices(wanted)).await?;
+    for name in untried {
+        output::warn(format!(
+            "the release of {name} counts as done now, and its next replicas all start with it; to go back: \
+             orchctl service rollback {name}"
+        ));
+    }
     finish(session, &client, targets, index, &scale.wait).await
 }
 

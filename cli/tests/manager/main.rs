@@ -190,6 +190,20 @@ async fn a_help_flag_after_the_image_does_not_pass_for_a_run() {
 }
 
 #[tokio::test]
+async fn a_scale_to_0_says_that_it_ends_a_release_untried() {
+    for (state, replicas, warns) in [
+        (RolloutState::Updating, 0, true),
+        (RolloutState::Updating, 1, false),
+        (RolloutState::RollingBack, 0, false),
+    ] {
+        let site = Site::new();
+        let manager = site.manager(Vec::new(), standing(move || failed(state))).await;
+        let ended = site.run(&manager, &format!("scale ispyb={replicas} --detach")).await;
+        assert_eq!(ended.err.contains("orchctl service rollback ispyb"), warns, "{state:?} {replicas}");
+    }
+}
+
+#[tokio::test]
 async fn a_scale_that_somebody_else_has_undone_exits_5() {
     let site = Site::new();
     let manager = site.manager(Vec::new(), standing(|| view(TaskState::Running))).await;
