@@ -11,7 +11,7 @@ use std::{
     path::{Component, Path, PathBuf},
 };
 
-use tar::{Archive, Entry};
+use tar::{Archive, Entry, Unpacked};
 
 use crate::{exit::Failure, output};
 
@@ -147,7 +147,15 @@ fn one(mut entry: Entry<'_, impl Read>, top: Option<&OsStr>, into: &Path) -> io:
         Some(cause) => io::Error::other(format!("{error}: {cause}")),
         None => error,
     };
-    entry.unpack_in(into).map(drop).map_err(with_cause)
+    if !kind.is_file() || name.as_os_str().is_empty() {
+        return entry.unpack_in(into).map(drop).map_err(with_cause);
+    }
+    let place = into.join(&name);
+    place.parent().map_or(Ok(()), fs::create_dir_all)?;
+    let Unpacked::File(file) = entry.unpack(&place).map_err(with_cause)? else { return Ok(()) };
+    // NFS tells of an exceeded quota only now, and dropping the file would ignore that.
+    nix::unistd::close(file)
+        .map_err(|error| io::Error::other(format!("{name:?}: {}", io::Error::from(error))))
 }
 
 /// The library makes no room for one, follows an original that is a symbolic link, and looks for
