@@ -141,8 +141,20 @@ async fn a_host_that_refuses_to_reboot_says_why() {
     let site = Site::new();
     // Under another name, so that the real one is never found.
     site.program("refuser", "echo 'Operation inhibited by APT' >&2; exit 1");
-    let reboot = r#"*"systemctl reboot"*) printf %s "$line" | sed s/systemctl/refuser/g | sh | sed 1d ;;"#;
-    host(&site, &format!("*uname*) echo node={} ;; {reboot}", NodeId(1)));
+    let refuses = r#"printf %s "$line" | sed s/systemctl/refuser/g | sh | sed 1d"#;
+    check_reboot(&site, refuses, "h1: it refuses to reboot: Operation inhibited by APT").await;
+}
+
+#[tokio::test]
+async fn a_reboot_that_ssh_did_not_deliver_is_told_with_its_error() {
+    let said = "the order to reboot may not have arrived: too many sessions";
+    check_reboot(&Site::new(), "echo too many sessions >&2; exit 255", said).await;
+}
+
+/// `node maintain` fails with these words if ssh does this in place of the reboot.
+async fn check_reboot(site: &Site, instead: &str, said: &str) {
+    let reboot = format!(r#"*"systemctl reboot"*) {instead} ;;"#);
+    host(site, &format!("*uname*) echo node={} ;; {reboot}", NodeId(1)));
     let script = |request: &Request, _| match request {
         Request::GetNode(_) => {
             let mut view = node();
@@ -152,8 +164,8 @@ async fn a_host_that_refuses_to_reboot_says_why() {
         request => one_node(request),
     };
     let manager = site.manager(Vec::new(), script).await;
-    let ended = site.run(&manager, "node maintain h1 --reboot --patience 20s").await;
-    ended.check(1, &["h1: it refuses to reboot: Operation inhibited by APT", "orchctl node activate h1"]);
+    let ended = site.run(&manager, "node maintain h1 --reboot --patience 5s").await;
+    ended.check(1, &[said, "orchctl node activate h1"]);
 }
 
 #[tokio::test]

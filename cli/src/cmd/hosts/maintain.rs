@@ -312,14 +312,17 @@ impl Maintenance<'_> {
             }
             let before = boot_id(host).await?;
             // The connection may end before the answer; the boot id tells then.
-            let refusal = host.run(REBOOT, &[]).await.unwrap_or_default();
-            if !refusal.is_empty() {
+            let sent = host.run(REBOOT, &[]).await;
+            if let Some(refusal) = sent.as_ref().ok().filter(|said| !said.is_empty()) {
                 return Err(Failure::error(format!("it refuses to reboot: {refusal}")));
             }
             // Nobody answers for a while, or somebody who is on the way out.
-            self.until(name, "it has rebooted", async || match boot_id(host).await {
-                Ok(now) => Ok((now != before).then_some(())),
-                Err(Error::Off(_) | Error::Failed(_)) => Ok(None),
+            self.until(name, "it has rebooted", async || match (boot_id(host).await, &sent) {
+                (Ok(now), _) if now != before => Ok(Some(())),
+                (Ok(_), Err(error)) => {
+                    Err(Failure::error(format!("the order to reboot may not have arrived: {error}")))
+                }
+                _ => Ok(None),
             })
             .await?;
         }
