@@ -367,6 +367,34 @@ async fn no_manager_is_restarted_while_the_majority_would_need_a_disk_that_hangs
 }
 
 #[tokio::test]
+async fn no_manager_is_restarted_when_another_one_fails_during_its_upload() {
+    let site = Site::new();
+    let arms = "*dpkg*--install*) : >installed; exit 1 ;; *orch-package*) : >uploaded ;;";
+    host(
+        &site,
+        &format!("*uname*) echo member={}; echo packages=deb; echo arch=x86_64 ;; {arms}", MemberId(2)),
+    );
+    let uploaded = site.dir.path().join("uploaded");
+    let members = Vec::from([(1, "9.0.0"), (2, "8.0.0"), (3, "9.0.0")].map(|(id, version)| {
+        let mut row = silent_manager(version);
+        (row.member.id, row.member.name) = (MemberId(id), format!("m{id}"));
+        (row.reachable, row.leader) = (true, id == 1);
+        row
+    }));
+    let script = move |request: &Request, _| match request {
+        Request::ListMembers if uploaded.exists() => {
+            Err(ApiError::new(ErrorCode::Exhausted, "it looks again"))
+        }
+        Request::ListMembers => Ok(Response::Members(members.clone())),
+        Request::ListNodes => Ok(Response::Nodes(Vec::new())),
+        request => one_node(request),
+    };
+    let manager = site.manager(Vec::new(), script).await;
+    site.run(&manager, &upgrade(&site)).await.check(1, &["manager m2: it looks again"]);
+    assert!(!site.dir.path().join("installed").exists());
+}
+
+#[tokio::test]
 async fn an_upgrade_waits_for_a_backup_and_looks_at_the_node_again() {
     let site = Site::new();
     let arms = "*restic*) [ -e backed-up ] || echo yes; : >backed-up ;;";

@@ -104,7 +104,8 @@ async fn one(
         host.run(&[PATIENTLY, INSTALL_ENGINE].concat(), &[]).await?;
     }
     board.say(name, "installing the agent");
-    programs.put(&host, Daemon::Agent, &facts).await?;
+    let package = programs.upload(&host, Daemon::Agent, &facts).await?;
+    programs::install(&host, Daemon::Agent, package).await?;
     programs::keep(&host, Daemon::Agent).await?;
     board.say(name, "joining");
     let create = TokenCreate {

@@ -255,18 +255,23 @@ impl Programs {
             .ok_or_else(|| Failure::error(format!("{} --version does not say a version", program.display())))
     }
 
-    /// Puts a daemon's program on a host in place of what is there, which is kept; the daemon is not started.
+    /// Copies a daemon's program to a host, for [`install`]. Returns where it lies, if it is a
+    /// package.
     ///
     /// # Errors
     /// The host is of another kind than the programs, or something fails there; the old program is as it was.
-    pub async fn put(&self, host: &Host, daemon: Daemon, facts: &Facts) -> Result<(), Failure> {
+    pub async fn upload(
+        &self,
+        host: &Host,
+        daemon: Daemon,
+        facts: &Facts,
+    ) -> Result<Option<String>, Failure> {
         if self.are_packages {
             let package = self.package(daemon, facts)?;
             let extension = package.extension().unwrap_or_default().to_string_lossy().into_owned();
             let to = format!("{PACKAGE}-{}.{extension}", daemon.name());
             host.put(Input::File(&package), &to, "600").await?;
-            host.run(&[IN_TURN, PATIENTLY, SWAP].concat(), &[daemon.name(), &to]).await?;
-            return Ok(());
+            return Ok(Some(to));
         }
         if facts.packaged {
             return Err(Failure::error(format!(
@@ -286,8 +291,7 @@ impl Programs {
         for (content, to) in daemon.files() {
             host.put(Input::Bytes(content.as_bytes()), &format!("{to}.next"), "644").await?;
         }
-        host.run(&[IN_TURN, PATIENTLY, SWAP].concat(), &[daemon.name()]).await?;
-        Ok(())
+        Ok(None)
     }
 
     fn missing(&self, daemon: Daemon, what: &str) -> Failure {
@@ -336,6 +340,17 @@ fn parse_package(daemon: Daemon, file: &str) -> Option<(Version, String)> {
     // A package's own revision comes last; `~` is how packages write what precedes a release.
     let version = version.rsplit_once('-').map_or(version, |(version, _)| version).replace('~', "-");
     Some((Version::parse(&version).ok()?, arch.to_owned()))
+}
+
+/// Puts what was [uploaded](Programs::upload) in place of the daemon's program, which is kept. The
+/// daemon is not started.
+///
+/// # Errors
+/// Something fails there.
+pub async fn install(host: &Host, daemon: Daemon, package: Option<String>) -> Result<(), Failure> {
+    let arguments = [daemon.name(), package.as_deref().unwrap_or_default()];
+    host.run(&[IN_TURN, PATIENTLY, SWAP].concat(), &arguments).await?;
+    Ok(())
 }
 
 /// Restarts a daemon and waits until it says that it is there.

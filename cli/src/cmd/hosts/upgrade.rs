@@ -7,6 +7,7 @@
 use std::{cell::Cell, time::Duration};
 
 use model::{
+    id::MemberId,
     node::{NodeClass, NodeState},
     request::{ErrorCode, MemberStatus, NodeView},
 };
@@ -164,7 +165,7 @@ impl Upgrade<'_> {
                     now.reachable && has(&now.member.version, to) && (now.leader || now.matched >= reached)
                 }))
             };
-            self.step(&name, &host, Daemon::Manager, (&facts, &member.version), back).await
+            self.step(&name, &host, Some(member.id), (&facts, &member.version), back).await
         };
         self.judge(&name, work.await, to)
     }
@@ -231,7 +232,7 @@ impl Upgrade<'_> {
                 let node = get_node(self.client, id.clone()).await?.node;
                 Ok((node.state == NodeState::Ready && has(&node.facts.agent, to)).then_some(()))
             };
-            self.step(name, &host, Daemon::Agent, (&facts, agent), back).await.map(|()| None)
+            self.step(name, &host, None, (&facts, agent), back).await.map(|()| None)
         };
         match work.await {
             Ok(Some(left_alone)) => left_alone,
@@ -240,15 +241,16 @@ impl Upgrade<'_> {
     }
 
     /// The new program in place of the old one; back again when `back` sees nothing.
-    /// `worked`: the version that the managers saw last.
+    /// `manager`: `None` for the host's agent. `worked`: the version that the managers saw last.
     async fn step<T>(
         &self,
         name: &str,
         host: &Host,
-        daemon: Daemon,
+        manager: Option<MemberId>,
         (facts, worked): (&Facts, &str),
         back: impl AsyncFnMut() -> Result<Option<T>, Failure>,
     ) -> Result<(), Failure> {
+        let daemon = if manager.is_some() { Daemon::Manager } else { Daemon::Agent };
         let work = async {
             // What an interrupted upgrade has left is no way back: a program that never worked, or
             // the one before that which works.
@@ -258,7 +260,12 @@ impl Upgrade<'_> {
                 programs::go_back(host, daemon).await?;
             }
             self.board.say(name, "installing");
-            self.programs.put(host, daemon, facts).await?;
+            let package = self.programs.upload(host, daemon, facts).await?;
+            // Again: another manager may have failed during the upload.
+            if let Some(manager) = manager {
+                may_restart(self.client, manager).await?;
+            }
+            programs::install(host, daemon, package).await?;
             self.board.say(name, "restarting");
             programs::restart(host, daemon).await?;
             self.board.say(name, "waiting until the managers see it");
