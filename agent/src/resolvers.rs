@@ -2,7 +2,7 @@
 
 use std::{
     fs,
-    net::IpAddr,
+    net::{IpAddr, Ipv4Addr},
     path::{Path, PathBuf},
     sync::{Mutex, PoisonError},
     time::SystemTime,
@@ -24,7 +24,7 @@ impl Resolvers {
         Self { path: path.to_owned(), read: Mutex::default() }
     }
 
-    /// The list now.
+    /// The list now. Where the file names none it is this machine, as for the C library.
     pub fn list(&self) -> Vec<IpAddr> {
         let written = fs::metadata(&self.path).and_then(|about| about.modified()).ok();
         let mut read = self.read.lock().unwrap_or_else(PoisonError::into_inner);
@@ -36,7 +36,7 @@ impl Resolvers {
                 text => *read = (written, parse(&String::from_utf8_lossy(&text.unwrap_or_default()))),
             }
         }
-        read.1.clone()
+        if read.1.is_empty() { vec![Ipv4Addr::LOCALHOST.into()] } else { read.1.clone() }
     }
 }
 
@@ -59,6 +59,18 @@ mod tests {
         let both = "# mine\nnameserver 127.0.0.53\nnameserver 192.0.2.1\noptions edns0\nnameserver ::x\n";
         assert_eq!(check(both), ["127.0.0.53", "192.0.2.1"]);
         assert_eq!(check("search example.org\nnameserver 127.0.0.53\n"), ["127.0.0.53"]);
-        assert_eq!(check(""), [""; 0]);
+    }
+
+    #[test]
+    fn this_machine_is_asked_until_the_file_names_a_server() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = directory.path().join("resolv.conf");
+        let resolvers = Resolvers::new(&file);
+        assert_eq!(resolvers.list(), [Ipv4Addr::LOCALHOST]);
+        for (text, asked) in [("search example.org\n", "127.0.0.1"), ("nameserver 192.0.2.1\n", "192.0.2.1")]
+        {
+            fs::write(&file, text).unwrap();
+            assert_eq!(resolvers.list(), [asked.parse::<IpAddr>().unwrap()]);
+        }
     }
 }
