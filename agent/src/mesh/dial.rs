@@ -4,9 +4,9 @@ use std::{
     io,
     net::{IpAddr, SocketAddr},
     pin::Pin,
-    sync::Arc,
+    sync::{Arc, Mutex, PoisonError},
     task::{Context, Poll},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use mesh::{
@@ -15,6 +15,7 @@ use mesh::{
     table::{Reach, Replica},
 };
 use model::id::TaskId;
+use rustix::io::Errno;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::TcpStream,
@@ -111,9 +112,28 @@ pub async fn open_local(
 ) -> Result<Backend, Failure> {
     let permit = proxy.gates.pass(task).ok_or(Failure::Withdrawn)?;
     let dialled = timeout(CONNECT, TcpStream::connect((address, port))).await;
-    let socket = dialled.map_err(|_| Failure::Unreachable)?.map_err(|_| Failure::Unreachable)?;
+    let socket = dialled.map_err(|_| Failure::Unreachable)?.map_err(|error| {
+        warn_of_own_lack(&error);
+        Failure::Unreachable
+    })?;
     socket::tune(&socket).map_err(|_| Failure::Unreachable)?;
     Ok(Backend { transport: Transport::Socket(socket), guard: ConnGuard::Local(permit) })
+}
+
+/// Logs that a connection has failed for this node's limits: to everybody else it looks as if the
+/// replica were down. Once a minute at most.
+fn warn_of_own_lack(error: &io::Error) {
+    static LAST: Mutex<Option<Instant>> = Mutex::new(None);
+    let remedy = match Errno::from_io_error(error) {
+        Some(Errno::ADDRNOTAVAIL) => "no local port is free; set net.ipv4.tcp_tw_reuse=1",
+        Some(Errno::MFILE | Errno::NFILE) => "too many files are open; raise LimitNOFILE of orch-agent",
+        _ => return,
+    };
+    let mut last = LAST.lock().unwrap_or_else(PoisonError::into_inner);
+    if last.is_none_or(|last| last.elapsed() >= Duration::from_secs(60)) {
+        *last = Some(Instant::now());
+        tracing::warn!(%error, "a replica cannot be dialled: {remedy}");
+    }
 }
 
 impl AsyncRead for Transport {

@@ -148,6 +148,23 @@ fn a_name_is_answered_by_tcp_too_and_nobody_waits_for_a_dead_resolver() {
 }
 
 #[test]
+fn a_node_without_a_free_port_says_so_once() {
+    if !can_run("a_node_without_a_free_port", &[Need::Root, Need::Network]) {
+        return;
+    }
+    let _namespace = Namespace::enter();
+    let (mut mesh, _backend) = (Mesh::alone(), Backend::start(1, 9_001));
+    mesh.serve(&config(tcp(9_000, 9_001), &[1]));
+    std::fs::write("/proc/sys/net/ipv4/ip_local_port_range", "40000 40001").unwrap();
+    // Each of the mesh's addresses takes two clients, and the replica's one address two in all.
+    let _clients =
+        [1, 2, 3, 4].map(|last| TcpStream::connect((Ipv4Addr::new(127, 0, 0, last), 9_000)).unwrap());
+    let said = || mesh.process.log_text().matches("no local port is free").count();
+    wait::until_true("the warning", LIMIT, || said() > 0).unwrap();
+    assert_eq!(said(), 1);
+}
+
+#[test]
 fn a_network_whose_bridge_comes_later_is_served_when_it_does() {
     if !can_run("a_network_whose_bridge_comes_later", &[Need::Root, Need::Network]) {
         return;
