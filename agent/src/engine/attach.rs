@@ -75,6 +75,8 @@ pub struct Attached {
     pub output: Output,
     /// What it reads; its end is to be shut down.
     pub input: WriteHalf<Stream>,
+    /// It reads from a pipe whose end has not been sent. Who sends the end clears this.
+    pub awaits_input: bool,
 }
 
 /// What a program writes.
@@ -184,7 +186,7 @@ impl Engine {
                 () = to.closed() => {}
             }
         });
-        Ok(Attached { id, output: Output(output), input })
+        Ok(Attached { id, output: Output(output), input, awaits_input: program.stdin && !is_terminal })
     }
 
     /// Whether the engine says in time that a program has not ended.
@@ -219,7 +221,8 @@ impl Engine {
     }
 
     /// Ends what is left of a program: itself, and what it began and did not send away into a session of its own.
-    pub async fn end(&self, container: &str, id: &str) {
+    /// `is_cut`: it has had only a part of its input.
+    pub async fn end(&self, container: &str, id: &str, is_cut: bool) {
         let Ok(client) = self.client().await else { return };
         let until = Instant::now() + BEGINS_WITHIN;
         let state = loop {
@@ -233,7 +236,8 @@ impl Engine {
             return;
         };
         let (own, is_running) = (container.to_owned(), state.running == Some(true));
-        let ended = tokio::task::spawn_blocking(move || end_session(Path::new("/proc"), &own, session)).await;
+        let ended =
+            tokio::task::spawn_blocking(move || end_session(Path::new("/proc"), &own, session, is_cut)).await;
         match ended {
             Ok(Ok(0)) if is_running => {
                 tracing::warn!(container, "a command goes on: its process is not seen from here");
@@ -255,8 +259,14 @@ fn is_to_begin(state: &ExecInspectResponse) -> bool {
 ///
 /// # Errors
 /// This process may not end them.
-fn end_session(proc: &Path, container: &str, session: i32) -> io::Result<usize> {
+fn end_session(proc: &Path, container: &str, session: i32, is_cut: bool) -> io::Result<usize> {
     let found = members(proc, container, session);
+    if is_cut {
+        // In `gunzip | client` the client must not outlive `gunzip`: it would commit half a dump.
+        signal(&found, Signal::STOP)?;
+        signal(&members(proc, container, session), Signal::KILL)?;
+        return Ok(found.len());
+    }
     signal(&found, Signal::HUP)?;
     // One that is stopped hears it only when it goes on.
     signal(&found, Signal::CONT)?;

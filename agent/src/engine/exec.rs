@@ -36,7 +36,7 @@ impl Drop for Abandoned {
                 let state = async { engine.client().await?.inspect_exec(&id).await };
                 // What it has left in the background on purpose stays.
                 if state.await.is_ok_and(|state| state.running == Some(true)) {
-                    engine.end(&container, &id).await;
+                    engine.end(&container, &id, false).await;
                 }
             });
         }

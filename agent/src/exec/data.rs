@@ -542,7 +542,7 @@ async fn feed(
     mut process: Child,
     program: &mut Attached,
 ) -> Result<String, String> {
-    let Attached { id, output, input } = program;
+    let Attached { id, output, input, awaits_input } = program;
     let pipes = process.stdout.take().zip(process.stderr.take());
     let (mut stdout, mut stderr) = pipes.ok_or("restic writes nothing")?;
     // Restic stands still when nobody reads what it says of its retries.
@@ -564,6 +564,7 @@ async fn feed(
             let said = said.await.unwrap_or_default();
             return Err(format!("it has read a part only: {}", restic.failure(&said)));
         }
+        *awaits_input = false;
         let _ = input.shutdown().await;
         Ok(true)
     };

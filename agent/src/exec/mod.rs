@@ -183,7 +183,7 @@ impl Execs {
                 let mut attached = engine.attach(&container, program).await?;
                 let code = self.within(bounds, program::talk(engine, program, &mut attached, from, to)).await;
                 // Its input is open until then, or half a script would pass for a whole one.
-                engine.end(&container, &attached.id).await;
+                engine.end(&container, &attached.id, code.is_err() && attached.awaits_input).await;
                 code
             }
             Work::Read { path } | Work::ReadPrevious { path } => {
@@ -240,7 +240,7 @@ impl Execs {
         // Its input is open until then: a database would take the end of half a dump for that of a
         // whole one, and commit it.
         if let Some((container, attached)) = &hook {
-            engine.end(container, &attached.id).await;
+            engine.end(container, &attached.id, done.is_err() && attached.awaits_input).await;
         }
         // Giving the repository back may take long, and keeps nobody from the volume.
         drop(reading);

@@ -14,7 +14,7 @@ pub async fn talk(
     mut from: FromClient<'_>,
     to: ToClient<'_>,
 ) -> Result<i64, Cut> {
-    let Attached { id, output, input } = attached;
+    let Attached { id, output, input, awaits_input } = attached;
     let id = &*id;
     let writes = async {
         // An engine that breaks off says with the exit code what became of it.
@@ -32,7 +32,10 @@ pub async fn talk(
             // A program need not read what it is sent: then that is lost, as in a pipe.
             match frame {
                 Frame::Data { bytes, .. } => drop(input.write_all(&bytes).await),
-                Frame::End => drop(input.shutdown().await),
+                Frame::End => {
+                    *awaits_input = false;
+                    let _ = input.shutdown().await;
+                }
                 Frame::Resize(size) => engine.resize(id, size).await,
                 Frame::Ready | Frame::Found { .. } | Frame::Has(_) | Frame::Exited(_) | Frame::Failed(_) => {}
             }

@@ -188,7 +188,7 @@ fn no_output_is_cut_short_and_no_half_input_passes_for_all() {
     assert!(written > 0 && read.len() >= written, "{} of {written} bytes", read.len());
     assert!(child.wait().expect("it ended").success());
 
-    let script = "trap '' HUP; echo ready; cat > /dev/null && echo 98763 > /tmp/whole";
+    let script = "cat | (trap '' HUP; echo ready; cat > /dev/null && echo 98763 > /tmp/whole)";
     let (mut child, _output) = site.begin(ctl.command(&["exec", "-i", "box.1", "--", "sh", "-c", script]));
     child.kill().expect("killed");
     child.wait().expect("it ended");
