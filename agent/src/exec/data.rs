@@ -271,7 +271,7 @@ pub async fn work(
                     // Not when all of the volume went, as by a prune.
                     let is_there = engine.volume_directory(volume).await != Ok(None) && directory.exists();
                     vanished = only_vanished(&heard.1, place.0).filter(|_| is_there);
-                    end(restic, process, heard, vanished.is_some()).await?
+                    end(restic, process, heard, vanished.is_some(), &to).await?
                 }
                 (None, Some(hook)) => {
                     let process = restic.back_up(volume, None, to_verify);
@@ -476,7 +476,7 @@ async fn back_up_output(
         Ok(fed.finish().await)
     };
     let (process, heard) = tokio::try_join!(feeding, follow(stdout, stderr, to))?;
-    end(restic, process, heard, false).await
+    end(restic, process, heard, false, to).await
 }
 
 /// Reads what a backup says to its end: what it has made, and what it complained of.
@@ -516,6 +516,7 @@ async fn end(
     mut process: Child,
     heard: (Option<BackedUp>, Vec<u8>),
     is_excused: bool,
+    to: &ToClient<'_>,
 ) -> Result<BackedUp, Cut> {
     let status = process.wait().await.map_err(|error| Cut::Over(error.to_string()))?;
     match heard {
@@ -523,7 +524,7 @@ async fn end(
         (Some(made), said) => {
             let why = restic.failure(&said);
             // Else it would be the one that is restored, and take the place of a whole one.
-            let unmarked = restic.unverified(&made.snapshot).await.err();
+            let unmarked = patiently(to, restic.unverified(&made.snapshot)).await?.err();
             let unmarked =
                 unmarked.map(|why| format!("; and it could not be marked so: {why}")).unwrap_or_default();
             Err(Cut::Over(format!(

@@ -272,7 +272,8 @@ impl Restic {
         args.extend(is_verified.then_some(["--remove", UNVERIFIED, "--add", VERIFIED]).into_iter().flatten());
         args.extend(is_partial.then_some(["--add", PARTIAL]).into_iter().flatten());
         self.ask_alone(&args).await?;
-        marked(&self.found().await?.0, snapshot, is_verified, is_partial)
+        let wanted = [is_verified.then_some(VERIFIED), is_partial.then_some(PARTIAL)];
+        marked(&self.found().await?.0, snapshot, wanted.into_iter().flatten())
     }
 
     /// Has a snapshot count as one whose verification failed.
@@ -280,7 +281,8 @@ impl Restic {
     /// # Errors
     /// The repository cannot be written.
     pub async fn unverified(&self, snapshot: &str) -> Result<(), String> {
-        self.ask_alone(&["tag", "--add", UNVERIFIED, snapshot]).await
+        self.ask_alone(&["tag", "--add", UNVERIFIED, snapshot]).await?;
+        marked(&self.found().await?.0, snapshot, [UNVERIFIED]).map(drop)
     }
 
     /// Forgets snapshots whose verification failed, but for the newest one: somebody may want to
@@ -463,14 +465,18 @@ fn without_replaced(mut found: Vec<Found>) -> Vec<Found> {
 
 /// The new id of a snapshot whose tags were to be changed. Restic ends well also when they were
 /// not (`findings/restic-tag-ends-well-without-a-tag.sh`).
-fn marked(found: &[Found], snapshot: &str, is_verified: bool, is_partial: bool) -> Result<String, String> {
+fn marked(
+    found: &[Found],
+    snapshot: &str,
+    tags: impl IntoIterator<Item = &'static str>,
+) -> Result<String, String> {
     // Some versions tell the beginning of a new snapshot's id.
     let is_it = |found: &&Found| {
         [Some(&found.id), found.original.as_ref()].into_iter().flatten().any(|id| id.starts_with(snapshot))
     };
     let found = found.iter().rfind(is_it).ok_or("the snapshot is gone")?;
-    for (is_wanted, wanted) in [(is_verified, VERIFIED), (is_partial, PARTIAL)] {
-        if is_wanted && !found.tags.iter().any(|tag| tag == wanted) {
+    for wanted in tags {
+        if !found.tags.iter().any(|tag| tag == wanted) {
             return Err(format!("the snapshot was made, but restic could not mark it as {wanted}"));
         }
     }
@@ -535,9 +541,9 @@ mod tests {
         let found = r#"[{"id":"a1","time":"","hostname":"","tags":["unverified"]},
             {"id":"c1","time":"","hostname":"","tags":["verified"],"original":"b1"}]"#;
         let found: Vec<Found> = serde_json::from_str(found).unwrap();
-        assert_eq!(marked(&found, "b", true, false).unwrap(), "c1");
-        assert!(marked(&found, "a", true, false).is_err_and(|why| why.ends_with("as verified")));
-        assert!(marked(&found, "b", true, true).is_err_and(|why| why.ends_with("as partial")));
+        assert_eq!(marked(&found, "b", [VERIFIED]).unwrap(), "c1");
+        assert!(marked(&found, "a", [VERIFIED]).is_err_and(|why| why.ends_with("as verified")));
+        assert!(marked(&found, "b", [VERIFIED, PARTIAL]).is_err_and(|why| why.ends_with("as partial")));
     }
 
     #[test]
