@@ -14,7 +14,7 @@ use crate::{
     args::{FreezeCommand, FreezeSet, Names},
     client::Client,
     exit::{Code, Failure},
-    output::rows,
+    output::{self, rows},
     value::{calendar, window},
 };
 
@@ -31,6 +31,9 @@ pub async fn run(session: &Session, command: FreezeCommand) -> Result<Code, Fail
             client.change(Request::put(Object::Freeze(spec))).await?;
             let views = views(&client).await?;
             let view = views.iter().find(|view| view.freeze.spec.name == name);
+            if view.is_some_and(|view| view.nodes.is_empty()) {
+                output::warn(format!("freeze {name} covers no node now; orchctl node ls shows their labels"));
+            }
             session.print(&view, || view.map_or(name, rows::freeze));
         }
         FreezeCommand::Ls(flags) => {

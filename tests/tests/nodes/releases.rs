@@ -310,6 +310,11 @@ fn frozen_node_is_left_alone_until_its_freeze_ends_or_somebody_says_why_not() {
     site.ok(&["node", "update", "--label-add", "beamline=id23-1", "--label-add", "detector=yes", node]);
     site.create("web", 1, &[&FLAGS[..], &["--constraint", "node.labels.detector==yes"]].concat());
     let set = ["freeze", "set", "beam", "--nodes", "beamline=id23-1", "--for", "1h", "--reason", "MX-2345"];
+    let mistyped = site
+        .cluster
+        .ctl()
+        .say(&set.map(|word| if word == "beamline=id23-1" { "beamline=id23" } else { word }));
+    assert!(mistyped.err.contains("covers no node"), "{}", mistyped.all());
     assert!(site.ok(&set).contains(node));
 
     let refused = site.deploy(MIMIC_2, &[]);
