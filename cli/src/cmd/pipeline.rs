@@ -41,6 +41,15 @@ pub async fn issuer(session: &Session, command: IssuerCommand) -> Result<Code, F
         }
         IssuerCommand::Rm(Names { names }) => {
             delete(session, &client, ObjectKind::Issuer, &names).await?;
+            // The issuer is gone, whether or not this can be read.
+            let all = bindings(&client).await.unwrap_or_default();
+            for Binding { spec, .. } in all.iter().filter(|it| names.contains(&it.spec.issuer)) {
+                output::warn(format!(
+                    "deploy binding {0} stays, and would trust the next issuer called {1}: orchctl \
+                     deploy-binding rm {0}",
+                    spec.name, spec.issuer
+                ));
+            }
         }
     }
     Ok(Code::DONE)

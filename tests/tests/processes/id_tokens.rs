@@ -258,7 +258,9 @@ fn binding_or_issuer_that_is_removed_ends_what_its_jobs_follow() {
             let out = child.stdout.as_mut().expect("piped");
             std::io::Read::read_exact(out, &mut byte).expect("an event");
         }
-        door.cluster.ctl().ok(&end).expect("removed");
+        let removed = door.cluster.ctl().say(&end);
+        assert_eq!(removed.code, 0, "{removed:?}");
+        assert_eq!(removed.err.contains("binding ispyb-main stays"), end[0] == "issuer", "{removed:?}");
         for child in open {
             refused(&child.wait_with_output().expect("it ends").into(), "has ended");
         }
