@@ -67,6 +67,8 @@ pub use plan::{IdSource, MAX_DECISIONS, Plan};
 pub use reconcile::global::wants as wants_global;
 pub use reports::NODES_CONNECT;
 pub use room::{Stuck, disturbed, lacks, stuck};
-pub use volume_backup::{backup_is_due, backup_is_late, backup_waits_for_freeze};
+pub use volume_backup::{
+    backup_is_due, backup_is_late, backup_waits_for_freeze, backup_waits_for_workstation,
+};
 pub use words::with_cause;
 pub use writers::{two_writers, two_writers_on_return, writers_meeting_on};

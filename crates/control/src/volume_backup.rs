@@ -5,6 +5,7 @@ use std::time::Duration;
 use model::{
     freeze::Window,
     id::NodeId,
+    node::{Node, NodeClass, NodeState},
     request::Waiting,
     service::{FailoverTo, Service},
     task::TaskState,
@@ -58,6 +59,13 @@ pub fn backup_is_late(store: &Store, volume: &Volume, now: ClusterTime) -> bool 
 /// Whether its home is frozen, so that its backups are made up for afterwards.
 pub fn backup_waits_for_freeze(store: &Store, volume: &Volume, now: ClusterTime) -> bool {
     home(store, volume).is_some_and(|home| store.freeze_of(home, now).is_some())
+}
+
+/// Whether its home is a workstation that is off, so that its backup is made when that is on again.
+/// Not once it is [late](backup_is_late): then the attempt is to fail, and say why.
+pub fn backup_waits_for_workstation(store: &Store, volume: &Volume, now: ClusterTime) -> bool {
+    let is_off = |node: &Node| node.spec.class == NodeClass::Workstation && node.state != NodeState::Ready;
+    home(store, volume).and_then(|home| store.node(home)).is_some_and(is_off) && !has_missed_two(volume, now)
 }
 
 fn home(store: &Store, volume: &Volume) -> Option<NodeId> {

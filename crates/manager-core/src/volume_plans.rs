@@ -9,7 +9,10 @@ use std::{
     time::Duration,
 };
 
-use control::{NODES_CONNECT, backup_is_due, backup_is_late, backup_waits_for_freeze, schedule::Schedule};
+use control::{
+    NODES_CONNECT, backup_is_due, backup_is_late, backup_waits_for_freeze, backup_waits_for_workstation,
+    schedule::Schedule,
+};
 use model::{
     audit::{MAX_TEXT, cut},
     cluster::Object,
@@ -167,6 +170,7 @@ impl Manager {
         let may_begin = |volume: &&Volume| {
             (backup_is_due(volume, time) && self.execs.not_restoring(&volume.spec.name).is_ok())
                 && !backup_waits_for_freeze(&self.store, volume, time)
+                && !backup_waits_for_workstation(&self.store, volume, time)
                 // Half of a migration would count as the newest backup, and push a good one out.
                 && control::migrates(&self.store, &volume.spec.name).is_none()
         };

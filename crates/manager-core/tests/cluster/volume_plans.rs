@@ -9,9 +9,9 @@ use model::{
     exec::{Exec, Work},
     identity::Identity,
     item::{ItemKind, ItemSpec},
-    node::Facts,
+    node::{Facts, NodeClass},
     policy::PolicySpec,
-    request::{ApiError, ErrorCode, ExecEnd, Request, Response},
+    request::{ApiError, ErrorCode, ExecEnd, NodeChange, Request, Response},
     sealed::Clear,
     service::{FailoverTo, Slot},
     session::AgentMessage,
@@ -107,6 +107,21 @@ fn backup_in_a_freeze_has_not_failed_and_is_made_up_for_at_its_end() {
     world.run_for(2 * MINUTE);
     assert_eq!(world.volume_backups, ["data"]);
     assert_eq!(waiting(&mut world) + &volume(&world).spec.backup_problem, "", "it has only just begun");
+}
+
+#[test]
+fn backup_on_a_workstation_that_is_off_fails_only_when_it_is_late() {
+    let mut world = world(301);
+    let node = world.store(ONE).nodes().next().expect("joined").id;
+    let change = NodeChange { class: Some(NodeClass::Workstation), ..NodeChange::default() };
+    world.admin(Request::UpdateNode { node: node.to_string(), change });
+    world.run_for(Duration::from_secs(1));
+    world.away.insert(node);
+    world.hang_up(node);
+    world.run_for(11 * MINUTE);
+    assert_eq!(volume(&world).spec.backup_problem, "");
+    world.run_for(20 * MINUTE);
+    assert_ne!(volume(&world).spec.backup_problem, "");
 }
 
 #[test]
