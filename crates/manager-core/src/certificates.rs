@@ -18,6 +18,8 @@ use rand_chacha::rand_core::Rng as _;
 
 use crate::{Action, Manager, proposal::Purpose};
 
+/// Bytes of a certificate with its chain and key, generously.
+const USUAL_SIZE: u32 = 16 << 10;
 /// Orders under way at a time at one authority: one that hangs holds up no other.
 const AT_ONCE: usize = 8;
 /// Nodes have a challenge within this time, or the authority is told all the same: one of them may hang.
@@ -137,7 +139,9 @@ impl Manager {
     }
 
     fn order(&mut self, mut certificate: Certificate, authority: acme::AcmeSpec) {
-        let key = authority.key.as_ref().map(|name| self.secret(name)).transpose();
+        // Authorities issue the same certificate only a few times a week.
+        let room = self.store.room_for_value(ItemKind::Secret, &certificate.secret, USUAL_SIZE);
+        let key = room.and_then(|()| authority.key.as_ref().map(|name| self.secret(name)).transpose());
         let key = key.map_err(|why| certificate.problem = why).ok();
         self.note(certificate.clone(), None);
         let Some(key) = key else { return };

@@ -7,7 +7,7 @@ use model::{
     acme::{AcmeSpec, Issued, Order, Ordered, Refused},
     cluster::Object,
     id::NodeId,
-    item::{ItemKind, ItemSpec},
+    item::{ItemKind, ItemSpec, MAX_ITEMS},
     request::{Request, Response},
     route::{HttpPort, IngressPort, PortTls},
     sealed::Clear,
@@ -149,6 +149,23 @@ fn leader_without_the_data_key_orders_nothing_that_it_could_not_keep() {
     assert_eq!(world.orders.len(), 1);
     swap_keys(&mut world, ring);
     world.until("the next one", |world| presented(world, node) == Some(2));
+}
+
+#[test]
+fn certificate_for_which_there_is_no_room_is_not_ordered() {
+    let mut world = World::new(97);
+    let node = world.join_node();
+    world.issue = Some(issues);
+    for number in 0..MAX_ITEMS {
+        let (kind, name) = (ItemKind::Config, format!("c{number}"));
+        let spec = ItemSpec { kind, name, labels: BTreeMap::new(), template: false };
+        world.admin(Request::CreateItem { spec, value: Clear::new("x") });
+    }
+    authority(&mut world, "it@site.example");
+    world.insist(admin(), web()).expect("declared");
+    world.run_for(Duration::from_secs(5));
+    assert_eq!((world.orders.len(), presented(&world, node)), (0, Some(0)));
+    assert!(why(&mut world).contains("secrets and configs, the most there may be; remove some"));
 }
 
 #[test]

@@ -19,7 +19,30 @@ use model::{
 };
 
 use super::release::left_behind;
-use crate::{requests::Outcome, resolve::missing, write::Writer};
+use crate::{Store, requests::Outcome, resolve::missing, write::Writer};
+
+impl Store {
+    /// Checks that a value of so many bytes can be kept, as a new secret or config or as its next
+    /// version.
+    ///
+    /// # Errors
+    /// Which limit is reached, in words.
+    pub fn room_for_value(&self, kind: ItemKind, name: &str, size: u32) -> Result<(), String> {
+        if self.items.len() >= MAX_ITEMS && self.item(kind, name).is_none() {
+            return Err(format!(
+                "there are {MAX_ITEMS} secrets and configs, the most there may be; remove some"
+            ));
+        }
+        let versions = self.items.values().flat_map(|item| &item.versions);
+        let all: usize = versions.map(|version| version.size as usize).sum();
+        if all + size as usize > MAX_ALL_VALUES {
+            return Err(format!(
+                "all values of secrets and configs have {all} bytes, and {MAX_ALL_VALUES} is the most; remove some"
+            ));
+        }
+        Ok(())
+    }
+}
 
 impl Writer<'_> {
     pub(crate) fn create_item(&mut self, spec: &ItemSpec, version: &NewVersion) -> Outcome {
@@ -27,12 +50,7 @@ impl Writer<'_> {
         if self.store.item(kind, name).is_some() {
             return Err(Rejection::Exists { kind: kind.to_string(), name: name.clone() });
         }
-        if self.store.items.len() >= MAX_ITEMS {
-            let message =
-                format!("there are {MAX_ITEMS} secrets and configs, the most there may be; remove some");
-            return Err(Rejection::Conflict(message));
-        }
-        self.room_for(version.size)?;
+        self.store.room_for_value(kind, name, version.size).map_err(Rejection::Conflict)?;
         let first = self.next_version(kind, name, 0, version)?;
         self.put_item(Item {
             spec: spec.clone(),
@@ -58,7 +76,7 @@ impl Writer<'_> {
         if version.number == old && version.value == item.newest().value {
             return Ok(Answer::Item { version: old, services: Vec::new() });
         }
-        self.room_for(version.size)?;
+        self.store.room_for_value(kind, name, version.size).map_err(Rejection::Conflict)?;
         let next = self.next_version(kind, name, old, version)?;
         item.versions.push(next);
         item.generation = self.generation;
@@ -213,18 +231,6 @@ impl Writer<'_> {
         }
         let NewVersion { number, value, size, names } = version.clone();
         Ok(Arc::new(ItemVersion { number, value, size, names, by: self.actor.clone(), at: self.at }))
-    }
-
-    fn room_for(&self, size: u32) -> Result<(), Rejection> {
-        let versions = self.store.items.values().flat_map(|item| &item.versions);
-        let all: usize = versions.map(|version| version.size as usize).sum();
-        if all + size as usize <= MAX_ALL_VALUES {
-            return Ok(());
-        }
-        let message = format!(
-            "all values of secrets and configs have {all} bytes, and {MAX_ALL_VALUES} is the most; remove some"
-        );
-        Err(Rejection::Conflict(message))
     }
 
     fn item(&self, kind: ItemKind, name: &str) -> Result<Arc<Item>, Rejection> {
