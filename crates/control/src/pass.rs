@@ -138,7 +138,7 @@ pub(crate) struct Pass<'a> {
     /// That room counts as taken in `nodes`, for the job that is being looked at.
     pub(crate) holds_claims: bool,
     /// A copy of `nodes` in which the replicas that leave have their new places, once a release on
-    /// a paused node has asked.
+    /// a paused node has asked, until the next task is placed.
     pub(crate) after_moves: Option<Nodes>,
     /// Who has asked what stands by for room, and on which node alone: each slot that waits asks.
     pub(crate) asked_standby: BTreeSet<(ServiceId, TemplateVersion, bool, Option<NodeId>)>,
@@ -435,6 +435,7 @@ impl Pass<'_> {
             self.soft.waiting_for_home.insert(fill.service.id);
         }
         let place = place?;
+        self.after_moves = None;
         self.placed_with_volumes.extend(has_volumes.then_some(fill.service.id));
         standby::count_again(self, fill.service);
         Ok(place)

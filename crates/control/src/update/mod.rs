@@ -184,9 +184,7 @@ fn keep_on_paused_nodes(pass: &mut Pass<'_>, service: &Service, standings: &mut 
     paused.sort_by_key(|standing| (standing.healthy, standing.slot));
     for standing in paused {
         let mut has_place = room::has_place(store, pass.nodes, service, standing.slot);
-        // One that is not healthy has nothing to lose.
-        let must_ask = has_place && standing.healthy && !is_promised;
-        if must_ask && !claims::has_free_place(pass, service, standing.slot) {
+        if has_place && !is_promised && !claims::has_free_place(pass, service, standing.slot) {
             has_place = false;
             // No room is freed when the other one needs the place no more.
             pass.wake(pass.now + LOOK_FOR_ROOM, Key::Service(service.id));
