@@ -30,7 +30,7 @@ use crate::{
         nodes::Nodes,
         view::{built, follow},
     },
-    stack,
+    stack, standby,
 };
 
 /// The control loop of a leader.
@@ -206,6 +206,7 @@ impl Control {
             holds_claims: false,
             after_moves: None,
             asked_standby: BTreeSet::new(),
+            in_the_way: Default::default(),
             ending_standby: Default::default(),
             after_outage: self.after_outage,
             first_reports: self.first_reports.as_mut(),
@@ -236,6 +237,7 @@ impl Control {
         room.retry(&mut pass, &mut self.slots);
         look(&mut pass, &mut self.services, &mut self.slots);
         claims::keep(&mut pass, None);
+        standby::end_those_in_the_way(&mut pass);
         let (decisions, acted) = (pass.decisions, pass.acted);
         let Soft { tentative, moving, .. } = &mut self.soft;
         let is_alone =

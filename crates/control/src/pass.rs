@@ -142,6 +142,8 @@ pub(crate) struct Pass<'a> {
     pub(crate) after_moves: Option<Nodes>,
     /// Who has asked what stands by for room, and on which node alone: each slot that waits asks.
     pub(crate) asked_standby: BTreeSet<(ServiceId, TemplateVersion, bool, Option<NodeId>)>,
+    /// What stands by in the way of a task, and that task's service.
+    pub(crate) in_the_way: BTreeMap<TaskId, ServiceId>,
     /// Where a service's replicas are being stopped that may have stood by.
     pub(crate) ending_standby: OnceCell<BTreeSet<(ServiceId, NodeId)>>,
 }

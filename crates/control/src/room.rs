@@ -24,7 +24,7 @@ use crate::{
         nodes::Nodes,
         view::{follow, without_standby},
     },
-    slots,
+    slots, standby,
     words::{node_name, slot_name},
 };
 
@@ -260,27 +260,8 @@ pub(crate) fn stays_for_room(
     if needs::missing(store, service).is_some() {
         return true;
     }
-    // What stands by ends when the successor asks for its place.
-    let kept = &pass.soft.standby;
-    let standby = || {
-        let beside = kept.keys().flat_map(|(service, slot)| store.tasks_of_slot(*service, *slot));
-        beside.filter(|other| other.stands_by()).collect::<Vec<&Task>>()
-    };
-    // One that has asked must see the room itself: until then its replica would be stopped for it.
-    let has_asked = store.tasks_of_slot(service.id, task.slot).any(|it| it.is_active() && fits_nowhere(it));
-    let mut has_room = has_place_for(store, pass.nodes, service, (version, template), task.slot);
-    // Only where it matters: each leaving replica asks in each pass, and thousands may stand by.
-    if !has_room && !has_asked {
-        let standby = standby();
-        for other in &standby {
-            pass.nodes.release(other.id);
-        }
-        has_room = has_place_for(store, pass.nodes, service, (version, template), task.slot);
-        for other in standby {
-            follow(pass.nodes, store, other.id, Some(other));
-        }
-    }
-    if !has_room {
+    if !has_place_for(store, pass.nodes, service, (version, template), task.slot) {
+        standby::make_room_ahead(pass, service, version, task.slot);
         return true;
     }
     // A place is taken only when the old replica has stopped, so others may count on the same one.
@@ -297,9 +278,6 @@ pub(crate) fn stays_for_room(
         let mut nodes = pass.nodes.clone();
         for taken in &pass.soft.tentative {
             follow(&mut nodes, store, taken.task, store.task(taken.task));
-        }
-        for other in standby() {
-            nodes.release(other.id);
         }
         stuck_on_all(store, nodes, &[])
     };

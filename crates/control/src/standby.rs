@@ -12,13 +12,14 @@ use model::{
     command::Decision,
     container::Protocol,
     policy,
-    service::{RolloutState, Service, Slot, TaskTemplate, UpdateOrder},
+    service::{RolloutState, Service, Slot, TaskTemplate, TemplateVersion, UpdateOrder},
     task::{PendingReason, Task},
     time::ClusterTime,
 };
 
 use crate::{
     enforce,
+    home::{self, Home},
     pass::{Key, Pass},
     reconcile::slot::{SlotTasks, is_healthy, node_of},
     room,
@@ -192,10 +193,37 @@ pub(crate) fn make_room(
     template: &TaskTemplate,
     reason: &PendingReason,
 ) {
+    let is_short = reason.filters.iter().any(|count| count.filter.starts_with(SHORT));
+    find_in_the_way(pass, want, template, is_short);
+}
+
+/// The same for a successor that is not made before there is room for it. Returns whether it is
+/// about to have some.
+pub(crate) fn make_room_ahead(
+    pass: &mut Pass<'_>,
+    service: &Service,
+    version: TemplateVersion,
+    slot: Slot,
+) -> bool {
+    let Some(template) = service.template_of(version) else { return false };
+    let only = match home::of(pass.store, service, template, slot) {
+        Home::At { node, .. } => Some(node),
+        Home::Open { .. } => None,
+        Home::Unclear { .. } | Home::Apart { .. } => return false,
+    };
+    let want = Want { service, version, only, avoid: &[], hook: false };
+    let is_coming = !room::after_standby(pass, want).is_empty();
+    if is_coming {
+        find_in_the_way(pass, want, template, true);
+    }
+    is_coming
+}
+
+/// `is_short`: any of them may be in the way, not only by a port or a limit for each node.
+fn find_in_the_way(pass: &mut Pass<'_>, want: Want<'_>, template: &TaskTemplate, is_short: bool) {
     if pass.soft.standby.is_empty() {
         return;
     }
-    let is_short = reason.filters.iter().any(|count| count.filter.starts_with(SHORT));
     let (ports, has_maximum) = (host_ports(template), template.placement.max_per_node > 0);
     if !is_short && !has_maximum && ports.is_empty() {
         return;
@@ -216,21 +244,39 @@ pub(crate) fn make_room(
         let is_candidate = want.only.is_none_or(|only| only == node)
             && pass.nodes.number(node).is_some_and(|number| nodes.contains(number))
             && *would_fit.entry(node).or_insert_with(|| room::fits_beside_what_stays(store, want, node));
-        for task in store.tasks_of_slot(service, slot).filter(|task| task.stands_by() && is_candidate) {
-            if is_in_the_way(task) && !pass.is_full() && !pass.has_acted(service, slot) {
-                // Whatever else this plan changes of its service.
-                let (id, expected, reason) =
-                    (task.id, task.generation, "another task needs its place".into());
-                pass.act(service, slot);
-                pass.decisions.push(Decision::StopTask {
-                    id,
-                    expected,
-                    service: None,
-                    keeps: None,
-                    node: None,
-                    reason,
-                });
-            }
+        let standby = store.tasks_of_slot(service, slot).filter(|task| task.stands_by() && is_candidate);
+        pass.in_the_way.extend(standby.filter(|task| is_in_the_way(task)).map(|task| (task.id, of)));
+    }
+}
+
+/// Ends what was found in the way. This comes last in a plan, so that what is decided for their own
+/// services does not depend on the order of the turns.
+pub(crate) fn end_those_in_the_way(pass: &mut Pass<'_>) {
+    let mut all = std::mem::take(&mut pass.in_the_way);
+    if all.is_empty() {
+        return;
+    }
+    for decision in &pass.decisions {
+        if let Decision::StopTask { id, .. } | Decision::RecallTask { id, .. } = decision {
+            all.remove(id);
         }
+    }
+    for (id, asked_by) in all {
+        let Some(task) = pass.store.task(id) else { continue };
+        if pass.is_full() {
+            pass.wake(pass.now, Key::Service(asked_by));
+            continue;
+        }
+        pass.act(task.service, task.slot);
+        // Whatever else this plan changes of its service.
+        let (expected, reason) = (task.generation, "another task needs its place".into());
+        pass.decisions.push(Decision::StopTask {
+            id,
+            expected,
+            service: None,
+            keeps: None,
+            node: None,
+            reason,
+        });
     }
 }

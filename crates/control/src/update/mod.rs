@@ -184,6 +184,13 @@ fn keep_on_paused_nodes(pass: &mut Pass<'_>, service: &Service, standings: &mut 
     paused.sort_by_key(|standing| (standing.healthy, standing.slot));
     for standing in paused {
         let mut has_place = room::has_place(store, pass.nodes, service, standing.slot);
+        if !has_place && standby::make_room_ahead(pass, service, service.template, standing.slot) {
+            standing.awaits_node = true;
+            pass.wait(service.id, standing.slot);
+            // No room is freed if another task takes the place first.
+            pass.wake(pass.now + LOOK_FOR_ROOM, Key::Service(service.id));
+            continue;
+        }
         if has_place && !is_promised && !claims::has_free_place(pass, service, standing.slot) {
             has_place = false;
             // No room is freed when the other one needs the place no more.
@@ -330,7 +337,8 @@ fn finish_pairs(pass: &mut Pass<'_>, service: &Service, standings: &[Standing<'_
         let is_last = standing.healthy && serving == 1 && is_coming;
         let yields = !is_last && yields(pass, service, standing);
         (serving, is_coming) = (serving - usize::from(yields && standing.healthy), is_coming || yields);
-        let nowhere = (leaves.is_some() && standing.has_no_room(service)) || yields;
+        let has_no_room = leaves.is_some() && standing.has_no_room(service);
+        let nowhere = (has_no_room && !is_room_coming(pass, service, standing)) || yields;
         let successor = standing.stays.filter(|_| succeeded && leaves.is_none() && !old.moves);
         if successor.is_some_and(|successor| standby::park(pass, service, old, successor)) {
             continue;
@@ -339,6 +347,18 @@ fn finish_pairs(pass: &mut Pass<'_>, service: &Service, standings: &[Standing<'_
             pass.stop_beside(old, standing.stays, leaves.unwrap_or_else(|| replaced_reason(service, old)));
         }
     }
+}
+
+/// Whether a successor without a node will have one when what stood by has ended.
+fn is_room_coming(pass: &mut Pass<'_>, service: &Service, standing: &Standing<'_>) -> bool {
+    let is_coming = standing
+        .stays
+        .is_some_and(|new| standby::make_room_ahead(pass, service, new.template, standing.slot));
+    if is_coming {
+        // No room is freed if another task takes the place first.
+        pass.wake(pass.now + LOOK_FOR_ROOM, Key::Service(service.id));
+    }
+    is_coming
 }
 
 /// Whether the old replica goes first, as with stop-first, for a successor that needs its room.
