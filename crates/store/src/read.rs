@@ -15,6 +15,7 @@ use model::{
     network::Network,
     node::{Node, NodeClass, Patience},
     registry::{DefaultRegistry, ImageName, Registry},
+    release::ReleaseResult,
     service::{Service, ServiceSpec, Slot, TaskTemplate, TemplateVersion},
     task::{DesiredState, Task, TaskState},
     time::ClusterTime,
@@ -371,9 +372,26 @@ impl Store {
             _ => false,
         };
         let same_pin = || service.pins.get(&task.template) == service.pins.get(&service.template);
-        // Routers judge only what a release has made itself: taken over, this one would pass.
+        task.template == service.template
+            || (same_contents() && same_pin() && self.may_take_over(service, task))
+    }
+
+    /// Whether the newest release may keep a replica of an earlier one with the same contents. A
+    /// release judges only what it has made itself, so one that has failed would pass.
+    fn may_take_over(&self, service: &Service, task: &Task) -> bool {
+        // A release that tolerates failures is done while the replica before still serves.
+        let is_before = |other: &Task| other.is_active() && other.created < task.created;
+        if task.faulted.is_some() && self.tasks_of_slot(task.service, task.slot).any(is_before) {
+            return false;
+        }
+        let Some(newest) = service.release(service.template) else { return task.faulted.is_none() };
+        let mut since = service.releases.iter().filter(|it| it.number >= task.template);
+        let is_untried = newest.spec.update.canary.is_some()
+            && service.release(task.template).is_some()
+            && !since.any(|it| it.result == ReleaseResult::Done);
         let has_failed = task.faulted.is_some() && !service.was_done(task.template);
-        task.template == service.template || (!has_failed && same_contents() && same_pin())
+        // A way back judges nothing.
+        newest.returns_to.is_some() || !(has_failed || is_untried)
     }
 
     /// Whether templates differ only in where a task may run, and it runs where the newer one allows it too.
