@@ -21,13 +21,22 @@ pub fn load(path: &Path) -> Result<Loaded, Failure> {
 }
 
 /// The text of a file; `-` is standard input.
+///
+/// # Errors
+/// It cannot be read, or is empty: that is what a program leaves which failed to make it, and as a
+/// declaration it would take everything away.
 pub(super) fn read_text(path: &Path) -> Result<String, Failure> {
     let text = if path.as_os_str() == "-" {
         std::io::read_to_string(std::io::stdin())
     } else {
         std::fs::read_to_string(path)
     };
-    text.map_err(|error| Failure::file("read", path, &error))
+    let text = text.map_err(|error| Failure::file("read", path, &error))?;
+    if text.trim().is_empty() {
+        let name = if path.as_os_str() == "-" { Path::new("standard input") } else { path };
+        return Err(Failure::invalid(format!("{} is empty", name.display())));
+    }
+    Ok(text)
 }
 
 /// JSON when the text begins with `{`, TOML otherwise.

@@ -29,7 +29,7 @@ const SIZES: [(&str, &str); 4] =
 /// # Errors
 /// It cannot be read; or all unknown fields and wrong values, each with its path.
 pub fn load(path: &Path) -> Result<PolicySpec, Failure> {
-    let spec = read_text(path).and_then(|text| parse(&text)).map_err(|mut failure| {
+    let spec = parse(&read_text(path)?).map_err(|mut failure| {
         failure.message = format!("{}: {}", path.display(), failure.message);
         failure
     })?;

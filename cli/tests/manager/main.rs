@@ -5,6 +5,7 @@ mod fake;
 mod hosts;
 mod interruptions;
 mod objects;
+mod refusals;
 
 use std::process::Stdio;
 use std::sync::{

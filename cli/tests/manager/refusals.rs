@@ -1,0 +1,43 @@
+//! Command lines of scripts that would do something else than was meant: nothing is changed.
+
+use model::{
+    policy::{Policy, PolicySpec},
+    request::{Request, Response},
+    task::TaskState,
+};
+
+use crate::{fake::Site, objects::view, standing, unexpected};
+
+/// Each line ends with 2 and these words, and asks for no change.
+async fn check(site: &Site, lines: &[&str], words: &str) {
+    let others = standing(|| view(TaskState::Running));
+    let script = move |request: &Request, number| match request {
+        Request::List(_) => {
+            let mut spec = PolicySpec { name: "site".into(), ..PolicySpec::default() };
+            spec.require.digest = true;
+            Ok(Response::Policies(vec![Policy {
+                spec,
+                generation: Default::default(),
+                by: model::identity::Identity::Manager(model::id::MemberId(1)),
+                set: Default::default(),
+            }]))
+        }
+        request if request.is_read() => others(request, number),
+        request => unexpected(request),
+    };
+    let manager = site.manager(Vec::new(), script).await;
+    for line in lines {
+        site.run(&manager, line).await.check(2, &[words]);
+    }
+}
+
+#[tokio::test]
+async fn an_empty_input_declares_nothing_away() {
+    let site = Site::new();
+    let full = site.dir.path().join("a.yaml");
+    std::fs::write(&full, "kind: network\nname: a\n").expect("written");
+    let prune = format!("apply -f {} -f - --prune -l app=z", full.display());
+    let lines =
+        ["service update ispyb --file - --image ispyb:2", "apply -f -", "diff -f -", "delete -f -", &prune];
+    check(&site, &lines, "standard input is empty").await;
+}
