@@ -4,7 +4,7 @@ use std::path::Path;
 
 use declaration::{Problems, find_unknown, prune};
 use model::{
-    policy::{BindGrant, PolicySpec, Quota},
+    policy::{BindGrant, PolicySpec, Quota, Selector},
     security::capability_name,
     validate::validate_policy,
 };
@@ -48,6 +48,17 @@ pub fn apply(set: &PolicySet, mut spec: PolicySpec) -> Result<PolicySpec, Failur
     if let Some(contact) = &set.contact {
         spec.contact.clone_from(contact);
     }
+    if set.file.is_none() && has_rules(&spec) {
+        let Selector { names, labels, .. } = &spec.services;
+        let freed =
+            "the other services would be free of its rules; make another policy, or change it with --file";
+        if names.is_empty() && !set.service.is_empty() {
+            problems.add("--service", freed);
+        }
+        if set.label.iter().any(|(key, _)| !labels.contains_key(key)) {
+            problems.add("--label", freed);
+        }
+    }
     add(&mut spec.services.names, &set.service);
     for (key, value) in &set.label {
         // The services that it was about would be free of it.
@@ -81,6 +92,13 @@ pub fn apply(set: &PolicySet, mut spec: PolicySpec) -> Result<PolicySpec, Failur
     quota.state = set.quota_state.unwrap_or(quota.state);
     grant(&set.grants, &mut spec);
     valid(problems, spec)
+}
+
+/// Whether it requires, forbids or limits anything.
+fn has_rules(spec: &PolicySpec) -> bool {
+    let none = PolicySpec::default();
+    (&spec.require, &spec.forbid, &spec.caps, &spec.quota)
+        != (&none.require, &none.forbid, &none.caps, &none.quota)
 }
 
 fn grant(flags: &GrantFlags, spec: &mut PolicySpec) {

@@ -41,3 +41,9 @@ async fn an_empty_input_declares_nothing_away() {
         ["service update ispyb --file - --image ispyb:2", "apply -f -", "diff -f -", "delete -f -", &prune];
     check(&site, &lines, "standard input is empty").await;
 }
+
+#[tokio::test]
+async fn flags_free_no_service_of_a_policy() {
+    let lines = ["policy set site --service web --grant-cap NET_ADMIN", "policy set site --label app=mx"];
+    check(&Site::new(), &lines, "would be free of its rules").await;
+}
