@@ -100,6 +100,9 @@ impl Cli {
     pub fn read() -> Result<Self, clap::Error> {
         let matches = <Self as clap::CommandFactory>::command().try_get_matches().map_err(with_tip);
         let matches = matches.map_err(|error| help_after_image(&error).unwrap_or(error))?;
+        if let Some(error) = value_apart(&matches) {
+            return Err(error);
+        }
         let is_typed = |flag| matches.value_source(flag) == Some(clap::parser::ValueSource::CommandLine);
         let mut cli = <Self as clap::FromArgMatches>::from_arg_matches(&matches)?;
         if let Some(flag) = flag_after_image(&matches) {
@@ -154,6 +157,24 @@ fn help_after_image(error: &clap::Error) -> Option<clap::Error> {
     let message = "-h or --help stands after the image: write -- before what is for the container, or ask \
                    for help without an image\n";
     own.ids().any(|id| id == service::IMAGE).then(|| clap::Error::raw(ErrorKind::UnknownArgument, message))
+}
+
+/// Refuses `--digest false`: it would turn the rule on, in a policy called `false`.
+fn value_apart(matches: &clap::ArgMatches) -> Option<clap::Error> {
+    let words: Vec<_> = std::env::args_os().take_while(|word| word != "--").collect();
+    let mut pairs = words.windows(2).filter(|pair| pair[1] == "true" || pair[1] == "false").peekable();
+    pairs.peek()?;
+    let (mut command, mut own) = (&<Cli as clap::CommandFactory>::command(), matches);
+    while let Some((name, below)) = own.subcommand() {
+        (command, own) = (command.find_subcommand(name)?, below);
+    }
+    pairs.find_map(|pair| {
+        let (long, value) = (pair[0].to_str()?.strip_prefix("--")?, pair[1].display());
+        let flag =
+            command.get_arguments().find(|it| it.get_long() == Some(long) && it.is_require_equals_set())?;
+        let message = format!("write --{long}={value}, or -- before what is no value of that flag\n");
+        own.contains_id(flag.get_id().as_str()).then(|| clap::Error::raw(ErrorKind::NoEquals, message))
+    })
 }
 
 /// A setting of the service that follows the image, where Docker would hand it to the container.

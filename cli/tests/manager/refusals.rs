@@ -47,3 +47,9 @@ async fn flags_free_no_service_of_a_policy() {
     let lines = ["policy set site --service web --grant-cap NET_ADMIN", "policy set site --label app=mx"];
     check(&Site::new(), &lines, "would be free of its rules").await;
 }
+
+#[tokio::test]
+async fn a_value_apart_from_its_flag_is_no_name() {
+    let lines = ["policy set --digest false", "service create --name ro --read-only false app:1"];
+    check(&Site::new(), &lines, "=false, or --").await;
+}
