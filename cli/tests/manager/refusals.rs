@@ -53,3 +53,9 @@ async fn a_value_apart_from_its_flag_is_no_name() {
     let lines = ["policy set --digest false", "service create --name ro --read-only false app:1"];
     check(&Site::new(), &lines, "=false, or --").await;
 }
+
+#[tokio::test]
+async fn selectors_of_kubectl_do_not_match_nothing() {
+    let lines = ["get svc -l app=a,team=x", "get svc -l app!=a", "apply -f a.yaml --prune -l app==z"];
+    check(&Site::new(), &lines, "it is one KEY=VALUE").await;
+}
