@@ -163,6 +163,11 @@ async fn certify(session: &Session, client: &Client, user: &User, place: &Path) 
 /// Where the context goes.
 fn place(name: &str, out: &Out) -> Result<PathBuf, Failure> {
     let place = out.out.clone().unwrap_or_else(|| PathBuf::from(format!("{name}.context.toml")));
+    if place.as_os_str() == "-" || backup::file::is_special(&place) {
+        let message =
+            format!("--out {}: a context has a key, and goes only into a regular file", place.display());
+        return Err(Failure::invalid(message));
+    }
     if !out.force && place.exists() {
         let message =
             format!("{} exists already; --force replaces it, --out FILE writes elsewhere", place.display());

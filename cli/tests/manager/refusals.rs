@@ -59,3 +59,12 @@ async fn selectors_of_kubectl_do_not_match_nothing() {
     let lines = ["get svc -l app=a,team=x", "get svc -l app!=a", "apply -f a.yaml --prune -l app==z"];
     check(&Site::new(), &lines, "it is one KEY=VALUE").await;
 }
+
+#[tokio::test]
+async fn a_key_takes_the_place_of_no_device() {
+    let site = Site::new();
+    let socket = site.dir.path().join("socket");
+    let _listener = std::os::unix::net::UnixListener::bind(&socket).expect("a socket");
+    let over = format!("user create bob --role viewer --force -o {}", socket.display());
+    check(&site, &[&over, "user create bob --role viewer -o -"], "only into a regular file").await;
+}

@@ -24,15 +24,19 @@ impl Drop for NewFile {
     }
 }
 
+/// Whether a device, a pipe or a directory has this name, so that no new file may take its place.
+pub fn is_special(path: &Path) -> bool {
+    // /dev/stdout leads to a file when that is where the output goes.
+    fs::metadata(path).is_ok_and(|old| !old.is_file()) || (path.starts_with("/dev") && path.is_symlink())
+}
+
 impl NewFile {
     /// Begins a file beside `path`.
     ///
     /// # Errors
     /// The directory cannot be written, or there is a device, a pipe or a directory of that name.
     pub fn create(path: &Path) -> io::Result<Self> {
-        let is_special = fs::metadata(path).is_ok_and(|old| !old.is_file());
-        // /dev/stdout leads to a file when that is where the output goes.
-        if is_special || (path.starts_with("/dev") && path.is_symlink()) {
+        if is_special(path) {
             return Err(io::Error::other("it is no regular file; - means standard output"));
         }
         Self::with_mode(path, 0o600)
