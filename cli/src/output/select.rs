@@ -55,7 +55,13 @@ impl Rows {
                 _ => {
                     let cell = self.field(place, &[key]).map(|found| text(&found)).unwrap_or_default();
                     let mut values = filters.iter().filter(|(other, _)| other == key).map(|(_, value)| value);
-                    values.any(|value| is_like(&cell, value))
+                    // Scripts remove what they find, and `Web` or `r.example:5000` is another one.
+                    let is_name = ["name", "host"].contains(&&*plain(key));
+                    let name = cell.split(' ').next().unwrap_or_default();
+                    values.any(|value| match is_name {
+                        true => is_glob(name, value) || is_glob(&cell, value),
+                        false => is_like(&cell, value),
+                    })
                 }
             })
         };
@@ -273,6 +279,7 @@ mod tests {
     #[test]
     fn rows_are_chosen_by_column_label_and_team() {
         assert_eq!(found(&["name=web"]), [0]);
+        assert_eq!((found(&["name=Web"]), found(&["state=Failed"])), (vec![], vec![1]));
         assert_eq!(found(&["name=web*"]), [0, 1]);
         assert_eq!(found(&["name=web", "name=web-db"]), [0, 1], "one of the values of a key");
         assert_eq!(found(&["state=running"]), [0]);
