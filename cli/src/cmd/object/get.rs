@@ -32,10 +32,9 @@ pub async fn get(session: &Session, get: Get) -> Result<Code, Failure> {
     for (kind, name) in &targets {
         match name {
             None if !kind.declared => {
-                let message = format!(
-                    "{} are not declared: leave --output out, or use --json of their list",
-                    kind.path
-                );
+                let (all, list) = (&kind.path, list_command(kind).join(" "));
+                let message =
+                    format!("{all} are not declared, so this shows only their table: orchctl {list} --json");
                 return Err(Failure::invalid(message));
             }
             None => documents.extend(kind.declarations(&client, selector).await?),
@@ -80,6 +79,10 @@ fn list_kinds(session: &Session, kinds: &[Kind]) -> Result<Code, Failure> {
     Ok(Code::DONE)
 }
 
+fn list_command(kind: &Kind) -> Vec<&str> {
+    if kind.kind == "task" { vec!["ps"] } else { vec![&kind.kind, "ls"] }
+}
+
 /// Each kind has a list of its own, with what matters of it.
 async fn tables(
     session: &Session,
@@ -103,7 +106,7 @@ async fn tables(
         if place > 0 {
             output::print("");
         }
-        let words = if kind.kind == "task" { vec!["ps"] } else { vec![kind.kind.as_str(), "ls"] };
+        let words = list_command(kind);
         let mut line: Vec<String> = ["orchctl"].into_iter().chain(words).map(str::to_owned).collect();
         let label = get.selector.iter().map(|label| format!("label={label}"));
         line.extend(filters.into_iter().chain(label).map(|filter| format!("--filter={filter}")));
