@@ -74,9 +74,7 @@ impl Expected {
     pub fn again(before: Option<Rollout>) -> Self {
         // What is declared during a way back is where that leads.
         let rollback = before.as_ref().is_some_and(|rollout| rollout.state == RolloutState::RollingBack);
-        let is_under_way =
-            |it: &&Rollout| matches!(it.state, RolloutState::Updating | RolloutState::AwaitingPromotion);
-        let made = before.as_ref().filter(is_under_way).map(|rollout| rollout.target);
+        let made = before.as_ref().filter(|it| it.state.is_under_way()).map(|rollout| rollout.target);
         let before = before.filter(|it| it.state != RolloutState::Paused && !it.has_gone_past_failures());
         Self { before, rollback, made, ..Self::default() }
     }
@@ -284,10 +282,13 @@ fn verdict(
     }
     let was_taken_back =
         made.is_some_and(|it| matches!(it.result, ReleaseResult::RolledBack | ReleaseResult::Aborted));
+    // A short history has dropped it when the next one came.
+    let oldest = view.service.releases.first().map(|release| release.number);
+    let is_forgotten = expected.made.zip(oldest).is_some_and(|(made, oldest)| made < oldest);
     match ours.map(|rollout| (rollout.state, rollout)) {
         // This is no way back, so it is somebody's later release, whose success is not this one's.
         Some((RolloutState::Updating | RolloutState::AwaitingPromotion | RolloutState::Done, _))
-            if was_taken_back =>
+            if was_taken_back || is_forgotten =>
         {
             return Verdict::Superseded;
         }

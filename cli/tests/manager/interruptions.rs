@@ -13,7 +13,7 @@ use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncBufReadExt as _, BufReader};
 
 use crate::{
-    fake::{Site, within},
+    fake::{Ended, Site, within},
     objects::{failed, source, view, with_migration},
     standing,
 };
@@ -101,17 +101,42 @@ async fn an_interrupted_backup_leaves_no_file() {
 
 #[tokio::test]
 async fn a_release_that_was_taken_back_fails_although_a_later_one_succeeds() {
-    let site = Site::new();
     for result in [ReleaseResult::RolledBack, ReleaseResult::Aborted] {
-        let (before, after) = (standing(|| view(TaskState::Running)), standing(move || overtaken(result)));
-        let script = move |request: &Request, number: usize| match number {
-            0 => before(request, number),
-            _ => after(request, number),
-        };
-        let manager = site.manager(Vec::new(), script).await;
-        let ended = site.run(&manager, "service update ispyb --image ispyb:1.3").await;
+        let ended = after_change(view(TaskState::Running), overtaken(result), "--image ispyb:1.3").await;
         ended.check(5, &["another change of service ispyb"]);
     }
+}
+
+#[tokio::test]
+async fn a_release_that_a_short_history_has_dropped_does_not_pass_by_the_next() {
+    let mut now = overtaken(ReleaseResult::Done);
+    Arc::make_mut(&mut now.service.releases[0]).number = now.service.template;
+    let ended = after_change(view(TaskState::Running), now, "--image ispyb:1.3").await;
+    ended.check(5, &["another change of service ispyb"]);
+}
+
+#[tokio::test]
+async fn a_change_during_a_release_depends_on_it_only_if_it_repeats_it() {
+    use RolloutState::{RollingBack, Updating};
+    for (state, flags, code) in
+        [(Updating, "--label-add a=b", 0), (Updating, "--replicas 1", 5), (RollingBack, "--replicas 1", 5)]
+    {
+        let mut before = failed(state);
+        before.service.rollout.iter_mut().for_each(|rollout| rollout.target = TemplateVersion(2));
+        after_change(before, overtaken(ReleaseResult::Superseded), flags).await.check(code, &[]);
+    }
+}
+
+/// How a `service update` ends that finds a service so, and then so.
+async fn after_change(before: ServiceView, after: ServiceView, flags: &str) -> Ended {
+    let (before, after) = (standing(move || before.clone()), standing(move || after.clone()));
+    let script = move |request: &Request, number: usize| match number {
+        0 => before(request, number),
+        _ => after(request, number),
+    };
+    let site = Site::new();
+    let manager = site.manager(Vec::new(), script).await;
+    site.run(&manager, &format!("service update ispyb {flags}")).await
 }
 
 #[tokio::test]

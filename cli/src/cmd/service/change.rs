@@ -51,7 +51,12 @@ pub async fn update(session: &Session, update: &Update) -> Result<Code, Failure>
     let spec = Arc::new(spec);
     let (before, index) = send(&client, &seen.service, &spec, has_count).await?;
     seen.service.spreads_paused_image(&spec).iter().for_each(output::warn);
-    let expected = Expected::declared(before, Expected::release_of(&seen.service, &spec));
+    let made = Expected::release_of(&seen.service, &spec);
+    let mut expected = Expected::declared(before, made);
+    if made.is_none() && spec != seen.service.spec && update.file.is_none() {
+        // As with `scale`, the release that is under way is somebody else's.
+        expected.made = None;
+    }
     let target = Target { id: seen.service.id, name: seen.service.spec.name.clone(), expected };
     scale::finish(session, &client, vec![target], index, &update.wait).await
 }

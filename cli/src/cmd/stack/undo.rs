@@ -266,7 +266,7 @@ fn returning(service: &Service) -> Option<Target> {
 fn not_back_yet(service: &Service) -> Option<Target> {
     let rollout = service.rollout.as_ref()?;
     let is_open = rollout.state == RolloutState::RollingBack || rollout.is_paused_rollback();
-    let expected = Expected { rollback: true, ..Expected::default() };
+    let expected = Expected { rollback: true, made: Some(rollout.target), ..Expected::default() };
     is_open.then(|| Target { id: service.id, name: service.spec.name.clone(), expected })
 }
 
