@@ -27,9 +27,9 @@ fn cookie_name(headers: &HeaderMap) -> String {
 /// The certificate and the key that a request shows, both DER; not judged yet.
 pub fn shown(headers: &HeaderMap) -> Option<(Vec<u8>, Vec<u8>)> {
     let key = URL_SAFE_NO_PAD.decode(headers.get(KEY)?).ok()?;
-    let cookies = headers.get_all(COOKIE).iter().filter_map(|cookies| cookies.to_str().ok());
-    let mut pairs =
-        cookies.flat_map(|cookies| cookies.split(';')).filter_map(|pair| pair.trim().split_once('='));
+    // As bytes: the cookies of other applications on this host name need not be ASCII.
+    let cookies = headers.get_all(COOKIE).iter().flat_map(|all| all.as_bytes().split(|byte| *byte == b';'));
+    let mut pairs = cookies.filter_map(|pair| str::from_utf8(pair).ok()?.trim().split_once('='));
     let ours = cookie_name(headers);
     let (_, certificate) = pairs.find(|(name, _)| *name == ours)?;
     Some((URL_SAFE_NO_PAD.decode(certificate).ok()?, key))
@@ -73,7 +73,7 @@ mod tests {
         };
         let cookie = cookie(&HeaderMap::new(), Some(b"certificate"));
         let cookie = cookie.to_str().expect("text").split(';').next().expect("a pair");
-        let (cookies, key) = (("cookie", format!("theme=dark; {cookie}")), (KEY, written(b"key")));
+        let (cookies, key) = (("cookie", format!("user=René; {cookie}")), (KEY, written(b"key")));
         let both = shown(&headers(&[cookies.clone(), key.clone()]));
         assert_eq!(both, Some((b"certificate".to_vec(), b"key".to_vec())));
         assert_eq!(shown(&headers(&[cookies])), None);
