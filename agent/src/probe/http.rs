@@ -36,8 +36,11 @@ pub(super) fn path(check: &HttpCheck) -> &str {
 
 pub(super) async fn ask(address: SocketAddrV4, check: &HttpCheck) -> Result<(), String> {
     let stream = AskFirst { stream: connect(address).await?, has_asked: false };
+    let mut client = http1::Builder::new();
+    // What the mesh passes on must not fail a probe.
+    client.allow_spaces_after_header_name_in_responses(true);
     let (mut sender, connection) =
-        http1::handshake(TokioIo::new(stream)).await.map_err(|error| chain(&error))?;
+        client.handshake(TokioIo::new(stream)).await.map_err(|error| chain(&error))?;
     let request = request(address, check)?;
     let asked = async {
         let response = sender.send_request(request).await.map_err(|error| chain(&error))?;
@@ -182,13 +185,13 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_answer_that_comes_before_the_request_counts() {
+    async fn an_answer_counts_that_comes_before_the_request_or_has_a_space_before_a_colon() {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let address = SocketAddrV4::new(Ipv4Addr::LOCALHOST, listener.local_addr().unwrap().port());
         // It blocks, so that the answer is there when the probe learns that it is connected.
         let answers = async {
             let (mut stream, _) = listener.accept().unwrap();
-            io::Write::write_all(&mut stream, b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok").unwrap();
+            io::Write::write_all(&mut stream, b"HTTP/1.1 200 OK\r\ncontent-length : 2\r\n\r\nok").unwrap();
             stream
         };
         let check = HttpCheck { body: "^ok$".into(), ..HttpCheck::default() };
