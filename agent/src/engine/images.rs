@@ -457,6 +457,23 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn a_load_that_does_not_fit_makes_room_for_the_next_try() {
+        let place = tempfile::tempdir().unwrap();
+        let mut engine = scripted(|call| match call {
+            _ if call.starts_with("POST") => (500, json!({ "message": "write x: no space left on device" })),
+            _ if call.starts_with("GET /images/") => (200, json!({})),
+            _ => (200, json!([])),
+        });
+        Arc::get_mut(&mut engine.0).unwrap().images = Some(Images::new(place.path(), MAX_USED));
+        let images = engine.0.images.as_ref().unwrap();
+        for image in ["r/web:1", "r/web:2", "r/web:3", "r/web:4"] {
+            images.fetched(image).await;
+        }
+        engine.load(futures_util::stream::empty()).await.unwrap_err();
+        assert_eq!(images.wanted().len(), 2);
+    }
+
+    #[tokio::test]
     async fn releases_of_one_second_keep_their_order() {
         let place = tempfile::tempdir().unwrap();
         let images = Images::new(place.path(), MAX_USED);

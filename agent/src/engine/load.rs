@@ -8,7 +8,7 @@ use futures_util::{Stream, TryStreamExt as _};
 
 use super::{
     Engine, Images,
-    error::{Doing, sorted},
+    error::{DISK_FULL, Doing, sorted},
 };
 
 impl Engine {
@@ -17,11 +17,24 @@ impl Engine {
         self.0.images.as_ref().map(Images::directory)
     }
 
-    /// Loads the images of an archive; returns their names, or ids where they have none.
+    /// Loads the images of an archive; returns their names, or ids where they have none. It makes
+    /// room as a pull does.
     ///
     /// # Errors
     /// It is none, or the disk is full; in words.
     pub async fn load(
+        &self,
+        archive: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
+    ) -> Result<Vec<String>, String> {
+        self.make_room().await;
+        let loaded = self.import(archive).await;
+        if loaded.as_ref().is_err_and(|why| why.contains(DISK_FULL)) {
+            self.make_all_room().await;
+        }
+        loaded
+    }
+
+    async fn import(
         &self,
         archive: impl Stream<Item = io::Result<Bytes>> + Send + 'static,
     ) -> Result<Vec<String>, String> {
