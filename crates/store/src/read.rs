@@ -16,7 +16,7 @@ use model::{
     node::{Node, NodeClass, Patience},
     registry::{DefaultRegistry, ImageName, Registry},
     release::ReleaseResult,
-    service::{Service, ServiceSpec, Slot, TaskTemplate, TemplateVersion},
+    service::{Rollout, Service, ServiceSpec, Slot, TaskTemplate, TemplateVersion},
     task::{DesiredState, Task, TaskState},
     time::ClusterTime,
 };
@@ -386,9 +386,12 @@ impl Store {
         }
         let Some(newest) = service.release(service.template) else { return task.faulted.is_none() };
         let mut since = service.releases.iter().filter(|it| it.number >= task.template);
-        let is_untried = newest.spec.update.canary.is_some()
-            && service.release(task.template).is_some()
-            && !since.any(|it| it.result == ReleaseResult::Done);
+        let canaries = service.rollout.as_ref().filter(|rollout| rollout.canary.is_some());
+        // Of a release that has left the history it is known only whether it came after the last good one.
+        let is_known = |it: &Rollout| {
+            service.release(task.template).is_some() || it.from.is_some_and(|from| from < task.template)
+        };
+        let is_untried = canaries.is_some_and(is_known) && !since.any(|it| it.result == ReleaseResult::Done);
         let has_failed = task.faulted.is_some() && !service.was_done(task.template);
         // A way back judges nothing.
         newest.returns_to.is_some() || !(has_failed || is_untried)
