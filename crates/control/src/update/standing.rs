@@ -524,7 +524,10 @@ impl<'a> Standing<'a> {
         let empty = active.is_none() && !self.ended_outdated && !self.completed;
         let arriving = self.stays.is_some() && !self.good && !self.old_failure && !homeless;
         let paired = self.stays.is_some() && self.goes.is_some();
-        self.in_flight = self.acted || empty || arriving || paired || self.stopping;
+        // The end of a standby says nothing of the canary beside it, whose soak would begin anew.
+        let soaks = self.good
+            && service.rollout.as_ref().is_some_and(|it| it.state == RolloutState::AwaitingPromotion);
+        self.in_flight = self.acted || empty || arriving || paired || (self.stopping && !soaks);
     }
 
     /// Whether the rollout's template failed here, and the slot was not given up.
