@@ -81,6 +81,8 @@ struct Due {
     failover: Option<Target>,
     /// It has a task already, which has no node.
     waits: bool,
+    /// Its replica has not been told to stop yet.
+    runs: bool,
 }
 
 /// The place of a primary on the node of its stopped secondary.
@@ -140,30 +142,34 @@ pub(crate) fn hold(pass: &mut Pass<'_>, want: Want<'_>, template: &TaskTemplate)
 }
 
 /// Whether a successor in this slot finds a place beside the replicas that are leaving their nodes
-/// or failing over. The first call of a pass copies the scheduler's view.
-pub(crate) fn has_free_place(pass: &mut Pass<'_>, service: &Service, slot: Slot) -> bool {
+/// or failing over. That of a sick replica gives way only to those that are down already: the others
+/// may be waiting for it. The first call of a pass copies the scheduler's view.
+pub(crate) fn has_free_place(pass: &mut Pass<'_>, service: &Service, slot: Slot, is_sick: bool) -> bool {
     if !takes_room(&service.spec.template) {
         return true;
     }
-    let mut nodes = pass.after_moves.take().unwrap_or_else(|| {
+    let mut nodes = pass.after_moves.remove(&is_sick).unwrap_or_else(|| {
         let mut all = due(pass);
-        all.retain(|_, due| !due.waits);
+        all.retain(|_, due| !due.waits && !(is_sick && due.runs));
         let claims = find(pass, all);
         let mut nodes = pass.nodes.clone();
         claims.hold(&mut nodes);
         nodes
     });
     let has_place = room::has_place(pass.store, &mut nodes, service, slot);
-    pass.after_moves = Some(nodes);
+    pass.after_moves.insert(is_sick, nodes);
     has_place
 }
 
 /// After the stop of a replica on a paused node, later releases leave room to its successor.
 pub(crate) fn note_stop(pass: &mut Pass<'_>, service: &Service, old: &Task) {
     let node = old.node.and_then(|node| pass.store.node(node));
-    if let Some(nodes) = &mut pass.after_moves
-        && node.is_some_and(|node| node.spec.availability == Availability::Pause)
-    {
+    if node.is_none_or(|node| node.spec.availability != Availability::Pause) {
+        // On a drained node it had its place in one of the views already.
+        pass.after_moves.remove(&true);
+        return;
+    }
+    for nodes in pass.after_moves.values_mut() {
         let want = Want { service, version: service.template, only: None, avoid: &[], hook: false };
         nodes.release(old.id);
         // What fits nowhere takes no room.
@@ -318,12 +324,12 @@ fn due(pass: &Pass<'_>) -> BTreeMap<(ServiceId, Slot), Due> {
 fn failing_over(store: &Store, service: &Service, target: Target) -> Option<((ServiceId, Slot), Due)> {
     let (slot, version) = (Slot::Replica(service.slots().next()?), slots::next_version(store, service));
     let avoid = failover::workstations(store).collect();
-    let due = Due { version, avoid, until: None, failover: Some(target), waits: false };
+    let due = Due { version, avoid, until: None, failover: Some(target), waits: false, runs: false };
     takes_room(service.template_of(version)?).then_some(((service.id, slot), due))
 }
 
 /// The nodes with this availability on which a replica that is told to stop does so.
-fn working_nodes(store: &Store, availability: Availability) -> impl Iterator<Item = &Node> {
+pub(crate) fn working_nodes(store: &Store, availability: Availability) -> impl Iterator<Item = &Node> {
     let works = |node: &&Node| node.state == NodeState::Ready && node.facts.engine_ok;
     store.nodes().filter(move |node| node.spec.availability == availability).filter(works)
 }
@@ -368,6 +374,7 @@ fn waiting(
         until: Some(until),
         failover: None,
         waits: true,
+        runs: false,
     })
 }
 
@@ -379,13 +386,19 @@ fn leaving(pass: &Pass<'_>, node: &Node, task: &Task) -> Option<Due> {
         return None;
     }
     let version = slots::version_for(pass, service, task.slot, Some(task));
-    let time = slots::stops_within(service.template_of(task.template)?) + service.spec.healthy_within();
-    let has_obeyed = task.observed.state == TaskState::Stopping || task.observed.state.is_terminal();
-    let until = has_obeyed.then_some(task.since + time);
+    let until = lasts_until(service, task);
+    let runs = task.is_active() && !pass.has_acted(task.service, task.slot);
     let stays = until.is_some_and(|until| until <= pass.now)
         || (task.is_active() && node.spec.drains_if_room && needs::missing(store, service).is_some());
-    let due = Due { version, avoid: Vec::new(), until, failover: None, waits: false };
+    let due = Due { version, avoid: Vec::new(), until, failover: None, waits: false, runs };
     (!stays && takes_room(service.template_of(version)?)).then_some(due)
+}
+
+/// When the claim of a replica ends that has begun to stop: it may never be done.
+pub(crate) fn lasts_until(service: &Service, task: &Task) -> Option<ClusterTime> {
+    let time = slots::stops_within(service.template_of(task.template)?) + service.spec.healthy_within();
+    let has_obeyed = task.observed.state == TaskState::Stopping || task.observed.state.is_terminal();
+    has_obeyed.then_some(task.since + time)
 }
 
 /// Whether it takes what a job and a replica may both want. Jobs publish no ports.

@@ -277,7 +277,7 @@ fn waiting_node(store: &Store, node: &Node, stuck: &OnceCell<StuckByNode>) -> Op
 fn drain_sentence(store: &Store, node: &Node, stuck: &OnceCell<StuckByNode>) -> Option<String> {
     let left = store.tasks_on_node(node.id).filter(|task| !task.observed.state.is_terminal()).count();
     let sentence = (left > 0).then(|| format!("is being drained: {left} tasks are still on it"))?;
-    let find = || stuck_on_all(store, without_standby(store), &[]);
+    let find = || stuck_on_all(store, without_standby(store), &[], store.time());
     let all = node.spec.drains_if_room.then(|| stuck.get_or_init(find));
     Some(match all.and_then(|all| all.get(&node.id)?.first()) {
         Some(Stuck { replica, why, .. }) => {

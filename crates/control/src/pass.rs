@@ -138,10 +138,12 @@ pub(crate) struct Pass<'a> {
     /// That room counts as taken in `nodes`, for the job that is being looked at.
     pub(crate) holds_claims: bool,
     /// A copy of `nodes` in which the replicas that leave have their new places, once a release on
-    /// a paused node has asked, until the next task is placed.
-    pub(crate) after_moves: Option<Nodes>,
+    /// a paused node has asked, until the next task is placed. By whether its replica is sick.
+    pub(crate) after_moves: BTreeMap<bool, Nodes>,
     /// Who has asked what stands by for room, and on which node alone: each slot that waits asks.
     pub(crate) asked_standby: BTreeSet<(ServiceId, TemplateVersion, bool, Option<NodeId>)>,
+    /// Whether what stands by will make room for a release of a service, maybe on one node alone.
+    pub(crate) room_ahead: BTreeMap<(ServiceId, TemplateVersion, Option<NodeId>), bool>,
     /// What stands by in the way of a task, and that task's service.
     pub(crate) in_the_way: BTreeMap<TaskId, ServiceId>,
     /// Where a service's replicas are being stopped that may have stood by.
@@ -437,7 +439,7 @@ impl Pass<'_> {
             self.soft.waiting_for_home.insert(fill.service.id);
         }
         let place = place?;
-        self.after_moves = None;
+        self.after_moves.clear();
         self.placed_with_volumes.extend(has_volumes.then_some(fill.service.id));
         standby::count_again(self, fill.service);
         Ok(place)

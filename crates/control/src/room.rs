@@ -8,12 +8,13 @@ use model::{
     id::{NodeId, ServiceId, TaskId},
     node::{Availability, Node, NodeSpec, NodeState},
     service::{Service, Slot, TaskTemplate, TemplateVersion},
-    task::{DesiredState, Task},
+    task::{DesiredState, PendingReason, Task},
+    time::ClusterTime,
 };
 use store::Store;
 
 use crate::{
-    enforce,
+    claims, enforce,
     home::{self, Home},
     needs,
     pass::Pass,
@@ -59,12 +60,17 @@ pub fn stuck(store: &Store, id: NodeId, spec: &NodeSpec) -> Vec<Stuck> {
     let is_new = node.spec.availability != Availability::Drain;
     let own: Vec<&Task> =
         store.tasks_on_node(id).filter(|task| is_new && task.is_active()).filter(leaves).collect();
-    stuck_on_all(store, nodes, &own).remove(&id).unwrap_or_default()
+    stuck_on_all(store, nodes, &own, store.time()).remove(&id).unwrap_or_default()
 }
 
 /// The same of all drained nodes at once, and of the `new` tasks that would have to leave another
 /// one. `nodes`: the view as the store gives it, without what stands by.
-pub(crate) fn stuck_on_all<'s>(store: &'s Store, mut nodes: Nodes, new: &[&'s Task]) -> StuckByNode {
+pub(crate) fn stuck_on_all<'s>(
+    store: &'s Store,
+    mut nodes: Nodes,
+    new: &[&'s Task],
+    now: ClusterTime,
+) -> StuckByNode {
     let counts = |task: &&Task| match task.slot {
         Slot::HOOK => false,
         Slot::Replica(_) => true,
@@ -73,16 +79,16 @@ pub(crate) fn stuck_on_all<'s>(store: &'s Store, mut nodes: Nodes, new: &[&'s Ta
     // What is leaving other nodes takes its room first. Drains that are under way have one order
     // between them, or each would leave a place to the other.
     let is_new = |task: &Task| new.first().is_some_and(|first| first.node == task.node);
-    let leaves = |node: &Node, task: &Task| match node.spec.availability {
-        Availability::Drain => true,
-        // A release has stopped it, and the node takes no successor.
-        Availability::Pause => store.tasks_of_slot(task.service, task.slot).all(|it| !it.is_active()),
-        Availability::Active => false,
+    let drained = store.nodes().filter(|other| other.spec.availability == Availability::Drain);
+    // A release has stopped it, and its paused node takes no successor.
+    let is_stopped = |task: &&Task| {
+        let until = store.service(task.service).and_then(|service| claims::lasts_until(service, task));
+        !store.tasks_of_slot(task.service, task.slot).any(Task::is_active)
+            && until.is_none_or(|until| now < until)
     };
-    let closed = store.nodes().filter(|other| other.spec.availability != Availability::Active);
-    let leaving = closed
-        .flat_map(|other| store.tasks_on_node(other.id).filter(move |task| leaves(other, task)))
-        .filter(|task| needs_room(store, task));
+    let tasks_of = |node: &Node| store.tasks_on_node(node.id);
+    let paused = claims::working_nodes(store, Availability::Pause).flat_map(tasks_of).filter(is_stopped);
+    let leaving = drained.flat_map(tasks_of).chain(paused).filter(|task| needs_room(store, task));
     let mut tasks: Vec<_> = leaving.chain(new.iter().copied()).filter(counts).collect();
     // A job leaves the room to a replica, which must not leave it to the job.
     let is_job = |task: &Task| store.service(task.service).is_some_and(|service| service.job.is_some());
@@ -244,7 +250,8 @@ pub(crate) fn has_place(store: &Store, nodes: &mut Nodes, service: &Service, slo
 }
 
 /// Whether a replica has to stay on a node whose drain was not forced: its successor, which is of
-/// this version, could not start on another one.
+/// this version, could not start on another one. On a node that has lost a label it stays only while
+/// a standby makes room.
 pub(crate) fn stays_for_room(
     pass: &mut Pass<'_>,
     service: &Service,
@@ -252,17 +259,18 @@ pub(crate) fn stays_for_room(
     version: TemplateVersion,
 ) -> bool {
     let store = pass.store;
-    let node = node_of(store, task).filter(|node| node.spec.drains_if_room);
+    let is_forced = |node: &Node| node.spec.availability == Availability::Drain && !node.spec.drains_if_room;
+    let node = node_of(store, task).filter(|node| !is_forced(node));
     let Some((node, template)) = node.zip(service.template_of(version)) else { return false };
     if !matches!(task.slot, Slot::Replica(_)) || home::moved(store, service, task).is_some() {
         return false;
     }
-    if needs::missing(store, service).is_some() {
+    let insists = node.spec.drains_if_room;
+    if insists && needs::missing(store, service).is_some() {
         return true;
     }
     if !has_place_for(store, pass.nodes, service, (version, template), task.slot) {
-        standby::make_room_ahead(pass, service, version, task.slot);
-        return true;
+        return standby::make_room_ahead(pass, service, version, task.slot) || insists;
     }
     // A place is taken only when the old replica has stopped, so others may count on the same one.
     let ContainerSpec { resources, counted, ports, .. } = &template.container;
@@ -270,7 +278,7 @@ pub(crate) fn stays_for_room(
         || resources.cpu_reserve_millis > 0
         || template.placement.max_per_node > 0
         || !(counted.is_empty() && ports.is_empty());
-    if !takes_room || version != enforce::template(store, service, task) {
+    if !insists || !takes_room || version != enforce::template(store, service, task) {
         return false;
     }
     let all = || {
@@ -279,10 +287,18 @@ pub(crate) fn stays_for_room(
         for taken in &pass.soft.tentative {
             follow(&mut nodes, store, taken.task, store.task(taken.task));
         }
-        stuck_on_all(store, nodes, &[])
+        stuck_on_all(store, nodes, &[], pass.now)
     };
     let here = pass.stuck.get_or_insert_with(all).get(&node.id);
     here.is_some_and(|here| here.iter().any(|stuck| stuck.task == task.id))
+}
+
+/// Why no node takes a task now, if none does.
+pub(crate) fn refusal(nodes: &mut Nodes, want: Want<'_>) -> Option<PendingReason> {
+    let trial = TaskId(0);
+    let placed = Batch::default().place(nodes, want, || trial);
+    nodes.release(trial);
+    placed.err()
 }
 
 fn has_place_for(

@@ -193,37 +193,10 @@ pub(crate) fn make_room(
     template: &TaskTemplate,
     reason: &PendingReason,
 ) {
-    let is_short = reason.filters.iter().any(|count| count.filter.starts_with(SHORT));
-    find_in_the_way(pass, want, template, is_short);
-}
-
-/// The same for a successor that is not made before there is room for it. Returns whether it is
-/// about to have some.
-pub(crate) fn make_room_ahead(
-    pass: &mut Pass<'_>,
-    service: &Service,
-    version: TemplateVersion,
-    slot: Slot,
-) -> bool {
-    let Some(template) = service.template_of(version) else { return false };
-    let only = match home::of(pass.store, service, template, slot) {
-        Home::At { node, .. } => Some(node),
-        Home::Open { .. } => None,
-        Home::Unclear { .. } | Home::Apart { .. } => return false,
-    };
-    let want = Want { service, version, only, avoid: &[], hook: false };
-    let is_coming = !room::after_standby(pass, want).is_empty();
-    if is_coming {
-        find_in_the_way(pass, want, template, true);
-    }
-    is_coming
-}
-
-/// `is_short`: any of them may be in the way, not only by a port or a limit for each node.
-fn find_in_the_way(pass: &mut Pass<'_>, want: Want<'_>, template: &TaskTemplate, is_short: bool) {
     if pass.soft.standby.is_empty() {
         return;
     }
+    let is_short = reason.filters.iter().any(|count| count.filter.starts_with(SHORT));
     let (ports, has_maximum) = (host_ports(template), template.placement.max_per_node > 0);
     if !is_short && !has_maximum && ports.is_empty() {
         return;
@@ -247,6 +220,32 @@ fn find_in_the_way(pass: &mut Pass<'_>, want: Want<'_>, template: &TaskTemplate,
         let standby = store.tasks_of_slot(service, slot).filter(|task| task.stands_by() && is_candidate);
         pass.in_the_way.extend(standby.filter(|task| is_in_the_way(task)).map(|task| (task.id, of)));
     }
+}
+
+/// The same for a successor that fits nowhere, and is not made before it does. Returns whether it is
+/// about to have room.
+pub(crate) fn make_room_ahead(
+    pass: &mut Pass<'_>,
+    service: &Service,
+    version: TemplateVersion,
+    slot: Slot,
+) -> bool {
+    let Some(template) = service.template_of(version) else { return false };
+    let only = match home::of(pass.store, service, template, slot) {
+        Home::At { node, .. } => Some(node),
+        Home::Open { .. } => None,
+        Home::Unclear { .. } | Home::Apart { .. } => return false,
+    };
+    let want = Want { service, version, only, avoid: &[], hook: false };
+    if let Some(known) = pass.room_ahead.get(&(service.id, version, only)) {
+        return *known;
+    }
+    let is_coming = !room::after_standby(pass, want).is_empty();
+    if is_coming && let Some(reason) = room::refusal(pass.nodes, want) {
+        make_room(pass, want, template, &reason);
+    }
+    pass.room_ahead.insert((service.id, version, only), is_coming);
+    is_coming
 }
 
 /// Ends what was found in the way. This comes last in a plan, so that what is decided for their own

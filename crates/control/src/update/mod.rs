@@ -191,7 +191,10 @@ fn keep_on_paused_nodes(pass: &mut Pass<'_>, service: &Service, standings: &mut 
             pass.wake(pass.now + LOOK_FOR_ROOM, Key::Service(service.id));
             continue;
         }
-        if has_place && !is_promised && !claims::has_free_place(pass, service, standing.slot) {
+        if has_place
+            && !is_promised
+            && !claims::has_free_place(pass, service, standing.slot, !standing.healthy)
+        {
             has_place = false;
             // No room is freed when the other one needs the place no more.
             pass.wake(pass.now + LOOK_FOR_ROOM, Key::Service(service.id));
@@ -210,7 +213,8 @@ fn keep_on_paused_nodes(pass: &mut Pass<'_>, service: &Service, standings: &mut 
 }
 
 /// A drain that was not forced had room when it began. If that has gone since, as with a node that
-/// is lost, healthy replicas stay and are passed over like those of a paused node.
+/// is lost, healthy replicas stay and are passed over like those of a paused node. So do those whose
+/// node has lost a label, while a standby makes room.
 fn keep_without_room(pass: &mut Pass<'_>, service: &Service, standings: &mut [Standing<'_>]) {
     for standing in standings.iter_mut().filter(|it| it.leaves && it.healthy && !it.acted) {
         let Some(old) = standing.goes.filter(|_| standing.stays.is_none_or(|new| new.node.is_none())) else {
@@ -337,8 +341,7 @@ fn finish_pairs(pass: &mut Pass<'_>, service: &Service, standings: &[Standing<'_
         let is_last = standing.healthy && serving == 1 && is_coming;
         let yields = !is_last && yields(pass, service, standing);
         (serving, is_coming) = (serving - usize::from(yields && standing.healthy), is_coming || yields);
-        let has_no_room = leaves.is_some() && standing.has_no_room(service);
-        let nowhere = (has_no_room && !is_room_coming(pass, service, standing)) || yields;
+        let nowhere = (leaves.is_some() && standing.has_no_room(service)) || yields;
         let successor = standing.stays.filter(|_| succeeded && leaves.is_none() && !old.moves);
         if successor.is_some_and(|successor| standby::park(pass, service, old, successor)) {
             continue;
@@ -347,18 +350,6 @@ fn finish_pairs(pass: &mut Pass<'_>, service: &Service, standings: &[Standing<'_
             pass.stop_beside(old, standing.stays, leaves.unwrap_or_else(|| replaced_reason(service, old)));
         }
     }
-}
-
-/// Whether a successor without a node will have one when what stood by has ended.
-fn is_room_coming(pass: &mut Pass<'_>, service: &Service, standing: &Standing<'_>) -> bool {
-    let is_coming = standing
-        .stays
-        .is_some_and(|new| standby::make_room_ahead(pass, service, new.template, standing.slot));
-    if is_coming {
-        // No room is freed if another task takes the place first.
-        pass.wake(pass.now + LOOK_FOR_ROOM, Key::Service(service.id));
-    }
-    is_coming
 }
 
 /// Whether the old replica goes first, as with stop-first, for a successor that needs its room.
