@@ -169,13 +169,18 @@ struct Nothing {}
 
 /// A body, whatever the caller says of its type; an empty one is an empty object.
 async fn body(caller: &mut Caller, body: Body) -> Result<Value, Refusal> {
+    Ok(optional_body(caller, body).await?.unwrap_or_else(|| json!({})))
+}
+
+/// The same; `None` for an empty one.
+async fn optional_body(caller: &mut Caller, body: Body) -> Result<Option<Value>, Refusal> {
     let bytes = caller.read(body).await?;
     caller.tell_apart(&bytes);
     if bytes.is_empty() {
-        return Ok(json!({}));
+        return Ok(None);
     }
     match serde_json::from_slice(&bytes) {
-        Ok(tree @ Value::Object(_)) => Ok(tree),
+        Ok(tree @ Value::Object(_)) => Ok(Some(tree)),
         Ok(_) => Err(invalid("the body is no JSON object")),
         Err(error) => Err(invalid(format!("the body is no JSON: {error}"))),
     }

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use super::{
     Answered, Expected, Nothing, Params, Path, body, expected, invalid, json as answer,
     kind::{Is, Kind},
-    missing, only_read, services, tagged,
+    missing, only_read, optional_body, services, tagged,
 };
 use crate::http::{Caller, Refusal};
 
@@ -198,7 +198,10 @@ pub async fn put(
             "{path} can be read here, and not declared: they come and end by themselves"
         ));
     }
-    let mut wanted = kind.read(&name, body(&mut caller, declared).await?)?;
+    // A script whose program has failed sends none, and would take all from the object.
+    let declared = optional_body(&mut caller, declared).await?;
+    let declared = declared.ok_or_else(|| invalid("the body is empty; {} declares the defaults"))?;
+    let mut wanted = kind.read(&name, declared)?;
     let before = kind.find(&caller, &name, true).await?;
     kind.check(&headers, &name, before.as_ref())?;
     let present = match &before {

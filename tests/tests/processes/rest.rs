@@ -349,6 +349,7 @@ fn every_kind_is_listed_and_what_is_declared_as_a_whole_is_declared_and_deleted_
     let change = |header, contact: &str| {
         site.ask(Method::PUT, "/policies/mx", &[header], &json!({ "contact": contact })).0
     };
+    assert_eq!(site.put("/policies/mx", &Value::Null).0, 400, "no body is no empty policy");
     assert_eq!(change(("if-none-match", "*"), "ann"), 412);
     assert_eq!(change(("if-match", &tag), "bob"), 200);
     assert_eq!(change(("if-match", &tag), "eve"), 412, "it changed meanwhile");
