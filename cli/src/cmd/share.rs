@@ -39,6 +39,9 @@ pub async fn run(session: &Session, command: ShareCommand) -> Result<Code, Failu
                     teams(old)
                 ));
             }
+            if let Some(old) = old.filter(|old| spec.with.is_empty() && !old.with.is_empty()) {
+                output::warn(format!("it was shared only with {}; --with limits it again", teams(old)));
+            }
             session.print(&spec, || format!("{} is shared with {}", spec.name, teams(&spec)));
         }
         ShareCommand::Ls(flags) => {

@@ -398,6 +398,9 @@ fn share_ends_with_its_object_and_a_volume_in_use_keeps_its_owner() {
     for name in shared {
         ctl.ok(&["share", "set", name]).expect("shared");
     }
+    ctl.ok(&["share", "set", "secret/db", "--with", "team:app=mx"]).expect("limited");
+    let widened = ctl.say(&["share", "set", "secret/db"]);
+    assert!(widened.err.contains("it was shared only with"), "{}", widened.all());
     let used = ctl.say(&["delete", "volume", "data"]);
     assert!(used.code == 5 && used.err.contains("service \"db\" mounts it"), "{}", used.all());
     ctl.ok(&["delete", "service", "db"]).expect("deleted");
