@@ -66,7 +66,9 @@ pub fn dropped(flags: &RuntimeFlags, before: &Runtime, after: &Runtime) -> Vec<S
     let mut warnings = Vec::new();
     for (((flag, texts), mut had), has) in given.into_iter().zip(entries(before)).zip(entries(after)) {
         had.retain(|entry| !has.contains(entry));
-        if !had.is_empty() && texts.iter().any(|text| !text.is_empty()) {
+        let is_given =
+            texts.iter().any(|text| !text.is_empty()) || (flag == "log-opt" && flags.log_driver.is_some());
+        if !had.is_empty() && is_given {
             warnings.push(format!("--{flag} gives the whole list, so this is gone: {}", had.join(", ")));
         }
     }

@@ -342,7 +342,8 @@ fn aliases_stay_until_others_are_named_or_their_network_is_left() {
     let (db, sql) = ("name=shop,alias=db", "name=shop,alias=sql");
     let after = |line: &[&str]| updated(&with(db), line).unwrap().0;
     assert_eq!(after(&["--network-add", "shop"]), with(db));
-    assert_eq!(after(&["--network-add", sql]), with(sql));
+    let warning = "--network-add gives all aliases, so this is gone: db".to_owned();
+    assert_eq!(updated(&with(db), &["--network-add", sql]).unwrap(), (with(sql), vec![warning]));
     assert_eq!(after(&["--network-rm", "shop", "--network-add", "shop"]), with("shop"));
 }
 
@@ -357,8 +358,10 @@ fn the_start_interval_of_a_check_is_changed_alone() {
 fn options_of_the_log_driver_that_go_for_others_are_named() {
     let line = "--name web --log-driver syslog --log-opt syslog-address=udp://logs:514 web:1";
     let spec = created(&line.split(' ').collect::<Vec<_>>()).unwrap();
-    let (_, warnings) = updated(&spec, &["--log-driver", "syslog", "--log-opt", "tag=web"]).unwrap();
-    assert_eq!(warnings, ["--log-opt gives the whole list, so this is gone: syslog-address"]);
+    for line in [&["--log-driver", "syslog", "--log-opt", "tag=web"][..], &["--log-driver", "syslog"]] {
+        let (_, warnings) = updated(&spec, line).unwrap();
+        assert_eq!(warnings, ["--log-opt gives the whole list, so this is gone: syslog-address"]);
+    }
 }
 
 #[test]

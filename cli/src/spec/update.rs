@@ -48,7 +48,15 @@ pub fn spec(update: &Update, current: &ServiceSpec) -> Result<(ServiceSpec, Vec<
     // Also of a network that the same command adds again: that is how to have none.
     spec.aliases.retain(|network, _| !update.lists.network_rm.contains(network));
     let added = update.lists.network_add.iter().map(|text| value::network_use(text));
-    spec.aliases.extend(added.filter(|(_, aliases)| !aliases.is_empty()));
+    for (network, aliases) in added.filter(|(_, aliases)| !aliases.is_empty()) {
+        let before = spec.aliases.insert(network, aliases.clone()).into_iter().flatten();
+        let gone: Vec<String> = before.filter(|alias| !aliases.contains(alias)).collect();
+        if !gone.is_empty() {
+            change
+                .warnings
+                .push(format!("--network-add gives all aliases, so this is gone: {}", gone.join(", ")));
+        }
+    }
     let networks = &spec.template.container.networks;
     spec.aliases.retain(|network, _| networks.contains(network));
     change.ports(&update.lists, &mut spec);
