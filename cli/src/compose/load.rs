@@ -214,6 +214,9 @@ fn parse(
         (false, _) => std::fs::read_to_string(file),
     };
     let mut text = text.map_err(|error| Failure::file("read", file, &error))?;
+    if text.trim().is_empty() {
+        notes.remark(&file.display().to_string(), Verdict::Ignored(super::EMPTY_FILE.to_owned()));
+    }
     note_unset(&text, variables, notes);
     let mapping = |Tree(tree)| match tree {
         Value::Object(tree) => Ok(tree),

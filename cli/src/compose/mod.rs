@@ -45,6 +45,9 @@ pub use section::{Remark, Verdict};
 
 pub use model::stack::NAMESPACE;
 
+/// Why a file without any text is [ignored](Verdict::Ignored).
+pub const EMPTY_FILE: &str = "the file is empty";
+
 /// The variable that has the stack's name, and may give it.
 const PROJECT: &str = "COMPOSE_PROJECT_NAME";
 
@@ -195,6 +198,10 @@ pub fn check(options: &Options) -> Result<(Stack, Vec<Problem>), Failure> {
     }
     let mut tree = load::read(&files, &variables, &notes)?;
     let declared = tree.get("name").and_then(section::scalar);
+    if declared.as_deref() == Some("") && given.as_deref().is_none_or(str::is_empty) {
+        // The directory's name may be that of another stack, which this one would replace.
+        notes.problem("name", "it is empty; set its variable, or give the stack's name");
+    }
     let name = [given, declared, directory];
     let name = name.into_iter().flatten().find(|name| !name.is_empty()).unwrap_or_else(|| "stack".into());
     if variables.insert(PROJECT.to_owned(), name.clone()).as_ref() != Some(&name) {

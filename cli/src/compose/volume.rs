@@ -38,7 +38,12 @@ pub(super) fn entry(value: Value, service: &Section<'_>, position: usize, known:
     }
     let mut section = Section::new(&path, value, notes);
     let kind = section.text("type").unwrap_or_else(|| "volume".into());
-    let source = section.text("source").filter(|text| !text.is_empty());
+    let mut source = section.text("source");
+    if source.take_if(|text| text.is_empty()).is_some() && kind == "volume" {
+        // Compose accepts it too, and files rely on that with `${VOLUME:-}`.
+        let why = "it is empty, so the service gets a volume of its own; is a variable not set?";
+        notes.remark(&section.at("source"), Verdict::Ignored(why.to_owned()));
+    }
     let target = section.text("target").unwrap_or_default();
     let read_only = section.flag("read_only").unwrap_or_default();
     let (mut size, mut mode) = (0, 0);

@@ -68,3 +68,17 @@ async fn a_key_takes_the_place_of_no_device() {
     let over = format!("user create bob --role viewer --force -o {}", socket.display());
     check(&site, &[&over, "user create bob --role viewer -o -"], "only into a regular file").await;
 }
+
+#[tokio::test]
+async fn an_unset_variable_or_an_empty_file_takes_nothing_from_a_stack() {
+    let site = Site::new();
+    let file = site.dir.path().join("compose.yaml");
+    let deploy = format!("stack deploy --prune -c {}", file.display());
+    for (text, more, words) in [
+        ("services: {web: {image: web}}".to_owned(), "-c - lab", "- is empty, and --prune would remove"),
+        ("name: \"${UNSET}\"\nservices: {web: {image: web}}".to_owned(), "", "name: it is empty"),
+    ] {
+        std::fs::write(&file, text).expect("written");
+        check(&site, &[&format!("{deploy} {more}")], words).await;
+    }
+}

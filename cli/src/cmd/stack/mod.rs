@@ -50,6 +50,14 @@ pub async fn run(session: &Session, command: StackCommand) -> Result<Code, Failu
         StackCommand::Deploy { files, prune, wait } => {
             let stack = read(&files)?;
             tell(&stack.remarks);
+            let is_empty =
+                |it: &&Remark| matches!(&it.verdict, Verdict::Ignored(why) if why == compose::EMPTY_FILE);
+            if let Some(Remark { path, .. }) = stack.remarks.iter().find(is_empty).filter(|_| prune) {
+                let message = format!(
+                    "{path} is empty, and --prune would remove what it has declared; nothing was changed"
+                );
+                return Err(Failure::invalid(message));
+            }
             let mut spread = Vec::new();
             match deploy::run(session, &stack, prune, &wait, &mut spread).await {
                 Err(failure) if !spread.is_empty() => {
@@ -63,7 +71,11 @@ pub async fn run(session: &Session, command: StackCommand) -> Result<Code, Failu
             }
         }
         StackCommand::Diff { files, exit_code } => {
-            let compared = async { diff(session, &read(&files)?, exit_code).await };
+            let compared = async {
+                let stack = read(&files)?;
+                tell(&stack.remarks);
+                diff(session, &stack, exit_code).await
+            };
             compared.await.map_err(|failure| if exit_code { failure.of_comparison() } else { failure })
         }
         StackCommand::Check { files, all } => {

@@ -625,6 +625,7 @@ services:
     assert_eq!((&*container.image, container.resources.memory_limit), ("web:2", 512 << 20));
     assert_eq!(format!("{:?}", container.runtime.dns), "[192.0.2.1, 192.0.2.2, 192.0.2.3]");
     assert_ne!(verdict(&stack, "${CUT}"), &Verdict::Honoured);
+    assert_ne!(verdict(&stack, "services.web.volumes[0].source"), &Verdict::Honoured);
     assert!(stack.remarks.iter().all(|remark| !remark.path.ends_with("required")));
 }
 
