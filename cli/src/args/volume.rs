@@ -114,6 +114,7 @@ pub struct VolumeSet {
     pub name: String,
     /// When: minute, hour, day of month, month, day of week
     #[arg(long, value_name = "SCHEDULE", required_unless_present_any = ["zone", "keep", "hook", "no_hook", "verify", "no_verify", "no_backup"])]
+    #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     pub backup: Option<String>,
     /// By the clocks of this place, such as Europe/Paris (default: UTC)
     #[arg(long)]

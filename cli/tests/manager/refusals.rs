@@ -82,3 +82,8 @@ async fn an_unset_variable_or_an_empty_file_takes_nothing_from_a_stack() {
         check(&site, &[&format!("{deploy} {more}")], words).await;
     }
 }
+
+#[tokio::test]
+async fn an_empty_schedule_does_not_end_backups() {
+    check(&Site::new(), &["volume set data --backup="], "--backup").await;
+}
