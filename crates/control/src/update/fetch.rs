@@ -191,7 +191,7 @@ pub(super) fn catch_up(
         let stays = service.spec.order().start_first && serves && !standing.good;
         let is_left =
             (is_old || standing.ended_outdated) && (stays || !pass.has_acted(service.id, standing.slot));
-        is_left || (standing.is_lost && standing.frozen.is_some())
+        is_left || standing.frozen.is_some()
     };
     let (reason, _) = parts(rollout);
     let reason = if standings.iter().any(is_behind) { reason } else { cursor::without_skipped(reason) };
