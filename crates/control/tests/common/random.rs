@@ -391,14 +391,19 @@ impl Run {
             let unwell = self.unwell(service).filter(|_| container.image.starts_with("app") && has_room);
             assert!(unwell.is_none(), "it does not heal by itself: {unwell:#?}");
         }
+        let mut released = Vec::new();
         for name in SERVICES {
+            let before = self.world.store.service_by_name(name).map(|service| service.template);
             self.offer(&format!("update {name} image=app:9 skips hook=none memory=0 auto"));
+            // It is refused where a rollback has brought a volume back to several replicas.
+            let service = self.world.store.service_by_name(name);
+            released.extend(service.filter(|service| Some(service.template) != before).map(|it| it.id));
             self.offer(&format!("update {name} skips max=0"));
         }
         for _ in 0..12 {
             self.run("settle");
             if self.world.store.services().all(|service| self.unwell(service).is_none()) {
-                for service in self.world.store.services().filter(|service| service.job.is_none()) {
+                for service in self.world.store.services().filter(|service| released.contains(&service.id)) {
                     let why = service.rollout.as_ref().map_or("", |rollout| &rollout.message);
                     let is_kept = service.spec.template.container.image == "app:9"
                         || wants_a_person(why)
