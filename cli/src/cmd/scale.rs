@@ -49,8 +49,8 @@ pub async fn run(session: &Session, scale: Scale) -> Result<Code, Failure> {
     let (_, index) = client.change(Request::ScaleServices(wanted)).await?;
     for name in untried {
         output::warn(format!(
-            "the release of {name} counts as done now, and its next replicas all start with it; to go back: \
-             orchctl service rollback {name}"
+            "the release of {name} ends untried, and its next replicas start with it; to go back: orchctl \
+             service rollback {name}"
         ));
     }
     finish(session, &client, targets, index, &scale.wait).await

@@ -142,8 +142,8 @@ pub(crate) fn hold(pass: &mut Pass<'_>, want: Want<'_>, template: &TaskTemplate)
 }
 
 /// Whether a successor in this slot finds a place beside the replicas that are leaving their nodes
-/// or failing over. That of a sick replica gives way only to those that are down already: the others
-/// may be waiting for it. The first call of a pass copies the scheduler's view.
+/// or failing over. That of a sick replica gives way only to those that are down already: the
+/// others may be waiting for it. The first call of a pass copies the scheduler's view.
 pub(crate) fn has_free_place(pass: &mut Pass<'_>, service: &Service, slot: Slot, is_sick: bool) -> bool {
     if !takes_room(&service.spec.template) {
         return true;
@@ -165,7 +165,7 @@ pub(crate) fn has_free_place(pass: &mut Pass<'_>, service: &Service, slot: Slot,
 pub(crate) fn note_stop(pass: &mut Pass<'_>, service: &Service, old: &Task) {
     let node = old.node.and_then(|node| pass.store.node(node));
     if node.is_none_or(|node| node.spec.availability != Availability::Pause) {
-        // On a drained node it had its place in one of the views already.
+        // The view for healthy replicas has counted a drained one already; the other has not.
         pass.after_moves.remove(&true);
         return;
     }

@@ -250,8 +250,8 @@ pub(crate) fn has_place(store: &Store, nodes: &mut Nodes, service: &Service, slo
 }
 
 /// Whether a replica has to stay on a node whose drain was not forced: its successor, which is of
-/// this version, could not start on another one. On a node that has lost a label it stays only while
-/// a standby makes room.
+/// this version, could not start on another one. On a node that has lost a label it stays only
+/// while a standby makes room.
 pub(crate) fn stays_for_room(
     pass: &mut Pass<'_>,
     service: &Service,

@@ -222,8 +222,8 @@ pub(crate) fn make_room(
     }
 }
 
-/// The same for a successor that fits nowhere, and is not made before it does. Returns whether it is
-/// about to have room.
+/// The same for a successor that fits nowhere, and is not made before it does. Returns whether it
+/// is about to have room.
 pub(crate) fn make_room_ahead(
     pass: &mut Pass<'_>,
     service: &Service,

@@ -387,7 +387,7 @@ impl Store {
         let Some(newest) = service.release(service.template) else { return task.faulted.is_none() };
         let mut since = service.releases.iter().filter(|it| it.number >= task.template);
         let canaries = service.rollout.as_ref().filter(|rollout| rollout.canary.is_some());
-        // Of a release that has left the history it is known only whether it came after the last good one.
+        // A release may have left the history. If it came after the last good one, it was not done.
         let is_known = |it: &Rollout| {
             service.release(task.template).is_some() || it.from.is_some_and(|from| from < task.template)
         };

@@ -213,8 +213,8 @@ fn keep_on_paused_nodes(pass: &mut Pass<'_>, service: &Service, standings: &mut 
 }
 
 /// A drain that was not forced had room when it began. If that has gone since, as with a node that
-/// is lost, healthy replicas stay and are passed over like those of a paused node. So do those whose
-/// node has lost a label, while a standby makes room.
+/// is lost, healthy replicas stay and are passed over like those of a paused node. So do those
+/// whose node has lost a label, while a standby makes room.
 fn keep_without_room(pass: &mut Pass<'_>, service: &Service, standings: &mut [Standing<'_>]) {
     for standing in standings.iter_mut().filter(|it| it.leaves && it.healthy && !it.acted) {
         let Some(old) = standing.goes.filter(|_| standing.stays.is_none_or(|new| new.node.is_none())) else {
