@@ -150,7 +150,7 @@ pub(crate) fn has_free_place(pass: &mut Pass<'_>, service: &Service, slot: Slot,
     }
     let mut nodes = pass.after_moves.remove(&is_sick).unwrap_or_else(|| {
         let mut all = due(pass);
-        all.retain(|_, due| !due.waits && !(is_sick && due.runs));
+        all.retain(|_, due| !(due.waits || (is_sick && due.runs)));
         let claims = find(pass, all);
         let mut nodes = pass.nodes.clone();
         claims.hold(&mut nodes);
