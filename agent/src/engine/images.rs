@@ -435,9 +435,11 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_pull_that_does_not_fit_makes_room_for_the_next_try() {
+    async fn a_pull_or_load_that_does_not_fit_makes_room_for_the_next_try() {
         let full = "write /var/lib/docker/tmp/x: no space left on device";
-        for (message, max_used, left) in [(full, MAX_USED, 2), (full, 100, 4), ("no such host", MAX_USED, 4)]
+        let cases = [(full, MAX_USED, 2), (full, 100, 4), ("no such host", MAX_USED, 4)];
+        for ((message, max_used, left), loads) in
+            cases.into_iter().flat_map(|case| [(case, false), (case, true)])
         {
             let place = tempfile::tempdir().unwrap();
             let mut engine = scripted(move |call| match call {
@@ -450,27 +452,14 @@ mod tests {
             for image in ["r/web:1", "r/web:2", "r/web:3", "r/web:4"] {
                 images.fetched(image).await;
             }
-            let pull = EngineCall::Pull { image: "r/web:5".into(), login: None, from: None };
-            engine.call(pull).await.unwrap_err();
-            assert_eq!(images.wanted().len(), left, "{message}, {max_used} %");
+            if loads {
+                engine.load(futures_util::stream::empty()).await.unwrap_err();
+            } else {
+                let pull = EngineCall::Pull { image: "r/web:5".into(), login: None, from: None };
+                engine.call(pull).await.unwrap_err();
+            }
+            assert_eq!(images.wanted().len(), left, "{message}, {max_used} %, loads: {loads}");
         }
-    }
-
-    #[tokio::test]
-    async fn a_load_that_does_not_fit_makes_room_for_the_next_try() {
-        let place = tempfile::tempdir().unwrap();
-        let mut engine = scripted(|call| match call {
-            _ if call.starts_with("POST") => (500, json!({ "message": "write x: no space left on device" })),
-            _ if call.starts_with("GET /images/") => (200, json!({})),
-            _ => (200, json!([])),
-        });
-        Arc::get_mut(&mut engine.0).unwrap().images = Some(Images::new(place.path(), MAX_USED));
-        let images = engine.0.images.as_ref().unwrap();
-        for image in ["r/web:1", "r/web:2", "r/web:3", "r/web:4"] {
-            images.fetched(image).await;
-        }
-        engine.load(futures_util::stream::empty()).await.unwrap_err();
-        assert_eq!(images.wanted().len(), 2);
     }
 
     #[tokio::test]

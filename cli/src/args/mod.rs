@@ -144,6 +144,11 @@ pub(crate) fn with_tip(mut error: clap::Error) -> clap::Error {
     error
 }
 
+/// What the last subcommand was given.
+fn innermost(matches: &clap::ArgMatches) -> &clap::ArgMatches {
+    matches.subcommand().map_or(matches, |(_, below)| innermost(below))
+}
+
 /// Refuses a `-h` or `--help` that follows the image. `run psql -h db` would print our help and end
 /// with 0, and a pipeline would take that for its migration.
 fn help_after_image(error: &clap::Error) -> Option<clap::Error> {
@@ -153,7 +158,7 @@ fn help_after_image(error: &clap::Error) -> Option<clap::Error> {
     let before = std::env::args_os().take_while(|word| word != "-h" && word != "--help");
     let command = <Cli as clap::CommandFactory>::command();
     let matches = command.ignore_errors(true).try_get_matches_from(before).ok()?;
-    let own = std::iter::successors(Some(&matches), |it| Some(it.subcommand()?.1)).last()?;
+    let own = innermost(&matches);
     let message = "-h or --help stands after the image: write -- before what is for the container, or ask \
                    for help without an image\n";
     own.ids().any(|id| id == service::IMAGE).then(|| clap::Error::raw(ErrorKind::UnknownArgument, message))
@@ -180,7 +185,7 @@ fn value_apart(matches: &clap::ArgMatches) -> Option<clap::Error> {
 /// A setting of the service that follows the image, where Docker would hand it to the container.
 /// Scripts may rely on its being ours.
 pub(crate) fn flag_after_image(matches: &clap::ArgMatches) -> Option<String> {
-    let own = std::iter::successors(Some(matches), |it| Some(it.subcommand()?.1)).last()?;
+    let own = innermost(matches);
     let typed = |id: &str| {
         let is_typed = own.ids().any(|it| it == id)
             && own.value_source(id) == Some(clap::parser::ValueSource::CommandLine);

@@ -11,7 +11,7 @@ use model::{
     id::{ClusterId, Generation, MemberId, NodeId, ServiceId},
     identity::Identity,
     node::Availability,
-    request::{ApiError, ClusterStatus, ErrorCode, Request, Response, ServiceRow},
+    request::{ApiError, ClusterStatus, ErrorCode, MemberStatus, Request, Response, ServiceRow},
     service::Failover,
     time::ClusterTime,
     validate::Problem,
@@ -341,17 +341,23 @@ async fn only_managers_of_0_2_are_restarted_without_an_answer_about_restores() {
     }
 }
 
+/// Three managers that answer: m1 leads, and m2 is still to be upgraded.
+fn one_behind() -> Vec<MemberStatus> {
+    Vec::from([(1, "9.0.0"), (2, "8.0.0"), (3, "9.0.0")].map(|(id, version)| {
+        let mut row = silent_manager(version);
+        (row.member.id, row.member.name) = (MemberId(id), format!("m{id}"));
+        (row.reachable, row.leader) = (true, id == 1);
+        row
+    }))
+}
+
 #[tokio::test]
 async fn no_manager_is_restarted_while_the_majority_would_need_a_disk_that_hangs() {
     let site = Site::new();
     let others = "*) echo the upgrade went on >&2; exit 1 ;;";
     host(&site, &format!("*uname*) echo member={} ;; {others}", MemberId(2)));
-    let members = Vec::from([(1, "9.0.0"), (2, "8.0.0"), (3, "9.0.0")].map(|(id, version)| {
-        let mut row = silent_manager(version);
-        (row.member.id, row.member.name) = (MemberId(id), format!("m{id}"));
-        (row.reachable, row.leader, row.disk_hangs) = (true, id == 1, id == 3);
-        row
-    }));
+    let mut members = one_behind();
+    members[2].disk_hangs = true;
     let looks = AtomicU32::new(0);
     let script = move |request: &Request, _| match request {
         // The third look decides. So that the test need not wait until it gives up.
@@ -375,12 +381,7 @@ async fn no_manager_is_restarted_when_another_one_fails_during_its_upload() {
         &format!("*uname*) echo member={}; echo packages=deb; echo arch=x86_64 ;; {arms}", MemberId(2)),
     );
     let uploaded = site.dir.path().join("uploaded");
-    let members = Vec::from([(1, "9.0.0"), (2, "8.0.0"), (3, "9.0.0")].map(|(id, version)| {
-        let mut row = silent_manager(version);
-        (row.member.id, row.member.name) = (MemberId(id), format!("m{id}"));
-        (row.reachable, row.leader) = (true, id == 1);
-        row
-    }));
+    let members = one_behind();
     let script = move |request: &Request, _| match request {
         Request::ListMembers if uploaded.exists() => {
             Err(ApiError::new(ErrorCode::Exhausted, "it looks again"))

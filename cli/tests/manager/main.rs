@@ -177,20 +177,6 @@ async fn a_change_that_ends_with_canaries_says_how_the_others_follow() {
 }
 
 #[tokio::test]
-async fn a_help_flag_after_the_image_does_not_pass_for_a_run() {
-    let site = Site::new();
-    let manager = site.manager(Vec::new(), |request, _| unexpected(request)).await;
-    for line in ["run --like db psql -h db", "run alpine --help", "service create --name web nginx -h"] {
-        site.run(&manager, line).await.check(2, &["write -- before what is for the container"]);
-    }
-    for line in
-        ["run -h", "run --rm --help alpine", "service create --name web -h", "scale web=1 -h", "help run"]
-    {
-        site.run(&manager, line).await.check(0, &["Usage:"]);
-    }
-}
-
-#[tokio::test]
 async fn a_scale_to_0_says_that_it_ends_a_release_untried() {
     for (state, replicas, warns) in [
         (RolloutState::Updating, 0, true),

@@ -87,3 +87,17 @@ async fn an_unset_variable_or_an_empty_file_takes_nothing_from_a_stack() {
 async fn an_empty_schedule_does_not_end_backups() {
     check(&Site::new(), &["volume set data --backup="], "--backup").await;
 }
+
+#[tokio::test]
+async fn a_help_flag_after_the_image_does_not_pass_for_a_run() {
+    let site = Site::new();
+    let manager = site.manager(Vec::new(), |request, _| unexpected(request)).await;
+    for line in ["run --like db psql -h db", "run alpine --help", "service create --name web nginx -h"] {
+        site.run(&manager, line).await.check(2, &["write -- before what is for the container"]);
+    }
+    for line in
+        ["run -h", "run --rm --help alpine", "service create --name web -h", "scale web=1 -h", "help run"]
+    {
+        site.run(&manager, line).await.check(0, &["Usage:"]);
+    }
+}
