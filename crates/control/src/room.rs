@@ -8,7 +8,7 @@ use model::{
     id::{NodeId, ServiceId, TaskId},
     node::{Availability, Node, NodeSpec, NodeState},
     service::{Service, Slot, TaskTemplate, TemplateVersion},
-    task::{DesiredState, PendingReason, Task},
+    task::{DesiredState, Task},
     time::ClusterTime,
 };
 use store::Store;
@@ -291,14 +291,6 @@ pub(crate) fn stays_for_room(
     };
     let here = pass.stuck.get_or_insert_with(all).get(&node.id);
     here.is_some_and(|here| here.iter().any(|stuck| stuck.task == task.id))
-}
-
-/// Why no node takes a task now, if none does.
-pub(crate) fn refusal(nodes: &mut Nodes, want: Want<'_>) -> Option<PendingReason> {
-    let trial = TaskId(0);
-    let placed = Batch::default().place(nodes, want, || trial);
-    nodes.release(trial);
-    placed.err()
 }
 
 fn has_place_for(

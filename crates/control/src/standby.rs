@@ -28,6 +28,7 @@ use crate::{
         Want,
         filter::{SHORT, candidates},
         load::host_ports,
+        refusal,
     },
     slots::keeps_its_own,
 };
@@ -241,7 +242,8 @@ pub(crate) fn make_room_ahead(
         return *known;
     }
     let is_coming = !room::after_standby(pass, want).is_empty();
-    if is_coming && let Some(reason) = room::refusal(pass.nodes, want) {
+    if is_coming {
+        let reason = refusal(pass.nodes, want);
         make_room(pass, want, template, &reason);
     }
     pass.room_ahead.insert((service.id, version, only), is_coming);

@@ -179,6 +179,12 @@ pub(crate) fn fits(nodes: &mut Nodes, want: Want<'_>) -> bool {
     !filtered(nodes, want, None).nodes.is_empty()
 }
 
+/// What keeps a task from each node that would not take it.
+pub(crate) fn refusal(nodes: &mut Nodes, want: Want<'_>) -> PendingReason {
+    let only = want.only.and_then(|node| nodes.number(node));
+    filtered(nodes, want, only).into_reason()
+}
+
 /// The first thing that a node lacks for a task; `None`: it would take it.
 pub(crate) fn lack(nodes: &mut Nodes, want: Want<'_>, node: NodeId) -> Option<String> {
     let number = nodes.number(node)?;
