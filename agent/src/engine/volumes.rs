@@ -17,7 +17,8 @@ use bollard::{
     query_parameters::{ListContainersOptionsBuilder, ListVolumesOptions, RemoveVolumeOptions},
 };
 use model::{
-    container::{ContainerSpec, MountSource, concealed_option},
+    container::{ContainerSpec, MountSource},
+    hidden::concealed_option,
     volume::{VolumeFacts, VolumeOptions, set_aside_of, unfinished_of},
 };
 use rustix::fs::{CWD, RenameFlags, renameat_with};

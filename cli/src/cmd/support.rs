@@ -13,7 +13,7 @@ use std::{
 use flate2::{Compression, write::GzEncoder};
 use http::Method;
 use model::{
-    container::{HIDDEN, without_passwords},
+    hidden::{HIDDEN, without_passwords},
     printable::printable,
     request::Request,
 };

@@ -7,8 +7,9 @@ use std::sync::Arc;
 use model::{
     access::UserRole,
     alert::AlertView,
-    container::{ContainerSpec, HIDDEN},
+    container::ContainerSpec,
     cron::Cron,
+    hidden::HIDDEN,
     identity::Identity,
     release::Release,
     request::{Response, ServiceView},

@@ -8,8 +8,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    container::HIDDEN,
     declared::{Declaration, Declared, Unit},
+    hidden::HIDDEN,
     problems::Problems,
     text,
     time::ClusterTime,

@@ -1,12 +1,12 @@
 //! What a container is made of: everything an agent needs besides the task's identity.
 
-use std::{borrow::Cow, collections::BTreeMap, sync::LazyLock, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
-use regex::Regex;
 use serde::{Deserialize, Serialize};
 
 use crate::{
     counted::Counts,
+    hidden::{HIDDEN, concealed_option},
     item::FileMount,
     policy::places::{clean, is_under},
     probe::{Diagnosis, Probes},
@@ -15,34 +15,6 @@ use crate::{
     security::Security,
     signature::ImageSignature,
 };
-
-/// What stands for the value of an environment variable, or for a password of a mount, where
-/// whoever reads a declaration may not see it.
-pub const HIDDEN: &str = "(hidden)";
-
-/// Options of a mount, or a message that quotes them, with [`HIDDEN`] for the passwords in them.
-pub fn without_passwords(text: &str) -> Cow<'_, str> {
-    // mount.cifs takes NAME%PASSWORD too, and two commas for one. A password ends at the next
-    // option. If it is the last one, an engine's error goes on after the last ": ".
-    static PASSWORD: LazyLock<Regex> = LazyLock::new(|| {
-        let before = r"(?i-u:\b(?:pass(?:word|wd)?2?=|secret=|user(?:name)?=[\w.@/\\-]*%))";
-        let value = "(?:,,|[^,])*";
-        Regex::new(&format!(r"({before})(?:{value}(,(?-u:\b)|: )|{value})")).expect("a pattern")
-    });
-    if text.contains('=') { PASSWORD.replace_all(text, format!("${{1}}{HIDDEN}$2")) } else { text.into() }
-}
-
-/// The value of a volume's option, with [`HIDDEN`] for what may be a password.
-pub fn concealed_option(name: &str, value: &str) -> String {
-    let name = name.to_ascii_lowercase();
-    if ["pass", "secret", "token", "key"].iter().any(|word| name.contains(word)) {
-        return HIDDEN.to_owned();
-    }
-    // Unlike in a message, ": " ends no password here.
-    let joined = value.replace(": ", ":");
-    let concealed = without_passwords(&joined);
-    if concealed == joined { value.to_owned() } else { concealed.into_owned() }
-}
 
 /// A container's declaration. Zero or empty means "the image's or the engine's default", unless a field says otherwise.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -10,8 +10,8 @@ use std::{collections::BTreeMap, fmt, time::Duration};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    container::concealed_option,
     declared::{Declaration, Declared},
+    hidden::concealed_option,
     id::{NodeId, ServiceId},
     problems::{Problems, labels},
     sealed::Clear,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use model::{
     access::{Verb, Verdict},
-    container::HIDDEN,
+    hidden::HIDDEN,
     id::ServiceId,
     request::{ErrorCode, Request},
     route::changed_target,

@@ -18,8 +18,8 @@ use std::{
 
 use futures_util::future::join_all;
 use model::{
-    container::HIDDEN,
     cron::Cron,
+    hidden::HIDDEN,
     item::ItemKind,
     job::JobState,
     registry::names_contents,

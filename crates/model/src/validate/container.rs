@@ -16,8 +16,9 @@ use super::{
 };
 use crate::{
     audit::MAX_TEXT,
-    container::{ContainerSpec, HIDDEN, Healthcheck, Mount, MountSource, PortSpec, PullPolicy, Tmpfs},
+    container::{ContainerSpec, Healthcheck, Mount, MountSource, PortSpec, PullPolicy, Tmpfs},
     exec::{Exec, MAX_UPLOAD, Program, Upload, Work},
+    hidden::HIDDEN,
     policy::places::clean,
     problems::{Problems, labels},
     signature::{

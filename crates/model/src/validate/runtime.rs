@@ -3,7 +3,8 @@
 use std::net::IpAddr;
 
 use crate::{
-    container::{HIDDEN, MountSource},
+    container::MountSource,
+    hidden::HIDDEN,
     problems::Problems,
     runtime::{HOST_GATEWAY, LogDriver, Runtime},
     text::{self, quote},
