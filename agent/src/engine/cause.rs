@@ -66,9 +66,11 @@ impl Found {
         if self.0.error.is_none()
             && let Some(place) = text.find(JAVA)
         {
-            let mut error = on_one_line(text[place..].trim_end());
-            error.truncate(error.floor_char_boundary(MAX_ERROR));
-            self.0.error = Some(error + &at.and_then(clock).unwrap_or_default());
+            // Every user reads the cause. What a logger puts behind the JVM's words, such as the
+            // other fields of a line of JSON, is for those who may read the log.
+            let is_jvms = |letter: &char| letter.is_ascii_alphanumeric() || " .,:/()-".contains(*letter);
+            let error: String = text[place..].chars().take_while(is_jvms).take(MAX_ERROR).collect();
+            self.0.error = Some(error.trim_end().to_owned() + &at.and_then(clock).unwrap_or_default());
         }
         if self.0.error.is_none() && text.starts_with(NO_PROGRAM.0) && text.trim_end().ends_with(NO_PROGRAM.1)
         {
@@ -118,6 +120,14 @@ mod tests {
         assert_eq!(cause(&lines), Some((expected, false)));
         assert_eq!(cause(&lines[..1]), None);
         assert_eq!(cause(&[]), None);
+    }
+
+    #[test]
+    fn the_rest_of_a_line_is_no_part_of_the_cause() {
+        let error = "java.lang.OutOfMemoryError: unable to create native thread: process/resource limits";
+        for line in [format!(r#"{{"error":"{error}","user":"ann"}}"#), format!("{error} [user=ann]")] {
+            assert_eq!(cause(&[&line]), Some((error.to_owned(), false)));
+        }
     }
 
     #[test]
