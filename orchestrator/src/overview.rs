@@ -10,6 +10,7 @@ use model::{
     cluster::ObjectKind,
     cron::cron_of_run,
     freeze::FreezeView,
+    hidden::hide_output,
     id::NodeId,
     node::{NodeClass, NodeState, unfit_certificate},
     overview::{Level, Manager, Overview, Place, Problem, Released, Replica, Row},
@@ -143,7 +144,7 @@ impl Seen {
         let mut all: BTreeMap<(&str, &str), Vec<&Waiting>> = BTreeMap::new();
         // Those are of services that are listed.
         for waiting in self.status.waiting.iter().filter(|it| !it.what.ends_with(" more replicas")) {
-            all.entry(self.of_cron(subject(&waiting.what))).or_default().push(waiting);
+            all.entry(self.of_cron(waiting.subject())).or_default().push(waiting);
         }
         let mut all: Vec<Problem> =
             all.into_iter().filter_map(|(about, reasons)| self.problem(about, &reasons, tasks)).collect();
@@ -184,7 +185,7 @@ impl Seen {
         // What stands in its way says more than how far the rollout has come.
         let first = reasons.iter().find(|reason| !moves(reason)).or_else(|| reasons.first())?;
         let slot = first.what.rsplit_once(" slot ").map(|(_, slot)| slot);
-        let (own_kind, own) = subject(&first.what);
+        let (own_kind, own) = first.subject();
         let row = row.filter(|row| row.service.job.is_none());
         let summary = match (row, slot) {
             _ if own_kind != kind => format!("{}: {}", first.what, first.why),
@@ -440,20 +441,17 @@ fn needs_person(service: &Service) -> bool {
     })
 }
 
-/// What something that waits is about: `service ispyb slot 3` and `rollout of ispyb` are about the
-/// service ispyb.
-fn subject(what: &str) -> (&str, &str) {
-    if let Some(service) = what.strip_prefix(Waiting::ROLLOUT_OF) {
-        return ("service", service);
+/// Hides what it quotes of containers' output: for those who have not logged in.
+pub fn hide_all_output(overview: &mut Overview) {
+    let Overview { summary, problems, releases, services, .. } = overview;
+    hide_output(summary);
+    for problem in problems {
+        hide_output(&mut problem.summary);
+        problem.reasons.iter_mut().for_each(|reason| hide_output(&mut reason.why));
     }
-    match what.split_once(' ') {
-        Some((kind @ ("service" | "job" | "cron" | "node" | "manager" | "alert" | "volume"), rest)) => {
-            (kind, rest.split_once(' ').map_or(rest, |(name, _)| name))
-        }
-        // Their number changes, and is no other problem then.
-        _ if what.ends_with(" more") => ("cluster", "others"),
-        _ => ("cluster", what),
-    }
+    releases.iter_mut().for_each(|release| hide_output(&mut release.message));
+    let replicas = services.iter_mut().flat_map(|row| &mut row.replicas);
+    replicas.for_each(|replica| hide_output(&mut replica.message));
 }
 
 fn summary(rows: &[ServiceRow], problems: &[Problem], cut_off: bool) -> String {
@@ -537,7 +535,7 @@ mod tests {
             ("cluster state", ("cluster", "cluster state")),
             ("7 more", ("cluster", "others")),
         ] {
-            assert_eq!(subject(what), about);
+            assert_eq!(Waiting::new(what.into(), String::new(), ClusterTime(0)).subject(), about);
         }
     }
 }

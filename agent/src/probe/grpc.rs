@@ -22,7 +22,9 @@ pub(super) async fn ask(address: SocketAddrV4, service: &str) -> Result<(), Stri
         Err(status) if std::error::Error::source(&status).is_some() => {
             Err("it closed the connection, or does not speak gRPC without TLS".to_owned())
         }
-        Err(status) => Err(crate::engine::chain(&status)),
+        Err(status) => {
+            Err(format!("status {:?}: {}", status.code(), super::http::quote(status.message().as_bytes())))
+        }
     }
 }
 

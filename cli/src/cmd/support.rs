@@ -248,7 +248,7 @@ fn hide(tree: &mut Value, hides: bool) {
 fn without_secrets(text: &str) -> String {
     static SECRET: LazyLock<Regex> = LazyLock::new(|| {
         let addresses = r#"(?<host>https?://[^/\s"]+/)[^\s"]+|(?<query>/[^\s?]*\?)[^\s"]+"#;
-        let said = r"(?<said>(?:probe|check) says: |hook failed: |ended with exit code [0-9]+: )[^\n]+";
+        let said = r"(?<said>(?:probe|check) says: |hook failed: |hook wrote nothing: |ended with exit code [0-9]+: )[^\n]+";
         Regex::new(&format!("{addresses}|{said}")).expect("a pattern")
     });
     SECRET.replace_all(&without_passwords(text), format!("${{host}}${{query}}${{said}}{HIDDEN}")).into_owned()

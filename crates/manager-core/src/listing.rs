@@ -24,7 +24,7 @@ use store::Store;
 
 use crate::{
     Action, Manager,
-    hidden::shown_to,
+    hidden::{explained_to, shown_to},
     policies::{against_policies, policy_check, policy_waiting},
     views::to_u32,
 };
@@ -153,7 +153,9 @@ impl Listing {
                         |it: &Waiting| it.what.split_once(' ').is_some_and(|(_, name)| name == reference);
                     sentences.extend(against_policies(store, self.last_entry).filter(is_it).map(|it| it.why));
                 }
-                Response::Explanation([sentences, failed.clone()].concat())
+                sentences.extend_from_slice(failed);
+                explained_to(store, &self.identity, reference, &mut sentences);
+                Response::Explanation(sentences)
             }
         };
         Ok(Reply {

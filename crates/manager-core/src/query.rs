@@ -317,8 +317,7 @@ impl Manager {
         match &request {
             Request::Watch { after, until } => {
                 self.hold(handle, &identity, &request);
-                let only = self.events_for(&identity);
-                self.begin_watch(handle, (*after, *until), only, stale);
+                self.begin_watch(handle, (*after, *until), identity, stale);
             }
             Request::Whoami | Request::CanI { .. } => {
                 let result = self.about_oneself(&identity, &request);

@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use model::{
     event::{Event, EventKind, Revision},
+    identity::Identity,
     request::{ApiError, ErrorCode, Reply, Response},
     time::Instant,
 };
 
-use crate::{Action, Manager, manager::ByHandle, views::to_u32};
+use crate::{Action, Manager, hidden::shown_to, manager::ByHandle, views::to_u32};
 
 /// Events of one reply: about a chunk of 64 KiB.
 const MAX_EVENTS: usize = 256;
@@ -24,6 +25,7 @@ const PAUSE_PER_WATCH: Duration = Duration::from_micros(20);
 const WITHOUT_LEADER: Duration = Duration::from_secs(5);
 
 struct Watch {
+    identity: Identity,
     after: Revision,
     until: Option<u64>,
     /// Events of this service only.
@@ -56,7 +58,7 @@ impl Manager {
         &mut self,
         handle: u64,
         (after, until): (Option<Revision>, Option<u64>),
-        only: Option<String>,
+        identity: Identity,
         stale: bool,
     ) {
         if self.watchers.open.len() >= MAX_WATCHES {
@@ -65,7 +67,8 @@ impl Manager {
         }
         self.queries.lift_deadline(handle);
         let after = after.unwrap_or_else(|| self.store.revision());
-        self.watchers.open.insert(handle, Watch { after, until, only, stale });
+        let only = self.events_for(&identity);
+        self.watchers.open.insert(handle, Watch { identity, after, until, only, stale });
         self.watchers.fresh = true;
         // So that a client knows that from here on it misses nothing.
         self.stream(handle, Response::Events(Vec::new()), stale);
@@ -137,7 +140,7 @@ impl Manager {
                     if shown.is_empty() {
                         continue;
                     }
-                    Response::Events(shown)
+                    shown_to(&self.store, &watch.identity, Response::Events(shown))
                 }
                 Err(resync) => {
                     watch.after = resync.at;

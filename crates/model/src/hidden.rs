@@ -42,9 +42,62 @@ pub fn concealed_option(name: &str, value: &str) -> String {
     if concealed == joined { value.to_owned() } else { concealed.into_owned() }
 }
 
+/// Hides what a message quotes of the output of a health check, a probe or a backup's hook, and
+/// all behind it: like a log, that may have passwords. Of a probe it leaves what was asked, without
+/// the query, and what the agent itself has seen, such as a status.
+///
+/// It goes by the words in front of the output, so that it holds for messages that quote other
+/// messages, for stored ones and for those of older agents.
+pub fn hide_output(message: &mut String) {
+    static OUTPUT: LazyLock<Regex> = LazyLock::new(|| {
+        let probe = r#"probe says: [^"]*?(?:ended with -?[0-9]+: |(?<quoted>"))"#;
+        let hook = "hook wrote nothing: |ended with exit code -?[0-9]+: ";
+        Regex::new(&format!("health check says: |{probe}|{hook}")).expect("a pattern")
+    });
+    static QUERY: LazyLock<Regex> =
+        LazyLock::new(|| Regex::new(r"(probe says: [A-Z]+ :[^ ?]*\?)[^ ]*[^ :]").expect("a pattern"));
+    if !message.contains(": ") {
+        return;
+    }
+    let begins = |found: regex::Captures<'_>| {
+        found.name("quoted").map(|quote| quote.start()).or(found.get(0).map(|words| words.end()))
+    };
+    if let Some(at) = OUTPUT.captures(message).and_then(begins) {
+        message.replace_range(at.., HIDDEN);
+    }
+    if let Cow::Owned(shown) = QUERY.replace_all(message, format!("${{1}}{HIDDEN}")) {
+        *message = shown;
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn output_is_hidden_and_what_the_agent_has_seen_is_not() {
+        for (before, output) in [
+            ("unhealthy: its health check says: ", "pw is wrong; next attempt in 2 s"),
+            ("slot 1: its liveness probe says: mysql: ended with 1: ", "pw is \"wrong\""),
+            ("its readiness probe says: GET :80/: the body does not match ^ok: ", "\"pw\""),
+            ("its readiness probe says: GET :80/: /db is ", "\"pw\", not up"),
+            ("the last try: nothing was backed up: the hook ended with exit code 2: ", "pw"),
+            ("the last try: nothing was backed up: the hook wrote nothing: ", "pw"),
+        ] {
+            assert_eq!(hidden(&format!("{before}{output}")), format!("{before}(hidden)"));
+        }
+        let status = |query| format!("its start-up probe says: GET :80/ready?{query}: status 503");
+        assert_eq!(hidden(&status("token=pw")), status(HIDDEN));
+        for plain in ["its liveness probe says: TCP :80: connection refused", "no node \"a\": it is gone"] {
+            assert_eq!(hidden(plain), plain);
+        }
+    }
+
+    fn hidden(message: &str) -> String {
+        let mut message = message.to_owned();
+        hide_output(&mut message);
+        message
+    }
 
     #[test]
     fn passwords_of_other_drivers_and_in_addresses_are_hidden() {

@@ -33,6 +33,7 @@ use http::request::Parts;
 use model::{
     audit::Page,
     id::Generation,
+    identity::Identity,
     request::{ApiError, ClusterStatus, ErrorCode, Request as Question},
 };
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
@@ -98,9 +99,14 @@ async fn status(caller: Caller, _: Params<Nothing>) -> Answered {
 
 /// `GET /v1/overview`
 async fn overview(Viewer(caller): Viewer, _: Params<Nothing>) -> Answered {
-    let question = caller.with_rights("overview").await?;
+    // Who has not logged in asks as this manager, and must not share a viewer's answer.
+    let is_open = matches!(caller.identity(), Identity::Manager(_));
+    let question = caller.with_rights(if is_open { "open overview" } else { "overview" }).await?;
     let made = async {
-        let overview = overview::with_releases(&caller).await?;
+        let mut overview = overview::with_releases(&caller).await?;
+        if is_open {
+            overview::hide_all_output(&mut overview);
+        }
         serde_json::to_vec(&overview).map(Bytes::from).map_err(|_| Refusal::from(unexpected()))
     };
     Ok(written(caller.rounds().answer(question, made).await?))

@@ -14,6 +14,7 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _};
 use serde_json::{Value, json};
 use tests::cluster::ctl::Ctl;
 use tests::cluster::{Cluster, Plan};
+use tests::image::MIMIC_1;
 use tokio::runtime::Runtime;
 
 use super::PATIENCE;
@@ -702,4 +703,28 @@ fn followers_find_what_they_have_just_made_and_tell_what_the_leader_knows() {
     let text = |path| runtime.block_on(get(path).text()).expect("a body");
     let is_missed = || text("/v1/status").contains("it cannot be reached").then_some(());
     cluster.ask("the other follower to be missed", PATIENCE, is_missed).expect("as the leader says");
+}
+
+#[test]
+fn an_overview_without_a_login_hides_what_a_probe_has_printed() {
+    let site = Site::of(Plan::preview(1, 1));
+    let (cluster, manager) = (&site.cluster, site.cluster.manager(0));
+    manager.stop().expect("it ends");
+    let config = manager.dir().join("manager.toml");
+    let before = std::fs::read_to_string(&config).unwrap_or_default();
+    std::fs::write(&config, format!("open_overview = true\n{before}")).expect("written");
+    manager.start().expect("it starts");
+    let probe = "--probe-readiness=http:8080/env?name=PW,body=^ok,interval=1s";
+    let words = ["service", "create", "--name=web", "--env=PW=hunter2", "--detach", probe, MIMIC_1];
+    cluster.ctl().ok(&words).expect("a service that is not ready");
+    let told = |client: &Client| {
+        let quotes = || {
+            let text = site.say(client, (Method::GET, "/overview"), &[], &Value::Null).2.to_string();
+            text.contains("the body does not match").then_some(text)
+        };
+        cluster.ask("the probe to fail", PATIENCE, quotes).expect("it fails")
+    };
+    assert!(told(&site.client).contains("hunter2"));
+    let open = told(&client(&cluster.dir().join("docker"), false));
+    assert!(!open.contains("hunter2") && !open.contains("name=PW"), "{open}");
 }

@@ -282,6 +282,18 @@ impl<'a> Person<'a> {
         self.operates() || self.has(Owner::of_cron(&cron.spec))
     }
 
+    pub(crate) fn reads_all_logs(&self) -> bool {
+        self.operates() || self.is(&UserRole::Viewer)
+    }
+
+    /// Whether the logs of this service, task or cron may be read; not of what is gone.
+    pub(crate) fn reads_logs(&self, of: &str) -> bool {
+        if self.store.resolve_service(of).is_ok() || self.store.resolve_task(of).is_ok() {
+            return self.logs(of).is_ok();
+        }
+        self.store.cron_by_name(of).is_some_and(|cron| self.may_change_cron(cron))
+    }
+
     pub(crate) fn is(&self, role: &UserRole) -> bool {
         self.roles.contains(role)
     }
@@ -504,7 +516,7 @@ impl<'a> Person<'a> {
     }
 
     fn logs(&self, of: &str) -> Result<(), ApiError> {
-        if self.operates() || self.is(&UserRole::Viewer) {
+        if self.reads_all_logs() {
             return Ok(());
         }
         let (service, tasks): (Option<&Service>, Vec<&Task>) = match self.store.resolve_service(of) {

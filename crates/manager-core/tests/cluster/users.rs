@@ -12,6 +12,8 @@ use model::{
     job::JobPolicy,
     request::{Consistency, ErrorCode, Request, Response, TaskFilter},
     service::{RestartPolicy, ServiceSpec},
+    session::{AgentMessage, TaskReport},
+    task::{Attempt, Exit, Observed, TaskState},
 };
 
 use crate::world::{CSR, ONE, World, admin, spec};
@@ -275,4 +277,41 @@ fn values_of_the_environment_are_shown_to_their_team_operators_and_admins_only()
         assert_eq!(told.contains("hunter2"), sees, "{name}: {told}");
     }
     assert!(told(&mut world, &admin()).contains("hunter2"));
+}
+
+#[test]
+fn what_a_probe_has_printed_is_shown_to_those_who_may_read_the_logs() {
+    let mut world = World::new(8);
+    let node = world.join_node();
+    let watch = |world: &mut World, name, role| {
+        let identity = create(world, name, &[role]);
+        (world.ask(ONE, identity.clone(), None, Request::Watch { after: None, until: None }), identity)
+    };
+    let readers = [("ann", "team:shop", true), ("vic", "viewer", true), ("eve", "team:mal", false)];
+    let readers = readers.map(|(name, role, sees)| (watch(&mut world, name, role), sees));
+    world.create("shop", 1);
+    world.until("its task", |world| world.agents[&node].running() == 1);
+    let task = *world.agents[&node].held.keys().next().expect("one");
+    let message = "unhealthy: its liveness probe says: mysql: ended with 1: hunter2 is wrong".to_owned();
+    let exit = Exit { code: 137, oom: false, message: message.clone() };
+    let attempts = vec![Attempt { number: 1, exit: exit.clone(), ..Attempt::default() }];
+    let (state, exit) = (TaskState::CrashLoop, Some(Box::new(exit)));
+    let observed = Observed { state, attempt: 1, message, exit, attempts, ..Observed::default() };
+    world.say(node, AgentMessage::Report(vec![TaskReport { task, observed }]));
+    world.until("its end", |world| world.store(ONE).task(task).is_some_and(|it| it.observed.state == state));
+    for ((watch, identity), sees) in readers {
+        let reads = [
+            Request::GetService("shop".into()),
+            Request::ListTasks(TaskFilter::default()),
+            Request::ListNodes,
+            Request::GetNode(node.to_string()),
+            Request::GetStatus,
+            Request::Explain("shop".into()),
+        ];
+        let told = reads.map(|read| format!("{:?}", world.insist(identity.clone(), read)));
+        for told in told.iter().chain([&format!("{:?}", world.replies[&watch])]) {
+            assert!(told.contains("its liveness probe says: mysql: ended with 1: "), "{told}");
+            assert_eq!(told.contains("hunter2"), sees, "{identity}: {told}");
+        }
+    }
 }

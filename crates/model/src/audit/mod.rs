@@ -234,7 +234,9 @@ pub fn holder(identity: &Identity) -> String {
 /// its values may be anything.
 pub fn reason(error: &ApiError) -> String {
     if error.problems.is_empty() {
-        return cut(&error.message, MAX_TEXT);
+        let mut message = error.message.clone();
+        crate::hidden::hide_output(&mut message);
+        return cut(&message, MAX_TEXT);
     }
     let paths: Vec<&str> = error.problems.iter().map(|problem| problem.path.as_str()).collect();
     cut(&paths.join(", "), MAX_TEXT)
@@ -291,6 +293,8 @@ mod tests {
         let problem = Problem { path: "env".into(), message: "PASSWORD=hunter2 is not right".into() };
         assert_eq!(reason(&vec![problem].into()), "env");
         assert_eq!(reason(&ApiError::new(ErrorCode::Denied, "vic may\nread")), "vic mayread");
+        let sick = ApiError::new(ErrorCode::Conflict, "it does not run: its health check says: hunter2");
+        assert_eq!(reason(&sick), "it does not run: its health check says: (hidden)");
     }
 
     #[test]

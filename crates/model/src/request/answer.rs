@@ -88,6 +88,23 @@ impl Waiting {
     pub fn new(what: String, why: String, since: ClusterTime) -> Self {
         Self { what, why, since, stops_changes: false }
     }
+
+    /// The kind and the name of what it is about: `service ispyb slot 3` and `rollout of ispyb` are
+    /// about the service ispyb.
+    pub fn subject(&self) -> (&str, &str) {
+        let what = self.what.as_str();
+        if let Some(service) = what.strip_prefix(Self::ROLLOUT_OF) {
+            return ("service", service);
+        }
+        match what.split_once(' ') {
+            Some((kind @ ("service" | "job" | "cron" | "node" | "manager" | "alert" | "volume"), rest)) => {
+                (kind, rest.split_once(' ').map_or(rest, |(name, _)| name))
+            }
+            // Their number changes, and is no other problem then.
+            _ if what.ends_with(" more") => ("cluster", "others"),
+            _ => ("cluster", what),
+        }
+    }
 }
 
 /// `orchctl status`.
