@@ -116,7 +116,10 @@ impl Kind {
         let mut problems = Problems::default();
         self.take_names(name, &mut tree, &mut problems);
         self.take_shown(&mut tree);
-        let left: Vec<_> = self.kept().iter().filter(|field| tree.get(field).is_none()).collect();
+        let left: Vec<_> = self.kept().iter().filter(|field| tree[field].is_null()).collect();
+        if let Some(fields) = tree.as_object_mut() {
+            left.iter().for_each(|field| _ = fields.remove(**field));
+        }
         let job = tree.as_object_mut().filter(|_| self.is == Is::Cron).and_then(|cron| cron.remove("job"));
         declaration::read_units(&mut tree, |path| self.unit(path), &mut problems);
         let mut whole = match self.whole(tree.clone()) {
@@ -457,6 +460,14 @@ fn value(item: &DeclaredItem) -> Option<Clear> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn labels_that_are_null_stay_as_they_are() {
+        let Ok(kind) = Kind::of("secrets") else { panic!("there are secrets") };
+        let mut wanted = kind.read("pw", json!({ "labels": null, "value": "new" })).unwrap();
+        kind.fill(&mut wanted, Some(&json!({ "labels": { "app": "mx" } })));
+        assert_eq!(wanted["labels"]["app"], "mx");
+    }
 
     #[test]
     fn a_password_in_a_wrong_shape_is_not_quoted() {

@@ -187,6 +187,8 @@ async fn optional_body(caller: &mut Caller, body: Body) -> Result<Option<Value>,
     }
     match serde_json::from_slice(&bytes) {
         Ok(tree @ Value::Object(_)) => Ok(Some(tree)),
+        // What some generated clients send for no body.
+        Ok(Value::Null) => Ok(None),
         Ok(_) => Err(invalid("the body is no JSON object")),
         Err(error) => Err(invalid(format!("the body is no JSON: {error}"))),
     }

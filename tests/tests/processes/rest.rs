@@ -128,6 +128,9 @@ fn a_declaration_leaves_versions_and_labels_of_secrets_to_the_cluster() {
     );
     let headers = [("idempotency-key", "r1"), ("if-match", &*tag)];
     assert_eq!([(); 2].map(|()| post("/services/web/restart", &headers)), [202; 2], "it happened once");
+    let null = site.client.post(format!("https://{}/v1/services/nobody/restart", site.cluster.address(0)));
+    let null = site.runtime.block_on(null.body("null").send()).expect("an answer");
+    assert_eq!(null.status(), 404, "null is no body");
     assert_eq!(site.ask(Method::GET, "/services/nobody/why", &[], &Value::Null).0, 404);
     assert_eq!(site.ask(Method::GET, "/nodes/web/why", &[], &Value::Null).0, 404, "it is no node");
 }

@@ -71,3 +71,11 @@ fn the_description_is_that_of_the_code_and_breaks_no_client() {
         assert!(fresh == kept, "proto/openapi.json is not what the types say now: see this test's head");
     }
 }
+
+/// With a default, those for Java send what nobody has set, or do not compile; with another format
+/// they cut times to 32 bits.
+#[test]
+fn generators_meet_no_default_and_only_integers_that_they_know() {
+    let text = document().to_string();
+    assert!(!text.contains(r#""default":"#) && !text.contains(r#""format":"uint"#));
+}

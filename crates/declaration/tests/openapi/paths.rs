@@ -68,8 +68,7 @@ struct DeclaredUser {
 #[expect(dead_code, reason = "only its schema is of use")]
 struct DeclaredItem {
     /// Free labels; those of one that is there stay.
-    #[schemars(default)]
-    labels: BTreeMap<String, String>,
+    labels: Option<BTreeMap<String, String>>,
     /// Whether `{{ … }}` in the value stands for something else.
     #[schemars(default)]
     template: bool,
@@ -428,6 +427,7 @@ fn session(schemas: &mut Schemas, paths: &mut Map<String, Value>) {
             "identity": { "type": ["string", "null"], "description": "Who you are; null: nobody." },
             "roles": { "type": "array", "items": schemas.shown::<UserRole>() },
             "rights": { "type": "array", "items": right },
+            "ends": { "type": "boolean", "description": "It is a browser's login, which can be ended." },
         },
     });
     let read = Call::new("cluster", "readSession", "Read who you are, and what you may do").answer(
@@ -638,7 +638,7 @@ fn services(schemas: &mut Schemas, paths: &mut Map<String, Value>) {
         }),
     );
     let scale =
-        object(&["replicas"], json!({ "replicas": { "type": "integer", "format": "uint32", "minimum": 0 } }));
+        object(&["replicas"], json!({ "replicas": { "type": "integer", "format": "int64", "minimum": 0 } }));
     let release = json!({ "type": ["integer", "null"], "minimum": 0, "description": "Its number; null: the one before." });
     let keep = json!({ "type": "boolean", "description": "Also past a migration, which is not undone." });
     let back = object(&[], json!({ "release": release, "keep_migration": keep }));

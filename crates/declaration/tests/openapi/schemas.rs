@@ -234,26 +234,38 @@ pub fn camel(text: &str) -> String {
     text.split(['-', '_', ' ']).map(word).collect()
 }
 
-/// Descriptions without links into the sources; defaults as people write them, and only where they say something.
+/// Descriptions without links into the sources, and with the default where that says something.
+/// Generated clients would send a schema's `default` in place of a field that was left out.
 fn tidy(schema: &mut Value) {
     match schema {
         Value::Object(fields) => {
+            let default = fields.remove("default").and_then(default_text);
             if let Some(Value::String(text)) = fields.get_mut("description") {
                 *text = without_links(text);
+                text.extend(default.map(|default| format!(" Default: `{default}`.")));
             }
-            let default = fields.get("default").cloned();
-            if let Some(Ok(span)) = default.clone().filter(Value::is_object).map(serde_json::from_value) {
-                fields.insert("default".into(), units::duration_text(span).into());
-            } else if default
-                .is_some_and(|default| default.is_object() || default.is_array() || default.is_null())
-            {
-                fields.remove("default");
+            // Generators for Java take 32 bits for a format that they do not know.
+            match fields.get("format").and_then(Value::as_str) {
+                Some("uint8" | "uint16") => fields["format"] = "int32".into(),
+                Some("uint" | "uint32" | "uint64") => fields["format"] = "int64".into(),
+                _ => {}
             }
             fields.values_mut().for_each(tidy);
         }
         Value::Array(items) => items.iter_mut().for_each(tidy),
         _ => {}
     }
+}
+
+/// A default as people write it; `None` for one that is off, empty or made of several values.
+fn default_text(default: Value) -> Option<String> {
+    let text = match default {
+        Value::Object(_) => units::duration_text(serde_json::from_value(default).ok()?),
+        Value::String(text) => text,
+        Value::Bool(_) | Value::Number(_) => default.to_string(),
+        Value::Array(_) | Value::Null => return None,
+    };
+    Some(text).filter(|text| !matches!(text.as_str(), "" | "0" | "0s" | "false"))
 }
 
 /// "[`Slot`](Self::slots)" is "`Slot`", and nobody but us says `None`.
