@@ -145,7 +145,6 @@ fn container(container: &ContainerSpec) -> Value {
         "Command": container.command,
         "Args": container.args,
         "Env": container.env.iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>(),
-        "Groups": runtime.groups,
         "ReadOnly": container.read_only,
         "Init": container.init,
         "TTY": runtime.tty,
@@ -176,6 +175,10 @@ fn container(container: &ContainerSpec) -> Value {
         if let Some(text) = text {
             shown[name] = json!(text);
         }
+    }
+    // With an empty list docker-java reads no service (`findings/docker-java-reads-no-groups.sh`).
+    if !runtime.groups.is_empty() {
+        shown["Groups"] = json!(runtime.groups);
     }
     let limit = |limit: &model::container::Ulimit| json!({ "Name": limit.name, "Soft": limit.soft, "Hard": limit.hard });
     shown["Ulimits"] = container.ulimits.iter().map(limit).collect();

@@ -728,3 +728,12 @@ fn platforms_are_read_as_nodes_call_them() {
     assert_eq!(of(json!([{ "Architecture": "amd64" }, { "OS": "linux" }])), None);
     assert_eq!(of(json!([])), None);
 }
+
+#[test]
+fn docker_java_meets_no_empty_groups_and_leaves_no_label() {
+    let mut given = shown(&ours(), &known());
+    assert_eq!(given["TaskTemplate"]["ContainerSpec"].get("Groups"), None);
+    given["Mode"]["mode"] = "REPLICATED".into();
+    let (spec, _) = create(&given, &known()).expect("it was shown");
+    assert!(spec.labels.values().all(|label| !label.contains("REPLICATED")), "{:?}", spec.labels);
+}

@@ -16,12 +16,14 @@ const ENV: &str = "/TaskTemplate/ContainerSpec/Env";
 const UDP: &str = "udp-ingress";
 
 /// What is not kept: ids that a client may write as names, values that the client's own look-ups add, and the labels themselves.
-const NOT_KEPT: [&str; 6] = [
+const NOT_KEPT: [&str; 7] = [
     "/Labels",
     "/TaskTemplate/Networks",
     "/Networks",
     "/TaskTemplate/Placement/Platforms",
     "/TaskTemplate/Runtime",
+    // docker-java adds it by itself.
+    "/Mode/mode",
     // In another order than here; see `chosen_ports`.
     "/EndpointSpec/Ports",
 ];
