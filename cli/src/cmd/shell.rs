@@ -14,7 +14,13 @@ use crate::{
 pub fn completions(shell: clap_complete::Shell) -> Code {
     let mut script = Vec::new();
     clap_complete::generate(shell, &mut Cli::command(), "orchctl", &mut script);
-    output::print(String::from_utf8_lossy(&script).trim_end());
+    let script = String::from_utf8_lossy(&script)
+        // With two colons zsh takes the names behind a command for a command line, and offers
+        // every program of the machine.
+        .replace("\n'*::", "\n'*:")
+        // Or bash puts a space behind a directory.
+        .replace("complete -F _orchctl ", "complete -F _orchctl -o filenames ");
+    output::print(script.trim_end());
     Code::DONE
 }
 
