@@ -162,3 +162,16 @@ fn variables_for_one_cluster_lead_to_no_other_unless_it_is_typed() {
     assert_eq!(said(&[("ORCH_MANAGERS", "127.0.0.1:1")], &[]), usual);
     assert_eq!(said(&[("ORCH_SOCKET", "/nowhere")], &typed), usual);
 }
+
+#[test]
+fn a_stack_is_read_beside_a_variable_that_is_no_text_and_without_a_shell() {
+    use std::os::unix::ffi::OsStrExt as _;
+    let dir = tempfile::tempdir().expect("a directory");
+    let text = "services: { a: { image: 'a:1', working_dir: '${PWD:?}' } }";
+    std::fs::write(dir.path().join("compose.yaml"), text).expect("written");
+    let mut command = Command::new(env!("CARGO_BIN_EXE_orchctl"));
+    command.args(["stack", "check", "lab"]).current_dir(&dir).env_clear();
+    command.env("ORCH_CONFIG", dir.path().join("config.toml"));
+    let checked = command.env("NAME", std::ffi::OsStr::from_bytes(b"Ren\xe9")).output().expect("it starts");
+    assert_eq!(checked.status.code(), Some(0), "{checked:?}");
+}

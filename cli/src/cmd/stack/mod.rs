@@ -13,6 +13,7 @@ mod undo;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ffi::OsString,
     sync::Arc,
 };
 
@@ -138,11 +139,18 @@ fn read(files: &ComposeFiles) -> Result<Stack, Failure> {
 }
 
 fn options(files: &ComposeFiles) -> compose::Options {
+    // `env::vars` panics at a variable that is not UTF-8, whether the files name it or not.
+    let as_text = |(name, value): (OsString, OsString)| name.into_string().ok().zip(value.into_string().ok());
+    let mut variables: BTreeMap<_, _> = std::env::vars_os().filter_map(as_text).collect();
+    // Only shells set it, and Compose has it everywhere.
+    if let Ok(directory) = std::env::current_dir() {
+        variables.entry("PWD".into()).or_insert_with(|| directory.display().to_string());
+    }
     compose::Options {
         files: files.files.clone(),
         name: files.stack.clone().unwrap_or_default(),
         profiles: files.profile.iter().cloned().collect(),
-        variables: std::env::vars().collect(),
+        variables,
         env_files: files.env_file.clone(),
     }
 }
