@@ -175,3 +175,21 @@ fn a_stack_is_read_beside_a_variable_that_is_no_text_and_without_a_shell() {
     let checked = command.env("NAME", std::ffi::OsStr::from_bytes(b"Ren\xe9")).output().expect("it starts");
     assert_eq!(checked.status.code(), Some(0), "{checked:?}");
 }
+
+#[test]
+fn a_change_of_contexts_answers_in_json_with_those_that_are_left() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let config = dir.path().join("config.toml");
+    let context = |name| {
+        format!("[[context]]\nname = '{name}'\nmanagers = ['m:1']\nca = 'a'\ncertificate = 'b'\nkey = 'c'\n")
+    };
+    std::fs::write(&config, context("one") + &context("two")).expect("written");
+    let changed = |words: [&str; 2]| {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_orchctl"));
+        command.args(["--json", "context"]).args(words).env_clear().env("ORCH_CONFIG", &config);
+        let said = command.output().expect("it starts");
+        serde_json::from_slice::<serde_json::Value>(&said.stdout).unwrap_or_else(|_| panic!("{said:?}"))
+    };
+    assert_eq!(changed(["use", "two"])[1]["current"], true);
+    assert_eq!(changed(["rm", "one"])[0]["name"], "two");
+}

@@ -19,6 +19,13 @@ use crate::{
 /// Why it did not do what it was asked.
 pub async fn run(session: &Session, command: ContextCommand) -> Result<Code, Failure> {
     let contexts = Contexts::load(&session.config)?;
+    let change = |change: &dyn Fn(&mut Contexts) -> Result<(), Failure>| {
+        Contexts::change(&session.config, change)?;
+        if session.global.json {
+            list(session, &Contexts::load(&session.config)?, &ListFlags::default())?;
+        }
+        Ok::<(), Failure>(())
+    };
     match command {
         ContextCommand::Ls(flags) => list(session, &contexts, &flags)?,
         ContextCommand::Show { name } => {
@@ -37,12 +44,12 @@ pub async fn run(session: &Session, command: ContextCommand) -> Result<Code, Fai
                 synced.ok_or_else(|| Failure::invalid("this command uses no context of the file"))?;
             session.print(&synced, || synced.join("\n"));
         }
-        ContextCommand::Use { name } => Contexts::change(&session.config, |contexts| {
+        ContextCommand::Use { name } => change(&|contexts| {
             contexts.get(&name)?;
-            contexts.current = Some(name);
+            contexts.current = Some(name.clone());
             Ok(())
         })?,
-        ContextCommand::Rm { names } => Contexts::change(&session.config, |contexts| {
+        ContextCommand::Rm { names } => change(&|contexts| {
             for name in &names {
                 contexts.get(name)?;
             }
@@ -51,7 +58,7 @@ pub async fn run(session: &Session, command: ContextCommand) -> Result<Code, Fai
         })?,
         ContextCommand::Import { file, name, force } => {
             let added = from_file(&file, name)?;
-            Contexts::change(&session.config, |contexts| add(contexts, added, force))?;
+            change(&|contexts| add(contexts, added.clone(), force))?;
         }
         ContextCommand::Add { name, manager, ca, certificate, key, force } => {
             let text = |path: &Path| path.to_string_lossy().into_owned();
@@ -66,7 +73,7 @@ pub async fn run(session: &Session, command: ContextCommand) -> Result<Code, Fai
             context.check()?;
             // Paths on the command line are relative to where one stands.
             let here = context.embedded(Path::new("./here"))?;
-            Contexts::change(&session.config, |contexts| add(contexts, vec![here], force))?;
+            change(&|contexts| add(contexts, vec![here.clone()], force))?;
         }
     }
     Ok(Code::DONE)
