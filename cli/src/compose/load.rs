@@ -11,6 +11,7 @@ use std::{
 };
 
 use serde_json::{Map, Value};
+use serde_saphyr::PropertySyntax;
 
 use super::{
     flags::OWN,
@@ -217,15 +218,21 @@ fn parse(
     if text.trim().is_empty() {
         notes.remark(&file.display().to_string(), Verdict::Ignored(super::EMPTY_FILE.to_owned()));
     }
-    note_unset(&text, variables, notes);
     let mapping = |Tree(tree)| match tree {
         Value::Object(tree) => Ok(tree),
         _ => Err(Failure::invalid(format!("{}: a Compose file is a mapping", file.display()))),
     };
     loop {
-        let error = match serde_saphyr::from_str_multiple_with_options::<Tree, Vec<_>>(&text, yaml(variables))
-        {
-            Ok(documents) => return documents.into_iter().map(mapping).collect(),
+        let read = |options| serde_saphyr::from_str_multiple_with_options::<Tree, Vec<_>>(&text, options);
+        let error = match read(yaml(variables)) {
+            Ok(documents) => {
+                // Once more without variables, which leaves them as they are written: only the
+                // parser knows what is a comment.
+                for Tree(written) in read(options(PropertySyntax::default())).unwrap_or_default() {
+                    note_unset(&written, variables, notes);
+                }
+                return documents.into_iter().map(mapping).collect();
+            }
             Err(error) => error,
         };
         text = with_quotes(&text, &error).ok_or_else(|| {
@@ -251,10 +258,10 @@ pub fn fill(text: &str, variables: &BTreeMap<String, String>, notes: &Notes) -> 
     if !text.contains('$') {
         return Ok(text.to_owned());
     }
-    // Here a # begins no comment.
-    note_unset(&text.replace('#', " "), variables, notes);
+    let text = Value::String(text.to_owned());
+    note_unset(&text, variables, notes);
     // A text of JSON is one of YAML, so that one reader puts all variables in.
-    let quoted = Value::String(text.to_owned()).to_string();
+    let quoted = text.to_string();
     // The parser's own messages quote the text, which may be a password.
     serde_saphyr::from_str_with_options(&quoted, yaml(variables)).map_err(|error| {
         lacking(&error).unwrap_or_else(|| {
@@ -287,49 +294,51 @@ fn lacking(error: &serde_saphyr::Error) -> Option<String> {
 
 fn yaml(variables: &BTreeMap<String, String>) -> serde_saphyr::Options {
     let properties: HashMap<String, String> = variables.clone().into_iter().collect();
-    let options = serde_saphyr::options! {
-        property_syntax: serde_saphyr::PropertySyntax::DockerCompose,
+    options(PropertySyntax::DockerCompose).with_properties(properties)
+}
+
+fn options(syntax: PropertySyntax) -> serde_saphyr::Options {
+    serde_saphyr::options! {
+        property_syntax: syntax,
         // As Compose reads `mode: 0440` and `restart: no`.
         legacy_octal_numbers: true,
         strict_booleans: true,
         // Large files name one volume or network in a hundred services. What aliases may grow to is
         // limited all the same.
         budget: serde_saphyr::budget! { enforce_alias_anchor_ratio: false },
-    };
-    options.with_properties(properties)
-}
-
-fn note_unset(text: &str, variables: &BTreeMap<String, String>, notes: &Notes) {
-    for name in unset(text, variables) {
-        notes.remark(&format!("${{{name}}}"), Verdict::Ignored("it is not set, and empty here".to_owned()));
     }
 }
 
-/// Variables that are asked for and have neither a value nor a default.
-fn unset(text: &str, variables: &BTreeMap<String, String>) -> Vec<String> {
+fn note_unset(written: &Value, variables: &BTreeMap<String, String>, notes: &Notes) {
+    match written {
+        Value::Object(fields) => fields.values().for_each(|value| note_unset(value, variables, notes)),
+        Value::Array(values) => values.iter().for_each(|value| note_unset(value, variables, notes)),
+        Value::String(text) => {
+            for name in without_default(text).into_iter().filter(|name| !variables.contains_key(*name)) {
+                let why = "it is not set, and empty here";
+                notes.remark(&format!("${{{name}}}"), Verdict::Ignored(why.to_owned()));
+            }
+        }
+        Value::Number(_) | Value::Bool(_) | Value::Null => {}
+    }
+}
+
+/// The variables that a text asks for without a default.
+fn without_default(mut rest: &str) -> Vec<&str> {
     let mut found = Vec::new();
-    for line in text.lines().filter(|line| !line.trim_start().starts_with('#')) {
-        let is_quoted = |at: usize| line[..at].matches(['"', '\'']).count() % 2 == 1;
-        let comment = line.match_indices(" #").map(|(at, _)| at).find(|at| !is_quoted(*at));
-        let mut rest = &line[..comment.unwrap_or(line.len())];
-        while let Some(at) = rest.find('$') {
-            rest = &rest[at + 1..];
-            if let Some(escaped) = rest.strip_prefix('$') {
-                rest = escaped;
-                continue;
-            }
-            let is_braced = rest.starts_with('{');
-            let name_at = &rest[usize::from(is_braced)..];
-            let end = name_at.find(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
-            let (name, behind) = name_at.split_at(end.unwrap_or(name_at.len()));
-            let is_bare = !is_braced || behind.starts_with('}');
-            if is_bare
-                && name.starts_with(|first: char| !first.is_ascii_digit())
-                && !variables.contains_key(name)
-                && !found.contains(&name.to_owned())
-            {
-                found.push(name.to_owned());
-            }
+    while let Some(at) = rest.find('$') {
+        rest = &rest[at + 1..];
+        if let Some(escaped) = rest.strip_prefix('$') {
+            rest = escaped;
+            continue;
+        }
+        let is_braced = rest.starts_with('{');
+        let name_at = &rest[usize::from(is_braced)..];
+        let end = name_at.find(|letter: char| !letter.is_ascii_alphanumeric() && letter != '_');
+        let (name, behind) = name_at.split_at(end.unwrap_or(name_at.len()));
+        if (!is_braced || behind.starts_with('}')) && name.starts_with(|first: char| !first.is_ascii_digit())
+        {
+            found.push(name);
         }
     }
     found

@@ -31,10 +31,10 @@ use std::{
 
 use model::{
     cron::CronSpec,
-    item::ItemKind,
+    item::{ItemKind, MAX_VALUE},
     job::JobPolicy,
     network::NetworkSpec,
-    service::{RestartPolicy, ServiceSpec},
+    service::{Mode, RestartPolicy, ServiceSpec},
     validate::{Problem, validate_cron, validate_network, validate_service},
 };
 use serde_json::Value;
@@ -377,6 +377,12 @@ fn convert(mut tree: Section<'_>, mut known: Known) -> Stack {
         spec.job.get_or_insert_with(JobPolicy::default);
         let path = format!("services.{}", short(&spec.name, &known.stack));
         retry_as_job(&mut spec.template.restart, &path, notes);
+        if spec.mode == Mode::Replicated(0) {
+            let text = "others wait for its end, and it has no replicas; turn it off with a profile";
+            notes.problem(&path, text);
+            // So that it is not refused once more, in the cluster's words.
+            spec.mode = Mode::Replicated(1);
+        }
         if !std::mem::take(&mut spec.ports).is_empty() {
             let text = "others wait for its end, and a job publishes no port";
             notes.remark(&format!("{path}.ports"), Verdict::Ignored(text.to_owned()));
@@ -521,7 +527,8 @@ fn files(
     for (name, mut section) in sections {
         let notes = section.notes;
         let (in_cluster, is_external) = named(&name, &mut section, known);
-        let path = section.at(if section.has("environment") { "environment" } else { "file" });
+        let key = ["environment", "content"].into_iter().find(|key| section.has(key));
+        let path = section.at(key.unwrap_or("file"));
         let from_file = section
             .text("file")
             .map(|file| std::fs::read(&file).map_err(|error| format!("cannot read {file}: {error}")));
@@ -534,14 +541,21 @@ fn files(
             ("labels", "secrets and configs get the labels that all services have"),
             ("driver", "secrets lie in the cluster"),
             ("driver_opts", "secrets lie in the cluster"),
-            ("template_driver", "a config with {{secret}} is a template by itself: orchctl config create"),
+            (
+                "template_driver",
+                "its braces are not filled in; orchctl config create --template makes one for external: true",
+            ),
         ]);
         section.finish();
         match value {
             None if !is_external => notes.problem(&path, "a file, a variable or external: true is needed"),
             Some(value) if !is_external => {
                 let name = in_cluster.clone();
-                files.push(match value {
+                let fitting = |value: Vec<u8>| match value.len() {
+                    1..=MAX_VALUE => Ok(value),
+                    bytes => Err(format!("it has {bytes} bytes, and a {kind} needs 1 to {MAX_VALUE}")),
+                };
+                files.push(match value.and_then(fitting) {
                     Ok(value) => Ok(StackFile { kind, name, value }),
                     Err(why) => Err(Unreadable { kind, name, path, why }),
                 });
@@ -584,7 +598,7 @@ fn name_as([from, to, alias]: &[String; 3], specs: &mut [ServiceSpec]) {
 
 /// Tells of waits for a service that the files turn off with 0 replicas, which Compose skips.
 fn note_needs_without_replicas(specs: &[ServiceSpec], stack: &str, notes: &Notes) {
-    let is_off = |spec: &ServiceSpec| spec.mode == model::service::Mode::Replicated(0);
+    let is_off = |spec: &ServiceSpec| spec.mode == Mode::Replicated(0);
     for spec in specs.iter().filter(|spec| !is_off(spec)) {
         for needed in specs.iter().filter(|other| is_off(other) && spec.needs.contains(&other.name)) {
             let how = format!(
@@ -624,9 +638,9 @@ fn share_volumes(specs: &mut [ServiceSpec], stack: &str, notes: &Notes) {
     let mut writers: BTreeMap<String, u32> = BTreeMap::new();
     for spec in specs.iter() {
         let replicas = match spec.mode {
-            model::service::Mode::Replicated(count) => count,
+            Mode::Replicated(count) => count,
             // One on each node, with a volume of its own.
-            model::service::Mode::Global => 1,
+            Mode::Global => 1,
         };
         for volume in spec.template.container.mounts.iter().filter_map(|mount| mount.exclusive_volume()) {
             // The managers count a service without replicas too: anybody may scale it.

@@ -11,7 +11,7 @@ use super::section::{Section, Verdict, scalar};
 use crate::value::Published;
 
 /// The most ports of one range.
-const MAX_RANGE: u16 = 100;
+const MAX_RANGE: u16 = 128;
 
 /// The ports of one entry: `8080:80`, `127.0.0.1:8080:80/udp`, `9000-9002:9000-9002`, or a mapping.
 pub(super) fn entry(value: Value, service: &Section<'_>, position: usize) -> Vec<Published> {

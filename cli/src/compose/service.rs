@@ -67,6 +67,7 @@ pub(super) fn convert(name: &str, mut section: Section<'_>, known: &Known, said:
     runtime(&mut section, &mut spec.template.container.runtime);
     security(&mut section, &mut spec);
     mounts(&mut section, &mut spec, known);
+    let has_ports = section.has("ports");
     for (position, entry) in section.list("ports").into_iter().enumerate() {
         for port in port::entry(entry, &section, position) {
             // Such as for IPv4 and for IPv6, or in a range and by itself.
@@ -77,6 +78,11 @@ pub(super) fn convert(name: &str, mut section: Section<'_>, known: &Known, said:
                 Published::Host(_) | Published::Ingress(_) => {}
             }
         }
+    }
+    if spec.template.container.security.network_host && has_ports {
+        (spec.ports, spec.template.container.ports) = (Vec::new(), Vec::new());
+        let why = "on the network of its node it is reached there, by the ports on which it listens";
+        section.notes.remark(&section.at("ports"), Verdict::Ignored(why.to_owned()));
     }
     needs(&mut section, &mut spec, known, said);
     match section.take("profiles") {
@@ -111,7 +117,7 @@ pub(super) fn convert(name: &str, mut section: Section<'_>, known: &Known, said:
 /// Keys that have no effect here, with what to write instead.
 const IGNORED: [(&str, &str); 31] = [
     ("build", "images are built beforehand, by a pipeline or docker build, and named by image"),
-    ("expose", "services of a network reach every port of each other"),
+    ("expose", "services of a network reach every TCP port of each other; UDP stays on one node"),
     ("domainname", "write the whole name as hostname"),
     ("mac_address", "containers get their own"),
     ("cgroup", "containers have their own"),
@@ -147,7 +153,7 @@ fn container(section: &mut Section<'_>, spec: &mut ServiceSpec, known: &Known) {
     let notes = section.notes;
     let variables = known.included.get(short(&spec.name, &known.stack)).unwrap_or(&known.variables);
     let container = &mut spec.template.container;
-    match section.text("image") {
+    match section.text("image").filter(|image| !image.is_empty()) {
         Some(image) => container.image = image,
         None => notes.problem(
             &section.at("image"),
@@ -245,16 +251,20 @@ fn command(section: &mut Section<'_>, key: &str) -> Vec<String> {
             let path = section.at(key);
             let text = scalar(&text).ok_or_else(|| NO_COMMAND.to_owned());
             let text = section.notes.check(&path, text).unwrap_or_default();
-            let words = value::words_with(&text, |escaped| match escaped {
-                'n' => '\n',
-                't' => '\t',
-                other => other,
-            });
-            let words = section.notes.check(&path, words).unwrap_or_default();
-            let is_bare = |sign: &&str| {
-                words.iter().any(|word| word == sign) && text.split_whitespace().any(|word| word == *sign)
+            let split = |text: &str| {
+                value::words_with(text, |escaped| match escaped {
+                    'n' => '\n',
+                    't' => '\t',
+                    other => other,
+                })
             };
-            if let Some(sign) = ["&&", "||", "|", ";", "&", ">", ">>", "<"].into_iter().find(is_bare) {
+            let words = section.notes.check(&path, split(&text)).unwrap_or_default();
+            // A space in its place would end a word: it is neither quoted nor escaped.
+            let is_bare = |sign: &&str| {
+                let spaced = words.iter().map(|word| word.replace(*sign, " "));
+                split(&text.replace(*sign, " ")).is_ok_and(|other| !spaced.eq(other))
+            };
+            if let Some(sign) = ["&&", "||", ">>", "|", ";", ">", "<", "&"].into_iter().find(is_bare) {
                 let how = format!(
                     "no shell reads it: {sign} and the rest are arguments, which Compose leaves out; write sh -c '…'"
                 );
@@ -418,6 +428,11 @@ fn networks(name: &str, section: &mut Section<'_>, spec: &mut ServiceSpec, known
     }
     for (network, aliases) in wanted {
         let in_cluster = match known.networks.get(&network) {
+            Some(Some(in_cluster)) if in_cluster == "bridge" => {
+                let how = "the engine's network bridge is left out: no service is found in it";
+                notes.remark(&path, Verdict::Mapped(how.into()));
+                continue;
+            }
             Some(Some(in_cluster)) => in_cluster.clone(),
             Some(None) => {
                 container.security.network_host = true;
@@ -441,7 +456,7 @@ fn runtime(section: &mut Section<'_>, runtime: &mut Runtime) {
     let servers = section.texts("dns").into_iter().filter(|text| !text.is_empty());
     let address = |text: String| text.parse().map_err(|_| format!("\"{text}\" is no address"));
     runtime.dns = servers.filter_map(|text| notes.check(&path, address(text))).collect();
-    runtime.dns_search = section.texts("dns_search");
+    runtime.dns_search = section.texts("dns_search").into_iter().filter(|text| !text.is_empty()).collect();
     runtime.dns_options = section.texts("dns_opt");
     for (name, addresses) in section.labels("extra_hosts") {
         let (first, others) = addresses.split_once(',').unwrap_or((&addresses, ""));

@@ -1,4 +1,5 @@
 mod merging;
+mod unusual;
 
 use std::time::Duration;
 

@@ -37,7 +37,7 @@ const MAX_EXEC: usize = 64 << 10;
 /// Words of a command.
 const MAX_WORDS: usize = 256;
 const MAX_MOUNTS: usize = 64;
-const MAX_PORTS: usize = 100;
+const MAX_PORTS: usize = 128;
 /// Networks of one container: an interface each.
 const MAX_NETWORKS: usize = 16;
 /// A host name inside a container: the kernel's bound is 64.

@@ -13,7 +13,7 @@ use crate::{
 };
 
 /// Published ports of one service, counting each host and path.
-const MAX_PORTS: usize = 100;
+const MAX_PORTS: usize = 128;
 /// Hosts of one port.
 const MAX_HOSTS: usize = 32;
 /// Patterns for the access log of one port, and the bytes of one.

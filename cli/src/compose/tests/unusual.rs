@@ -1,0 +1,60 @@
+//! Files that Compose accepts, and that need a remark or a refusal here.
+
+use super::*;
+
+/// A stack whose service `a` has these keys, with more at the top level.
+fn with(keys: &str, top: &str) -> Result<Stack, Failure> {
+    let text = format!("services:\n  a: {{ {keys} }}\n{top}");
+    stack(&["compose.yaml"], &[("compose.yaml", &text), ("empty", "")])
+}
+
+fn refusal(keys: &str, top: &str) -> String {
+    with(keys, top).unwrap_err().to_string()
+}
+
+#[test]
+fn what_a_deployment_would_refuse_is_refused_when_it_is_read() {
+    let secret = "secrets: { pw: { file: ./empty } }";
+    assert!(refusal("image: a:1, secrets: [pw]", secret).contains("secrets.pw.file: it has 0 bytes"));
+    assert!(with("image: a:1", secret).unwrap().files.is_empty(), "nobody mounts it");
+    assert!(refusal("image: '', build: .", "").contains("services.a.image: nodes pull images"));
+}
+
+#[test]
+fn a_job_without_replicas_is_refused_in_the_words_of_the_file() {
+    let other = "  b: { image: b:1, depends_on: { a: { condition: service_completed_successfully } } }";
+    let said = refusal("image: a:1, deploy: { replicas: 0 }", other);
+    assert!(said.contains("turn it off with a profile") && !said.contains("completions"), "{said}");
+}
+
+#[test]
+fn an_empty_search_domain_and_a_hundred_and_one_ports_are_taken() {
+    let stack = with("image: a:1, dns_search: '', ports: ['5000-5100:5000-5100/udp']", "").unwrap();
+    assert_eq!(stack.services[0].template.container.ports.len(), 101);
+}
+
+#[test]
+fn the_networks_of_the_engine_need_no_ports_and_no_network_of_the_cluster() {
+    let host = with("image: a:1, network_mode: host, ports: ['80:80', '53:53/udp']", "").unwrap();
+    assert!(matches!(verdict(&host, "services.a.ports"), Verdict::Ignored(_)));
+    let bridge = with("image: a:1, networks: [bridge]", "networks: { bridge: { external: true } }").unwrap();
+    assert!(bridge.services[0].template.container.networks.is_empty());
+    assert!(matches!(verdict(&bridge, "services.a.networks"), Verdict::Mapped(_)));
+}
+
+#[test]
+fn a_sign_of_the_shell_is_named_also_without_spaces_around_it() {
+    let is_named = |command: &str| {
+        let stack = with(&format!("image: a:1, command: {command:?}"), "").unwrap();
+        *verdict(&stack, "services.a.command") != Verdict::Honoured
+    };
+    assert_eq!(["a 2>&1", "a;b", "a --url=/?b=1&c=2"].map(is_named), [true; 3]);
+    assert_eq!(["sh -c 'a&&b'", "a \\;", "a \"|\""].map(is_named), [false; 3]);
+}
+
+#[test]
+fn an_unset_variable_is_named_wherever_it_is_no_comment() {
+    let stack = one("services:\n  a:\n    image: a:1 # it's $NOTE\n    command: |\n      a # $IN_BLOCK\n");
+    let named = stack.remarks.iter().map(|remark| &*remark.path).filter(|path| path.starts_with('$'));
+    assert_eq!(Vec::from_iter(named), ["${IN_BLOCK}"]);
+}
