@@ -29,15 +29,16 @@ async function send(method, path, { body, signal, expected, once = crypto.random
   if (expected) headers["if-match"] = `"${expected}"`;
   // It happens once, although a browser may send it again.
   if (method === "POST") headers["idempotency-key"] = once;
+  const mayHappen = method === "GET" ? "" : "; what you asked for may still happen";
   const answer = await fetch(path, { method, headers, signal, cache: "no-store", body: body && JSON.stringify(body) }).catch((error) => {
     if (error.name === "AbortError") throw error;
-    const why = error.name === "TimeoutError" ? "does not answer; what you asked for may still happen" : "cannot be reached";
+    const why = error.name === "TimeoutError" ? `does not answer${mayHappen}` : "cannot be reached";
     throw new Error(`The manager ${why}.`);
   });
   if (answer.ok) return answer;
   const details = await answer.json().catch(() => ({}));
   // A manager's refusal has a code. This is a reverse proxy that got no answer from it.
-  if (!details.code && [502, 503, 504].includes(answer.status)) throw new Error("The manager does not answer the proxy; what you asked for may still happen.");
+  if (!details.code && [502, 503, 504].includes(answer.status)) throw new Error(`The manager does not answer the proxy${mayHappen}.`);
   throw new Refusal(answer.status, details);
 }
 

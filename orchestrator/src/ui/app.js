@@ -26,6 +26,8 @@ const REFRESH_WITHOUT_EVENTS = 5_000;
 /// Between two looks while a lot happens, in milliseconds, and as a multiple of what a look takes: large clusters answer later.
 const PAUSE = 250;
 const SHARE = 4;
+/// A look at a manager that hung for a while says nothing of how long the next one takes.
+const LONGEST_PAUSE = 4_000;
 /// Managers say something every 15 seconds, if only that they are there.
 const SILENCE = 40_000;
 
@@ -34,7 +36,7 @@ const state = { me: null, overview: null, page: {}, newest: 0, lost: null };
 /// `#/services/ispyb` is the page `services` for `ispyb`.
 function place() {
   const [name = "", ...rest] = location.hash.replace(/^#\/?/, "").split("/").map(decoded);
-  const known = Object.hasOwn(PAGES, name) ? name : "";
+  const known = Object.hasOwn(PAGES, name) && !(name === "login" && state.me?.identity) ? name : "";
   const mayLook = state.me?.identity || (state.me?.overview && known === "");
   return { name: mayLook ? known : "login", of: rest.join("/") };
 }
@@ -63,6 +65,9 @@ let again = false;
 let pause = null;
 /// The reader waits for another page.
 let isUrgent = false;
+/// How far each page was scrolled when it was left, and where this one goes once it is drawn.
+const scrolled = new Map();
+let returnTo = 0;
 
 /// Asks for the state, unless that is under way; what happens meanwhile is asked for after a pause.
 async function look() {
@@ -88,9 +93,13 @@ async function look() {
     else if (error.status) state.page = { refusal: error.message };
     else state.lost ??= now();
   }
-  draw();
+  // A page that cannot be drawn must not end all looking.
   isLooking = false;
-  if (again) pause = setTimeout(lookNow, isUrgent ? 0 : Math.max(PAUSE, SHARE * (performance.now() - began)));
+  draw();
+  if (returnTo && !again) scrollTo(0, returnTo);
+  if (!again) returnTo = 0;
+  const share = Math.min(LONGEST_PAUSE, SHARE * (performance.now() - began));
+  if (again) pause = setTimeout(lookNow, isUrgent ? 0 : Math.max(PAUSE, share));
   isUrgent = false;
 }
 
@@ -105,6 +114,7 @@ function draw() {
   const { overview: seen, lost, me } = state;
   const page = PAGES[name];
   document.title = name === "" && seen ? `${seen.level ? "● " : ""}${seen.summary}` : `${of || page.title} · Orch`;
+  if (lost) document.title = `No answer · ${document.title}`;
   document.body.dataset.page = name || "overview";
   show(document.getElementById("bar"), bar());
   const old = seen?.cut_off && "This manager has no contact with the others: what you see may be old.";
@@ -134,6 +144,7 @@ const may = (verb) => state.me.rights.some((right) => right.verb === verb && rig
 /// Who we are, or how we may become somebody.
 async function arrive() {
   dismiss();
+  if (state.me?.identity) say("Your login has ended.");
   state.me = await ask("GET", "/v1/session").catch((error) => {
     if (error.status !== 401) throw error;
     // Such as a user who was disabled: without the key we are nobody.
@@ -197,7 +208,7 @@ async function listen() {
 async function takeOver() {
   const given = location.hash.match(/^#login=([\w-]+)\.([\w-]+)$/);
   if (!given) return;
-  history.replaceState(null, "", "/");
+  history.replaceState("visited", "", "/");
   try {
     key.set((await ask("POST", "/v1/session", { certificate: given[1], key: given[2] })).key);
   } catch (error) {
@@ -214,8 +225,15 @@ document.querySelector(".skip").onclick = (event) => {
   document.getElementById("main").focus();
 };
 
-addEventListener("hashchange", () => {
+history.scrollRestoration = "manual";
+history.replaceState("visited", "");
+
+addEventListener("hashchange", ({ oldURL }) => {
   if (location.hash.startsWith("#login=")) return location.reload();
+  scrolled.set(oldURL, scrollY);
+  // An entry that a link has just made has no state.
+  returnTo = history.state ? scrolled.get(location.href) : 0;
+  history.replaceState("visited", "");
   dismiss();
   state.page = {};
   say("");

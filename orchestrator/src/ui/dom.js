@@ -70,9 +70,10 @@ function patch(old, fresh) {
   }
   for (const { name, value } of fresh.attributes) {
     if (old.getAttribute(name) === value || name === "open") continue;
+    const isEdited = name === "value" && old === document.activeElement && old.value !== old.defaultValue;
     old.setAttribute(name, value);
     // A field that was typed into no longer follows its attribute.
-    if (name === "value" && old !== document.activeElement) old.value = value;
+    if (name === "value" && !isEdited) old.value = value;
   }
   for (const handler of HANDLERS) old[handler] = fresh[handler];
   // These fill themselves.

@@ -7,6 +7,7 @@ import { h } from "./dom.js";
 const KEPT = 1000;
 /// A container ended, or its node went: its next one has lines soon.
 const PAUSE = 3000;
+const CLOCK = new Intl.DateTimeFormat(undefined, { timeStyle: "medium", hourCycle: "h23" });
 
 /// The last so many lines of each replica, and those that follow. A stream has the containers
 /// that ran when it began, so it is opened anew when `running` names another one.
@@ -36,27 +37,24 @@ export function tend() {
 
 async function read(list, { source, end }) {
   while (!end.signal.aborted) {
-    // What is repeated takes the place of what was there.
+    // What is repeated is left out: lines stay where the reader has scrolled to, or selected them.
+    const shown = new Set([...list.children].map((item) => item.outerHTML));
+    const oldest = list.firstChild?.dataset.at ?? "";
+    const isNew = (item) => isNote(item) || (!shown.has(item.outerHTML) && item.dataset.at >= oldest);
     let fresh = [];
     let isFirst = true;
-    let compared = 0;
     const add = () => {
-      if (fresh.length === compared) return;
+      if (!fresh.length) return;
       // Replicas tell what they have one after another. Notes come last: letters follow digits.
       fresh.sort((one, other) => (one.dataset.at ?? "z").localeCompare(other.dataset.at ?? "z"));
       const atEnd = list.scrollHeight - list.scrollTop - list.clientHeight < 30;
-      if (isFirst && hasLines(list, fresh)) {
-        // They stay when their node or the manager is gone, and so does what the reader selected.
-        for (const note of [...list.children].filter(isNote)) note.remove();
-        list.append(...fresh.filter(isNote));
-      } else {
-        if (isFirst) list.replaceChildren(...fresh);
-        else list.append(...fresh);
-        [fresh, isFirst] = [[], false];
-        const kept = Math.max(Number(list.dataset.kept), list.dataset.kept > 20 ? KEPT : 0);
-        while (list.childElementCount > kept) list.firstChild.remove();
-      }
-      compared = fresh.length;
+      if (isFirst) for (const note of [...list.children].filter(isNote)) note.remove();
+      // A whole tail without a known line: those in between may be missing.
+      if (isFirst && fresh.length >= Number(list.dataset.kept) && fresh.every(isNew)) list.replaceChildren();
+      list.append(...fresh.filter(isNew));
+      [fresh, isFirst] = [[], false];
+      const kept = Math.max(Number(list.dataset.kept), list.dataset.kept > 20 ? KEPT : 0);
+      while (list.childElementCount > kept) list.firstChild.remove();
       if (atEnd) list.scrollTop = list.scrollHeight;
     };
     const drawing = setInterval(add, 200);
@@ -74,15 +72,10 @@ async function read(list, { source, end }) {
 /// It says why there are no more lines.
 const isNote = (item) => item.matches(".end");
 
-function hasLines(list, items) {
-  const shown = new Set([...list.children].map((item) => item.outerHTML));
-  return items.every((item) => isNote(item) || shown.has(item.outerHTML));
-}
-
 function line({ task, node, at, line, end }) {
   const from = h("span.from", { title: `on ${node}` }, task);
   if (end) return h("li.end", {}, from, end);
   // Colours are for terminals.
   const text = line.replace(/\x1b\[[0-9;]*[A-Za-z]/g, "");
-  return h("li", { "data-at": at }, from, h("time", { title: at }, at.slice(11, 19)), text);
+  return h("li", { "data-at": at }, from, h("time", { title: at }, CLOCK.format(new Date(at))), text);
 }

@@ -51,18 +51,21 @@ function draw({ of, seen, me, view, why, traffic }) {
 }
 
 function scaling(name, replicas) {
-  const field = h("input", { id: "replicas", type: "number", required: true, min: 0, max: 10000, value: replicas, "aria-label": "Replicas" });
   const ready = () => {
-    const typed = document.getElementById("replicas");
+    const typed = document.getElementById("wanted");
     if (typed.reportValidity()) button(scale(name, Number(typed.value))).click();
   };
+  const onkeydown = (event) => {
+    if (event.key === "Enter") ready();
+  };
+  const field = h("input", { id: "wanted", onkeydown, type: "number", required: true, min: 0, max: 10000, value: replicas, "aria-label": "Replicas" });
   return h("span.scale", {}, field, h("button", { type: "button", title: `orchctl scale ${name}=N`, onclick: ready }, "Scale"));
 }
 
 function replicas(name, replicas) {
   const rows = replicas.map((replica) => {
     const { look, word } = condition(replica);
-    return h("tr", { key: `${replica.slot} ${replica.node} ${replica.since}` },
+    return h("tr", { key: `${replica.slot} ${replica.node}` },
       h("th", { scope: "row" }, replica.slot),
       h("td", {}, replica.node ? h("a", { href: `#/nodes/${encodeURIComponent(replica.node)}` }, replica.node) : "none"),
       h("td", {}, h("span.mark", { class: look }), word),

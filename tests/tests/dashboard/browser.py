@@ -22,6 +22,7 @@ class Page:
         options.set_capability("goog:loggingPrefs", {"browser": "ALL", "performance": "ALL"})
         service = webdriver.ChromeService("/usr/bin/chromedriver")
         self.browser = webdriver.Chrome(options, service)
+        self.browser.execute_cdp_cmd("Emulation.setTimezoneOverride", {"timezoneId": "Europe/Paris"})
         self.origin = url.split("#")[0]
         self.browser.get(url)
 
@@ -107,14 +108,20 @@ def tour(link, node, picture):
     page.browser.switch_to.active_element.send_keys(Keys.ENTER)
     page.says("elog", "main h1")
     page.says("listening", ".logs")
-    field = page.browser.find_element(By.ID, "replicas")
+    field = page.browser.find_element(By.ID, "wanted")
     field.clear()
     page.press("Scale", "main")
     assert not page.browser.find_element(By.ID, "ask").get_attribute("open"), "an empty field is taken for 0"
-    field.send_keys("2")
-    page.do("Scale", "orchctl scale elog=2")
+    first = page.browser.find_element(By.CSS_SELECTOR, ".logs li")
+    field.send_keys("2", Keys.ENTER)
+    page.says("orchctl scale elog=2", "#ask .line")
+    page.press("Scale", "#ask")
     page.wait("two replicas", lambda: len(page.browser.find_elements(By.CSS_SELECTOR, "[aria-labelledby=replicas] tbody tr")) == 2)
     page.says("elog.2", ".logs")
+    assert first.is_displayed(), "the lines that somebody reads go when a replica starts"
+    local = """const time = arguments[0].querySelector("time");
+    return Number(time.textContent.slice(0, 2)) === new Date(time.title).getHours();"""
+    assert page.browser.execute_script(local, first), "lines have another time than the curves"
     header = """const headers = { "orch-key": key.get(), "orch-port": location.port };
     const answer = await fetch("/v1/services/elog/logs?tail=1", { headers });
     return answer.headers.get("x-accel-buffering");"""
@@ -147,6 +154,7 @@ def tour(link, node, picture):
     page.browser.execute_async_script(api + colleague)
     page.press("Roll back", "#ask")
     page.says("was changed while this was open", "#ask .refusal")
+    page.wait("the field to follow the colleague", lambda: field.get_property("value") == "1")
     assert sum("status of 412" in text for text in page.complaints()) == 1, "a double click is sent twice"
     page.press("Cancel", "#ask")
     # An answer is lost, and the reader presses again.
@@ -184,6 +192,15 @@ def tour(link, node, picture):
     page.press("2", "[aria-labelledby=history]", "a")
     page.says("template.container.image", "[aria-labelledby=changes]")
     page.says("jobs 48213", "dl")
+
+    # A bookmark, or Back after a login.
+    page.go("#/login", "user-office-sync")
+    page.browser.set_window_size(1440, 500)
+    page.browser.execute_script("scrollTo(0, 300); location.hash = '#/users'")
+    page.says("Users", "main h1")
+    page.browser.back()
+    page.wait("the place where the reader was", lambda: page.browser.execute_script("return scrollY") == 300)
+    page.browser.set_window_size(1440, 1000)
 
     page.go("#/stacks/mx", "mx")
     page.says("elog", "tbody")
@@ -313,6 +330,7 @@ def wall(url):
     page.browser.execute_script("window.direct = fetch; fetch = async () => new Response('Bad Gateway', { status: 502 });"
                                 "document.dispatchEvent(new Event('visibilitychange'))")
     page.says("You see what was before", "#lost")
+    assert page.browser.title.startswith("No answer"), "a hidden tab goes on to say that all serve"
     page.says("ispyb", "[aria-labelledby=places]")
     page.browser.execute_script("fetch = direct")
     page.press("Log in", "#bar", "a")
