@@ -84,6 +84,7 @@ fn tasks_show_where_they_are_and_why_they_are_not_well() {
             since: ClusterTime(NOW.0 - 180_000_000),
             healthy_since: None,
             unfit_since: None,
+            failing_since: None,
             pending: Some(Box::new(PendingReason { message: note.0.into(), nodes: 0, filters: Vec::new() })),
             inherited: Inheritance::default(),
             moves: false,

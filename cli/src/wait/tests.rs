@@ -52,6 +52,7 @@ fn task(id: u64, slot: u32, template: u64, state: TaskState) -> Task {
         since: ClusterTime(id),
         healthy_since: None,
         unfit_since: None,
+        failing_since: None,
         pending: None,
         inherited: Inheritance::default(),
         moves: false,

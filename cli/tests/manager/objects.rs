@@ -59,6 +59,7 @@ pub fn task(state: TaskState) -> Task {
         since: ClusterTime(1),
         healthy_since: None,
         unfit_since: None,
+        failing_since: None,
         pending: None,
         inherited: Inheritance::default(),
         moves: false,

@@ -2,7 +2,7 @@
 //!
 //! Everything is read from the store, so that any manager explains alike, and what is said is what was decided.
 
-use std::{cell::OnceCell, collections::BTreeSet, ops::Range, time::Duration};
+use std::{cell::OnceCell, collections::BTreeSet, time::Duration};
 
 use model::{
     alert::Delivery,
@@ -13,7 +13,7 @@ use model::{
     node::{Availability, HIDDEN_CONTAINERS, MAX_VOLUMES, Node, NodeClass, NodeState},
     request::Waiting,
     service::{Mode, Promotion, RolloutState, Service, Slot},
-    task::{DOES_NOT_END, DesiredState, HOOK_FAILED, Health, PULLING, Task, TaskState},
+    task::{Attempt, DOES_NOT_END, DesiredState, HOOK_FAILED, Health, PULLING, STEADY_RUN, Task, TaskState},
     time::ClusterTime,
     volume::Volume,
 };
@@ -40,10 +40,9 @@ use crate::{
 const MAX_WAITING: usize = 100;
 /// Lines at most. Alerts take what has no line for well.
 const MAX_SUBJECTS: usize = 2_000;
-/// Containers that end after so long look well most of the time. Shorter runs are a crash loop to
-/// their agent.
-const SHORT_RUN: Range<Duration> = Duration::from_secs(10)..Duration::from_secs(600);
-/// So many short runs in a row need a person.
+/// Shorter runs are a crash loop to their agent: a run of this length is the end of one.
+const CRASH_LOOP_RUN: Duration = Duration::from_secs(10);
+/// So many runs in a row that are not steady need a person, although they may look well.
 const SHORT_RUNS: usize = 3;
 /// A token that lives less long was made for one occasion, and is meant to end.
 const STANDING_TOKEN: Duration = Duration::from_secs(7 * 24 * 3600);
@@ -165,7 +164,11 @@ fn waiting_service(store: &Store, service: &Service) -> Vec<Waiting> {
         let lost = node_of(store, task).filter(|node| node.state == NodeState::Down);
         let hung =
             node_of(store, task).filter(|node| !node.facts.engine_ok).and_then(|node| node.unfit_since);
-        let since = lost.map_or(task.unfit_since.or(hung).unwrap_or(task.since), |node| node.since);
+        let is_steady =
+            task.observed.state == TaskState::Running && store.time().since(task.since) >= STEADY_RUN;
+        let failing = task.failing_since.filter(|_| !is_steady && !task.observed.is_healthy());
+        let since = failing.or(task.unfit_since).or(hung).unwrap_or(task.since);
+        let since = lost.map_or(since, |node| node.since);
         let why = task_waits(store, service, task).or_else(|| fails(store, service, task, serves));
         let (why, since) = why.map(|why| (why, since)).or_else(|| ends_often(store, task))?;
         Some(Waiting::new(what, why, since))
@@ -412,13 +415,17 @@ fn fails(store: &Store, service: &Service, task: &Task, serves: bool) -> Option<
 /// It is over when the present one has run for longer.
 fn ends_often(store: &Store, task: &Task) -> Option<(String, ClusterTime)> {
     let last = task.observed.attempts.last_chunk::<SHORT_RUNS>().filter(|_| task.is_active())?;
-    let is_young = store.time().since(task.since) < SHORT_RUN.end;
-    if !is_young || !last.iter().all(|attempt| SHORT_RUN.contains(&attempt.ran)) {
+    let is_loop = last.iter().any(|attempt| attempt.ran < CRASH_LOOP_RUN);
+    let is_young = store.time().since(task.since) < if is_loop { CRASH_LOOP_RUN } else { STEADY_RUN };
+    // What is done in seconds and ends with 0 is meant to be run again.
+    let is_well = |it: &Attempt| it.ran >= STEADY_RUN || (it.ran < CRASH_LOOP_RUN && it.exit.code == 0);
+    if !is_young || last.iter().any(is_well) {
         return None;
     }
     let ran: Duration = last.iter().map(|attempt| attempt.ran).sum();
     let cause = last_end(task).map(|end| format!(": {end}")).unwrap_or_default();
-    let since = ClusterTime(task.since.0.saturating_sub(ran.as_secs() * 1_000_000));
+    let began = ClusterTime(task.since.0.saturating_sub(ran.as_secs() * 1_000_000));
+    let since = task.failing_since.map_or(began, |first| first.min(began));
     let restarts = task.observed.restarts;
     let all = if restarts as usize > SHORT_RUNS { format!(" ({restarts} in all)") } else { String::new() };
     Some((format!("has ended {SHORT_RUNS} times within {} s{all}{cause}", ran.as_secs()), since))

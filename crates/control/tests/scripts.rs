@@ -434,7 +434,7 @@ fn operate(world: &mut World, words: &[&str], line: &str, at: &str, output: &mut
             let message = line.split_once('"').expect(at).1.trim_end_matches('"').to_owned();
             world.report(task, |observed| {
                 observed.restarts += 1;
-                let exit = Exit { message, ..Exit::default() };
+                let exit = Exit { message, code: 1, oom: false };
                 let attempt = |ran| model::task::Attempt { ran, exit: exit.clone(), ..Default::default() };
                 observed.attempts.extend(ran.map(attempt));
                 observed.exit = Some(Box::new(exit));

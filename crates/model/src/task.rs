@@ -36,6 +36,8 @@ impl DesiredState {
 
 /// What agents say of a task whose image is being pulled, as long as nothing has gone wrong.
 pub const PULLING: &str = "pulling the image";
+/// After a run of this length, the next end of a container has nothing to do with earlier ones.
+pub const STEADY_RUN: Duration = Duration::from_secs(600);
 /// Begins the message of a task whose stop has failed, and is tried again.
 pub const DOES_NOT_END: &str = "its container does not end";
 /// Part of what they say of a task whose `on-standby` or `on-resume` command has failed.
@@ -282,6 +284,10 @@ pub struct Task {
     /// Since when it runs and is unhealthy or not ready. `None` also for one that an earlier version kept.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unfit_since: Option<ClusterTime>,
+    /// Since when its slot has been rejected or restarted again and again, without a
+    /// [steady run](STEADY_RUN) between. Still set during such a run.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub failing_since: Option<ClusterTime>,
     /// Why it has no node.
     pub pending: Option<Box<PendingReason>>,
     /// What it inherited.

@@ -36,7 +36,7 @@ pub(crate) enum Table {
 
 /// What managers may disagree on: 0.2 did not keep it, so that each knows it since its own upgrade.
 /// Only the leader's decisions and answers to people read it.
-const DIFFERS: [&str; 2] = ["unfit_since", "engine_back"];
+const DIFFERS: [&str; 3] = ["unfit_since", "failing_since", "engine_back"];
 
 /// The hash of one object of a table.
 pub(crate) fn object_hash<T: Serialize + ?Sized>(table: Table, value: &T) -> u64 {

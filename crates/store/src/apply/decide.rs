@@ -36,6 +36,8 @@ impl Writer<'_> {
                 inherited,
                 alongside,
             } => {
+                let before = (inherited.failures > 0).then(|| self.store.tasks_of_slot(*service, *slot));
+                let before = before.and_then(|tasks| tasks.max_by_key(|task| task.created));
                 let task = Task {
                     id: *id,
                     generation: self.generation,
@@ -50,6 +52,7 @@ impl Writer<'_> {
                     since: self.at,
                     healthy_since: None,
                     unfit_since: None,
+                    failing_since: before.and_then(|task| task.failing_since),
                     pending: node.is_none().then(|| Box::new(pending.clone().unwrap_or_default())),
                     inherited: inherited.clone(),
                     moves: false,

@@ -8,7 +8,7 @@ use model::{
     id::NodeId,
     node::Incarnation,
     session::TaskReport,
-    task::{Attempt, Exit, Health, MAX_ATTEMPTS_KEPT, Observed, Task, TaskState},
+    task::{Attempt, Exit, Health, MAX_ATTEMPTS_KEPT, Observed, STEADY_RUN, Task, TaskState},
 };
 
 use crate::{intern::Texts, requests::Outcome, write::Writer};
@@ -68,7 +68,13 @@ impl Writer<'_> {
     fn stamp(&self, task: &mut Task, before: &Observed) {
         let same_attempt = task.observed.attempt == before.attempt;
         if task.observed.state != before.state || !same_attempt {
+            if before.state == TaskState::Running && self.at.since(task.since) >= STEADY_RUN {
+                task.failing_since = None;
+            }
             task.since = self.at;
+        }
+        if task.observed.restarts > before.restarts || task.observed.state == TaskState::Rejected {
+            task.failing_since.get_or_insert(self.at);
         }
         task.healthy_since = match task.observed.is_healthy() {
             false => None,
