@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use model::{
+    command::Decision,
     container::ContainerSpec,
     id::{NodeId, ServiceId, TaskId},
     node::{Availability, Node, NodeSpec, NodeState},
@@ -152,13 +153,33 @@ pub(crate) fn needs_room(store: &Store, task: &Task) -> bool {
 }
 
 /// Whether a replica of the newest template would fit on a node if those were gone from it whose
-/// successors wait for a node. Linear in the node's tasks.
-pub(crate) fn fits_in_their_place(store: &Store, service: &Service, node: &Node) -> bool {
+/// successors wait for a node. Linear in the node's tasks and the plan.
+pub(crate) fn fits_in_their_place(pass: &Pass<'_>, service: &Service, node: &Node) -> bool {
+    let store = pass.store;
     let is_awaited = |task: &Task| {
         let mut slot = store.tasks_of_slot(task.service, task.slot);
         task.service == service.id && slot.any(|next| next.is_active() && next.node.is_none())
     };
-    fit_without(store, &[service], node, is_awaited)
+    let mut then = view_without(store, node, is_awaited);
+    for decision in &pass.decisions {
+        if let Decision::CreateTask { id, service: other, template: version, node: on, .. } = decision
+            && (*other != service.id && *on == Some(node.id))
+            && let Some(template) = store.service(*other).and_then(|it| it.template_of(*version))
+            && let Some(number) = then.number(node.id)
+        {
+            let shape = then.shape_for(*other, *version, template);
+            then.hold(*id, number, shape, None);
+        }
+    }
+    let mut now = then.clone();
+    let is_stopping = |task: &&Task| task.desired == DesiredState::Stopped && task.may_have_container();
+    for task in store.tasks_on_node(node.id).filter(|task| task.service != service.id).filter(is_stopping) {
+        follow(&mut now, store, task.id, Some(task));
+    }
+    // Where the room of other services' stopping replicas is enough, and theirs is not, their end
+    // would cost a replica and bring nothing.
+    fit_into(now, &[service], node)
+        || (fit_into(then, &[service], node) && !fit_without(store, &[service], node, |_| false))
 }
 
 /// Whether a replica of the newest template would fit on a node where one of another service is
@@ -237,7 +258,11 @@ fn view_without(store: &Store, node: &Node, goes: impl Fn(&Task) -> bool) -> Nod
 
 /// Whether a node would have room for a new replica of each service without some of its tasks.
 fn fit_without(store: &Store, services: &[&Service], node: &Node, goes: impl Fn(&Task) -> bool) -> bool {
-    let (mut nodes, mut batch) = (view_without(store, node, goes), Batch::default());
+    fit_into(view_without(store, node, goes), services, node)
+}
+
+fn fit_into(mut nodes: Nodes, services: &[&Service], node: &Node) -> bool {
+    let mut batch = Batch::default();
     services.iter().zip(0..).all(|(service, number)| {
         let want = Want { service, version: service.template, only: Some(node.id), avoid: &[], hook: false };
         batch.place(&mut nodes, want, || TaskId(u64::MAX - number)).is_ok()

@@ -741,8 +741,9 @@ fn needs_its_room(pass: &Pass<'_>, service: &Service, (old, new): (&Task, &Task)
     service.spec.update.order == UpdateOrder::Auto
         && !old.moves
         && match fits_nowhere(new) {
-            true => node_of(pass.store, old)
-                .is_some_and(|node| room::fits_in_their_place(pass.store, service, node)),
+            true => {
+                node_of(pass.store, old).is_some_and(|node| room::fits_in_their_place(pass, service, node))
+            }
             false => new.node.is_none() && room::is_in_the_way(pass.store, service, old),
         }
 }

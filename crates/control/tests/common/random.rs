@@ -265,10 +265,13 @@ impl Run {
         let (plan, rejected) = self.world.decide();
         // Of a service's own step and the way back of its stack, the later one is decided again.
         let goes_back = plan.decisions.iter().any(|decision| matches!(decision, Decision::RollBack { .. }));
-        // The step of a run that its cron replaces in the same plan is needed no more.
+        // A step of a run that its cron replaces in the same plan is needed no more.
         let runs_cron = plan.decisions.iter().any(|decision| matches!(decision, Decision::RunCron { .. }));
         let is_later = |(_, why): &(usize, Rejection)| match why {
-            Rejection::Stale { .. } => goes_back,
+            Rejection::Stale { name, .. } => goes_back || (runs_cron && name.starts_with("report-")),
+            Rejection::Conflict(why) if why.contains("has no template") || why.contains("has no slot") => {
+                goes_back
+            }
             Rejection::Conflict(why) => runs_cron && why.contains("is over"),
             _ => false,
         };
