@@ -15,10 +15,16 @@ use model::{
     id::{NodeId, ServiceId, TaskId},
     request::{ApiError, ErrorCode, LogSource, ServiceView},
     session::{LogFrame, LogOptions},
+    task::{Observed, TaskState},
 };
+use time::{OffsetDateTime, format_description::well_known::Rfc3339};
 
 use super::{Refusal, follow::follow, query::Params, services, tasks};
 use crate::http::Caller;
+
+/// Nodes are asked for the lines of the last so long, and count from a later moment. A client that
+/// goes on at the stamp of its last line would lose some: it is this much more, cut by the stamps.
+const MARGIN: Duration = Duration::from_secs(5);
 
 /// `GET /services/{id}/logs`
 pub async fn of_service(caller: Caller, Path(id): Path<String>, params: Params) -> Result<Response, Refusal> {
@@ -43,13 +49,16 @@ async fn read(
     view: &ServiceView,
     params: &Params,
 ) -> Result<Response, Refusal> {
+    let (since, timestamps) = (since(params)?, params.flag("timestamps"));
     let shape = Shape {
         stdout: params.flag("stdout"),
         stderr: params.flag("stderr"),
         details: params.flag("details"),
-        timestamps: params.flag("timestamps"),
+        timestamps,
         framed: !tty,
+        since: since.filter(|_| timestamps),
     };
+    let back = |then| SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().saturating_sub(then);
     if !shape.stdout && !shape.stderr {
         let message = "Bad parameters: you must choose at least one stream";
         return Err(Refusal::new(::http::StatusCode::BAD_REQUEST, message));
@@ -62,8 +71,8 @@ async fn read(
             .map(str::parse)
             .transpose()
             .map_err(|_| number("tail"))?,
-        since: since(params)?,
-        timestamps: shape.timestamps,
+        since: shape.since.map(|then| back(then) + MARGIN).or(since.map(back)),
+        timestamps,
         ..LogOptions::default()
     };
     let service = view.service.id;
@@ -87,8 +96,11 @@ async fn read(
     }
     let node = |task: TaskId| view.tasks.iter().find(|it| it.id == task)?.node;
     let details: Vec<String> = sources.iter().map(|it| details(service, it.task, node(it.task))).collect();
-    // A task that is still being prepared has written nothing that could be missing.
-    let begun = view.tasks.iter().filter(|task| task.observed.attempt > 0);
+    // A task that is still being prepared, or was refused then, has written nothing that could be
+    // missing.
+    let has_begun =
+        |it: &Observed| it.attempt > 0 && (it.state != TaskState::Rejected || !it.attempts.is_empty());
+    let begun = view.tasks.iter().filter(|task| has_begun(&task.observed));
     let begun: BTreeSet<TaskId> = begun.map(|task| task.id).collect();
     let pieces = frames.map(Some).chain(stream::iter([None])).filter_map(move |next| {
         let piece = match next {
@@ -118,8 +130,8 @@ fn since(params: &Params) -> Result<Option<Duration>, ApiError> {
     let Some(text) = params.text("since").filter(|text| *text != "0") else { return Ok(None) };
     let seconds: f64 = text.parse().map_err(|_| number("since"))?;
     let then = Duration::try_from_secs_f64(seconds).map_err(|_| number("since"))?;
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    Ok(Some(now.saturating_sub(then)))
+    // Such a number is a little off in its last digits, and must not pass the line that it names.
+    Ok(Some(then.saturating_sub(Duration::from_micros(1))))
 }
 
 fn number(name: &str) -> ApiError {
@@ -134,6 +146,8 @@ struct Shape {
     details: bool,
     timestamps: bool,
     framed: bool,
+    /// Lines with an earlier time stamp are left out; since 1970.
+    since: Option<Duration>,
 }
 
 impl Shape {
@@ -171,6 +185,9 @@ impl Shape {
                 Some(space) if self.timestamps => line.split_at(space + 1),
                 _ => (&line[..0], line),
             };
+            if self.since.is_some_and(|since| time_of(stamp).is_some_and(|at| at < since)) {
+                continue;
+            }
             let details = if self.details { format!("{details} ") } else { String::new() };
             if self.framed {
                 let length = u32::try_from(stamp.len() + details.len() + text.len()).unwrap_or(u32::MAX);
@@ -185,13 +202,20 @@ impl Shape {
     }
 }
 
+/// The time of a line's stamp, since 1970.
+fn time_of(stamp: &[u8]) -> Option<Duration> {
+    let at = OffsetDateTime::parse(str::from_utf8(stamp).ok()?.trim_end(), &Rfc3339).ok()?;
+    (at - OffsetDateTime::UNIX_EPOCH).try_into().ok()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn each_line_has_a_frame_with_its_stream_and_what_it_is_about() {
-        let shape = Shape { stdout: false, stderr: true, details: true, timestamps: true, framed: true };
+        let shape =
+            Shape { stdout: false, stderr: true, details: true, timestamps: true, framed: true, since: None };
         let frame = |stderr| LogFrame::Data {
             stderr,
             bytes: Bytes::from_static(b"12:00 one\n12:01 two\n"),

@@ -57,7 +57,12 @@ pub async fn list(caller: Caller, params: Params) -> Answered {
         {
             continue;
         }
-        for task in tasks.iter().filter(|task| is_asked_for(task, service, &filters, &scene)) {
+        let mut asked: Vec<&Task> =
+            tasks.iter().filter(|task| is_asked_for(task, service, &filters, &scene)).collect();
+        // Airflow and JupyterHub take the first one for the state of their service: that is
+        // the last try, and not the next one while it waits for a node.
+        asked.sort_by_key(|task| (task.node.is_none(), std::cmp::Reverse(task.created)));
+        for task in asked {
             let is_named = |row: &Value| filters.begins("name", &name_of(&service.spec.name, row));
             shown.extend(rows(service, task, &scene).into_iter().filter(is_named));
         }

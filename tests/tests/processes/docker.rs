@@ -177,3 +177,34 @@ fn platforms_are_warned_of_only_if_the_service_may_get_a_node_that_they_leave_ou
     assert_eq!(warnings(&["s390x", own], &[]), Value::Null);
     assert_eq!(warnings(&["s390x"], &["node.platform.arch==s390x"]), Value::Null);
 }
+
+#[test]
+fn dockers_log_goes_on_at_the_stamp_of_a_line_and_misses_nothing_of_a_refused_task() {
+    let site = Site::of(Plan::preview(1, 1));
+    let ctl = |line: &str| site.cluster.ctl().ok(&line.split(' ').collect::<Vec<_>>()).expect("accepted");
+    let log = |service: &str, more: &str| {
+        let path = format!("services/{service}/logs?stdout=1&timestamps=1{more}");
+        let request = site.client.get(format!("https://{}/{path}", site.cluster.address(0)));
+        site.runtime.block_on(async { request.send().await?.text().await }).expect("an answer")
+    };
+    ctl("service create --name web orch/mimic:1");
+    let is_ready = || Some(log("web", "")).filter(|log| log.contains("ready"));
+    let whole = site.cluster.ask("its last line", PATIENCE, is_ready).expect("it is there");
+    // Behind the eight bytes of its frame.
+    let stamp = whole.lines().last().and_then(|line| line.split(' ').next()).expect("a line");
+    let stamp = &stamp[stamp.len() - "2027-01-01T00:00:00.000000000Z".len()..];
+    let since = tests::command::call("date", &["--date", stamp, "+%s.%N"]).expect("a time");
+    let rest = log("web", &format!("&since={}", since.trim()));
+    assert!(rest.contains("ready") && !rest.contains("starting"), "{rest}");
+
+    ctl("service create --detach --name lacking nothing:1");
+    let tried = || {
+        let tasks = site.get(".43/tasks?filters={\"service\":[\"lacking\"]}");
+        let waits = |task: &Value| task["Status"]["State"] == "pending";
+        tasks.as_array().filter(|all| all.len() > 3 && all.iter().any(waits)).cloned()
+    };
+    let mut tasks = site.cluster.ask("three tries", PATIENCE, tried).expect("it is tried again");
+    assert_eq!(tasks.pop().expect("some")["Status"]["State"], "pending");
+    assert!(tasks.iter().rev().map(|task| task["CreatedAt"].as_str()).is_sorted(), "{tasks:?}");
+    assert_eq!(log("lacking", ""), "");
+}
