@@ -249,6 +249,11 @@ impl Balancer {
         is_new
     }
 
+    /// The replica could not be asked after all: nothing is known against it.
+    pub fn cancel_question(&mut self, task: TaskId) {
+        self.replicas.entry(task).and_modify(|health| health.asked = None);
+    }
+
     /// Whether the replica is still being asked.
     pub fn is_asked(&self, task: TaskId) -> bool {
         self.replicas.get(&task).is_some_and(|health| health.asked.is_some())

@@ -54,6 +54,26 @@ fn a_drain_is_answered_only_when_the_slow_request_is_over() {
 }
 
 #[test]
+fn a_slow_request_stays_with_its_replica_while_that_leaves() {
+    let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
+    let backends = [1, 2].map(|task| Backend::start(task, target));
+    let mut published = http(port, target);
+    published.http.as_mut().unwrap().try_timeout = 3 * LIMIT;
+    published.http.as_mut().unwrap().timeout = 3 * LIMIT;
+    mesh.serve(&config(published.clone(), &[1]));
+    let [mut client, mut other] = [(); 2].map(|()| Client::connect(port).unwrap());
+    client.send(b"GET /held HTTP/1.1\r\nHost: a\r\n\r\n").unwrap();
+    tests::wait::until_true("the request", LIMIT, || backends[0].requests() == 1).unwrap();
+    mesh.serve(&config(published, &[2]));
+    mesh.drain(1);
+    // The questions about another slow request tell the time: the third comes after 4 s.
+    other.send(b"POST /held HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n").unwrap();
+    tests::wait::until_true("time to pass", 2 * LIMIT, || backends[1].asked() > 2).unwrap();
+    backends.iter().for_each(Backend::release);
+    assert_eq!(client.receive().unwrap().body, "task 1");
+}
+
+#[test]
 fn an_idle_connection_is_no_reason_to_wait() {
     let (mut mesh, port, target) = (Mesh::alone(), free_port(), free_port());
     let _backend = Backend::start(1, target);

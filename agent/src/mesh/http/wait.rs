@@ -150,24 +150,36 @@ impl Question {
 /// Asks a replica until it answers anything at all, or is forgotten. While it takes no requests it
 /// is not asked, but may come back: nothing else would end the suspicion then.
 async fn ask(proxy: Arc<ProxyState>, replica: Replica, question: Question) {
-    while proxy.balancer().is_asked(replica.task) && !proxy.retiring.is_cancelled() {
+    let mut is_first = true;
+    loop {
         let until = Instant::now() + AGAIN;
-        if proxy.welcomes(replica.task)
-            && let Ok(Some(())) = timeout_at(until, answers(&proxy, &replica, &question)).await
-        {
-            proxy.balancer().succeed(replica.task);
-            return;
+        match timeout_at(until, answers(&proxy, &replica, &question)).await {
+            Ok(Ok(())) => return proxy.balancer().succeed(replica.task),
+            // One that is leaving was never asked, and finishes what it has: that must not be
+            // done twice. Unless it has left because its node is gone.
+            Ok(Err(Failure::Withdrawn)) if is_first && proxy.reaches_node_of(&replica) => {
+                return proxy.balancer().cancel_question(replica.task);
+            }
+            Ok(Err(_)) | Err(_) => is_first = false,
         }
         sleep_until(until).await;
+        if !proxy.balancer().is_asked(replica.task) || proxy.retiring.is_cancelled() {
+            return;
+        }
     }
 }
 
-async fn answers(proxy: &ProxyState, replica: &Replica, question: &Question) -> Option<()> {
+async fn answers(proxy: &ProxyState, replica: &Replica, question: &Question) -> Result<(), Failure> {
+    if !proxy.welcomes(replica.task) {
+        return Err(Failure::Withdrawn);
+    }
     let table = proxy.table.load_full();
     let nobody = SocketAddr::from(([0, 0, 0, 0], 0));
-    let mut opened = proxy.open(&table, replica, question.port, nobody).await.ok()?;
-    opened.transport.write_all(&question.bytes).await.ok()?;
-    opened.transport.flush().await.ok()?;
-    let read = opened.transport.read(&mut [0; 64]).await.ok()?;
-    (read > 0).then_some(())
+    let mut opened = proxy.open(&table, replica, question.port, nobody).await?;
+    let asking = async {
+        opened.transport.write_all(&question.bytes).await?;
+        opened.transport.flush().await?;
+        opened.transport.read_u8().await
+    };
+    asking.await.map(drop).map_err(|_| Failure::Broken)
 }
