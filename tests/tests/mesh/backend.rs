@@ -155,6 +155,11 @@ fn answer(
             let answer = "HTTP/1.1 200 OK\r\nSet-Cookie: JSESSIONID=1.a; Path=/\r\nContent-Length: 0\r\n\r\n";
             return stream.write_all(answer.as_bytes()).is_ok();
         }
+        "/refuse" | "/fields" => {
+            let fields = "Set-Cookie: a=b\r\n".repeat(if path == "/fields" { 101 } else { 0 });
+            let answer = format!("HTTP/1.1 403 No\r\n{fields}Content-Length: 0\r\n\r\n");
+            return stream.write_all(answer.as_bytes()).is_ok();
+        }
         "/socket" => {
             let answer =
                 "HTTP/1.1 101 Switching Protocols\r\nConnection: upgrade\r\nUpgrade: websocket\r\n\r\n";

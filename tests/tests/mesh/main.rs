@@ -19,8 +19,9 @@ mod networks;
 #[cfg(test)]
 mod outage;
 #[cfg(test)]
-mod remote;
+mod refusals;
 #[cfg(test)]
+mod remote;
 mod rotation;
 #[cfg(test)]
 mod secure;

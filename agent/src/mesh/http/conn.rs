@@ -31,6 +31,7 @@ use crate::mesh::{
 
 /// The longest head of an answer.
 const MAX_HEAD: usize = 400 * 1024;
+const HEAD_TOO_LARGE: &str = "the head of the replica's answer has more than 100 fields or 400 KiB\n";
 const NOT_HTTP2: &str = "the request has too many header fields, or too long a target, for HTTP/2\n";
 
 /// A connection to a replica.
@@ -190,8 +191,12 @@ impl ReplicaConn {
                 }
             }
             let terms = Terms { closes: terms.closes || client.is_unfinished(), ..terms };
-            if let Poll::Ready(answered) = self.poll_answer(cx, &mut read, terms, cookie) {
-                return Poll::Ready(answered.map_err(|failure| failed(failure, client.is_unfinished())));
+            match self.poll_answer(cx, &mut read, terms, cookie) {
+                Poll::Ready(Err(Unanswered::Failed(failure))) => {
+                    return Poll::Ready(Err(failed(failure, client.is_unfinished())));
+                }
+                Poll::Ready(answered) => return Poll::Ready(answered),
+                Poll::Pending => {}
             }
             if client.is_uploading() {
                 if cut.as_mut().is_some_and(|cut| cut.as_mut().poll(cx).is_ready()) {
@@ -220,7 +225,10 @@ impl ReplicaConn {
             let refusal = refuse(StatusCode::BAD_GATEWAY, "the replica changed the protocol unasked\n");
             return Err(Unanswered::Refused(refusal));
         }
-        begun.is_kept &= sending.is_out;
+        // Jetty closes without a word after it has refused a body that it did not read, and the
+        // next request on the connection would be lost.
+        let may_be_unread = client.upload.is_some() && begun.status >= 300;
+        begun.is_kept &= sending.is_out && !may_be_unread;
         Ok(begun)
     }
 
@@ -263,16 +271,19 @@ impl ReplicaConn {
         read: &mut Vec<u8>,
         terms: Terms,
         cookie: Option<&str>,
-    ) -> Poll<Result<Begun, Failure>> {
+    ) -> Poll<Result<Begun, Unanswered>> {
+        let broken = || Poll::Ready(Err(Unanswered::Failed(Failure::Broken)));
+        // The replica works, and another one would give this client the same answer.
+        let too_large = || refused(StatusCode::BAD_GATEWAY, HEAD_TOO_LARGE);
         BUFFER.with_borrow_mut(|buffer| {
             loop {
                 let mut into = ReadBuf::new(buffer);
                 match Pin::new(&mut self.transport).poll_read(cx, &mut into) {
                     Poll::Ready(Ok(())) if !into.filled().is_empty() => {}
                     Poll::Ready(Err(error)) if error.kind() == io::ErrorKind::NotConnected => {
-                        return Poll::Ready(Err(Failure::Unreachable));
+                        return Poll::Ready(Err(Unanswered::Failed(Failure::Unreachable)));
                     }
-                    Poll::Ready(_) => return Poll::Ready(Err(Failure::Broken)),
+                    Poll::Ready(_) => return broken(),
                     Poll::Pending => return Poll::Pending,
                 }
                 let bytes = if read.is_empty() {
@@ -283,8 +294,9 @@ impl ReplicaConn {
                 };
                 match Begun::read(bytes, terms, cookie) {
                     Reading::Whole(begun) => return Poll::Ready(Ok(begun)),
-                    Reading::Malformed(_) | Reading::TooLarge => return Poll::Ready(Err(Failure::Broken)),
-                    Reading::Partial if bytes.len() > MAX_HEAD => return Poll::Ready(Err(Failure::Broken)),
+                    Reading::Malformed(_) => return broken(),
+                    Reading::TooLarge => return too_large(),
+                    Reading::Partial if bytes.len() > MAX_HEAD => return too_large(),
                     Reading::Partial if read.is_empty() => read.extend_from_slice(into.filled()),
                     Reading::Partial => {}
                 }
