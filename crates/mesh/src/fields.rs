@@ -21,7 +21,7 @@ const OF_CONNECTION: [&str; 9] = [
 ];
 
 /// What some proxy or other says of its client, of the request's first host and path, or of itself.
-const CLAIMS: [&str; 9] = [
+const CLAIMS: [&str; 11] = [
     "cf-connecting-ip",
     "client-ip",
     "fastly-client-ip",
@@ -30,12 +30,14 @@ const CLAIMS: [&str; 9] = [
     "front-end-https",
     // Becomes HTTP_PROXY, by which programs find the proxy for their own requests.
     "proxy",
+    "proxy-auth-cert",
+    "proxy-ssl-id",
     "remote-addr",
     "true-client-ip",
 ];
 
 /// The same, after `x-`. Whatever begins with `x-forward` is one as well.
-const X_CLAIMS: [&str; 24] = [
+const X_CLAIMS: [&str; 25] = [
     "accel-mapping",
     "client-ip",
     "cluster-client-ip",
@@ -50,6 +52,7 @@ const X_CLAIMS: [&str; 24] = [
     "original-uri",
     "original-url",
     "originating-ip",
+    "proxied-https",
     "proxyuser-ip",
     "real-ip",
     "remote-addr",
@@ -103,6 +106,7 @@ mod tests {
             "x-forwarded_proto",
             "X.Forwarded.Host",
             "X-Forwarded-Ssl",
+            "X-Proxied-Https",
             "X-Forwarded-Prefix",
             "X-Forwarded-Server",
             "X-Forwarded",
