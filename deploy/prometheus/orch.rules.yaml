@@ -1,4 +1,6 @@
 # Alerts for Prometheus. Each has its page of what to do in docs/monitoring.md.
+# While no manager leads, most series are missing. That is no recovery: hence keep_firing_for, which
+# needs Prometheus 2.42.
 groups:
   - name: orch
     rules:
@@ -12,6 +14,7 @@ groups:
       - alert: OrchManagerDown
         expr: min by (manager) (orch_manager_up) == 0
         for: 2m
+        keep_firing_for: 2m
         labels: { severity: warning }
         annotations:
           summary: Manager {{ $labels.manager }} does not answer the others.
@@ -39,6 +42,7 @@ groups:
       - alert: OrchNodeDown
         expr: max by (node) (orch_node_up) == 0 unless max by (node) (orch_node_is_workstation) == 1
         for: 5m
+        keep_firing_for: 2m
         labels: { severity: warning }
         annotations:
           summary: Node {{ $labels.node }} does not answer.
@@ -46,6 +50,7 @@ groups:
       - alert: OrchEngineDown
         expr: max by (node) (orch_node_engine_up) == 0 and max by (node) (orch_node_up) == 1
         for: 2m
+        keep_firing_for: 2m
         labels: { severity: warning }
         annotations:
           summary: The container engine of node {{ $labels.node }} does not answer.
@@ -53,6 +58,7 @@ groups:
       - alert: OrchNodeProblem
         expr: max by (node) (orch_node_problems) > 0 and max by (node) (orch_node_up) == 1
         for: 5m
+        keep_firing_for: 2m
         labels: { severity: warning }
         annotations:
           summary: Node {{ $labels.node }} reports a problem.
@@ -60,6 +66,7 @@ groups:
       - alert: OrchServiceDown
         expr: max by (service) (orch_service_replicas_ready) == 0 and max by (service) (orch_service_replicas_wanted) > 0
         for: 1m
+        keep_firing_for: 2m
         labels: { severity: critical }
         annotations:
           summary: No replica of service {{ $labels.service }} is healthy.
@@ -67,12 +74,14 @@ groups:
       - alert: OrchServiceDegraded
         expr: max by (service) (orch_service_replicas_ready) < max by (service) (orch_service_replicas_wanted)
         for: 10m
+        keep_firing_for: 2m
         labels: { severity: warning }
         annotations:
           summary: Only {{ $value }} replicas of service {{ $labels.service }} are healthy.
           runbook: docs/monitoring.md#orchservicedegraded
       - alert: OrchCrashLoop
         expr: (max by (service, slot) (increase(orch_task_restarts_total[15m])) >= 5 or max by (service, slot) (avg_over_time(orch_task_crash_loop[5m])) > 0.5) and on (service, slot) (orch_task_restarts_total > 0 or orch_task_crash_loop > 0)
+        keep_firing_for: 2m
         labels: { severity: warning }
         annotations:
           summary: Replica {{ $labels.service }}.{{ $labels.slot }} ends again and again.
@@ -80,6 +89,7 @@ groups:
       - alert: OrchOutOfMemory
         # Of a task that is new, the first scrape may count the kill already: nothing increases then.
         expr: max by (service, slot) ((orch_task_out_of_memory == 1 and increase(orch_task_restarts_total[15m]) > 0) or (orch_task_out_of_memory == 1 unless on (task) last_over_time(orch_task_out_of_memory[15m] offset 15m)))
+        keep_firing_for: 2m
         labels: { severity: warning }
         annotations:
           summary: Replica {{ $labels.service }}.{{ $labels.slot }} was killed for memory.
@@ -87,6 +97,7 @@ groups:
       - alert: OrchReleaseStuck
         expr: max by (service) (orch_service_release_state{state="paused"}) == 1
         for: 5m
+        keep_firing_for: 2m
         labels: { severity: warning }
         annotations:
           summary: The newest release of service {{ $labels.service }} stopped and waits for somebody.
@@ -107,6 +118,7 @@ groups:
       - alert: OrchVolumeBackupFailed
         expr: max by (volume) (orch_volume_backup_failed) > 0
         for: 1h
+        keep_firing_for: 2m
         labels: { severity: warning }
         annotations:
           summary: Backups of volume {{ $labels.volume }} fail, are suspended, or fail their verification.
@@ -114,6 +126,7 @@ groups:
       - alert: OrchCronFailed
         expr: max by (cron) (orch_cron_failed) > 0
         for: 5m
+        keep_firing_for: 2m
         labels: { severity: warning }
         annotations:
           summary: The last run of cron {{ $labels.cron }} has failed, was missed or does not end.

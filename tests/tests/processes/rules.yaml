@@ -89,3 +89,11 @@ tests:
       - expr: count(ALERTS{alertname=~"OrchBackupOld|OrchNoLeader",alertstate="firing"})
         eval_time: 20m
         exp_samples: [{ value: 2 }]
+  - name: a minute without a leader ends no alert
+    interval: 1m
+    input_series:
+      - { series: 'orch_node_up{node="n1"}', values: 0+0x9 stale 0+0x5 }
+    promql_expr_test:
+      - expr: count(ALERTS{alertname="OrchNodeDown",alertstate="firing"})
+        eval_time: 11m
+        exp_samples: [{ value: 1 }]
