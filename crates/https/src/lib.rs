@@ -166,14 +166,22 @@ fn why(error: &reqwest::Error) -> Error {
     // The address, which may hold a secret, is in the error itself and not in its causes.
     let causes = std::iter::successors(error.source(), |cause| (**cause).source());
     let words = causes.last().map_or_else(|| "the request is none".into(), ToString::to_string);
-    match error.source().and_then(of_tls) {
-        Some(rustls::Error::InvalidCertificate(why)) => Error::Certificate(fault_of(why)),
-        Some(rustls::Error::InvalidMessage(_)) => Error::NoTls("it may speak plain HTTP".into()),
-        Some(other) => Error::NoTls(other.to_string()),
+    match error.source().and_then(|cause| tls_error(cause, "it may speak plain HTTP")) {
+        Some(error) => error,
         None if error.is_connect() => Error::Connect(words),
         None if error.is_timeout() => Error::Connect("it does not answer in time".into()),
         None => Error::Http(words),
     }
+}
+
+/// What TLS has against a server, if that is the cause of another library's error. `instead`: what
+/// to try where the server speaks no TLS.
+pub fn tls_error(error: &(dyn std::error::Error + 'static), instead: &str) -> Option<Error> {
+    Some(match of_tls(error)? {
+        rustls::Error::InvalidCertificate(why) => Error::Certificate(fault_of(why)),
+        rustls::Error::InvalidMessage(_) => Error::NoTls(instead.into()),
+        other => Error::NoTls(other.to_string()),
+    })
 }
 
 /// What is wrong with a certificate, and what helps.

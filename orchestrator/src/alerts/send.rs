@@ -4,7 +4,10 @@ use std::time::Duration;
 
 use lettre::{
     Address, Message as Mail,
-    message::{Mailbox, header::ContentType},
+    message::{
+        Mailbox,
+        header::{ContentType, MIME_VERSION_1_0},
+    },
     transport::smtp::{
         Error as SmtpError,
         authentication::{Credentials, DEFAULT_MECHANISMS},
@@ -142,7 +145,10 @@ async fn connect(
         }
         Ok::<_, SmtpError>(server)
     };
-    connecting.await.map_err(|error| why(&error))
+    connecting.await.map_err(|error| {
+        let of_tls = https::tls_error(&error, "write smtp:// for a port with STARTTLS");
+        of_tls.map_or_else(|| why(&error), |error| error.to_string())
+    })
 }
 
 /// The name to greet with. Some servers hang up on an address, or on a name without a domain.
@@ -204,7 +210,9 @@ fn written(spec: &AlertSpec, message: &Message) -> Result<Mail, String> {
     for to in &spec.to {
         mail = mail.to(mailbox(to)?);
     }
-    mail.header(ContentType::TEXT_PLAIN).body(message.text.clone()).map_err(|error| error.to_string())
+    // The library adds the version only to mail of several parts.
+    let mail = mail.header(MIME_VERSION_1_0).header(ContentType::TEXT_PLAIN);
+    mail.body(message.text.clone()).map_err(|error| error.to_string())
 }
 
 #[cfg(test)]
@@ -261,7 +269,15 @@ mod tests {
                 "{sent:?} {heard}"
             );
             assert!(!heard.contains("AUTH"), "{heard}");
+            assert_eq!(heard.contains("MIME-Version: 1.0"), is_taken, "{heard}");
         }
+        let spec = AlertSpec { url: spec.url.replace("smtp:", "smtps:"), ..spec };
+        let greeted = async {
+            let mut stream = listener.accept().await.expect("a client").0;
+            stream.write_all(b"220 relay\r\n").await.map(|()| stream)
+        };
+        let (sent, _open) = tokio::join!(send(&spec, None, &message, None), greeted);
+        assert!(format!("{sent:?}").contains("write smtp:// for a port with STARTTLS"), "{sent:?}");
     }
 
     #[tokio::test]
