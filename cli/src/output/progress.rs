@@ -1,6 +1,6 @@
 //! Progress of a change: a live picture on a terminal, one line per change elsewhere.
 
-use std::{collections::BTreeMap, io::IsTerminal as _, time::Duration};
+use std::{collections::BTreeMap, time::Duration};
 
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use model::printable::{on_one_line, printable};
@@ -31,11 +31,11 @@ pub enum Progress {
 }
 
 impl Progress {
-    /// Chooses by where standard error goes.
+    /// Chooses by where standard error goes: a terminal that cannot redraw gets plain lines too.
     pub fn new(silent: bool) -> Self {
         if silent {
             Self::Silent
-        } else if std::io::stderr().is_terminal() {
+        } else if !ProgressDrawTarget::stderr().is_hidden() {
             let bar = ProgressBar::new_spinner().with_style(
                 ProgressStyle::with_template("{spinner} {msg}").expect("the template is well-formed"),
             );

@@ -5,7 +5,10 @@
 mod page;
 mod screen;
 
-use std::io::{self, IsTerminal as _};
+use std::{
+    io::{self, IsTerminal as _},
+    time::Duration,
+};
 
 use http::Method;
 use model::{overview::Overview, traffic::Traffic};
@@ -19,6 +22,9 @@ use crate::{
     exit::{Code, Failure},
 };
 
+/// Only a leader counts requests, and the page must not wait to say that there is none.
+const TRAFFIC_WITHIN: Duration = Duration::from_secs(3);
+
 /// What the managers say.
 #[derive(Debug, Serialize)]
 struct Seen {
@@ -30,14 +36,14 @@ struct Seen {
 
 impl Seen {
     async fn ask(client: &Client) -> Result<Self, Failure> {
-        let (overview, traffic) =
-            tokio::join!(get(client, "/v1/overview"), client.rest(Method::GET, "/v1/traffic", None));
+        let traffic = tokio::time::timeout(TRAFFIC_WITHIN, get(client, "/v1/traffic"));
+        let (overview, traffic) = tokio::join!(get(client, "/v1/overview"), traffic);
         let read = |error: serde_json::Error| {
             Failure::error(format!("the manager's answer cannot be read: {error}; its version may differ"))
         };
         Ok(Self {
             overview: serde_json::from_value(overview?).map_err(read)?,
-            traffic: traffic.ok().and_then(|(_, traffic)| serde_json::from_value(traffic).ok()),
+            traffic: traffic.ok().and_then(|traffic| serde_json::from_value(traffic.ok()?).ok()),
         })
     }
 }
@@ -52,7 +58,9 @@ async fn get(client: &Client, path: &str) -> Result<Value, Failure> {
 /// Those of the call.
 pub async fn run(session: &Session, top: Top) -> Result<Code, Failure> {
     let client = session.client()?;
-    let can_redraw = io::stdout().is_terminal() && io::stdin().is_terminal();
+    let can_redraw = io::stdout().is_terminal()
+        && io::stdin().is_terminal()
+        && std::env::var_os("TERM").is_none_or(|term| term != "dumb");
     if can_redraw && !top.once && !session.global.json {
         return screen::show(client, top.every).await;
     }

@@ -156,9 +156,9 @@ fn service_row(row: &Row, traffic: Option<&Traffic>) -> [String; 7] {
 fn numbers(of: &ServiceTraffic, step: u32) -> [String; 4] {
     let last = of.requests.last().copied().unwrap_or_default();
     let rate = f64::from(last) / f64::from(step.max(1));
-    let sum = |numbers: &[u32]| numbers.iter().map(|number| f64::from(*number)).sum::<f64>();
-    let errors = sum(&of.errors) * 100.0 / sum(&of.requests).max(1.0);
-    let slow = of.slow_ms.last().filter(|_| last > 0).map(|slow| format!("{slow} ms"));
+    let errors = f64::from(of.errors.last().copied().unwrap_or_default()) * 100.0 / f64::from(last.max(1));
+    // It is 0 when no replica has answered.
+    let slow = of.slow_ms.last().filter(|slow| **slow > 0 && last > 0).map(|slow| format!("{slow} ms"));
     [format!("{rate:.1}/s"), slow.unwrap_or_default(), format!("{errors:.1} %"), bars(&of.requests)]
 }
 
@@ -206,6 +206,13 @@ pub mod tests {
         assert!(elog.text.contains("10.0/s") && elog.text.contains("7 ms") && elog.text.contains("1.0 %"));
         assert!(elog.text.contains("▁█"), "{}", elog.text);
         assert_eq!((line("sync ").look, line("sync ").about.as_deref()), (Look::Bad, Some("sync")));
+    }
+
+    #[test]
+    fn an_outage_of_the_last_minute_is_not_diluted_by_the_hour() {
+        let (requests, errors, slow_ms) = (vec![6_000, 60], vec![0, 60], vec![7, 0]);
+        let of = ServiceTraffic { service: "elog".into(), requests, errors, median_ms: vec![2, 0], slow_ms };
+        assert_eq!(numbers(&of, 60)[..3], ["1.0/s", "", "100.0 %"]);
     }
 
     #[test]

@@ -64,6 +64,8 @@ struct View {
     top: usize,
     /// What was asked about, and the answer.
     why: Option<(String, Vec<String>)>,
+    /// The first line of that answer on the screen.
+    scrolled: usize,
 }
 
 /// What a key asks for beyond the screen.
@@ -143,6 +145,7 @@ impl View {
         if kind == KeyEventKind::Release {
             return Wish::Nothing;
         }
+        let place = if self.why.is_some() { &mut self.scrolled } else { &mut self.chosen };
         match code {
             KeyCode::Char('c') if modifiers.contains(KeyModifiers::CONTROL) => return Wish::Quit,
             KeyCode::Esc if self.why.is_some() => self.why = None,
@@ -153,13 +156,14 @@ impl View {
             KeyCode::Char('q') if self.why.is_some() => self.why = None,
             KeyCode::Char('q') => return Wish::Quit,
             KeyCode::Char('/') => (self.types, self.why) = (true, None),
-            KeyCode::Down | KeyCode::Char('j') => self.chosen += 1,
-            KeyCode::Up | KeyCode::Char('k') => self.chosen = self.chosen.saturating_sub(1),
-            KeyCode::PageDown => self.chosen += 10,
-            KeyCode::PageUp => self.chosen = self.chosen.saturating_sub(10),
-            KeyCode::Home | KeyCode::Char('g') => self.chosen = 0,
-            KeyCode::End | KeyCode::Char('G') => self.chosen = usize::MAX,
+            KeyCode::Down | KeyCode::Char('j') => *place = place.saturating_add(1),
+            KeyCode::Up | KeyCode::Char('k') => *place = place.saturating_sub(1),
+            KeyCode::PageDown => *place = place.saturating_add(10),
+            KeyCode::PageUp => *place = place.saturating_sub(10),
+            KeyCode::Home | KeyCode::Char('g') => *place = 0,
+            KeyCode::End | KeyCode::Char('G') => *place = usize::MAX,
             KeyCode::Enter => {
+                self.scrolled = 0;
                 let chosen = self.lines().into_iter().filter_map(|line| line.about).nth(self.chosen);
                 return chosen.map_or(Wish::Nothing, Wish::Why);
             }
@@ -181,6 +185,10 @@ impl View {
     /// The lines that fit, and which of them is chosen; what is chosen stays on the screen.
     fn visible(&mut self, height: usize) -> (Vec<Line>, Option<usize>) {
         let lines = self.lines();
+        if self.why.is_some() {
+            self.scrolled = self.scrolled.min(lines.len().saturating_sub(height));
+            return (lines.into_iter().skip(self.scrolled).take(height).collect(), None);
+        }
         let places: Vec<usize> = (0..lines.len()).filter(|place| lines[*place].about.is_some()).collect();
         self.chosen = self.chosen.min(places.len().saturating_sub(1));
         let chosen = places.get(self.chosen).copied();
@@ -224,7 +232,8 @@ fn draw(view: &mut View) -> io::Result<()> {
         (None, false) => format!("{HELP}   only \"{}\"", view.filter),
     };
     queue!(out, MoveTo(0, height.saturating_sub(1)), Clear(ClearType::CurrentLine))?;
-    queue!(out, SetForegroundColor(Color::DarkGrey), Print(cut(&foot, width)), ResetColor)?;
+    let color = if view.problem.is_some() { Color::Red } else { Color::DarkGrey };
+    queue!(out, SetForegroundColor(color), Print(cut(&foot, width)), ResetColor)?;
     out.flush()
 }
 
@@ -274,6 +283,15 @@ mod tests {
         press(&mut view, KeyCode::Esc);
         assert!(view.filter.is_empty());
         assert_eq!(press(&mut view, KeyCode::Char('q')), Wish::Quit);
+    }
+
+    #[test]
+    fn a_long_answer_scrolls_and_leaves_the_choice_as_it_was() {
+        let why = Some(("web".to_owned(), ["one", "two", "three"].map(String::from).into()));
+        let mut view = View { seen: Some(page::tests::seen()), chosen: 1, why, ..View::default() };
+        press(&mut view, KeyCode::End);
+        assert_eq!(view.visible(2).0[1].text, "three");
+        assert_eq!(view.chosen, 1);
     }
 
     #[test]
