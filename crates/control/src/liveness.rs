@@ -124,8 +124,9 @@ impl Liveness {
             }
             self.set(id, Lease { ends: now + REPEAT, is_expected: false, ..lease });
             let silent = now.since(lease.heard).as_millis();
-            let how = if lease.closed { "its connection closed and it has not come back" } else { "silent" };
-            expired.push((id, format!("{how} for {silent} ms")));
+            let how =
+                if lease.closed { "its connection closed, and was not back after" } else { "silent for" };
+            expired.push((id, format!("{how} {silent} ms")));
         }
         expired
     }
