@@ -60,17 +60,19 @@ fn a_slow_request_stays_with_its_replica_while_that_leaves() {
     let mut published = http(port, target);
     published.http.as_mut().unwrap().try_timeout = 3 * LIMIT;
     published.http.as_mut().unwrap().timeout = 3 * LIMIT;
-    mesh.serve(&config(published.clone(), &[1]));
+    let both = config(published, &[1, 2]);
+    mesh.serve(&both);
     let [mut client, mut other] = [(); 2].map(|()| Client::connect(port).unwrap());
     client.send(b"GET /held HTTP/1.1\r\nHost: a\r\n\r\n").unwrap();
-    tests::wait::until_true("the request", LIMIT, || backends[0].requests() == 1).unwrap();
-    mesh.serve(&config(published, &[2]));
-    mesh.drain(1);
+    tests::wait::until_true("the request", LIMIT, || backends.iter().any(|it| it.requests() == 1)).unwrap();
+    let (leaves, stays) = if backends[0].requests() == 1 { (1, &backends[1]) } else { (2, &backends[0]) };
+    mesh.serve(&withdrawn(&both, leaves));
+    mesh.drain(leaves);
     // The questions about another slow request tell the time: the third comes after 4 s.
     other.send(b"POST /held HTTP/1.1\r\nHost: a\r\nContent-Length: 0\r\n\r\n").unwrap();
-    tests::wait::until_true("time to pass", 2 * LIMIT, || backends[1].asked() > 2).unwrap();
+    tests::wait::until_true("time to pass", 2 * LIMIT, || stays.asked() > 2).unwrap();
     backends.iter().for_each(Backend::release);
-    assert_eq!(client.receive().unwrap().body, "task 1");
+    assert_eq!(client.receive().unwrap().body, format!("task {leaves}"));
 }
 
 #[test]
