@@ -225,8 +225,8 @@ impl ReplicaConn {
             let refusal = refuse(StatusCode::BAD_GATEWAY, "the replica changed the protocol unasked\n");
             return Err(Unanswered::Refused(refusal));
         }
-        // Jetty closes without a word after it has refused a body that it did not read, and the
-        // next request on the connection would be lost.
+        // Jetty closes without a word after it has refused a body that it did not read
+        // (`findings/jetty-closes-unannounced-after-a-refusal.sh`): the next request would be lost.
         let may_be_unread = client.upload.is_some() && begun.status >= 300;
         begun.is_kept &= sending.is_out && !may_be_unread;
         Ok(begun)
