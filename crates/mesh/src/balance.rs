@@ -249,9 +249,9 @@ impl Balancer {
         is_new
     }
 
-    /// The replica could not be asked after all: nothing is known against it.
-    pub fn cancel_question(&mut self, task: TaskId) {
-        self.replicas.entry(task).and_modify(|health| health.asked = None);
+    /// The replica could not be asked after all: its silence counts from so much later.
+    pub fn put_off_question(&mut self, task: TaskId, by: Duration) {
+        self.replicas.entry(task).and_modify(|health| health.asked = health.asked.map(|at| at + by));
     }
 
     /// Whether the replica is still being asked.
@@ -550,6 +550,8 @@ mod tests {
         };
         assert!(!hangs(&balancer, &TASKS, at(100)), "it has had no time to answer");
         assert!(hangs(&balancer, &TASKS, at(1_000)) && !hangs(&balancer, &[TaskId(1)], at(1_000)));
+        balancer.put_off_question(TaskId(1), Duration::from_secs(30));
+        assert!(!hangs(&balancer, &TASKS, at(30_000)) && hangs(&balancer, &TASKS, at(31_000)));
 
         balancer.succeed(TaskId(1));
         assert!(gets_some(&balancer, at(2)) && !balancer.is_asked(TaskId(1)));

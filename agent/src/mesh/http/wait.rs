@@ -25,6 +25,9 @@ const SLOW: Duration = Duration::from_secs(1);
 const SOONEST: Duration = Duration::from_millis(50);
 /// A question that was not answered is asked again after this time, over another connection.
 const AGAIN: Duration = Duration::from_secs(2);
+/// A replica that takes no more requests is not asked, and counts as silent only after this time:
+/// more than the defaults for a drain and a stop. Routes do not say whether it leaves or hangs.
+const LEAVING: Duration = Duration::from_secs(30);
 /// How HTTP/2 begins, with settings that change nothing; the server's own settings are its answer.
 const HTTP2_OPENING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
@@ -155,13 +158,13 @@ async fn ask(proxy: Arc<ProxyState>, replica: Replica, question: Question) {
         let until = Instant::now() + AGAIN;
         match timeout_at(until, answers(&proxy, &replica, &question)).await {
             Ok(Ok(())) => return proxy.balancer().succeed(replica.task),
-            // One that is leaving was never asked, and finishes what it has: that must not be
-            // done twice. Unless it has left because its node is gone.
+            // It was never asked. Unless its node is gone, it most likely finishes what it has.
             Ok(Err(Failure::Withdrawn)) if is_first && proxy.reaches_node_of(&replica) => {
-                return proxy.balancer().cancel_question(replica.task);
+                proxy.balancer().put_off_question(replica.task, LEAVING);
             }
-            Ok(Err(_)) | Err(_) => is_first = false,
+            Ok(Err(_)) | Err(_) => {}
         }
+        is_first = false;
         sleep_until(until).await;
         if !proxy.balancer().is_asked(replica.task) || proxy.retiring.is_cancelled() {
             return;
