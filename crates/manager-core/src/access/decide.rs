@@ -288,10 +288,16 @@ impl<'a> Person<'a> {
 
     /// Whether the logs of this service, task or cron may be read; not of what is gone.
     pub(crate) fn reads_logs(&self, of: &str) -> bool {
-        if self.store.resolve_service(of).is_ok() || self.store.resolve_task(of).is_ok() {
-            return self.logs(of).is_ok();
-        }
-        self.store.cron_by_name(of).is_some_and(|cron| self.may_change_cron(cron))
+        // A beamline may ask for the logs of what runs nowhere, since there are none. Messages stay.
+        let (service, is_placed) = match (self.store.resolve_service(of), self.store.resolve_task(of)) {
+            (Ok(service), _) => {
+                let mut tasks = self.store.tasks_of_service(service.id);
+                (Some(service), tasks.any(|task| task.desired.has_container() && task.node.is_some()))
+            }
+            (_, Ok(task)) => (self.store.service(task.service), task.node.is_some()),
+            _ => return self.store.cron_by_name(of).is_some_and(|cron| self.may_change_cron(cron)),
+        };
+        service.is_some_and(|service| self.may_change(service)) || (is_placed && self.logs(of).is_ok())
     }
 
     pub(crate) fn is(&self, role: &UserRole) -> bool {

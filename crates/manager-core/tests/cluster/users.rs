@@ -315,3 +315,20 @@ fn what_a_probe_has_printed_is_shown_to_those_who_may_read_the_logs() {
         }
     }
 }
+
+#[test]
+fn a_beamline_reads_no_probe_of_a_service_that_runs_nowhere() {
+    let mut world = World::new(9);
+    let (node, joe) = (world.join_node(), create(&mut world, "joe", &["beamline:beamline=id23"]));
+    world.create("shop", 1);
+    world.until("its task", |world| world.agents[&node].running() == 1);
+    let task = *world.agents[&node].held.keys().next().expect("one");
+    let (state, message) = (TaskState::Rejected, "its health check says: hunter2".to_owned());
+    let observed = Observed { state, attempt: 1, message, ..Observed::default() };
+    world.say(node, AgentMessage::Report(vec![TaskReport { task, observed }]));
+    world.until("its end", |world| world.store(ONE).task(task).is_some_and(|it| it.observed.state == state));
+    world.admin(scale("shop", 0));
+    let mut told = |who| format!("{:?}", world.insist(who, Request::Explain("shop".into())));
+    assert!(told(admin()).contains("hunter2"));
+    assert!(!told(joe).contains("hunter2"));
+}
