@@ -132,7 +132,7 @@ fn completions_and_manual_pages_cover_the_commands() {
     for shell in ["bash", "zsh", "fish"] {
         let (out, _) = check(&config, &["completions", shell], 0);
         assert!(!out.contains("\n'*::"), "zsh would offer programs for names");
-        assert!(shell != "bash" || out.contains("-F _orchctl -o filenames"), "directories lack their /");
+        assert!(shell != "bash" || out.contains("; compopt -o filenames"), "directories lack their /");
         assert!(out.contains("drain"), "{shell}");
     }
     let man = dir.path().join("man");

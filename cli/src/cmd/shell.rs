@@ -10,6 +10,9 @@ use crate::{
     output,
 };
 
+/// Where the script for bash completes a path.
+const FILES: &str = r#"COMPREPLY=($(compgen -f "${cur}"))"#;
+
 /// `completions SHELL`
 pub fn completions(shell: clap_complete::Shell) -> Code {
     let mut script = Vec::new();
@@ -19,7 +22,7 @@ pub fn completions(shell: clap_complete::Shell) -> Code {
         // every program of the machine.
         .replace("\n'*::", "\n'*:")
         // Or bash puts a space behind a directory.
-        .replace("complete -F _orchctl ", "complete -F _orchctl -o filenames ");
+        .replace(FILES, &format!("{FILES}; compopt -o filenames 2>/dev/null"));
     output::print(script.trim_end());
     Code::DONE
 }
