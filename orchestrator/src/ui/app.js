@@ -74,13 +74,14 @@ async function look() {
   if (isLooking || pause) return void (again = true);
   [isLooking, again] = [true, false];
   const { name, of } = place();
+  const isHere = () => place().name === name && place().of === of;
   const began = performance.now();
   const first = early;
   early = null;
   try {
     if (name !== "login") {
       const [seen, page] = await ((name === "" && first) || load({ name, of }));
-      if (place().name === name && place().of === of) state.page = page ?? {};
+      if (isHere()) state.page = page ?? {};
       else again = true;
       state.overview = seen;
       setClock(seen.time);
@@ -96,8 +97,10 @@ async function look() {
   // A page that cannot be drawn must not end all looking.
   isLooking = false;
   draw();
-  if (returnTo && !again) scrollTo(0, returnTo);
-  if (!again) returnTo = 0;
+  if (returnTo && isHere()) {
+    scrollTo(0, returnTo);
+    returnTo = 0;
+  }
   const share = Math.min(LONGEST_PAUSE, SHARE * (performance.now() - began));
   if (again) pause = setTimeout(lookNow, isUrgent ? 0 : Math.max(PAUSE, share));
   isUrgent = false;

@@ -39,7 +39,7 @@ async function read(list, { source, end }) {
   while (!end.signal.aborted) {
     // What is repeated is left out: lines stay where the reader has scrolled to, or selected them.
     const shown = new Set([...list.children].map((item) => item.outerHTML));
-    const oldest = list.firstChild?.dataset.at ?? "";
+    let oldest = list.firstChild?.dataset.at ?? "";
     const isNew = (item) => isNote(item) || (!shown.has(item.outerHTML) && item.dataset.at >= oldest);
     let fresh = [];
     let isFirst = true;
@@ -50,7 +50,11 @@ async function read(list, { source, end }) {
       const atEnd = list.scrollHeight - list.scrollTop - list.clientHeight < 30;
       if (isFirst) for (const note of [...list.children].filter(isNote)) note.remove();
       // A whole tail without a known line: those in between may be missing.
-      if (isFirst && fresh.length >= Number(list.dataset.kept) && fresh.every(isNew)) list.replaceChildren();
+      if (isFirst && fresh.length >= Number(list.dataset.kept) && fresh.every(isNew)) {
+        list.replaceChildren();
+        shown.clear();
+        oldest = "";
+      }
       list.append(...fresh.filter(isNew));
       [fresh, isFirst] = [[], false];
       const kept = Math.max(Number(list.dataset.kept), list.dataset.kept > 20 ? KEPT : 0);
