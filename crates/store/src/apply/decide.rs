@@ -38,6 +38,8 @@ impl Writer<'_> {
             } => {
                 let before = (inherited.failures > 0).then(|| self.store.tasks_of_slot(*service, *slot));
                 let before = before.and_then(|tasks| tasks.max_by_key(|task| task.created));
+                // One that was lost may have run well for weeks.
+                let before = before.filter(|task| task.observed.state != TaskState::Lost);
                 let task = Task {
                     id: *id,
                     generation: self.generation,
