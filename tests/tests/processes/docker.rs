@@ -191,8 +191,7 @@ fn dockers_log_goes_on_at_the_stamp_of_a_line_and_misses_nothing_of_a_refused_ta
     let is_ready = || Some(log("web", "")).filter(|log| log.contains("ready"));
     let whole = site.cluster.ask("its last line", PATIENCE, is_ready).expect("it is there");
     // Behind the eight bytes of its frame.
-    let stamp = whole.lines().last().and_then(|line| line.split(' ').next()).expect("a line");
-    let stamp = &stamp[stamp.len() - "2027-01-01T00:00:00.000000000Z".len()..];
+    let stamp = whole.lines().last().and_then(|line| line[8..].split(' ').next()).expect("a line");
     let since = tests::command::call("date", &["--date", stamp, "+%s.%N"]).expect("a time");
     let rest = log("web", &format!("&since={}", since.trim()));
     assert!(rest.contains("ready") && !rest.contains("starting"), "{rest}");
