@@ -47,6 +47,11 @@ const VERIFIED: &str = "verified";
 const PARTIAL: &str = "partial";
 /// What restic says while another one holds a lock that excludes its own.
 const LOCKED: &str = "already locked";
+/// Stands in restic's line about each try that has failed.
+const RETRYING: &str = " returned error, retrying after ";
+/// What servers and TLS say of mistakes that no further try mends.
+const LASTING: [&str; 5] =
+    ["x509: ", "signature we calculated", "Access Denied", "Access Key Id", "bucket does not exist"];
 /// What versions of restic say of a snapshot's file that they cannot read. A list then leaves it
 /// out, and ends well.
 const UNREADABLE: [&str; 3] = ["could not load snapshot", "failed to load snapshot", "invalid data returned"];
@@ -330,12 +335,19 @@ impl Restic {
         let mut process = self.command(args).stdout(Stdio::piped()).spawn().map_err(missing)?;
         let (said, mut stderr) = (process.stderr.take(), Vec::new());
         let hearing = async {
-            let Some(mut said) = said else { return };
-            while said.read_buf(&mut stderr).await.is_ok_and(|read| read > 0) {}
+            let Some(mut said) = said else { return Ok(()) };
+            while said.read_buf(&mut stderr).await.is_ok_and(|read| read > 0) {
+                if let Some(refusal) = lasting_refusal(&stderr) {
+                    return Err(self.why(refusal.as_bytes()));
+                }
+            }
+            Ok(())
         };
-        match timeout(limit, async { tokio::join!(process.wait_with_output(), hearing).0 }).await {
-            Ok(Ok(output)) if output.status.success() => Ok(Output { stderr, ..output }),
-            Ok(ended) => Err(ended.map_or_else(missing, |_| self.failure(&stderr))),
+        let ending = async { process.wait_with_output().await.map_err(missing) };
+        match timeout(limit, async { tokio::try_join!(ending, hearing) }).await {
+            Ok(Ok((output, ()))) if output.status.success() => Ok(Output { stderr, ..output }),
+            Ok(Ok(_)) => Err(self.failure(&stderr)),
+            Ok(Err(why)) => Err(why),
             Err(_) => Err(self.late(limit, &stderr)),
         }
     }
@@ -400,7 +412,9 @@ impl Restic {
             line.starts_with('\t')
                 || ["github.com/", "golang.org/", "main.", "runtime."].iter().any(|it| line.starts_with(it))
         };
-        let mut text = text.trim().lines().filter(|line| !is_frame(line)).collect::<Vec<_>>().join("\n");
+        let mut lines: Vec<&str> = text.trim().lines().filter(|line| !is_frame(line)).collect();
+        lines.dedup_by(|next, first| next.contains(RETRYING) && first.contains(RETRYING));
+        let mut text = lines.join("\n");
         for (name, value) in &self.variables {
             if name == VARIABLES[0] {
                 text = text.replace(value.as_str(), "the repository");
@@ -517,6 +531,16 @@ fn missing(error: std::io::Error) -> String {
     }
 }
 
+/// Why the repository cannot be opened, in the words of restic before 0.18. Later ones go on trying
+/// for a quarter of an hour.
+fn lasting_refusal(stderr: &[u8]) -> Option<String> {
+    let text = String::from_utf8_lossy(stderr);
+    let whole = text.split_inclusive('\n').filter(|line| line.ends_with('\n') && line.contains("<config/>"));
+    let mut causes = whole.filter_map(|line| Some(line.split_once(RETRYING)?.1.split_once(": ")?.1));
+    let cause = causes.find(|cause| LASTING.iter().any(|words| cause.contains(words)))?;
+    Some(format!("{cause}Is there a repository"))
+}
+
 #[cfg(test)]
 mod tests {
     use model::sealed::Clear;
@@ -587,6 +611,17 @@ mod tests {
             restic.late(Duration::from_secs(60), b"retrying: refused\nretrying: /mnt/nas refused\n"),
             "restic: retrying: the repository refused; the repository did not answer within 60 s"
         );
+    }
+
+    #[test]
+    fn a_wrong_key_is_not_waited_out_and_retries_are_told_once() {
+        let restic = of("RESTIC_REPOSITORY=/mnt/nas\nRESTIC_PASSWORD=swordfish\n").unwrap();
+        let line = |why| format!("Stat(<config/>){RETRYING}1.2s: Stat: {why}\n");
+        assert_eq!(lasting_refusal(line("connection refused").as_bytes()), None);
+        let refusal = lasting_refusal(line("x509: signed by unknown authority").as_bytes()).unwrap();
+        assert!(restic.why(refusal.as_bytes()).ends_with("to the trust store of this node's machine"));
+        let full = line("no space").repeat(50) + "Fatal: unable to save";
+        assert_eq!(restic.why(full.as_bytes()).matches("no space").count(), 1);
     }
 
     #[test]
