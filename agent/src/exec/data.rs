@@ -473,6 +473,10 @@ async fn back_up_output(
                        ended: end a hook that uses & with wait";
             return Err(Cut::Over(format!("nothing was backed up: {why}")));
         }
+        // A pipe ends as its last program does, so this may be all that tells of a failed dump.
+        if !said.trim_ascii().is_empty() {
+            tell(to, &format!("the hook has ended well, and said{}", line(&said))).await?;
+        }
         Ok(fed.finish().await)
     };
     let (process, heard) = tokio::try_join!(feeding, follow(stdout, stderr, to))?;

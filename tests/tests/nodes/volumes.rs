@@ -350,7 +350,8 @@ fn damaged_volume_comes_back_from_its_snapshot_with_every_row() {
     let late = "echo head; { while kill -0 $PPID 2> /dev/null; do :; done; echo more; } &";
     let failed = ctl.say(&["volume", "backup", "rows", "--hook", late]);
     assert!(failed.code != 0 && failed.err.contains("nothing was backed up"), "{failed:?}");
-    site.ok(&["volume", "backup", "rows", "--hook", "cat /data/rows"]);
+    let piped = ctl.say(&["volume", "backup", "rows", "--hook", "cat /data/rows /data/none | cat"]);
+    assert!(piped.code == 0 && piped.err.contains("/data/none"), "{piped:?}");
     let all = ctl.json(&["volume", "snapshots", "rows"]).expect("a list");
     assert_eq!(all.as_array().map(Vec::len), Some(2), "{all}");
     let read = ["volume", "restore", "rows", "--hook", "cat > /data/read", "--confirm", "rows"];
